@@ -47,20 +47,10 @@ pub(crate) struct LargestChunk(pub(crate) usize);
 /// The first bytes of every HTTP/2 connection (RFC 9113, section 3.4).
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The protocols of a listener.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Protocols {
-    /// HTTP/1.1 and HTTP/2 with prior knowledge.
-    Both,
-    /// HTTP/2 with prior knowledge.
-    Http2,
-}
-
-/// The routes, protocols and certificate of a listener.
+/// The routes and the certificate of a listener, which speaks HTTP/1.1 and HTTP/2 with prior knowledge.
 #[derive(Clone)]
 pub(crate) struct Service {
     pub(crate) router: Router,
-    pub(crate) protocols: Protocols,
     pub(crate) tls: Option<Arc<ServerTls>>,
 }
 
@@ -165,11 +155,8 @@ const NARROW: Windows = Windows {
     frame: NARROW_FRAME_BYTES,
 };
 
-fn builder(protocols: Protocols, windows: &Windows) -> Builder<TokioExecutor> {
+fn builder(windows: &Windows) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
-    if protocols == Protocols::Http2 {
-        builder = builder.http2_only();
-    }
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -220,7 +207,7 @@ async fn serve_connection(
         }
         call(router.clone(), request)
     });
-    let builder = builder(service.protocols, windows);
+    let builder = builder(windows);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), answer));
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
@@ -303,7 +290,6 @@ mod tests {
         let (stop, stopped) = watch::channel(());
         let service = Service {
             router: Router::new(),
-            protocols: Protocols::Both,
             tls: None,
         };
         tokio::spawn(accept("test", listener, service, stopped));
@@ -342,7 +328,6 @@ mod tests {
             let tls = ServerTls::new(certificate.as_bytes(), key.as_bytes(), is_optional);
             let service = Service {
                 router: Router::new(),
-                protocols: Protocols::Both,
                 tls: Some(Arc::new(tls.unwrap())),
             };
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use prost::Message;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ports::TraceAbsence;
+use tonic::metadata::MetadataValue;
 
 use crate::dto::{ErrorBody, ErrorDetail};
 use crate::limits::DEFAULT_RETRY_MS;
@@ -168,7 +169,19 @@ impl ApiError {
     /// As the status of a gRPC call.
     pub(crate) fn tonic_status(&self) -> tonic::Status {
         let details = self.rpc_status().encode_to_vec().into();
-        tonic::Status::with_details(self.code, self.detail.message.clone(), details)
+        let mut status =
+            tonic::Status::with_details(self.code, self.detail.message.clone(), details);
+        if let Some(millis) = self.detail.retry_after_ms {
+            // Python's exporter reads the hint from here only.
+            let hint = RetryInfo {
+                retry_delay: Some(RpcDuration::from_millis(millis)),
+            };
+            let hint = MetadataValue::from_bytes(&hint.encode_to_vec());
+            status
+                .metadata_mut()
+                .insert_bin("google.rpc.retryinfo-bin", hint);
+        }
+        status
     }
 
     /// The response to a request with these headers: the status of a gRPC call, or JSON.

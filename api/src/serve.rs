@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tonic_health::ServingStatus;
 
 use crate::access::{Guard, Routes};
-use crate::connection::{Protocols, Service, accept};
+use crate::connection::{Service, accept};
 use crate::cross_site::refuse_cross_site;
 use crate::limits::{DEFAULT_MAX_REQUEST_BYTES, MAX_QUERY_MESSAGE_BYTES};
 use crate::native::{Addresses, AnalysisSlots, Native};
@@ -29,9 +29,9 @@ use crate::{native, otlp, proto, sampling};
 pub struct Listeners {
     /// The native API, by HTTP/1.1 and h2c, with gRPC.
     pub http: TcpListener,
-    /// OTLP/gRPC.
+    /// OTLP, usually by gRPC.
     pub otlp_grpc: TcpListener,
-    /// OTLP/HTTP.
+    /// OTLP, usually by HTTP.
     pub otlp_http: TcpListener,
 }
 
@@ -109,56 +109,28 @@ pub fn serve(
             otlp_http: listeners.otlp_http.local_addr()?,
         };
         let ports = Arc::new(ports);
+        let http = queries(&ports, addresses).await?;
+        let http = refuse_cross_site(http, http_address, options.http_names);
+        let http = native::observed(http);
         let exports = Exports {
             ingest: Arc::clone(&ports.ingest),
             max_request_bytes: options.max_request_bytes,
         };
-        let access = Arc::clone(&ports.access);
-        let guard = Guard {
-            access: Arc::clone(&access),
-            refuse: |headers, error| error.answer(headers),
-        };
-        let native = Native {
-            ports: Arc::clone(&ports),
-            addresses,
-            analysis_slots: AnalysisSlots::default(),
-            samples: SharedSamples::default(),
-        };
-        let native = native::router(native, &guard);
-        let samplers = sampling::router(Arc::clone(&ports), &guard);
-        let queries = QueryServiceServer::new(Queries { ports })
-            .max_decoding_message_size(MAX_QUERY_MESSAGE_BYTES);
-        let path = "/spandrel.v1.QueryService/{rpc}";
-        let queries = Routes::new().add(Right::Read, path, post_service(queries));
-        let http = with_grpc(native, "spandrel.v1.QueryService", proto::DESCRIPTORS)
-            .await?
-            .merge(queries.guarded(&guard))
-            .merge(samplers.clone());
-        let http = refuse_cross_site(http, http_address, options.http_names);
-        let http = native::observed(http);
-        let otlp_grpc = with_grpc(
-            otlp::grpc_router(exports.clone(), &guard).fallback(otlp::no_route),
-            "opentelemetry.proto.collector.trace.v1.TraceService",
-            opentelemetry_proto::DESCRIPTORS,
-        )
-        .await?
-        .merge(samplers.clone());
-        let otlp_http = otlp::http_router(exports, access, options.cors_origins).merge(samplers);
+        let otlp = exporters(&ports, exports, options.cors_origins).await?;
 
         let (stop, stopped) = watch::channel(());
-        let service = |router, protocols| Service {
-            router,
-            protocols,
-            tls: options.tls.clone(),
+        let accept = |name, listener, router| {
+            let service = Service {
+                router,
+                tls: options.tls.clone(),
+            };
+            accept(name, listener, service, stopped.clone())
         };
-        let http = service(http, Protocols::Both);
-        let otlp_grpc = service(otlp_grpc, Protocols::Http2);
-        let otlp_http = service(otlp_http, Protocols::Both);
         let serving = async {
             tokio::join!(
-                accept("http", listeners.http, http, stopped.clone()),
-                accept("otlp_grpc", listeners.otlp_grpc, otlp_grpc, stopped.clone()),
-                accept("otlp_http", listeners.otlp_http, otlp_http, stopped.clone()),
+                accept("http", listeners.http, http),
+                accept("otlp_grpc", listeners.otlp_grpc, otlp.clone()),
+                accept("otlp_http", listeners.otlp_http, otlp),
             )
         };
         let stopping = async {
@@ -170,6 +142,49 @@ pub fn serve(
         Ok(())
     }
     .boxed()
+}
+
+fn guard(ports: &Ports) -> Guard {
+    Guard {
+        access: Arc::clone(&ports.access),
+        refuse: |headers, error| error.answer(headers),
+    }
+}
+
+/// The routes of the native API.
+async fn queries(ports: &Arc<Ports>, addresses: Addresses) -> Result<Router, ServeError> {
+    let guard = guard(ports);
+    let native = Native {
+        ports: Arc::clone(ports),
+        addresses,
+        analysis_slots: AnalysisSlots::default(),
+        samples: SharedSamples::default(),
+    };
+    let native = native::router(native, &guard);
+    let queries = QueryServiceServer::new(Queries {
+        ports: Arc::clone(ports),
+    });
+    let queries = queries.max_decoding_message_size(MAX_QUERY_MESSAGE_BYTES);
+    let path = "/spandrel.v1.QueryService/{rpc}";
+    let queries = Routes::new().add(Right::Read, path, post_service(queries));
+    let http = with_grpc(native, "spandrel.v1.QueryService", proto::DESCRIPTORS).await?;
+    Ok(http
+        .merge(queries.guarded(&guard))
+        .merge(sampling::router(Arc::clone(ports), &guard)))
+}
+
+/// The routes of both OTLP ports. Each takes OTLP/gRPC and OTLP/HTTP, because programs often mix up the ports.
+async fn exporters(
+    ports: &Arc<Ports>,
+    exports: Exports,
+    cors_origins: Vec<CorsOrigin>,
+) -> Result<Router, ServeError> {
+    let guard = guard(ports);
+    let http = otlp::http_router(exports.clone(), Arc::clone(&ports.access), cors_origins);
+    let both = http.merge(otlp::grpc_router(exports, &guard));
+    let service = "opentelemetry.proto.collector.trace.v1.TraceService";
+    let otlp = with_grpc(both, service, opentelemetry_proto::DESCRIPTORS).await?;
+    Ok(otlp.merge(sampling::router(Arc::clone(ports), &guard)))
 }
 
 /// Adds gRPC's health and reflection services for one service to the other routes.

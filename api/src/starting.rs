@@ -12,7 +12,7 @@ use spandrel_model::error::PortError;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::connection::{Protocols, Service, accept_until_stopped};
+use crate::connection::{Service, accept_until_stopped};
 use crate::error::ApiError;
 use crate::limits::DEFAULT_RETRY_MS;
 use crate::tls::ServerTls;
@@ -40,11 +40,7 @@ pub async fn serve_until_started<T>(
         drop(stop);
         started
     };
-    let service = Service {
-        router,
-        protocols: Protocols::Both,
-        tls,
-    };
+    let service = Service { router, tls };
     let answering = accept_until_stopped("http", http, service, stopped);
     let (started, mut connections) = tokio::join!(starting, answering);
     // Each connection ends after its current response. The node need not wait for that.

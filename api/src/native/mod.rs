@@ -184,8 +184,13 @@ pub(crate) fn observed(router: Router) -> Router {
     router.layer(middleware::from_fn(observe))
 }
 
-async fn no_such_route(uri: Uri) -> ApiError {
-    nothing_at(&uri)
+async fn no_such_route(headers: HeaderMap, uri: Uri) -> Response {
+    let mut error = nothing_at(&uri);
+    if uri.path().starts_with("/opentelemetry.proto.collector.") {
+        let advice = "this port takes no spans: OTLP goes to the ports 4317 and 4318 by default";
+        advice.clone_into(&mut error.detail.message);
+    }
+    error.answer(&headers)
 }
 
 fn nothing_at(uri: &Uri) -> ApiError {
@@ -196,8 +201,12 @@ fn nothing_at(uri: &Uri) -> ApiError {
     error
 }
 
-async fn wrong_method(method: Method) -> ApiError {
-    let mut error = ApiError::invalid("method", format!("{method} is not taken here"));
+async fn wrong_method(method: Method, uri: Uri) -> ApiError {
+    let advice = match (method.as_str(), uri.path()) {
+        ("POST", "/v1/traces") => ": OTLP goes to the ports 4317 and 4318 by default",
+        _ => "",
+    };
+    let mut error = ApiError::invalid("method", format!("{method} is not taken here{advice}"));
     error.status = StatusCode::METHOD_NOT_ALLOWED;
     error.detail.code = "wrong_method".to_owned();
     error

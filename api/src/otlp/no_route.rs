@@ -16,14 +16,14 @@ const NOT_STORED: [(&str, &str); 3] = [
 /// The fallback handler of the OTLP ports.
 pub(crate) async fn no_route(request: Request) -> Response {
     let is_grpc = is_grpc(request.headers());
-    let (status, advice) = advice(request.method(), request.uri().path(), is_grpc);
+    let (status, advice) = advice(request.method(), request.uri().path());
     if is_grpc {
         return tonic::Status::unimplemented(advice).into_http();
     }
     (status, advice + "\n").into_response()
 }
 
-fn advice(method: &Method, path: &str, is_grpc: bool) -> (StatusCode, String) {
+fn advice(method: &Method, path: &str) -> (StatusCode, String) {
     let is_of = |signal: &str| {
         path == format!("/v1/{signal}")
             || path.starts_with(&format!("/opentelemetry.proto.collector.{signal}."))
@@ -40,15 +40,8 @@ fn advice(method: &Method, path: &str, is_grpc: bool) -> (StatusCode, String) {
         let advice = format!("{method} is not served here: send traces by POST");
         return (StatusCode::METHOD_NOT_ALLOWED, advice);
     }
-    let wanted = if is_grpc {
-        "traces by OTLP/gRPC only"
-    } else {
-        "traces only, by POST to /v1/traces on the port of OTLP/HTTP (4318 by default) or by OTLP/gRPC (4317)"
-    };
-    let advice = format!(
-        "this port takes {wanted}; queries go to the port of the native API, 3200 by default"
-    );
-    (StatusCode::NOT_FOUND, advice)
+    let advice = "this port takes traces only, by OTLP/gRPC or by POST to /v1/traces; queries go to the port of the native API, 3200 by default";
+    (StatusCode::NOT_FOUND, advice.to_owned())
 }
 
 #[cfg(test)]
@@ -57,34 +50,26 @@ mod tests {
 
     #[test]
     fn responses_have_advice() {
-        for (method, path, is_grpc, status, says) in [
+        for (method, path, status, says) in [
             (
                 Method::POST,
                 "/v1/metrics",
-                false,
                 404,
                 "OTEL_METRICS_EXPORTER=none",
             ),
-            (
-                Method::POST,
-                "/v1/logs",
-                false,
-                404,
-                "OTEL_LOGS_EXPORTER=none",
-            ),
+            (Method::POST, "/v1/logs", 404, "OTEL_LOGS_EXPORTER=none"),
             (
                 Method::POST,
                 "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
-                true,
                 404,
                 "OTEL_METRICS_EXPORTER=none",
             ),
-            (Method::GET, "/v1/traces", false, 405, "by POST"),
-            (Method::OPTIONS, "/v1/traces", false, 405, "--cors-origin"),
-            (Method::POST, "/", false, 404, "/v1/traces"),
-            (Method::GET, "/", true, 404, "3200"),
+            (Method::GET, "/v1/traces", 405, "by POST"),
+            (Method::OPTIONS, "/v1/traces", 405, "--cors-origin"),
+            (Method::POST, "/", 404, "/v1/traces"),
+            (Method::GET, "/", 404, "3200"),
         ] {
-            let (found, advice) = advice(&method, path, is_grpc);
+            let (found, advice) = advice(&method, path);
             assert_eq!(found.as_u16(), status, "{path}");
             assert!(advice.contains(says), "{path}: {advice}");
         }

@@ -13,7 +13,7 @@ use tonic::codec::CompressionEncoding;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::support::{Fake, Node, piece};
+use crate::support::{Fake, Node, piece, send};
 
 async fn client(node: &Node) -> TraceServiceClient<Channel> {
     TraceServiceClient::connect(format!("http://{}", node.otlp_grpc))
@@ -48,6 +48,20 @@ async fn a_real_client_exports_plain_and_compressed() {
         assert_eq!((tenant.as_str(), bytes), ("team", piece("span")));
     }
     assert_eq!(node.fake.pool.used(), 0);
+}
+
+#[tokio::test]
+async fn each_port_takes_both_protocols() {
+    let node = Node::start(Fake::default()).await;
+    for port in [node.otlp_grpc, node.otlp_http] {
+        let connected = TraceServiceClient::connect(format!("http://{port}"));
+        connected.await.unwrap().export(request()).await.unwrap();
+        let request = http::Request::post(format!("http://{port}/v1/traces"))
+            .header("content-type", "application/x-protobuf");
+        let answer = send(request, piece("span")).await.unwrap();
+        assert_eq!(answer.status, 200);
+    }
+    assert_eq!(node.exported().len(), 4);
 }
 
 #[tokio::test]
@@ -109,6 +123,9 @@ async fn partial_success_and_refusals_reach_the_client() {
             .windows(retry_info.len())
             .any(|part| part == retry_info);
         assert!(found, "{:?}", status.details());
+        let hint = status.metadata().get_bin("google.rpc.retryinfo-bin");
+        let hint = hint.unwrap().to_bytes().unwrap();
+        assert_eq!(hint, retry_info[retry_info.len() - 10..]);
     }
 }
 
