@@ -1,6 +1,7 @@
 //! The command line.
 
 mod credentials;
+mod environment;
 mod settings;
 
 use std::path::PathBuf;

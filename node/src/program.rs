@@ -5,7 +5,6 @@ use std::num::NonZero;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use clap::Parser;
 use spandrel_runtime::Clock;
 use tracing_subscriber::EnvFilter;
 
@@ -14,7 +13,7 @@ use crate::commands;
 
 /// Runs the command line of this process. If it starts a node, the node uses this clock.
 pub fn run(clock: Arc<dyn Clock>) -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::read();
     log_to_stderr();
     match runtime(&cli)
         .map_err(anyhow::Error::from)

@@ -26,6 +26,9 @@ fn run(arguments: &[&str], home: &Path) -> Result<String, String> {
         .args(arguments)
         .env("HOME", home)
         .env("SPANDREL_JOURNAL_RECOVERY_WINDOW", "1h30m")
+        // Compose files define variables without a value.
+        .env("SPANDREL_TLS_CERT", "")
+        .env("SPANDREL_ZONE", "")
         .current_dir(home)
         .output()
         .unwrap();
