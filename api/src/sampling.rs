@@ -37,6 +37,7 @@ pub(crate) fn router(ports: Arc<Ports>, guard: &Guard) -> Router {
         .add(ASK, "/sampling", get(ask))
         .add(ASK, "/api/sampling", get(ask))
         .add(ASK, "/sampling/{token}", get(ask))
+        .add(ASK, "/sampling/{token}/", get(ask))
         // JavaScript's sampler adds `/sampling` to its endpoint.
         .add(ASK, "/sampling/{token}/sampling", get(ask))
         .add(ASK, "/jaeger.api_v2.SamplingManager/{rpc}", manager)

@@ -128,10 +128,12 @@ fn refuse(refusal: &Refusal, right: Right) -> PortError {
             "token_required",
             "none",
             format!(
-                "a token is needed to {}: requests have it in the header x-spandrel-token or as `Authorization: Bearer`, commands read it from SPANDREL_TOKEN{}",
+                "a token is needed to {}: requests have it in the header x-spandrel-token, as `Authorization: Bearer` or as the password of basic authentication, commands read it from SPANDREL_TOKEN{}",
                 right.activity(),
                 match right {
                     Right::Administer => ", or use `--data-dir DIRECTORY` on the node's machine",
+                    Right::Sample =>
+                        ", samplers without headers have it in the path: /sampling/TOKEN",
                     _ => "",
                 }
             ),
@@ -151,8 +153,13 @@ fn refuse(refusal: &Refusal, right: Right) -> PortError {
         Refusal::Role(known) => {
             let (name, role) = (&known.token.name, known.token.role);
             let message = format!(
-                "the token `{name}` has the role {role}, which may not {}",
-                right.activity()
+                "the token `{name}` has the role {role}, which may not {}{}",
+                right.activity(),
+                match (role, right) {
+                    (Role::Read, Right::Observe) =>
+                        ": one that reads all tenants may, from `spandrel token create --role read --tenant '*'`",
+                    _ => "",
+                }
             );
             (ErrorClass::Forbidden, "role", "role", message)
         }

@@ -83,6 +83,8 @@ impl ClientError {
             "is a node running there? start one with `spandrel node start`, or name another with --addr or SPANDREL_ADDR (of the demo: --endpoint)"
         } else if message.contains("lookup") || message.contains("resolve") {
             "the name is not known: check --addr or SPANDREL_ADDR"
+        } else if message.contains("CaUsedAsEndEntity") {
+            "the node's certificate is marked as that of an authority: issue one with `spandrel cluster ca`, or add `basicConstraints=critical,CA:FALSE` in openssl"
         } else if message.contains("certificate") {
             "name the authority that issued the node's certificate with --ca FILE or SPANDREL_CA"
         } else {

@@ -26,7 +26,7 @@ pub fn run(command: ClusterCommand) -> anyhow::Result<()> {
                 .with_context(|| format!("issuing a certificate for {}", host.join(", ")))?;
             CertificateFiles::write(&files, &out)?;
             crate::output::print(&format!(
-                "issued a certificate for {}\nmove {1} to the node and start it with --link-tls-dir {1}\n",
+                "issued a certificate for {}\nmove {1} to the node and start it with --link-tls-dir {1}, or for clients with --tls-cert {1}/node.pem --tls-key {1}/node.key\n",
                 host.join(", "),
                 out.display()
             ))?;

@@ -185,7 +185,9 @@ fn remedy(loss: &LossRow, tenant: &str) -> String {
             "the spans are gone; find out why the trace is so large, or raise it: spandrel tenant set {tenant} {limit}=..."
         ),
         ("limit", limit) => {
-            format!("clients try again; to raise it: spandrel tenant set {tenant} {limit}=...")
+            format!(
+                "clients try again for some seconds, then give up; to raise it: spandrel tenant set {tenant} {limit}=..."
+            )
         }
         ("policy", "none") => "no sampling policy keeps their traces".to_owned(),
         ("policy", name) => {
