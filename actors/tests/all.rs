@@ -15,6 +15,7 @@ mod membership;
 mod node;
 mod peer_bytes;
 mod policy;
+mod rates;
 mod replication;
 mod retention;
 mod returning;

@@ -1,9 +1,6 @@
 //! Limits of tenants, on one node and over several.
 
-use std::time::Duration;
-
-use spandrel_actors::Node;
-use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::TenantId;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::tenancy::{Author, LimitsFile, Tenants};
@@ -11,7 +8,7 @@ use spandrel_model::tenancy::{Author, LimitsFile, Tenants};
 use crate::support::members::Cluster;
 use crate::support::{Sent, TestClock, TestNode, pass, span, start};
 
-async fn apply(tenants: &dyn Tenants, yaml: &str) {
+pub(crate) async fn apply(tenants: &dyn Tenants, yaml: &str) {
     let file = LimitsFile::parse(yaml).unwrap();
     let applied = tenants.apply_limits(&Author::default(), file, false).await;
     assert!(!applied.unwrap().is_empty());
@@ -84,76 +81,6 @@ tenants: {shop: {tier: gold, queries: 8}, team: {}}";
     assert_eq!(unknown.class, ErrorClass::NotFound);
     assert_eq!(tenants.limits().await.tenants.len(), 1);
     node.node.stop().await;
-}
-
-/// Sends ten spans every `every_ms` for ten seconds, and returns how many were accepted and refused.
-async fn send_steadily(node: &TestNode, tenant: &TenantId, every_ms: u64) -> (u64, u64) {
-    let (mut accepted, mut refused) = (0, 0);
-    for number in 0..10_000 / every_ms {
-        let trace = u8::try_from(number % 250).unwrap() + 1;
-        match node.try_send(tenant, &ten_spans(trace)).await {
-            Ok(outcome) => accepted += outcome.accepted,
-            Err(PortError {
-                class: ErrorClass::OverLimit,
-                ..
-            }) => refused += 10,
-            Err(error) => panic!("{error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(every_ms)).await;
-    }
-    (accepted, refused)
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_limit_holds_in_the_whole_cluster_wherever_clients_send() {
-    let cluster = Cluster::new();
-    let nodes: [Node; 3] = cluster.three().await;
-    let nodes = nodes.map(|node| TestNode {
-        node,
-        clock: cluster.clock.clone(),
-    });
-    let tenants = nodes[0].node.tenants();
-    apply(
-        tenants.as_ref(),
-        "tenants: {shop: {spans_per_second: 200, burst: 1s}}",
-    )
-    .await;
-    let shop: TenantId = "shop".parse().unwrap();
-    pass(1).await;
-    // The first seconds use the burst, and learn where the clients are.
-    send_steadily(&nodes[1], &shop, 60).await;
-    // Below the limit nobody is refused, although all clients use one node.
-    let (accepted, refused) = send_steadily(&nodes[1], &shop, 60).await;
-    assert_eq!((accepted, refused), (1_660, 0));
-    // Above it, at most a tenth more than the limit passes.
-    send_steadily(&nodes[1], &shop, 20).await;
-    let (accepted, refused) = send_steadily(&nodes[1], &shop, 20).await;
-    assert!(
-        (1_700..=2_200).contains(&accepted),
-        "{accepted}, {refused} refused"
-    );
-    let all = tokio::join!(
-        send_steadily(&nodes[0], &shop, 25),
-        send_steadily(&nodes[1], &shop, 50),
-        send_steadily(&nodes[2], &shop, 100),
-    );
-    let accepted = all.0.0 + all.1.0 + all.2.0;
-    assert!(
-        (1_700..=2_600).contains(&accepted),
-        "{accepted} while shares move"
-    );
-    let all = tokio::join!(
-        send_steadily(&nodes[0], &shop, 25),
-        send_steadily(&nodes[1], &shop, 50),
-        send_steadily(&nodes[2], &shop, 100),
-    );
-    let accepted = all.0.0 + all.1.0 + all.2.0;
-    assert!((1_700..=2_200).contains(&accepted), "{accepted}");
-    let view = tenants.tenant(&shop).await.unwrap();
-    assert!(view.limits[0].now.unwrap() > 300.0, "{view:?}");
-    for node in nodes {
-        node.node.stop().await;
-    }
 }
 
 #[tokio::test(start_paused = true)]

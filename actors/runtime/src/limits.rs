@@ -38,6 +38,9 @@ pub const MAX_COUNTED_SERVICES: usize = 64;
 pub const MAX_LOSSES_AN_HOUR: usize = 256;
 /// Milliseconds for which a node may use its share of the limits: three turns of the housekeeper.
 pub const SHARE_LEASE_MS: u64 = 3_000;
+/// Most rate limits in a report or its answer, which must fit a message between nodes. For those that are used the least,
+/// a node takes an equal part.
+pub const MAX_SHARED_LIMITS: usize = 3_072;
 /// Use of the memory credit in percent from which tenants above their fair share are refused. Early decisions, which
 /// begin at 80 %, get the chance to free enough first.
 pub const FAIR_CREDIT_PERCENT: u64 = 86;

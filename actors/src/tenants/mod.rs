@@ -4,6 +4,7 @@
 mod access;
 mod callers;
 mod change;
+mod ledger;
 mod limits;
 mod peers;
 mod server;

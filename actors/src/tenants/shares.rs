@@ -2,20 +2,18 @@
 //! the settings answers with the node's share, which is valid for some seconds. A node without a share uses an equal part
 //! of the limit, and the leader keeps that part back for every node that is silent.
 
-use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::tenancy::{EffectiveLimits, Limit, TenantLimits, divide};
+use spandrel_model::ids::NodeId;
+use spandrel_model::tenancy::{Demand, Limit, Share};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::Shared;
-use spandrel_runtime::limits::SHARE_LEASE_MS;
-use spandrel_runtime::quotas::{Offer, Share};
+use spandrel_runtime::quotas::RateKey;
 use spandrel_runtime::samplers::{SampledService, ServiceKey};
 use spandrel_runtime::wire;
 use tokio::time::Instant;
 
+use super::ledger::Ledger;
 use super::peers::Peers;
 use super::steering::Steering;
 
@@ -23,7 +21,7 @@ use super::steering::Steering;
 pub(crate) struct Shares {
     shared: Arc<Shared>,
     peers: Peers,
-    reports: Mutex<Reports>,
+    ledger: Mutex<Ledger>,
     steering: Mutex<Steering>,
 }
 
@@ -32,7 +30,7 @@ impl Shares {
         Self {
             shared,
             peers,
-            reports: Mutex::default(),
+            ledger: Mutex::default(),
             steering: Mutex::default(),
         }
     }
@@ -42,13 +40,13 @@ impl Shares {
         let state = self.peers.member.settings.state();
         let limits = self.shared.quotas.limits(&state);
         self.shared.quotas.compare(&limits);
-        let has_limits = state.nodes.len() > 1
-            && limits.has_any(&[Limit::SpansPerSecond, Limit::BytesPerSecond]);
+        let has_limits = state.nodes.len() > 1 && limits.has_any(&Limit::RATES);
         if !has_limits && self.shared.samplers.goals(&state).is_empty() {
             return;
         }
+        let nodes = state.running_nodes();
         let report = Report {
-            offers: self.shared.quotas.offers(&limits),
+            demands: self.shared.quotas.demands(&limits, nodes),
             services: self.shared.samplers.seen(&state),
         };
         let me = self.peers.member.node();
@@ -62,8 +60,7 @@ impl Shares {
             probabilities,
         }) = answer
         {
-            let lease = Duration::from_millis(SHARE_LEASE_MS);
-            self.shared.quotas.adopt(shares, lease);
+            self.shared.quotas.adopt(shares, &limits, nodes);
             self.shared.samplers.adopt(probabilities);
         }
     }
@@ -85,9 +82,9 @@ impl Shares {
         let state = self.peers.member.settings.state();
         let limits = self.shared.quotas.limits(&state);
         let goals = self.shared.samplers.goals(&state);
-        let (offers, now) = (report.offers, Instant::now());
-        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        let shares = reports.divide(node, offers, &state, &limits, now);
+        let (nodes, now) = (state.running_nodes(), Instant::now());
+        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let shares = ledger.answer(node, report.demands, &limits, nodes, now);
         let mut steering = self.steering.lock().unwrap_or_else(PoisonError::into_inner);
         Answer {
             shares,
@@ -98,13 +95,13 @@ impl Shares {
 
 /// What a node was offered in the last seconds.
 pub(super) struct Report {
-    offers: Vec<Offer>,
+    demands: Vec<(RateKey, Demand)>,
     services: Vec<SampledService>,
 }
 
 /// What a node may take, and the probabilities that it tells samplers.
 pub(super) struct Answer {
-    shares: Vec<Share>,
+    shares: Vec<(RateKey, Share)>,
     probabilities: Vec<(ServiceKey, f64)>,
 }
 
@@ -117,8 +114,16 @@ impl Report {
             is_followed: one.is_followed,
             probability: one.probability,
         });
+        let demands = self.demands.into_iter();
+        let demands = demands.map(|((tenant, limit), demand)| wire::RateDemand {
+            tenant: tenant.into(),
+            limit: limit.name().to_owned(),
+            offered: demand.offered,
+            unused: demand.unused,
+            saved: demand.saved,
+        });
         wire::SharesRequest {
-            offers: self.offers.into_iter().map(to_wire).collect(),
+            demands: demands.collect(),
             services: services.collect(),
         }
     }
@@ -133,8 +138,16 @@ impl Report {
                 probability: number(one.probability)?,
             })
         });
+        let demands = request.demands.into_iter().filter_map(|one| {
+            let demand = Demand {
+                offered: number(one.offered)?,
+                unused: finite(one.unused)?,
+                saved: finite(one.saved)?,
+            };
+            Some((rate_key(&one.tenant, &one.limit)?, demand))
+        });
         Self {
-            offers: request.offers.into_iter().filter_map(from_wire).collect(),
+            demands: demands.collect(),
             services: services.collect(),
         }
     }
@@ -151,8 +164,15 @@ impl Answer {
                     probability,
                 },
             );
+        let shares = self.shares.into_iter();
+        let shares = shares.map(|((tenant, limit), share)| wire::RateShare {
+            tenant: tenant.into(),
+            limit: limit.name().to_owned(),
+            per_second: share.per_second,
+            saved: share.saved,
+        });
         wire::Shares {
-            shares: self.shares.into_iter().map(to_wire).collect(),
+            shares: shares.collect(),
             probabilities: probabilities.collect(),
         }
     }
@@ -162,8 +182,15 @@ impl Answer {
             let key = (one.tenant.parse().ok()?, one.service);
             Some((key, number(one.probability)?))
         });
+        let shares = answer.shares.into_iter().filter_map(|one| {
+            let share = Share {
+                per_second: number(one.per_second)?,
+                saved: finite(one.saved)?,
+            };
+            Some((rate_key(&one.tenant, &one.limit)?, share))
+        });
         Self {
-            shares: answer.shares.into_iter().filter_map(from_wire).collect(),
+            shares: shares.collect(),
             probabilities: probabilities.collect(),
         }
     }
@@ -173,132 +200,11 @@ fn number(value: f64) -> Option<f64> {
     (value.is_finite() && value >= 0.0).then_some(value)
 }
 
-fn to_wire(rate: Offer) -> wire::TenantRate {
-    wire::TenantRate {
-        tenant: rate.tenant.into(),
-        spans_per_second: rate.spans,
-        bytes_per_second: rate.bytes,
-    }
+fn finite(value: f64) -> Option<f64> {
+    value.is_finite().then_some(value)
 }
 
-/// `None` for a malformed name or number.
-fn from_wire(rate: wire::TenantRate) -> Option<Offer> {
-    Some(Offer {
-        tenant: rate.tenant.parse().ok()?,
-        spans: number(rate.spans_per_second)?,
-        bytes: number(rate.bytes_per_second)?,
-    })
-}
-
-/// The last report of each node.
-#[derive(Default)]
-struct Reports(BTreeMap<NodeId, LastOffers>);
-
-struct LastOffers {
-    at: Instant,
-    /// Spans and bytes a second.
-    offers: HashMap<TenantId, (f64, f64)>,
-}
-
-impl Reports {
-    fn divide(
-        &mut self,
-        node: NodeId,
-        offers: Vec<Offer>,
-        state: &ClusterState,
-        limits: &TenantLimits,
-        now: Instant,
-    ) -> Vec<Share> {
-        let lease = Duration::from_millis(SHARE_LEASE_MS);
-        self.0.retain(|node, report| {
-            state.nodes.contains_key(node) && now.duration_since(report.at) < lease
-        });
-        let tenants: Vec<TenantId> = offers.iter().map(|offer| offer.tenant.clone()).collect();
-        let offers = offers.into_iter();
-        let offers = offers.map(|offer| (offer.tenant, (offer.spans, offer.bytes)));
-        let offers = offers.collect();
-        self.0.insert(node, LastOffers { at: now, offers });
-        let place = self.0.keys().position(|other| *other == node).unwrap_or(0);
-        let shares = tenants.into_iter().map(|tenant| {
-            let limits = limits.of(&tenant);
-            let all = self.0.values();
-            let offers = all.map(|report| report.offers.get(&tenant).copied().unwrap_or_default());
-            let (spans, bytes): (Vec<f64>, Vec<f64>) = offers.unzip();
-            let nodes = state.running_nodes();
-            let share = |limit, offers: &[f64]| share(limits, limit, offers, nodes, place);
-            Share {
-                spans: share(Limit::SpansPerSecond, &spans),
-                bytes: share(Limit::BytesPerSecond, &bytes),
-                tenant,
-            }
-        });
-        shares.collect()
-    }
-}
-
-/// The share of the node at a place among those that have reported.
-#[allow(clippy::cast_precision_loss)] // rates
-fn share(
-    limits: &EffectiveLimits,
-    limit: Limit,
-    offers: &[f64],
-    nodes: usize,
-    place: usize,
-) -> f64 {
-    let Some(whole) = limits.value(limit) else {
-        return 0.0;
-    };
-    let reporting = offers.len() as f64 / nodes.max(offers.len()) as f64;
-    let shares = divide(whole as f64 * reporting, offers);
-    shares.get(place).copied().unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use spandrel_model::tenancy::OwnLimits;
-    use spandrel_raft::state::{NodeAddresses, NodeRecord, NodeState};
-
-    use super::*;
-
-    fn state() -> ClusterState {
-        let node = |disk_id| NodeRecord {
-            addresses: NodeAddresses::default(),
-            zone: String::new(),
-            incarnation: 1,
-            disk_id,
-            boot: 1,
-            state: NodeState::Up,
-        };
-        ClusterState {
-            nodes: (1..=3).map(|id| (NodeId(id), node(id))).collect(),
-            ..ClusterState::default()
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn shares_follow_the_clients_and_silent_nodes_keep_theirs() {
-        let mut own = OwnLimits::default();
-        own.set("spans_per_second", "300").unwrap();
-        let shop: TenantId = "shop".parse().unwrap();
-        let limits = TenantLimits::new(&BTreeMap::new(), [(shop.clone(), own)], 3_600);
-        let (state, mut reports) = (state(), Reports::default());
-        let mut ask = |node, spans| {
-            let offer = Offer {
-                tenant: shop.clone(),
-                spans,
-                bytes: 1.0,
-            };
-            let shares = reports.divide(NodeId(node), vec![offer], &state, &limits, Instant::now());
-            shares[0].spans
-        };
-        // The others may use their equal parts until they have reported.
-        assert_eq!(ask(1, 250.0), 100.0);
-        ask(2, 0.0);
-        ask(3, 0.0);
-        assert!(ask(1, 250.0) >= 250.0);
-        assert!(ask(2, 0.0) > 0.0);
-        // Two nodes are silent for longer than a share is valid.
-        tokio::time::sleep(Duration::from_millis(SHARE_LEASE_MS)).await;
-        assert_eq!(ask(1, 250.0), 100.0);
-    }
+fn rate_key(tenant: &str, limit: &str) -> Option<RateKey> {
+    let limit = Limit::named(limit).filter(|limit| Limit::RATES.contains(limit))?;
+    Some((tenant.parse().ok()?, limit))
 }

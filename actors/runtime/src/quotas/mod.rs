@@ -1,7 +1,7 @@
 //! Limits the rate of tenants on this node, and finds those that use more than a fair share of it.
 //!
 //! A limit holds in the whole cluster. The leader of the settings divides it among the nodes each second, by what each
-//! was offered ([`Offer`], [`Share`]). Without a share, a node uses an equal part.
+//! was offered ([`Demand`], [`Share`]). Without a share, a node uses an equal part.
 
 mod full_traces;
 mod losses;
@@ -15,7 +15,9 @@ use std::time::Duration;
 
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
-use spandrel_model::tenancy::{EffectiveLimits, KeptFrom, Limit, OwnLimits, TenantLimits};
+use spandrel_model::tenancy::{
+    Demand, EffectiveLimits, KeptFrom, Limit, OwnLimits, Share, TenantLimits,
+};
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::Tenancy;
 use spandrel_raft::state::tenancy::Document;
@@ -29,19 +31,11 @@ use tenant_use::TenantUse;
 
 use crate::limits::{
     ABOVE_FAIR_PERCENT, IDLE_TENANT_SECONDS, MAX_LABELLED_TENANTS, MAX_LIMIT_WAIT_MS,
-    MIN_LIMIT_WAIT_MS,
+    MAX_SHARED_LIMITS, MIN_LIMIT_WAIT_MS,
 };
 
-/// The spans and bytes a second that a node was offered for a tenant.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Offer {
-    pub tenant: TenantId,
-    pub spans: f64,
-    pub bytes: f64,
-}
-
-/// The part of a tenant's limits that a node may use, a second. Without a limit it has no meaning.
-pub type Share = Offer;
+/// A rate limit of a tenant.
+pub type RateKey = (TenantId, Limit);
 
 /// A request that passes a limit.
 #[derive(Debug, Clone, PartialEq)]
@@ -274,30 +268,31 @@ impl Quotas {
         }
     }
 
-    /// What tenants with a limit on their rate need on this node.
-    pub fn offers(&self, limits: &TenantLimits) -> Vec<Offer> {
-        let now = self.now();
-        let table = self.table();
-        let limited = table.tenants.iter();
-        let limited = limited.filter(|(tenant, _)| limits.of(tenant).limits_rate());
-        let offers = limited.map(|(tenant, one)| {
-            let (spans, bytes) = one.demand(now);
-            Offer {
-                tenant: tenant.clone(),
-                spans,
-                bytes,
-            }
-        });
-        offers.filter(|offer| offer.bytes >= 1.0).collect()
+    /// The next report to the leader: the limits of which this node is offered the largest parts.
+    pub fn demands(&self, limits: &TenantLimits, nodes: usize) -> Vec<(RateKey, Demand)> {
+        let (now, mut demands) = (self.now(), Vec::new());
+        for (tenant, one) in &mut self.table().tenants {
+            demands.extend(Limit::RATES.into_iter().filter_map(|limit| {
+                let rate = limits.of(tenant).rate(limit, nodes)?;
+                let demand = one.demand(limit, rate, now)?;
+                Some((
+                    demand.offered / rate.per_second,
+                    ((tenant.clone(), limit), demand),
+                ))
+            }));
+        }
+        demands.sort_by(|one, other| other.0.total_cmp(&one.0));
+        let demands = demands.into_iter().map(|(_, demand)| demand);
+        demands.take(MAX_SHARED_LIMITS).collect()
     }
 
-    /// Uses these shares for a time.
-    pub fn adopt(&self, shares: Vec<Share>, lease: Duration) {
-        let until = self.now() + lease;
+    /// Uses the leader's answer.
+    pub fn adopt(&self, shares: Vec<(RateKey, Share)>, limits: &TenantLimits, nodes: usize) {
+        let now = self.now();
         let mut table = self.table();
-        for share in shares {
-            if let Some(one) = table.tenants.get_mut(&share.tenant) {
-                one.share = Some((share.spans, share.bytes, until));
+        for ((tenant, limit), share) in shares {
+            if let Some(rate) = limits.of(&tenant).rate(limit, nodes) {
+                table.of(&tenant).adopt(limit, rate, share, now);
             }
         }
     }

@@ -1,46 +1,95 @@
-//! The level of a rate limit: it rises at the rate, and requests lower it.
+//! A rate limit on one node: its level rises by the node's share of the limit, and requests lower it.
 
 use std::time::Duration;
+
+use super::shares::{Demand, RateLimit, Share};
 
 /// A level in units of its limit. A request passes while it is above zero, and may lower it below: a request larger than
 /// the burst is late, not impossible.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Level {
     level: f64,
-    /// Time of the last change, on the caller's clock.
+    /// The rise since the last report, less the requests that passed.
+    unused: f64,
+    /// The rate that the leader has given to this node, and until when.
+    share: Option<(f64, Duration)>,
+    /// Time of the last rise, on the caller's clock.
     at: Duration,
 }
 
 impl Level {
     /// A full level.
     #[must_use]
-    pub fn full(rate: f64, burst_seconds: f64, now: Duration) -> Self {
+    pub fn full(limit: RateLimit, now: Duration) -> Self {
         Self {
-            level: rate * burst_seconds,
+            level: limit.equal_part() * limit.burst_seconds,
+            unused: 0.0,
+            share: None,
             at: now,
         }
     }
 
-    /// Raises the level by the time that has passed, to `burst_seconds` of the rate at most.
-    pub fn rise(&mut self, rate: f64, burst_seconds: f64, now: Duration) {
-        let passed = now.saturating_sub(self.at).as_secs_f64();
-        self.level = (self.level + rate * passed).min(rate * burst_seconds);
-        self.at = now;
-    }
-
-    /// Lowers the level by what a request needs.
-    pub fn lower(&mut self, amount: f64) {
-        self.level -= amount;
-    }
-
-    /// The time until the level is above zero; `None` if it is now.
-    #[must_use]
-    pub fn wait(&self, rate: f64) -> Option<Duration> {
+    /// The time until a request may pass; `None` if it may now.
+    pub fn wait(&mut self, limit: RateLimit, now: Duration) -> Option<Duration> {
+        self.rise(limit, now);
         if self.level > 0.0 {
             return None;
         }
-        let seconds = -self.level / rate.max(f64::MIN_POSITIVE);
+        // Not by the share itself: a small one grows as soon as the leader hears of these requests.
+        let seconds = -self.level / (limit.per_second * self.part_of_savings(limit));
         Some(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
+    }
+
+    /// Lowers the level by a request that passes.
+    pub fn lower(&mut self, amount: f64) {
+        self.level -= amount;
+        self.unused -= amount;
+    }
+
+    /// The next report to the leader, of a node that is `offered` so much a second.
+    pub fn report(&mut self, limit: RateLimit, offered: f64, now: Duration) -> Demand {
+        self.rise(limit, now);
+        Demand {
+            offered,
+            unused: std::mem::take(&mut self.unused),
+            saved: match self.level > 0.0 {
+                true => self.level / self.part_of_savings(limit),
+                false => self.level,
+            },
+        }
+    }
+
+    /// Uses the leader's answer to the last report for a `lease`.
+    pub fn adopt(&mut self, limit: RateLimit, share: Share, lease: Duration, now: Duration) {
+        self.rise(limit, now);
+        self.share = Some((share.per_second, now + lease));
+        let part = match share.saved > 0.0 {
+            true => self.part_of_savings(limit),
+            // All nodes have paid off their part of a debt at the same time.
+            false => self.rate(limit) / limit.per_second,
+        };
+        self.level = share.saved * part + self.unused;
+    }
+
+    fn rise(&mut self, limit: RateLimit, now: Duration) {
+        // Another thread may have noted a later time since `now` was read.
+        let passed = now.saturating_sub(self.at);
+        self.at += passed;
+        self.share = self.share.filter(|(_, until)| self.at < *until);
+        let risen = self.rate(limit) * passed.as_secs_f64();
+        self.unused += risen;
+        self.level = (self.level + risen).min(limit.burst() * self.part_of_savings(limit));
+    }
+
+    fn rate(&self, limit: RateLimit) -> f64 {
+        let share = self.share.map(|(rate, _)| rate.min(limit.per_second));
+        share.unwrap_or(limit.equal_part())
+    }
+
+    /// The part of the tenant's savings that this node may spend. Half of them follow the shares; the other half is
+    /// divided evenly, for clients that move to another node.
+    fn part_of_savings(&self, limit: RateLimit) -> f64 {
+        f64::midpoint(self.rate(limit), limit.equal_part()) / limit.per_second
     }
 }
 
@@ -48,35 +97,32 @@ impl Level {
 mod tests {
     use super::*;
 
+    const LIMIT: RateLimit = RateLimit {
+        per_second: 10.0,
+        burst_seconds: 1.0,
+        nodes: 1,
+    };
+
     fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
     }
 
     #[test]
-    fn the_rate_holds_in_the_long_run() {
-        let (rate, burst) = (100.0, 10.0);
-        let mut level = Level::full(rate, burst, at(0));
-        let mut taken = 0.0;
-        for second in 0..1_000 {
-            level.rise(rate, burst, at(second));
-            while level.wait(rate).is_none() {
-                level.lower(37.0);
-                taken += 37.0;
-            }
-        }
-        assert!((taken - 1_000.0 * rate) < burst * rate + 37.0, "{taken}");
-        assert!(taken > 1_000.0 * rate, "{taken}");
+    fn a_request_larger_than_the_burst_is_late() {
+        let mut level = Level::full(LIMIT, at(0));
+        assert_eq!(level.wait(LIMIT, at(0)), None);
+        level.lower(110.0);
+        assert_eq!(level.wait(LIMIT, at(0)), Some(at(10)));
+        assert_eq!(level.wait(LIMIT, at(9)), Some(at(1)));
+        assert_eq!(level.wait(LIMIT, at(11)), None);
     }
 
+    /// A report read the clock before a refusal did, and took the lock after it. That stopped the node.
     #[test]
-    fn a_request_larger_than_the_burst_is_late() {
-        let mut level = Level::full(10.0, 1.0, at(0));
-        assert_eq!(level.wait(10.0), None);
-        level.lower(110.0);
-        assert_eq!(level.wait(10.0), Some(at(10)));
-        level.rise(10.0, 1.0, at(9));
-        assert!(level.wait(10.0).is_some());
-        level.rise(10.0, 1.0, at(11));
-        assert_eq!(level.wait(10.0), None);
+    fn an_earlier_time_changes_nothing() {
+        let mut level = Level::full(LIMIT, at(2));
+        level.lower(30.0);
+        assert_eq!(level.report(LIMIT, 1.0, at(1)).unused, -30.0);
+        assert_eq!(level.wait(LIMIT, at(2)), Some(at(2)));
     }
 }

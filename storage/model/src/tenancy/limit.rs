@@ -61,6 +61,9 @@ impl Limit {
         Self::StoredBytes,
     ];
 
+    /// The limits on rates.
+    pub const RATES: [Self; 2] = [Self::SpansPerSecond, Self::BytesPerSecond];
+
     /// Its name in files, commands and routes.
     #[must_use]
     pub fn name(self) -> &'static str {

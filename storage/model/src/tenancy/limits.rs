@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use super::limit::{Limit, Setting, UNLIMITED};
+use super::shares::RateLimit;
 use crate::ids::TenantId;
 
 /// The limits that a tenant or a tier sets itself.
@@ -194,7 +195,18 @@ impl EffectiveLimits {
     /// Whether spans or bytes a second are limited.
     #[must_use]
     pub fn limits_rate(&self) -> bool {
-        self.is_limited([Limit::SpansPerSecond, Limit::BytesPerSecond])
+        self.is_limited(Limit::RATES)
+    }
+
+    /// One of [`Limit::RATES`] in a cluster of so many nodes; `None` if it is unlimited.
+    #[must_use]
+    #[allow(clippy::cast_precision_loss)] // rates
+    pub fn rate(&self, limit: Limit, nodes: usize) -> Option<RateLimit> {
+        Some(RateLimit {
+            per_second: self.value(limit)?.max(1) as f64,
+            burst_seconds: self.value(Limit::Burst).unwrap_or(1) as f64,
+            nodes,
+        })
     }
 
     /// Whether the size of traces is limited.

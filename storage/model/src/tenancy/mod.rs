@@ -25,5 +25,5 @@ pub use port::{
 };
 pub use recent::Recent;
 pub use samplers::{SamplingGoal, SamplingGoals, goal_of, steer};
-pub use shares::divide;
+pub use shares::{Demand, RateLimit, Savings, Share};
 pub use tenants_port::{LimitView, LimitsChange, LossView, TenantView, Tenants};
