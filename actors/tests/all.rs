@@ -7,6 +7,7 @@
 mod access;
 mod copies;
 mod dropped;
+mod fairness;
 mod full_disk;
 mod hung_disk;
 mod inventory;

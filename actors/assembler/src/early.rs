@@ -20,10 +20,7 @@ impl ShardState {
         effects: &mut Effects,
     ) {
         let mut held = self.sum_open(Entry::memory_bytes);
-        let weight = |tenant: u32| {
-            let limits = limits.of(&self.tenants[tenant as usize]);
-            limits.value(Limit::Weight).unwrap_or(1).max(1)
-        };
+        let weight = |tenant: u32| limits.of(&self.tenants[tenant as usize]).weight();
         let weighted = held.iter().map(|(tenant, held)| (*held, weight(*tenant)));
         let fair = fair_share(weighted.collect(), bytes);
         for (tenant, held) in &mut held {

@@ -25,6 +25,16 @@ pub const MIN_LIMIT_WAIT_MS: u64 = 1_000;
 pub const MAX_LIMIT_WAIT_MS: u64 = 30_000;
 /// Use in percent of its fair share from which a tenant counts as above it: two that send the same are both below.
 pub const ABOVE_FAIR_PERCENT: f64 = 120.0;
+/// Spans a second below which a tenant has stopped sending: half a minute after a single span.
+pub const ACTIVE_SPANS_PER_SECOND: f64 = 0.000_5;
+/// The credit divided by this is the window of a tenant: 4.6 MiB by default. A smaller one shortens the waits of other
+/// tenants, and lowers the rate that one tenant can reach.
+pub const WINDOW_CREDIT_SHARE: u64 = 32;
+/// The credit divided by this is the most that waits for windows; half of that for one tenant. It is far below the use at
+/// which traces are decided early.
+pub const BACKLOG_CREDIT_SHARE: u64 = 2;
+/// Milliseconds that a request waits for its window: longer than a failover takes.
+pub const WINDOW_WAIT_MS: u64 = 5_000;
 /// Seconds without a request after which the use of a tenant is forgotten: its levels are full by then.
 pub const IDLE_TENANT_SECONDS: u64 = 3_600;
 /// Most tenants with metrics of their own; all others are summed up as `other`.

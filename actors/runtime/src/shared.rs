@@ -11,6 +11,7 @@ use spandrel_raft::ClusterState;
 use crate::copying::Copying;
 use crate::edits::RulesInForce;
 use crate::env::Env;
+use crate::fair_shares::FairShares;
 use crate::gauges::Gauges;
 use crate::jobs::Jobs;
 use crate::pressure::Pressure;
@@ -31,6 +32,7 @@ pub struct Shared {
     pub copying: Copying,
     /// Limits and use of the tenants.
     pub quotas: Quotas,
+    pub fair_shares: FairShares,
     pub rules: RulesInForce,
     pub samplers: Samplers,
     pub gauges: Gauges,
@@ -52,6 +54,7 @@ impl Shared {
             pressure: Pressure::default(),
             copying: Copying::default(),
             quotas: Quotas::default(),
+            fair_shares: FairShares::new(pool.capacity()),
             rules: RulesInForce::default(),
             samplers: Samplers::default(),
             stages: StageCounters::new(),

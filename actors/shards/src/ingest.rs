@@ -22,6 +22,9 @@ use crate::meters;
 use crate::route::{Dispatcher, Routed, route};
 use crate::writer::DISK_RESERVE;
 
+/// The code of a refusal in favour of other tenants.
+const FAIR_SHARE: &str = "fair_share";
+
 pub(crate) struct IngestPort {
     pub(crate) shared: Arc<Shared>,
     pub(crate) dispatcher: Dispatcher,
@@ -117,6 +120,12 @@ impl IngestPort {
         mut credit: Credit,
     ) -> Result<ExportOutcome, PortError> {
         let bytes = request.len() as u64;
+        let (limits, _) = self.limits(tenant);
+        let in_flight = self
+            .shared
+            .fair_shares
+            .enter(tenant, limits.weight(), bytes);
+        let _in_flight = in_flight.await.ok_or_else(|| self.above_share(tenant))?;
         let request = self.edited(tenant, request, &mut credit)?;
         let settings = self.shared.settings.load();
         let now = self.shared.env.now();
@@ -128,7 +137,6 @@ impl IngestPort {
             true => String::new(),
             false => only_service(&scanned.batch),
         };
-        let (limits, _) = self.limits(tenant);
         let full = &self.shared.quotas.full_traces;
         let full = full.reject(&mut scanned.batch, &limits);
         let accepted = scanned.batch.spans.len() as u64;
@@ -203,17 +211,24 @@ impl IngestPort {
         let entered = quotas.enter(tenant, &limits, nodes);
         entered.map_err(|over| self.over_limit(tenant, &limits, &over, None))?;
         let pool = &self.shared.pool;
-        let is_full = pool.used() > pool.capacity() / 100 * FAIR_CREDIT_PERCENT;
-        if !is_full || !quotas.is_above_share(tenant) {
-            return Ok(());
+        let is_full = || pool.used() > pool.capacity() / 100 * FAIR_CREDIT_PERCENT;
+        if self.shared.fair_shares.refuses(tenant, is_full) {
+            meters::refused(FAIR_SHARE, 0);
+            return Err(self.above_share(tenant));
         }
-        meters::refused("fair_share", 0);
-        let reason = LossReason::Full("fair_share".to_owned());
-        quotas.lost_unread(tenant, &reason, self.shared.env.now());
+        Ok(())
+    }
+
+    fn above_share(&self, tenant: &TenantId) -> PortError {
+        let (reason, now) = (
+            LossReason::Full(FAIR_SHARE.to_owned()),
+            self.shared.env.now(),
+        );
+        self.shared.quotas.lost_unread(tenant, &reason, now);
         let message = format!(
             "this node is full, and tenant `{tenant}` uses more than its fair share: others come first"
         );
-        Err(PortError::unavailable("fair_share", message, PRESSURE_RETRY_MS).with_tenant(tenant))
+        PortError::unavailable(FAIR_SHARE, message, PRESSURE_RETRY_MS).with_tenant(tenant)
     }
 
     /// Counts the spans of a request against the limits of its tenant.

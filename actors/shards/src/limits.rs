@@ -51,6 +51,8 @@ pub const BATCH_DELAY_COMMITS: u32 = 3;
 pub const BATCH_DELAY_MIN_MS: u64 = 2;
 /// Maximum of that time in milliseconds.
 pub const BATCH_DELAY_MAX_MS: u64 = 60;
+/// Milliseconds for which it is the minimum after a window was full: until the next spans of that window come.
+pub const BATCH_HURRY_MS: u64 = 250;
 /// Milliseconds between two checks of the followers by the writer while some are catching up.
 pub const REPLICATION_TICK_MS: u64 = 20;
 /// The same while all have caught up. So late a follower, and a reader there, may learn the commit position when no

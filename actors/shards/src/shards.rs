@@ -118,6 +118,7 @@ impl Shards {
             Arc::clone(&parts.shared),
             self.writer.clone(),
             cluster,
+            Arc::clone(&self.batch_delay),
         ))
     }
 

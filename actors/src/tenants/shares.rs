@@ -39,7 +39,8 @@ impl Shares {
     pub(crate) async fn renew(&self) {
         let state = self.peers.member.settings.state();
         let limits = self.shared.quotas.limits(&state);
-        self.shared.quotas.compare(&limits);
+        self.shared.quotas.update(&limits);
+        self.shared.fair_shares.compare(&limits);
         let has_limits = state.nodes.len() > 1 && limits.has_any(&Limit::RATES);
         if !has_limits && self.shared.samplers.goals(&state).is_empty() {
             return;

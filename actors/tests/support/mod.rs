@@ -136,7 +136,7 @@ pub fn trace_id(number: u8) -> TraceId {
     TraceId(id)
 }
 
-fn text(key: &str, value: &str) -> KeyValue {
+pub fn text(key: &str, value: &str) -> KeyValue {
     KeyValue {
         key: key.to_owned(),
         value: Some(AnyValue {

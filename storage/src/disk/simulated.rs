@@ -49,6 +49,7 @@ struct State {
     /// Syncs until one fails.
     syncs_left: Option<u64>,
     operations: u64,
+    written_bytes: u64,
 }
 
 /// The files of a [`SimulatedDisk`] at one moment; empty by default.
@@ -97,6 +98,7 @@ impl SimulatedDisk {
                 power_left: None,
                 syncs_left: None,
                 operations: 0,
+                written_bytes: 0,
             })),
         }
     }
@@ -223,6 +225,12 @@ impl SimulatedDisk {
     #[must_use]
     pub fn operations(&self) -> u64 {
         lock(&self.state).operations
+    }
+
+    /// The bytes that were written since the last call, for a model of the disk's speed.
+    #[must_use]
+    pub fn take_written_bytes(&self) -> u64 {
+        std::mem::take(&mut lock(&self.state).written_bytes)
     }
 
     /// A hash over all files that programs see, to compare two runs.
@@ -396,6 +404,7 @@ impl StorageBackend for Handle {
         let end = offset.saturating_add(data.len() as u64);
         let before = lock(&self.file).len();
         state.check_room(end.saturating_sub(before))?;
+        state.written_bytes += data.len() as u64;
         lock(&self.file).write(offset, data)
     }
 }

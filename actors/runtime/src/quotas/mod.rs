@@ -1,4 +1,4 @@
-//! Limits the rate of tenants on this node, and finds those that use more than a fair share of it.
+//! Limits the rate of tenants on this node, and counts their use and their losses.
 //!
 //! A limit holds in the whole cluster. The leader of the settings divides it among the nodes each second, by what each
 //! was offered ([`Demand`], [`Share`]). Without a share, a node uses an equal part.
@@ -30,8 +30,8 @@ pub use stored::{HourBytes, StoredBytes};
 use tenant_use::TenantUse;
 
 use crate::limits::{
-    ABOVE_FAIR_PERCENT, IDLE_TENANT_SECONDS, MAX_LABELLED_TENANTS, MAX_LIMIT_WAIT_MS,
-    MAX_SHARED_LIMITS, MIN_LIMIT_WAIT_MS,
+    IDLE_TENANT_SECONDS, MAX_LABELLED_TENANTS, MAX_LIMIT_WAIT_MS, MAX_SHARED_LIMITS,
+    MIN_LIMIT_WAIT_MS,
 };
 
 /// A rate limit of a tenant.
@@ -238,14 +238,8 @@ impl Quotas {
         self.lost(tenant, reason, services, now);
     }
 
-    /// True if the tenant uses more than its fair share of this node. Updated by [`Self::compare`].
-    pub fn is_above_share(&self, tenant: &TenantId) -> bool {
-        let table = self.table();
-        table.tenants.get(tenant).is_some_and(|one| one.is_above)
-    }
-
-    /// Compares the tenants with each other, and forgets those that have been idle for long.
-    pub fn compare(&self, limits: &TenantLimits) {
+    /// Reports the use of the limits, and forgets tenants that have been idle for long.
+    pub fn update(&self, limits: &TenantLimits) {
         self.full_traces.update(limits);
         let now = self.now();
         let idle = Duration::from_secs(IDLE_TENANT_SECONDS);
@@ -253,17 +247,7 @@ impl Quotas {
         table
             .tenants
             .retain(|_, one| !one.losses.is_empty() || now.saturating_sub(one.last_offer) < idle);
-        let (mut offered, mut weights) = (0.0, 0.0);
         for (tenant, one) in &table.tenants {
-            let rate = one.bytes.per_second(now);
-            if rate >= 1.0 {
-                offered += rate;
-                weights += weight(limits, tenant);
-            }
-        }
-        for (tenant, one) in &mut table.tenants {
-            let fair = offered * weight(limits, tenant) / f64::max(weights, 1.0);
-            one.is_above = one.bytes.per_second(now) > fair * ABOVE_FAIR_PERCENT / 100.0;
             one.report(limits.of(tenant), now);
         }
     }
@@ -327,11 +311,6 @@ impl Table {
             })
         })
     }
-}
-
-#[allow(clippy::cast_precision_loss)] // weights are small
-fn weight(limits: &TenantLimits, tenant: &TenantId) -> f64 {
-    limits.of(tenant).value(Limit::Weight).unwrap_or(1) as f64
 }
 
 fn kept_from(state: &ClusterState) -> BTreeMap<TenantId, KeptFrom> {

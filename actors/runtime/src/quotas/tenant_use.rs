@@ -20,7 +20,6 @@ pub(super) struct TenantUse {
     /// Spans and bytes of a usual request; 0 before the first one.
     usual: (f64, f64),
     levels: HashMap<Limit, Level>,
-    pub(super) is_above: bool,
     services: HashMap<String, Recent>,
     pub(super) losses: Losses,
 }
@@ -68,7 +67,6 @@ impl TenantUse {
             last_offer: Duration::ZERO,
             usual: (0.0, 0.0),
             levels: HashMap::new(),
-            is_above: false,
             services: HashMap::new(),
             losses: Losses::default(),
         }

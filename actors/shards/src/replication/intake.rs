@@ -27,7 +27,7 @@ use crate::limits::{
     INTAKE_CREDIT_WAIT_MS, INTAKE_RETRY_MS,
 };
 use crate::route::{full_traces, take_forwarded};
-use crate::writer::{CommitNotice, ReplicaFrame, Replication, WriterMessage};
+use crate::writer::{BatchDelay, CommitNotice, ReplicaFrame, Replication, WriterMessage};
 
 /// The handler of the peer service `Shards`.
 pub(crate) struct Intake {
@@ -40,6 +40,7 @@ struct Parts {
     shared: Arc<Shared>,
     writer: ActorRef<WriterMessage>,
     cluster: watch::Receiver<Arc<ClusterState>>,
+    batch_delay: Arc<BatchDelay>,
 }
 
 /// A request whose order matters. The link bounds how many are in flight.
@@ -127,11 +128,13 @@ impl Intake {
         shared: Arc<Shared>,
         writer: ActorRef<WriterMessage>,
         cluster: watch::Receiver<Arc<ClusterState>>,
+        batch_delay: Arc<BatchDelay>,
     ) -> Self {
         let parts = Parts {
             shared,
             writer,
             cluster,
+            batch_delay,
         };
         Self {
             parts: Arc::new(parts),
@@ -197,6 +200,9 @@ impl PeerHandler for Intake {
 impl Parts {
     /// Accepts spans for shards that are led here.
     async fn take_forward(&self, forward: wire::Forward) -> wire::ForwardAnswer {
+        if forward.has_backlog {
+            self.batch_delay.hurry();
+        }
         let frames = SentFrame::join(forward.frames, forward.scans, forward.filters);
         let answer = match take_forwarded(&self.shared, &self.writer, frames.collect()).await {
             Ok(refused) => wire::ForwardAnswer {

@@ -123,6 +123,9 @@ impl Dispatcher {
             _request: Arc::clone(&request.request),
             ticket,
         };
+        if self.shared.fair_shares.has_backlog() {
+            self.batch_delay.hurry();
+        }
         let this = self.clone();
         match self.forwards.enqueue(parcel) {
             Queued::Beside => {}
@@ -202,7 +205,10 @@ impl Dispatcher {
         node: NodeId,
         frames: &[PackedFrame],
     ) -> Result<Option<Vec<ShardId>>, PortError> {
-        let mut forward = wire::Forward::default();
+        let mut forward = wire::Forward {
+            has_backlog: self.shared.fair_shares.has_backlog(),
+            ..wire::Forward::default()
+        };
         for sent in frames.iter().map(|one| one.frame.to_send()) {
             forward.frames.push(sent.bytes);
             forward.scans.push(sent.scan);

@@ -142,6 +142,9 @@ impl ForwardedSpans {
         let received_at = shared.env.now();
         for one in &mut batches {
             one.receive(received_at);
+            shared
+                .fair_shares
+                .count(&one.batch.tenant, one.batch.spans.len());
         }
         Self {
             settings: Arc::clone(settings),

@@ -120,6 +120,8 @@ impl Dispatcher {
         parts: Vec<ShardRows>,
         deadline: Instant,
     ) -> Result<Vec<ShardRows>, PortError> {
+        let spans = parts.iter().map(|part| part.end - part.start).sum();
+        self.shared.fair_shares.count(&request.batch.tenant, spans);
         let growth = parts.iter().map(|part| part.growth).sum();
         let need = Need {
             tenant: request.batch.tenant.clone(),

@@ -7,26 +7,37 @@
 //!
 //! Slow commits show a busy machine, where larger batches leave more time for everything else. A single node does not
 //! wait: a lone request would only be slower.
+//!
+//! While a tenant's window is full on some node, no more of its spans come before a commit. Waiting for them would delay
+//! all tenants and leave the disks idle, so the wait is the shortest then.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ractor::ActorRef;
 use tokio::time::Instant;
 
 use super::WriterMessage;
-use crate::limits::{BATCH_DELAY_COMMITS, BATCH_DELAY_MAX_MS, BATCH_DELAY_MIN_MS};
+use crate::limits::{BATCH_DELAY_COMMITS, BATCH_DELAY_MAX_MS, BATCH_DELAY_MIN_MS, BATCH_HURRY_MS};
 
 /// How long the first record of a batch waits at present. Entry nodes collect spans for a primary for the same time.
 #[derive(Debug)]
-pub(crate) struct BatchDelay(AtomicU64);
+pub(crate) struct BatchDelay {
+    micros: AtomicU64,
+    /// Until then it is the shortest.
+    hurried_until: Mutex<Instant>,
+}
 
 const LEAST: Duration = Duration::from_millis(BATCH_DELAY_MIN_MS);
 const MOST: Duration = Duration::from_millis(BATCH_DELAY_MAX_MS);
 
 impl Default for BatchDelay {
     fn default() -> Self {
-        let time = Self(AtomicU64::new(0));
+        let time = Self {
+            micros: AtomicU64::new(0),
+            hurried_until: Mutex::new(Instant::now()),
+        };
         time.set(LEAST);
         time
     }
@@ -34,19 +45,36 @@ impl Default for BatchDelay {
 
 impl BatchDelay {
     pub(crate) fn get(&self) -> Duration {
-        Duration::from_micros(self.0.load(Ordering::Relaxed))
+        match Instant::now() < *self.hurried_until() {
+            true => LEAST,
+            false => self.usual(),
+        }
+    }
+
+    /// Notes that requests wait for a window, on this node or on one that forwards spans.
+    pub(crate) fn hurry(&self) {
+        *self.hurried_until() = Instant::now() + Duration::from_millis(BATCH_HURRY_MS);
+    }
+
+    fn hurried_until(&self) -> MutexGuard<'_, Instant> {
+        let until = self.hurried_until.lock();
+        until.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn usual(&self) -> Duration {
+        Duration::from_micros(self.micros.load(Ordering::Relaxed))
     }
 
     fn set(&self, time: Duration) {
         // At most BATCH_DELAY_MAX_MS.
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-        self.0.store(micros, Ordering::Relaxed);
+        self.micros.store(micros, Ordering::Relaxed);
     }
 
     /// Adapts to the duration of a commit: a moving average with a weight of one eighth.
     fn follow(&self, took: Duration) {
         let wanted = (took * BATCH_DELAY_COMMITS).clamp(LEAST, MOST);
-        self.set((self.get() * 7 + wanted) / 8);
+        self.set((self.usual() * 7 + wanted) / 8);
     }
 }
 

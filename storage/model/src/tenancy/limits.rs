@@ -209,6 +209,12 @@ impl EffectiveLimits {
         })
     }
 
+    /// The weight of the tenant; at least 1.
+    #[must_use]
+    pub fn weight(&self) -> u64 {
+        self.value(Limit::Weight).unwrap_or(1).max(1)
+    }
+
     /// Whether the size of traces is limited.
     #[must_use]
     pub fn limits_traces(&self) -> bool {

@@ -1,0 +1,230 @@
+//! Keeps the burst of one tenant from delaying the others, with or without limits.
+//!
+//! Processors, journals and links serve requests in the order of their arrival, so a request waits for all that are in
+//! flight. While several tenants send, each has a **window** of bytes in flight, by its weight; its other requests wait
+//! here, or are refused once they hold too much memory. A tenant that sends alone has no window.
+//!
+//! The load of a tenant is counted at the primaries. Traces spread evenly over these, so each node sees the proportions of
+//! the whole cluster, wherever clients send.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use spandrel_model::ids::TenantId;
+use spandrel_model::tenancy::{Recent, TenantLimits};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use crate::limits::{
+    ABOVE_FAIR_PERCENT, ACTIVE_SPANS_PER_SECOND, BACKLOG_CREDIT_SHARE, WINDOW_CREDIT_SHARE,
+    WINDOW_WAIT_MS,
+};
+
+pub struct FairShares {
+    begun: Instant,
+    window_bytes: u32,
+    most_waiting_bytes: u64,
+    /// Bytes of the requests of all tenants that wait for their windows.
+    waiting_bytes: AtomicU64,
+    /// The tenants that have sent lately.
+    tenants: Mutex<HashMap<TenantId, Load>>,
+}
+
+struct Load {
+    spans: Recent,
+    is_above_share: bool,
+    window: Arc<Semaphore>,
+    waiting_bytes: Arc<AtomicU64>,
+}
+
+/// The part of a window that a request holds until it is answered.
+pub struct InFlight {
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl FairShares {
+    /// For a node with so many bytes of credit.
+    pub fn new(credit_bytes: u64) -> Self {
+        Self {
+            begun: Instant::now(),
+            window_bytes: u32::try_from(credit_bytes / WINDOW_CREDIT_SHARE).unwrap_or(u32::MAX),
+            most_waiting_bytes: credit_bytes / BACKLOG_CREDIT_SHARE,
+            waiting_bytes: AtomicU64::new(0),
+            tenants: Mutex::default(),
+        }
+    }
+
+    /// Waits until a request fits the window of its tenant. `None` if too many wait, or the wait was too long.
+    pub async fn enter(&self, tenant: &TenantId, weight: u64, bytes: u64) -> Option<InFlight> {
+        let (window, waiting_bytes) = {
+            let mut tenants = self.tenants();
+            if tenants.keys().all(|other| other == tenant) {
+                return Some(InFlight { _permit: None });
+            }
+            let load = self.load(&mut tenants, tenant);
+            if self.has_no_room(load) {
+                return None;
+            }
+            (Arc::clone(&load.window), Arc::clone(&load.waiting_bytes))
+        };
+        // Two requests of any size fit: one is scanned while the other one is written.
+        let cost = u32::try_from(bytes / weight).unwrap_or(u32::MAX);
+        let cost = cost.min(self.window_bytes / 2);
+        if let Ok(permit) = Arc::clone(&window).try_acquire_many_owned(cost) {
+            return Some(InFlight {
+                _permit: Some(permit),
+            });
+        }
+        let permit = window.acquire_many_owned(cost);
+        let _waiting = [&self.waiting_bytes, &*waiting_bytes].map(|sum| Counted::new(sum, bytes));
+        let permit = tokio::time::timeout(Duration::from_millis(WINDOW_WAIT_MS), permit).await;
+        Some(InFlight {
+            _permit: Some(permit.ok()?.ok()?),
+        })
+    }
+
+    /// Whether the next request of a tenant must be refused unread: too many of its requests wait, or it has more than its
+    /// fair share of a node that `is_full`.
+    pub fn refuses(&self, tenant: &TenantId, is_full: impl FnOnce() -> bool) -> bool {
+        let tenants = self.tenants();
+        let load = tenants.get(tenant);
+        load.is_some_and(|load| self.has_no_room(load) || load.is_above_share && is_full())
+    }
+
+    /// Whether any request waits for its window.
+    pub fn has_backlog(&self) -> bool {
+        self.waiting_bytes.load(Ordering::Relaxed) > 0
+    }
+
+    /// Counts spans for shards that this node leads.
+    #[allow(clippy::cast_precision_loss)] // rates
+    pub fn count(&self, tenant: &TenantId, spans: usize) {
+        let mut tenants = self.tenants();
+        let load = self.load(&mut tenants, tenant);
+        load.spans.add(spans as f64, self.begun.elapsed());
+    }
+
+    /// Compares the tenants with each other, and forgets those that have stopped sending.
+    #[allow(clippy::cast_precision_loss)] // weights are small
+    pub fn compare(&self, limits: &TenantLimits) {
+        let mut tenants = self.tenants();
+        let now = self.begun.elapsed();
+        tenants.retain(|_, load| {
+            let has_requests = Arc::strong_count(&load.window) > 1;
+            has_requests || load.spans.per_second(now) >= ACTIVE_SPANS_PER_SECOND
+        });
+        let weight = |tenant: &TenantId| limits.of(tenant).weight() as f64;
+        let weights: f64 = tenants.keys().map(weight).sum();
+        let all: f64 = tenants.values().map(|one| one.spans.per_second(now)).sum();
+        for (tenant, load) in tenants.iter_mut() {
+            let fair = all * weight(tenant) / weights;
+            load.is_above_share = load.spans.per_second(now) > fair * ABOVE_FAIR_PERCENT / 100.0;
+        }
+    }
+
+    /// A tenant may have as many bytes waiting as are still free, so that there is always room for one that has none.
+    fn has_no_room(&self, load: &Load) -> bool {
+        let all = self.waiting_bytes.load(Ordering::Relaxed);
+        load.waiting_bytes.load(Ordering::Relaxed) > self.most_waiting_bytes.saturating_sub(all)
+    }
+
+    fn load<'a>(
+        &self,
+        tenants: &'a mut HashMap<TenantId, Load>,
+        tenant: &TenantId,
+    ) -> &'a mut Load {
+        tenants.entry(tenant.clone()).or_insert_with(|| Load {
+            spans: Recent::default(),
+            is_above_share: false,
+            window: Arc::new(Semaphore::new(self.window_bytes as usize)),
+            waiting_bytes: Arc::default(),
+        })
+    }
+
+    fn tenants(&self) -> MutexGuard<'_, HashMap<TenantId, Load>> {
+        self.tenants.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Bytes that are part of a sum until this is dropped: a client may cancel a request while it waits.
+struct Counted<'a> {
+    sum: &'a AtomicU64,
+    bytes: u64,
+}
+
+impl<'a> Counted<'a> {
+    fn new(sum: &'a AtomicU64, bytes: u64) -> Self {
+        sum.fetch_add(bytes, Ordering::Relaxed);
+        Self { sum, bytes }
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.sum.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WINDOW: u64 = 1_000;
+
+    fn start() -> (FairShares, [TenantId; 2]) {
+        let shares = FairShares::new(WINDOW * WINDOW_CREDIT_SHARE);
+        (shares, ["shop", "team"].map(|name| name.parse().unwrap()))
+    }
+
+    /// The requests that can be in flight at once; 100 at most.
+    async fn fill(
+        shares: &FairShares,
+        tenant: &TenantId,
+        weight: u64,
+        bytes: u64,
+    ) -> Vec<InFlight> {
+        let mut held = Vec::new();
+        while held.len() < 100
+            && let Some(one) = shares.enter(tenant, weight, bytes).await
+        {
+            held.push(one);
+        }
+        held
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_has_a_window_only_while_another_one_sends() {
+        let (shares, [shop, team]) = start();
+        shares.count(&shop, 1_000);
+        assert_eq!(fill(&shares, &shop, 1, 100).await.len(), 100);
+        shares.count(&team, 10);
+        assert_eq!(fill(&shares, &shop, 1, 100).await.len(), 10);
+        assert_eq!(fill(&shares, &shop, 4, 100).await.len(), 40);
+        assert_eq!(fill(&shares, &shop, 1, 5 * WINDOW).await.len(), 2);
+        tokio::time::advance(Duration::from_secs(120)).await;
+        shares.compare(&TenantLimits::default());
+        assert_eq!(fill(&shares, &shop, 1, 100).await.len(), 100);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_tenant_with_a_backlog_or_the_most_load_is_refused() {
+        let (shares, [shop, team]) = start();
+        shares.count(&shop, 1_000);
+        shares.count(&team, 10);
+        shares.compare(&TenantLimits::default());
+        let refused = |is_full| [&shop, &team].map(|tenant| shares.refuses(tenant, || is_full));
+        assert_eq!((refused(false), refused(true)), ([false; 2], [true, false]));
+        let _held = fill(&shares, &shop, 1, WINDOW).await;
+        tokio::select! {
+            biased;
+            _ = shares.enter(&shop, 1, shares.most_waiting_bytes) => panic!("the window is full"),
+            other = shares.enter(&team, 1, 100) => assert!(other.is_some()),
+        }
+        assert_eq!(refused(false), [false; 2], "the request was cancelled");
+        let waiting = shares.enter(&shop, 1, shares.most_waiting_bytes);
+        let (late, meanwhile) = tokio::join!(waiting, async { refused(false) });
+        assert_eq!((late.is_none(), meanwhile), (true, [true, false]));
+    }
+}
