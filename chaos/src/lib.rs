@@ -8,7 +8,7 @@
 //! [`examination`] queries every node. A node may have a disk ([`small_disk`]) and a clock ([`shift_file`]) of its own.
 //!
 //! The program of this crate (`main.rs`) strikes a cluster under load with one fault after the other; [`attempts`] is
-//! the history of its clients.
+//! the history of its clients. It also measures how well [`tenants`] are kept apart.
 //!
 //! **API boundary.** Tests know the API, the metrics and the names of files, and never look inside a node.
 //!
@@ -34,4 +34,5 @@ pub mod oracle;
 pub mod ports;
 pub mod shift_file;
 pub mod small_disk;
+pub mod tenants;
 pub mod workload;

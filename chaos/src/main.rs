@@ -10,10 +10,10 @@ use clap::Parser;
 use runner::cli::{Cli, Command};
 
 fn main() -> ExitCode {
-    let Command::Run(arguments) = Cli::parse().command;
+    let command = Cli::parse().command;
     let done = tokio::runtime::Runtime::new()
         .map_err(anyhow::Error::from)
-        .and_then(|runtime| runtime.block_on(runner::run(&arguments)));
+        .and_then(|runtime| runtime.block_on(run(command)));
     match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -22,4 +22,14 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Returns whether all promises were kept.
+async fn run(command: Command) -> anyhow::Result<bool> {
+    match command {
+        Command::Run(arguments) => return runner::run(&arguments).await,
+        Command::Neighbours(scenario) => println!("{:#.1?}", scenario.run().await?),
+        Command::ManyTenants(scenario) => println!("{:#.1?}", scenario.run().await?),
+    }
+    Ok(true)
 }

@@ -474,7 +474,7 @@ impl NodeProcess {
     /// # Errors
     /// When the node is not reached.
     pub async fn client(&self) -> anyhow::Result<Client> {
-        connect(self.ports.http).await
+        connect(self.ports.http, None).await
     }
 
     /// A client that exports.
@@ -482,7 +482,7 @@ impl NodeProcess {
     /// # Errors
     /// When the node is not reached.
     pub async fn exporter(&self) -> anyhow::Result<Client> {
-        connect(self.ports.otlp_grpc).await
+        connect(self.ports.otlp_grpc, None).await
     }
 
     fn log_path(&self) -> PathBuf {
@@ -512,11 +512,11 @@ impl Drop for NodeProcess {
     }
 }
 
-async fn connect(addr: SocketAddr) -> anyhow::Result<Client> {
+pub(crate) async fn connect(addr: SocketAddr, tenant: Option<&str>) -> anyhow::Result<Client> {
     let options = ClientOptions {
         addr: addr.to_string(),
+        tenant: tenant.map(str::to_owned),
         timeout_ms: CALL_TIMEOUT_MS,
-        ..ClientOptions::default()
     };
     Ok(Client::connect(options).await?)
 }

@@ -21,5 +21,6 @@ mod pressure;
 mod search_conditions;
 mod second_process;
 mod tempo;
+mod tenants;
 mod torn_frame;
 mod turn;

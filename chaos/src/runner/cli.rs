@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::ensure;
 use clap::{Args, Parser, Subcommand};
+use spandrel_chaos::tenants::{Many, Neighbours};
 
 use super::nemesis::{Nemeses, Nemesis, parse_nemeses};
 
@@ -24,6 +25,10 @@ pub(crate) enum Command {
     /// The program under test is `spandrel` beside this program (cargo build -p spandrel makes it), or what
     /// SPANDREL_BIN names. SPANDREL_CHAOS_KEEP=1 keeps the directories of the nodes.
     Run(RunArgs),
+    /// Measure the exports of a tenant, alone and beside one that sends too much
+    Neighbours(Neighbours),
+    /// Measure a node with 10,000 tenants
+    ManyTenants(Many),
 }
 
 /// `spandrel-chaos run`.
@@ -92,7 +97,10 @@ mod tests {
         let all = ["spandrel-chaos", "run"].iter().chain(arguments);
         let Command::Run(arguments) = Cli::try_parse_from(all)
             .map_err(|error| error.to_string())?
-            .command;
+            .command
+        else {
+            unreachable!()
+        };
         let checked = arguments.check();
         checked.map_err(|error| error.to_string())?;
         Ok(arguments)
