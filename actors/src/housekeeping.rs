@@ -1,7 +1,6 @@
-//! The housekeeper. Once a second it checks memory pressure, disk space and the limits of tenants, prepares journal slices,
-//! trims the journal and removes expired data.
+//! The housekeeper. Once a second it checks memory pressure, disk space and the limits of tenants, prepares journal slices
+//! and trims the journal.
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -10,20 +9,18 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_cluster::placement::has_enough_without;
 use spandrel_model::ids::UnixNanos;
 use spandrel_raft::ClusterState;
-use spandrel_runtime::limits::PAGE_MAX_AGE_MS;
-use spandrel_runtime::{AssemblerMessage, DiskRoom, Gauges, Shared, Site, Stage};
+use spandrel_runtime::{AssemblerMessage, DiskRoom, Gauges, Shared, Site};
 use tokio::sync::watch;
 
 use crate::limits::{
     DISK_RESERVE_BYTES, DISK_RESERVE_PERCENT, FOLLOWER_RELIEF_PERCENT, HOUSEKEEPING_TICK_MS,
     PRESSURE_EARLY_PERCENT, PRESSURE_RELEASE_PERCENT, PRESSURE_TIGHTEN_PERCENT,
 };
-use crate::membership::{Contact, under_replicated_shards};
+use crate::membership::under_replicated_shards;
 use crate::node::NodeOptions;
-use crate::pruning::Pruned;
 use crate::tenants::{Shares, StorageLimits};
 
-/// Rounds between two trims: a trim checks every slice and every block.
+/// Rounds between two trims: a trim checks every slice.
 const TRIM_EVERY_ROUNDS: u64 = 5;
 const DAY_SECONDS: u64 = 86_400;
 
@@ -36,7 +33,6 @@ pub(crate) struct HousekeeperArguments {
     pub(crate) options: Arc<NodeOptions>,
     pub(crate) shares: Arc<Shares>,
     pub(crate) storage: Arc<StorageLimits>,
-    pub(crate) contact: Contact,
 }
 
 pub(crate) struct HousekeeperState {
@@ -44,7 +40,6 @@ pub(crate) struct HousekeeperState {
     round: u64,
     /// The level of free disk space at the last check.
     room: DiskRoom,
-    pruned: Arc<Pruned>,
 }
 
 pub(crate) struct Round;
@@ -66,7 +61,6 @@ impl Actor for Housekeeper {
             arguments,
             round: 0,
             room: DiskRoom::default(),
-            pruned: Arc::default(),
         })
     }
 
@@ -231,31 +225,10 @@ impl HousekeeperState {
     async fn clean(&mut self) {
         let shared = Arc::clone(&self.arguments.shared);
         let options = Arc::clone(&self.arguments.options);
-        let state = self.arguments.cluster.borrow().clone();
-        let pruned = Arc::clone(&self.pruned);
         let trims = self.round.is_multiple_of(TRIM_EVERY_ROUNDS)
             || shared.env.buggify.triggers(Site::TrimmedNow);
-        // A node that is cut off may not know that a retention is longer again: it deletes nothing.
-        let expires = trims && self.arguments.contact.is_fresh().await;
-        self.arguments
-            .shared
-            .env
-            .block(move || {
-                clean(&shared, &options, trims);
-                if expires {
-                    expire(&shared, &state);
-                }
-                if trims {
-                    let blocks = shared.storage.blocks.buckets().unwrap_or_default();
-                    let stored = &shared.quotas.stored;
-                    stored.update(&shared.storage.blocks, &blocks);
-                    seal_one(&shared, shared.env.now());
-                }
-                if expires && let Err(error) = pruned.prune_one(&shared, &state) {
-                    tracing::error!(%error, "expired tenants not removed from a block");
-                }
-            })
-            .await;
+        let work = move || clean(&shared, &options, trims);
+        self.arguments.shared.env.block(work).await;
     }
 }
 
@@ -282,50 +255,5 @@ fn clean(shared: &Shared, options: &NodeOptions, trims: bool) {
             counter!("spandrel_journal_slices_trimmed_total").increment(trimmed.len() as u64)
         }
         Err(error) => tracing::error!(%error, "journal not trimmed"),
-    }
-}
-
-/// Seals a bucket that will get no more pages: merges its small pages into full ones and stores its filter. One per
-/// call, because all its pages are read and written again.
-fn seal_one(shared: &Shared, now: UnixNanos) {
-    let waited = PAGE_MAX_AGE_MS * UnixNanos::PER_MILLI;
-    // A bucket that is being copied or compared must not change.
-    let busy =
-        [&shared.copying.copying, &shared.copying.comparing].map(|it| it.load(Ordering::Relaxed));
-    let due = shared
-        .storage
-        .blocks
-        .buckets()
-        .unwrap_or_default()
-        .into_iter()
-        .find(|block| {
-            let end = block.bucket.end(shared.storage.bucket_nanos);
-            let is_busy = busy.contains(&u64::from(block.bucket.0));
-            let is_open = !block.sealed && block.unopenable.is_none();
-            is_open && !is_busy && now.since(end) > waited
-        });
-    if let Some(block) = due
-        && let Err(error) =
-            shared.measured(Stage::Seal, || shared.storage.blocks.seal(block.bucket))
-    {
-        tracing::error!(bucket = block.bucket.0, %error, "bucket not sealed");
-    }
-}
-
-/// Removes buckets whose last possible trace is older than every retention: never early, at most one bucket late.
-fn expire(shared: &Shared, state: &ClusterState) {
-    let before = shared.expired_before(state);
-    match shared.storage.blocks.expire(before) {
-        Ok(expired) if expired.is_empty() => return,
-        Ok(expired) => {
-            counter!("spandrel_blocks_expired_total").increment(expired.len() as u64);
-            tracing::info!(buckets = expired.len(), before = before.0, "expired");
-        }
-        Err(error) => tracing::error!(%error, "expired blocks not removed"),
-    }
-    shared.storage.recent.expire(before);
-    shared.storage.values.expire(before);
-    if let Err(error) = shared.storage.index.expire(before) {
-        tracing::error!(%error, "expired index not removed");
     }
 }

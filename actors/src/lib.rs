@@ -9,7 +9,8 @@
 //! | [`membership`] | how a node joins, registers and leaves |
 //! | [`controller`] | the duties of the Raft leader: nodes that are down, voters, failover |
 //! | `tenants` | tokens, access, and the record of changes |
-//! | `housekeeping` | memory pressure, disk reserve, trimming, expiry |
+//! | `housekeeping` | memory pressure, disk reserve, trimming of the journal |
+//! | `sweeper` | sealing and expiry of blocks |
 //!
 //! Invariants:
 //! - Every message carries the credit for its bytes, because the mailboxes are unbounded.
@@ -38,6 +39,7 @@ mod pruning;
 mod query_test;
 mod recovery;
 mod starting;
+mod sweeper;
 mod tenants;
 #[cfg(test)]
 #[path = "../tests/support/mod.rs"]

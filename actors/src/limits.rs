@@ -2,6 +2,8 @@
 
 /// Milliseconds between two rounds of the housekeeper.
 pub const HOUSEKEEPING_TICK_MS: u64 = 1_000;
+/// Milliseconds between two rounds of the sweeper: each checks every block.
+pub const SWEEP_MS: u64 = 5_000;
 /// Use of the credit pool, in percent, from which traces are decided early.
 pub const PRESSURE_EARLY_PERCENT: u64 = 80;
 /// Use of the credit pool, in percent, from which the sampling of healthy traces is tightened.

@@ -11,9 +11,10 @@ use spandrel_shards::{Recovered, ShardParts, Shards};
 
 use crate::controller::Controller;
 use crate::housekeeping::{Housekeeper, HousekeeperArguments};
-use crate::membership::{Contact, Member};
+use crate::membership::Member;
 use crate::node::{Node, NodeOptions};
 use crate::recovery::Recovery;
+use crate::sweeper::Sweeper;
 use crate::tenants::{Callers, Changes, Peers, Shares, StorageLimits, TenantsServer};
 
 /// Supervises the actors of a node. A failed actor stops the process, and the next start rebuilds it from durable data.
@@ -137,9 +138,10 @@ pub(crate) async fn start_actors(
         options: Arc::clone(&options),
         shares,
         storage: Arc::new(storage),
-        contact: Contact::new(member.settings.clone()),
     };
     Actor::spawn_linked(None, Housekeeper, arguments, cell()).await?;
+    let sweeper = Sweeper::new(Arc::clone(&shared), member.settings.clone());
+    Actor::spawn_linked(None, sweeper, (), cell()).await?;
     shards.start_clock();
     disk_hang::start_watching(&shared, &member.link);
     let node = Node {

@@ -1,0 +1,117 @@
+//! The sweeper seals the blocks of past hours and removes expired data. It reads and writes whole files, so it is an actor
+//! of its own: the housekeeper must watch the memory meanwhile.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use metrics::counter;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use spandrel_model::ids::UnixNanos;
+use spandrel_raft::{ClusterState, Settings};
+use spandrel_runtime::limits::PAGE_MAX_AGE_MS;
+use spandrel_runtime::{Shared, Stage};
+
+use crate::housekeeping::Round;
+use crate::limits::SWEEP_MS;
+use crate::membership::Contact;
+use crate::pruning::Pruned;
+
+pub(crate) struct Sweeper {
+    shared: Arc<Shared>,
+    settings: Settings,
+    contact: Contact,
+    pruned: Arc<Pruned>,
+}
+
+impl Sweeper {
+    pub(crate) fn new(shared: Arc<Shared>, settings: Settings) -> Self {
+        Self {
+            shared,
+            contact: Contact::new(settings.clone()),
+            settings,
+            pruned: Arc::default(),
+        }
+    }
+}
+
+impl Actor for Sweeper {
+    type Msg = Round;
+    type State = ();
+    type Arguments = ();
+
+    async fn pre_start(&self, myself: ActorRef<Round>, (): ()) -> Result<(), ActorProcessingErr> {
+        myself.send_after(Duration::from_millis(SWEEP_MS), || Round);
+        Ok(())
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<Round>,
+        _: Round,
+        (): &mut (),
+    ) -> Result<(), ActorProcessingErr> {
+        // A node that is cut off may not know that a retention is longer again: it deletes nothing.
+        let state = self.contact.is_fresh().await.then(|| self.settings.state());
+        let (shared, pruned) = (Arc::clone(&self.shared), Arc::clone(&self.pruned));
+        let sweep = move || {
+            if let Some(state) = state {
+                expire(&shared, &state);
+                if let Err(error) = pruned.prune_one(&shared, &state) {
+                    tracing::error!(%error, "expired tenants not removed from a block");
+                }
+            }
+            seal_one(&shared, shared.env.now());
+            let blocks = shared.storage.blocks.buckets().unwrap_or_default();
+            shared.quotas.stored.update(&shared.storage.blocks, &blocks);
+        };
+        self.shared.env.block(sweep).await;
+        myself.send_after(Duration::from_millis(SWEEP_MS), || Round);
+        Ok(())
+    }
+}
+
+/// Seals a bucket that will get no more pages: merges its small pages into full ones and stores its filter. One per
+/// call, because all its pages are read and written again.
+fn seal_one(shared: &Shared, now: UnixNanos) {
+    let waited = PAGE_MAX_AGE_MS * UnixNanos::PER_MILLI;
+    // A bucket that is being copied or compared must not change.
+    let busy =
+        [&shared.copying.copying, &shared.copying.comparing].map(|it| it.load(Ordering::Relaxed));
+    let due = shared
+        .storage
+        .blocks
+        .buckets()
+        .unwrap_or_default()
+        .into_iter()
+        .find(|block| {
+            let end = block.bucket.end(shared.storage.bucket_nanos);
+            let is_busy = busy.contains(&u64::from(block.bucket.0));
+            let is_open = !block.sealed && block.unopenable.is_none();
+            is_open && !is_busy && now.since(end) > waited
+        });
+    if let Some(block) = due
+        && let Err(error) =
+            shared.measured(Stage::Seal, || shared.storage.blocks.seal(block.bucket))
+    {
+        tracing::error!(bucket = block.bucket.0, %error, "bucket not sealed");
+    }
+}
+
+/// Removes buckets whose last possible trace is older than every retention: never early, at most one bucket late.
+fn expire(shared: &Shared, state: &ClusterState) {
+    let before = shared.expired_before(state);
+    match shared.storage.blocks.expire(before) {
+        Ok(expired) if expired.is_empty() => return,
+        Ok(expired) => {
+            counter!("spandrel_blocks_expired_total").increment(expired.len() as u64);
+            tracing::info!(buckets = expired.len(), before = before.0, "expired");
+        }
+        Err(error) => tracing::error!(%error, "expired blocks not removed"),
+    }
+    shared.storage.recent.expire(before);
+    shared.storage.values.expire(before);
+    if let Err(error) = shared.storage.index.expire(before) {
+        tracing::error!(%error, "expired index not removed");
+    }
+}
