@@ -39,6 +39,7 @@ async fn a_tenants_retention_hides_at_once_and_deletes_after_an_hour() {
     let shorten = async || {
         let set = tenants.set_limits(&author, &shop, &shorter, &[]);
         set.await.unwrap();
+        assert!(!finds(&node, &shop, 1).await, "hidden at once");
         pass(30).await;
     };
     let inherit = async || {

@@ -1,26 +1,24 @@
 //! The attribute rules in force: applies them to requests, and to searches for hashed values.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::{RuleEngine, RulesFile, TenantKey};
 use spandrel_model::search::SearchFilter;
 use spandrel_raft::ClusterState;
-use spandrel_raft::state::Tenancy;
+
+use crate::Derived;
 
 /// Kind and name of the document with the rules that an attribute policy cannot say.
 pub const RULES: (&str, &str) = ("rules", "rules");
 
 #[derive(Default)]
 pub struct RulesInForce {
-    compiled: Mutex<Arc<Compiled>>,
+    compiled: Derived<Compiled>,
 }
 
-/// The rules, and the settings that they were made from.
 #[derive(Default)]
 struct Compiled {
-    source: Arc<Tenancy>,
-    attributes_version: u32,
     /// The rules of the document.
     engine: RuleEngine,
     /// All rules, with those of the attribute policy, which the scan applies.
@@ -38,22 +36,16 @@ pub fn rules_document(state: &ClusterState) -> Option<RulesFile> {
 
 impl RulesInForce {
     fn compiled(&self, state: &ClusterState) -> Arc<Compiled> {
-        let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_same = compiled.attributes_version == state.attributes.version
-            && Arc::ptr_eq(&compiled.source, &state.tenancy);
-        if !is_same {
+        self.compiled.get(state, |state| {
             let document = rules_document(state).unwrap_or_default();
             let mut all = document.clone();
             let policy = RulesFile::from_policy(&state.attributes.rules);
             all.rules.extend(policy.rules);
-            *compiled = Arc::new(Compiled {
-                source: Arc::clone(&state.tenancy),
-                attributes_version: state.attributes.version,
+            Compiled {
                 engine: RuleEngine::new(document),
                 all,
-            });
-        }
-        Arc::clone(&compiled)
+            }
+        })
     }
 
     /// The request as the rules for a tenant leave it; `None` if there are none. A malformed request stays as it is: the

@@ -9,9 +9,9 @@ use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::TenantId;
 use spandrel_model::tenancy::{Recent, SamplingGoal, SamplingGoals, goal_of};
 use spandrel_raft::ClusterState;
-use spandrel_raft::state::Tenancy;
 use tokio::time::Instant;
 
+use crate::Derived;
 use crate::limits::{MAX_STEERED_NAME_BYTES, MAX_STEERED_SERVICES, SAMPLER_SILENT_MS};
 
 /// Kind of the documents with sampling goals, one for each tenant.
@@ -34,7 +34,7 @@ pub struct SampledService {
 
 pub struct Samplers {
     begun: Instant,
-    goals: Mutex<(Arc<Tenancy>, Arc<SamplingGoals>)>,
+    goals: Derived<SamplingGoals>,
     services: Mutex<HashMap<ServiceKey, Service>>,
 }
 
@@ -67,7 +67,7 @@ impl Default for Samplers {
     fn default() -> Self {
         Self {
             begun: Instant::now(),
-            goals: Mutex::default(),
+            goals: Derived::default(),
             services: Mutex::default(),
         }
     }
@@ -76,16 +76,14 @@ impl Default for Samplers {
 impl Samplers {
     /// The goals in force by these settings.
     pub fn goals(&self, state: &ClusterState) -> Arc<SamplingGoals> {
-        let mut compiled = self.goals.lock().unwrap_or_else(PoisonError::into_inner);
-        if !Arc::ptr_eq(&compiled.0, &state.tenancy) {
+        self.goals.get(state, |state| {
             let documents = state.tenancy.of_kind(SAMPLING);
             let goals = documents.filter_map(|(tenant, document)| {
                 let goals = serde_json::from_str(&document.text).ok()?;
                 Some((tenant.parse().ok()?, goals))
             });
-            *compiled = (Arc::clone(&state.tenancy), Arc::new(goals.collect()));
-        }
-        Arc::clone(&compiled.1)
+            goals.collect()
+        })
     }
 
     fn services(&self) -> MutexGuard<'_, HashMap<ServiceKey, Service>> {

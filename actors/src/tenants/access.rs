@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,7 +15,7 @@ use spandrel_model::tenancy::{
 };
 use spandrel_raft::state::Tenancy;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
-use spandrel_runtime::{Shared, wire};
+use spandrel_runtime::{Derived, Shared, wire};
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
@@ -41,14 +41,7 @@ pub(crate) struct AccessPort {
     callers: Arc<Callers>,
     /// The hash of a token that is valid on this node only.
     local_token: String,
-    compiled: Mutex<Compiled>,
-}
-
-/// The rules, and the settings that they were made from.
-#[derive(Default)]
-struct Compiled {
-    source: Arc<Tenancy>,
-    rules: Arc<AccessRules>,
+    rules: Derived<AccessRules>,
 }
 
 impl AccessPort {
@@ -67,7 +60,7 @@ impl AccessPort {
             contact,
             callers,
             local_token: digest(local_token),
-            compiled: Mutex::default(),
+            rules: Derived::default(),
         }
     }
 
@@ -76,15 +69,8 @@ impl AccessPort {
     }
 
     fn rules(&self) -> Arc<AccessRules> {
-        let source = self.tenancy();
-        let mut compiled = self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
-        if !Arc::ptr_eq(&compiled.source, &source) {
-            *compiled = Compiled {
-                rules: Arc::new(compile(&source)),
-                source,
-            };
-        }
-        Arc::clone(&compiled.rules)
+        let state = self.changes.member.settings.state();
+        self.rules.get(&state, |state| compile(&state.tenancy))
     }
 
     /// The callers of all nodes, and the nodes that did not answer.
@@ -99,7 +85,7 @@ impl AccessPort {
         (others.chain([own]).collect(), silent)
     }
 
-    /// Decides about a request of a browser. Like an invalid token, an invalid session counts as none where none is needed.
+    /// Decides about a request of a browser. A session that has ended counts as none where none is needed.
     fn decide_session(
         &self,
         right: Right,
@@ -253,7 +239,6 @@ impl Access for AccessPort {
     fn log_in(&self, token: &str) -> Result<String, PortError> {
         let (now, hash) = (self.changes.env.now(), digest(token));
         let rules = self.rules();
-        // Read as a request from another machine, so that the token counts in every mode.
         let known = rules.decide(Right::Read, false, Some(&hash), now);
         let known = known.map_err(|refusal| refuse(&refusal, Right::Read))?;
         let known = known.ok_or_else(|| refuse(&Refusal::UnknownToken, Right::Read))?;

@@ -154,7 +154,12 @@ impl TenantsPort {
                 changes: changes.collect(),
             },
         };
-        self.changes.propose(author, edit).await.map(drop)
+        self.changes.propose(author, edit).await?;
+        // Before the answer: the author's next query must see the new retention.
+        self.shared
+            .quotas
+            .limits(&self.changes.member.settings.state());
+        Ok(())
     }
 }
 

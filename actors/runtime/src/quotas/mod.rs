@@ -19,7 +19,6 @@ use spandrel_model::tenancy::{
     Demand, EffectiveLimits, KeptFrom, Limit, OwnLimits, Share, TenantLimits,
 };
 use spandrel_raft::ClusterState;
-use spandrel_raft::state::Tenancy;
 use spandrel_raft::state::tenancy::Document;
 use tokio::time::Instant;
 
@@ -29,6 +28,7 @@ pub use retentions::Retentions;
 pub use stored::{HourBytes, StoredBytes};
 use tenant_use::TenantUse;
 
+use crate::Derived;
 use crate::limits::{
     IDLE_TENANT_SECONDS, MAX_LABELLED_TENANTS, MAX_LIMIT_WAIT_MS, MAX_SHARED_LIMITS,
     MIN_LIMIT_WAIT_MS,
@@ -70,7 +70,7 @@ pub struct UseView {
 
 pub struct Quotas {
     begun: Instant,
-    compiled: Mutex<Compiled>,
+    compiled: Derived<Compiled>,
     table: Mutex<Table>,
     pub full_traces: FullTraces,
     pub stored: StoredBytes,
@@ -79,27 +79,25 @@ pub struct Quotas {
 /// The limits, and the settings that they were made from.
 #[derive(Default)]
 struct Compiled {
-    source: Arc<Tenancy>,
-    retention_seconds: u64,
+    source: ClusterState,
     limits: Arc<TenantLimits>,
     /// The first hours of tenants that have used up their storage.
     kept_from: Arc<BTreeMap<TenantId, KeptFrom>>,
     /// The retentions for deletions, and until when they hold.
-    retentions: Option<(Retentions, UnixNanos)>,
+    retentions: Mutex<Option<(Retentions, UnixNanos)>>,
 }
 
 impl Compiled {
-    fn update(&mut self, state: &ClusterState) {
-        let is_same = self.retention_seconds == state.retention_seconds
-            && Arc::ptr_eq(&self.source, &state.tenancy);
-        if !is_same {
-            *self = Self {
-                source: Arc::clone(&state.tenancy),
+    fn of(state: &ClusterState) -> Self {
+        Self {
+            source: ClusterState {
+                tenancy: Arc::clone(&state.tenancy),
                 retention_seconds: state.retention_seconds,
-                limits: Arc::new(compile(state, |document| &document.text)),
-                kept_from: Arc::new(kept_from(state)),
-                retentions: None,
-            };
+                ..ClusterState::default()
+            },
+            limits: Arc::new(compile(state, |document| &document.text)),
+            kept_from: Arc::new(kept_from(state)),
+            retentions: Mutex::default(),
         }
     }
 }
@@ -115,7 +113,7 @@ impl Default for Quotas {
     fn default() -> Self {
         Self {
             begun: Instant::now(),
-            compiled: Mutex::default(),
+            compiled: Derived::default(),
             table: Mutex::default(),
             full_traces: FullTraces::default(),
             stored: StoredBytes::default(),
@@ -124,40 +122,38 @@ impl Default for Quotas {
 }
 
 impl Quotas {
-    fn compiled(&self) -> MutexGuard<'_, Compiled> {
-        self.compiled.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The limits in force by these settings.
     pub fn limits(&self, state: &ClusterState) -> Arc<TenantLimits> {
-        let mut compiled = self.compiled();
-        compiled.update(state);
-        Arc::clone(&compiled.limits)
+        Arc::clone(&self.compiled.get(state, Compiled::of).limits)
     }
 
-    /// The limits that were asked for last: at most a second older than the settings.
+    /// The limits by the newest settings that [`Self::limits`] was called with. The keeper calls it at each change.
     pub fn last_limits(&self) -> Arc<TenantLimits> {
-        Arc::clone(&self.compiled().limits)
+        Arc::clone(&self.compiled.last().limits)
     }
 
     /// The first hour that a tenant keeps because of its limit on stored bytes. As old as [`Self::last_limits`].
     pub fn kept_from(&self, tenant: &TenantId) -> Bucket {
-        let kept_from = Arc::clone(&self.compiled().kept_from);
+        let kept_from = Arc::clone(&self.compiled.last().kept_from);
         kept_from.get(tenant).map_or(Bucket(0), KeptFrom::visible)
     }
 
     /// How long traces must be stored.
     pub fn retentions(&self, state: &ClusterState, now: UnixNanos) -> Retentions {
-        let mut compiled = self.compiled();
-        compiled.update(state);
-        let known = compiled.retentions.as_ref();
-        if let Some((retentions, _)) = known.filter(|(_, until)| now < *until) {
+        let compiled = self.compiled.get(state, Compiled::of);
+        let known = compiled.retentions.lock();
+        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        if let Some((retentions, _)) = known.as_ref().filter(|(_, until)| now < *until) {
             return retentions.clone();
         }
         let (limits, kept_from) = (&compiled.limits, &compiled.kept_from);
-        let (retentions, until) =
-            Retentions::at(state, Arc::clone(limits), Arc::clone(kept_from), now);
-        compiled.retentions = Some((retentions.clone(), until));
+        let (retentions, until) = Retentions::at(
+            &compiled.source,
+            Arc::clone(limits),
+            Arc::clone(kept_from),
+            now,
+        );
+        *known = Some((retentions.clone(), until));
         retentions
     }
 

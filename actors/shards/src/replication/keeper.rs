@@ -99,6 +99,8 @@ impl Actor for Keeper {
                     // The nodes that applied them have validated them, so this program is older than theirs.
                     tracing::error!(%error, "cannot read the cluster's settings: this node's version may be too old");
                 }
+// Queries hide traces by the new retentions from now on.
+shared.quotas.limits(&state);
                 if epoch != Some(state.epoch) {
                     epoch = Some(state.epoch);
                     let _ = keeper.cast(KeeperMessage::MapChanged);
