@@ -1,12 +1,13 @@
 //! Limits of tenants, on one node and over several.
 
+use spandrel_actors::Node;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::TenantId;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::tenancy::{Author, LimitsFile, Tenants};
 
 use crate::support::members::Cluster;
-use crate::support::{Sent, TestClock, TestNode, pass, span, start};
+use crate::support::{Sent, TestClock, TestNode, environment, options, pass, span, start};
 
 pub(crate) async fn apply(tenants: &dyn Tenants, yaml: &str) {
     let file = LimitsFile::parse(yaml).unwrap();
@@ -157,4 +158,29 @@ async fn a_tenant_learns_why_its_traces_are_dropped() {
     dropped.sort_unstable();
     assert_eq!(dropped, [("few/c", 1), ("noise", 1), ("none", 1)]);
     node.node.stop().await;
+}
+
+/// The retentions were checked after the tenants were created, and not at all in a dry run.
+#[tokio::test(start_paused = true)]
+async fn a_file_with_a_fault_changes_nothing() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());
+    let mut options = options(dir.path(), KEEP_ALL_POLICY);
+    options.seed.shards = 64;
+    let node = Node::start(options, environment(&clock)).await.unwrap();
+    let apply = async |yaml, dry_run| {
+        let (tenants, file) = (node.tenants(), LimitsFile::parse(yaml).unwrap());
+        tenants
+            .apply_limits(&Author::default(), file, dry_run)
+            .await
+    };
+    for dry_run in [true, false] {
+        let refused = apply("tenants: {shop: {}, team: {retention: 900d}}", dry_run).await;
+        assert!(refused.unwrap_err().message.contains("at most 341d"));
+    }
+    assert_eq!(node.admin().tenants().await, [TenantId::default()]);
+    // Tenants and tiers without limits are created too.
+    let applied = apply("{tiers: {gold: {}}, tenants: {shop: {}}}", false).await;
+    assert_eq!(applied.unwrap()[0].setting, "tenant shop (new)");
+    apply("tenants: {shop: {tier: gold}}", false).await.unwrap();
+    node.stop().await;
 }

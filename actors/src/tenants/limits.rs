@@ -39,8 +39,15 @@ impl TenantsPort {
         Arc::clone(&self.changes.member.settings.state().tenancy)
     }
 
-    /// Creates the tenants that a file names and the cluster does not know.
-    async fn create_missing(&self, author: &Author, file: &LimitsFile) -> Result<(), PortError> {
+    /// Refuses limits that do not fit the cluster and the file that they stand in.
+    fn check(&self, own: &OwnLimits, file: &LimitsFile) -> Result<(), PortError> {
+        let state = self.changes.member.settings.state();
+        check_retention(own, state.shards)?;
+        check_tier(own, &state.tenancy, file)
+    }
+
+    /// The tenants that a file names and the cluster does not know, if there is room for them.
+    fn missing(&self, file: &LimitsFile) -> Result<Vec<TenantId>, PortError> {
         let tenants = file.tenants.keys();
         let missing = tenants.filter(|tenant| self.check_known(tenant).is_err());
         let missing: Vec<TenantId> = missing.cloned().collect();
@@ -52,7 +59,11 @@ impl TenantsPort {
             );
             return Err(PortError::invalid("tenants", message));
         }
-        let created = missing.into_iter().map(async |tenant| {
+        Ok(missing)
+    }
+
+    async fn create(&self, author: &Author, tenants: Vec<TenantId>) -> Result<(), PortError> {
+        let created = tenants.into_iter().map(async |tenant| {
             let edit = Edit {
                 setting: "tenant".to_owned(),
                 before: "",
@@ -66,19 +77,6 @@ impl TenantsPort {
         // Proposals at the same time share a write of the log.
         let created = stream::iter(created).buffer_unordered(PROPOSALS_AT_ONCE);
         created.try_collect::<()>().await
-    }
-
-    /// Marks the tenants that a file would create: one of them may be misspelt.
-    fn mark_new(&self, differences: &mut [LimitsChange], file: &LimitsFile) {
-        for tenant in file.tenants.keys() {
-            if self.check_known(tenant).is_err() {
-                let setting = format!("{TENANT} {tenant}");
-                let mut all = differences.iter_mut();
-                if let Some(change) = all.find(|change| change.setting == setting) {
-                    change.setting += " (new)";
-                }
-            }
-        }
     }
 
     fn check_known(&self, tenant: &TenantId) -> Result<(), PortError> {
@@ -120,10 +118,6 @@ impl TenantsPort {
         changed: Vec<(DocumentKey, OwnLimits)>,
     ) -> Result<(), PortError> {
         let tenancy = self.tenancy();
-        let shards = self.changes.member.settings.state().shards;
-        for (_, own) in &changed {
-            check_retention(own, shards)?;
-        }
         let changes = changed.iter().map(|(key, own)| {
             let known = tenancy.documents.get(key);
             DocumentChange {
@@ -133,7 +127,7 @@ impl TenantsPort {
                 text: Some(own.to_json()),
             }
         });
-        let texts = differences(&tenancy, &changed);
+        let texts = differences(&tenancy, &changed, &[]);
         let setting = match &*texts {
             [one] => one.setting.clone(),
             _ => "limits of tenants".to_owned(),
@@ -214,15 +208,24 @@ fn own_limits(tenancy: &Tenancy, key: &DocumentKey) -> OwnLimits {
     })
 }
 
-fn differences(tenancy: &Tenancy, changed: &[(DocumentKey, OwnLimits)]) -> Vec<LimitsChange> {
-    let changes = changed.iter().map(|(key, own)| LimitsChange {
-        setting: format!("{} {}", key.kind, key.name),
-        before: own_limits(tenancy, key).describe(),
-        after: own.describe(),
+/// The `new` tenants, which are sorted, are marked: one of them may be misspelt.
+fn differences(
+    tenancy: &Tenancy,
+    changed: &[(DocumentKey, OwnLimits)],
+    new: &[TenantId],
+) -> Vec<LimitsChange> {
+    let changes = changed.iter().filter_map(|(key, own)| {
+        let found = new.binary_search_by(|tenant| tenant.as_str().cmp(&key.name));
+        let is_new = key.kind == TENANT && found.is_ok();
+        let mark = if is_new { " (new)" } else { "" };
+        let change = LimitsChange {
+            setting: format!("{} {}{mark}", key.kind, key.name),
+            before: own_limits(tenancy, key).describe(),
+            after: own.describe(),
+        };
+        (is_new || change.before != change.after).then_some(change)
     });
-    changes
-        .filter(|change| change.before != change.after)
-        .collect()
+    changes.collect()
 }
 
 /// Refuses a tier that does not exist, which would mean the limits of the tier `default`.
@@ -300,7 +303,7 @@ impl Tenants for TenantsPort {
             let wrong = |message| PortError::invalid(name, message);
             own.unset(name).map_err(wrong)?;
         }
-        check_tier(&own, &tenancy, &LimitsFile::default())?;
+        self.check(&own, &LimitsFile::default())?;
         self.replace(author, vec![(key, own)]).await
     }
 
@@ -311,22 +314,25 @@ impl Tenants for TenantsPort {
         dry_run: bool,
     ) -> Result<Vec<LimitsChange>, PortError> {
         let tenancy = self.tenancy();
-        for own in file.tenants.values() {
-            check_tier(own, &tenancy, &file)?;
+        for own in file.tiers.values().chain(file.tenants.values()) {
+            self.check(own, &file)?;
         }
+        let missing = self.missing(&file)?;
         let tiers = file.tiers.iter();
         let tiers = tiers.map(|(name, own)| (DocumentKey::new(TIER, name), own.clone()));
         let tenants = file.tenants.iter();
         let tenants =
             tenants.map(|(name, own)| (DocumentKey::new(TENANT, name.as_str()), own.clone()));
         let changed: Vec<_> = tiers.chain(tenants).collect();
-        let mut differences = differences(&tenancy, &changed);
-        self.mark_new(&mut differences, &file);
+        let differences = differences(&tenancy, &changed, &missing);
         if dry_run {
             return Ok(differences);
         }
-        self.create_missing(author, &file).await?;
-        let is_changed = |(key, own): &(DocumentKey, OwnLimits)| own_limits(&tenancy, key) != *own;
+        self.create(author, missing).await?;
+        let is_changed = |(key, own): &(DocumentKey, OwnLimits)| {
+            let is_new_tier = key.kind == TIER && !tenancy.documents.contains_key(key);
+            is_new_tier || own_limits(&tenancy, key) != *own
+        };
         let changed: Vec<_> = changed.into_iter().filter(is_changed).collect();
         for some in changed.chunks(LIMITS_PER_COMMAND) {
             self.replace(author, some.to_vec()).await?;
