@@ -43,9 +43,14 @@ pub const MAX_LABELLED_TENANTS: usize = 200;
 pub const BLOCKS_COUNTED_AT_ONCE: usize = 16;
 /// Most services of a limited tenant whose spans are counted, to name the largest in a refusal.
 pub const MAX_COUNTED_SERVICES: usize = 64;
-/// Most pairs of a reason and a service for which the lost spans of a tenant are counted in an hour. Further services count
-/// together.
-pub const MAX_LOSSES_AN_HOUR: usize = 256;
+/// Most such services of all tenants together: 4 MB.
+pub const MAX_ALL_COUNTED_SERVICES: usize = 16_384;
+/// Bytes of a service's name that are kept for these counts, and for those of losses.
+pub const MAX_COUNTED_NAME_BYTES: usize = 128;
+/// Most pairs of a reason and a service for which the lost spans of a tenant are counted.
+pub const MAX_TENANT_LOSSES: usize = 512;
+/// Most such pairs of all tenants together: 8 MB.
+pub const MAX_LOSSES: usize = 32_768;
 /// Milliseconds for which a node may use its share of the limits: three turns of the housekeeper.
 pub const SHARE_LEASE_MS: u64 = 3_000;
 /// Most rate limits in a report or its answer, which must fit a message between nodes. For those that are used the least,

@@ -23,6 +23,7 @@ use spandrel_raft::state::tenancy::Document;
 use tokio::time::Instant;
 
 pub use full_traces::{FullTrace, FullTraces, TraceSize};
+use losses::Losses;
 pub use losses::{Loss, LossReason, NO_POLICY_KEEPS};
 pub use retentions::Retentions;
 pub use stored::{HourBytes, StoredBytes};
@@ -33,6 +34,9 @@ use crate::limits::{
     IDLE_TENANT_SECONDS, MAX_LABELLED_TENANTS, MAX_LIMIT_WAIT_MS, MAX_SHARED_LIMITS,
     MIN_LIMIT_WAIT_MS,
 };
+
+/// The label in metrics of all tenants without one of their own.
+const OTHER_TENANTS: &str = "other";
 
 /// A rate limit of a tenant.
 pub type RateKey = (TenantId, Limit);
@@ -107,6 +111,9 @@ struct Table {
     tenants: HashMap<TenantId, TenantUse>,
     /// Tenants with metrics of their own.
     labelled: HashSet<TenantId>,
+    /// The number of services whose spans are counted.
+    services: usize,
+    losses: Losses,
 }
 
 impl Default for Quotas {
@@ -195,15 +202,19 @@ impl Quotas {
     ) -> Result<(), OverLimit> {
         let now = self.now();
         let mut table = self.table();
+        let mut services = table.services;
         let tenant_use = table.of(&batch.tenant);
         tenant_use.offer(batch.spans.len(), bytes, now);
         if !limits.limits_rate() {
             return Ok(());
         }
-        tenant_use.count_services(batch, now);
-        tenant_use.check(limits, nodes, now)?;
-        tenant_use.lower(batch.spans.len(), bytes);
-        Ok(())
+        tenant_use.count_services(batch, &mut services, now);
+        let checked = tenant_use.check(limits, nodes, now);
+        if checked.is_ok() {
+            tenant_use.lower(batch.spans.len(), bytes);
+        }
+        table.services = services;
+        checked
     }
 
     /// Counts the spans that were stored.
@@ -220,11 +231,11 @@ impl Quotas {
         now: UnixNanos,
     ) {
         let mut table = self.table();
-        let tenant_use = table.of(tenant);
         for (service, spans) in services {
-            tenant_use.metrics.lost(reason).increment(spans);
-            let losses = &mut tenant_use.losses;
-            losses.add(reason.clone(), service.as_ref(), spans, now);
+            table.of(tenant).metrics.lost(reason).increment(spans);
+            table
+                .losses
+                .add(tenant, reason, service.as_ref(), spans, now);
         }
     }
 
@@ -242,10 +253,13 @@ impl Quotas {
         let mut table = self.table();
         table
             .tenants
-            .retain(|_, one| !one.losses.is_empty() || now.saturating_sub(one.last_offer) < idle);
-        for (tenant, one) in &table.tenants {
+            .retain(|_, one| now.saturating_sub(one.last_offer) < idle);
+        let mut services = 0;
+        for (tenant, one) in &mut table.tenants {
             one.report(limits.of(tenant), now);
+            services += one.forget_idle_services(now);
         }
+        table.services = services;
     }
 
     /// The next report to the leader: the limits of which this node is offered the largest parts.
@@ -283,12 +297,12 @@ impl Quotas {
         let now = self.now();
         let mut view = UseView {
             stored_bytes,
+            losses: self.table().losses.of_day(tenant, wall),
             ..UseView::default()
         };
         if let Some(known) = self.table().tenants.get(tenant) {
             view.spans_per_second = known.spans.per_second(now);
             view.bytes_per_second = known.bytes.per_second(now);
-            view.losses = known.losses.of_day(wall);
         }
         view
     }
@@ -303,7 +317,7 @@ impl Table {
             }
             TenantUse::new(match labelled.contains(tenant) {
                 true => tenant.as_str(),
-                false => "other",
+                false => OTHER_TENANTS,
             })
         })
     }

@@ -7,9 +7,12 @@ use metrics::{Counter, counter, gauge};
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::tenancy::{Demand, EffectiveLimits, Level, Limit, RateLimit, Recent, Share};
 
-use super::OverLimit;
-use super::losses::{LossReason, Losses};
-use crate::limits::{MAX_COUNTED_SERVICES, SHARE_LEASE_MS};
+use super::losses::LossReason;
+use super::{OTHER_TENANTS, OverLimit};
+use crate::limits::{
+    ACTIVE_SPANS_PER_SECOND, MAX_ALL_COUNTED_SERVICES, MAX_COUNTED_NAME_BYTES,
+    MAX_COUNTED_SERVICES, SHARE_LEASE_MS,
+};
 
 pub(super) struct TenantUse {
     pub(super) metrics: TenantMetrics,
@@ -21,7 +24,6 @@ pub(super) struct TenantUse {
     usual: (f64, f64),
     levels: HashMap<Limit, Level>,
     services: HashMap<String, Recent>,
-    pub(super) losses: Losses,
 }
 
 /// The counters of a tenant. Kept, because looking them up costs more than counting.
@@ -68,7 +70,6 @@ impl TenantUse {
             usual: (0.0, 0.0),
             levels: HashMap::new(),
             services: HashMap::new(),
-            losses: Losses::default(),
         }
     }
 
@@ -147,7 +148,6 @@ impl TenantUse {
     ) -> Result<(), OverLimit> {
         for limit in Limit::RATES {
             let Some(rate) = limits.rate(limit, nodes) else {
-                self.levels.remove(&limit);
                 continue;
             };
             if let Some(wait) = self.level(limit, rate, now).wait(rate, now) {
@@ -170,21 +170,29 @@ impl TenantUse {
         }
     }
 
-    pub(super) fn count_services(&mut self, batch: &SpanBatch, now: Duration) {
+    /// `all` is the number of services that are counted for all tenants.
+    pub(super) fn count_services(&mut self, batch: &SpanBatch, all: &mut usize, now: Duration) {
         for (name, count) in batch.count_by_service(|_| true) {
+            let name = &name[..name.floor_char_boundary(MAX_COUNTED_NAME_BYTES)];
             let count = count as f64;
             if let Some(recent) = self.services.get_mut(name) {
                 recent.add(count, now);
-            } else if self.services.len() < MAX_COUNTED_SERVICES {
+            } else if self.services.len() < MAX_COUNTED_SERVICES && *all < MAX_ALL_COUNTED_SERVICES
+            {
+                *all += 1;
                 let mut recent = Recent::default();
                 recent.add(count, now);
                 self.services.insert(name.to_owned(), recent);
             }
         }
-        if self.services.len() >= MAX_COUNTED_SERVICES {
-            self.services
-                .retain(|_, recent| recent.per_second(now) >= 0.1);
-        }
+    }
+
+    /// Forgets the services that have sent nothing for about a minute. Returns the number of the others.
+    pub(super) fn forget_idle_services(&mut self, now: Duration) -> usize {
+        self.services
+            .retain(|_, recent| recent.per_second(now) >= ACTIVE_SPANS_PER_SECOND);
+        self.services.shrink_to_fit();
+        self.services.len()
     }
 
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // a percentage
@@ -199,11 +207,16 @@ impl TenantUse {
         ))
     }
 
-    /// Reports which part of the limits is used.
-    pub(super) fn report(&self, limits: &EffectiveLimits, now: Duration) {
-        for (limit, recent) in Limit::RATES.into_iter().zip([self.spans, self.bytes]) {
-            if let Some(whole) = limits.value(limit) {
-                let used = recent.per_second(now) / whole as f64;
+    /// Reports which part of the limits is used; 0 once a limit is lifted.
+    pub(super) fn report(&mut self, limits: &EffectiveLimits, now: Duration) {
+        for limit in Limit::RATES {
+            let used = match limits.value(limit) {
+                Some(whole) => self.offered(limit, now) / whole as f64,
+                None if self.levels.remove(&limit).is_some() => 0.0,
+                None => continue,
+            };
+            // Parts of different limits have no sum.
+            if self.metrics.label != OTHER_TENANTS {
                 gauge!("spandrel_tenant_limit_used_ratio", "tenant" => self.metrics.label.clone(), "limit" => limit.name())
                     .set(used);
             }
