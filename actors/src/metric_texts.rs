@@ -199,6 +199,10 @@ const GAUGES: &[(&str, &str)] = &[
         "Shards with too few replicas on running nodes",
     ),
     (
+        "spandrel_tenant_indexed_values",
+        "Entries of a tenant in this node's index of attribute values, in this hour",
+    ),
+    (
         "spandrel_tenant_limit_used_ratio",
         "Part of a tenant's limit that this node is offered",
     ),
@@ -273,7 +277,7 @@ pub fn describe_metrics() {
     }
     describe_counter!(
         "spandrel_tenant_spans_total",
-        "Spans by tenant: accepted, refused for a limit or a full node, or rejected"
+        "Spans by tenant: accepted, refused for a limit or a full node, rejected, or dropped by the sampling policy"
     );
     describe_counter!("spandrel_traces_decided_total", "Decided traces");
     describe_counter!("spandrel_spans_decided_total", "Spans of decided traces");

@@ -62,8 +62,10 @@ impl Actor for Sweeper {
                 }
             }
             seal_one(&shared, shared.env.now());
-            let blocks = shared.storage.blocks.buckets().unwrap_or_default();
-            shared.quotas.stored.update(&shared.storage.blocks, &blocks);
+            shared
+                .quotas
+                .stored
+                .update(&shared.storage, shared.env.now());
         };
         self.shared.env.block(sweep).await;
         myself.send_after(Duration::from_millis(SWEEP_MS), || Round);

@@ -4,10 +4,14 @@ use spandrel_actors::Node;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::TenantId;
 use spandrel_model::policy::KEEP_ALL_POLICY;
-use spandrel_model::tenancy::{Author, LimitsFile, Tenants};
+use spandrel_model::predicate::Test;
+use spandrel_model::search::SearchFilter;
+use spandrel_model::tenancy::{Author, Limit, LimitsFile, Tenants};
 
 use crate::support::members::Cluster;
-use crate::support::{Sent, TestClock, TestNode, environment, options, pass, span, start};
+use crate::support::{
+    HOUR, Sent, TestClock, TestNode, environment, options, pass, span, start, trace_id,
+};
 
 pub(crate) async fn apply(tenants: &dyn Tenants, yaml: &str) {
     let file = LimitsFile::parse(yaml).unwrap();
@@ -56,6 +60,7 @@ tenants: {shop: {tier: gold, queries: 8}, team: {}}";
         "trace_spans unlimited built-in",
         "trace_bytes unlimited built-in",
         "open_traces unlimited built-in",
+        "index_values unlimited built-in",
         "queries 8 tenant",
         "weight 1 built-in",
         "retention 7d cluster",
@@ -183,4 +188,54 @@ async fn a_file_with_a_fault_changes_nothing() {
     assert_eq!(applied.unwrap()[0].setting, "tenant shop (new)");
     apply("tenants: {shop: {tier: gold}}", false).await.unwrap();
     node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn values_beyond_the_limit_are_not_indexed_and_still_found() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());
+    let mut node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
+    let file = "tenants: {shop: {index_values: 150}, team: {}}";
+    apply(node.node.tenants().as_ref(), file).await;
+    let both: [TenantId; 2] = ["shop", "team"].map(|name| name.parse().unwrap());
+    let order = |trace: u8, id: u8| format!("order-{trace}-{id}");
+    // Each round writes a page with 100 new values for each tenant. Expected are the hundreds in this hour's index.
+    for (trace, expected) in (1..).zip([[1, 1], [2, 2], [2, 3], [2, 4], [1, 1]]) {
+        if trace == 4 {
+            node.node.stop().await;
+            node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
+        } else if trace == 5 {
+            clock.jump(HOUR + HOUR / 2);
+        }
+        for (tenant, hundreds) in both.iter().zip(expected) {
+            let spans = (1..=100).map(|id| Sent {
+                note: order(trace, id).leak(),
+                ..span(trace, id, 0)
+            });
+            node.send(tenant, &spans.collect::<Vec<_>>()).await;
+            pass(15).await;
+            node.flush().await;
+            pass(6).await;
+            let view = node.node.tenants().tenant(tenant).await.unwrap();
+            let shown = view
+                .limits
+                .iter()
+                .find(|one| one.limit == Limit::IndexValues);
+            let indexed = shown.unwrap().now.unwrap();
+            assert_eq!(
+                (indexed / 100.0).floor(),
+                f64::from(hundreds),
+                "{tenant}, trace {trace}"
+            );
+            for earlier in 1..=trace {
+                let filter = SearchFilter {
+                    also: Test::Value(order(earlier, 7)).into(),
+                    ..SearchFilter::default()
+                };
+                let found = node.search(tenant, filter).await;
+                let found: Vec<_> = found.iter().map(|one| one.trace_id).collect();
+                assert_eq!(found, [trace_id(earlier)]);
+            }
+        }
+    }
+    node.node.stop().await;
 }

@@ -56,7 +56,7 @@ fn steps(store: &BlockStore) -> Vec<(u64, Vec<PageHashes>)> {
     let (mut steps, mut after) = (Vec::new(), 0);
     while after < PAGES {
         let hashed = store
-            .attribute_hashes(Bucket(0), after, STEP_SPANS)
+            .attribute_hashes(Bucket(0), after, STEP_SPANS, &|_| u64::MAX)
             .unwrap();
         after = hashed.up_to;
         steps.push((after, hashed.pages));

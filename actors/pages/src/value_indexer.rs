@@ -1,11 +1,13 @@
 //! Adds the attribute values of pages to the value index, newest bucket first, and makes the filters of journal frames
 //! after a start. Search reads the pages and frames that have neither.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use spandrel_model::ids::Bucket;
+use spandrel_model::ids::{Bucket, TenantId};
+use spandrel_model::tenancy::Limit;
 use spandrel_runtime::{Shared, Stage};
-use spandrel_storage::block::BlockInfo;
+use spandrel_storage::block::{BlockError, BlockInfo};
 
 use crate::limits::{FILLED_FRAMES, OLD_VALUE_SPANS, VALUE_STEP_SPANS};
 
@@ -52,7 +54,8 @@ fn index_step(shared: &Shared, block: &BlockInfo) -> Result<Option<u64>, String>
     let (bucket, block_id) = (block.bucket, block.block_id);
     let coverage = values.coverage(bucket, block_id);
     if coverage.up_to < block.last_page {
-        let hashed = blocks.attribute_hashes(bucket, coverage.up_to, VALUE_STEP_SPANS);
+        let room = room(shared, block).map_err(|error| error.to_string())?;
+        let hashed = blocks.attribute_hashes(bucket, coverage.up_to, VALUE_STEP_SPANS, &room);
         let hashed = hashed.map_err(|error| error.to_string())?;
         let added = values.add(bucket, block_id, hashed.up_to, hashed.pages);
         return added
@@ -66,4 +69,19 @@ fn index_step(shared: &Shared, block: &BlockInfo) -> Result<Option<u64>, String>
         finished.map_err(|error| error.to_string())?;
     }
     Ok(None)
+}
+
+/// The entries that each tenant may still add to the index of a block. The index itself says how many it has, so a
+/// restart or a seal counts nothing twice.
+fn room(shared: &Shared, block: &BlockInfo) -> Result<impl Fn(&TenantId) -> u64, BlockError> {
+    let limits = shared.quotas.last_limits();
+    let indexed = match limits.has_any(&[Limit::IndexValues]) {
+        true => shared.storage.indexed_values(block)?,
+        false => BTreeMap::new(),
+    };
+    Ok(move |tenant: &TenantId| {
+        let most = limits.of(tenant).value(Limit::IndexValues);
+        let used = indexed.get(tenant).copied().unwrap_or(0);
+        most.map_or(u64::MAX, |most| most.saturating_sub(used))
+    })
 }

@@ -1,5 +1,6 @@
 //! The stored data of a node, and the state in memory that belongs to it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
@@ -8,7 +9,7 @@ use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::verdict::Verdict;
-use spandrel_storage::block::{BlockError, BlockStore};
+use spandrel_storage::block::{BlockError, BlockInfo, BlockStore};
 use spandrel_storage::index::IndexStore;
 use spandrel_storage::journal::Journal;
 use spandrel_storage::values::ValueIndex;
@@ -79,6 +80,13 @@ impl Storage {
     /// Size of both indexes in bytes.
     pub fn index_bytes(&self) -> u64 {
         self.index.bytes() + self.values.bytes()
+    }
+
+    /// The entries of each tenant in the value index of a block.
+    pub fn indexed_values(&self, block: &BlockInfo) -> Result<BTreeMap<TenantId, u64>, BlockError> {
+        let entries = self.values.entries(block.bucket, block.block_id);
+        let of_page = |page, _| entries.get(&page).copied().unwrap_or(0);
+        self.blocks.sum_by_tenant(block.bucket, &of_page)
     }
 
     /// The buckets before this one have expired by `at`.

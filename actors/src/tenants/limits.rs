@@ -107,6 +107,7 @@ impl TenantsPort {
             sum.bytes_per_second += other.bytes_per_second;
             sum.losses.extend(other.losses);
             sum.stored_bytes += other.stored_bytes;
+            sum.indexed_values = sum.indexed_values.max(other.indexed_values);
         }
         sum.stored_bytes /= copies(&self.changes.member.settings.state());
         (sum, silent)
@@ -259,6 +260,7 @@ impl Tenants for TenantsPort {
             let now = match limit {
                 Limit::SpansPerSecond => Some(used.spans_per_second),
                 Limit::BytesPerSecond => Some(used.bytes_per_second),
+                Limit::IndexValues => Some(used.indexed_values as f64),
                 Limit::StoredBytes => Some(used.stored_bytes as f64),
                 _ => None,
             };

@@ -69,6 +69,7 @@ fn use_to_wire(view: UseView) -> wire::TenantUse {
         bytes_per_second: view.bytes_per_second,
         losses: losses.collect(),
         stored_bytes: view.stored_bytes,
+        indexed_values: view.indexed_values,
     }
 }
 
@@ -85,5 +86,6 @@ pub(super) fn use_from_wire(answer: wire::TenantUse) -> UseView {
         bytes_per_second: answer.bytes_per_second,
         losses: losses.collect(),
         stored_bytes: answer.stored_bytes,
+        indexed_values: answer.indexed_values,
     }
 }

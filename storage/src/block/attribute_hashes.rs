@@ -34,6 +34,8 @@ impl BlockStore {
     /// The hashes of all attributes on the spans and resources of the pages after `after`, for the value index. It
     /// stops behind the page that reaches `most_spans`. Damaged pages have no hashes, and those with too many neither.
     ///
+    /// `room` gives the number of hashes that a tenant may still add. Its pages behind the one that reaches it have none.
+    ///
     /// # Errors
     /// When the block cannot be read.
     pub fn attribute_hashes(
@@ -41,6 +43,7 @@ impl BlockStore {
         bucket: Bucket,
         after: u64,
         most_spans: u64,
+        room: &dyn Fn(&TenantId) -> u64,
     ) -> Result<HashedPages, BlockError> {
         guarded(|| {
             let view = self.view(bucket)?;
@@ -54,7 +57,10 @@ impl BlockStore {
                 let pages = (number, after.saturating_add(1))..(number, u64::MAX);
                 let mut pages = pages_in(&view, pages)?;
                 if !pages.is_empty() {
-                    tenants.insert(number, TenantHasher::new(&view, number, &tenant)?);
+                    tenants.insert(
+                        number,
+                        TenantHasher::new(&view, number, &tenant, room(&tenant))?,
+                    );
                     waiting.append(&mut pages);
                 }
             }
@@ -121,16 +127,19 @@ struct TenantHasher {
     known: BTreeMap<ContextHash, Vec<u64>>,
     /// Number of hashes of the last page: the next one has about as many.
     last: usize,
+    /// Number of hashes that the tenant may still add.
+    room: u64,
 }
 
 impl TenantHasher {
-    fn new(view: &View, number: u16, tenant: &TenantId) -> Result<Self, BlockError> {
+    fn new(view: &View, number: u16, tenant: &TenantId, room: u64) -> Result<Self, BlockError> {
         Ok(Self {
             number,
             hasher: ValueHasher::new(tenant),
             resources: view.table(RESOURCES)?,
             known: BTreeMap::new(),
             last: 0,
+            room,
         })
     }
 
@@ -141,6 +150,9 @@ impl TenantHasher {
         bucket: Bucket,
         page: u64,
     ) -> Result<Option<Vec<u64>>, BlockError> {
+        if self.room == 0 {
+            return Ok(None);
+        }
         let source = stored_page(view, self.number, page)?;
         let failed = page_error(bucket, page);
         let mut reader = PageReader::open(&source).map_err(&failed)?;
@@ -162,6 +174,12 @@ impl TenantHasher {
             hashes.extend(self.known.get(&context).into_iter().flatten());
         }
         self.last = hashes.len();
+        if self.room < u64::MAX {
+            // As the index counts them.
+            hashes.sort_unstable();
+            hashes.dedup();
+            self.room = self.room.saturating_sub(hashes.len() as u64);
+        }
         Ok((hashes.len() < MAX_PAGE_HASHES).then_some(hashes))
     }
 }

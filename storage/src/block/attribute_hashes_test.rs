@@ -28,7 +28,9 @@ fn catch_up(store: &BlockStore, index: &ValueIndex) -> usize {
             finished.unwrap();
             return step;
         }
-        let hashed = store.attribute_hashes(BUCKET, covered.up_to, 1).unwrap();
+        let hashed = store
+            .attribute_hashes(BUCKET, covered.up_to, 1, &|_| u64::MAX)
+            .unwrap();
         let added = index.add(BUCKET, block.block_id, hashed.up_to, hashed.pages);
         added.unwrap();
     }

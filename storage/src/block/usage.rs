@@ -1,4 +1,4 @@
-//! Counts the bytes of each tenant in a block.
+//! Counts what each tenant uses of a block.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +15,18 @@ impl BlockStore {
     /// # Errors
     /// When the block cannot be read, or there is none.
     pub fn tenant_bytes(&self, bucket: Bucket) -> Result<BTreeMap<TenantId, u64>, BlockError> {
+        self.sum_by_tenant(bucket, &|_, bytes| bytes)
+    }
+
+    /// Sums up a measure of the pages of each tenant. `measure` gets the number of a page and its bytes.
+    ///
+    /// # Errors
+    /// As [`Self::tenant_bytes`].
+    pub fn sum_by_tenant(
+        &self,
+        bucket: Bucket,
+        measure: &dyn Fn(u64, u64) -> u64,
+    ) -> Result<BTreeMap<TenantId, u64>, BlockError> {
         guarded(|| {
             let view = self.view(bucket)?;
             let mut sums: BTreeMap<u16, u64> = BTreeMap::new();
@@ -22,17 +34,18 @@ impl BlockStore {
             for row in view.table(PAGES)?.iter()? {
                 let (key, page) = row?;
                 order.check(key.value(), true)?;
-                *sums.entry(key.value().0).or_default() += u64::from(page.value().1);
+                let (tenant, number) = key.value();
+                *sums.entry(tenant).or_default() += measure(number, page.value().1.into());
             }
-            let mut bytes = BTreeMap::new();
+            let mut named = BTreeMap::new();
             for row in view.table(TENANTS)?.iter()? {
                 let (name, number) = row?;
                 if let Some(sum) = sums.get(&number.value()) {
                     let tenant = name.value().parse().map_err(|_| corrupt("tenant"))?;
-                    bytes.insert(tenant, *sum);
+                    named.insert(tenant, *sum);
                 }
             }
-            Ok(bytes)
+            Ok(named)
         })
     }
 }

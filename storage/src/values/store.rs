@@ -166,6 +166,15 @@ impl ValueIndex {
         })
     }
 
+    /// The number of entries of each indexed page of a block: one for each distinct key and value.
+    #[must_use]
+    pub fn entries(&self, bucket: Bucket, block_id: u64) -> BTreeMap<u64, u64> {
+        let block = self.block(bucket, block_id);
+        let runs = block.iter().flat_map(|block| &block.runs);
+        runs.flat_map(|run| run.description.pages.iter().copied())
+            .collect()
+    }
+
     /// Adds the pages of a block after the covered ones, up to and including `up_to`. Does nothing when they are
     /// covered already. An index of another block of the bucket is removed.
     ///

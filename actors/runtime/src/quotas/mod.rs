@@ -70,6 +70,8 @@ pub struct UseView {
     pub losses: Vec<Loss>,
     /// Kept traces on this node.
     pub stored_bytes: u64,
+    /// Entries in the value index of this hour.
+    pub indexed_values: u64,
 }
 
 pub struct Quotas {
@@ -297,6 +299,7 @@ impl Quotas {
         let now = self.now();
         let mut view = UseView {
             stored_bytes,
+            indexed_values: self.stored.indexed_values(tenant),
             losses: self.table().losses.of_day(tenant, wall),
             ..UseView::default()
         };

@@ -1,12 +1,14 @@
-//! Knows how much of each tenant is stored in the blocks of this node, by hour.
+//! Knows how much of each tenant is stored in the blocks of this node, by hour, and how much of this hour is indexed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use metrics::gauge;
-use spandrel_model::ids::{Bucket, TenantId};
-use spandrel_storage::block::{BlockInfo, BlockStore};
+use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_storage::block::BlockInfo;
 
+use super::OTHER_TENANTS;
+use crate::Storage;
 use crate::limits::{BLOCKS_COUNTED_AT_ONCE, MAX_LABELLED_TENANTS};
 
 /// The bytes of the buckets of a tenant.
@@ -21,6 +23,8 @@ struct Table {
     names: Vec<TenantId>,
     numbers: HashMap<TenantId, u32>,
     blocks: BTreeMap<Bucket, Counted>,
+    /// Entries in the value index of the current hour.
+    indexed: BTreeMap<TenantId, u64>,
     /// Tenants with a gauge of their own.
     labelled: BTreeSet<TenantId>,
 }
@@ -44,7 +48,8 @@ impl StoredBytes {
     }
 
     /// Counts some of the blocks that have changed, the newest first, and reports the sums.
-    pub fn update(&self, store: &BlockStore, blocks: &[BlockInfo]) {
+    pub fn update(&self, storage: &Storage, now: UnixNanos) {
+        let blocks = storage.blocks.buckets().unwrap_or_default();
         let changed: Vec<&BlockInfo> = {
             let mut table = self.table();
             let stored: BTreeSet<Bucket> = blocks.iter().map(|block| block.bucket).collect();
@@ -59,10 +64,23 @@ impl StoredBytes {
         };
         for block in changed {
             // A damaged block counts as empty: the copies of other nodes replace it.
-            let bytes = store.tenant_bytes(block.bucket).unwrap_or_default();
+            let bytes = storage
+                .blocks
+                .tenant_bytes(block.bucket)
+                .unwrap_or_default();
             self.table().set(block, bytes);
         }
-        self.table().report();
+        let current = Bucket::containing(now, storage.bucket_nanos);
+        let current = blocks.iter().find(|block| block.bucket == current);
+        let indexed = current.and_then(|block| storage.indexed_values(block).ok());
+        let mut table = self.table();
+        table.indexed = indexed.unwrap_or_default();
+        table.report();
+    }
+
+    /// The entries of a tenant in the value index of the current hour.
+    pub fn indexed_values(&self, tenant: &TenantId) -> u64 {
+        self.table().indexed.get(tenant).copied().unwrap_or(0)
     }
 
     /// The hours of a tenant.
@@ -115,19 +133,24 @@ impl Table {
 
     #[allow(clippy::cast_precision_loss)] // gauges for people
     fn report(&mut self) {
-        let mut others = 0;
+        let set = |tenant: &str, (bytes, values): (u64, u64)| {
+            gauge!("spandrel_tenant_stored_bytes", "tenant" => tenant.to_owned()).set(bytes as f64);
+            gauge!("spandrel_tenant_indexed_values", "tenant" => tenant.to_owned())
+                .set(values as f64);
+        };
+        let mut others = (0, 0);
         for (tenant, bytes) in self.sums() {
             if self.labelled.len() < MAX_LABELLED_TENANTS {
                 self.labelled.insert(tenant.clone());
             }
+            let values = self.indexed.get(&tenant).copied().unwrap_or(0);
             match self.labelled.contains(&tenant) {
-                true => gauge!("spandrel_tenant_stored_bytes", "tenant" => tenant.to_string())
-                    .set(bytes as f64),
-                false => others += bytes,
+                true => set(tenant.as_str(), (bytes, values)),
+                false => others = (others.0 + bytes, others.1 + values),
             }
         }
         if self.names.len() > MAX_LABELLED_TENANTS {
-            gauge!("spandrel_tenant_stored_bytes", "tenant" => "other").set(others as f64);
+            set(OTHER_TENANTS, others);
         }
     }
 }

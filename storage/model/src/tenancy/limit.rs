@@ -19,6 +19,8 @@ pub enum Limit {
     TraceBytes,
     /// Traces that wait for their decision at once, in the whole cluster.
     OpenTraces,
+    /// Entries an hour in the index of attribute values, on each node.
+    IndexValues,
     /// Queries at once, on each node.
     Queries,
     /// The tenant's part of a full node, in relation to that of others.
@@ -48,13 +50,14 @@ pub enum Setting {
 
 impl Limit {
     /// Every limit.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::SpansPerSecond,
         Self::BytesPerSecond,
         Self::Burst,
         Self::TraceSpans,
         Self::TraceBytes,
         Self::OpenTraces,
+        Self::IndexValues,
         Self::Queries,
         Self::Weight,
         Self::Retention,
@@ -74,6 +77,7 @@ impl Limit {
             Self::TraceSpans => "trace_spans",
             Self::TraceBytes => "trace_bytes",
             Self::OpenTraces => "open_traces",
+            Self::IndexValues => "index_values",
             Self::Queries => "queries",
             Self::Weight => "weight",
             Self::Retention => "retention",
@@ -92,6 +96,7 @@ impl Limit {
             Self::SpansPerSecond
             | Self::TraceSpans
             | Self::OpenTraces
+            | Self::IndexValues
             | Self::Queries
             | Self::Weight => Unit::Count,
             Self::BytesPerSecond | Self::TraceBytes | Self::StoredBytes => Unit::Bytes,
@@ -107,6 +112,7 @@ impl Limit {
             | Self::TraceSpans
             | Self::TraceBytes
             | Self::OpenTraces
+            | Self::IndexValues
             | Self::StoredBytes => Setting::Unlimited,
             Self::Burst => Setting::Of(10),
             Self::Queries => Setting::Of(16),
