@@ -49,9 +49,8 @@ pub mod time;
 mod tls;
 pub mod trace_id;
 
-pub use native::rights as native_rights;
 pub use otlp::{CorsOrigin, InvalidOrigin};
-pub use serve::{Listeners, Ports, ServeError, ServeOptions, serve};
+pub use serve::{Listeners, Ports, ServeError, ServeOptions, native_rights, otlp_rights, serve};
 pub use starting::serve_until_started;
 pub use telemetry::describe_metrics;
 pub use tls::{ServerTls, ServerTlsError};

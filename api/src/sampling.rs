@@ -7,10 +7,11 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::middleware::{self, Next};
 use axum::response::Response;
-use axum::routing::{get, post_service};
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use spandrel_model::tenancy::Right;
+use tonic::codegen::Service;
 
 use crate::access::{Guard, Routes, TOKEN_HEADER};
 use crate::error::ApiError;
@@ -28,11 +29,13 @@ use crate::tenant;
 const PATH_WITH_TOKEN: &str = "/sampling/";
 
 /// The routes for samplers, by HTTP and gRPC.
-pub(crate) fn router(ports: Arc<Ports>, guard: &Guard) -> Router {
+pub(crate) fn routes() -> Routes<Arc<Ports>> {
     const ASK: Right = Right::Sample;
-    let manager = SamplingManagerServer::new(Manager(Arc::clone(&ports)))
-        .max_decoding_message_size(2 * MAX_SAMPLED_SERVICE_BYTES);
-    let manager = post_service(manager);
+    let manager = post(async |State(ports), request: Request| {
+        let server = SamplingManagerServer::new(Manager(ports));
+        let mut server = server.max_decoding_message_size(2 * MAX_SAMPLED_SERVICE_BYTES);
+        server.call(request).await
+    });
     Routes::new()
         .add(ASK, "/sampling", get(ask))
         .add(ASK, "/api/sampling", get(ask))
@@ -41,6 +44,10 @@ pub(crate) fn router(ports: Arc<Ports>, guard: &Guard) -> Router {
         // JavaScript's sampler adds `/sampling` to its endpoint.
         .add(ASK, "/sampling/{token}/sampling", get(ask))
         .add(ASK, "/jaeger.api_v2.SamplingManager/{rpc}", manager)
+}
+
+pub(crate) fn router(ports: Arc<Ports>, guard: &Guard) -> Router {
+    routes()
         .guarded(guard)
         .route_layer(middleware::from_fn(token_from_path))
         .with_state(ports)

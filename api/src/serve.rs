@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::routing::post_service;
+use axum::extract::{Request, State};
+use axum::routing::post;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use spandrel_model::ports::{Admin, Ingest, Query};
 use spandrel_model::tenancy::{Access, Right, Tenants};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tonic::codegen::Service as _;
 use tonic_health::ServingStatus;
 
 use crate::access::{Guard, Routes};
@@ -144,6 +146,30 @@ pub fn serve(
     .boxed()
 }
 
+/// The paths of the native API's port, with the right that each needs. Beside these, only gRPC's health and reflection are
+/// served, to everyone.
+#[must_use]
+pub fn native_rights() -> Vec<(&'static str, Right)> {
+    let others = grpc_queries().merge(sampling::routes());
+    [native::routes().rights(), others.rights()].concat()
+}
+
+/// As [`native_rights`], for both OTLP ports.
+#[must_use]
+pub fn otlp_rights() -> Vec<(&'static str, Right)> {
+    let exports = otlp::http_routes().merge(otlp::grpc_routes());
+    [exports.rights(), sampling::routes().rights()].concat()
+}
+
+fn grpc_queries() -> Routes<Arc<Ports>> {
+    let queries = post(async |State(ports), request: Request| {
+        let server = QueryServiceServer::new(Queries { ports });
+        let mut server = server.max_decoding_message_size(MAX_QUERY_MESSAGE_BYTES);
+        server.call(request).await
+    });
+    Routes::new().add(Right::Read, "/spandrel.v1.QueryService/{rpc}", queries)
+}
+
 fn guard(ports: &Ports) -> Guard {
     Guard {
         access: Arc::clone(&ports.access),
@@ -161,15 +187,9 @@ async fn queries(ports: &Arc<Ports>, addresses: Addresses) -> Result<Router, Ser
         samples: SharedSamples::default(),
     };
     let native = native::router(native, &guard);
-    let queries = QueryServiceServer::new(Queries {
-        ports: Arc::clone(ports),
-    });
-    let queries = queries.max_decoding_message_size(MAX_QUERY_MESSAGE_BYTES);
-    let path = "/spandrel.v1.QueryService/{rpc}";
-    let queries = Routes::new().add(Right::Read, path, post_service(queries));
     let http = with_grpc(native, "spandrel.v1.QueryService", proto::DESCRIPTORS).await?;
     Ok(http
-        .merge(queries.guarded(&guard))
+        .merge(grpc_queries().guarded(&guard).with_state(Arc::clone(ports)))
         .merge(sampling::router(Arc::clone(ports), &guard)))
 }
 

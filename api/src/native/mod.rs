@@ -72,7 +72,7 @@ pub(crate) struct Peer(pub(crate) SocketAddr);
 pub(crate) struct Encrypted;
 
 /// The routes of the native API.
-fn routes() -> Routes<Native> {
+pub(crate) fn routes() -> Routes<Native> {
     Routes::new()
         .add(Right::Public, "/", get(pages::search))
         .add(Right::Public, "/trace/{trace_id}", get(pages::trace))
@@ -162,12 +162,6 @@ fn administration() -> Routes<Native> {
             get(access::access).post(access::set_access),
         )
         .add(ADMIN, "/v1/admin/audit", get(access::audit))
-}
-
-/// The paths of the native API, with the right that each needs.
-#[must_use]
-pub fn rights() -> Vec<(&'static str, Right)> {
-    routes().rights()
 }
 
 /// Serves the native API. `guard` decides about each request.

@@ -36,10 +36,11 @@ const PREFIX_BYTES: usize = 5;
 
 /// The route of an export.
 pub(crate) fn router(exports: Exports, guard: &Guard) -> Router {
-    Routes::new()
-        .add(Right::Ingest, EXPORT_PATH, post(export))
-        .guarded(guard)
-        .with_state(exports)
+    routes().guarded(guard).with_state(exports)
+}
+
+pub(crate) fn routes() -> Routes<Exports> {
+    Routes::new().add(Right::Ingest, EXPORT_PATH, post(export))
 }
 
 async fn export(State(exports): State<Exports>, request: Request<Body>) -> Response {

@@ -54,9 +54,7 @@ pub(crate) fn router(
         let format = format_of(headers).unwrap_or(Format::Protobuf);
         failed(format, &error)
     };
-    let methods = post(export).fallback(no_route);
-    let router = Routes::new()
-        .add(Right::Ingest, "/v1/traces", methods)
+    let router = routes()
         .guarded(&Guard { access, refuse })
         .fallback(no_route)
         .with_state(exports);
@@ -64,6 +62,10 @@ pub(crate) fn router(
         return router;
     }
     router.layer(origins::layer(cors_origins))
+}
+
+pub(crate) fn routes() -> Routes<Exports> {
+    Routes::new().add(Right::Ingest, "/v1/traces", post(export).fallback(no_route))
 }
 
 async fn export(State(exports): State<Exports>, request: Request<Body>) -> Response {

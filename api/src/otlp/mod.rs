@@ -29,8 +29,8 @@ use spandrel_model::ids::TenantId;
 use spandrel_model::ports::{ExportOutcome, Ingest};
 
 pub(crate) use self::exports::Exports;
-pub(crate) use self::grpc::router as grpc_router;
-pub(crate) use self::http::router as http_router;
+pub(crate) use self::grpc::{router as grpc_router, routes as grpc_routes};
+pub(crate) use self::http::{router as http_router, routes as http_routes};
 pub(crate) use self::no_route::no_route;
 pub use self::origins::{CorsOrigin, InvalidOrigin};
 use crate::connection::LargestChunk;

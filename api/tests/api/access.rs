@@ -1,6 +1,7 @@
 //! Tokens and rights on all listeners.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use base64::Engine;
@@ -30,6 +31,7 @@ pub fn token(text: &str, role: Role, tenant: Option<&str>) -> KnownToken {
 pub async fn node(mode: AccessMode) -> Node {
     let tokens = vec![
         token("ingest-shop", Role::Ingest, Some("shop")),
+        token("sampling-shop", Role::Sampling, Some("shop")),
         token("read-shop", Role::Read, Some("shop")),
         token("read-all", Role::Read, None),
         token("admin", Role::Admin, None),
@@ -42,10 +44,10 @@ pub async fn node(mode: AccessMode) -> Node {
     .await
 }
 
-async fn ask(node: &Node, method: &Method, path: &str, headers: &[(&str, &str)]) -> Answer {
+async fn ask(port: SocketAddr, method: &Method, path: &str, headers: &[(&str, &str)]) -> Answer {
     let mut request = Request::builder()
         .method(method)
-        .uri(format!("http://{}{path}", node.http))
+        .uri(format!("http://{port}{path}"))
         .header("content-type", "application/json");
     for (name, value) in headers {
         request = request.header(*name, *value);
@@ -54,10 +56,10 @@ async fn ask(node: &Node, method: &Method, path: &str, headers: &[(&str, &str)])
 }
 
 /// The statuses of a path for all methods, but for those that it does not take.
-async fn statuses(node: &Node, path: &str, headers: &[(&str, &str)]) -> Vec<u16> {
+async fn statuses(port: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Vec<u16> {
     let mut statuses = Vec::new();
     for method in [Method::GET, Method::POST, Method::DELETE] {
-        let status = ask(node, &method, path, headers).await.status.as_u16();
+        let status = ask(port, &method, path, headers).await.status.as_u16();
         if status != 405 {
             statuses.push(status);
         }
@@ -69,24 +71,34 @@ async fn statuses(node: &Node, path: &str, headers: &[(&str, &str)]) -> Vec<u16>
 #[tokio::test]
 async fn every_route_needs_its_right() {
     let node = node(AccessMode::Always).await;
+    let (native, otlp) = (spandrel_api::native_rights(), spandrel_api::otlp_rights());
+    assert!(native.len() > 50 && otlp.len() > 5, "{native:?}, {otlp:?}");
+    check_rights(node.http, &native).await;
+    check_rights(node.otlp_grpc, &otlp).await;
+    check_rights(node.otlp_http, &otlp).await;
+}
+
+async fn check_rights(port: SocketAddr, routes: &[(&str, Right)]) {
     // Reading and changing the same setting may need different rights.
     let mut rights: BTreeMap<&str, Vec<Right>> = BTreeMap::new();
-    for (route, right) in spandrel_api::native_rights() {
+    for (route, right) in routes.iter().copied() {
         rights.entry(route).or_default().push(right);
     }
-    assert!(rights.len() > 40, "{}", rights.len());
     for (route, needed) in rights {
         let path = route.replace("{trace_id}", crate::support::KEPT);
-        let path = path.replace("{*path}", "x").replace(['{', '}'], "");
+        let path = path.replace("{*path}", "x");
         for (token, given) in [
             ("", vec![]),
-            ("ingest-shop", vec![]),
+            ("ingest-shop", vec![Right::Ingest, Right::Sample]),
+            ("sampling-shop", vec![Right::Sample]),
             ("read-shop", vec![Right::Read]),
             ("read-all", vec![Right::Read, Right::Observe]),
         ] {
+            let in_path = if token.is_empty() { "none" } else { token };
+            let path = path.replace("{token}", in_path).replace(['{', '}'], "");
             let headers = [("x-spandrel-token", token)];
             let headers = if token.is_empty() { &[][..] } else { &headers };
-            let statuses = statuses(&node, &path, headers).await;
+            let statuses = statuses(port, &path, headers).await;
             let is_given = |right: &Right| *right == Right::Public || given.contains(right);
             let found = (
                 statuses.iter().any(|status| *status != 401),
@@ -127,7 +139,7 @@ async fn a_token_sets_the_tenant_of_exports() {
 async fn a_forwarded_request_is_not_from_this_machine() {
     let node = node(AccessMode::Remote).await;
     let status = async |path: &'static str, headers: &'static [(&str, &str)]| {
-        let answer = ask(&node, &Method::GET, path, headers).await;
+        let answer = ask(node.http, &Method::GET, path, headers).await;
         answer.status.as_u16()
     };
     assert_eq!(status("/v1/services", &[]).await, 200);
@@ -150,7 +162,13 @@ async fn web_pages_administer_nothing_with_a_cookie_or_an_unknown_token() {
         ("x-spandrel-token", "x"),
         ("authorization", "Bearer x"),
     ] {
-        let answer = ask(&node, &Method::GET, "/v1/admin/tokens", &[origin, made_up]).await;
+        let answer = ask(
+            node.http,
+            &Method::GET,
+            "/v1/admin/tokens",
+            &[origin, made_up],
+        )
+        .await;
         let refused = [401, 403].contains(&answer.status.as_u16());
         assert!(refused, "{made_up:?}: {}", answer.text());
     }
@@ -261,8 +279,14 @@ async fn a_browser_logs_in_with_a_token() {
     let attributes = "; Path=/; HttpOnly; SameSite=Strict; Max-Age=43200";
     assert_eq!(cookie, format!("spandrel-session=read-shop{attributes}"));
     let cookie = cookie.split(';').next().unwrap();
-    let reads = ask(&node, &Method::GET, "/v1/services", &[("cookie", cookie)]).await;
+    let reads = ask(
+        node.http,
+        &Method::GET,
+        "/v1/services",
+        &[("cookie", cookie)],
+    )
+    .await;
     assert_eq!(reads.status, 200);
-    let out = ask(&node, &Method::DELETE, "/login", &[("cookie", cookie)]).await;
+    let out = ask(node.http, &Method::DELETE, "/login", &[("cookie", cookie)]).await;
     assert!(out.header("set-cookie").contains("Max-Age=0"));
 }
