@@ -1,4 +1,4 @@
-//! Actions of operators while spans arrive: they change the policy and promote traces.
+//! Actions of operators while spans arrive: they change the policy and retentions, and promote traces.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use rand::RngExt;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ports::{Admin, Query};
+use spandrel_model::tenancy::{Author, Limit, LimitsFile, Setting, Tenants};
 
-use crate::check::{record_promotion, violation};
+use crate::check::{Violation, record_promotion, violation};
 use crate::faults::FaultKind;
 use crate::random::{Stream, stream};
 use crate::world::World;
@@ -28,6 +29,25 @@ pub(crate) async fn reload(world: Arc<World>, admin: Arc<dyn Admin>, every_ms: u
             Err(error) => world.note(format!("the policy is not changed: {error}")),
         }
     }
+}
+
+/// Puts the tenants whose retention is not that of the cluster into tiers. Does nothing the second time.
+pub(crate) async fn set_tiers(world: &World, port: Arc<dyn Tenants>) -> Result<(), Violation> {
+    let mut file = LimitsFile::default();
+    for tenant in &world.tenants {
+        let seconds = world.plan.retention_of(tenant);
+        if seconds != world.plan.retention_seconds {
+            let name = format!("keeps-{seconds}");
+            let tier = file.tiers.entry(name.clone()).or_default();
+            tier.limits.insert(Limit::Retention, Setting::Of(seconds));
+            file.tenants.entry(tenant.clone()).or_default().tier = Some(name);
+        }
+    }
+    let applied = port.apply_limits(&Author::default(), file, false).await;
+    for change in applied.map_err(|error| violation("answer", format!("tiers: {error}")))? {
+        world.note(format!("{}: {}", change.setting, change.after));
+    }
+    Ok(())
 }
 
 /// Promotes one trace after the other.

@@ -2,6 +2,7 @@
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
+use spandrel_model::ids::TenantId;
 use spandrel_model::policy::DEFAULT_POLICY;
 
 use crate::random::{Stream, stream};
@@ -209,6 +210,13 @@ impl Plan {
     /// Whether the run lasts until all kept traces have expired.
     pub(crate) fn outlives_retention(&self) -> bool {
         self.retention_seconds < LONG_RETENTION_SECONDS
+    }
+
+    /// The retention of a tenant in seconds. In runs that reach it, a tenant may have a tier with a longer one.
+    pub(crate) fn retention_of(&self, tenant: &TenantId) -> u64 {
+        let name: u64 = tenant.as_str().bytes().map(u64::from).sum();
+        let hours = stream(self.seed ^ name << 32, Stream::Retention).random_range(0..3);
+        self.retention_seconds + u64::from(self.outlives_retention()) * hours * 3_600
     }
 
     /// The policy file at the start.

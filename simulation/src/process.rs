@@ -390,7 +390,7 @@ async fn create_tenants(world: &World, node: &Node) -> Result<(), Violation> {
         let created = admin.create_tenant(tenant.clone()).await;
         created.map_err(|error| violation("answer", format!("tenant {tenant}: {error}")))?;
     }
-    Ok(())
+    operators::set_tiers(world, node.tenants()).await
 }
 
 fn clients(world: &Arc<World>, node: &Node) -> tokio::task::JoinSet<()> {

@@ -1,5 +1,6 @@
 //! P7: a kept trace is not deleted before its retention has passed since the node received its first record (P1 checks
-//! that), and it is gone one bucket and some seconds after the retention of its last record has passed.
+//! that), and it is gone one bucket and some seconds after the retention of its last record has passed. Tenants with
+//! different retentions share blocks, which are written again without the expired ones.
 //!
 //! Not verified: dropped traces, which last as long as their journal slice, clocks that are wrong, and a node that was
 //! down when the time came.
@@ -19,12 +20,13 @@ use crate::world::World;
 /// Until then a kept trace must be returned.
 pub(crate) fn retained_until(plan: &Plan, trace: &TraceRecord) -> UnixNanos {
     let first = trace.first_sent_at.unwrap_or(UnixNanos(u64::MAX / 2));
-    first.plus(plan.retention_seconds * UnixNanos::PER_SECOND)
+    first.plus(plan.retention_of(&trace.tenant) * UnixNanos::PER_SECOND)
 }
 
 /// From then on no span of the trace may be served; `None` when no span was ever acknowledged.
 pub(crate) fn gone_from(plan: &Plan, trace: &TraceRecord) -> Option<UnixNanos> {
-    let late_seconds = plan.retention_seconds + plan.bucket_seconds + EXPIRY_SLACK_SECONDS;
+    let late_seconds =
+        plan.retention_of(&trace.tenant) + plan.bucket_seconds + EXPIRY_SLACK_SECONDS;
     let acked = trace.spans.values().filter_map(|span| span.acked_at);
     Some(acked.max()?.plus(late_seconds * UnixNanos::PER_SECOND))
 }
@@ -47,7 +49,7 @@ pub(crate) async fn expired_traces_are_gone(
             let problem = format!(
                 "{} spans of trace {id} are served though its retention of {} s has passed",
                 observed.spans.len(),
-                plan.retention_seconds,
+                plan.retention_of(&trace.tenant),
             );
             return Err(violation("P7", problem));
         }

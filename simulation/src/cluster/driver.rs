@@ -16,6 +16,7 @@ use super::plan::Planned;
 use super::streams::host;
 use crate::check::{Violation, gone_from, retained_until, violation};
 use crate::faults::FaultKind;
+use crate::model::TraceRecord;
 use crate::random::{Stream, stream};
 use crate::world::lock;
 
@@ -409,16 +410,20 @@ impl Driver {
         if let Some(place) = here.first() {
             self.stage(*place, Stage::Comparing(*place))?;
         }
-        match self.fleet.world.plan.outlives_retention() {
-            true => self.check_expiry(&here),
-            false => Ok(()),
+        let world = Arc::clone(&self.fleet.world);
+        if !world.plan.outlives_retention() {
+            return Ok(());
         }
+        let retention = |trace: &TraceRecord| world.plan.retention_of(&trace.tenant);
+        let mut traces = world.traces().clone();
+        traces.sort_by_key(retention);
+        let mut tiers = traces.chunk_by(|one, other| retention(one) == retention(other));
+        tiers.try_for_each(|traces| self.check_expiry(&here, traces))
     }
 
-    /// Checks everything shortly before the first trace may expire, and again once the last one must have expired.
-    fn check_expiry(&mut self, here: &[usize]) -> Result<(), Broken> {
+    /// Checks everything shortly before the first of these traces may expire, and again once the last one must have expired.
+    fn check_expiry(&mut self, here: &[usize], traces: &[TraceRecord]) -> Result<(), Broken> {
         let world = Arc::clone(&self.fleet.world);
-        let traces = world.traces().clone();
         let until = traces
             .iter()
             .map(|trace| retained_until(&world.plan, trace));

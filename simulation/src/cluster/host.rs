@@ -25,6 +25,7 @@ use crate::check::{
 use crate::client::Client;
 use crate::disk::{ProcessDisk, ProcessDiskParts};
 use crate::faults::FaultKind;
+use crate::operators::set_tiers;
 use crate::process::options_of;
 use crate::random::{Stream, stream};
 use crate::world::lock;
@@ -107,6 +108,8 @@ async fn serve(
                     }
                 }
                 Stage::Checking(turn) if turn == place => {
+                    // Not earlier: the first such setting needs all nodes.
+                    set_tiers(&fleet.world, node.tenants()).await?;
                     check(fleet, place, &node, &query).await?;
                     fleet.checked(place);
                     let _ = stages.changed().await;
