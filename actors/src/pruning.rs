@@ -47,6 +47,7 @@ impl Pruned {
         &self,
         shared: &Shared,
         state: &ClusterState,
+        free_bytes: u64,
     ) -> Result<(), BlockError> {
         let now = shared.env.now();
         let retentions = shared.quotas.retentions(state, now);
@@ -80,7 +81,9 @@ impl Pruned {
         let due = blocks.iter().filter(|block| {
             let is_free = block.sealed && !busy.contains(&u64::from(block.bucket.0));
             let version = version(block);
-            is_free && version.expired + version.full > 0
+            // The new file stands beside the old one until it is complete, and the journal needs room meanwhile.
+            let fits = block.bytes <= free_bytes / 2;
+            is_free && fits && version.expired + version.full > 0
         });
         for block in due {
             if pruned.get(&block.bucket) == Some(&version(block)) {

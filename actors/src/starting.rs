@@ -140,7 +140,11 @@ pub(crate) async fn start_actors(
         storage: Arc::new(storage),
     };
     Actor::spawn_linked(None, Housekeeper, arguments, cell()).await?;
-    let sweeper = Sweeper::new(Arc::clone(&shared), member.settings.clone());
+    let sweeper = Sweeper::new(
+        Arc::clone(&shared),
+        member.settings.clone(),
+        &options.data_dir,
+    );
     Actor::spawn_linked(None, sweeper, (), cell()).await?;
     shards.start_clock();
     disk_hang::start_watching(&shared, &member.link);

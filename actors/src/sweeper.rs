@@ -1,6 +1,7 @@
 //! The sweeper seals the blocks of past hours and removes expired data. It reads and writes whole files, so it is an actor
 //! of its own: the housekeeper must watch the memory meanwhile.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,15 +23,17 @@ pub(crate) struct Sweeper {
     settings: Settings,
     contact: Contact,
     pruned: Arc<Pruned>,
+    data_dir: Arc<Path>,
 }
 
 impl Sweeper {
-    pub(crate) fn new(shared: Arc<Shared>, settings: Settings) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, settings: Settings, data_dir: &Path) -> Self {
         Self {
             shared,
             contact: Contact::new(settings.clone()),
             settings,
             pruned: Arc::default(),
+            data_dir: data_dir.into(),
         }
     }
 }
@@ -54,10 +57,13 @@ impl Actor for Sweeper {
         // A node that is cut off may not know that a retention is longer again: it deletes nothing.
         let state = self.contact.is_fresh().await.then(|| self.settings.state());
         let (shared, pruned) = (Arc::clone(&self.shared), Arc::clone(&self.pruned));
+        let data_dir = Arc::clone(&self.data_dir);
         let sweep = move || {
             if let Some(state) = state {
                 expire(&shared, &state);
-                if let Err(error) = pruned.prune_one(&shared, &state) {
+                let space = shared.env.disk.space(&data_dir);
+                let free = space.map_or(0, |space| space.free);
+                if let Err(error) = pruned.prune_one(&shared, &state, free) {
                     tracing::error!(%error, "expired tenants not removed from a block");
                 }
             }

@@ -148,6 +148,33 @@ mod tests {
     use crate::disk::SimulatedDisk;
 
     #[test]
+    fn a_power_loss_at_any_step_leaves_the_old_block_or_the_new_one() {
+        let is_a = |name: &_| *name == tenant("a");
+        for operations in 0.. {
+            let disk = SimulatedDisk::new(operations);
+            let store = open(&disk, 1);
+            store.commit(&write(5, "a", 0..10)).unwrap();
+            store.commit(&write(5, "b", 10..20)).unwrap();
+            store.seal(Bucket(5)).unwrap();
+            disk.fail_power_after(operations);
+            let is_done = matches!(store.remove_tenants(Bucket(5), &is_a), Ok(30));
+            disk.power_loss();
+            drop(store);
+            let store = open(&disk, 2);
+            let left = store.remove_tenants(Bucket(5), &is_a).unwrap();
+            assert!(
+                left == 0 || left == 30 && !is_done,
+                "{left} after {operations}"
+            );
+            assert!(fetch(&store, "a", 7).is_empty());
+            (10..20).for_each(|number| assert_eq!(fetch(&store, "b", number), spans(number)));
+            if is_done {
+                return assert!(operations > 5);
+            }
+        }
+    }
+
+    #[test]
     fn the_spans_of_a_tenant_are_removed_and_others_stay() {
         let disk = SimulatedDisk::new(1);
         let store = open(&disk, 1);
