@@ -18,7 +18,7 @@ use crate::limits::{
 };
 use crate::membership::under_replicated_shards;
 use crate::node::NodeOptions;
-use crate::tenants::{Shares, StorageLimits};
+use crate::tenants::{Shares, StorageLimits, TokenExpiries};
 
 /// Rounds between two trims: a trim checks every slice.
 const TRIM_EVERY_ROUNDS: u64 = 5;
@@ -40,6 +40,7 @@ pub(crate) struct HousekeeperState {
     round: u64,
     /// The level of free disk space at the last check.
     room: DiskRoom,
+    tokens: TokenExpiries,
 }
 
 pub(crate) struct Round;
@@ -61,6 +62,7 @@ impl Actor for Housekeeper {
             arguments,
             round: 0,
             room: DiskRoom::default(),
+            tokens: TokenExpiries::default(),
         })
     }
 
@@ -213,6 +215,8 @@ impl HousekeeperState {
         gauge!("spandrel_disk_bytes", "kind" => "blocks").set(bytes as f64);
         let tomorrow = shared.env.now().plus(DAY_SECONDS * UnixNanos::PER_SECOND);
         let state = self.arguments.cluster.borrow().clone();
+        let expiry = self.tokens.next_seconds(&state, shared.env.now());
+        gauge!("spandrel_token_expiry_seconds").set(expiry);
         let retentions = shared.quotas.limits(&state).retentions();
         let longest = retentions.last().copied().unwrap_or(u64::MAX);
         let before = shared.storage.expired_before(tomorrow, longest);

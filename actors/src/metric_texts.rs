@@ -211,6 +211,10 @@ const GAUGES: &[(&str, &str)] = &[
         "Bytes of a tenant's kept traces on this node",
     ),
     (
+        "spandrel_token_expiry_seconds",
+        "Time until the next valid token expires; infinite if none does",
+    ),
+    (
         "spandrel_unindexed_traces",
         "Stored traces that the index lacks",
     ),

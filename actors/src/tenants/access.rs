@@ -156,7 +156,7 @@ fn refuse(refusal: &Refusal, right: Right) -> PortError {
 
 /// Documents that a later version wrote in another form are left out. An access mode that is not known counts as the
 /// strictest.
-fn compile(tenancy: &Tenancy) -> AccessRules {
+pub(super) fn compile(tenancy: &Tenancy) -> AccessRules {
     let mode = tenancy.document(ACCESS.0, ACCESS.1);
     let mode = mode.map_or(AccessMode::Open, |document| {
         serde_json::from_str(&document.text).unwrap_or(AccessMode::Always)

@@ -4,6 +4,7 @@
 mod access;
 mod callers;
 mod change;
+mod expiry;
 mod ledger;
 mod limits;
 mod peers;
@@ -17,6 +18,7 @@ mod token;
 pub(crate) use access::AccessPort;
 pub(crate) use callers::Callers;
 pub(crate) use change::{Changes, Edit, set_document};
+pub(crate) use expiry::TokenExpiries;
 pub(crate) use limits::TenantsPort;
 pub(crate) use peers::Peers;
 pub(crate) use server::TenantsServer;

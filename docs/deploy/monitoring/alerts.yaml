@@ -78,3 +78,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Renew the certificate of {{ $labels.node }}: it expires in {{ $value | humanizeDuration }}."
+      - alert: SpandrelTokenExpires
+        expr: min(spandrel_token_expiry_seconds) < 14 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A token expires in {{ $value | humanizeDuration }}: `spandrel token list` names it. Replace it, then revoke it."
