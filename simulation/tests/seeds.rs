@@ -6,7 +6,8 @@ use std::sync::Mutex;
 
 /// Runs of a single node, in every build. A seed that once failed and was fixed stays here.
 const SEEDS: [u64; 12] = [1, 2, 3, 4, 5, 6, 7, 8, 31, 32, 33, 34];
-/// Runs of clusters. Each seed from 9 on has once broken a promise:
+/// Runs of clusters. Most seeds have once broken a promise:
+/// - 2: a restarted primary showed a keep that was never committed, in an answer that claimed to be complete.
 /// - 9, 55: a search missed a trace, because it read only the part that one replica had.
 /// - 15, 72: a node that could write no more checkpoints continued, and began no replicas.
 /// - 16: a damaged block file stopped its shards from accepting spans.

@@ -47,6 +47,8 @@ pub struct EntryView {
     pub span_count: u32,
     /// The journal is being searched for an earlier decision.
     pub unconfirmed: bool,
+    /// The record of its keep, if that was replayed and the shard has not heard since that it is committed.
+    pub replayed_keep: Option<Lsn>,
 }
 
 /// A trace that matches a search, or may match it.
@@ -234,6 +236,10 @@ impl ShardState {
             references: references_of(entry),
             span_count: entry.span_count(),
             unconfirmed: is_unconfirmed(entry),
+            replayed_keep: match &entry.phase {
+                Phase::Kept(kept) if kept.at > self.committed() => Some(kept.at),
+                _ => None,
+            },
         })
     }
 

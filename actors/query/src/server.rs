@@ -259,6 +259,7 @@ impl QueryServer {
             state: found.state,
             missing: found.missing,
             decision: found.decision,
+            is_in_doubt: found.is_in_doubt,
             span_count: found.span_count,
             probability,
             first,

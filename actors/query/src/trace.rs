@@ -37,6 +37,8 @@ pub(crate) struct FoundPart {
     pub(crate) missing: Vec<MissingPart>,
     /// `None` while the trace is open.
     pub(crate) decision: Option<DecisionView>,
+    /// It is kept by a verdict that may never have been committed.
+    pub(crate) is_in_doubt: bool,
     pub(crate) span_count: u32,
     /// The locations of the spans, and the sampling probability to show on them.
     pub(crate) parts: TraceParts,
@@ -107,6 +109,10 @@ impl QueryPort {
                 return Ok(TracePart::Absent(TraceAbsence::Unknown { retained_since }));
             }
         };
+        let shard = self.shared.storage.shard(tenant, trace_id);
+        let committed = self.shared.storage.checkpoints.committed(shard);
+        let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
+        let is_in_doubt = stored.fragments.is_empty() && replayed_keep > Some(committed);
         let seen = view.as_ref().map(|view| view.span_count);
         let mut references: Vec<Lsn> = view.map(|view| view.references).unwrap_or_default();
         if let Some(record) = dropped {
@@ -141,7 +147,7 @@ impl QueryPort {
         };
         let parts = TraceParts {
             tenant: tenant.clone(),
-            shard: self.shared.storage.shard(tenant, trace_id),
+            shard,
             trace_id,
             references: references.into(),
             fragments: stored.fragments.into(),
@@ -179,6 +185,7 @@ impl QueryPort {
             state,
             missing,
             decision,
+            is_in_doubt,
             span_count: span_count.unwrap_or_default(),
             parts,
         }))

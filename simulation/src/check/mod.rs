@@ -273,6 +273,9 @@ async fn check_once(
         ))
     })?;
     if let (Some(decision), Some(trace)) = (&observed.decision, world.traces().get_mut(number)) {
+        if trace.seen.as_ref().map(|seen| seen.decided_at) != Some(decision.decided_at) {
+            world.note(format!("{name} is seen with {decision:?}"));
+        }
         trace.seen = Some(decision.clone());
     }
     Ok(observed)

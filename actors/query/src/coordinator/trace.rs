@@ -56,6 +56,8 @@ pub(super) struct HolderPart {
     state: TraceState,
     missing: Vec<MissingPart>,
     decision: Option<DecisionView>,
+    /// It is kept by a verdict that may never have been committed.
+    is_in_doubt: bool,
     span_count: u32,
     /// In units of 2^-32.
     probability: u64,
@@ -129,13 +131,26 @@ impl Coordinator {
             }
             return Ok(TraceLookup::Absent(merge_absences(absences)));
         }
+        overrule_doubtful_keeps(&mut parts, absences);
+        let mut kept = parts
+            .iter()
+            .filter(|(_, part)| part.state == TraceState::Kept);
+        if marks == Marks::Shown && kept.clone().all(|(_, part)| part.is_in_doubt) {
+            let live = kept.find(|(_, part)| part.is_live);
+            missing.extend(live.map(|(node, _)| missing_commit(*node, shard)));
+        }
         Ok(TraceLookup::Found(question.merge(parts, missing, status)))
     }
 
     fn answer_alone(&self, found: TracePart, marks: Marks) -> TraceLookup {
         match found {
             TracePart::Absent(absence) => TraceLookup::Absent(absence),
-            TracePart::Found(found) => {
+            TracePart::Found(mut found) => {
+                if marks == Marks::Shown && found.is_in_doubt {
+                    found
+                        .missing
+                        .push(missing_commit(self.parts.node, found.parts.shard));
+                }
                 let shared = Arc::clone(&self.local().shared);
                 let parts = match marks {
                     Marks::Shown => found.parts,
@@ -166,6 +181,19 @@ fn missing_primary(primary: NodeId, shard: ShardId, status: &NodeStatus) -> Miss
     }
 }
 
+/// The missing part for a keep that only a restarted replica shows. If another one leads the shard next, it may decide
+/// differently.
+fn missing_commit(node: NodeId, shard: ShardId) -> MissingPart {
+    MissingPart {
+        node,
+        shards: vec![shard],
+        from: ALL_TIMES.0,
+        to: ALL_TIMES.1,
+        reason: "the other replicas have not confirmed the decision since this node started"
+            .to_owned(),
+    }
+}
+
 /// Merges the responses of nodes without the trace: the newest drop, or else the latest of the times since which they
 /// would know it.
 fn merge_absences(absences: Vec<TraceAbsence>) -> TraceAbsence {
@@ -190,6 +218,30 @@ fn merge_absences(absences: Vec<TraceAbsence>) -> TraceAbsence {
         },
         TraceAbsence::Dropped,
     )
+}
+
+/// A former primary may have replayed a keep that was never committed. That is so if its successor has dropped the trace
+/// since, or has not decided it yet: then the part gets that state.
+fn overrule_doubtful_keeps(parts: &mut [(NodeId, HolderPart)], mut absences: Vec<TraceAbsence>) {
+    let in_state = |state| parts.iter().filter(move |(_, part)| part.state == state);
+    let is_open = in_state(TraceState::Open).any(|(_, part)| part.is_live);
+    let drops = in_state(TraceState::Dropped).filter_map(|(_, part)| part.decision.clone());
+    absences.extend(drops.map(TraceAbsence::Dropped));
+    let newest = merge_absences(absences);
+    for (_, part) in parts
+        .iter_mut()
+        .filter(|(_, part)| part.is_in_doubt && !part.is_live)
+    {
+        let kept_at = part.decision.as_ref().map(|keep| keep.decided_at);
+        (part.state, part.decision) = match &newest {
+            TraceAbsence::Dropped(drop) if Some(drop.decided_at) > kept_at => {
+                (TraceState::Dropped, Some(drop.clone()))
+            }
+            _ if is_open => (TraceState::Open, None),
+            _ => continue,
+        };
+        part.probability = CERTAIN;
+    }
 }
 
 impl TraceQuery<'_> {
@@ -280,6 +332,7 @@ impl TraceQuery<'_> {
             decision: found.decision,
             span_count: found.span_count,
             probability: found.probability,
+            is_in_doubt: found.is_in_doubt,
             is_live: part.live.contains(self.shard),
             reader: Box::new(RemoteReader {
                 coordinator: self.coordinator.clone(),
@@ -302,6 +355,7 @@ impl TraceQuery<'_> {
             decision: found.decision,
             span_count: found.span_count,
             probability: found.parts.probability,
+            is_in_doubt: found.is_in_doubt,
             is_live: part.live.contains(self.shard),
             reader: Box::new(PartsReader::new(shared, found.parts.unmarked())),
         }
@@ -362,5 +416,71 @@ impl StoredTraces for Coordinator {
         trace_id: TraceId,
     ) -> Result<TraceLookup, PortError> {
         self.fetch_with_marks(tenant, trace_id, Marks::None).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use spandrel_model::search::TraceState::{Dropped, Kept, Open};
+    use spandrel_model::verdict::{Trigger, Verdict};
+
+    use super::*;
+
+    struct NoSpans;
+
+    #[async_trait]
+    impl TraceReader for NoSpans {
+        async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
+            Ok(None)
+        }
+    }
+
+    fn part(state: TraceState, decided_at: u64) -> HolderPart {
+        let decision = DecisionView {
+            verdict: if state == Kept {
+                Verdict::Keep
+            } else {
+                Verdict::Drop
+            },
+            policy: String::new(),
+            limited_by: String::new(),
+            trigger: Trigger::Idle,
+            policy_version: 1,
+            probability: 1.0,
+            decided_at: UnixNanos(decided_at),
+            recoverable_until: None,
+        };
+        HolderPart {
+            state,
+            missing: Vec::new(),
+            decision: (state != Open).then_some(decision),
+            is_in_doubt: false,
+            span_count: 1,
+            probability: CERTAIN,
+            is_live: true,
+            reader: Box::new(NoSpans),
+        }
+    }
+
+    /// A primary journals a keep, loses its shard before the commit, and is restarted.
+    #[test]
+    fn a_keep_that_was_never_committed_is_not_shown() {
+        for (is_in_doubt, live, expected) in [
+            (true, part(Dropped, 9), Dropped),
+            (true, part(Open, 0), Open),
+            (true, part(Dropped, 1), Kept),
+            (true, part(Kept, 5), Kept),
+            (false, part(Dropped, 9), Kept),
+        ] {
+            let former = HolderPart {
+                is_in_doubt,
+                is_live: false,
+                ..part(Kept, 5)
+            };
+            let mut parts = [(NodeId(1), former), (NodeId(2), live)];
+            overrule_doubtful_keeps(&mut parts, Vec::new());
+            assert_eq!(parts[0].1.state, expected);
+        }
     }
 }

@@ -314,7 +314,7 @@ proptest! {
         reader in 0u64..3,
         bytes in vec(any::<u8>(), 0..9),
     ) {
-        let found = OpenedTrace::Found(OpenedPart {
+        let found = OpenedTrace::Found(OpenedPart { is_in_doubt: true,
             state: TraceState::Kept,
             missing,
             decision: decision.clone(),

@@ -23,6 +23,7 @@ pub(crate) struct OpenedPart {
     pub(crate) state: TraceState,
     pub(crate) missing: Vec<MissingPart>,
     pub(crate) decision: Option<DecisionView>,
+    pub(crate) is_in_doubt: bool,
     pub(crate) span_count: u32,
     /// In units of 2^-32.
     pub(crate) probability: u64,
@@ -43,6 +44,7 @@ pub(crate) fn encode_trace(trace: OpenedTrace) -> wire::TraceAnswer {
             state: encode_state(part.state),
             missing: encode_missing(&part.missing),
             decision: part.decision.as_ref().map(encode_decision),
+            is_in_doubt: part.is_in_doubt,
             span_count: part.span_count,
             probability: part.probability,
             first: Some(part.first),
@@ -72,6 +74,7 @@ pub(crate) fn decode_trace(answer: wire::TraceAnswer) -> Result<OpenedTrace, Mal
                 state: decode_state(part.state)?,
                 missing: decode_missing(part.missing)?,
                 decision: part.decision.as_ref().map(decode_decision).transpose()?,
+                is_in_doubt: part.is_in_doubt,
                 span_count: part.span_count,
                 probability: part.probability.min(CERTAIN),
                 first,
