@@ -5,6 +5,7 @@ use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::search::SearchFilter;
 use spandrel_model::tenancy::{Author, LimitsFile};
 
+use crate::support::members::{Cluster, stop_all};
 use crate::support::{HOUR, Sent, TestClock, TestNode, pass, span, start};
 
 /// Whether a tenant finds its trace by id, and by a search over all times.
@@ -90,8 +91,13 @@ fn noise(seed: u64) -> &'static str {
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_with_too_much_storage_loses_its_oldest_hours() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());
-    let node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
+    let cluster = Cluster::new();
+    let ([node, others @ ..], clock) = (cluster.three().await, &cluster.clock);
+    let node = TestNode {
+        node,
+        clock: clock.clone(),
+    };
+    pass(15).await;
     let (shop, team): (TenantId, TenantId) = ("shop".parse().unwrap(), "team".parse().unwrap());
     let (tenants, author) = (node.node.tenants(), Author::default());
     let file = LimitsFile::parse("tenants: {shop: {}, team: {}}").unwrap();
@@ -104,7 +110,9 @@ async fn a_tenant_with_too_much_storage_loses_its_oldest_hours() {
         node.send(&shop, &spans.collect::<Vec<_>>()).await;
         node.send(&team, &[span(hour, 1, 0)]).await;
         pass(15).await;
-        node.flush().await;
+        for node in others.iter().chain([&node.node]) {
+            node.admin().flush().await.unwrap();
+        }
         clock.jump(HOUR);
         pass(15).await;
     }
@@ -139,5 +147,7 @@ async fn a_tenant_with_too_much_storage_loses_its_oldest_hours() {
     assert!(stored().await < all * 0.8);
     limit("unlimited").await;
     assert_eq!(kept().await, some);
-    node.node.stop().await;
+    let audit = &node.node.cluster().tenancy.audit;
+    assert!(audit.iter().all(|note| note.by == "loopback"), "{audit:?}");
+    stop_all(others.into_iter().chain([node.node])).await;
 }

@@ -46,9 +46,9 @@ impl TenantsServer {
                     request.tenant.parse().map_err(|error| format!("{error}"))?;
                 Answer::Use(use_to_wire(self.shared.quotas.describe(&tenant, now)))
             }
-            Some(Request::Stored(_)) => {
+            Some(Request::Stored(request)) => {
                 let state = self.shares.state();
-                Answer::Stored(storage::describe(&self.shared, &state))
+                Answer::Stored(storage::describe(&self.shared, &state, &request.after))
             }
             None => return Err("unknown request".to_owned()),
         };

@@ -1,12 +1,12 @@
 //! Enforces the limits of tenants on stored bytes: the leader of the settings sums up what the nodes store, and hides the
 //! oldest hours of tenants that have too much. The nodes delete these later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Bucket, TenantId};
+use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::tenancy::{Author, KeptFrom, Limit, TenantLimits};
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::tenancy::{Action, DocumentChange, DocumentKey};
@@ -38,26 +38,44 @@ impl StorageLimits {
         if !leads || !has_work || !self.is_due() {
             return;
         }
-        let (answers, silent) = self
-            .peers
-            .ask_all(&Request::Stored(wire::StoredRequest {}))
-            .await;
-        let mut hours = large_tenants(&self.shared.quotas.stored, &limits, &state);
-        for answer in answers {
-            if let Answer::Stored(stored) = answer {
-                add(&mut hours, stored);
-            }
+        let mut hours = large_tenants(&self.shared.quotas.stored, &limits, &state, "").collect();
+        for node in state
+            .nodes
+            .keys()
+            .filter(|node| **node != self.peers.member.node())
+        {
+            self.add_hours_of(*node, &mut hours).await;
         }
-        let copies = copies(&state);
-        let hours = hours.into_iter().map(|(tenant, mut hours)| {
-            hours.values_mut().for_each(|bytes| *bytes /= copies);
-            (tenant, hours)
-        });
-        let changes = self.changes(&state, &limits, hours.collect(), silent.is_empty());
+        let mut copies = BTreeMap::new();
+        for (bucket, bytes) in hours.values_mut().flatten() {
+            let percent = copies
+                .entry(*bucket)
+                .or_insert_with(|| copies_percent(&state, *bucket));
+            *bytes = bytes.saturating_mul(100) / *percent;
+        }
+        let changes = self.changes(&state, &limits, hours);
         for some in changes.chunks(LIMITS_PER_COMMAND) {
             if let Err(error) = self.replicate(some.to_vec()).await {
                 tracing::warn!(%error, "the limits on stored bytes are not enforced: the next attempt is soon");
             }
+        }
+    }
+
+    /// Adds what another node stores. Without its answer, tenants seem smaller and keep more.
+    async fn add_hours_of(&self, node: NodeId, hours: &mut BTreeMap<TenantId, HourBytes>) {
+        let mut after = String::new();
+        loop {
+            let request = Request::Stored(wire::StoredRequest {
+                after: after.clone(),
+            });
+            let Some(Answer::Stored(stored)) = self.peers.ask(node, request).await else {
+                return;
+            };
+            match stored.tenants.last() {
+                Some(last) if last.tenant > after => after.clone_from(&last.tenant),
+                _ => return,
+            }
+            add(hours, stored);
         }
     }
 
@@ -71,13 +89,12 @@ impl StorageLimits {
         is_due
     }
 
-    /// The changed documents. Without the numbers of all nodes, nothing is shown again.
+    /// The changed documents.
     fn changes(
         &self,
         state: &ClusterState,
         limits: &TenantLimits,
         mut hours: BTreeMap<TenantId, HourBytes>,
-        is_complete: bool,
     ) -> Vec<DocumentChange> {
         let known = state.tenancy.of_kind(KEPT_FROM);
         for tenant in known.filter_map(|(tenant, _)| tenant.parse().ok()) {
@@ -90,9 +107,6 @@ impl StorageLimits {
             });
             let most = limits.of(&tenant).value(Limit::StoredBytes);
             let next = kept.next(&hours, most, self.shared.env.now())?;
-            if !is_complete && next.visible() < kept.visible() {
-                return None;
-            }
             let first = next.visible().start(self.shared.storage.bucket_nanos);
             tracing::info!(%tenant, first = first.0, "the limit on stored bytes has changed the first hour");
             Some(DocumentChange {
@@ -112,7 +126,8 @@ impl StorageLimits {
             address: String::new(),
         };
         let edit = Edit {
-            setting: "first stored hour".to_owned(),
+            // Only logged: hourly changes would push those of operators out of the record.
+            setting: String::new(),
             before: "",
             after: &tenants,
             action: Action::SetDocuments { changes },
@@ -127,38 +142,57 @@ pub(super) fn copies(state: &ClusterState) -> u64 {
     u64::from(state.replication).clamp(1, nodes.max(1))
 }
 
-/// The hours of tenants that are near their limit, as far as this node can tell from its part of their traces.
+/// The mean number of copies of a bucket, in percent. A node that was replaced and came back keeps its copy, and that must
+/// not count against a tenant. A holder of any term counts for its whole shard: in doubt, the tenant keeps more.
+fn copies_percent(state: &ClusterState, bucket: Bucket) -> u64 {
+    let records = state
+        .holders
+        .get(&bucket)
+        .into_iter()
+        .flat_map(|records| records.iter());
+    let held = records.flat_map(|(key, nodes)| nodes.iter().map(|node| (key.shard, node)));
+    let held: BTreeSet<_> = held
+        .filter(|(_, node)| state.nodes.contains_key(node))
+        .collect();
+    let mean = (held.len() as u64 * 100).div_ceil(state.shards.max(1).into());
+    mean.max(copies(state) * 100)
+}
+
+/// The hours of tenants that are near their limit, as far as this node can tell from its part of their traces. They are
+/// sorted by name, and begin behind `after`.
 fn large_tenants(
     stored: &StoredBytes,
     limits: &TenantLimits,
     state: &ClusterState,
-) -> BTreeMap<TenantId, HourBytes> {
+    after: &str,
+) -> impl Iterator<Item = (TenantId, HourBytes)> {
     let nodes = u64::try_from(state.nodes.len()).unwrap_or(1);
     let is_large = |(tenant, bytes): &(TenantId, u64)| {
         let most = limits.of(tenant).value(Limit::StoredBytes);
         most.is_some_and(|most| bytes.saturating_mul(nodes) / copies(state) > most / 2)
     };
-    let large = stored.sums().into_iter().filter(is_large);
-    let hours = large.map(|(tenant, _)| {
+    let mut large = stored.sums();
+    large.retain(|one| one.0.as_str() > after && is_large(one));
+    large.sort_unstable();
+    large.into_iter().map(|(tenant, _)| {
         let hours = stored.hours(&tenant);
         (tenant, hours)
-    });
-    hours.collect()
+    })
 }
 
 /// Answers the leader.
-pub(super) fn describe(shared: &Shared, state: &ClusterState) -> wire::Stored {
+pub(super) fn describe(shared: &Shared, state: &ClusterState, after: &str) -> wire::Stored {
     let limits = shared.quotas.limits(state);
     let mut room = MAX_REPORTED_HOURS;
-    let tenants = large_tenants(&shared.quotas.stored, &limits, state).into_iter();
+    let tenants = large_tenants(&shared.quotas.stored, &limits, state, after);
     let tenants = tenants.map(|(tenant, hours)| wire::StoredHours {
         tenant: tenant.into(),
         hours: hours.keys().map(|bucket| bucket.0).collect(),
         bytes: hours.into_values().collect(),
     });
     let tenants = tenants.take_while(|one| {
-        let fits = one.hours.len() <= room;
-        room = room.saturating_sub(one.hours.len());
+        let fits = room > 0;
+        room = room.saturating_sub(one.hours.len() + one.tenant.len());
         fits
     });
     wire::Stored {
@@ -176,5 +210,47 @@ fn add(hours: &mut BTreeMap<TenantId, HourBytes>, stored: wire::Stored) {
             let sum = sums.entry(Bucket(bucket)).or_default();
             *sum = sum.saturating_add(bytes);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::ids::{ShardId, Term};
+    use spandrel_raft::state::{HolderKey, NodeAddresses, NodeRecord, NodeState};
+
+    use super::*;
+
+    /// The sum over the nodes was divided by the replication: with a surplus copy, a tenant below its limit lost hours.
+    #[test]
+    fn surplus_copies_are_counted() {
+        let node = |disk_id| NodeRecord {
+            addresses: NodeAddresses::default(),
+            zone: String::new(),
+            incarnation: 1,
+            disk_id,
+            boot: 1,
+            state: NodeState::Up,
+        };
+        // Node 9 was removed.
+        let holders = [(0, [1, 2, 3]), (1, [1, 2, 9])].map(|(shard, nodes)| {
+            (
+                HolderKey {
+                    shard: ShardId(shard),
+                    term: Term(1),
+                },
+                nodes.map(NodeId).to_vec(),
+            )
+        });
+        let state = ClusterState {
+            shards: 2,
+            replication: 2,
+            nodes: (1..=3).map(|id| (NodeId(id), node(id))).collect(),
+            holders: [(Bucket(5), Arc::new(holders.into()))].into(),
+            ..ClusterState::default()
+        };
+        assert_eq!(
+            [5, 6].map(|hour| copies_percent(&state, Bucket(hour))),
+            [250, 200]
+        );
     }
 }

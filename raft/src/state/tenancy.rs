@@ -115,7 +115,7 @@ pub struct AuditNote {
     pub by: String,
     /// Address of the client.
     pub address: String,
-    /// The changed setting, such as `tenant shop`.
+    /// The changed setting, such as `tenant shop`. A note without one is not recorded.
     pub setting: String,
     /// The setting before, shortened; empty if there was none.
     pub before: String,

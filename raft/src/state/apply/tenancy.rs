@@ -42,6 +42,9 @@ impl ClusterState {
         if tenancy.secret == ClusterSecret::default() {
             tenancy.secret = change.secret;
         }
+        if change.note.setting.is_empty() {
+            return Ok(applied);
+        }
         if tenancy.audit.len() >= MAX_AUDIT_NOTES {
             tenancy.audit.pop_front();
         }
