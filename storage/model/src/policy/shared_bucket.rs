@@ -44,9 +44,17 @@ impl SharedBucket {
     pub(super) fn thousandths(&self, tenant: &TenantId) -> u64 {
         let part = self.parts.get(tenant);
         match part.is_some_and(|part| part.left <= 0) && self.parts.len() > 1 {
-            true => 0,
+            true => self.surplus(),
             false => self.all.thousandths(),
         }
+    }
+
+    /// The tokens above half of the capacity are free for all: tenants that need few must not keep them from one that needs
+    /// many.
+    fn surplus(&self) -> u64 {
+        self.all
+            .thousandths()
+            .saturating_sub(self.all.capacity() / 2)
     }
 
     /// Refills up to `now`; does nothing when `now` is earlier than in the last call.
@@ -74,8 +82,11 @@ impl SharedBucket {
     /// Takes thousandths of a token for a tenant, or all that is left.
     pub(super) fn take(&mut self, tenant: &TenantId, thousandths: u64) {
         let taken = thousandths.min(self.all.thousandths());
+        let is_free = taken <= self.surplus();
         self.all.take(thousandths);
-        if let Some(part) = self.parts.get_mut(tenant) {
+        if let Some(part) = self.parts.get_mut(tenant)
+            && (part.left > 0 || !is_free)
+        {
             part.left = part.left.saturating_sub(signed(taken));
         }
     }
@@ -135,6 +146,15 @@ mod tests {
             }
         }
         taken.iter().map(|taken| taken / 30).collect()
+    }
+
+    /// A part held a hundredth of the capacity and was filled ten times a second.
+    #[test]
+    fn many_quiet_tenants_leave_the_rest_to_a_busy_one() {
+        let wants = [&[(1_000, 2)][..], &[(1, 1); 99]].concat();
+        let taken = taken(&mut SharedBucket::new(1_000, 1_000), &wants);
+        assert!((880..=910).contains(&taken[0]), "{taken:?}");
+        assert_eq!(taken[1..], [1; 99]);
     }
 
     #[test]
