@@ -52,8 +52,9 @@ impl Ledger {
         });
         let place = self.reports.range(..node).count();
         let shares = asked.chain(low.map(|(key, _)| key)).filter_map(|key| {
+            let offers = self.offers(key);
             let share = Share {
-                per_second: *rate(key)?.divide(&self.offers(key)).get(place)?,
+                per_second: rate(key)?.share(*offers.get(place)?, &offers),
                 saved: self.savings.get(key)?.amount(),
             };
             Some((key.clone(), share))
@@ -105,7 +106,7 @@ mod tests {
         assert_eq!(ask(2, 0.0, 100.0, 0).saved, 2_100.0);
         assert_eq!(ask(3, 0.0, -400.0, 0).saved, 1_700.0);
         assert!(ask(1, 250.0, 0.0, 0).per_second >= 250.0);
-        assert!(ask(2, 0.0, 0.0, 0).per_second > 0.0);
+        assert_eq!(ask(2, 250.0, 0.0, 0).per_second, 150.0);
         // Two nodes are silent for longer than a share is valid.
         assert_eq!(ask(1, 250.0, 0.0, SHARE_LEASE_MS).per_second, 100.0);
     }

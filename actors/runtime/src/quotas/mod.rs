@@ -187,6 +187,9 @@ impl Quotas {
         let now = self.now();
         let mut table = self.table();
         let tenant_use = table.of(tenant);
+        if !tenant_use.knows_size() {
+            return Ok(());
+        }
         let checked = tenant_use.check(limits, nodes, now);
         if checked.is_err() {
             tenant_use.refuse_unread(now);

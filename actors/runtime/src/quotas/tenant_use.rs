@@ -116,10 +116,15 @@ impl TenantUse {
         self.level(limit, rate, now).adopt(rate, share, lease, now);
     }
 
+    /// Whether a request was read, by which the size of unread ones can be estimated.
+    pub(super) fn knows_size(&self) -> bool {
+        self.usual.0 > 0.0
+    }
+
     /// Counts an offer whose size is not known.
     pub(super) fn refuse_unread(&mut self, now: Duration) {
-        self.spans.add(self.usual.0.max(1.0), now);
-        self.bytes.add(self.usual.1.max(1.0), now);
+        self.spans.add(self.usual.0, now);
+        self.bytes.add(self.usual.1, now);
         self.last_offer = now;
     }
 

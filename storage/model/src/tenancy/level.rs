@@ -11,6 +11,10 @@ pub struct Level {
     level: f64,
     /// The rise since the last report, less the requests that passed.
     unused: f64,
+    /// The excess in the last report until it is answered: the next one repeats it.
+    unconfirmed: f64,
+    /// The limit at the last rise.
+    per_second: f64,
     /// The rate that the leader has given to this node, and until when.
     share: Option<(f64, Duration)>,
     /// Time of the last rise, on the caller's clock.
@@ -24,6 +28,8 @@ impl Level {
         Self {
             level: limit.equal_part() * limit.burst_seconds,
             unused: 0.0,
+            unconfirmed: 0.0,
+            per_second: limit.per_second,
             share: None,
             at: now,
         }
@@ -49,9 +55,11 @@ impl Level {
     /// The next report to the leader, of a node that is `offered` so much a second.
     pub fn report(&mut self, limit: RateLimit, offered: f64, now: Duration) -> Demand {
         self.rise(limit, now);
+        let unused = std::mem::take(&mut self.unused) + self.unconfirmed;
+        self.unconfirmed = unused.min(0.0);
         Demand {
             offered,
-            unused: std::mem::take(&mut self.unused),
+            unused,
             saved: match self.level > 0.0 {
                 true => self.level / self.part_of_savings(limit),
                 false => self.level,
@@ -62,6 +70,7 @@ impl Level {
     /// Uses the leader's answer to the last report for a `lease`.
     pub fn adopt(&mut self, limit: RateLimit, share: Share, lease: Duration, now: Duration) {
         self.rise(limit, now);
+        self.unconfirmed = 0.0;
         self.share = Some((share.per_second, now + lease));
         let part = match share.saved > 0.0 {
             true => self.part_of_savings(limit),
@@ -72,6 +81,10 @@ impl Level {
     }
 
     fn rise(&mut self, limit: RateLimit, now: Duration) {
+        let factor = limit.lowered_from(std::mem::replace(&mut self.per_second, limit.per_second));
+        for amount in [&mut self.level, &mut self.unused, &mut self.unconfirmed] {
+            *amount *= factor;
+        }
         // Another thread may have noted a later time since `now` was read.
         let passed = now.saturating_sub(self.at);
         self.at += passed;
@@ -115,6 +128,29 @@ mod tests {
         assert_eq!(level.wait(LIMIT, at(0)), Some(at(10)));
         assert_eq!(level.wait(LIMIT, at(9)), Some(at(1)));
         assert_eq!(level.wait(LIMIT, at(11)), None);
+    }
+
+    #[test]
+    fn an_excess_is_reported_until_the_leader_answers_and_shrinks_with_the_limit() {
+        let high = RateLimit {
+            per_second: 1_000.0,
+            ..LIMIT
+        };
+        let mut level = Level::full(high, at(0));
+        level.lower(3_000.0);
+        assert_eq!(level.report(high, 1.0, at(0)).unused, -3_000.0);
+        assert_eq!(level.wait(LIMIT, at(0)), Some(at(2)));
+        assert_eq!(level.report(LIMIT, 1.0, at(1)).unused, -20.0);
+        level.adopt(
+            LIMIT,
+            Share {
+                per_second: 10.0,
+                saved: -10.0,
+            },
+            at(3),
+            at(1),
+        );
+        assert_eq!(level.report(LIMIT, 1.0, at(1)).unused, 0.0);
     }
 
     /// A report read the clock before a refusal did, and took the lock after it. That stopped the node.

@@ -26,11 +26,17 @@ impl RateLimit {
         self.per_second * self.burst_seconds
     }
 
-    /// The rates of the nodes that have reported these offers. Each silent node keeps its equal part.
+    /// The rate of a node with this offer, among all that have reported. Each silent node keeps its equal part. A node without
+    /// offers needs none: new clients there spend savings.
     #[must_use]
-    pub fn divide(self, offers: &[f64]) -> Vec<f64> {
-        let of_reporting = self.equal_part() * offers.len() as f64;
-        divide(of_reporting.min(self.per_second), offers)
+    pub fn share(self, offer: f64, offers: &[f64]) -> f64 {
+        let of_reporting = self.per_second.min(self.equal_part() * offers.len() as f64);
+        of_reporting * (offer / offers.iter().sum::<f64>().max(f64::MIN_POSITIVE))
+    }
+
+    /// The factor for amounts that were counted under the rate `before`: a debt from a high limit would take a low one minutes.
+    pub(super) fn lowered_from(self, before: f64) -> f64 {
+        (self.per_second / before).min(1.0)
     }
 }
 
@@ -56,7 +62,11 @@ pub struct Share {
 
 /// The unused amount of a limit in the whole cluster, up to its burst; negative for a debt.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Savings(Option<f64>);
+pub struct Savings {
+    amount: Option<f64>,
+    /// The limit at the last report.
+    per_second: f64,
+}
 
 /// A tenant that offers this multiple of its limit saves only by accident, while shares follow its clients.
 const FLOOD: f64 = 2.0;
@@ -68,18 +78,19 @@ impl Savings {
     pub fn book(&mut self, limit: RateLimit, demand: Demand, offered: f64) {
         let little = limit.per_second * FLOOD_SAVINGS_SECONDS;
         let is_flood = offered > FLOOD * limit.per_second;
-        let saved = match self.0 {
+        let factor = limit.lowered_from(std::mem::replace(&mut self.per_second, limit.per_second));
+        let saved = match self.amount.map(|saved| saved * factor) {
             None => demand.saved,
             Some(saved) if is_flood && saved <= little => (saved + demand.unused).min(little),
             Some(saved) => saved + demand.unused,
         };
-        self.0 = Some(saved.min(limit.burst()));
+        self.amount = Some(saved.min(limit.burst()));
     }
 
     /// The amount.
     #[must_use]
     pub fn amount(self) -> f64 {
-        self.0.unwrap_or_default()
+        self.amount.unwrap_or_default()
     }
 
     /// Whether nodes without clients of the tenant need a share too: without one, they begin with a full level.
@@ -89,39 +100,19 @@ impl Savings {
     }
 }
 
-/// The part of a limit that all nodes together get evenly, however little they were offered: the first request of a
-/// client at another node finds some of the limit there.
-const EVEN_PART: f64 = 0.05;
-
-/// Divides `limit` among nodes by what each was offered a second. The shares sum up to the limit. While all offers
-/// together fit into it, each node gets at least what it was offered.
-#[allow(clippy::cast_precision_loss)] // there are few nodes
-fn divide(limit: f64, offers: &[f64]) -> Vec<f64> {
-    if offers.is_empty() {
-        return Vec::new();
-    }
-    let nodes = offers.len() as f64;
-    let offered: f64 = offers.iter().sum();
-    if offered <= limit {
-        // Half of the rest waits for new clients of any node, half for more from those that are there.
-        let rest = (limit - offered) / 2.0;
-        let left = |offer: f64| match offered > 0.0 {
-            true => rest / nodes + rest * (offer / offered),
-            false => 2.0 * rest / nodes,
-        };
-        return offers.iter().map(|offer| offer + left(*offer)).collect();
-    }
-    let even = limit * EVEN_PART / nodes;
-    let rest = limit * (1.0 - EVEN_PART);
-    let by_offer = offers.iter().map(|offer| even + rest * offer / offered);
-    by_offer.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    fn rate(per_second: f64, nodes: usize) -> RateLimit {
+        RateLimit {
+            per_second,
+            burst_seconds: 10.0,
+            nodes,
+        }
+    }
 
     proptest! {
         #[test]
@@ -129,21 +120,31 @@ mod tests {
             limit in 1.0..1e9_f64,
             offers in prop::collection::vec(0.0..1e9_f64, 1..9),
         ) {
-            let shares = divide(limit, &offers);
+            let whole = rate(limit, offers.len());
+            let shares: Vec<f64> = offers.iter().map(|one| whole.share(*one, &offers)).collect();
             let sum: f64 = shares.iter().sum();
             prop_assert!((sum - limit).abs() <= limit * 1e-9, "{sum} of {limit}");
             let fits = offers.iter().sum::<f64>() <= limit;
             for (share, offer) in shares.iter().zip(&offers) {
-                prop_assert!(*share > 0.0);
                 prop_assert!(!fits || share >= offer);
             }
         }
     }
 
     #[test]
-    fn a_limit_follows_the_clients() {
-        assert_eq!(divide(100.0, &[90.0, 0.0]), [97.5, 2.5]);
-        assert_eq!(divide(100.0, &[900.0, 100.0]), [88.0, 12.0]);
-        assert!(divide(100.0, &[]).is_empty());
+    fn a_debt_shrinks_with_the_limit() {
+        let (mut savings, demand) = (
+            Savings::default(),
+            Demand {
+                offered: 0.0,
+                unused: 0.0,
+                saved: -500.0,
+            },
+        );
+        let amounts = [1_000.0, 10.0, 1_000.0].map(|limit| {
+            savings.book(rate(limit, 3), demand, 0.0);
+            savings.amount()
+        });
+        assert_eq!(amounts, [-500.0, -5.0, -5.0]);
     }
 }
