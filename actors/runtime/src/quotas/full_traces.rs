@@ -158,7 +158,7 @@ impl FullTraces {
             let new = counted.add(entry, now);
             let (_, used) = Counted::used(counted.spans, counted.bytes, limits);
             if new > 0 && used >= 1.0 {
-                table.news.insert(key, now);
+                table.announce(key, now);
             }
         }
     }
@@ -178,7 +178,7 @@ impl FullTraces {
                 bytes: counted.bytes,
             })
         });
-        news.take(MAX_FULL_TRACE_NEWS).collect()
+        news.collect()
     }
 
     /// Notes full traces whose primary is another node.
@@ -249,6 +249,17 @@ impl FullTraces {
 }
 
 impl Table {
+    /// Adds a trace to the news, in the place of the oldest one if there is no room. That one returns with its next span.
+    fn announce(&mut self, key: TraceKey, now: Instant) {
+        if self.news.len() >= MAX_FULL_TRACE_NEWS && !self.news.contains_key(&key) {
+            let oldest = self.news.iter().min_by_key(|(_, at)| **at);
+            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+                self.news.remove(&oldest);
+            }
+        }
+        self.news.insert(key, now);
+    }
+
     /// The count of a trace; a new one if there is none. Forgets half of the others when there is no room.
     fn counted(&mut self, key: TraceKey, now: Instant) -> &mut Counted {
         if self.traces.len() >= MAX_COUNTED_TRACES && !self.traces.contains_key(&key) {
@@ -393,6 +404,12 @@ mod tests {
                 tokio::time::advance(Duration::from_millis(1)).await;
             }
         }
+        let news = traces.news();
+        assert_eq!(news.len(), MAX_FULL_TRACE_NEWS);
+        assert!(
+            news.iter()
+                .any(|one| one.trace_id.0[..4] == most.to_le_bytes())
+        );
         let table = traces.table();
         assert!((most as usize / 3..=most as usize / 2 + 1).contains(&table.traces.len()));
         assert!(

@@ -131,9 +131,17 @@ impl Default for Quotas {
 }
 
 impl Quotas {
+    fn compiled(&self, state: &ClusterState) -> Arc<Compiled> {
+        self.compiled.get(state, |state| {
+            let compiled = Compiled::of(state);
+            self.full_traces.update(&compiled.limits);
+            compiled
+        })
+    }
+
     /// The limits in force by these settings.
     pub fn limits(&self, state: &ClusterState) -> Arc<TenantLimits> {
-        Arc::clone(&self.compiled.get(state, Compiled::of).limits)
+        Arc::clone(&self.compiled(state).limits)
     }
 
     /// The limits by the newest settings that [`Self::limits`] was called with. The keeper calls it at each change.
@@ -149,7 +157,7 @@ impl Quotas {
 
     /// How long traces must be stored.
     pub fn retentions(&self, state: &ClusterState, now: UnixNanos) -> Retentions {
-        let compiled = self.compiled.get(state, Compiled::of);
+        let compiled = self.compiled(state);
         let known = compiled.retentions.lock();
         let mut known = known.unwrap_or_else(PoisonError::into_inner);
         if let Some((retentions, _)) = known.as_ref().filter(|(_, until)| now < *until) {
