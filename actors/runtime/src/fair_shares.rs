@@ -18,8 +18,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::limits::{
-    ABOVE_FAIR_PERCENT, ACTIVE_SPANS_PER_SECOND, BACKLOG_CREDIT_SHARE, WINDOW_CREDIT_SHARE,
-    WINDOW_WAIT_MS,
+    ABOVE_FAIR_PERCENT, ACTIVE_SPANS_PER_SECOND, BACKLOG_CREDIT_PERCENT, BACKLOG_CREDIT_SHARE,
+    FAIR_CREDIT_PERCENT, WINDOW_CREDIT_SHARE, WINDOW_WAIT_MS,
 };
 
 pub struct FairShares {
@@ -85,12 +85,15 @@ impl FairShares {
         })
     }
 
-    /// Whether the next request of a tenant must be refused unread: too many of its requests wait, or it has more than its
-    /// fair share of a node that `is_full`.
-    pub fn refuses(&self, tenant: &TenantId, is_full: impl FnOnce() -> bool) -> bool {
-        let tenants = self.tenants();
-        let load = tenants.get(tenant);
-        load.is_some_and(|load| self.has_no_room(load) || load.is_above_share && is_full())
+    /// Whether the next request of a tenant must be refused unread, while this part of the credit is used: too many of its
+    /// requests wait, or it has more than its fair share of a full node.
+    pub fn refuses(&self, tenant: &TenantId, used_percent: u64) -> bool {
+        self.tenants().get(tenant).is_some_and(|load| {
+            let waits = load.waiting_bytes.load(Ordering::Relaxed) > 0;
+            self.has_no_room(load)
+                || waits && used_percent >= BACKLOG_CREDIT_PERCENT
+                || load.is_above_share && used_percent >= FAIR_CREDIT_PERCENT
+        })
     }
 
     /// Whether any request waits for its window.
@@ -214,17 +217,20 @@ mod tests {
         shares.count(&shop, 1_000);
         shares.count(&team, 10);
         shares.compare(&TenantLimits::default());
-        let refused = |is_full| [&shop, &team].map(|tenant| shares.refuses(tenant, || is_full));
-        assert_eq!((refused(false), refused(true)), ([false; 2], [true, false]));
+        let refused = |percent| [&shop, &team].map(|tenant| shares.refuses(tenant, percent));
+        assert_eq!((refused(0), refused(90)), ([false; 2], [true, false]));
         let _held = fill(&shares, &shop, 1, WINDOW).await;
         tokio::select! {
             biased;
             _ = shares.enter(&shop, 1, shares.most_waiting_bytes) => panic!("the window is full"),
             other = shares.enter(&team, 1, 100) => assert!(other.is_some()),
         }
-        assert_eq!(refused(false), [false; 2], "the request was cancelled");
+        assert_eq!(refused(0), [false; 2], "the request was cancelled");
+        let (_, little) =
+            tokio::join!(biased; shares.enter(&shop, 1, 1), async { [0, 75].map(refused) });
+        assert_eq!(little, [[false; 2], [true, false]]);
         let waiting = shares.enter(&shop, 1, shares.most_waiting_bytes);
-        let (late, meanwhile) = tokio::join!(waiting, async { refused(false) });
+        let (late, meanwhile) = tokio::join!(waiting, async { refused(0) });
         assert_eq!((late.is_none(), meanwhile), (true, [true, false]));
     }
 }

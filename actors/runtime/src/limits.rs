@@ -30,9 +30,11 @@ pub const ACTIVE_SPANS_PER_SECOND: f64 = 0.000_5;
 /// The credit divided by this is the window of a tenant: 4.6 MiB by default. A smaller one shortens the waits of other
 /// tenants, and lowers the rate that one tenant can reach.
 pub const WINDOW_CREDIT_SHARE: u64 = 32;
-/// The credit divided by this is the most that waits for windows; half of that for one tenant. It is far below the use at
-/// which traces are decided early.
+/// The credit divided by this is the most that waits for windows; half of that for one tenant.
 pub const BACKLOG_CREDIT_SHARE: u64 = 2;
+/// Use of the credit in percent from which no more requests join those of a tenant that wait: their memory must not get the
+/// traces of others decided early, which begins at 80 %.
+pub const BACKLOG_CREDIT_PERCENT: u64 = 70;
 /// Milliseconds that a request waits for its window: longer than a failover takes.
 pub const WINDOW_WAIT_MS: u64 = 5_000;
 /// Seconds without a request after which the use of a tenant is forgotten: its levels are full by then.

@@ -13,7 +13,7 @@ use spandrel_model::otlp::{ChangedSpans, RejectedSpans, scan_request};
 use spandrel_model::ports::{ExportOutcome, Ingest};
 use spandrel_model::tenancy::EffectiveLimits;
 use spandrel_raft::ClusterState;
-use spandrel_runtime::limits::{FAIR_CREDIT_PERCENT, PRESSURE_RETRY_MS};
+use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::quotas::{FullTrace, LossReason, OverLimit};
 use spandrel_runtime::{Shared, Stage, credit_for};
 use tokio::sync::watch;
@@ -211,8 +211,8 @@ impl IngestPort {
         let entered = quotas.enter(tenant, &limits, nodes);
         entered.map_err(|over| self.over_limit(tenant, &limits, &over, None))?;
         let pool = &self.shared.pool;
-        let is_full = || pool.used() > pool.capacity() / 100 * FAIR_CREDIT_PERCENT;
-        if self.shared.fair_shares.refuses(tenant, is_full) {
+        let used_percent = pool.used().saturating_mul(100) / pool.capacity().max(1);
+        if self.shared.fair_shares.refuses(tenant, used_percent) {
             meters::refused(FAIR_SHARE, 0);
             return Err(self.above_share(tenant));
         }
