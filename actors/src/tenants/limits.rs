@@ -134,7 +134,7 @@ impl TenantsPort {
             _ => "limits of tenants".to_owned(),
         };
         let text = |of: fn(&LimitsChange) -> &String| {
-            let lines = texts.iter();
+            let lines = texts.iter().filter(|change| !of(change).is_empty());
             let lines = lines.map(|change| match texts.len() {
                 1 => of(change).clone(),
                 _ => format!("{}: {}", change.setting, of(change).replace('\n', ", ")),

@@ -83,6 +83,11 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
         } => {
             let yaml = text_file::read(&file).with_context(|| file.display().to_string())?;
             let applied = connect(&client).await?.apply_limits(yaml, dry_run).await?;
+            let known = applied
+                .changes
+                .iter()
+                .filter(|change| !change.setting.ends_with("(new)"));
+            warn_of_deletion(known.flat_map(|change| [&change.before, &change.after]));
             match client.json {
                 true => print_json(&applied),
                 false => Ok(print(&render_changes(&applied))?),
@@ -109,12 +114,25 @@ async fn change(
     client: &ClientArgs,
 ) -> anyhow::Result<()> {
     connect(client).await?.set_limits(tenant, request).await?;
+    warn_of_deletion(request.set.keys().chain(&request.unset));
     show(tenant, client, render).await
+}
+
+/// Says how long a mistake can be corrected, if one of these changes may delete traces.
+fn warn_of_deletion<'a>(mut changes: impl Iterator<Item = &'a String>) {
+    let words = ["retention", "stored_bytes", "tier"];
+    if changes.any(|change| words.iter().any(|word| change.contains(word))) {
+        eprintln!(
+            "traces beyond a lower retention or stored_bytes are hidden, and deleted in an hour: until then, the old value brings them back"
+        );
+    }
 }
 
 fn silent(tenant: &TenantResponse) -> String {
     let silent = tenant.silent_nodes.iter();
-    let lines = silent.map(|node| format!("node {node} did not answer: its numbers are missing\n"));
+    let lines = silent.map(|node| {
+        format!("node {node} did not answer, or runs an older version: its numbers are missing\n")
+    });
     lines.collect()
 }
 
@@ -186,7 +204,7 @@ fn remedy(loss: &LossRow, tenant: &str) -> String {
         ),
         ("limit", limit) => {
             format!(
-                "clients try again for some seconds, then give up; to raise it: spandrel tenant set {tenant} {limit}=..."
+                "estimated, and each attempt counts: most clients try again for some seconds; to raise it: spandrel tenant set {tenant} {limit}=..."
             )
         }
         ("policy", "none") => "no sampling policy keeps their traces".to_owned(),

@@ -64,7 +64,7 @@ async fn create(
     if client.json {
         return print_json(&created);
     }
-    eprintln!("{}", advice(role, &created));
+    eprintln!("{}: {}", request.name, advice(role, &created));
     Ok(print(&format!("{}\n", created.token))?)
 }
 
