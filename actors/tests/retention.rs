@@ -6,7 +6,7 @@ use spandrel_model::search::SearchFilter;
 use spandrel_model::tenancy::{Author, LimitsFile};
 
 use crate::support::members::{Cluster, stop_all};
-use crate::support::{HOUR, Sent, TestClock, TestNode, pass, span, start};
+use crate::support::{HOUR, Sent, TestClock, TestNode, pass, span, start, trace_id};
 
 /// Whether a tenant finds its trace by id, and by a search over all times.
 async fn finds(node: &TestNode, tenant: &TenantId, trace: u8) -> bool {
@@ -73,6 +73,34 @@ async fn a_tenants_retention_hides_at_once_and_deletes_after_an_hour() {
     clock.jump(25 * 24 * HOUR);
     pass(30).await;
     assert!(!finds(&node, &team, 2).await);
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_block_affects_only_tenants_that_still_keep_its_hour() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());
+    let node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
+    let (shop, team): (TenantId, TenantId) = ("shop".parse().unwrap(), "team".parse().unwrap());
+    let (tenants, author) = (node.node.tenants(), Author::default());
+    let file = LimitsFile::parse("tenants: {shop: {retention: 4h}, team: {}}").unwrap();
+    tenants.apply_limits(&author, file, false).await.unwrap();
+    node.send(&team, &[span(1, 1, 0)]).await;
+    pass(15).await;
+    node.flush().await;
+    clock.jump(6 * HOUR);
+    pass(30).await;
+    node.node.stop().await;
+    for file in std::fs::read_dir(dir.path().join("blocks")).unwrap() {
+        std::fs::write(file.unwrap().path(), [0xff; 8_192]).unwrap();
+    }
+
+    let node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
+    let of_team = node.node.query().trace(&team, trace_id(2)).await;
+    assert_eq!(of_team.err().unwrap().code, "block_damaged");
+    assert!(!finds(&node, &shop, 2).await);
+    node.send(&shop, &[span(3, 1, 0)]).await;
+    pass(15).await;
+    assert!(node.find(&shop, 3).await.unwrap().complete);
     node.node.stop().await;
 }
 

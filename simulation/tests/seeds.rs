@@ -26,7 +26,8 @@ const SEEDS: [u64; 12] = [1, 2, 3, 4, 5, 6, 7, 8, 31, 32, 33, 34];
 /// - 2028: the only voter did not start, because a node with older settings took it for removed.
 /// - 880090: a replica that had joined held a part of a trace, which hid the whole trace; a replica accepted a frame after
 ///   it had refused the one before.
-/// - 910235: an old image of the only voter led a cluster of its own.
+/// - 910235: an old image of the only voter led a cluster of its own; a fetch failed for lack of a lost hour that had
+///   expired for its tenant.
 const CLUSTER_SEEDS: [u64; 28] = [
     2, 3, 5, 8, 9, 15, 16, 26, 47, 54, 55, 67, 69, 72, 116, 118, 128, 195, 238, 319, 354, 430, 456,
     485, 505, 2028, 880090, 910235,

@@ -2,7 +2,7 @@
 //! nodes. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, RangeFrom};
 
 use spandrel_model::ids::{Bucket, NodeId, ShardId, Term, UnixNanos};
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
@@ -26,6 +26,8 @@ pub(super) struct QueryScope<'a> {
     pub(super) from: UnixNanos,
     /// Exclusive.
     pub(super) to: UnixNanos,
+    /// The tenant's traces in earlier buckets have expired, though other tenants may keep those buckets.
+    pub(super) hidden_before: Bucket,
     /// Query all holders that can be reached, not one for each piece of data. Only nodes that were in sync at the time
     /// have the spans of a dropped trace; nodes that copied the kept data later do not.
     pub(super) every_holder: bool,
@@ -178,10 +180,9 @@ impl Planner<'_> {
 
     /// Notes the older data that no node can answer. Returns the data that no node in the plan covers yet.
     fn stored(&self, plan: &mut ScatterPlan) -> Open {
-        let first = first_bucket(self.scope.from, self.scope.bucket_nanos);
         let asked = self.preferred_nodes(plan);
         let mut open = Open::new();
-        for (bucket, records) in self.scope.state.holders.range(first..) {
+        for (bucket, records) in self.scope.state.holders.range(self.buckets()) {
             for (key, holders) in records.range(self.keys()) {
                 // The usual case on a healthy cluster, so it needs no further lookup.
                 let asked = asked.get(usize::from(key.shard.0)).copied().flatten();
@@ -211,8 +212,7 @@ impl Planner<'_> {
     /// Adds the holders that the plan does not need. If one of them does not answer, no harm is done as long as another
     /// one does.
     fn add_every_holder(&self, plan: &mut ScatterPlan) {
-        let first = first_bucket(self.scope.from, self.scope.bucket_nanos);
-        for (_, records) in self.scope.state.holders.range(first..) {
+        for (_, records) in self.scope.state.holders.range(self.buckets()) {
             for (key, holders) in records.range(self.keys()) {
                 let can_answer = |node: &&NodeId| {
                     let rank = self.rank(**node, key.shard);
@@ -223,6 +223,12 @@ impl Planner<'_> {
                 }
             }
         }
+    }
+
+    /// The buckets that the query needs.
+    fn buckets(&self) -> RangeFrom<Bucket> {
+        let first = first_bucket(self.scope.from, self.scope.bucket_nanos);
+        first.max(self.scope.hidden_before)..
     }
 
     /// The range of a bucket's keys that the query needs.

@@ -70,6 +70,7 @@ fn scope(state: &ClusterState, me: u64) -> QueryScope<'_> {
         shard: None,
         from: UnixNanos(0),
         to: UnixNanos(u64::MAX),
+        hidden_before: Bucket(0),
         every_holder: false,
     }
 }
@@ -229,6 +230,23 @@ fn buckets_that_ended_a_day_before_the_range_are_skipped() {
     assert_eq!(at(115), 1, "received more than a day before the range");
     assert_eq!(at(114), 2, "a clock may run a day ahead");
     assert_eq!(at(50), 2, "spans may come late");
+}
+
+#[test]
+fn lost_data_is_missing_only_until_it_has_expired_for_the_tenant() {
+    let state = cluster(&[(1, Up)], &[&[1]], &[(10, 0, 1, &[2]), (11, 0, 1, &[1])]);
+    let mut status = NodeStatus::default();
+    status.failed.insert(NodeId(2), "removed".to_owned());
+    let missing = |hour| -> Vec<NodeId> {
+        let scope = QueryScope {
+            hidden_before: Bucket(hour),
+            ..scope(&state, 1)
+        };
+        let plan = ScatterPlan::new(&scope, &status);
+        plan.missing.into_keys().collect()
+    };
+    assert_eq!(missing(10), [NodeId(2)]);
+    assert_eq!(missing(11), []);
 }
 
 /// A primary that recalls the earlier spans of a dropped trace must query the nodes that were in sync at the time. A

@@ -347,10 +347,12 @@ fn stored(
     } else {
         None
     };
+    let mut unopenable = shared.storage.blocks.unopenable();
+    unopenable.retain(|bucket| *bucket >= shared.hidden_before(tenant));
     Ok(Stored {
         fragments,
         summary,
         verdict,
-        unopenable: shared.storage.blocks.unopenable(),
+        unopenable,
     })
 }

@@ -157,6 +157,7 @@ impl Coordinator {
     fn scope<'a>(
         &self,
         state: &'a ClusterState,
+        tenant: &TenantId,
         shard: Option<ShardId>,
         (from, to): (UnixNanos, UnixNanos),
     ) -> QueryScope<'a> {
@@ -167,6 +168,7 @@ impl Coordinator {
             shard,
             from,
             to,
+            hidden_before: self.parts.local.shared.hidden_before(tenant),
             every_holder: false,
         }
     }

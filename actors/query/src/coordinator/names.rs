@@ -28,7 +28,7 @@ struct NamesQuery<'a> {
 impl Coordinator {
     pub(super) async fn list(&self, request: NamesRequest) -> Result<NamesAnswer, PortError> {
         let state = self.state();
-        let scope = self.scope(&state, None, (request.from, request.to));
+        let scope = self.scope(&state, &request.tenant, None, (request.from, request.to));
         let mut status = self.status(&state);
         if let Some(part) = self.local_part(&scope)? {
             let mut names = self.local().list(request, &part).await?;

@@ -46,7 +46,7 @@ impl Coordinator {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         let state = self.state();
         let range = (request.filter.from, request.filter.to);
-        let scope = self.scope(&state, None, range);
+        let scope = self.scope(&state, &request.tenant, None, range);
         let mut status = self.status(&state);
         if let Some(part) = self.local_part(&scope)? {
             let mut found = self.local().find(request, &part).await?;

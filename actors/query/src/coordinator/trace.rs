@@ -88,7 +88,7 @@ impl Coordinator {
         let shard = self.local().shared.storage.shard(tenant, trace_id);
         let scope = QueryScope {
             every_holder: marks == Marks::None,
-            ..self.scope(&state, Some(shard), ALL_TIMES)
+            ..self.scope(&state, tenant, Some(shard), ALL_TIMES)
         };
         let mut status = self.status(&state);
         if let (Some(part), None) = (self.local_part(&scope)?, &contact) {
@@ -254,7 +254,8 @@ impl TraceQuery<'_> {
     }
 
     pub(super) fn scope<'a>(&self, state: &'a spandrel_raft::ClusterState) -> QueryScope<'a> {
-        self.coordinator.scope(state, Some(self.shard), ALL_TIMES)
+        self.coordinator
+            .scope(state, self.tenant, Some(self.shard), ALL_TIMES)
     }
 
     fn merge(
