@@ -158,7 +158,7 @@ impl Client {
             return serde_json::from_slice(&body).map_err(|error| self.protocol(&error));
         }
         match serde_json::from_slice::<ErrorBody>(&body) {
-            Ok(body) => Err(ClientError::Refused(Box::new(body.error))),
+            Ok(body) => Err(ClientError::from_detail(body.error)),
             Err(_) => Err(self.protocol(&format_args!("status {status}"))),
         }
     }

@@ -97,6 +97,14 @@ impl ClientError {
         }
     }
 
+    /// From the body of an HTTP response. The client calls only routes that its own version has.
+    pub(super) fn from_detail(mut detail: ErrorDetail) -> Self {
+        if detail.code == "no_such_route" {
+            detail.message += "; the node may run an older version: upgrade it";
+        }
+        Self::Refused(Box::new(detail))
+    }
+
     /// From a gRPC status, which is either the server's response or a failure of the transport.
     pub(super) fn from_status(addr: &str, timeout_ms: u64, status: &tonic::Status) -> Self {
         if status.details().is_empty() {
@@ -176,4 +184,26 @@ pub(super) fn innermost(error: &dyn std::error::Error) -> String {
         }
     }
     last.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_route_suggests_an_upgrade() {
+        let text = |code: &str| {
+            let detail = ErrorDetail {
+                code: code.to_owned(),
+                message: "not found".to_owned(),
+                ..ErrorDetail::default()
+            };
+            ClientError::from_detail(detail).to_string()
+        };
+        assert_eq!(
+            text("no_such_route"),
+            "not found; the node may run an older version: upgrade it"
+        );
+        assert_eq!(text("unknown_tenant"), "not found");
+    }
 }
