@@ -12,12 +12,12 @@ use spandrel_runtime::quotas::{TENANT, TIER};
 use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::block::{BlockError, BlockInfo};
 
-/// The blocks without expired tenants.
+/// The blocks without expired tenants, and those that wait for free space.
 #[derive(Default)]
 pub(crate) struct Pruned(Mutex<HashMap<Bucket, Version>>);
 
 /// A block has something to remove only if this has changed: its last page, the number of retentions that are over for its
-/// hour, the settings, and whether deletions still obey earlier ones.
+/// hour, the settings, whether deletions still obey earlier ones, and whether the disk has room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Version {
     last_page: u64,
@@ -26,6 +26,8 @@ struct Version {
     full: usize,
     settings: u64,
     obeys_earlier: bool,
+    /// The new file stands beside the old one until it is complete, and the journal needs room meanwhile.
+    fits: bool,
 }
 
 /// Differs between settings with different retentions.
@@ -63,6 +65,7 @@ impl Pruned {
             last_page: block.last_page,
             settings,
             obeys_earlier: retentions.obeys_earlier(),
+            fits: block.bytes <= free_bytes / 2,
             expired: values
                 .iter()
                 .filter(|seconds| is_over(block.bucket, **seconds))
@@ -81,12 +84,19 @@ impl Pruned {
         let due = blocks.iter().filter(|block| {
             let is_free = block.sealed && !busy.contains(&u64::from(block.bucket.0));
             let version = version(block);
-            // The new file stands beside the old one until it is complete, and the journal needs room meanwhile.
-            let fits = block.bytes <= free_bytes / 2;
-            is_free && fits && version.expired + version.full > 0
+            is_free && version.expired + version.full > 0
         });
         for block in due {
             if pruned.get(&block.bucket) == Some(&version(block)) {
+                continue;
+            }
+            if !version(block).fits {
+                tracing::warn!(
+                    bucket = block.bucket.0,
+                    needed_bytes = block.bytes.saturating_mul(2),
+                    "too little free space to remove expired tenants from a block"
+                );
+                pruned.insert(block.bucket, version(block));
                 continue;
             }
             let is_expired = |tenant: &TenantId| {
