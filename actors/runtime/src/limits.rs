@@ -68,9 +68,12 @@ pub const MAX_STEERED_SERVICES: usize = 1_024;
 pub const MAX_STEERED_NAME_BYTES: usize = 256;
 /// Milliseconds without a question after which the samplers of a service count as gone: they ask every minute by default.
 pub const SAMPLER_SILENT_MS: u64 = 600_000;
-/// Milliseconds between two changes of the sampling probabilities. Samplers ask every minute by default; changes that they
-/// have not followed yet would be made again.
-pub const STEERING_MS: u64 = 70_000;
+/// Milliseconds that samplers get to follow a new probability. They ask every minute by default; changes that they have
+/// not followed yet would be made again.
+pub const SAMPLER_FOLLOW_MS: u64 = 70_000;
+/// Milliseconds between two changes of the sampling probabilities. Rates are averaged over the part after
+/// [`SAMPLER_FOLLOW_MS`]: SDKs send every five seconds, so the rate of one moment may be off by half.
+pub const STEERING_MS: u64 = 100_000;
 /// Most traces whose sizes are counted on a node, for tenants with a limit on them: some 10 MB.
 pub const MAX_COUNTED_TRACES: usize = 65_536;
 /// Milliseconds without a span after which the size of a trace is forgotten: clients that still send it try again sooner.

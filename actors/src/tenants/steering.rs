@@ -5,20 +5,22 @@ use std::time::Duration;
 
 use spandrel_model::ids::NodeId;
 use spandrel_model::tenancy::{SamplingGoal, SamplingGoals, goal_of, steer};
-use spandrel_runtime::limits::{MAX_STEERED_SERVICES, SHARE_LEASE_MS, STEERING_MS};
+use spandrel_runtime::limits::{
+    MAX_STEERED_SERVICES, SAMPLER_FOLLOW_MS, SHARE_LEASE_MS, STEERING_MS,
+};
 use spandrel_runtime::samplers::{SampledService, ServiceKey};
 use tokio::time::Instant;
 
 /// What the nodes have seen, and the last probabilities.
 #[derive(Default)]
 pub(super) struct Steering {
-    reports: BTreeMap<NodeId, (Instant, Vec<SampledService>)>,
+    reports: BTreeMap<NodeId, Seen>,
     probabilities: HashMap<ServiceKey, f64>,
     last: Option<Instant>,
 }
 
 impl Steering {
-    /// Takes the report of a node, and returns all probabilities. They change as often as samplers ask.
+    /// Takes the report of a node, and returns all probabilities.
     pub(super) fn report(
         &mut self,
         node: NodeId,
@@ -26,10 +28,13 @@ impl Steering {
         goals: &SamplingGoals,
         now: Instant,
     ) -> Vec<(ServiceKey, f64)> {
-        self.reports.insert(node, (now, seen));
         // A new leader waits too: at first it knows one node only.
         let last = *self.last.get_or_insert(now);
-        if now.duration_since(last) >= Duration::from_millis(STEERING_MS) {
+        let passed = now.duration_since(last);
+        let have_followed = passed > Duration::from_millis(SAMPLER_FOLLOW_MS);
+        let earlier = self.reports.remove(&node).filter(|_| have_followed);
+        self.reports.insert(node, Seen::new(seen, now, earlier));
+        if passed >= Duration::from_millis(STEERING_MS) {
             self.last = Some(now);
             self.steer(goals, now);
         }
@@ -42,9 +47,9 @@ impl Steering {
     fn steer(&mut self, goals: &SamplingGoals, now: Instant) {
         let lease = Duration::from_millis(SHARE_LEASE_MS);
         self.reports
-            .retain(|_, (at, _)| now.duration_since(*at) < lease);
+            .retain(|_, seen| now.duration_since(seen.at) < lease);
         let mut services: HashMap<&ServiceKey, Sum> = HashMap::new();
-        for one in self.reports.values().flat_map(|(_, seen)| seen) {
+        for one in self.reports.values().flat_map(|seen| &seen.services) {
             if services.len() < MAX_STEERED_SERVICES || services.contains_key(&one.key) {
                 services.entry(&one.key).or_default().add(one);
             }
@@ -61,6 +66,30 @@ impl Steering {
             Some((key.clone(), probability))
         });
         self.probabilities = next.collect();
+    }
+}
+
+/// The last report of a node, with the mean rates of several reports.
+struct Seen {
+    at: Instant,
+    reports: u32,
+    services: Vec<SampledService>,
+}
+
+impl Seen {
+    fn new(mut services: Vec<SampledService>, at: Instant, earlier: Option<Self>) -> Self {
+        let reports = earlier.as_ref().map_or(1, |earlier| earlier.reports + 1);
+        let earlier = earlier.into_iter().flat_map(|earlier| earlier.services);
+        let means: HashMap<ServiceKey, f64> = earlier.map(|one| (one.key, one.arrived)).collect();
+        for one in &mut services {
+            let mean = means.get(&one.key).copied().unwrap_or_default();
+            one.arrived = mean + (one.arrived - mean) / f64::from(reports);
+        }
+        Self {
+            at,
+            reports,
+            services,
+        }
     }
 }
 
@@ -93,12 +122,45 @@ impl Sum {
 #[cfg(test)]
 mod tests {
     use spandrel_model::ids::TenantId;
+    use spandrel_model::tenancy::Recent;
 
     use super::*;
 
     fn goals(tenant: &TenantId) -> SamplingGoals {
         let services = [(String::new(), SamplingGoal::Target(50.0))].into();
         [(tenant.clone(), services)].into()
+    }
+
+    #[test]
+    fn a_program_that_sends_batches_stays_near_its_target() {
+        let key: ServiceKey = ("shop".parse().unwrap(), "cart".to_owned());
+        let (goals, begun) = (goals(&key.0), Instant::now());
+        let (mut steering, mut told, mut used) = (Steering::default(), 1.0, 1.0_f64);
+        let mut arrived = Recent::default();
+        for tenth in 0..40_000 {
+            let now = Duration::from_millis(tenth * 100);
+            if tenth % 600 == 0 {
+                used = told;
+            }
+            // 1,000 traces a second, sent every 5.1 seconds.
+            if tenth % 51 == 0 {
+                arrived.add(5_100.0 * used, now);
+            }
+            if tenth % 10 == 0 {
+                let seen = SampledService {
+                    key: key.clone(),
+                    arrived: arrived.per_second(now),
+                    is_followed: true,
+                    probability: told,
+                };
+                let answer = steering.report(NodeId(1), vec![seen], &goals, begun + now);
+                told = answer.first().map_or(told, |(_, value)| *value);
+            }
+            assert!(
+                tenth < 7_000 || (used - 0.05).abs() < 0.005,
+                "{now:?}: {used}"
+            );
+        }
     }
 
     /// Samplers that ask once a minute reach the target and stay there, also when another node begins to lead.
@@ -127,7 +189,7 @@ mod tests {
             }
             match second {
                 0..500 => assert!((used - 1.0_f64).abs() < 1e-9, "{second}: {used}"),
-                500..1_000 => {}
+                500..1_200 => {}
                 _ => assert!((used - 0.05).abs() < 1e-6, "{second}: {used}"),
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
