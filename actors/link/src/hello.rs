@@ -19,9 +19,11 @@ use crate::limits::{MAX_LINK_ADDRESS_BYTES, MAX_LINK_REASON_BYTES};
 
 /// Newest protocol version of this build. Version 2 added copies, pages and inventories
 /// ([`PeerService`](super::PeerService)), version 3 the frames of bulk sessions, version 4
-/// [`PeerService::Tenants`](super::PeerService::Tenants) and the changes of operators in the replicated settings. An
-/// incompatible ractor_cluster needs a new version too.
-pub const NEWEST_VERSION: u16 = 4;
+/// [`PeerService::Tenants`](super::PeerService::Tenants) and the changes of operators in the replicated settings,
+/// version 5 what [`VERSION_0_2`] names. An incompatible ractor_cluster needs a new version too.
+pub const NEWEST_VERSION: u16 = VERSION_0_2;
+/// The version of Spandrel 0.2. Every setting and every form of data that 0.1 cannot read needs it.
+pub const VERSION_0_2: u16 = 5;
 /// Oldest protocol version of this build.
 pub const OLDEST_VERSION: u16 = 1;
 /// The first version whose programs read the changes of operators in the replicated settings.

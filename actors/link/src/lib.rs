@@ -51,7 +51,7 @@ use spandrel_model::ids::NodeId;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-pub use hello::{CHANGES_SINCE, NEWEST_VERSION, OLDEST_VERSION};
+pub use hello::{CHANGES_SINCE, NEWEST_VERSION, OLDEST_VERSION, VERSION_0_2};
 pub use hub::{Hub, HubError, HubOptions};
 pub use link_factory::{LinkFactory, LinkIdentity, LinkStartError};
 pub use no_link::{NoLink, NoLinks};

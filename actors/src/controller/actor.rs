@@ -12,7 +12,7 @@ use metrics::{counter, gauge};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_cluster::limits::DOWN_AFTER_MS;
 use spandrel_cluster::{Duty, View, duties, waiting_shards};
-use spandrel_link::{CHANGES_SINCE, Link};
+use spandrel_link::Link;
 use spandrel_model::ids::NodeId;
 use spandrel_raft::state::NodeState;
 use spandrel_raft::{ClusterState, Command, Conflict, ProposeError, Response, Settings};
@@ -137,9 +137,8 @@ impl ControllerState {
             self.arguments.link.set_peers(peers.clone());
             self.arguments.peers = peers;
         }
-        if !cluster.tenancy.is_empty() {
-            self.arguments.link.require_version(CHANGES_SINCE);
-        }
+        let required = spandrel_runtime::required_version(cluster);
+        self.arguments.link.require_version(required);
     }
 
     /// Registers again if the cluster marked this node down. Stops the process if the node was removed from the

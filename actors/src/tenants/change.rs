@@ -11,8 +11,8 @@ use spandrel_raft::state::tenancy::{
     Action, AuditNote, Change, ClusterSecret, Document, DocumentChange, DocumentKey,
 };
 use spandrel_raft::{Applied, Command, Conflict, ProposeError};
-use spandrel_runtime::Env;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
+use spandrel_runtime::{Env, REQUIRED_VERSION, required_version};
 
 use crate::membership::Member;
 
@@ -74,9 +74,34 @@ impl Changes {
         Ok(response.applied)
     }
 
+    /// The gate for a setting that nodes before a link version cannot read: call it after checking the setting and
+    /// before proposing it. It fails with `older_nodes` until all members speak that version. Once it has passed, the
+    /// cluster refuses older nodes.
+    pub(crate) async fn require(&self, author: &Author, version: u16) -> Result<(), PortError> {
+        let state = self.member.settings.state();
+        let required = required_version(&state);
+        if required >= version {
+            return Ok(());
+        }
+        let behind = self.nodes_behind(version);
+        if !behind.is_empty() {
+            return Err(older_nodes(&behind));
+        }
+        let (kind, name) = REQUIRED_VERSION;
+        let (before, after) = (required.to_string(), version.to_string());
+        let known = state.tenancy.document(kind, name);
+        let edit = Edit {
+            setting: "oldest link version".to_owned(),
+            before: &before,
+            after: &after,
+            action: set_document(kind, name, known, Some(after.clone())),
+        };
+        self.propose(author, edit).await.map(drop)
+    }
+
     /// The command for a change. In a cluster with older nodes, a change that these know is not recorded.
     fn command(&self, note: AuditNote, action: Action) -> Result<Command, PortError> {
-        let behind = self.nodes_behind();
+        let behind = self.nodes_behind(CHANGES_SINCE);
         if behind.is_empty() {
             return Ok(Command::Change(Box::new(Change {
                 secret: ClusterSecret((self.env.secret)()),
@@ -109,36 +134,35 @@ impl Changes {
                 indexed_keys,
             },
             Action::CreateTenant { tenant } => Command::CreateTenant { tenant },
-            Action::SetDocuments { .. } => {
-                let nodes: Vec<String> = behind.iter().map(|node| node.0.to_string()).collect();
-                let message = format!(
-                    "this setting needs all nodes, and these are down or run an older version: {}. Start or upgrade them, or remove them from the cluster",
-                    nodes.join(", ")
-                );
-                return Err(PortError::unavailable(
-                    "older_nodes",
-                    message,
-                    PRESSURE_RETRY_MS,
-                ));
-            }
+            Action::SetDocuments { .. } => return Err(older_nodes(&behind)),
         })
     }
 
-    /// Nodes that may not know [`Command::Change`]. After the first one, nodes that do not are refused by the links.
-    fn nodes_behind(&self) -> Vec<NodeId> {
+    /// The other members that may not speak a link version: they are older, or down. There are none once the cluster
+    /// requires that version, because the links then refuse older nodes.
+    pub(crate) fn nodes_behind(&self, version: u16) -> Vec<NodeId> {
         let state = self.member.settings.state();
-        if !state.tenancy.is_empty() {
+        if required_version(&state) >= version {
             return Vec::new();
         }
         let peers = self.member.link.peers().borrow().clone();
-        let knows = |node: &NodeId| {
+        let speaks = |node: &NodeId| {
             let peer = peers.get(node);
-            peer.is_some_and(|peer| peer.connected && peer.version >= CHANGES_SINCE)
+            peer.is_some_and(|peer| peer.connected && peer.version >= version)
         };
         let others = state.nodes.keys();
-        let others = others.filter(|node| **node != self.member.node() && !knows(node));
+        let others = others.filter(|node| **node != self.member.node() && !speaks(node));
         others.copied().collect()
     }
+}
+
+fn older_nodes(behind: &[NodeId]) -> PortError {
+    let nodes: Vec<String> = behind.iter().map(|node| node.0.to_string()).collect();
+    let message = format!(
+        "this setting needs all nodes, and these are down or run an older version: {}. Start or upgrade them, or remove them from the cluster",
+        nodes.join(", ")
+    );
+    PortError::unavailable("older_nodes", message, PRESSURE_RETRY_MS)
 }
 
 /// The change of one document, which is `known` now.

@@ -23,6 +23,8 @@ const PING_MS: u64 = 100;
 pub struct Network {
     nodes: Mutex<BTreeMap<String, Attached>>,
     disconnected: Mutex<BTreeSet<String>>,
+    /// The link versions of the addresses whose nodes play an older release.
+    versions: Mutex<BTreeMap<String, u16>>,
     /// Recorded requests by service, one of each length, because requests of different kinds differ in length.
     recorded: Mutex<BTreeMap<PeerService, Vec<Bytes>>>,
 }
@@ -68,6 +70,19 @@ impl Network {
     /// Disconnects an address in both directions.
     pub fn cut_off(&self, address: &str) {
         self.disconnected.lock().unwrap().insert(address.to_owned());
+    }
+
+    /// Lets the node at an address speak an older link version, or the newest again.
+    pub fn set_version(&self, address: &str, version: u16) {
+        let mut versions = self.versions.lock().unwrap();
+        versions.insert(address.to_owned(), version);
+    }
+
+    /// The newest link version that the nodes at both addresses speak.
+    fn common_version(&self, addresses: [&str; 2]) -> u16 {
+        let versions = self.versions.lock().unwrap();
+        let spoken = addresses.iter().filter_map(|at| versions.get(*at));
+        spoken.copied().min().unwrap_or(NEWEST_VERSION)
     }
 
     /// Removes the node at an address, as if its process had died.
@@ -184,7 +199,7 @@ impl Inner {
                 connected: true,
                 last_heard: now,
                 boot: peer.identity.boot,
-                version: NEWEST_VERSION,
+                version: self.network.common_version([&self.address, &address]),
             });
             let lost = Reachability {
                 connected: false,
