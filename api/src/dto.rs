@@ -4,6 +4,7 @@ mod access;
 mod cluster;
 mod compare;
 mod outline;
+mod session;
 mod survey;
 mod tenants;
 
@@ -24,6 +25,7 @@ pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceCompar
 pub use self::outline::{
     FirstErrorRow, FoldColumns, FoundSpans, RowColumns, RowFlag, SegmentColumns, TraceOutline,
 };
+pub use self::session::SessionResponse;
 pub use self::survey::{
     ComparedTraces, DifferencesResponse, DifferingAttribute, DistributionResponse, DroppedTraces,
     OutcomesResponse, PolicyDrops, PolicyOutcome,

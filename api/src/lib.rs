@@ -31,6 +31,7 @@ pub mod outline;
 mod parameters;
 mod pieces;
 mod proto;
+mod public_path;
 mod query_input;
 #[cfg(test)]
 mod query_input_oracle;
@@ -50,6 +51,7 @@ mod tls;
 pub mod trace_id;
 
 pub use otlp::{CorsOrigin, InvalidOrigin};
+pub use public_path::{InvalidPath, PublicPath};
 pub use serve::{Listeners, Ports, ServeError, ServeOptions, native_rights, otlp_rights, serve};
 pub use starting::serve_until_started;
 pub use telemetry::describe_metrics;

@@ -162,6 +162,10 @@ pub const DRAIN_MS: u64 = 15_000;
 /// Milliseconds to wait after a failed accept (no file descriptors left).
 pub const ACCEPT_PAUSE_MS: u64 = 50;
 
+/// Longest path under which a proxy shows the pages, in bytes. Each page repeats it about ten times, and real ones have
+/// a few dozen.
+pub const MAX_PUBLIC_PATH_BYTES: usize = 256;
+
 /// Largest gRPC request of the query service in bytes.
 pub const MAX_QUERY_MESSAGE_BYTES: usize = 256 << 10;
 /// Largest response that the client accepts, in bytes.

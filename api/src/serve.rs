@@ -21,6 +21,7 @@ use crate::limits::{DEFAULT_MAX_REQUEST_BYTES, MAX_QUERY_MESSAGE_BYTES};
 use crate::native::{Addresses, AnalysisSlots, Native};
 use crate::otlp::{CorsOrigin, Exports};
 use crate::proto::query_service_server::QueryServiceServer;
+use crate::public_path::PublicPath;
 use crate::query_service::Queries;
 use crate::survey::SharedSamples;
 use crate::tls::ServerTls;
@@ -64,6 +65,8 @@ pub struct ServeOptions {
     /// Host names accepted by the native API, in lower case. If empty, only names that look like DNS rebinding are
     /// refused.
     pub http_names: Vec<String>,
+    /// The path under which a proxy shows the native API. The routes are served with and without it.
+    pub http_path: Option<PublicPath>,
     /// The certificate of the listeners; `None` for plain text alone.
     pub tls: Option<Arc<ServerTls>>,
 }
@@ -74,6 +77,7 @@ impl Default for ServeOptions {
             max_request_bytes: DEFAULT_MAX_REQUEST_BYTES,
             cors_origins: Vec::new(),
             http_names: Vec::new(),
+            http_path: None,
             tls: None,
         }
     }
@@ -111,9 +115,13 @@ pub fn serve(
             otlp_http: listeners.otlp_http.local_addr()?,
         };
         let ports = Arc::new(ports);
-        let http = queries(&ports, addresses).await?;
+        let http = queries(&ports, addresses, options.http_path.clone()).await?;
         let http = refuse_cross_site(http, http_address, options.http_names);
         let http = native::observed(http);
+        let http = match options.http_path {
+            Some(path) => path.serve_below(http),
+            None => http,
+        };
         let exports = Exports {
             ingest: Arc::clone(&ports.ingest),
             max_request_bytes: options.max_request_bytes,
@@ -178,11 +186,16 @@ fn guard(ports: &Ports) -> Guard {
 }
 
 /// The routes of the native API.
-async fn queries(ports: &Arc<Ports>, addresses: Addresses) -> Result<Router, ServeError> {
+async fn queries(
+    ports: &Arc<Ports>,
+    addresses: Addresses,
+    http_path: Option<PublicPath>,
+) -> Result<Router, ServeError> {
     let guard = guard(ports);
     let native = Native {
         ports: Arc::clone(ports),
         addresses,
+        http_path,
         analysis_slots: AnalysisSlots::default(),
         samples: SharedSamples::default(),
     };

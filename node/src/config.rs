@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
 use serde::{Deserialize, Serialize};
-use spandrel_api::CorsOrigin;
+use spandrel_api::{CorsOrigin, InvalidPath, PublicPath};
 use spandrel_link::{NEWEST_VERSION, OLDEST_VERSION};
 use spandrel_model::tenancy::AccessMode;
 
@@ -120,6 +120,10 @@ pub struct NodeSettings {
         value_name = "NAME"
     )]
     pub http_name: Vec<String>,
+    /// The path under which a proxy shows --http-addr, such as /traces; needed if the proxy does not remove it
+    #[arg(long, env = "SPANDREL_HTTP_PATH", value_name = "PATH")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http_path: Option<String>,
     /// Send the traffic of a made-up shop to this node
     #[arg(
         long, env = "SPANDREL_DEMO", num_args = 0..=1, default_missing_value = "true",
@@ -195,6 +199,8 @@ pub struct NodeStartOptions {
     pub cors_origins: Vec<CorsOrigin>,
     /// Host names that the native API accepts; empty for any.
     pub http_names: Vec<String>,
+    /// The path under which a proxy shows the native API.
+    pub http_path: Option<PublicPath>,
     /// Send demonstration traffic.
     pub demo: bool,
     /// Milliseconds for which the journal keeps dropped traces.
@@ -292,6 +298,7 @@ impl NodeSettings {
             max_request_size: self.max_request_size.or(other.max_request_size),
             cors_origin: first_not_empty(self.cors_origin, other.cors_origin),
             http_name: first_not_empty(self.http_name, other.http_name),
+            http_path: self.http_path.or(other.http_path),
             demo: self.demo.or(other.demo),
             journal_recovery_window: self
                 .journal_recovery_window
@@ -362,6 +369,7 @@ impl NodeSettings {
                 .iter()
                 .map(|text| host_name(text))
                 .collect::<Result<_, _>>()?,
+            http_path: self.http_path.as_deref().map(http_path).transpose()?,
             demo: self.demo.unwrap_or(false),
             journal_recovery_window_ms: period_ms(
                 "journal_recovery_window",
@@ -426,6 +434,7 @@ impl NodeStartOptions {
             max_request_size: Some(exact_size(self.max_request_bytes)),
             cors_origin: self.cors_origins.iter().map(ToString::to_string).collect(),
             http_name: self.http_names.clone(),
+            http_path: self.http_path.as_ref().map(ToString::to_string),
             demo: Some(self.demo),
             journal_recovery_window: Some(period(self.journal_recovery_window_ms)),
             journal_max_bytes: Some(exact_size(self.journal_max_bytes)),
@@ -539,6 +548,15 @@ fn host_name(text: &str) -> Result<String, ConfigError> {
         });
     }
     Ok(text.to_ascii_lowercase())
+}
+
+fn http_path(text: &str) -> Result<PublicPath, ConfigError> {
+    text.parse()
+        .map_err(|InvalidPath { rule }| ConfigError::Value {
+            field: "http_path",
+            rule,
+            value: text.to_owned(),
+        })
 }
 
 fn origin(text: &str) -> Result<CorsOrigin, ConfigError> {

@@ -74,6 +74,11 @@ fn invalid_settings_are_named() {
     };
     assert!(refused(wrong("http://traces.example")).starts_with("http_name must be a host name"));
     let wrong = NodeSettings {
+        http_path: Some("https://tools.example/traces".to_owned()),
+        ..NodeSettings::default()
+    };
+    assert!(refused(wrong).starts_with("http_path must be a short path"));
+    let wrong = NodeSettings {
         cors_origin: vec!["shop.example".to_owned()],
         ..NodeSettings::default()
     };

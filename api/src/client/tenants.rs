@@ -15,12 +15,32 @@ fn path(tenant: &str) -> String {
 }
 
 impl Client {
-    /// A tenant with its limits and its lost spans.
+    /// A tenant with its limits and its lost spans. A token that may read its traces is enough.
     ///
     /// # Errors
     /// [`ClientError::Refused`] for an unknown tenant, and as every call.
     pub async fn tenant(&self, tenant: &str) -> Result<TenantResponse, ClientError> {
-        self.call::<(), _>(Method::GET, &path(tenant), None).await
+        let name = utf8_percent_encode(tenant, NON_ALPHANUMERIC);
+        let route = format!("/v1/tenant?tenant={name}");
+        match self.call::<(), _>(Method::GET, &route, None).await {
+            // Nodes of version 0.1 show a tenant to administrators only, and give no advice.
+            Err(ClientError::Refused(detail)) if detail.code == "no_such_route" => {
+                let shown = self.call::<(), _>(Method::GET, &path(tenant), None).await;
+                shown.map(TenantResponse::with_advice)
+            }
+            shown => shown,
+        }
+    }
+
+    /// As [`Self::tenant`], for the tenant of this client: that of its options, else that of its token, else `default`.
+    ///
+    /// # Errors
+    /// As [`Self::tenant`].
+    pub async fn own_tenant(&self) -> Result<TenantResponse, ClientError> {
+        match self.tenant.as_ref().and_then(|name| name.to_str().ok()) {
+            Some(name) => self.tenant(name).await,
+            None => self.call::<(), _>(Method::GET, "/v1/tenant", None).await,
+        }
     }
 
     /// Sets and removes limits of a tenant.

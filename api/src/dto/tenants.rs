@@ -9,7 +9,7 @@ use spandrel_model::tenancy::{
 
 use super::serde_with_decimal as decimal;
 
-/// `GET /v1/admin/tenants/{tenant}`.
+/// `GET /v1/tenant` and `GET /v1/admin/tenants/{tenant}`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TenantResponse {
@@ -55,6 +55,9 @@ pub struct LossRow {
     /// Their services, the largest first, as far as they are known.
     #[serde(default)]
     pub services: Vec<LostService>,
+    /// What can be done about it.
+    #[serde(default)]
+    pub advice: String,
 }
 
 /// The lost spans of a service.
@@ -192,6 +195,7 @@ impl From<TenantView> for TenantResponse {
                 .into_iter()
                 .map(|(service, spans)| LostService { service, spans })
                 .collect(),
+            advice: String::new(),
         };
         let silent = view.silent.iter();
         Self {
@@ -201,6 +205,44 @@ impl From<TenantView> for TenantResponse {
             losses: view.losses.into_iter().map(loss).collect(),
             silent_nodes: silent.map(|node| node.0.to_string()).collect(),
         }
+        .with_advice()
+    }
+}
+
+impl TenantResponse {
+    /// Adds the advice to each loss.
+    pub(crate) fn with_advice(mut self) -> Self {
+        for loss in &mut self.losses {
+            loss.advice = advice(loss, &self.tenant);
+        }
+        self
+    }
+}
+
+fn advice(loss: &LossRow, tenant: &str) -> String {
+    let raise = |limit: &str| {
+        format!("an administrator can raise the limit: spandrel tenant set {tenant} {limit}=...")
+    };
+    match (&*loss.kind, &*loss.cause) {
+        ("limit", limit) if limit.starts_with("trace_") => format!(
+            "the spans are gone; find out why the trace is so large, or {}",
+            raise(limit)
+        ),
+        ("limit", limit) => format!(
+            "estimated, and each attempt counts: most clients try again for some seconds; {}",
+            raise(limit)
+        ),
+        ("policy", "none") => "no sampling policy keeps their traces".to_owned(),
+        ("policy", name) => {
+            format!("the sampling policy `{name}` drops them, or has reached its rate limit")
+        }
+        ("full", "disk_reserve") => {
+            "clients try again; an administrator can free disk space or add nodes".to_owned()
+        }
+        ("full", _) => {
+            "clients try again; an administrator can raise --memory or add nodes".to_owned()
+        }
+        _ => "fix the sender".to_owned(),
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::HeaderValue;
 use axum::http::header::SET_COOKIE;
+use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use serde::Deserialize;
 
@@ -28,24 +28,46 @@ pub(super) async fn log_in(
     State(native): State<Native>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let forwarded = request.headers().get("x-forwarded-proto");
-    let is_encrypted = request.extensions().get::<Encrypted>().is_some()
-        || forwarded.is_some_and(|scheme| scheme == "https");
+    let is_encrypted =
+        request.extensions().get::<Encrypted>().is_some() || is_forwarded_https(request.headers());
+    let attributes = attributes(&native, request.headers(), MAX_AGE);
     let body = read_json_of::<LogInRequest>(request, MAX_LOGIN_BODY_BYTES);
     let body = tokio::time::timeout(Duration::from_millis(LOGIN_BODY_MS), body).await;
     let body = body.map_err(|_| ApiError::timed_out(LOGIN_BODY_MS))??;
     let session = native.ports.access.log_in(body.token.trim())?;
     // A browser ignores a secure cookie that comes in the clear.
     let secure = if is_encrypted { "; Secure" } else { "" };
-    with_cookie(&format!("{session}{}{secure}", attributes(MAX_AGE)))
+    with_cookie(&format!("{session}{attributes}{secure}"))
 }
 
-pub(super) async fn log_out() -> Result<Response, ApiError> {
-    with_cookie(&attributes(0))
+pub(super) async fn log_out(
+    State(native): State<Native>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    with_cookie(&attributes(&native, &headers, 0))
 }
 
-fn attributes(max_age: u32) -> String {
-    format!("; Path=/; HttpOnly; SameSite=Strict; Max-Age={max_age}")
+/// Other applications on the same host do not get the cookie. Without `Path`, browsers take the directory of `/login`
+/// as they see it (RFC 6265, section 5.1.4), which is right behind a proxy that does not name its path.
+fn attributes(native: &Native, headers: &HeaderMap, max_age: u32) -> String {
+    let path = native.public_path(headers);
+    let path = path.map_or_else(String::new, |path| format!("; Path={path}"));
+    format!("{path}; HttpOnly; SameSite=Strict; Max-Age={max_age}")
+}
+
+/// Whether the browser speaks TLS to a proxy. Of several proxies the first one counts (RFC 7239, section 4).
+fn is_forwarded_https(headers: &HeaderMap) -> bool {
+    let is_https = |scheme: &str| {
+        scheme
+            .trim()
+            .trim_matches('"')
+            .eq_ignore_ascii_case("https")
+    };
+    let first = |name: &str| headers.get(name)?.to_str().ok()?.split(',').next();
+    let pairs = first("forwarded").unwrap_or_default().split(';');
+    let mut pairs = pairs.filter_map(|pair| pair.split_once('='));
+    pairs.any(|(name, value)| name.trim().eq_ignore_ascii_case("proto") && is_https(value))
+        || first("x-forwarded-proto").is_some_and(is_https)
 }
 
 fn with_cookie(value: &str) -> Result<Response, ApiError> {

@@ -13,6 +13,7 @@ mod needle;
 mod outline;
 mod pages;
 mod search;
+mod session;
 mod settings;
 mod spans;
 mod survey;
@@ -39,6 +40,7 @@ use crate::access::{Guard, Routes};
 use crate::error::ApiError;
 use crate::limits::QUERY_GRACE_MS;
 use crate::parameters::Parameters;
+use crate::public_path::PublicPath;
 use crate::serve::Ports;
 use crate::survey::SharedSamples;
 use crate::telemetry::Observed;
@@ -52,8 +54,18 @@ pub(crate) use self::traces::{lookup, parse_id, wants_protobuf};
 pub(crate) struct Native {
     pub(crate) ports: Arc<Ports>,
     pub(crate) addresses: Addresses,
+    pub(crate) http_path: Option<PublicPath>,
     pub(crate) analysis_slots: AnalysisSlots,
     pub(crate) samples: SharedSamples,
+}
+
+impl Native {
+    /// The path under which the sender of a request sees the routes, if it is known. The node's setting comes before the
+    /// header, which any client can send.
+    fn public_path(&self, headers: &HeaderMap) -> Option<PublicPath> {
+        let set = self.http_path.clone();
+        set.or_else(|| PublicPath::forwarded(headers))
+    }
 }
 
 /// The addresses of the OTLP listeners.
@@ -74,19 +86,24 @@ pub(crate) struct Encrypted;
 /// The routes of the native API.
 pub(crate) fn routes() -> Routes<Native> {
     Routes::new()
-        .add(Right::Public, "/", get(pages::search))
-        .add(Right::Public, "/trace/{trace_id}", get(pages::trace))
-        .add(Right::Public, "/compare", get(pages::compare))
-        .add(Right::Public, "/cluster", get(pages::cluster))
-        .add(Right::Public, "/policies", get(pages::sampling))
+        .add(Right::Public, "/", pages::page("search"))
+        .add(Right::Public, "/trace/{trace_id}", pages::page("trace"))
+        .add(Right::Public, "/compare", pages::page("compare"))
+        .add(Right::Public, "/cluster", pages::page("cluster"))
+        .add(Right::Public, "/policies", pages::page("sampling"))
+        .add(Right::Public, "/limits", pages::page("limits"))
         .add(Right::Public, "/ui/{hash}/{*path}", get(pages::asset))
         .add(
             Right::Public,
             "/login",
-            get(pages::login).post(login::log_in).delete(login::log_out),
+            pages::page("login")
+                .post(login::log_in)
+                .delete(login::log_out),
         )
         .add(Right::Public, "/healthz", get(async || "ok\n"))
         .add(Right::Public, "/ready", get(admin::ready))
+        .add(Right::Read, "/v1/session", get(session::session))
+        .add(Right::Read, "/v1/tenant", get(tenants::own_tenant))
         .merge(traces())
         .merge(crate::tempo::routes())
         .add(Right::Observe, "/metrics", get(metrics))

@@ -1,16 +1,19 @@
 //! Serves the pages of the web interface and their files. The pages load all span data through the API.
 
 use axum::body::Body;
-use axum::extract::Path;
+use axum::extract::{Path, State};
 use axum::http::header::{
     CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, VARY,
 };
 use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodRouter, get};
 use spandrel_ui::Asset;
 
+use super::Native;
 use super::compression::takes_gzip;
 use crate::error::ApiError;
+use crate::public_path::PREFIX_HEADER;
 
 /// The browser loads only files of this node. It also refuses markup that a script builds from text.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -22,28 +25,26 @@ const IMMUTABLE: HeaderValue = HeaderValue::from_static("public, max-age=3153600
 /// For files that must be revalidated every time.
 const REVALIDATE: HeaderValue = HeaderValue::from_static("no-cache");
 
-pub(super) async fn search(headers: HeaderMap) -> Response {
-    page("search", &headers)
+/// The route of a page, by its name in `spandrel_ui`.
+pub(super) fn page(name: &'static str) -> MethodRouter<Native> {
+    get(
+        move |State(native): State<Native>, uri: Uri, headers: HeaderMap| async move {
+            let root = match native.public_path(&headers) {
+                Some(path) => path.prefix().to_owned(),
+                None => relative_root(&uri).to_owned(),
+            };
+            send_page(name, &root, &headers)
+        },
+    )
 }
 
-pub(super) async fn trace(headers: HeaderMap) -> Response {
-    page("trace", &headers)
-}
-
-pub(super) async fn compare(headers: HeaderMap) -> Response {
-    page("compare", &headers)
-}
-
-pub(super) async fn cluster(headers: HeaderMap) -> Response {
-    page("cluster", &headers)
-}
-
-pub(super) async fn login(headers: HeaderMap) -> Response {
-    page("login", &headers)
-}
-
-pub(super) async fn sampling(headers: HeaderMap) -> Response {
-    page("sampling", &headers)
+/// The way from a page to the root. Such addresses work below any path, also if the proxy does not name it.
+fn relative_root(uri: &Uri) -> &'static str {
+    if uri.path().starts_with("/trace/") {
+        ".."
+    } else {
+        "."
+    }
 }
 
 /// `/ui/HASH/PATH`. During an upgrade, the page of one node may request its files from a node with another version,
@@ -61,13 +62,14 @@ pub(super) async fn asset(
     Ok(send(asset, caching, &headers))
 }
 
-fn page(name: &str, headers: &HeaderMap) -> Response {
-    // Cannot happen: the handlers above name existing pages, and a test requests each.
-    let Some(page) = spandrel_ui::page(name) else {
+fn send_page(name: &str, root: &str, headers: &HeaderMap) -> Response {
+    // Cannot happen: the routes name existing pages, and a test requests each.
+    let Some(page) = spandrel_ui::page(name, root) else {
         return ApiError::invalid("path", "there is no such page").into_response();
     };
     let mut response = send(page, REVALIDATE, headers);
     let headers = response.headers_mut();
+    headers.insert(VARY, PREFIX_HEADER.into());
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     // The URL may contain search conditions, which must not leak to linked sites.
     headers.insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));

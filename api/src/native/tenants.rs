@@ -2,7 +2,9 @@
 
 use axum::Extension;
 use axum::extract::{Path, Request, State};
+use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
+use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::TenantId;
 use spandrel_model::tenancy::{LimitsFile, Permit, SamplingGoal};
 use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
@@ -14,6 +16,7 @@ use crate::dto::{
     SetLimitsRequest, SetSamplingRequest, TenantResponse,
 };
 use crate::error::ApiError;
+use crate::parameters::Parameters;
 
 fn parse(tenant: &str) -> Result<TenantId, ApiError> {
     let wrong =
@@ -26,6 +29,31 @@ pub(super) async fn tenant(
     Path(tenant): Path<String>,
 ) -> Result<Response, ApiError> {
     let view = native.ports.tenants.tenant(&parse(&tenant)?).await?;
+    Ok(json_response(&TenantResponse::from(view)))
+}
+
+/// `GET /v1/tenant`: the limits and losses of a tenant, for everyone who may read its traces.
+pub(super) async fn own_tenant(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    headers: HeaderMap,
+    uri: Uri,
+) -> Result<Response, ApiError> {
+    let mut parameters = Parameters::parse(uri.query())?;
+    let named = parameters.one("tenant")?;
+    parameters.finish()?;
+    let tenant = match named {
+        Some(name) => parse(&name)?,
+        None => crate::tenant::from_headers(native.ports.ingest.as_ref(), &headers)?,
+    };
+    // Before the tenant is looked up: the answer must not tell whether another one exists.
+    if let Some(own) = permit.tenant.filter(|own| *own != tenant) {
+        let name = permit.author.token;
+        let message = format!("the token `{name}` belongs to tenant `{own}`, not `{tenant}`");
+        let error = PortError::new(ErrorClass::Forbidden, "wrong_tenant", message);
+        return Err(error.with_tenant(&own).into());
+    }
+    let view = native.ports.tenants.tenant(&tenant).await?;
     Ok(json_response(&TenantResponse::from(view)))
 }
 

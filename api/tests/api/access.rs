@@ -276,7 +276,7 @@ async fn a_browser_logs_in_with_a_token() {
     assert_eq!(wrong.status, 401);
     let taken = node.post("/login", r#"{"token": "read-shop"}"#).await;
     let cookie = taken.header("set-cookie").to_owned();
-    let attributes = "; Path=/; HttpOnly; SameSite=Strict; Max-Age=43200";
+    let attributes = "; HttpOnly; SameSite=Strict; Max-Age=43200";
     assert_eq!(cookie, format!("spandrel-session=read-shop{attributes}"));
     let cookie = cookie.split(';').next().unwrap();
     let reads = ask(

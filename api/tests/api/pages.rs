@@ -8,7 +8,15 @@ use crate::support::{Fake, KEPT, Node};
 async fn pages_allow_only_their_own_files_and_find_them() {
     let node = Node::start(Fake::default()).await;
     let trace = format!("/trace/{KEPT}");
-    for path in ["/", &trace, "/compare", "/cluster", "/policies", "/login"] {
+    for path in [
+        "/",
+        &trace,
+        "/compare",
+        "/cluster",
+        "/policies",
+        "/limits",
+        "/login",
+    ] {
         let page = node.get(path).await;
         assert_eq!(page.status, StatusCode::OK, "{path}");
         assert!(page.header("content-type").starts_with("text/html"));
@@ -16,7 +24,7 @@ async fn pages_allow_only_their_own_files_and_find_them() {
         let policy = page.header("content-security-policy");
         assert!(policy.contains("default-src 'none'") && policy.contains("trusted-types 'none'"));
         let html = page.text();
-        let files: Vec<&str> = html.split("\"/ui/").skip(1).collect();
+        let files: Vec<&str> = html.split("./ui/").skip(1).collect();
         assert!(files.len() >= 3, "{path}");
         for rest in files {
             let file = format!("/ui/{}", rest.split('"').next().unwrap());

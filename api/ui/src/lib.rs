@@ -24,7 +24,7 @@ pub struct Asset {
     pub content_type: &'static str,
     /// The content.
     pub plain: Cow<'static, [u8]>,
-    /// The content, gzipped; `None` if it was read from disk.
+    /// The content, gzipped; `None` for a page, and if it was read from disk.
     pub gzipped: Option<&'static [u8]>,
 }
 
@@ -44,12 +44,19 @@ pub fn asset(path: &str) -> Option<Asset> {
     Some(disk::asset(path, file.content_type).unwrap_or_else(|| embedded(file)))
 }
 
-/// A page by its name: `search`, `trace`, `compare`, `cluster`, `sampling` or `login`.
+/// A page by its name: `search`, `trace`, `compare`, `cluster`, `sampling`, `limits` or `login`. Its addresses begin with
+/// `root`, such as `/traces` or `..`, which must contain no character that has a meaning in HTML.
 #[must_use]
-pub fn page(name: &str) -> Option<Asset> {
+pub fn page(name: &str, root: &str) -> Option<Asset> {
     let path = format!("{name}.html");
     let file = FILES.iter().find(|file| file.path == path)?;
-    Some(disk::page(name).unwrap_or_else(|| embedded(file)))
+    let page = disk::page(name).unwrap_or_else(|| embedded(file));
+    let html = String::from_utf8_lossy(&page.plain).replace("{{root}}", root);
+    Some(Asset {
+        content_type: page.content_type,
+        plain: Cow::Owned(html.into_bytes()),
+        gzipped: None,
+    })
 }
 
 fn embedded(file: &File) -> Asset {
@@ -122,6 +129,7 @@ mod tests {
         let mut count = 0;
         for file in pages {
             let text = std::str::from_utf8(file.plain).unwrap();
+            let text = text.replace("{{root}}", "");
             assert!(!text.contains("{{"), "{} is not filled in", file.path);
             let root = format!("/ui/{HASH}/");
             let references: Vec<&str> = text.split(&root).skip(1).collect();
@@ -132,7 +140,7 @@ mod tests {
             }
             count += 1;
         }
-        assert_eq!(count, 6);
+        assert_eq!(count, 7);
     }
 
     #[test]
@@ -146,6 +154,6 @@ mod tests {
         ] {
             assert_eq!(asset(path), None, "{path}");
         }
-        assert_eq!(page("frame"), None);
+        assert_eq!(page("frame", ""), None);
     }
 }

@@ -1,28 +1,25 @@
 // The list of pages, and how a page is assembled. build.rs and debug builds share this file.
 
 /// Pages: their file and title. Each has a script `NAME/main.js` and a style sheet `NAME/page.css`.
-const PAGES: [(&str, &str); 6] = [
+const PAGES: [(&str, &str); 7] = [
     ("search", "Search"),
     ("trace", "Trace"),
     ("compare", "Compare"),
     ("cluster", "Cluster"),
     ("sampling", "Sampling"),
+    ("limits", "Limits"),
     ("login", "Log in"),
 ];
 
-/// The path under which the assets of `hash` are served.
-fn asset_root(hash: &str) -> String {
-    format!("/ui/{hash}")
-}
-
-/// Assembles a page from the common frame and its own part. `hash` is the hash of the assets.
+/// Assembles a page from the common frame and its own part. `hash` is the hash of the assets. `{{root}}` stays
+/// in it, because it depends on the request.
 fn page_html(frame: &str, part: &str, name: &str, title: &str, hash: &str) -> String {
     let here = format!("data-page=\"{name}\"");
     frame
         .replace(&here, &format!("{here} aria-current=\"page\""))
         .replace("{{name}}", name)
         .replace("{{title}}", title)
-        .replace("{{assets}}", &asset_root(hash))
+        .replace("{{assets}}", &["{{root}}/ui/", hash].concat())
         .replace("{{part}}", part.trim_end())
 }
 

@@ -26,6 +26,8 @@ const ANSWERS = [
   ["/v1/traces/distribution?last=15m", "lib/types.js", "Distribution"],
   ["/v1/traces/differences?last=15m", "lib/types.js", "Differences"],
   ["/v1/sampling/outcomes", "sampling/main.js", "Outcomes"],
+  ["/v1/session", "lib/session.js", "Session"],
+  ["/v1/tenant", "limits/main.js", "Tenant"],
   ["/v1/cluster", "cluster/health.js", "Cluster"],
   ["/v1/status", "cluster/main.js", "Status"],
 ];

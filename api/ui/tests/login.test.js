@@ -34,7 +34,7 @@ test("a link to a trace leads through the login and back, until the user logs ou
     await page.getByRole("heading", { name: "Resource" }).waitFor();
     assert.equal(await page.evaluate(() => document.cookie), "");
 
-    await page.goto("/login");
+    await page.getByText("Logged in as people").waitFor();
     await page.getByRole("button", { name: "Log out" }).click();
     await page.getByText("Logged out.").waitFor();
     await page.goto("/", { waitUntil: "commit" });

@@ -22,6 +22,7 @@ const PAGES = {
   compare: [`/compare?a=${a.traceId}&b=${b.traceId}`, (page) => page.getByRole("treegrid")],
   cluster: ["/cluster", (page) => page.getByRole("heading", { name: "The node is up" })],
   sampling: ["/policies", (page) => page.getByRole("rowheader")],
+  limits: ["/limits", (page) => page.getByRole("rowheader")],
   login: ["/login", (page) => page.getByLabel("Token")],
 };
 

@@ -219,16 +219,16 @@ pub enum TenantCommand {
     },
     /// Show the limits of a tenant, with the origin and the use of each
     Show {
-        /// The tenant
-        name: TenantId,
+        /// The tenant [default: that of --tenant or of the token]
+        name: Option<TenantId>,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,
     },
     /// Show which spans of a tenant were refused or rejected in the last 24 hours, and what to do about it
     Losses {
-        /// The tenant
-        name: TenantId,
+        /// The tenant [default: that of --tenant or of the token]
+        name: Option<TenantId>,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,

@@ -125,6 +125,7 @@ pub async fn run(
         max_request_bytes: usize::try_from(options.max_request_bytes)?,
         cors_origins: options.cors_origins.clone(),
         http_names: options.http_names.clone(),
+        http_path: options.http_path.clone(),
         tls,
     };
     if let Some(certificate) = certificate {

@@ -3,6 +3,7 @@
 use anyhow::Context;
 use serde_json::json;
 use spandrel_api::dto::{AppliedLimits, LossRow, SetLimitsRequest, TenantResponse};
+use spandrel_model::ids::TenantId;
 
 use super::{connect, print_json, tenant_keys};
 use crate::cli::{ClientArgs, TenantCommand};
@@ -31,9 +32,11 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
             let lines = tenants.iter().map(|tenant| format!("{tenant}\n"));
             Ok(print(&lines.collect::<String>())?)
         }
-        TenantCommand::Show { name, client } => show(&name.to_string(), &client, render).await,
+        TenantCommand::Show { name, client } => {
+            show(name.as_ref().map(TenantId::as_str), &client, render).await
+        }
         TenantCommand::Losses { name, client } => {
-            show(&name.to_string(), &client, render_losses).await
+            show(name.as_ref().map(TenantId::as_str), &client, render_losses).await
         }
         TenantCommand::Keys {
             name,
@@ -97,11 +100,15 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
 }
 
 async fn show(
-    tenant: &str,
+    tenant: Option<&str>,
     client: &ClientArgs,
     render: fn(&TenantResponse) -> String,
 ) -> anyhow::Result<()> {
-    let shown = connect(client).await?.tenant(tenant).await?;
+    let node = connect(client).await?;
+    let shown = match tenant {
+        Some(tenant) => node.tenant(tenant).await?,
+        None => node.own_tenant().await?,
+    };
     match client.json {
         true => print_json(&shown),
         false => Ok(print(&render(&shown))?),
@@ -115,7 +122,7 @@ async fn change(
 ) -> anyhow::Result<()> {
     connect(client).await?.set_limits(tenant, request).await?;
     warn_of_deletion(request.set.keys().chain(&request.unset));
-    show(tenant, client, render).await
+    show(Some(tenant), client, render).await
 }
 
 /// Says how long a mistake can be corrected, if one of these changes may delete traces.
@@ -167,13 +174,13 @@ fn render_losses(tenant: &TenantResponse) -> String {
         return format!("{none}\n{}", silent(tenant));
     }
     let lines = tenant.losses.iter().map(|loss| {
-        let remedy = remedy(loss, &tenant.tenant);
         format!(
-            "{} spans  {}: {}{}\n  {remedy}\n",
+            "{} spans  {}: {}{}\n  {}\n",
             loss.spans,
             loss.kind,
             loss.cause,
-            services(loss)
+            services(loss),
+            loss.advice
         )
     });
     lines.collect::<String>() + &silent(tenant)
@@ -194,26 +201,6 @@ fn services(loss: &LossRow) -> String {
     match named.is_empty() {
         true => String::new(),
         false => format!("  ({})", named.join(", ")),
-    }
-}
-
-fn remedy(loss: &LossRow, tenant: &str) -> String {
-    match (&*loss.kind, &*loss.cause) {
-        ("limit", limit) if limit.starts_with("trace_") => format!(
-            "the spans are gone; find out why the trace is so large, or raise it: spandrel tenant set {tenant} {limit}=..."
-        ),
-        ("limit", limit) => {
-            format!(
-                "estimated, and each attempt counts: most clients try again for some seconds; to raise it: spandrel tenant set {tenant} {limit}=..."
-            )
-        }
-        ("policy", "none") => "no sampling policy keeps their traces".to_owned(),
-        ("policy", name) => {
-            format!("the sampling policy `{name}` drops them, or has reached its rate limit")
-        }
-        ("full", "disk_reserve") => "clients try again; free disk space or add nodes".to_owned(),
-        ("full", _) => "clients try again; raise --memory or add nodes".to_owned(),
-        _ => "fix the sender".to_owned(),
     }
 }
 
@@ -261,6 +248,7 @@ mod tests {
                         spans: 1,
                     })
                     .into(),
+                advice: "spandrel tenant set shop spans_per_second=...".to_owned(),
             }],
             silent_nodes: vec!["2".to_owned()],
         };

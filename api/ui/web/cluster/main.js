@@ -1,9 +1,10 @@
 // The cluster page: the state of the cluster, and what to do if there is a problem.
 
+import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill, foreign } from "../lib/dom.js";
-import { startFinder } from "../lib/finder.js";
 import { count, duration, size, timeAndAge, timeOfDay } from "../lib/format.js";
+import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
 import { findings } from "./health.js";
 
@@ -35,9 +36,9 @@ async function follow() {
   for (;;) {
     try {
       /** @type {Cluster} */
-      const cluster = await ask("/v1/cluster");
+      const cluster = await ask(address("/v1/cluster"));
       /** @type {Status} */
-      const status = await ask("/v1/status");
+      const status = await ask(address("/v1/status"));
       draw(cluster, status);
       seen = ` What follows was so at ${timeOfDay(new Date().toISOString()).slice(0, 8)} UTC.`;
     } catch (error) {
@@ -169,6 +170,6 @@ function facts(status) {
   return rows.flatMap(([name, value]) => [element("dt", {}, name), element("dd", {}, value)]);
 }
 
-startFinder();
+startFrame();
 listen([]);
 follow();

@@ -4,8 +4,8 @@
 import { address, parameters, setParameters } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
 import { byId, element, fill, foreign, inputById, oneLine } from "../lib/dom.js";
-import { startFinder } from "../lib/finder.js";
 import { counted, duration, sentence, timeAndAge } from "../lib/format.js";
+import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
 import { Table } from "./table.js";
 
@@ -20,7 +20,7 @@ class ComparePage {
   }
 
   start() {
-    startFinder();
+    startFrame();
     const query = parameters();
     for (const side of ["a", "b"]) inputById(side).value = query.get(side) ?? "";
     byId("choose").addEventListener("submit", (event) => {

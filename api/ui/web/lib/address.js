@@ -1,14 +1,17 @@
 // The complete state of a page is in its URL, so that a copied link shows the same.
 
+/** The path under which the browser sees the node, such as `/traces`; empty at the root. This file is in `ui/HASH/lib/`. */
+export const ROOT = new URL("../../..", import.meta.url).pathname.slice(0, -1);
+
 /** @returns {URLSearchParams} */
 export function parameters() {
   return new URLSearchParams(location.search);
 }
 
 /**
- * @param {string} path
+ * @param {string} path as the node knows it, such as `/v1/services`
  * @param {URLSearchParams | Record<string, string | null | undefined>} [values]
- * @returns {string} the address with the tenant of this page
+ * @returns {string} the address for the browser, with the tenant of this page
  */
 export function address(path, values = {}) {
   const query = new URLSearchParams();
@@ -20,7 +23,26 @@ export function address(path, values = {}) {
   if (tenant && !query.has("tenant")) query.set("tenant", tenant);
   // These characters need no encoding in a query, and URLs stay readable without it.
   const text = query.toString().replace(/%3A/g, ":").replace(/%2F/g, "/").replace(/%2C/g, ",");
-  return text ? `${path}?${text}` : path;
+  return text ? `${ROOT}${path}?${text}` : ROOT + path;
+}
+
+/** The path of this page as the node knows it. */
+function pagePath() {
+  const path = location.pathname;
+  return `${path}/`.startsWith(`${ROOT}/`) ? path.slice(ROOT.length) || "/" : path;
+}
+
+/**
+ * The address of this page with other parameters.
+ * @param {Parameters<typeof address>[1]} values
+ */
+export function here(values) {
+  return address(pagePath(), values);
+}
+
+/** The address of the login page, which returns to this one. */
+export function loginAddress() {
+  return address("/login", { next: pagePath() + location.search });
 }
 
 /**
@@ -33,5 +55,5 @@ export function setParameters(changes) {
     if (value) query.set(name, value);
     else query.delete(name);
   }
-  history.replaceState(history.state, "", address(location.pathname, query));
+  history.replaceState(history.state, "", here(query));
 }

@@ -1,6 +1,6 @@
 // Requests to the node that served the page.
 
-import { address, parameters } from "./address.js";
+import { loginAddress, parameters } from "./address.js";
 
 /** An error response of the node, with a human-readable message. */
 export class Refusal extends Error {
@@ -21,36 +21,61 @@ const LOGIN_CODES = new Set(["token_required", "unknown_token", "expired_token"]
 // Only errors with a retry time are retried.
 const MAX_TRIES = 3;
 
+/** @type {Promise<unknown>} */
+let held = Promise.resolve();
+
+/** @param {Promise<unknown>} until what `ask` waits for */
+export function holdRequests(until) {
+  held = until;
+}
+
 /**
+ * Asks for data of the page's tenant, and leads to the login if that is needed.
  * @template Answer
- * @param {string} path
+ * @param {string} path from `address`
  * @param {{ signal?: AbortSignal, method?: string }} [options]
  * @returns {Promise<Answer>}
  */
 export async function ask(path, options = {}) {
+  await held;
   const tenant = parameters().get("tenant");
   /** @type {Record<string, string>} */
   const headers = tenant ? { "X-Scope-OrgID": tenant } : {};
-  for (let tries = 1; ; tries += 1) {
-    const response = await send(path, { ...options, headers });
-    if (response.ok) return response.json();
-    const detail = await refusal(response);
-    if (LOGIN_CODES.has(detail.code)) return logIn();
-    if (detail.retryAfterMs && tries < MAX_TRIES) {
-      await pause(detail.retryAfterMs, options.signal);
-      continue;
-    }
-    throw new Refusal(response.status, detail);
+  try {
+    return await request(path, { ...options, headers });
+  } catch (error) {
+    if (needsLogin(error)) return logIn();
+    throw error;
   }
 }
 
 /**
- * Opens the login page, which returns to this one. Never returns: the page is about to go.
+ * @template Answer
+ * @param {string} path
+ * @param {RequestInit} [options]
+ * @returns {Promise<Answer>}
+ */
+export async function request(path, options = {}) {
+  for (let tries = 1; ; tries += 1) {
+    const response = await send(path, options);
+    if (response.ok) return response.json();
+    const detail = await refusal(response);
+    if (!detail.retryAfterMs || tries === MAX_TRIES) throw new Refusal(response.status, detail);
+    await pause(detail.retryAfterMs, options.signal ?? undefined);
+  }
+}
+
+/** @param {unknown} error */
+export function needsLogin(error) {
+  return error instanceof Refusal && LOGIN_CODES.has(error.detail.code);
+}
+
+/**
+ * Opens the login page in place of this one. Never returns: the page is about to go.
  * @returns {Promise<never>}
  */
-function logIn() {
-  const here = location.pathname + location.search;
-  location.assign(address("/login", { next: here }));
+export function logIn() {
+  location.replace(loginAddress());
   return new Promise(() => {});
 }
 

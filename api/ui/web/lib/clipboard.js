@@ -2,9 +2,19 @@
 
 import { openDialog } from "./dialog.js";
 import { element, notify } from "./dom.js";
+import { session, tenantOf } from "./session.js";
 
-/** @param {string} link */
-export async function copy(link) {
+/**
+ * The link always names the tenant, because the token of its reader may belong to another one.
+ * @param {string} address
+ */
+export async function copy(address) {
+  const url = new URL(address, location.href);
+  const known = await session;
+  if (known && !url.searchParams.has("tenant")) {
+    url.search += `${url.search ? "&" : ""}tenant=${tenantOf(known)}`;
+  }
+  const link = url.href;
   try {
     await navigator.clipboard.writeText(link);
     notify("The link is copied.");

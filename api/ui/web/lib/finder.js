@@ -78,10 +78,6 @@ export function keyAndValue(text) {
 
 /** @param {(condition: { name: string, value: string }) => boolean} [take] returns true if the page searches itself */
 export function startFinder(take = () => false) {
-  // Links to the other pages keep the tenant.
-  for (const link of document.querySelectorAll(".top a")) {
-    link.setAttribute("href", address(link.getAttribute("href") ?? "/"));
-  }
   const input = inputById("find-text");
   input.form?.addEventListener("submit", async (event) => {
     event.preventDefault();

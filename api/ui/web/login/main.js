@@ -1,57 +1,39 @@
 // The login page: exchanges a token for a cookie, and returns to the page that asked for it.
 
-import { parameters } from "../lib/address.js";
-import { message, Refusal } from "../lib/api.js";
-import { byId } from "../lib/dom.js";
-import { startFinder } from "../lib/finder.js";
+import { parameters, ROOT } from "../lib/address.js";
+import { message, request } from "../lib/api.js";
+import { byId, inputById, notify, oneLine } from "../lib/dom.js";
+import { startLoginFrame } from "../lib/frame.js";
 
-/** The page to return to: only one of this node, so that a link cannot lead to another site. */
+/** The page to return to: only one of this node, so that a link cannot lead to another site or application. */
 function nextPage() {
-  const next = new URL(parameters().get("next") ?? "/", location.origin);
-  return next.origin === location.origin ? next.href : "/";
+  const start = `${location.origin}${ROOT}/`;
+  const path = parameters().get("next") ?? "/";
+  if (!path.startsWith("/")) return start;
+  const next = new URL(`${location.origin}${ROOT}${path}`).href;
+  return next.startsWith(start) ? next : start;
 }
 
-/**
- * @param {string} method
- * @param {object} [body]
- */
-async function send(method, body) {
-  const response = await fetch("/login", {
-    method,
-    headers: { "Content-Type": "application/json" },
-    body: body && JSON.stringify(body),
-  });
-  if (!response.ok) throw new Refusal(response.status, (await response.json()).error);
-}
+const token = inputById("token");
 
-const token = /** @type {HTMLInputElement} */ (byId("token"));
-
-/** @param {() => Promise<void>} action */
-async function attempt(action) {
+byId("login").addEventListener("submit", async (event) => {
+  event.preventDefault();
   byId("refusal").textContent = "";
   try {
-    await action();
+    await request(`${ROOT}/login`, {
+      method: "POST",
+      headers: { "Content-Type": "application/json" },
+      body: JSON.stringify({ token: token.value.trim() }),
+    });
+    location.assign(nextPage());
   } catch (error) {
     byId("refusal").textContent = message(error);
     token.focus();
   }
-}
-
-byId("login").addEventListener("submit", (event) => {
-  event.preventDefault();
-  attempt(async () => {
-    await send("POST", { token: token.value.trim() });
-    location.assign(nextPage());
-  });
 });
 
-byId("logout").addEventListener("click", () => {
-  attempt(async () => {
-    await send("DELETE");
-    token.value = "";
-    byId("notice").textContent = "Logged out.";
-  });
-});
-
-startFinder();
+const tenant = parameters().get("tenant");
+if (tenant) byId("wanted").textContent = `The link is for tenant “${oneLine(tenant)}”.`;
+if (parameters().has("out")) notify("Logged out.");
+startLoginFrame();
 token.focus();

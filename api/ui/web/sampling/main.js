@@ -3,10 +3,11 @@
 import { address } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
 import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
-import { startFinder } from "../lib/finder.js";
 import { about, count, sentence } from "../lib/format.js";
+import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
 import { missing } from "../lib/receipt.js";
+import { session } from "../lib/session.js";
 
 /**
  * @typedef {object} Outcome
@@ -73,10 +74,13 @@ function row({ policy, traces, spans, errors, examples }, verb, number) {
   );
 }
 
+/** The policy names all tenants, so a team does not see it. */
 async function drawFile() {
+  if ((await session)?.allTenants === false) return;
+  byId("policy").hidden = false;
   try {
     /** @type {{ version: number, yaml: string }} */
-    const policy = await ask("/v1/admin/policy");
+    const policy = await ask(address("/v1/admin/policy"));
     byId("file-title").textContent = `The policy in force, version ${policy.version}`;
     byId("file").textContent = policy.yaml;
   } catch (error) {
@@ -84,7 +88,7 @@ async function drawFile() {
   }
 }
 
-startFinder();
+startFrame();
 listen([]);
 drawFile();
 drawOutcomes();

@@ -4,8 +4,8 @@ import { address, parameters } from "../lib/address.js";
 import { ask, isAbort, message, pause, Refusal } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
 import { byId, element, fill } from "../lib/dom.js";
-import { startFinder } from "../lib/finder.js";
 import { sentence } from "../lib/format.js";
+import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
 import { hints, missing } from "../lib/receipt.js";
 import { Conditions } from "./conditions.js";
@@ -41,7 +41,7 @@ class SearchPage {
   }
 
   start() {
-    startFinder((condition) => {
+    startFrame((condition) => {
       this.query.add(condition);
       this.changed();
       return true;
@@ -99,7 +99,7 @@ class SearchPage {
       fixed.to = this.receipt.to;
     }
     fixed.selected ??= this.shownSelection;
-    copy(new URL(address("/", fixed.toAddress()), location.href).href);
+    copy(address("/", fixed.toAddress()));
   }
 
   async run() {

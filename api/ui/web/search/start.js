@@ -1,30 +1,31 @@
 // Instructions for the first span, shown while the node has none.
 
-import { ask } from "../lib/api.js";
+import { ROOT } from "../lib/address.js";
 import { byId, element, fill } from "../lib/dom.js";
-
-/** @typedef {{ otlpGrpcPort?: number, otlpHttpPort?: number }} Status */
+import { isPlain, session, tenantOf } from "../lib/session.js";
 
 export async function drawStart() {
   const place = byId("start");
   if (!place.hidden) return;
   place.hidden = false;
-  /** @type {Status} */
-  let status = {};
-  try {
-    status = await ask("/v1/status");
-  } catch {
-    // Without a status, the default ports are shown.
-  }
+  const known = await session;
   const host = location.hostname;
-  const http = `http://${host}:${status.otlpHttpPort ?? 4318}`;
-  const grpc = `http://${host}:${status.otlpGrpcPort ?? 4317}`;
+  const http = `http://${host}:${known?.otlpHttpPort ?? 4318}`;
+  const grpc = `http://${host}:${known?.otlpGrpcPort ?? 4317}`;
   const settings = [
     `export OTEL_EXPORTER_OTLP_ENDPOINT=${http}`,
     "export OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf",
     "export OTEL_SERVICE_NAME=my-service",
   ];
-  const demo = status.otlpGrpcPort === undefined ? "" : ` --endpoint ${grpc}`;
+  let demo = known ? ` --endpoint ${grpc}` : "";
+  if (known && !isPlain(known)) {
+    const tenant = tenantOf(known);
+    const header = known.token ? "x-spandrel-token=INGEST_TOKEN" : `x-scope-orgid=${tenant}`;
+    settings.push(`export OTEL_EXPORTER_OTLP_HEADERS=${header}`);
+    demo += ` --tenant ${tenant}`;
+  }
+  const proxy =
+    "These are the node's own ports. A proxy is in front of it: ask its operator for the address.";
   fill(
     place,
     element("h2", {}, "Send the first span"),
@@ -43,6 +44,7 @@ export async function drawStart() {
       element("code", {}, "OTEL_EXPORTER_OTLP_PROTOCOL=grpc"),
       ".",
     ),
+    ROOT ? element("p", {}, proxy) : null,
     element(
       "p",
       {},

@@ -1,5 +1,6 @@
 // Explains why there is no trace to show.
 
+import { parameters } from "../lib/address.js";
 import { message, Refusal } from "../lib/api.js";
 import { byId, element, fill, notify } from "../lib/dom.js";
 import { sentence, timeAndAge } from "../lib/format.js";
@@ -21,7 +22,12 @@ export function showAbsence(traceId, error) {
   }
   if (detail?.retainedSince) {
     const since = timeAndAge(detail.retainedSince, Date.now());
-    notes.push("Its spans never came, or it was dropped and is forgotten.");
+    const tenant = parameters().get("tenant");
+    notes.push(
+      tenant
+        ? `Tenant “${tenant}” does not have it. It may belong to another tenant, may never have been sent, or was dropped and is forgotten.`
+        : "Its spans never came, or it was dropped and is forgotten.",
+    );
     notes.push(`Dropped traces are known since ${since}.`);
   }
   const id = element("p", { class: "value" }, traceId);

@@ -1,6 +1,6 @@
 // The head of the trace page: root, first failure, sampling decision and actions.
 
-import { address, parameters } from "../lib/address.js";
+import { address, here, parameters } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
 import { byId, element, fill, foreign, notify, oneLine } from "../lib/dom.js";
@@ -52,7 +52,7 @@ function failedFirst(outline, select) {
   const place = element(
     "a",
     {
-      href: address(location.pathname, outline.nameOf(first.row)),
+      href: here(outline.nameOf(first.row)),
       class: "first",
       click: choose,
     },
@@ -152,7 +152,7 @@ function actions(outline, root, reload) {
  * @param {string} path
  */
 function jsonLink(path) {
-  if (!parameters().get("tenant")) return element("a", { href: path }, "JSON");
+  if (!parameters().get("tenant")) return element("a", { href: address(path) }, "JSON");
   const save = async () => {
     const text = JSON.stringify(await ask(address(path)));
     const file = URL.createObjectURL(new Blob([text], { type: "application/json" }));

@@ -3,8 +3,8 @@
 import { address } from "../lib/address.js";
 import { ask, message, pause } from "../lib/api.js";
 import { notify } from "../lib/dom.js";
-import { startFinder } from "../lib/finder.js";
 import { sentence } from "../lib/format.js";
+import { startFrame } from "../lib/frame.js";
 import { showAbsence } from "./absence.js";
 import { Outline } from "./outline.js";
 import { View } from "./view.js";
@@ -13,9 +13,9 @@ import { View } from "./view.js";
 const REFRESH_MS = 2000;
 
 /** The encoded id from the URL. The node accepts every form of it. */
-const traceId = location.pathname.split("/")[2] ?? "";
+const traceId = location.pathname.split("/").at(-1) ?? "";
 
-startFinder();
+startFrame();
 const view = new View(traceId, load);
 load();
 

@@ -1,0 +1,43 @@
+//! Tells a page who is logged in, and which tenants they may read.
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::http::header::COOKIE;
+use axum::response::Response;
+use spandrel_model::tenancy::Permit;
+
+use super::{Native, json_response};
+use crate::access::{SESSION_COOKIE, TOKEN_HEADER};
+use crate::dto::SessionResponse;
+use crate::tenant;
+
+/// `GET /v1/session`. The holder of one tenant's token learns nothing of other tenants.
+pub(super) async fn session(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    headers: HeaderMap,
+) -> Response {
+    let tenants = match &permit.tenant {
+        Some(own) => vec![own.clone()],
+        None => native.ports.admin.tenants().await,
+    };
+    let tenant = tenant::from_headers(native.ports.ingest.as_ref(), &headers);
+    let token = Some(permit.author.token).filter(|name| !name.is_empty());
+    json_response(&SessionResponse {
+        can_log_out: token.is_some() && is_by_cookie(&headers),
+        token,
+        tenant: tenant.ok().map(Into::into),
+        tenants: tenants.into_iter().map(Into::into).collect(),
+        all_tenants: permit.tenant.is_none(),
+        otlp_grpc_port: native.addresses.otlp_grpc.port(),
+        otlp_http_port: native.addresses.otlp_http.port(),
+    })
+}
+
+/// A proxy may add a token to each request. Deleting the cookie does not end that.
+fn is_by_cookie(headers: &HeaderMap) -> bool {
+    let cookies = headers.get_all(COOKIE).iter();
+    let mut cookies = cookies.filter_map(|value| value.to_str().ok());
+    !headers.contains_key(TOKEN_HEADER) && cookies.any(|text| text.contains(SESSION_COOKIE))
+}

@@ -1,0 +1,163 @@
+// What all pages share: the links, the search box, the tenant and the login at the top.
+
+import { address, here, loginAddress, parameters, ROOT, setParameters } from "./address.js";
+import { holdRequests, logIn, message, needsLogin, request } from "./api.js";
+import { byId, element, fill, foreign, notify, oneLine } from "./dom.js";
+import { startFinder } from "./finder.js";
+import { sentence } from "./format.js";
+import { asked, isPlain, session, tenantOf } from "./session.js";
+
+/** @typedef {import("./session.js").Session} Session */
+
+/**
+ * Starts the top of a page with data. Its requests wait until the tenant is known, and for ever if it cannot be read.
+ * @param {(condition: { name: string, value: string }) => boolean} [take] returns true if the page searches itself
+ */
+export function startFrame(take) {
+  startFinder(take);
+  linkPages(parameters().get("tenant"));
+  holdRequests(asked.then(enter, (error) => (needsLogin(error) ? logIn() : showAllLinks())));
+}
+
+/** Starts the top of the login page, which works without a session. */
+export async function startLoginFrame() {
+  startFinder();
+  const known = await session;
+  if (known) drawTop(known);
+}
+
+/**
+ * @param {Session} known
+ * @returns {Promise<never> | undefined}
+ */
+function enter(known) {
+  // People copy links from the address bar too.
+  if (!isPlain(known)) setParameters({ tenant: tenantOf(known) });
+  drawTop(known);
+  const obstacle = findObstacle(known);
+  if (!obstacle) return undefined;
+  showObstacle(known, ...obstacle);
+  return new Promise(() => {});
+}
+
+/**
+ * @param {Session} known
+ * @returns {[string, string] | null} a title and the reason, if the page cannot be shown
+ */
+function findObstacle(known) {
+  const tenant = tenantOf(known);
+  const owner = `Your token “${oneLine(known.token ?? "")}” belongs to tenant “${known.tenant}”`;
+  if (!known.tenants.includes(tenant)) {
+    const name = `“${oneLine(tenant)}”`;
+    if (known.allTenants) return [`There is no tenant ${name}`, "Choose one at the top."];
+    return [`This link is for tenant ${name}`, `${owner}, and cannot read any other.`];
+  }
+  if (document.body.classList.contains("cluster") && !known.allTenants) {
+    return ["This page is for those who read all tenants", `${owner}.`];
+  }
+  return null;
+}
+
+/**
+ * @param {Session} known
+ * @param {string} title
+ * @param {string} reason
+ */
+function showObstacle(known, title, reason) {
+  const links = [
+    element("a", { href: loginAddress() }, "Log in with another token"),
+    element("a", { href: address("/", { tenant: known.tenant }) }, "Search your own traces"),
+  ];
+  const notice = element(
+    "main",
+    { class: "obstacle" },
+    element("h1", {}, title),
+    element("p", {}, reason),
+    known.allTenants ? null : element("p", {}, ...links),
+  );
+  // The page's script still refers to its elements.
+  const main = document.querySelector("main");
+  main?.setAttribute("hidden", "");
+  main?.after(notice);
+  byId("find").hidden = true;
+}
+
+/** @param {Session} known */
+function drawTop(known) {
+  const named = tenantOf(known);
+  const readable = known.tenants.includes(named) ? named : (known.tenant ?? known.tenants[0]);
+  linkPages(isPlain(known) ? null : readable);
+  if (known.allTenants) showAllLinks();
+  fill(byId("account"), tenantSwitch(known, named), ...user(known));
+}
+
+/** @param {string | null} tenant */
+function linkPages(tenant) {
+  for (const link of document.querySelectorAll("a")) {
+    if (!link.matches(".brand, .top nav a")) continue;
+    link.search = tenant ? new URLSearchParams({ tenant }).toString() : "";
+  }
+}
+
+function showAllLinks() {
+  for (const link of document.querySelectorAll(".top nav a")) link.removeAttribute("hidden");
+}
+
+/**
+ * @param {Session} known
+ * @param {string} named
+ */
+function tenantSwitch({ tenants, allTenants }, named) {
+  if (!allTenants || (tenants.length === 1 && tenants[0] === named)) {
+    return element("span", {}, "Tenant ", element("b", {}, tenants[0]));
+  }
+  const select = element(
+    "select",
+    { id: "tenant", change: () => location.assign(here(withTenant(select.value))) },
+    tenants.includes(named)
+      ? null
+      : element("option", { disabled: true, selected: true }, "choose"),
+    ...tenants.map((name) => element("option", { selected: name === named }, name)),
+  );
+  // Going back must not restore the choice with which the page was left.
+  addEventListener("pageshow", () => {
+    for (const option of select.options) option.selected = option.defaultSelected;
+  });
+  return element("span", {}, element("label", { for: "tenant" }, "Tenant"), " ", select);
+}
+
+/** @param {string} tenant */
+function withTenant(tenant) {
+  const query = parameters();
+  query.set("tenant", tenant);
+  return query;
+}
+
+/** @param {Session} known */
+function user({ token, canLogOut }) {
+  if (token === null) {
+    const isLoginPage = document.body.classList.contains("login");
+    return [isLoginPage ? null : element("a", { href: loginAddress(), click: renew }, "Log in")];
+  }
+  return [
+    element("span", { class: "user" }, "Logged in as ", foreign(oneLine(token))),
+    canLogOut ? element("button", { type: "button", click: logOut }, "Log out") : null,
+  ];
+}
+
+/**
+ * The login returns to the page as it is now, not as it was when the link was drawn.
+ * @param {Event} event
+ */
+function renew(event) {
+  if (event.target instanceof HTMLAnchorElement) event.target.href = loginAddress();
+}
+
+async function logOut() {
+  try {
+    await request(`${ROOT}/login`, { method: "DELETE" });
+    location.assign(`${ROOT}/login?out=1`);
+  } catch (error) {
+    notify(`You are still logged in. ${sentence(message(error))}`);
+  }
+}
