@@ -31,6 +31,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Exports are refused ({{ $labels.reason }}). memory, fair_share: raise --memory or add nodes; disk_reserve: free disk space."
+      # Every reason is counted from 0. The window covers a sampler that asks every five minutes, and one refusal, such as
+      # that of a browser before its login, has left it before the alert fires.
+      - alert: SpandrelRefusesTokens
+        expr: sum by (reason) (rate(spandrel_token_refusals_total[6m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests are refused for their token ({{ $labels.reason }}), and senders drop such spans. `spandrel access show` lists those without a valid token."
       - alert: SpandrelTenantOverLimit
         expr: sum by (tenant) (rate(spandrel_tenant_spans_total{outcome="limit"}[5m])) > 0
         for: 15m
