@@ -91,7 +91,7 @@ const LABELLED: &[(&str, &str, &str, &[&str])] = &[
         "spandrel_token_refusals_total",
         "Requests refused for their token, or for the lack of one",
         "reason",
-        &["none", "unknown", "expired", "role"],
+        &["none", "malformed", "unknown", "expired", "role", "tenant"],
     ),
     (
         "spandrel_link_calls_refused_total",

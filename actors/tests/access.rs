@@ -17,6 +17,7 @@ fn caller(token: Option<&str>) -> Caller<'_> {
         address: [10, 0, 0, 9].into(),
         is_local: false,
         token,
+        malformed: None,
         tenant: None,
         agent: "curl",
     }

@@ -29,6 +29,9 @@ pub const MAX_ADMIN_BODY_BYTES: usize = 1 << 20;
 pub const MAX_LOGIN_BODY_BYTES: usize = 4_096;
 /// Milliseconds in which it must arrive.
 pub const LOGIN_BODY_MS: u64 = 5_000;
+/// Hexadecimal digits after its prefix from which a text counts as a token, which has 64. Names of hosts have fewer: that
+/// of a pod in Kubernetes has ten, as in `spandrel-ingest-7d9f8b6c54`.
+pub const LEAST_TOKEN_DIGITS: usize = 16;
 /// Longest name of a service whose sampler asks for a probability, in bytes.
 pub const MAX_SAMPLED_SERVICE_BYTES: usize = 256;
 

@@ -11,7 +11,8 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::tenancy::{
     Access, AccessMode, AccessRules, AccessToken, AccessView, AuditView, Author, Caller,
-    KnownToken, NewToken, NewTokenRequest, Permit, Refusal, Right, Role, StrangerView, TokenView,
+    KnownToken, LOCAL_TOKEN_PREFIX, NewToken, NewTokenRequest, Permit, Refusal, Right, Role,
+    StrangerView, TokenView,
 };
 use spandrel_raft::state::Tenancy;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
@@ -21,6 +22,7 @@ use wire::tenants_request::Body as Request;
 
 use super::change::set_document;
 use super::peers::Peers;
+use super::refusal::{refuse, wrong_tenant};
 use super::session::{is_session, new_session, read_session};
 use super::token::{digest, hexadecimal, is_token, new_token};
 use super::{Callers, Changes, Edit};
@@ -85,7 +87,31 @@ impl AccessPort {
         (others.chain([own]).collect(), silent)
     }
 
-    /// Decides about a request of a browser. A session that has ended counts as none where none is needed.
+    /// Decides about a request by the settings that this node knows. `hash` is that of its token.
+    fn decide(
+        &self,
+        right: Right,
+        caller: &Caller<'_>,
+        hash: Option<&str>,
+        now: UnixNanos,
+    ) -> Result<Option<Arc<KnownToken>>, Refusal> {
+        let token = caller.token.unwrap_or_default();
+        if is_session(token) {
+            return self.decide_session(right, caller.is_local, token, now);
+        }
+        let rules = self.rules();
+        // Commands send the local token unasked. One that outlives its node goes on where no token is needed.
+        let hash = hash.filter(|_| !token.starts_with(LOCAL_TOKEN_PREFIX));
+        let decided = rules.decide(right, caller.is_local, hash, now);
+        match caller.malformed {
+            Some(mistake) if decided.is_err() || rules.tokens().next().is_some() => {
+                Err(Refusal::Malformed(mistake))
+            }
+            _ => decided,
+        }
+    }
+
+    /// Decides about a request of a browser. For reading, a session that has ended counts as none where none is needed.
     fn decide_session(
         &self,
         right: Right,
@@ -100,58 +126,12 @@ impl AccessPort {
         match decided {
             Some(Ok(known)) => Ok(Some(known)),
             Some(Err(refusal @ Refusal::Role(_))) => Err(refusal),
-            _ => rules
+            _ if matches!(right, Right::Read | Right::Observe) => rules
                 .decide(right, is_local, None, now)
                 .map_err(|_| Refusal::ExpiredToken),
+            _ => Err(Refusal::ExpiredToken),
         }
     }
-}
-
-fn refuse(refusal: &Refusal, right: Right) -> PortError {
-    let (class, code, reason, message) = match refusal {
-        Refusal::NoToken => (
-            ErrorClass::Unauthenticated,
-            "token_required",
-            "none",
-            format!(
-                "a token is needed to {}: requests have it in the header x-spandrel-token, as `Authorization: Bearer` or as the password of basic authentication, commands read it from SPANDREL_TOKEN{}",
-                right.activity(),
-                match right {
-                    Right::Administer => ", or use `--data-dir DIRECTORY` on the node's machine",
-                    Right::Sample =>
-                        ", samplers without headers have it in the path: /sampling/TOKEN",
-                    _ => "",
-                }
-            ),
-        ),
-        Refusal::UnknownToken => (
-            ErrorClass::Unauthenticated,
-            "unknown_token",
-            "unknown",
-            "the token is not known: it may have been revoked, or not copied completely".to_owned(),
-        ),
-        Refusal::ExpiredToken => (
-            ErrorClass::Unauthenticated,
-            "expired_token",
-            "expired",
-            "the token has expired: create another one with `spandrel token create`".to_owned(),
-        ),
-        Refusal::Role(known) => {
-            let (name, role) = (&known.token.name, known.token.role);
-            let message = format!(
-                "the token `{name}` has the role {role}, which may not {}{}",
-                right.activity(),
-                match (role, right) {
-                    (Role::Read, Right::Observe) =>
-                        ": one that reads all tenants may, from `spandrel token create --role read --tenant '*'`",
-                    _ => "",
-                }
-            );
-            (ErrorClass::Forbidden, "role", "role", message)
-        }
-    };
-    counter!("spandrel_token_refusals_total", "reason" => reason).increment(1);
-    PortError::new(class, code, message)
 }
 
 /// Documents that a later version wrote in another form are left out. An access mode that is not known counts as the
@@ -190,11 +170,7 @@ impl Access for AccessPort {
             permit.author.token = "local.token".to_owned();
             return Ok(permit);
         }
-        let session = caller.token.filter(|token| is_session(token));
-        let decide = || match session {
-            Some(session) => self.decide_session(right, caller.is_local, session, now),
-            None => self.rules().decide(right, caller.is_local, hash, now),
-        };
+        let decide = || self.decide(right, &caller, hash, now);
         let mut decided = decide();
         if decided == Err(Refusal::UnknownToken) {
             // This node may not have heard of a new token yet.
@@ -227,11 +203,7 @@ impl Access for AccessPort {
         if let (Some(own), Some(named)) = (&token.token.tenant, caller.tenant)
             && own.as_str() != named
         {
-            let name = &token.token.name;
-            let message = format!("the token `{name}` belongs to tenant `{own}`, not `{named}`");
-            return Err(
-                PortError::new(ErrorClass::Forbidden, "wrong_tenant", message).with_tenant(own),
-            );
+            return Err(wrong_tenant(&token.token.name, own, named));
         }
         Ok(permit(&caller, Some(&token.token)))
     }

@@ -131,6 +131,7 @@ mod tests {
             address: [10, 0, last, 1].into(),
             is_local: false,
             token: None,
+            malformed: None,
             tenant: Some("shop"),
             agent: "curl",
         }

@@ -8,6 +8,7 @@ mod expiry;
 mod ledger;
 mod limits;
 mod peers;
+mod refusal;
 mod server;
 mod session;
 mod shares;

@@ -1,18 +1,16 @@
 //! The text of access tokens. The cluster stores only its hash.
 
 use sha2::{Digest, Sha256};
-use spandrel_model::tenancy::Role;
+use spandrel_model::tenancy::{Role, TOKEN_PREFIX};
 
-const PREFIX: &str = "spandrel-";
-
-/// A new token: its prefix makes it recognisable in logs and repositories.
+/// A new token.
 pub(super) fn new_token(role: Role, random: [u8; 32]) -> String {
-    format!("{PREFIX}{role}-{}", hexadecimal(&random))
+    format!("{TOKEN_PREFIX}{role}-{}", hexadecimal(&random))
 }
 
 /// Whether a text looks like a token, valid or not.
 pub(super) fn is_token(text: &str) -> bool {
-    text.starts_with(PREFIX)
+    text.starts_with(TOKEN_PREFIX)
 }
 
 /// The SHA-256 of a token, in hexadecimal digits.

@@ -38,14 +38,15 @@ fn session(headers: &HeaderMap) -> Option<&str> {
     })
 }
 
-fn authorization(headers: &HeaderMap) -> Option<Cow<'_, str>> {
-    let value = headers.get(AUTHORIZATION)?.to_str().ok()?.trim();
+/// Splits the value of `Authorization` into its scheme and the rest.
+pub(super) fn split_scheme(value: &str) -> Option<(&str, &str)> {
     // Some SDKs send the value of OTEL_EXPORTER_OTLP_HEADERS without decoding it.
-    let (scheme, rest) = match value.split_once("%20") {
-        Some(encoded) => encoded,
-        None => value.split_once(' ')?,
-    };
-    let rest = rest.trim();
+    let (scheme, rest) = value.split_once("%20").or_else(|| value.split_once(' '))?;
+    Some((scheme, rest.trim()))
+}
+
+fn authorization(headers: &HeaderMap) -> Option<Cow<'_, str>> {
+    let (scheme, rest) = split_scheme(headers.get(AUTHORIZATION)?.to_str().ok()?.trim())?;
     if scheme.eq_ignore_ascii_case("bearer") {
         return Some(Cow::Borrowed(rest));
     }

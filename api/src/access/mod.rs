@@ -1,6 +1,7 @@
 //! Checks the right of each request before its handler runs. A route can only be added with the right that it needs.
 
 mod credentials;
+mod malformed;
 mod own_machine;
 
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::MethodRouter;
-use spandrel_model::tenancy::{Access, Caller, Permit, Right};
+use spandrel_model::tenancy::{Access, Caller, Permit, Right, TOKEN_PREFIX};
 
 pub(crate) use self::credentials::{SESSION_COOKIE, TOKEN_HEADER};
 use crate::error::ApiError;
@@ -110,13 +111,21 @@ async fn permit(access: &dyn Access, right: Right, parts: &Parts) -> Result<Perm
         );
     };
     let check_sender = || own_machine::check(*address, &parts.method, &parts.uri, &parts.headers);
-    if right == Right::Administer && token.is_none() {
+    let is_readable = token
+        .as_ref()
+        .is_some_and(|token| token.starts_with(TOKEN_PREFIX));
+    let malformed = match is_readable {
+        true => None,
+        false => malformed::find(&parts.headers),
+    };
+    if right == Right::Administer && token.is_none() && malformed.is_none() {
         check_sender()?;
     }
     let caller = Caller {
         address: address.ip(),
         is_local: own_machine::is_local(*address, &parts.headers),
         token: token.as_deref(),
+        malformed,
         tenant: text(&TENANT_HEADER),
         agent: text(&USER_AGENT).unwrap_or_default(),
     };

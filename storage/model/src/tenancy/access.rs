@@ -9,6 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{TenantId, UnixNanos};
 
+/// The beginning of every token, which makes it recognisable in requests, logs and repositories.
+pub const TOKEN_PREFIX: &str = "spandrel-";
+/// The beginning of the token that a node writes into its data directory.
+pub const LOCAL_TOKEN_PREFIX: &str = "spandrel-local-";
+
 /// Whether requests need a token. Administration from other machines always needs one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -169,11 +174,26 @@ pub struct KnownToken {
     pub token: AccessToken,
 }
 
+/// The mistake in something that is evidently meant as a token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MalformedToken {
+    /// It is in quotes.
+    Quoted,
+    /// It is empty, or a variable or a placeholder.
+    Unexpanded,
+    /// It has a wrong scheme or none, or is in another header.
+    Misplaced,
+    /// It is other text in the header for tokens.
+    Other,
+}
+
 /// Why a request is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
     /// It needs a token and has none.
     NoToken,
+    /// Its token cannot be read.
+    Malformed(MalformedToken),
     /// Its token is not known.
     UnknownToken,
     /// Its token has expired.

@@ -13,7 +13,10 @@ mod samplers;
 mod shares;
 mod tenants_port;
 
-pub use access::{AccessMode, AccessRules, AccessToken, KnownToken, Refusal, Right, Role};
+pub use access::{
+    AccessMode, AccessRules, AccessToken, KnownToken, LOCAL_TOKEN_PREFIX, MalformedToken, Refusal,
+    Right, Role, TOKEN_PREFIX,
+};
 pub use kept_from::KeptFrom;
 pub use level::Level;
 pub use limit::{Limit, Setting};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::{AccessMode, Right, Role};
+use super::{AccessMode, MalformedToken, Right, Role};
 use crate::error::PortError;
 use crate::ids::{NodeId, TenantId, UnixNanos};
 
@@ -18,6 +18,8 @@ pub struct Caller<'a> {
     pub is_local: bool,
     /// The token that it sent.
     pub token: Option<&'a str>,
+    /// The mistake, if it evidently meant to send a token and `token` is none.
+    pub malformed: Option<MalformedToken>,
     /// The tenant that it named.
     pub tenant: Option<&'a str>,
     /// The name of its program, as it says.
