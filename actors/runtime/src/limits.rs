@@ -66,14 +66,18 @@ pub const FAIR_CREDIT_PERCENT: u64 = 86;
 pub const MAX_STEERED_SERVICES: usize = 1_024;
 /// Longest name of a steered service in bytes.
 pub const MAX_STEERED_NAME_BYTES: usize = 256;
-/// Milliseconds without a question after which the samplers of a service count as gone: they ask every minute by default.
+/// Milliseconds without a question after which the samplers of a service count as gone: most ask every minute, and Rust's
+/// every five.
 pub const SAMPLER_SILENT_MS: u64 = 600_000;
-/// Milliseconds that samplers get to follow a new probability. They ask every minute by default; changes that they have
-/// not followed yet would be made again.
+/// Least milliseconds that samplers get to follow a new probability. Most ask every minute; changes that they have not
+/// followed yet would be made again.
 pub const SAMPLER_FOLLOW_MS: u64 = 70_000;
-/// Milliseconds between two changes of the sampling probabilities. Rates are averaged over the part after
-/// [`SAMPLER_FOLLOW_MS`]: SDKs send every five seconds, so the rate of one moment may be off by half.
-pub const STEERING_MS: u64 = 100_000;
+/// Milliseconds from a sampler's question until the rates show its new probability: SDKs send every five seconds, and a
+/// rate remembers about as long.
+pub const SAMPLER_SETTLE_MS: u64 = 20_000;
+/// Milliseconds over which rates are averaged before a probability changes: SDKs send every five seconds, so the rate of
+/// one moment may be off by half.
+pub const SAMPLER_MEASURE_MS: u64 = 30_000;
 /// Most traces whose sizes are counted on a node, for tenants with a limit on them: some 10 MB.
 pub const MAX_COUNTED_TRACES: usize = 65_536;
 /// Milliseconds without a span after which the size of a trace is forgotten: clients that still send it try again sooner.

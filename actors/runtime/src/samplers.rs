@@ -1,7 +1,7 @@
 //! Steers the samplers of programs: counts the traces that arrive for services with a target, and knows the probability
 //! that each should use.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +12,9 @@ use spandrel_raft::ClusterState;
 use tokio::time::Instant;
 
 use crate::Derived;
-use crate::limits::{MAX_STEERED_NAME_BYTES, MAX_STEERED_SERVICES, SAMPLER_SILENT_MS};
+use crate::limits::{
+    MAX_STEERED_NAME_BYTES, MAX_STEERED_SERVICES, SAMPLER_SILENT_MS, SHARE_LEASE_MS,
+};
 
 /// Kind of the documents with sampling goals, one for each tenant.
 pub const SAMPLING: &str = "sampling";
@@ -28,6 +30,8 @@ pub struct SampledService {
     pub arrived: f64,
     /// Whether a sampler has asked in the last minutes: others follow no probability.
     pub is_followed: bool,
+    /// Whether the probability has changed since a sampler last asked.
+    pub is_outdated: bool,
     /// The probability that the node tells samplers.
     pub probability: f64,
 }
@@ -41,6 +45,9 @@ pub struct Samplers {
 struct Service {
     arrived: Recent,
     asked: Option<Duration>,
+    /// When the leader last named its probability.
+    adopted: Option<Duration>,
+    is_outdated: bool,
     probability: f64,
 }
 
@@ -51,6 +58,18 @@ impl Service {
         self.asked
             .is_some_and(|asked| now.saturating_sub(asked) < silent)
     }
+
+    /// Whether its programs have sent to this node or asked it lately.
+    fn is_active(&self, now: Duration) -> bool {
+        self.is_followed(now) || self.arrived.per_second(now) > 1e-6
+    }
+
+    /// Whether the leader steers it. Its samplers may ask this node although their spans go to another.
+    fn is_steered(&self, now: Duration) -> bool {
+        let lease = Duration::from_millis(SHARE_LEASE_MS);
+        self.adopted
+            .is_some_and(|adopted| now.saturating_sub(adopted) < lease)
+    }
 }
 
 impl Default for Service {
@@ -58,6 +77,8 @@ impl Default for Service {
         Self {
             arrived: Recent::default(),
             asked: None,
+            adopted: None,
+            is_outdated: false,
             probability: 1.0,
         }
     }
@@ -126,6 +147,7 @@ impl Samplers {
                 let (now, key) = (self.begun.elapsed(), (tenant.clone(), service.to_owned()));
                 self.services().get_mut(&key).map_or(1.0, |service| {
                     service.asked = Some(now);
+                    service.is_outdated = false;
                     service.probability
                 })
             }
@@ -136,23 +158,46 @@ impl Samplers {
     pub fn seen(&self, state: &ClusterState) -> Vec<SampledService> {
         let (goals, now) = (self.goals(state), self.begun.elapsed());
         let mut services = self.services();
-        services.retain(|(tenant, name), service| {
-            let has_target = matches!(goal_of(&goals, tenant, name), Some(SamplingGoal::Target(_)));
-            has_target && (service.is_followed(now) || service.arrived.per_second(now) > 1e-6)
+        services.retain(|key, service| {
+            has_target(&goals, key) && (service.is_active(now) || service.is_steered(now))
         });
-        let seen = services.iter().map(|(key, service)| SampledService {
+        let active = services
+            .iter()
+            .filter(|(_, service)| service.is_active(now));
+        let seen = active.map(|(key, service)| SampledService {
             key: key.clone(),
             arrived: service.arrived.per_second(now),
             is_followed: service.is_followed(now),
+            is_outdated: service.is_outdated,
             probability: service.probability,
         });
         seen.collect()
     }
 
+    /// The probabilities that this node tells the services with a target.
+    pub fn probabilities(&self, state: &ClusterState) -> BTreeMap<ServiceKey, f64> {
+        let (goals, services) = (self.goals(state), self.services());
+        let steered = services.iter().filter(|(key, _)| has_target(&goals, key));
+        let steered = steered.map(|(key, service)| (key.clone(), service.probability));
+        steered.collect()
+    }
+
     /// Uses probabilities that the leader has computed.
     pub fn adopt(&self, probabilities: impl IntoIterator<Item = (ServiceKey, f64)>) {
+        let now = self.begun.elapsed();
         for (key, probability) in probabilities {
-            self.with_service(key, |service| service.probability = probability);
+            self.with_service(key, |service| {
+                service.is_outdated |= service.probability != probability;
+                service.probability = probability;
+                service.adopted = Some(now);
+            });
         }
     }
+}
+
+fn has_target(goals: &SamplingGoals, (tenant, service): &ServiceKey) -> bool {
+    matches!(
+        goal_of(goals, tenant, service),
+        Some(SamplingGoal::Target(_))
+    )
 }

@@ -113,6 +113,7 @@ impl Report {
             service: one.key.1,
             arrived: one.arrived,
             is_followed: one.is_followed,
+            is_outdated: one.is_outdated,
             probability: one.probability,
         });
         let demands = self.demands.into_iter();
@@ -136,6 +137,7 @@ impl Report {
                 key: (one.tenant.parse().ok()?, one.service),
                 arrived: number(one.arrived)?,
                 is_followed: one.is_followed,
+                is_outdated: one.is_outdated,
                 probability: number(one.probability)?,
             })
         });

@@ -1,22 +1,27 @@
-//! The leader of the settings computes the sampling probabilities from what all nodes have seen.
+//! The leader of the settings computes the sampling probabilities from what all nodes have seen. It changes that of a
+//! service only after a sampler has asked for the last one, and its effect has been measured.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use spandrel_model::ids::NodeId;
 use spandrel_model::tenancy::{SamplingGoal, SamplingGoals, goal_of, steer};
 use spandrel_runtime::limits::{
-    MAX_STEERED_SERVICES, SAMPLER_FOLLOW_MS, SHARE_LEASE_MS, STEERING_MS,
+    MAX_STEERED_SERVICES, SAMPLER_FOLLOW_MS, SAMPLER_MEASURE_MS, SAMPLER_SETTLE_MS, SHARE_LEASE_MS,
 };
 use spandrel_runtime::samplers::{SampledService, ServiceKey};
 use tokio::time::Instant;
 
+const LEASE: Duration = Duration::from_millis(SHARE_LEASE_MS);
+const FOLLOW: Duration = Duration::from_millis(SAMPLER_FOLLOW_MS);
+const SETTLE: Duration = Duration::from_millis(SAMPLER_SETTLE_MS);
+const MEASURE: Duration = Duration::from_millis(SAMPLER_MEASURE_MS);
+
 /// What the nodes have seen, and the last probabilities.
 #[derive(Default)]
 pub(super) struct Steering {
-    reports: BTreeMap<NodeId, Seen>,
-    probabilities: HashMap<ServiceKey, f64>,
-    last: Option<Instant>,
+    services: BTreeMap<ServiceKey, Service>,
+    last_report: Option<Instant>,
 }
 
 impl Steering {
@@ -28,94 +33,117 @@ impl Steering {
         goals: &SamplingGoals,
         now: Instant,
     ) -> Vec<(ServiceKey, f64)> {
-        // A new leader waits too: at first it knows one node only.
-        let last = *self.last.get_or_insert(now);
-        let passed = now.duration_since(last);
-        let have_followed = passed > Duration::from_millis(SAMPLER_FOLLOW_MS);
-        let earlier = self.reports.remove(&node).filter(|_| have_followed);
-        self.reports.insert(node, Seen::new(seen, now, earlier));
-        if passed >= Duration::from_millis(STEERING_MS) {
-            self.last = Some(now);
-            self.steer(goals, now);
+        self.resume(now);
+        for one in seen {
+            if self.services.len() < MAX_STEERED_SERVICES || self.services.contains_key(&one.key) {
+                let service = self.services.entry(one.key.clone());
+                service
+                    .or_insert_with(|| Service::new(now))
+                    .note(node, &one, now);
+            }
         }
-        let probabilities = self.probabilities.iter();
-        probabilities
-            .map(|(key, value)| (key.clone(), *value))
+        self.services.retain(|(tenant, name), service| {
+            let Some(SamplingGoal::Target(target)) = goal_of(goals, tenant, name) else {
+                return false;
+            };
+            service
+                .nodes
+                .retain(|_, seen| now.duration_since(seen.at) < LEASE);
+            service.steer(target, now);
+            !service.nodes.is_empty()
+        });
+        let services = self.services.iter();
+        services
+            .map(|(key, service)| (key.clone(), service.probability()))
             .collect()
     }
 
-    fn steer(&mut self, goals: &SamplingGoals, now: Instant) {
-        let lease = Duration::from_millis(SHARE_LEASE_MS);
-        self.reports
-            .retain(|_, seen| now.duration_since(seen.at) < lease);
-        let mut services: HashMap<&ServiceKey, Sum> = HashMap::new();
-        for one in self.reports.values().flat_map(|seen| &seen.services) {
-            if services.len() < MAX_STEERED_SERVICES || services.contains_key(&one.key) {
-                services.entry(&one.key).or_default().add(one);
-            }
+    /// A leader gets a report every second, if only its own. After a pause it has been stalled or another node has led,
+    /// and it knows nothing of the other nodes: it begins as a new leader does.
+    fn resume(&mut self, now: Instant) {
+        let last = self.last_report.replace(now);
+        if last.is_some_and(|last| now.duration_since(last) >= LEASE) {
+            self.services.clear();
         }
-        let next = services.into_iter().filter_map(|(key, sum)| {
-            let Some(SamplingGoal::Target(target)) = goal_of(goals, &key.0, &key.1) else {
-                return None;
-            };
-            // Without a sampler that follows, a lower probability would meet the first one that does.
-            let probability = match sum.is_followed {
-                true => steer(sum.probability, target, sum.arrived),
-                false => 1.0,
-            };
-            Some((key.clone(), probability))
-        });
-        self.probabilities = next.collect();
     }
 }
 
-/// The last report of a node, with the mean rates of several reports.
+/// A service with a target.
+struct Service {
+    /// The probability that this leader has computed.
+    steered: Option<f64>,
+    /// When it was computed, or when the leader learned of the service.
+    since: Instant,
+    /// When a node first reported that a sampler has the probability in force.
+    asked: Option<Instant>,
+    /// When a node last reported that the service has a sampler.
+    followed: Instant,
+    nodes: BTreeMap<NodeId, Seen>,
+}
+
+/// The last report of a node, with the mean rate of those that show the probability in force.
 struct Seen {
     at: Instant,
-    reports: u32,
-    services: Vec<SampledService>,
-}
-
-impl Seen {
-    fn new(mut services: Vec<SampledService>, at: Instant, earlier: Option<Self>) -> Self {
-        let reports = earlier.as_ref().map_or(1, |earlier| earlier.reports + 1);
-        let earlier = earlier.into_iter().flat_map(|earlier| earlier.services);
-        let means: HashMap<ServiceKey, f64> = earlier.map(|one| (one.key, one.arrived)).collect();
-        for one in &mut services {
-            let mean = means.get(&one.key).copied().unwrap_or_default();
-            one.arrived = mean + (one.arrived - mean) / f64::from(reports);
-        }
-        Self {
-            at,
-            reports,
-            services,
-        }
-    }
-}
-
-/// What all nodes have seen of a service.
-struct Sum {
-    arrived: f64,
-    is_followed: bool,
-    /// The lowest that a node tells samplers: one that has just started says 1.
     probability: f64,
+    arrived: f64,
+    measured_reports: u32,
 }
 
-impl Default for Sum {
-    fn default() -> Self {
+impl Service {
+    fn new(now: Instant) -> Self {
         Self {
-            arrived: 0.0,
-            is_followed: false,
-            probability: 1.0,
+            steered: None,
+            since: now,
+            asked: None,
+            followed: now,
+            nodes: BTreeMap::new(),
         }
     }
-}
 
-impl Sum {
-    fn add(&mut self, seen: &SampledService) {
-        self.arrived += seen.arrived;
-        self.is_followed |= seen.is_followed;
-        self.probability = self.probability.min(seen.probability);
+    /// The probability in force. A new leader takes the lowest that a node tells: one that has just started says 1.
+    fn probability(&self) -> f64 {
+        let told = self.nodes.values().map(|seen| seen.probability);
+        self.steered.unwrap_or_else(|| told.fold(1.0, f64::min))
+    }
+
+    /// The time from which the rates show the probability in force; `None` until a sampler has asked for it.
+    fn measured_from(&self) -> Option<Instant> {
+        Some((self.asked? + SETTLE).max(self.since + FOLLOW))
+    }
+
+    fn note(&mut self, node: NodeId, report: &SampledService, now: Instant) {
+        let is_measured = self.measured_from().is_some_and(|from| now > from);
+        let earlier = self.nodes.get(&node).filter(|_| is_measured);
+        let (mean, reports) =
+            earlier.map_or((0.0, 0), |seen| (seen.arrived, seen.measured_reports));
+        let seen = Seen {
+            at: now,
+            probability: report.probability,
+            arrived: mean + (report.arrived - mean) / f64::from(reports + 1),
+            measured_reports: reports + u32::from(is_measured),
+        };
+        self.nodes.insert(node, seen);
+        if report.is_followed {
+            self.followed = now;
+            if !report.is_outdated && report.probability == self.probability() {
+                self.asked.get_or_insert(now);
+            }
+        }
+    }
+
+    /// Changes the probability, if it is time.
+    fn steer(&mut self, target: f64, now: Instant) {
+        let is_due = |from: Instant| now >= from + MEASURE;
+        let next = if self.measured_from().is_some_and(is_due) {
+            let arrived = self.nodes.values().map(|seen| seen.arrived).sum();
+            steer(self.probability(), target, arrived)
+        } else if is_due(self.followed + FOLLOW) {
+            // Without a sampler that follows, a lower probability would meet the first one that does.
+            1.0
+        } else {
+            return;
+        };
+        (self.steered, self.since, self.asked) = (Some(next), now, None);
     }
 }
 
@@ -131,18 +159,19 @@ mod tests {
         [(tenant.clone(), services)].into()
     }
 
-    #[test]
-    fn a_program_that_sends_batches_stays_near_its_target() {
+    /// Checks the probability of a program that begins 1,000 traces a second, sends them every 5.1 seconds, and asks at
+    /// this interval: it never falls below that of its target, and is near it after some changes.
+    fn check_program(asks_seconds: u64) {
         let key: ServiceKey = ("shop".parse().unwrap(), "cart".to_owned());
         let (goals, begun) = (goals(&key.0), Instant::now());
         let (mut steering, mut told, mut used) = (Steering::default(), 1.0, 1.0_f64);
         let mut arrived = Recent::default();
-        for tenth in 0..40_000 {
+        let is_steady_seconds = (6 * asks_seconds).max(700);
+        for tenth in 0..60_000 {
             let now = Duration::from_millis(tenth * 100);
-            if tenth % 600 == 0 {
+            if tenth % (asks_seconds * 10) == 0 {
                 used = told;
             }
-            // 1,000 traces a second, sent every 5.1 seconds.
             if tenth % 51 == 0 {
                 arrived.add(5_100.0 * used, now);
             }
@@ -151,15 +180,54 @@ mod tests {
                     key: key.clone(),
                     arrived: arrived.per_second(now),
                     is_followed: true,
+                    is_outdated: used != told,
                     probability: told,
                 };
                 let answer = steering.report(NodeId(1), vec![seen], &goals, begun + now);
                 told = answer.first().map_or(told, |(_, value)| *value);
             }
-            assert!(
-                tenth < 7_000 || (used - 0.05).abs() < 0.005,
-                "{now:?}: {used}"
-            );
+            let most = if now.as_secs() < is_steady_seconds {
+                1.0
+            } else {
+                0.055
+            };
+            assert!((0.045..=most).contains(&used), "{now:?}: {used}");
+        }
+    }
+
+    #[test]
+    fn a_program_that_sends_batches_stays_near_its_target() {
+        check_program(60);
+    }
+
+    /// The leader changed the probability three times before Rust's sampler asked again, so it swung around its target.
+    #[test]
+    fn a_sampler_that_asks_every_five_minutes_stays_near_its_target() {
+        check_program(300);
+    }
+
+    /// A node that led again steered at once, by the traces of one node and the probability of its earlier term.
+    #[test]
+    fn a_node_that_leads_again_waits_for_all_nodes() {
+        let key: ServiceKey = ("shop".parse().unwrap(), "cart".to_owned());
+        let (goals, begun) = (goals(&key.0), Instant::now());
+        let mut steering = Steering::default();
+        for (seconds, probability) in [(0..250, 0.5), (1_000..1_250, 0.05)] {
+            for (second, node) in seconds.flat_map(|second| [(second, 1), (second, 2)]) {
+                let seen = SampledService {
+                    key: key.clone(),
+                    arrived: 25.0,
+                    is_followed: true,
+                    is_outdated: false,
+                    probability,
+                };
+                let now = begun + Duration::from_secs(second);
+                let answer = steering.report(NodeId(node), vec![seen], &goals, now);
+                let is_kept = answer
+                    .iter()
+                    .all(|(_, told)| (told - probability).abs() < 1e-9);
+                assert!(is_kept, "{second}: {answer:?}");
+            }
         }
     }
 
@@ -181,6 +249,7 @@ mod tests {
                     key: key.clone(),
                     arrived: 500.0 * used,
                     is_followed: second >= 500 && node == 1,
+                    is_outdated: used != told,
                     probability: told,
                 };
                 let now = Instant::now();
