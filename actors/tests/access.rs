@@ -19,6 +19,7 @@ fn caller(token: Option<&str>) -> Caller<'_> {
         token,
         malformed: None,
         tenant: None,
+        service: None,
         agent: "curl",
     }
 }

@@ -31,9 +31,9 @@ pub use self::survey::{
     OutcomesResponse, PolicyDrops, PolicyOutcome,
 };
 pub use self::tenants::{
-    AppliedLimits, ApplyLimitsRequest, ChangedLimits, LimitRow, LimitsResponse, LossRow,
-    LostService, SamplingResponse, SamplingRow, SetLimitsRequest, SetSamplingRequest,
-    TenantResponse,
+    AllowSamplersRequest, AllowedSampler, AppliedLimits, ApplyLimitsRequest, ChangedLimits,
+    LimitRow, LimitsResponse, LossRow, LostService, SamplingResponse, SamplingRow,
+    SetLimitsRequest, SetSamplingRequest, SteeredService, TenantResponse,
 };
 
 /// Counters as decimal strings, because JavaScript's numbers are exact only up to 2^53.

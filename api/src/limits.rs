@@ -34,6 +34,10 @@ pub const LOGIN_BODY_MS: u64 = 5_000;
 pub const LEAST_TOKEN_DIGITS: usize = 16;
 /// Longest name of a service whose sampler asks for a probability, in bytes.
 pub const MAX_SAMPLED_SERVICE_BYTES: usize = 256;
+/// Largest question of a sampler by gRPC in bytes: the name, and as much again for its framing and for later fields.
+pub const MAX_SAMPLER_BODY_BYTES: usize = 2 * MAX_SAMPLED_SERVICE_BYTES;
+/// Milliseconds in which it must arrive: it is read before the sender is known to have a right.
+pub const SAMPLER_BODY_MS: u64 = 5_000;
 
 /// Milliseconds that an export may take when the client gives no deadline.
 pub const DEFAULT_EXPORT_DEADLINE_MS: u64 = 10_000;

@@ -1,21 +1,24 @@
 //! Jaeger's remote sampling: programs ask with which probability they should sample.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
+use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Uri};
+use axum::http::{HeaderMap, HeaderValue, Method, Uri};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use prost::Message;
 use serde_json::{Value, json};
 use spandrel_model::tenancy::Right;
 use tonic::codegen::Service;
 
-use crate::access::{Guard, Routes, TOKEN_HEADER};
+use crate::access::{Guard, Routes, SampledService, TOKEN_HEADER};
 use crate::error::ApiError;
-use crate::limits::MAX_SAMPLED_SERVICE_BYTES;
+use crate::limits::{MAX_SAMPLED_SERVICE_BYTES, MAX_SAMPLER_BODY_BYTES, SAMPLER_BODY_MS};
 use crate::parameters::Parameters;
 use crate::proto::jaeger::sampling_manager_server::{SamplingManager, SamplingManagerServer};
 use crate::proto::jaeger::{
@@ -27,13 +30,15 @@ use crate::tenant;
 
 /// Paths that contain the token, for samplers that send no headers.
 const PATH_WITH_TOKEN: &str = "/sampling/";
+/// Bytes before a message of gRPC: a flag and its length.
+const GRPC_PREFIX_BYTES: usize = 5;
 
 /// The routes for samplers, by HTTP and gRPC.
 pub(crate) fn routes() -> Routes<Arc<Ports>> {
     const ASK: Right = Right::Sample;
     let manager = post(async |State(ports), request: Request| {
         let server = SamplingManagerServer::new(Manager(ports));
-        let mut server = server.max_decoding_message_size(2 * MAX_SAMPLED_SERVICE_BYTES);
+        let mut server = server.max_decoding_message_size(MAX_SAMPLER_BODY_BYTES);
         server.call(request).await
     });
     Routes::new()
@@ -50,6 +55,7 @@ pub(crate) fn router(ports: Arc<Ports>, guard: &Guard) -> Router {
     routes()
         .guarded(guard)
         .route_layer(middleware::from_fn(token_from_path))
+        .route_layer(middleware::from_fn(name_service))
         .with_state(ports)
 }
 
@@ -60,6 +66,54 @@ async fn token_from_path(mut request: Request, next: Next) -> Response {
         request.headers_mut().insert(TOKEN_HEADER, token);
     }
     next.run(request).await
+}
+
+/// Tells the guard which service a sampler asks about: some are answered without a token.
+async fn name_service(request: Request, next: Next) -> Response {
+    let (mut parts, body) = request.into_parts();
+    let (service, body) = if parts.method == Method::POST {
+        match read_question(body).await {
+            Ok(question) => question,
+            Err(error) => return error.answer(&parts.headers),
+        }
+    } else {
+        (service_parameter(&parts.uri).ok(), body)
+    };
+    if let Some(service) = service {
+        parts.extensions.insert(SampledService(service));
+    }
+    next.run(Request::from_parts(parts, body)).await
+}
+
+/// Reads a question by gRPC, and returns its service and the same body. The handler reports a malformed message.
+async fn read_question(body: Body) -> Result<(Option<String>, Body), ApiError> {
+    let bytes = to_bytes(body, MAX_SAMPLER_BODY_BYTES);
+    let bytes = tokio::time::timeout(Duration::from_millis(SAMPLER_BODY_MS), bytes).await;
+    let bytes = bytes.map_err(|_| ApiError::timed_out(SAMPLER_BODY_MS))?;
+    let bytes = bytes.map_err(|_| {
+        let message =
+            format!("the question broke off, or has more than {MAX_SAMPLER_BODY_BYTES} bytes");
+        ApiError::invalid("service", message)
+    })?;
+    Ok((service_in_frame(&bytes), Body::from(bytes)))
+}
+
+/// The service of the first message, which is the one that the handler answers.
+fn service_in_frame(frame: &[u8]) -> Option<String> {
+    let ([0, length @ ..], rest) = frame.split_first_chunk::<GRPC_PREFIX_BYTES>()? else {
+        return None;
+    };
+    let message = rest.get(..usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+    Some(
+        SamplingStrategyParameters::decode(message)
+            .ok()?
+            .service_name,
+    )
+}
+
+fn service_parameter(uri: &Uri) -> Result<String, ApiError> {
+    let service = Parameters::parse(uri.query())?.one("service")?;
+    service.ok_or_else(|| ApiError::invalid("service", "the parameter `service` must be given"))
 }
 
 fn probability(ports: &Ports, headers: &HeaderMap, service: &str) -> Result<f64, ApiError> {
@@ -76,10 +130,7 @@ async fn ask(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<Json<Value>, ApiError> {
-    let service = Parameters::parse(uri.query())?.one("service")?;
-    let service = service
-        .ok_or_else(|| ApiError::invalid("service", "the parameter `service` must be given"))?;
-    let probability = probability(&ports, &headers, &service)?;
+    let probability = probability(&ports, &headers, &service_parameter(&uri)?)?;
     // Java's sampler fails if `operationSampling` is given without operations.
     Ok(Json(json!({
         "strategyType": "PROBABILISTIC",

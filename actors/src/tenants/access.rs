@@ -10,9 +10,9 @@ use metrics::counter;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::tenancy::{
-    Access, AccessMode, AccessRules, AccessToken, AccessView, AuditView, Author, Caller,
-    KnownToken, LOCAL_TOKEN_PREFIX, NewToken, NewTokenRequest, Permit, Refusal, Right, Role,
-    StrangerView, TokenView,
+    Access, AccessMode, AccessRules, AccessToken, AccessView, AllowedSamplers, AuditView, Author,
+    Caller, KnownToken, LOCAL_TOKEN_PREFIX, NewToken, NewTokenRequest, Permit, Refusal, Right,
+    Role, StrangerView, TokenView,
 };
 use spandrel_raft::state::Tenancy;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
@@ -25,7 +25,7 @@ use super::peers::Peers;
 use super::refusal::{refuse, wrong_tenant};
 use super::session::{is_session, new_session, read_session};
 use super::token::{digest, hexadecimal, is_token, new_token};
-use super::{Callers, Changes, Edit};
+use super::{Callers, Changes, Edit, allowed_samplers};
 use crate::limits::{MAX_ACCESS_TOKENS, MAX_TOKEN_NAME_CHARS};
 use crate::membership::Contact;
 
@@ -44,6 +44,7 @@ pub(crate) struct AccessPort {
     /// The hash of a token that is valid on this node only.
     local_token: String,
     rules: Derived<AccessRules>,
+    samplers: Derived<AllowedSamplers>,
 }
 
 impl AccessPort {
@@ -63,6 +64,7 @@ impl AccessPort {
             callers,
             local_token: digest(local_token),
             rules: Derived::default(),
+            samplers: Derived::default(),
         }
     }
 
@@ -85,6 +87,24 @@ impl AccessPort {
             _ => None,
         });
         (others.chain([own]).collect(), silent)
+    }
+
+    /// The permit of a sampler without a token, if its service is listed and it names no other tenant.
+    fn permit_sampler(&self, right: Right, caller: &Caller<'_>) -> Option<Permit> {
+        let means_token = caller.token.is_some_and(is_token) || caller.malformed.is_some();
+        let service = caller
+            .service
+            .filter(|_| right == Right::Sample && !means_token)?;
+        let state = self.changes.member.settings.state();
+        let list = self
+            .samplers
+            .get(&state, |state| allowed_samplers::read(&state.tenancy));
+        let tenant = list.tenant_of(service)?;
+        let is_meant = caller.tenant.is_none_or(|named| named == tenant.as_str());
+        is_meant.then(|| Permit {
+            tenant: Some(tenant.clone()),
+            ..permit(caller, None)
+        })
     }
 
     /// Decides about a request by the settings that this node knows. `hash` is that of its token.
@@ -159,6 +179,10 @@ impl Access for AccessPort {
     async fn authorize(&self, right: Right, caller: Caller<'_>) -> Result<Permit, PortError> {
         if right == Right::Public {
             return Ok(permit(&caller, None));
+        }
+        if let Some(permit) = self.permit_sampler(right, &caller) {
+            counter!("spandrel_requests_without_token_total").increment(1);
+            return Ok(permit);
         }
         let now = self.changes.env.now();
         // Other text may be the password for a proxy.

@@ -133,6 +133,7 @@ mod tests {
             token: None,
             malformed: None,
             tenant: Some("shop"),
+            service: None,
             agent: "curl",
         }
     }

@@ -11,7 +11,7 @@ use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::limits::MAX_TENANTS;
 use spandrel_model::tenancy::{
     Author, DEFAULT_TIER, Limit, LimitView, LimitsChange, LimitsFile, LossView, OwnLimits,
-    SamplingGoal, SamplingGoals, Setting, TenantView, Tenants,
+    SamplersChange, SamplingGoal, SamplingView, Setting, TenantView, Tenants,
 };
 use spandrel_raft::state::Tenancy;
 use spandrel_raft::state::tenancy::{Action, DocumentChange, DocumentKey};
@@ -24,7 +24,7 @@ use wire::tenants_request::Body as Request;
 use super::peers::Peers;
 use super::server::use_from_wire;
 use super::storage::copies;
-use super::{Changes, Edit, set_document};
+use super::{Changes, Edit, allowed_samplers, set_document};
 use crate::admin::longest_retention;
 use crate::limits::{LIMITS_PER_COMMAND, PROPOSALS_AT_ONCE};
 
@@ -382,9 +382,23 @@ impl Tenants for TenantsPort {
         self.changes.propose(author, edit).await.map(drop)
     }
 
-    async fn sampling(&self) -> SamplingGoals {
+    async fn allow_samplers(
+        &self,
+        author: &Author,
+        change: &SamplersChange,
+    ) -> Result<(), PortError> {
+        self.check_known(&change.tenant)?;
+        allowed_samplers::change(&self.changes, author, change).await
+    }
+
+    async fn sampling(&self) -> SamplingView {
         let state = self.changes.member.settings.state();
-        SamplingGoals::clone(&self.shared.samplers.goals(&state))
+        let samplers = &self.shared.samplers;
+        SamplingView {
+            goals: Arc::unwrap_or_clone(samplers.goals(&state)),
+            probabilities: samplers.probabilities(&state),
+            allowed: allowed_samplers::read(&state.tenancy),
+        }
     }
 
     async fn limits(&self) -> LimitsFile {

@@ -2,6 +2,7 @@
 //! changes of operators.
 
 mod access;
+mod allowed_samplers;
 mod callers;
 mod change;
 mod expiry;

@@ -65,6 +65,10 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     }
 }
 
+/// The service that a sampler asks about. Its routes add it to the request before the guard decides.
+#[derive(Clone)]
+pub(crate) struct SampledService(pub(crate) String);
+
 /// Decides about the requests of a listener, and answers those that are refused.
 #[derive(Clone)]
 pub(crate) struct Guard {
@@ -121,12 +125,14 @@ async fn permit(access: &dyn Access, right: Right, parts: &Parts) -> Result<Perm
     if right == Right::Administer && token.is_none() && malformed.is_none() {
         check_sender()?;
     }
+    let service = parts.extensions.get::<SampledService>();
     let caller = Caller {
         address: address.ip(),
         is_local: own_machine::is_local(*address, &parts.headers),
         token: token.as_deref(),
         malformed,
         tenant: text(&TENANT_HEADER),
+        service: service.map(|SampledService(name)| name.as_str()),
         agent: text(&USER_AGENT).unwrap_or_default(),
     };
     let permit = access.authorize(right, caller).await?;

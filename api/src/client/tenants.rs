@@ -5,8 +5,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Client, ClientError};
 use crate::dto::{
-    AppliedLimits, ApplyLimitsRequest, DoneResponse, LimitsResponse, SamplingResponse,
-    SetLimitsRequest, SetSamplingRequest, TenantResponse,
+    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, DoneResponse, LimitsResponse,
+    SamplingResponse, SetLimitsRequest, SetSamplingRequest, TenantResponse,
 };
 
 fn path(tenant: &str) -> String {
@@ -88,6 +88,16 @@ impl Client {
     pub async fn sampling(&self) -> Result<SamplingResponse, ClientError> {
         self.call::<(), _>(Method::GET, "/v1/admin/sampling", None)
             .await
+    }
+
+    /// Changes which samplers are answered without a token.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] for a service that another tenant lists, while a node is older, and as every call.
+    pub async fn allow_samplers(&self, request: &AllowSamplersRequest) -> Result<(), ClientError> {
+        let path = "/v1/admin/sampling/without-token";
+        let DoneResponse {} = self.call(Method::POST, path, Some(request)).await?;
+        Ok(())
     }
 
     /// Changes what the samplers of a service, or of all services of a tenant, should keep.

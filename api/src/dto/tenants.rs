@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use spandrel_model::tenancy::{
-    LimitView, LimitsChange, LossView, SamplingGoal, SamplingGoals, TenantView,
+    LimitView, LimitsChange, LossView, SamplingGoal, SamplingGoals, SamplingView, TenantView,
 };
 
 use super::serde_with_decimal as decimal;
@@ -125,6 +125,44 @@ pub struct ChangedLimits {
 pub struct SamplingResponse {
     /// What the samplers of programs should keep.
     pub goals: Vec<SamplingRow>,
+    /// The services that are steered to a target, with the probability that their samplers are told now.
+    #[serde(default)]
+    pub steered: Vec<SteeredService>,
+    /// The services whose samplers are answered without a token.
+    #[serde(default)]
+    pub without_token: Vec<AllowedSampler>,
+}
+
+/// A service that is steered to a target.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SteeredService {
+    /// The tenant.
+    pub tenant: String,
+    /// The service.
+    pub service: String,
+    /// The probability that its samplers are told now.
+    pub probability: f64,
+}
+
+/// A service whose samplers are answered without a token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AllowedSampler {
+    /// The tenant for which they are answered.
+    pub tenant: String,
+    /// The service; `*` for all that are not listed.
+    pub service: String,
+}
+
+/// `POST /v1/admin/sampling/without-token`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct AllowSamplersRequest {
+    /// The tenant.
+    pub tenant: String,
+    /// Services whose samplers need no token from now on; `*` for all that are not listed.
+    pub allow: Vec<String>,
+    /// Services to take off the list.
+    pub disallow: Vec<String>,
 }
 
 /// What the samplers of a service should keep: a part or a number of its traces.
@@ -173,6 +211,29 @@ impl From<SamplingGoals> for SamplingResponse {
         });
         Self {
             goals: rows.collect(),
+            steered: Vec::new(),
+            without_token: Vec::new(),
+        }
+    }
+}
+
+impl From<SamplingView> for SamplingResponse {
+    fn from(view: SamplingView) -> Self {
+        let steered = view.probabilities.into_iter();
+        let steered = steered.map(|((tenant, service), probability)| SteeredService {
+            tenant: tenant.into(),
+            service,
+            probability,
+        });
+        let allowed = view.allowed.services();
+        let allowed = allowed.map(|(service, tenant)| AllowedSampler {
+            tenant: tenant.to_string(),
+            service: service.clone(),
+        });
+        Self {
+            steered: steered.collect(),
+            without_token: allowed.collect(),
+            ..Self::from(view.goals)
         }
     }
 }

@@ -160,6 +160,11 @@ fn administration() -> Routes<Native> {
             "/v1/admin/sampling",
             get(tenants::sampling).post(tenants::set_sampling),
         )
+        .add(
+            ADMIN,
+            "/v1/admin/sampling/without-token",
+            post(tenants::allow_samplers),
+        )
         .add(ADMIN, "/v1/admin/rules", rules)
         .add(ADMIN, "/v1/admin/retention", post(settings::set_retention))
         .add(ADMIN, "/v1/admin/flush", post(admin::flush))

@@ -6,14 +6,14 @@ use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::TenantId;
-use spandrel_model::tenancy::{LimitsFile, Permit, SamplingGoal};
+use spandrel_model::tenancy::{LimitsFile, Permit, SamplersChange, SamplingGoal};
 use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
 
 use super::admin::read_json;
 use super::{Native, json_response};
 use crate::dto::{
-    AppliedLimits, ApplyLimitsRequest, DoneResponse, LimitsResponse, SamplingResponse,
-    SetLimitsRequest, SetSamplingRequest, TenantResponse,
+    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, DoneResponse, LimitsResponse,
+    SamplingResponse, SetLimitsRequest, SetSamplingRequest, TenantResponse,
 };
 use crate::error::ApiError;
 use crate::parameters::Parameters;
@@ -117,5 +117,21 @@ pub(super) async fn set_sampling(
     let (tenants, tenant) = (&native.ports.tenants, parse(&body.tenant)?);
     let changed = tenants.set_sampling(&permit.author, &tenant, &body.service, goal);
     changed.await?;
+    Ok(json_response(&DoneResponse {}))
+}
+
+pub(super) async fn allow_samplers(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let body: AllowSamplersRequest = read_json(request).await?;
+    let change = SamplersChange {
+        tenant: parse(&body.tenant)?,
+        allow: body.allow,
+        disallow: body.disallow,
+    };
+    let tenants = &native.ports.tenants;
+    tenants.allow_samplers(&permit.author, &change).await?;
     Ok(json_response(&DoneResponse {}))
 }

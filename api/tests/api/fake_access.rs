@@ -7,10 +7,10 @@ use async_trait::async_trait;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::tenancy::{
-    Access, AccessMode, AccessRules, AccessView, AuditView, Author, Caller, KnownToken, Limit,
-    LimitView, LimitsChange, LimitsFile, LossView, NewToken, NewTokenRequest, Origin, OwnLimits,
-    Permit, Right, SamplingGoal, SamplingGoals, Setting, StrangerView, TenantView, Tenants,
-    TokenView,
+    Access, AccessMode, AccessRules, AccessView, AllowedSamplers, AuditView, Author, Caller,
+    KnownToken, Limit, LimitView, LimitsChange, LimitsFile, LossView, NewToken, NewTokenRequest,
+    Origin, OwnLimits, Permit, Right, SamplersChange, SamplingGoal, SamplingGoals, SamplingView,
+    Setting, StrangerView, TenantView, Tenants, TokenView,
 };
 
 /// The tokens are their own hashes.
@@ -22,6 +22,7 @@ pub struct FakeAccess {
     /// The tokens that were asked for, and by whom.
     pub created: Mutex<Vec<(Author, NewTokenRequest)>>,
     pub goals: Mutex<SamplingGoals>,
+    pub allowed: Mutex<AllowedSamplers>,
 }
 
 impl FakeAccess {
@@ -210,7 +211,17 @@ impl Tenants for FakeAccess {
         Ok(())
     }
 
-    async fn sampling(&self) -> SamplingGoals {
-        self.goals.lock().unwrap().clone()
+    async fn allow_samplers(&self, _: &Author, change: &SamplersChange) -> Result<(), PortError> {
+        let mut allowed = self.allowed.lock().unwrap();
+        *allowed = allowed.clone().changed(change)?;
+        Ok(())
+    }
+
+    async fn sampling(&self) -> SamplingView {
+        SamplingView {
+            goals: self.goals.lock().unwrap().clone(),
+            allowed: self.allowed.lock().unwrap().clone(),
+            ..SamplingView::default()
+        }
     }
 }

@@ -104,7 +104,7 @@ pub enum RetentionCommand {
 /// `spandrel sampling`.
 #[derive(Debug, Subcommand)]
 pub enum SamplingCommand {
-    /// Print what samplers should keep
+    /// Print what the samplers of all tenants should keep, and which need no token
     Show {
         /// How to reach a node
         #[command(flatten)]
@@ -131,6 +131,24 @@ pub enum SamplingCommand {
         /// The service [default: all that are not named]
         #[arg(long)]
         service: Option<String>,
+        /// How to reach a node
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Answer the samplers of a tenant's services without a token, which Java's sampler cannot send
+    Allow {
+        /// A service, or '*' for all that are not listed; repeatable
+        #[arg(long, required = true)]
+        service: Vec<String>,
+        /// How to reach a node
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Take services off the list of `sampling allow`
+    Disallow {
+        /// A service, as `sampling show` lists it; repeatable
+        #[arg(long, required = true)]
+        service: Vec<String>,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,

@@ -1,6 +1,6 @@
 //! `spandrel sampling`.
 
-use spandrel_api::dto::{SamplingResponse, SetSamplingRequest};
+use spandrel_api::dto::{AllowSamplersRequest, SamplingResponse, SetSamplingRequest};
 use spandrel_model::ids::TenantId;
 
 use super::{connect, print_json};
@@ -32,16 +32,41 @@ pub async fn run(command: SamplingCommand) -> anyhow::Result<()> {
         SamplingCommand::Unset { service, client } => {
             set(&request(service, &client), &client).await
         }
+        SamplingCommand::Allow { service, client } => {
+            let request = AllowSamplersRequest {
+                tenant: tenant(&client),
+                allow: service,
+                disallow: Vec::new(),
+            };
+            allow(&request, &client).await
+        }
+        SamplingCommand::Disallow { service, client } => {
+            let request = AllowSamplersRequest {
+                tenant: tenant(&client),
+                allow: Vec::new(),
+                disallow: service,
+            };
+            allow(&request, &client).await
+        }
     }
 }
 
+fn tenant(client: &ClientArgs) -> String {
+    let tenant = client.tenant.as_deref();
+    tenant.unwrap_or(TenantId::DEFAULT).to_owned()
+}
+
 fn request(service: Option<String>, client: &ClientArgs) -> SetSamplingRequest {
-    let tenant = client.tenant.clone();
     SetSamplingRequest {
-        tenant: tenant.unwrap_or_else(|| TenantId::default().to_string()),
+        tenant: tenant(client),
         service: service.unwrap_or_default(),
         ..SetSamplingRequest::default()
     }
+}
+
+async fn allow(request: &AllowSamplersRequest, client: &ClientArgs) -> anyhow::Result<()> {
+    connect(client).await?.allow_samplers(request).await?;
+    show(client).await
 }
 
 async fn set(request: &SetSamplingRequest, client: &ClientArgs) -> anyhow::Result<()> {
@@ -58,6 +83,28 @@ async fn show(client: &ClientArgs) -> anyhow::Result<()> {
 }
 
 fn render(sampling: &SamplingResponse) -> String {
+    let mut text = render_goals(sampling);
+    if !sampling.steered.is_empty() {
+        let rows = sampling.steered.iter().map(|one| {
+            let probability = format!("{:.4}", one.probability);
+            vec![one.tenant.clone(), one.service.clone(), probability]
+        });
+        text += "\nsteered to a target:\n";
+        text += &table(
+            &["tenant", "service", "probability now"],
+            &rows.collect::<Vec<_>>(),
+        );
+    }
+    if !sampling.without_token.is_empty() {
+        let rows = sampling.without_token.iter();
+        let rows = rows.map(|one| vec![one.tenant.clone(), one.service.clone()]);
+        text += "\nanswered without a token:\n";
+        text += &table(&["tenant", "service"], &rows.collect::<Vec<_>>());
+    }
+    text
+}
+
+fn render_goals(sampling: &SamplingResponse) -> String {
     if sampling.goals.is_empty() {
         return "samplers keep all traces\n".to_owned();
     }
@@ -81,7 +128,7 @@ fn render(sampling: &SamplingResponse) -> String {
 
 #[cfg(test)]
 mod tests {
-    use spandrel_api::dto::SamplingRow;
+    use spandrel_api::dto::{AllowedSampler, SamplingRow, SteeredService};
 
     use super::*;
 
@@ -94,7 +141,20 @@ mod tests {
             target,
         };
         let goals = vec![row("", None, Some(50.0)), row("cart", Some(0.1), None)];
-        let text = render(&SamplingResponse { goals });
+        let steered = vec![SteeredService {
+            tenant: "shop".to_owned(),
+            service: "search".to_owned(),
+            probability: 0.05,
+        }];
+        let without_token = vec![AllowedSampler {
+            tenant: "shop".to_owned(),
+            service: "cart".to_owned(),
+        }];
+        let text = render(&SamplingResponse {
+            goals,
+            steered,
+            without_token,
+        });
         let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
         assert_eq!(
             lines,
@@ -102,6 +162,14 @@ mod tests {
                 "tenant  service       samplers keep",
                 "shop    (all others)  50 traces a second",
                 "shop    cart          0.1 of the traces",
+                "",
+                "steered to a target:",
+                "tenant  service  probability now",
+                "shop    search   0.0500",
+                "",
+                "answered without a token:",
+                "tenant  service",
+                "shop    cart",
             ]
         );
     }

@@ -92,6 +92,11 @@ pub const MIN_DECISION_MS: u64 = 10;
 pub const MAX_DECISION_MS: u64 = 3_600_000;
 /// Highest rate of a limit, per second (spans, traces or bytes): keeps fixed-point levels far from overflow.
 pub const MAX_POLICY_RATE: u64 = 1_000_000_000_000;
+/// Most services whose samplers are answered without a token. With names of the greatest length, the list still fits
+/// into one document of the settings (256 KiB).
+pub const MAX_ALLOWED_SAMPLERS: usize = 768;
+/// Longest name of such a service in bytes: as that which a sampler may send.
+pub const MAX_ALLOWED_SERVICE_BYTES: usize = 256;
 /// Service name of spans whose resource has none: the fallback that the OpenTelemetry resource conventions define.
 pub const UNKNOWN_SERVICE: &str = "unknown_service";
 

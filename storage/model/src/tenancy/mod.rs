@@ -2,6 +2,7 @@
 //! callers pass the time and the settings.
 
 mod access;
+mod allowed_samplers;
 mod kept_from;
 mod level;
 mod limit;
@@ -17,6 +18,7 @@ pub use access::{
     AccessMode, AccessRules, AccessToken, KnownToken, LOCAL_TOKEN_PREFIX, MalformedToken, Refusal,
     Right, Role, TOKEN_PREFIX,
 };
+pub use allowed_samplers::{AllowedSamplers, SamplersChange};
 pub use kept_from::KeptFrom;
 pub use level::Level;
 pub use limit::{Limit, Setting};
@@ -29,4 +31,4 @@ pub use port::{
 pub use recent::Recent;
 pub use samplers::{SamplingGoal, SamplingGoals, goal_of, steer};
 pub use shares::{Demand, RateLimit, Savings, Share};
-pub use tenants_port::{LimitView, LimitsChange, LossView, TenantView, Tenants};
+pub use tenants_port::{LimitView, LimitsChange, LossView, SamplingView, TenantView, Tenants};

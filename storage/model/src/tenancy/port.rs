@@ -22,6 +22,8 @@ pub struct Caller<'a> {
     pub malformed: Option<MalformedToken>,
     /// The tenant that it named.
     pub tenant: Option<&'a str>,
+    /// The service that it asks about, if it is a sampler.
+    pub service: Option<&'a str>,
     /// The name of its program, as it says.
     pub agent: &'a str,
 }

@@ -1,8 +1,13 @@
 //! The port for the limits of tenants.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 
-use super::{Author, Limit, LimitsFile, Origin, SamplingGoal, SamplingGoals, Setting};
+use super::{
+    AllowedSamplers, Author, Limit, LimitsFile, Origin, SamplersChange, SamplingGoal,
+    SamplingGoals, Setting,
+};
 use crate::error::PortError;
 use crate::ids::{NodeId, TenantId};
 
@@ -60,6 +65,17 @@ pub struct LimitsChange {
     pub after: String,
 }
 
+/// The samplers of programs, for operators.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct SamplingView {
+    /// What they should keep.
+    pub goals: SamplingGoals,
+    /// The probability that this node tells each service with a target, by tenant and name.
+    pub probabilities: BTreeMap<(TenantId, String), f64>,
+    /// Those that are answered without a token.
+    pub allowed: AllowedSamplers,
+}
+
 /// Shows and changes the limits of tenants.
 #[async_trait]
 pub trait Tenants: Send + Sync {
@@ -105,8 +121,18 @@ pub trait Tenants: Send + Sync {
         goal: Option<SamplingGoal>,
     ) -> Result<(), PortError>;
 
-    /// What samplers should keep.
-    async fn sampling(&self) -> SamplingGoals;
+    /// Changes which samplers are answered without a token.
+    ///
+    /// # Errors
+    /// `NotFound` for an unknown tenant; as [`AllowedSamplers::changed`]; `Unavailable`, also while a node is older.
+    async fn allow_samplers(
+        &self,
+        author: &Author,
+        change: &SamplersChange,
+    ) -> Result<(), PortError>;
+
+    /// What samplers should keep, and which of them need no token.
+    async fn sampling(&self) -> SamplingView;
 
     /// The limits of all tiers and tenants that have some.
     async fn limits(&self) -> LimitsFile;
