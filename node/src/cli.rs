@@ -2,6 +2,7 @@
 
 mod credentials;
 mod environment;
+mod scope;
 mod settings;
 
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use crate::demo::Grouping;
 use crate::user_path::user_path;
 
 pub use credentials::{CredentialArgs, Secret};
+pub use scope::{TenantRefused, TenantSource};
 pub use settings::{
     AccessCommand, AuditArgs, PolicyCommand, RetentionCommand, RulesCommand, SamplingCommand,
     TenantCommand, TokenCommand,
@@ -27,6 +29,9 @@ pub struct Cli {
     /// The command.
     #[command(subcommand)]
     pub command: Command,
+    /// Where its `--tenant` comes from.
+    #[arg(skip)]
+    pub tenant_source: TenantSource,
 }
 
 /// The commands.
@@ -229,7 +234,7 @@ pub struct ClientArgs {
     /// The certificate authority and the token.
     #[command(flatten)]
     pub credentials: CredentialArgs,
-    /// Tenant of the requests
+    /// Tenant of the requests; a command for the whole cluster refuses the flag and ignores the variable
     #[arg(long, env = "SPANDREL_TENANT")]
     pub tenant: Option<String>,
     /// Longest wait, such as 10s

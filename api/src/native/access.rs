@@ -9,6 +9,7 @@ use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::tenancy::{AccessMode, NewTokenRequest, Permit, Role};
 
 use super::admin::read_json;
+use super::whole_cluster::names_tenant;
 use super::{Native, json_response};
 use crate::dto::{
     AccessResponse, AuditResponse, CreateTokenRequest, CreatedToken, DoneResponse,
@@ -45,11 +46,16 @@ pub(super) async fn create_token(
     Extension(permit): Extension<Permit>,
     request: Request,
 ) -> Result<Response, ApiError> {
+    let is_named_elsewhere = names_tenant(&request);
     let body: CreateTokenRequest = read_json(request).await?;
     let role: Role = body.role.parse().map_err(|error| wrong("role", error))?;
     let tenant = match body.tenant.as_deref() {
         Some("*") => None,
         Some(name) => Some(name.parse().map_err(|error| wrong("tenant", error))?),
+        None if is_named_elsewhere => {
+            let rule = "only the body names the tenant of a token, and an admin token has none";
+            return Err(wrong("tenant", rule));
+        }
         None if role == Role::Admin => None,
         None => Some(TenantId::default()),
     };

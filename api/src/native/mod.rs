@@ -19,6 +19,7 @@ mod spans;
 mod survey;
 mod tenants;
 mod traces;
+mod whole_cluster;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use serde::Serialize;
 use spandrel_model::ids::TenantId;
 use spandrel_model::tenancy::Right;
 
+use self::whole_cluster::whole_cluster;
 use crate::access::{Guard, Routes};
 use crate::error::ApiError;
 use crate::limits::QUERY_GRACE_MS;
@@ -143,7 +145,11 @@ fn administration() -> Routes<Native> {
     let rules = get(settings::rules).post(settings::apply_rules);
     let tokens = get(access::tokens).post(access::create_token);
     Routes::new()
-        .add(ADMIN, "/v1/admin/policy", post(admin::apply_policy))
+        .add(
+            ADMIN,
+            "/v1/admin/policy",
+            whole_cluster(post(admin::apply_policy)),
+        )
         .add(ADMIN, "/v1/admin/tenants", all_tenants)
         .add(
             ADMIN,
@@ -153,7 +159,7 @@ fn administration() -> Routes<Native> {
         .add(
             ADMIN,
             "/v1/admin/limits",
-            get(tenants::limits).post(tenants::apply_limits),
+            whole_cluster(get(tenants::limits).post(tenants::apply_limits)),
         )
         .add(
             ADMIN,
@@ -165,8 +171,12 @@ fn administration() -> Routes<Native> {
             "/v1/admin/sampling/without-token",
             post(tenants::allow_samplers),
         )
-        .add(ADMIN, "/v1/admin/rules", rules)
-        .add(ADMIN, "/v1/admin/retention", post(settings::set_retention))
+        .add(ADMIN, "/v1/admin/rules", whole_cluster(rules))
+        .add(
+            ADMIN,
+            "/v1/admin/retention",
+            whole_cluster(post(settings::set_retention)),
+        )
         .add(ADMIN, "/v1/admin/flush", post(admin::flush))
         .add(ADMIN, "/v1/admin/nodes/leave", post(cluster::leave))
         .add(ADMIN, "/v1/admin/nodes/remove", post(cluster::remove))
@@ -181,7 +191,7 @@ fn administration() -> Routes<Native> {
         .add(
             ADMIN,
             "/v1/admin/access",
-            get(access::access).post(access::set_access),
+            whole_cluster(get(access::access).post(access::set_access)),
         )
         .add(ADMIN, "/v1/admin/audit", get(access::audit))
 }

@@ -174,6 +174,37 @@ async fn web_pages_administer_nothing_with_a_cookie_or_an_unknown_token() {
     }
 }
 
+/// Rules that were sent with the header of one tenant replaced those of all.
+#[tokio::test]
+async fn a_change_for_the_whole_cluster_refuses_a_tenant() {
+    let node = node(AccessMode::Open).await;
+    let post = async |path: &str, tenant: &str, body: &'static str| {
+        let request = Request::post(format!("http://{}/v1/admin/{path}", node.http))
+            .header("content-type", "application/json")
+            .header("x-scope-orgid", tenant);
+        send(request, body).await.unwrap()
+    };
+    for (path, body) in [
+        ("rules", r#"{"yaml": "- {key: a, do: drop}"}"#),
+        ("policy", r#"{"yaml": "policies: []"}"#),
+        ("retention", r#"{"retention": "14d"}"#),
+        ("limits", r#"{"yaml": "tiers: {}"}"#),
+        ("access", r#"{"mode": "always"}"#),
+        ("tokens", r#"{"name": "ci", "role": "ingest"}"#),
+    ] {
+        let by_parameter = post(&format!("{path}?tenant=shop"), "default", body).await;
+        for refused in [post(path, "shop", body).await, by_parameter] {
+            assert_eq!(refused.status, 400, "{path}");
+            assert_eq!(refused.json()["error"]["field"], "tenant", "{path}");
+        }
+    }
+    let taken = post("access", "default", r#"{"mode": "open"}"#).await;
+    assert_eq!(taken.status, 200);
+    let shop = [("x-scope-orgid", "shop")];
+    let read = ask(node.http, &Method::GET, "/v1/admin/access", &shop).await;
+    assert_eq!(read.status, 200);
+}
+
 #[tokio::test]
 async fn the_client_sends_its_token_on_all_calls() {
     let node = node(AccessMode::Always).await;

@@ -1,9 +1,10 @@
 //! Reads the command line and the environment variables of its flags.
 
 use clap::builder::Resettable;
-use clap::{Arg, Command, CommandFactory, FromArgMatches};
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
 
-use super::Cli;
+use super::{Cli, TenantSource};
 
 impl Cli {
     /// Reads the command line, and ends the program with advice if it has a mistake.
@@ -11,7 +12,24 @@ impl Cli {
     pub fn read() -> Self {
         let mut command = without_empty_variables(Cli::command());
         let matches = command.get_matches_mut();
-        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
+        let cli = Self::from_arg_matches(&matches);
+        Self {
+            tenant_source: tenant_source(&matches),
+            ..cli.unwrap_or_else(|error| error.format(&mut command).exit())
+        }
+    }
+}
+
+fn tenant_source(matches: &ArgMatches) -> TenantSource {
+    const TENANT: &str = "tenant";
+    if let Some((_, matches)) = matches.subcommand() {
+        return tenant_source(matches);
+    }
+    // Asking for the source of an argument that a command lacks is an error.
+    let is_given = matches.ids().any(|id| id == TENANT);
+    match is_given && matches.value_source(TENANT) == Some(ValueSource::EnvVariable) {
+        true => TenantSource::Environment,
+        false => TenantSource::Flag,
     }
 }
 

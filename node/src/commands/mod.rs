@@ -35,7 +35,10 @@ use crate::local_token;
 ///
 /// # Errors
 /// A human-readable message with advice.
-pub async fn run(cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
+pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
+    if let Some(note) = cli.command.settle_tenant(cli.tenant_source)? {
+        eprintln!("note: {note}");
+    }
     match cli.command {
         Command::Node(command) => node::run(command, clock).await,
         Command::Cluster(command) => cluster::run(command),
