@@ -3,11 +3,15 @@
 use std::time::Duration;
 
 use spandrel_actors::Node;
+use spandrel_link::VERSION_0_2;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{NodeId, UnixNanos};
-use spandrel_model::tenancy::{AccessMode, Author, Caller, NewTokenRequest, Permit, Right, Role};
+use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
+use spandrel_model::tenancy::{
+    AccessMode, Author, Caller, MalformedToken, NewTokenRequest, Permit, Right, Role,
+    SamplersChange,
+};
 
-use crate::support::members::{Cluster, stop_all};
+use crate::support::members::{Cluster, address, stop_all};
 use crate::support::pass;
 
 const LOCAL_TOKEN: &str = "spandrel-admin-local";
@@ -142,4 +146,99 @@ async fn a_node_that_is_cut_off_accepts_the_tokens_that_it_knows() {
     assert_eq!(owner.await.unwrap().author.token, "local.token");
     assert_eq!(access.access().await.silent, [NodeId(2), NodeId(3)]);
     first.stop().await;
+}
+
+/// A token in quotes counted as none, and the spans of its team became those of `default`.
+#[tokio::test(start_paused = true)]
+async fn a_malformed_token_is_refused_once_the_cluster_has_tokens() {
+    let cluster = Cluster::new();
+    let node = cluster.found().await;
+    let access = node.access(LOCAL_TOKEN);
+    let quoted = Caller {
+        malformed: Some(MalformedToken::Quoted),
+        ..caller(Some("'spandrel-ingest-1'"))
+    };
+    assert!(access.authorize(Right::Ingest, quoted).await.is_ok());
+    access.create_token(&author(), request(None)).await.unwrap();
+    for right in [Right::Ingest, Right::Sample, Right::Read, Right::Administer] {
+        let refused = access.authorize(right, quoted).await.unwrap_err();
+        assert_eq!(refused.class, ErrorClass::Unauthenticated);
+        assert!(refused.message.contains("in quotes"), "{refused}");
+    }
+    assert!(send(&node, Some("spandrel-session-1f-0-00")).await.is_err());
+    assert!(send(&node, Some("for a proxy")).await.is_ok());
+
+    // A command that outlives its node still sends the local token of the last start.
+    let earlier = Some("spandrel-local-1f");
+    assert_eq!(send(&node, earlier).await.unwrap().author.token, "");
+    access
+        .set_access(&author(), AccessMode::Always)
+        .await
+        .unwrap();
+    assert_eq!(
+        send(&node, earlier).await.unwrap_err().code,
+        "unknown_token"
+    );
+    node.stop().await;
+}
+
+/// Java's sampler can send no token: it was refused, and kept 0.1 % of its traces.
+#[tokio::test(start_paused = true)]
+async fn listed_samplers_need_no_token_once_all_nodes_know_the_list() {
+    let cluster = Cluster::new();
+    cluster.network.set_version(&address(2), VERSION_0_2 - 1);
+    let (first, second) = (cluster.found().await, cluster.join(2).await);
+    let (access, tenants) = (first.access(LOCAL_TOKEN), first.tenants());
+    access
+        .set_access(&author(), AccessMode::Always)
+        .await
+        .unwrap();
+    let shop: TenantId = "shop".parse().unwrap();
+    let change = SamplersChange {
+        tenant: shop.clone(),
+        allow: vec!["cart".to_owned()],
+        disallow: Vec::new(),
+    };
+    let allow = async || tenants.allow_samplers(&author(), &change).await;
+    assert_eq!(allow().await.unwrap_err().code, "unknown_tenant");
+    first.admin().create_tenant(shop.clone()).await.unwrap();
+    assert!(allow().await.unwrap_err().message.contains("older version"));
+    let cart = Caller {
+        service: Some("cart"),
+        ..caller(None)
+    };
+    assert!(access.authorize(Right::Sample, cart).await.is_err());
+
+    second.stop().await;
+    cluster.network.set_version(&address(2), VERSION_0_2);
+    let second = cluster.restart(2).await;
+    pass(3).await;
+    allow().await.unwrap();
+    pass(1).await;
+    let access = second.access(LOCAL_TOKEN);
+    let permit = access.authorize(Right::Sample, cart).await.unwrap();
+    assert_eq!(permit.tenant, Some(shop));
+    assert!(access.authorize(Right::Ingest, cart).await.is_err());
+    for other in [
+        Caller {
+            service: Some("tax"),
+            ..cart
+        },
+        Caller {
+            tenant: Some("default"),
+            ..cart
+        },
+        Caller {
+            token: Some("spandrel-sampling-1"),
+            ..cart
+        },
+        Caller {
+            malformed: Some(MalformedToken::Unexpanded),
+            ..cart
+        },
+    ] {
+        let refused = access.authorize(Right::Sample, other).await;
+        assert!(refused.is_err(), "{other:?}");
+    }
+    stop_all([first, second]).await;
 }

@@ -12,8 +12,8 @@ RUN groupadd --system --gid 10001 spandrel \
 COPY --from=build /source/target/release/spandrel /usr/local/bin/spandrel
 COPY --chmod=0755 docs/deploy/entrypoint.sh /usr/local/bin/spandrel-entrypoint
 USER 10001:10001
-# Requests from outside of the container need a token: `spandrel token create` in it.
-ENV SPANDREL_DATA_DIR=/data SPANDREL_ACCESS=remote
+# All requests need a token, also those of a sidecar. Commands in the container find their own: `spandrel token create`.
+ENV SPANDREL_DATA_DIR=/data SPANDREL_ACCESS=always
 VOLUME /data
 # Native API; OTLP by gRPC and by HTTP; between nodes.
 EXPOSE 3200 4317 4318 7200

@@ -100,7 +100,7 @@ spec:
             - {name: HOSTNAME, value: "$(POD_NAME)"}
             - {name: SPANDREL_DATA_DIR, value: /data/node}
             - {name: SPANDREL_MEMORY, value: 1GiB}
-            - {name: SPANDREL_ACCESS, value: remote}
+            - {name: SPANDREL_ACCESS, value: always}
             - {name: SPANDREL_HTTP_ADDR, value: "0.0.0.0:3200"}
             - {name: SPANDREL_OTLP_GRPC_ADDR, value: "0.0.0.0:4317"}
             - {name: SPANDREL_OTLP_HTTP_ADDR, value: "0.0.0.0:4318"}

@@ -4,6 +4,7 @@
 // clippy.toml allows these in test functions only, not in their helpers.
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used)]
 
+mod access;
 mod allocator;
 mod architecture;
 mod browser;

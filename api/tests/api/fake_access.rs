@@ -42,7 +42,14 @@ impl Access for FakeAccess {
             self.remote.fetch_add(1, Ordering::Relaxed);
         }
         let rules = self.rules.lock().unwrap();
-        let decided = rules.decide(right, caller.is_local, caller.token, UnixNanos(1));
+        let allowed = self.allowed.lock().unwrap();
+        let decided = match caller
+            .service
+            .and_then(|service| allowed.tenant_of(service))
+        {
+            Some(_) => Ok(None),
+            None => rules.decide(right, caller.is_local, caller.token, UnixNanos(1)),
+        };
         let token = decided.map_err(|refusal| {
             let class = ErrorClass::Unauthenticated;
             PortError::new(class, "refused", format!("{refusal:?}"))

@@ -1,5 +1,7 @@
 //! Jaeger's remote sampling, as samplers ask for it.
 
+use std::net::SocketAddr;
+
 use http::Request;
 use http::uri::PathAndQuery;
 use serde_json::json;
@@ -73,22 +75,42 @@ async fn samplers_ask_by_http() {
     }
 }
 
+async fn ask_by_grpc(address: SocketAddr, service: &str) -> Result<Strategy, tonic::Status> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
+    let mut client = tonic::client::Grpc::new(endpoint.connect().await.unwrap());
+    client.ready().await.unwrap();
+    let question = tonic::Request::new(Question {
+        service: service.to_owned(),
+    });
+    const PATH: &str = "/jaeger.api_v2.SamplingManager/GetSamplingStrategy";
+    let codec = tonic_prost::ProstCodec::<Question, Strategy>::default();
+    let answer = client.unary(question, PathAndQuery::from_static(PATH), codec);
+    Ok(answer.await?.into_inner())
+}
+
 #[tokio::test]
 async fn samplers_ask_by_grpc() {
     let node = node(AccessMode::Open).await;
     for address in [node.http, node.otlp_grpc] {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-        let mut client = tonic::client::Grpc::new(endpoint.connect().await.unwrap());
-        client.ready().await.unwrap();
-        let question = tonic::Request::new(Question {
-            service: "cart".to_owned(),
-        });
-        const PATH: &str = "/jaeger.api_v2.SamplingManager/GetSamplingStrategy";
-        let codec = tonic_prost::ProstCodec::<Question, Strategy>::default();
-        let answer = client.unary(question, PathAndQuery::from_static(PATH), codec);
-        let strategy = answer.await.unwrap().into_inner();
+        let strategy = ask_by_grpc(address, "cart").await.unwrap();
         let probabilistic = Some(Probabilistic { rate: 0.25 });
         assert_eq!((strategy.kind, strategy.probabilistic), (0, probabilistic));
+    }
+}
+
+/// Java's sampler asks by gRPC, where the service is in the body.
+#[tokio::test]
+async fn the_guard_knows_the_service_of_a_question_by_grpc() {
+    let node = node(AccessMode::Always).await;
+    let list = serde_json::from_value(json!({"cart": "shop"})).unwrap();
+    *node.fake.access.allowed.lock().unwrap() = list;
+    for address in [node.http, node.otlp_grpc] {
+        let strategy = ask_by_grpc(address, "cart").await.unwrap();
+        assert_eq!(strategy.probabilistic, Some(Probabilistic { rate: 0.25 }));
+        let unlisted = ask_by_grpc(address, "tax").await.unwrap_err();
+        assert_eq!(unlisted.code(), tonic::Code::Unauthenticated);
+        let too_long = ask_by_grpc(address, &"x".repeat(600)).await.unwrap_err();
+        assert_eq!(too_long.code(), tonic::Code::InvalidArgument);
     }
 }
 

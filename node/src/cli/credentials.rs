@@ -22,7 +22,7 @@ pub struct CredentialArgs {
         hide_env_values = true
     )]
     pub token: Option<Secret>,
-    /// Data directory of a node on this machine: its owner may administer it without a token
+    /// Data directory of a node on this machine, whose owner needs no token [default: that of the node at the address]
     #[arg(long, env = "SPANDREL_DATA_DIR", value_name = "DIRECTORY", value_parser = user_path())]
     pub data_dir: Option<PathBuf>,
 }

@@ -37,7 +37,7 @@ enum Scope<'a> {
 }
 
 const RULES: &str = "For one tenant, keep the rules of the others (`spandrel rules show` prints them) and add `tenants: [NAME]` to its own";
-const POLICY: &str = "One policy decides for all tenants. To keep less of one, use `spandrel sampling set --tenant NAME` or `spandrel tenant set NAME LIMIT=VALUE`";
+const POLICY: &str = "One file has the policies of all tenants (`spandrel policy show` prints it). Those for one have the condition `{type: tenant, values: [NAME]}`";
 const SHOW_TENANT: &str = "For one tenant, use `spandrel tenant show NAME`";
 const LISTS_ALL: &str =
     "Without the flag it lists all tenants, and names NAME where it concerns it";
@@ -214,8 +214,8 @@ mod tests {
             ("rules apply f", "`tenants: [billing]`"),
             ("rules show", "`tenants: [billing]`"),
             ("rules check f", "--recent"),
-            ("policy apply f", "sampling set --tenant billing"),
-            ("policy show", "sampling set --tenant billing"),
+            ("policy apply f", "{type: tenant, values: [billing]}"),
+            ("policy show", "{type: tenant, values: [billing]}"),
             ("retention set 3d", "tenant set billing retention="),
             ("retention show", "tenant show billing"),
             ("tenant apply f", "tenant set billing"),

@@ -8,6 +8,8 @@ use super::{connect, print_json};
 use crate::cli::{AccessCommand, AuditArgs};
 use crate::output::{print, table};
 
+const REMOTE_LEAVES_OPEN: &str = "every program on a node's machine is still an administrator without a token, and so is everybody behind a proxy or a sidecar there that adds no header such as X-Forwarded-For. `spandrel access set always` closes that";
+
 /// Runs one of the access commands.
 ///
 /// # Errors
@@ -23,11 +25,14 @@ pub async fn run(command: AccessCommand) -> anyhow::Result<()> {
         }
         AccessCommand::Set { mode, client } => {
             connect(&client).await?.set_access(mode).await?;
+            if mode == AccessMode::Remote {
+                eprintln!("warning: {REMOTE_LEAVES_OPEN}");
+            }
             let needs = match mode {
                 AccessMode::Open => "no request needs a token",
                 AccessMode::Remote => "requests from other machines need a token",
                 AccessMode::Always => {
-                    "all requests need a token; `--data-dir DIRECTORY` administers a node on this machine without one"
+                    "all requests need a token; commands on a node's machine find one themselves, if they run as the node's user or with sudo"
                 }
             };
             match client.json {
@@ -40,6 +45,9 @@ pub async fn run(command: AccessCommand) -> anyhow::Result<()> {
 
 fn render(access: &AccessResponse) -> String {
     let mut text = format!("access {}\n", access.mode);
+    if access.mode.parse() == Ok(AccessMode::Remote) {
+        text += &format!("{REMOTE_LEAVES_OPEN}\n");
+    }
     for node in &access.silent_nodes {
         text += &format!("node {node} did not answer: its callers are missing here\n");
     }

@@ -24,9 +24,10 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     );
     // The time is the seed, so that two runs have different ids by default.
     let seed = args.seed.unwrap_or_else(|| spandrel_api::time::now().0);
+    let (endpoint, credentials) = credentials(&args.credentials, &args.endpoint)?;
     let options = DemoOptions {
-        credentials: credentials(&args.credentials, &args.endpoint)?,
-        endpoint: args.endpoint,
+        credentials,
+        endpoint,
         tenant: args.tenant,
         rate: args.rate,
         past: std::time::Duration::ZERO,

@@ -20,7 +20,6 @@ pub mod tenant;
 mod tenant_keys;
 pub mod token;
 
-use std::net::{ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -63,18 +62,18 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
 
 /// Connects to the node that the arguments name.
 async fn connect(args: &ClientArgs) -> anyhow::Result<Client> {
+    let (addr, credentials) = credentials(&args.credentials, &args.addr)?;
     let options = ClientOptions {
-        addr: args.addr.clone(),
+        addr,
         tenant: args.tenant.clone(),
         timeout_ms: u64::try_from(args.timeout.as_millis()).unwrap_or(u64::MAX),
     };
-    let credentials = credentials(&args.credentials, &args.addr)?;
     Ok(Client::connect_with(options, credentials).await?)
 }
 
-/// Reads the files that the arguments name. A token comes before that of a data directory, which is only for the node on
-/// this machine at `addr`.
-fn credentials(args: &CredentialArgs, addr: &str) -> anyhow::Result<Credentials> {
+/// The credentials for the node at `addr`, and the address at which to use them. A given token comes before the local
+/// token of that node.
+fn credentials(args: &CredentialArgs, addr: &str) -> anyhow::Result<(String, Credentials)> {
     let authority = args.ca.as_deref().map(|file| {
         let text = crate::text_file::read(file);
         text.with_context(|| format!("--ca {}", file.display()))
@@ -82,49 +81,18 @@ fn credentials(args: &CredentialArgs, addr: &str) -> anyhow::Result<Credentials>
     let mut credentials = Credentials::default();
     credentials.authority = authority.transpose()?.map(String::into_bytes);
     let given = args.token.as_ref().map(|Secret(token)| token.clone());
-    let given = given.filter(|token| !token.is_empty());
-    let of_directory = || {
-        let directory = args.data_dir.as_deref()?;
-        local_token::read(directory).filter(|_| is_this_machine(addr))
-    };
-    credentials.token = given.or_else(of_directory);
-    Ok(credentials)
-}
-
-/// Whether all addresses of the host in a URL belong to this machine: a socket can only be bound to those.
-fn is_this_machine(addr: &str) -> bool {
-    let authority = addr.split_once("://").map_or(addr, |(_, rest)| rest);
-    let authority = authority.split('/').next().unwrap_or_default();
-    let resolved = authority
-        .to_socket_addrs()
-        .or_else(|_| (authority, 80).to_socket_addrs());
-    let Ok(mut addresses) = resolved else {
-        return false;
-    };
-    addresses.all(|address| UdpSocket::bind((address.ip(), 0)).is_ok())
+    credentials.token = given.filter(|token| !token.is_empty());
+    if credentials.token.is_none()
+        && let Some(local) = local_token::find(args.data_dir.as_deref(), addr)
+    {
+        credentials.token = Some(local.token);
+        return Ok((local.addr, credentials));
+    }
+    Ok((addr.to_owned(), credentials))
 }
 
 /// Prints a JSON document.
 fn print_json<T: serde::Serialize>(value: &T) -> anyhow::Result<()> {
     let text = serde_json::to_string_pretty(value).context("rendering json")?;
     Ok(crate::output::print(&format!("{text}\n"))?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_token_of_a_directory_stays_on_this_machine() {
-        for own in [
-            "http://127.0.0.1:3200",
-            "http://localhost:3200/",
-            "127.0.0.1",
-        ] {
-            assert!(is_this_machine(own), "{own}");
-        }
-        for other in ["http://192.0.2.7:3200", "https://192.0.2.7", "http://"] {
-            assert!(!is_this_machine(other), "{other}");
-        }
-    }
 }

@@ -29,7 +29,7 @@ use crate::data_dir::LockedDirectory;
 use crate::demo::{self, DemoOptions};
 use crate::founding::Founding;
 use crate::hub_links::HubLinks;
-use crate::local_token;
+use crate::local_token::LocalToken;
 use crate::memory::{FRAME_CACHE_BYTES, MIB, STORE_CACHE_BYTES, credit_bytes, filter_bytes};
 use crate::text_file;
 
@@ -72,8 +72,9 @@ pub async fn run(
         environment(&options, clock),
     )
     .await?;
-    let local_token = local_token::create(&options.data_dir, random_bits())?;
-    let access = node.access(&local_token);
+    let sockets = [&listeners.http, &listeners.otlp_grpc, &listeners.otlp_http];
+    let local_token = LocalToken::create(&options.data_dir, &sockets, random_bits())?;
+    let access = node.access(local_token.token());
     // A new cluster uses the given settings; an existing one has its own.
     let is_new = founds && (node.recovery.created || founding.is_unfinished());
     if is_new && options.access != AccessMode::Open {
@@ -106,11 +107,12 @@ pub async fn run(
     let (stop_demo, demo_stopped) = watch::channel(false);
     if options.demo {
         let endpoint = format!("http://{}", options.otlp_grpc_addr);
+        let token = local_token.token().to_owned();
         tokio::spawn(async move {
             // The time is the seed, so that the ids after a restart differ from those of stored traces.
             let seed = spandrel_api::time::now().0;
             let mut credentials = Credentials::default();
-            credentials.token = Some(local_token);
+            credentials.token = Some(token);
             let demo = DemoOptions {
                 credentials,
                 past: if is_new { DEMO_PAST } else { Duration::ZERO },
@@ -131,7 +133,11 @@ pub async fn run(
     if let Some(certificate) = certificate {
         tokio::spawn(certificate.follow());
     }
-    let stopped = Box::pin(stop_signal());
+    let stopped = Box::pin(async move {
+        stop_signal().await;
+        // Before the ports become free for other programs.
+        drop(local_token);
+    });
     serve(listeners, ports, serve_options, stopped).await?;
     let _ = stop_demo.send(true);
     tracing::info!("stopping: making accepted spans durable");
@@ -282,7 +288,7 @@ fn warn_of_open_access(options: &NodeStartOptions, mode: AccessMode) {
     if let (Some(address), AccessMode::Open) = (reachable, mode) {
         tracing::warn!(
             %address,
-            "whoever reaches this node can read and write traces: create tokens, then `spandrel access set remote`"
+            "whoever reaches this node can read and write traces: create tokens, then `spandrel access set always`"
         );
     }
 }

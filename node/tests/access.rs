@@ -1,0 +1,246 @@
+//! Tokens, and the commands of a node's owner, with the built program and the shipped entry script.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use spandrel_api::client::{Client, ClientOptions, Credentials};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_spandrel");
+const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/deploy");
+const FOUNDS: [(&str, &str); 2] = [("SPANDREL_FOUND", "true"), ("SPANDREL_ORDINAL", "0")];
+
+/// A node that the entry script has started. Dropping it kills it.
+struct Node {
+    process: Child,
+    output: BufReader<ChildStdout>,
+    data_dir: PathBuf,
+    http: String,
+    otlp: [String; 2],
+    link: String,
+}
+
+impl Node {
+    fn start(home: &Path, directory: &str, variables: &[(&str, &str)]) -> Self {
+        let free = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let [http, grpc, otlp_http, link] = free.map(|free| free.local_addr().unwrap().to_string());
+        let data_dir = home.join(directory);
+        let mut process = Command::new("sh")
+            .arg(format!("{DEPLOY}/entrypoint.sh"))
+            .args(["--http-addr", &http, "--link-addr", &link])
+            .args(["--otlp-grpc-addr", &grpc, "--otlp-http-addr", &otlp_http])
+            .args(["--disk-reserve", "0B"])
+            .env("HOME", home)
+            .env("SPANDREL_BINARY", PROGRAM)
+            .env("SPANDREL_DATA_DIR", &data_dir)
+            .env("SPANDREL_LOG", "error")
+            .envs(variables.iter().copied())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut node = Self {
+            output: BufReader::new(process.stdout.take().unwrap()),
+            process,
+            data_dir,
+            http,
+            otlp: [grpc, otlp_http],
+            link,
+        };
+        let mut banner = node.output.by_ref().lines();
+        assert!(banner.any(|line| line.unwrap().contains("first span")));
+        node
+    }
+
+    /// A command for this node, of the user with this home directory.
+    fn command(&self, home: &Path, line: &str) -> Command {
+        let mut command = Command::new(PROGRAM);
+        command.args(line.split(' ')).current_dir("/");
+        command.env("HOME", home).env("SPANDREL_ADDR", &self.http);
+        command.env("SPANDREL_TIMEOUT", "60s");
+        command
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// The standard output and the standard error of a command that succeeds.
+fn succeeds(command: &mut Command) -> (String, String) {
+    let output = command.output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    let (printed, told) = (text(output.stdout), text(output.stderr));
+    assert!(output.status.success(), "{command:?}: {told}");
+    (printed.trim().to_owned(), told)
+}
+
+/// The message of a command that fails.
+fn fails(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(!output.status.success(), "{command:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+/// The status and the whole answer to a request such as `GET /metrics`, with one more header.
+fn ask(addr: &str, request: &str, header: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(addr).unwrap();
+    let empty = "content-type: application/x-protobuf\r\ncontent-length: 0";
+    let request = format!("{request} HTTP/1.0\r\nhost: {addr}\r\n{header}\r\n{empty}\r\n\r\n");
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).unwrap();
+    let answer = String::from_utf8_lossy(&answer).into_owned();
+    (answer.split(' ').nth(1).unwrap().parse().unwrap(), answer)
+}
+
+const NO_TOKEN: &str = "user-agent: test";
+
+/// With `remote`, everybody behind a proxy or a sidecar on the node's machine was an administrator.
+#[test]
+fn the_recipe_and_the_shipped_files_always_need_a_token() {
+    for (file, setting) in [
+        ("env", "SPANDREL_ACCESS=always"),
+        ("Dockerfile", "SPANDREL_ACCESS=always"),
+        ("kubernetes.yaml", "SPANDREL_ACCESS, value: always"),
+        ("../operations.md", "spandrel access set always  "),
+    ] {
+        let text = std::fs::read_to_string(format!("{DEPLOY}/{file}")).unwrap();
+        assert!(text.contains(setting), "{file}");
+    }
+}
+
+#[test]
+fn the_owner_of_a_node_needs_no_token_and_no_other_node_gets_it() {
+    let homes = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (owner, other) = (homes[0].path(), homes[1].path());
+    let always = ("SPANDREL_ACCESS", "always");
+    let variables = [FOUNDS[0], FOUNDS[1], always, ("SPANDREL_DEMO", "true")];
+    let first = Node::start(owner, "spandrel-data", &variables);
+    assert_eq!(ask(&first.http, "GET /v1/admin/tokens", NO_TOKEN).0, 401);
+    assert_eq!(ask(&first.http, "GET /healthz", NO_TOKEN).0, 200);
+
+    // By the link in the home directory, by the default directory, and by the variable of containers.
+    let list = |home| first.command(home, "token list");
+    succeeds(&mut list(owner));
+    succeeds(list(other).current_dir(owner));
+    succeeds(list(other).env("SPANDREL_DATA_DIR", &first.data_dir));
+    assert!(fails(&mut list(other)).contains("a token is needed"));
+    let demo = format!("demo --spans 10 --endpoint http://{}", first.otlp[0]);
+    succeeds(&mut first.command(owner, &demo));
+
+    // The entry script finds out without a token that its peer runs.
+    let (join_token, _) = succeeds(&mut first.command(owner, "token create --join"));
+    let peers_http = format!("http://{}", first.http);
+    let variables = [
+        always,
+        ("SPANDREL_PEERS", &first.link),
+        ("SPANDREL_PEERS_HTTP", &peers_http),
+        ("SPANDREL_JOIN_TOKEN", &join_token),
+    ];
+    let second = Node::start(other, "second", &variables);
+    succeeds(&mut second.command(other, "token list"));
+    let mut elsewhere = second.command(owner, "token list");
+    let refused = fails(elsewhere.env("SPANDREL_DATA_DIR", &first.data_dir));
+    assert!(
+        refused.contains("is not sent") && refused.contains("a token is needed"),
+        "{refused}"
+    );
+
+    // `--demo` is not refused.
+    let (strangers, _) = succeeds(&mut first.command(owner, "access show"));
+    assert!(!strangers.contains("send spans"), "{strangers}");
+}
+
+#[tokio::test]
+async fn commands_and_tokens_mean_what_they_say() {
+    let home = tempfile::tempdir().unwrap();
+    let node = Node::start(home.path(), "data", &FOUNDS);
+    let command = |line: &str| node.command(home.path(), line);
+
+    // A counter that first appears with a value has no rate, and the alert would miss it.
+    let (_, metrics) = ask(&node.http, "GET /metrics", NO_TOKEN);
+    let refusals = metrics
+        .lines()
+        .filter(|line| line.starts_with("spandrel_token_refusals_total"));
+    assert_eq!(refusals.filter(|line| line.ends_with(" 0")).count(), 6);
+    let alerts = std::fs::read_to_string(format!("{DEPLOY}/monitoring/alerts.yaml")).unwrap();
+    assert!(alerts.contains("rate(spandrel_token_refusals_total["));
+
+    succeeds(&mut command("tenant create shop"));
+    let refused = fails(&mut command("retention set 30d --tenant shop"));
+    assert!(refused.contains("tenant set shop retention="), "{refused}");
+    let (period, note) = succeeds(command("retention show").env("SPANDREL_TENANT", "shop"));
+    assert_eq!(period, "7d");
+    assert!(note.contains("SPANDREL_TENANT=shop is ignored"), "{note}");
+
+    let (token, _) = succeeds(&mut command("token create --role ingest --tenant shop"));
+    check_malformed_tokens(&node, &token).await;
+
+    let (_, warning) = succeeds(&mut command("access set remote"));
+    assert!(
+        warning.contains("administrator without a token"),
+        "{warning}"
+    );
+
+    succeeds(&mut command("access set always"));
+    succeeds(&mut command(
+        "sampling set --tenant shop --probability 0.25",
+    ));
+    let sampler = |service| {
+        ask(
+            &node.otlp[1],
+            &format!("GET /sampling?service={service}"),
+            NO_TOKEN,
+        )
+    };
+    assert_eq!(sampler("cart").0, 401);
+    succeeds(&mut command("sampling allow --tenant shop --service cart"));
+    assert!(sampler("cart").1.contains("\"samplingRate\":0.25"));
+    assert_eq!(sampler("tax").0, 401);
+    let refused = fails(&mut command("sampling allow --service cart"));
+    assert!(refused.contains("listed for tenant `shop`"), "{refused}");
+    succeeds(&mut command(
+        "sampling disallow --tenant shop --service cart",
+    ));
+    assert_eq!(sampler("cart").0, 401);
+}
+
+/// These counted as no token, and the spans of `shop` became those of `default`.
+async fn check_malformed_tokens(node: &Node, token: &str) {
+    let requests = [
+        (&node.otlp[0], "POST /v1/traces"),
+        (&node.otlp[1], "POST /v1/traces"),
+        (&node.otlp[1], "GET /sampling?service=cart"),
+        (&node.http, "GET /v1/services"),
+        (&node.http, "GET /v1/admin/tokens"),
+    ];
+    for (addr, request) in requests {
+        for (header, told) in [
+            (format!("x-spandrel-token: \"{token}\""), "in quotes"),
+            (format!("authorization: {token}"), "wrong scheme or none"),
+            (
+                "authorization: Bearer ${env:TOKEN}".to_owned(),
+                "not expanded",
+            ),
+        ] {
+            let (status, answer) = ask(addr, request, &header);
+            assert_eq!(status, 401, "{request} with {header}");
+            assert!(answer.contains(told) && !answer.contains(token), "{answer}");
+        }
+        let for_proxy = "authorization: Basic YW5uOnNlY3JldA==";
+        assert_eq!(ask(addr, request, for_proxy).0, 200, "{request}");
+    }
+    let options = ClientOptions {
+        addr: node.otlp[0].clone(),
+        ..ClientOptions::default()
+    };
+    let mut credentials = Credentials::default();
+    credentials.token = Some(format!("'{token}'"));
+    let exporter = Client::connect_with(options, credentials).await.unwrap();
+    let refused = exporter.export(bytes::Bytes::new()).await.unwrap_err();
+    assert!(refused.to_string().contains("in quotes"), "{refused}");
+}
