@@ -4,11 +4,15 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Duration;
 
 use spandrel_api::client::{Client, ClientOptions, Credentials};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_spandrel");
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/deploy");
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A minute at least, for a debug build on a busy machine.
+const MOST_POLLS: usize = 600;
 const FOUNDS: [(&str, &str); 2] = [("SPANDREL_FOUND", "true"), ("SPANDREL_ORDINAL", "0")];
 
 /// A node that the entry script has started. Dropping it kills it.
@@ -129,6 +133,14 @@ fn the_owner_of_a_node_needs_no_token_and_no_other_node_gets_it() {
     succeeds(list(other).current_dir(owner));
     succeeds(list(other).env("SPANDREL_DATA_DIR", &first.data_dir));
     assert!(fails(&mut list(other)).contains("a token is needed"));
+
+    // The traffic of `--demo` arrives, and so does that of the command.
+    let has_services = || {
+        std::thread::sleep(POLL_INTERVAL);
+        let (services, _) = succeeds(&mut first.command(owner, "query services"));
+        services.contains("payment-service")
+    };
+    assert!((0..MOST_POLLS).any(|_| has_services()));
     let demo = format!("demo --spans 10 --endpoint http://{}", first.otlp[0]);
     succeeds(&mut first.command(owner, &demo));
 
@@ -149,10 +161,6 @@ fn the_owner_of_a_node_needs_no_token_and_no_other_node_gets_it() {
         refused.contains("is not sent") && refused.contains("a token is needed"),
         "{refused}"
     );
-
-    // `--demo` is not refused.
-    let (strangers, _) = succeeds(&mut first.command(owner, "access show"));
-    assert!(!strangers.contains("send spans"), "{strangers}");
 }
 
 #[tokio::test]

@@ -84,7 +84,7 @@ fn malformed(mistake: MalformedToken) -> String {
             "it is empty, or a variable that was not expanded. Check that the variable is set where the sender starts".to_owned()
         }
         MalformedToken::Misplaced => {
-            format!("it has a wrong scheme or none, or is in another header. Send it {PLACES}")
+            format!("it has a wrong scheme or none, or is in another place. Send it {PLACES}")
         }
         MalformedToken::Other => {
             "tokens begin with `spandrel-`. Send all that `spandrel token create` has printed".to_owned()

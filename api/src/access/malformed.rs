@@ -3,10 +3,10 @@
 //! credentials for a proxy, so other text there is no mistake.
 
 use axum::http::header::{AUTHORIZATION, COOKIE, REFERER};
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderValue, Uri};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use spandrel_model::tenancy::{MalformedToken, TOKEN_PREFIX};
+use spandrel_model::tenancy::{MalformedToken, Right, TOKEN_PREFIX};
 
 use super::credentials::{TOKEN_HEADER, split_scheme};
 use crate::limits::LEAST_TOKEN_DIGITS;
@@ -29,6 +29,12 @@ pub(super) fn find(headers: &HeaderMap) -> Option<MalformedToken> {
     let mut others = others.filter(|(name, _)| **name != COOKIE && **name != REFERER);
     let is_misplaced = others.any(|(_, value)| contains_token(&text(value)));
     mistake.or(is_misplaced.then_some(MalformedToken::Misplaced))
+}
+
+/// The mistake of a token in the address of an exporter or a sampler. A search may look for one that has leaked.
+pub(super) fn in_query(uri: &Uri, right: Right) -> Option<MalformedToken> {
+    let is_checked = matches!(right, Right::Ingest | Right::Sample);
+    (is_checked && uri.query().is_some_and(contains_token)).then_some(MalformedToken::Misplaced)
 }
 
 fn text(value: &HeaderValue) -> std::borrow::Cow<'_, str> {
@@ -162,6 +168,9 @@ mod tests {
         assert_eq!(basic("grafana:\"@\""), Some(Quoted));
         assert_eq!(basic("@:"), Some(Misplaced));
         assert_eq!(basic("@"), Some(Misplaced));
+        let uri = format!("/v1/traces?token={TOKEN}").parse().unwrap();
+        assert_eq!(in_query(&uri, Right::Ingest), Some(Misplaced));
+        assert_eq!(in_query(&uri, Right::Read), None);
     }
 
     #[test]

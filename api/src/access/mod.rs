@@ -120,7 +120,7 @@ async fn permit(access: &dyn Access, right: Right, parts: &Parts) -> Result<Perm
         .is_some_and(|token| token.starts_with(TOKEN_PREFIX));
     let malformed = match is_readable {
         true => None,
-        false => malformed::find(&parts.headers),
+        false => malformed::find(&parts.headers).or(malformed::in_query(&parts.uri, right)),
     };
     if right == Right::Administer && token.is_none() && malformed.is_none() {
         check_sender()?;

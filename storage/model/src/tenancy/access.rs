@@ -181,7 +181,7 @@ pub enum MalformedToken {
     Quoted,
     /// It is empty, or a variable or a placeholder.
     Unexpanded,
-    /// It has a wrong scheme or none, or is in another header.
+    /// It has a wrong scheme or none, or is in another header or the query.
     Misplaced,
     /// It is other text in the header for tokens.
     Other,
