@@ -147,9 +147,18 @@ fn of_rules(command: &mut RulesCommand) -> Scope<'_> {
 
 fn of_tenant(command: &mut TenantCommand) -> Scope<'_> {
     match command {
+        TenantCommand::Show { name: None, .. } | TenantCommand::Losses { name: None, .. } => {
+            Scope::AsGiven
+        }
         TenantCommand::Create { name, client }
-        | TenantCommand::Show { name, client }
-        | TenantCommand::Losses { name, client }
+        | TenantCommand::Show {
+            name: Some(name),
+            client,
+        }
+        | TenantCommand::Losses {
+            name: Some(name),
+            client,
+        }
         | TenantCommand::Keys { name, client, .. }
         | TenantCommand::Set { name, client, .. }
         | TenantCommand::Unset { name, client, .. } => Scope::Named(name, client),
@@ -257,6 +266,7 @@ mod tests {
             "demo",
             "rules check f --recent 10",
             "tenant show billing",
+            "tenant losses",
             "sampling set --target 5",
             "sampling unset",
             "sampling allow --service tax",
