@@ -17,11 +17,16 @@ fn the_pages_work_in_a_browser() {
     let missing = missing();
     if !missing.is_empty() {
         let missing = missing.join("\n  ");
-        let message = format!("the pages cannot be tested in a browser:\n  {missing}\n");
-        assert!(env::var_os("CI").is_none(), "{message}");
-        // Not `eprintln!`, whose output is hidden for tests that pass.
-        let _ = std::io::stderr().write_all(message.as_bytes());
+        say_untested(&format!(
+            "the pages cannot be tested in a browser:\n  {missing}\n"
+        ));
         return;
+    }
+    // Where `api/ui/tests/support/nginx.js` looks for it.
+    if !is_on_path("nginx") && !Path::new("/usr/sbin/nginx").is_file() {
+        say_untested(
+            "the pages cannot be tested behind a proxy:\n  nginx is missing: install it\n",
+        );
     }
     let run = Command::new("npm")
         .arg("test")
@@ -32,6 +37,13 @@ fn the_pages_work_in_a_browser() {
     let told = String::from_utf8_lossy(&run.stdout);
     let complaint = String::from_utf8_lossy(&run.stderr);
     assert!(run.status.success(), "{told}\n{complaint}");
+}
+
+/// Fails where everything must be tested, and tells the developer elsewhere.
+fn say_untested(message: &str) {
+    assert!(env::var_os("CI").is_none(), "{message}");
+    // Not `eprintln!`, whose output is hidden for tests that pass.
+    let _ = std::io::stderr().write_all(message.as_bytes());
 }
 
 /// The missing programs, with installation advice.

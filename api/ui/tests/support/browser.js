@@ -65,7 +65,7 @@ function findChromium() {
   return chromium;
 }
 
-function isExecutable(path) {
+export function isExecutable(path) {
   try {
     accessSync(path, constants.X_OK);
     return true;

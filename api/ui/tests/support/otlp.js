@@ -31,7 +31,8 @@ export async function send(program, spans) {
   }
 }
 
-function request(spans) {
+/** The body of an export, with spans as `send` takes them. */
+export function request(spans) {
   const resources = new Map();
   for (const span of spans) {
     const { service = "shop", resource = {}, scope = "spandrel-ui-tests" } = span;

@@ -66,6 +66,8 @@ export async function startProgram({ demo = false, policy, joins } = {}) {
     url: `http://127.0.0.1:${http}`,
     link: `127.0.0.1:${link}`,
     otlpUrl: `http://127.0.0.1:${otlp}`,
+    otlpGrpc: `127.0.0.1:${grpc}`,
+    directory,
     log: () => readFileSync(log, "utf8"),
     kill: async () => {
       child.kill("SIGKILL");
@@ -96,13 +98,13 @@ export async function startProgram({ demo = false, policy, joins } = {}) {
 }
 
 /** The environment without Spandrel's settings, which must not affect the tests. */
-function environment() {
+export function environment() {
   const entries = Object.entries(process.env).filter(([name]) => !name.startsWith("SPANDREL_"));
   return Object.fromEntries(entries);
 }
 
 /** All ports are bound at the same time, so that they differ. */
-async function freePorts(count) {
+export async function freePorts(count) {
   const held = [];
   while (held.length < count) {
     const server = createServer().listen(randomInt(...PORTS), "127.0.0.1");

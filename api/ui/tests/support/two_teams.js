@@ -1,0 +1,91 @@
+// Follows the manual: "Two teams on one cluster", and then its nginx block.
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { readFile } from "node:fs/promises";
+import { request } from "node:https";
+import { delimiter, dirname, join } from "node:path";
+import { text } from "node:stream/consumers";
+import { promisify } from "node:util";
+import { startNginx } from "./nginx.js";
+import { BINARY, environment, freePorts } from "./program.js";
+
+const TOKEN = /spandrel-(?:ingest|read|admin)-\S+/g;
+
+/** The first block of code in a language below a heading of the manual. */
+async function fromManual(file, heading, language) {
+  const manual = await readFile(new URL(`../../../../docs/${file}`, import.meta.url), "utf8");
+  const block = manual.split(`# ${heading}\n`)[1]?.split(`\`\`\`${language}\n`)[1];
+  assert.ok(block, `${file} has no block of ${language} below "${heading}"`);
+  return block.split("```")[0];
+}
+
+/** Runs lines of a shell in the program's directory, and returns their output. */
+async function shell(program, script, settings = {}) {
+  const PATH = dirname(BINARY) + delimiter + process.env.PATH;
+  const env = { ...environment(), PATH, SPANDREL_ADDR: program.url, ...settings };
+  const options = { cwd: program.directory, env };
+  return (await promisify(execFile)("sh", ["-ec", script], options)).stdout;
+}
+
+/** The manual's block with the ports and the certificate of this test, and nothing else changed. */
+async function nginxBlock(program, port) {
+  let block = await fromManual("proxy.md", "nginx", "nginx");
+  for (const [written, here] of [
+    ["listen 443", `listen 127.0.0.1:${port}`],
+    ["/etc/nginx/tls/tools.example", join(program.directory, "tls/node")],
+    ["http://127.0.0.1:3200$", `${program.url}$`],
+    ["http://127.0.0.1:4318/", `${program.otlpUrl}/`],
+    ["127.0.0.1:4317;", `${program.otlpGrpc};`],
+  ]) {
+    assert.ok(block.includes(written), `the block has no ${written}`);
+    block = block.replaceAll(written, () => here);
+  }
+  return block;
+}
+
+/** Sets a new program up. Everything that is returned goes through nginx. */
+export async function setUpTwoTeams(program) {
+  const others = await shell(
+    program,
+    `spandrel cluster ca init --dir authority
+    spandrel cluster ca issue --dir authority --host localhost --out tls
+    spandrel token create --role read --tenant '*' --name operators
+    spandrel token create --role admin --name administrators`,
+  );
+  const [all, admin] = others.match(TOKEN);
+  const recipe = await fromManual("operations.md", "Two teams on one cluster", "sh");
+  const created = (await shell(program, recipe)).match(TOKEN);
+  const ofRole = (role) => created.filter((token) => token.startsWith(`spandrel-${role}-`));
+  const team = (at) => ({ ingest: ofRole("ingest")[at], read: ofRole("read")[at] });
+
+  const [port] = await freePorts(1);
+  const stop = await startNginx(program.directory, await nginxBlock(program, port), port);
+  const origin = `https://localhost:${port}`;
+  const authority = join(program.directory, "tls/ca.pem");
+  const ca = await readFile(authority);
+  return {
+    origin,
+    url: `${origin}/traces`,
+    tokens: { shop: team(0), billing: team(1), all, admin },
+    stop,
+    /** Runs `spandrel` with these arguments. */
+    command: (line, token) =>
+      shell(program, `spandrel ${line}`, {
+        SPANDREL_ADDR: `${origin}/traces`,
+        SPANDREL_CA: authority,
+        ...(token && { SPANDREL_TOKEN: token }),
+      }),
+    /** Sends a request to a path of the node, and returns the status and the text of the response. */
+    ask: (method, path, { token, body } = {}) =>
+      new Promise((resolve, reject) => {
+        const headers = { "content-type": "application/json" };
+        if (token) headers["x-spandrel-token"] = token;
+        const answered = async (response) =>
+          resolve({ status: response.statusCode, text: await text(response) });
+        request(`${origin}/traces${path}`, { method, headers, ca, family: 4 }, answered)
+          .on("error", reject)
+          .end(body && JSON.stringify(body));
+      }),
+  };
+}
