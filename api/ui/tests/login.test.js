@@ -18,6 +18,24 @@ async function administer(path, body) {
   return response;
 }
 
+test("where no token is needed, a team that logs in gets to its own tenant", async () => {
+  await administer("tenants", { tenant: "shop" });
+  const created = await administer("tokens", { name: "team", role: "read", tenant: "shop" });
+  const { token } = await created.json();
+  await stage.withPage(async (page) => {
+    await page.goto("/");
+    await page.waitForURL("/?tenant=default");
+    await page.getByRole("link", { name: "Log in" }).click();
+    await page.getByRole("button", { name: "Log in" }).waitFor();
+    await page.waitForLoadState();
+    await page.getByLabel("Token").fill(token);
+    await page.getByRole("button", { name: "Log in" }).click();
+    await page.waitForURL("/?tenant=shop");
+    // It has no spans yet, and is told how to send them with a token.
+    await page.getByText("OTEL_EXPORTER_OTLP_HEADERS=x-spandrel-token=").waitFor();
+  });
+});
+
 test("a link to a trace leads through the login and back, until the user logs out", async () => {
   const created = await administer("tokens", { name: "people", role: "read", tenant: "default" });
   const { token } = await created.json();

@@ -137,20 +137,13 @@ function withTenant(tenant) {
 function user({ token, canLogOut }) {
   if (token === null) {
     const isLoginPage = document.body.classList.contains("login");
-    return [isLoginPage ? null : element("a", { href: loginAddress(), click: renew }, "Log in")];
+    // It does not return here, because the token may be that of another tenant.
+    return [isLoginPage ? null : element("a", { href: `${ROOT}/login` }, "Log in")];
   }
   return [
     element("span", { class: "user" }, "Logged in as ", foreign(oneLine(token))),
     canLogOut ? element("button", { type: "button", click: logOut }, "Log out") : null,
   ];
-}
-
-/**
- * The login returns to the page as it is now, not as it was when the link was drawn.
- * @param {Event} event
- */
-function renew(event) {
-  if (event.target instanceof HTMLAnchorElement) event.target.href = loginAddress();
 }
 
 async function logOut() {

@@ -17,12 +17,12 @@ export async function drawStart() {
     "export OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf",
     "export OTEL_SERVICE_NAME=my-service",
   ];
-  let demo = known ? ` --endpoint ${grpc}` : "";
+  let demo = `spandrel demo --spans 1000${known ? ` --endpoint ${grpc}` : ""}`;
   if (known && !isPlain(known)) {
     const tenant = tenantOf(known);
     const header = known.token ? "x-spandrel-token=INGEST_TOKEN" : `x-scope-orgid=${tenant}`;
     settings.push(`export OTEL_EXPORTER_OTLP_HEADERS=${header}`);
-    demo += ` --tenant ${tenant}`;
+    demo = known.token ? `SPANDREL_TOKEN=INGEST_TOKEN ${demo}` : `${demo} --tenant ${tenant}`;
   }
   const proxy =
     "These are the node's own ports. A proxy is in front of it: ask its operator for the address.";
@@ -45,12 +45,7 @@ export async function drawStart() {
       ".",
     ),
     ROOT ? element("p", {}, proxy) : null,
-    element(
-      "p",
-      {},
-      "For some traces to look at: ",
-      element("code", {}, `spandrel demo --spans 1000${demo}`),
-    ),
+    element("p", {}, "For some traces to look at: ", element("code", {}, demo)),
     element("p", { class: "soft" }, "This page shows them as soon as they come."),
   );
 }
