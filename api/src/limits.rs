@@ -8,6 +8,10 @@ pub const DEFAULT_MAX_REQUEST_BYTES: usize = 64 << 20;
 pub const MAX_COMPRESSION_RATIO: usize = 200;
 /// Output size in bytes from which the ratio is checked: small repetitive requests compress extremely well.
 pub const RATIO_CHECKED_FROM_BYTES: usize = 1 << 20;
+/// Bytes of output per byte of a deflate body for which an export waits in advance. The format does not state its size.
+pub const EXPECTED_DEFLATE_RATIO: usize = 16;
+/// Most bytes of that guess: more than a batch of an SDK, and little enough that the smallest node can grant it.
+pub const MAX_EXPECTED_DEFLATE_BYTES: usize = 4 << 20;
 /// Largest zstd window as a power of two: 32 MiB, which Collectors use at level 11. The decoder allocates a window in
 /// addition to the output only for a body that was flushed in many small parts.
 pub const MAX_ZSTD_WINDOW_LOG: u32 = 25;
@@ -179,6 +183,9 @@ pub const MAX_QUERY_MESSAGE_BYTES: usize = 256 << 10;
 pub const MAX_CLIENT_ANSWER_BYTES: usize = 16 << 20;
 /// Largest trace that the client accepts, in bytes. A trace has at most 5 MB, plus late spans and contexts.
 pub const MAX_CLIENT_TRACE_BYTES: usize = 256 << 20;
+/// Milliseconds of silence after which the leader that a node of version 0.1.0 names has lost its leadership: a majority
+/// would have elected another one by then.
+pub const LEADER_SILENT_MS: u64 = 3_000;
 /// Messages that wait in a stream of the query service.
 pub const STREAM_QUEUE: usize = 4;
 

@@ -3,14 +3,15 @@
 use std::io::Read;
 
 use bytes::Bytes;
-use flate2::bufread::MultiGzDecoder;
+use flate2::bufread::{DeflateDecoder, MultiGzDecoder, ZlibDecoder};
 use zstd::bulk::Decompressor;
 use zstd::stream::read::Decoder;
 
 use super::budget::{Budget, too_large};
 use crate::error::ApiError;
 use crate::limits::{
-    GROWTH_STEP_BYTES, MAX_COMPRESSION_RATIO, MAX_ZSTD_WINDOW_LOG, RATIO_CHECKED_FROM_BYTES,
+    EXPECTED_DEFLATE_RATIO, GROWTH_STEP_BYTES, MAX_COMPRESSION_RATIO, MAX_EXPECTED_DEFLATE_BYTES,
+    MAX_ZSTD_WINDOW_LOG, RATIO_CHECKED_FROM_BYTES,
 };
 
 /// The compression of a body.
@@ -18,11 +19,13 @@ use crate::limits::{
 pub(super) enum Encoding {
     Identity,
     Gzip,
+    /// With the header and checksum of zlib, or without them.
+    Deflate,
     Zstd,
 }
 
 /// The supported encodings, in the format of `grpc-accept-encoding`.
-pub(super) const ACCEPTED: &str = "identity,gzip,zstd";
+pub(super) const ACCEPTED: &str = "identity,gzip,deflate,zstd";
 
 impl Encoding {
     /// Parses the value of a header; absent means identity. `None` for unsupported encodings.
@@ -34,6 +37,7 @@ impl Encoding {
         match value.as_slice() {
             b"" | b"identity" => Some(Self::Identity),
             b"gzip" => Some(Self::Gzip),
+            b"deflate" => Some(Self::Deflate),
             b"zstd" => Some(Self::Zstd),
             _ => None,
         }
@@ -47,6 +51,7 @@ pub(super) fn expected_bytes(encoding: Encoding, input: &[u8], most_bytes: usize
     match encoding {
         Encoding::Identity => 0,
         Encoding::Gzip => gzip_buffer_bytes(input, allowed),
+        Encoding::Deflate => deflate_buffer_bytes(input, allowed),
         Encoding::Zstd => match Decompressor::upper_bound(input) {
             Some(bytes) if bytes <= allowed => bytes,
             _ => GROWTH_STEP_BYTES,
@@ -63,6 +68,12 @@ fn gzip_buffer_bytes(input: &[u8], allowed: usize) -> usize {
     usize::try_from(size).unwrap_or(allowed).min(allowed) + 1
 }
 
+/// Size of the first buffer for the output of a deflate body, which does not state its size.
+fn deflate_buffer_bytes(input: &[u8], allowed: usize) -> usize {
+    let guess = input.len().saturating_mul(EXPECTED_DEFLATE_RATIO);
+    guess.min(MAX_EXPECTED_DEFLATE_BYTES).min(allowed) + 1
+}
+
 /// Decompresses `input` to at most `most_bytes`. The input is in the budget before the call, the output afterwards.
 pub(super) fn decompress(
     encoding: Encoding,
@@ -77,6 +88,7 @@ pub(super) fn decompress(
             let first = gzip_buffer_bytes(&input, allowed.bytes);
             read_all(&mut MultiGzDecoder::new(&input[..]), first, allowed, budget)?
         }
+        Encoding::Deflate => inflate(&input, allowed, budget)?,
         Encoding::Zstd => match Decompressor::upper_bound(&input) {
             Some(bytes) if bytes <= allowed.bytes => zstd_in_one_pass(&input, bytes, budget)?,
             _ => zstd_streaming(&input, allowed, budget)?,
@@ -116,6 +128,33 @@ impl OutputLimit {
             format!("the request decompresses to more than {MAX_COMPRESSION_RATIO} times its size");
         ApiError::too_large(message, self.bytes)
     }
+}
+
+/// HTTP and gRPC mean the zlib format by `deflate`, and Python's exporters send that. Swift's sends the bare stream.
+fn inflate(input: &[u8], allowed: OutputLimit, budget: &mut Budget) -> Result<Vec<u8>, ApiError> {
+    let first = deflate_buffer_bytes(input, allowed.bytes);
+    let mut rest = input;
+    let mut output = match has_zlib_header(input) {
+        true => read_all(&mut ZlibDecoder::new(&mut rest), first, allowed, budget)?,
+        false => read_all(&mut DeflateDecoder::new(&mut rest), first, allowed, budget)?,
+    };
+    if !rest.is_empty() {
+        let error = std::io::Error::other("more bytes follow the end of the deflate stream");
+        return Err(unreadable(&error));
+    }
+    if output.capacity() - output.len() > GROWTH_STEP_BYTES {
+        output.shrink_to_fit();
+    }
+    Ok(output)
+}
+
+/// The header names method 8 and is a multiple of 31 (RFC 1950, 2.2). A bare stream that began so would be a stored block
+/// with padding that is not zero, which no encoder writes.
+fn has_zlib_header(input: &[u8]) -> bool {
+    input.first_chunk().is_some_and(|header: &[u8; 2]| {
+        let header = u16::from_be_bytes(*header);
+        header & 0x8f00 == 0x0800 && header.is_multiple_of(31)
+    })
 }
 
 /// Decompresses a body to at most `bytes`. This needs no window in addition to the output.
@@ -219,7 +258,7 @@ fn zstd_window_log(input: &[u8]) -> Result<u32, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::super::decompress_oracle::{
-        check_bodies, check_body, check_round_trip, gzip, zstd_bodies,
+        check_bodies, check_body, check_round_trip, deflate_bodies, gzip, zstd_bodies,
     };
     use super::*;
     use crate::limits::DEFAULT_MAX_REQUEST_BYTES as MOST_BYTES;
@@ -238,7 +277,13 @@ mod tests {
         let pool = CreditPool::new(256 << 20);
         let zeros = vec![0; 32 << 20];
         let zstd = zstd::bulk::compress(&zeros, 3).unwrap().into();
-        for (encoding, bomb) in [(Encoding::Gzip, gzip(&zeros)), (Encoding::Zstd, zstd)] {
+        let [zlib, bare] = deflate_bodies(&zeros[..16 << 20]);
+        for (encoding, bomb) in [
+            (Encoding::Gzip, gzip(&zeros)),
+            (Encoding::Deflate, zlib),
+            (Encoding::Deflate, bare),
+            (Encoding::Zstd, zstd),
+        ] {
             let mut budget = in_memory(&pool, &bomb);
             let refused = decompress(encoding, bomb, &mut budget, MOST_BYTES).unwrap_err();
             assert_eq!(
@@ -249,6 +294,18 @@ mod tests {
         }
         assert_eq!(pool.used(), 0);
         assert!(pool.peak() < 16 << 20, "a bomb cost {} bytes", pool.peak());
+    }
+
+    /// The bare stream has no checksum, so only its end shows that no spans are missing.
+    #[test]
+    fn deflate_bodies_that_are_cut_or_continued_are_refused() {
+        for body in deflate_bodies(b"some spans, and some more spans") {
+            for length in 0..body.len() {
+                let cut = body.slice(..length);
+                assert_eq!(check_body(Encoding::Deflate, cut), None, "{length} bytes");
+            }
+            assert_eq!(check_body(Encoding::Deflate, body.repeat(2).into()), None);
+        }
     }
 
     /// A zstd body with a window of 2^`window_log` bytes, flushed after every byte.
@@ -364,8 +421,11 @@ mod tests {
         ) {
             let bytes = seed.repeat(50);
             let [stream, segment] = zstd_bodies(&bytes);
+            let [zlib, bare] = deflate_bodies(&bytes);
             let compressed = [
                 (Encoding::Gzip, gzip(&bytes)),
+                (Encoding::Deflate, zlib),
+                (Encoding::Deflate, bare),
                 (Encoding::Zstd, stream),
                 (Encoding::Zstd, segment),
             ];

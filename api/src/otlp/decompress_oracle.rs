@@ -24,6 +24,16 @@ pub(super) fn gzip(bytes: &[u8]) -> Bytes {
     encoder.finish().unwrap().into()
 }
 
+/// Compresses a body with deflate: in the zlib format, and as a bare stream.
+pub(super) fn deflate_bodies(bytes: &[u8]) -> [Bytes; 2] {
+    let mut encoder = flate2::write::ZlibEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(bytes).unwrap();
+    let zlib = Bytes::from(encoder.finish().unwrap());
+    // Two bytes of header, four of checksum.
+    let bare = zlib.slice(2..zlib.len() - 4);
+    [zlib, bare]
+}
+
 /// Compresses a body with zstd: as a stream, which declares its window, and as a single segment, which declares its
 /// size.
 pub(super) fn zstd_bodies(bytes: &[u8]) -> [Bytes; 2] {
@@ -37,9 +47,12 @@ pub(super) fn zstd_bodies(bytes: &[u8]) -> [Bytes; 2] {
 pub(crate) fn check_round_trip(bytes: &[u8]) {
     assert!(bytes.len() <= RATIO_CHECKED_FROM_BYTES);
     let [stream, segment] = zstd_bodies(bytes);
+    let [zlib, bare] = deflate_bodies(bytes);
     let compressed = [
         (Encoding::Identity, Bytes::copy_from_slice(bytes)),
         (Encoding::Gzip, gzip(bytes)),
+        (Encoding::Deflate, zlib),
+        (Encoding::Deflate, bare),
         (Encoding::Zstd, stream),
         (Encoding::Zstd, segment),
     ];
@@ -49,9 +62,10 @@ pub(crate) fn check_round_trip(bytes: &[u8]) {
     }
 }
 
-/// Checks any bytes as a gzip body and as a zstd body.
+/// Checks any bytes as a body of each compression.
 pub(crate) fn check_bodies(input: &Bytes) {
     check_body(Encoding::Gzip, input.clone());
+    check_body(Encoding::Deflate, input.clone());
     check_body(Encoding::Zstd, input.clone());
 }
 

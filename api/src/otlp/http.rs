@@ -152,7 +152,7 @@ async fn receive(
     let cheap = format == Format::Protobuf && encoding == Encoding::Identity;
     let most = match encoding {
         Encoding::Identity => OFFLOAD_BYTES,
-        Encoding::Gzip | Encoding::Zstd => OFFLOAD_COMPRESSED_BYTES,
+        Encoding::Gzip | Encoding::Deflate | Encoding::Zstd => OFFLOAD_COMPRESSED_BYTES,
     };
     let small = announced.is_some_and(|bytes| bytes < most as u64);
     let (admitted, left_out) = if cheap || small {

@@ -64,6 +64,40 @@ async fn each_port_takes_both_protocols() {
     assert_eq!(node.exported().len(), 4);
 }
 
+/// Python's exporters offer `deflate` and send the zlib format; Swift's sends the bare stream. Both were refused.
+#[tokio::test]
+async fn deflate_is_taken_in_both_forms_by_both_protocols() {
+    use std::io::Read;
+
+    use flate2::Compression;
+    use flate2::read::{DeflateEncoder, ZlibEncoder};
+
+    let node = Node::start(Fake::default()).await;
+    let (plain, mut zlib, mut bare) = (piece("span"), Vec::new(), Vec::new());
+    let level = Compression::default();
+    let read = ZlibEncoder::new(&plain[..], level).read_to_end(&mut zlib);
+    read.unwrap();
+    let read = DeflateEncoder::new(&plain[..], level).read_to_end(&mut bare);
+    read.unwrap();
+    for body in [zlib, bare] {
+        let length = u32::try_from(body.len()).unwrap().to_be_bytes();
+        let message = [&[1][..], &length, &body].concat();
+        let path = "opentelemetry.proto.collector.trace.v1.TraceService/Export";
+        let request = http::Request::post(format!("http://{}/{path}", node.otlp_grpc))
+            .header("content-type", "application/grpc")
+            .header("grpc-encoding", "deflate");
+        send(request, message).await.unwrap();
+        let headers = [
+            ("content-type", "application/x-protobuf"),
+            ("content-encoding", "deflate"),
+        ];
+        assert_eq!(node.export(&headers, body).await.status, 200);
+    }
+    let exported = node.exported().into_iter().map(|(_, bytes)| bytes);
+    assert_eq!(exported.collect::<Vec<_>>(), vec![plain; 4]);
+    assert_eq!(node.fake.pool.used(), 0);
+}
+
 #[tokio::test]
 async fn a_large_request_arrives_whole() {
     let node = Node::start(Fake::default()).await;
