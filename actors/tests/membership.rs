@@ -125,6 +125,26 @@ async fn a_disconnected_leader_marks_no_node_down() {
     stop_all(nodes).await;
 }
 
+/// A follower went on naming its dead leader, and every node counted replicas that nobody could mark down any more.
+#[tokio::test(start_paused = true)]
+async fn without_a_majority_no_node_names_a_leader_or_counts_silent_replicas() {
+    let cluster = Cluster::new();
+    let nodes = cluster.three().await;
+    until(&nodes[0], |view| view.lacking.is_empty()).await;
+    cluster.network.cut_off(&address(1));
+    cluster.network.cut_off(&address(2));
+    for node in nodes.iter().rev() {
+        let view = node.admin().cluster().await;
+        assert_eq!(view.leader, None);
+        assert_eq!(view.lacking.len(), usize::from(view.shards));
+        assert!(view.lacking.iter().all(|lack| lack.copies == 1));
+    }
+    cluster.network.heal(&address(1));
+    cluster.network.heal(&address(2));
+    until(&nodes[2], |view| view.leader.is_some()).await;
+    stop_all(nodes).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn nodes_that_do_not_fit_the_cluster_are_refused() {
     let cluster = Cluster::new();

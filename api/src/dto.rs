@@ -19,7 +19,7 @@ pub use self::access::{
     SetAccessRequest, TokenRow, TokensResponse,
 };
 pub use self::cluster::{
-    ClusterNode, ClusterResponse, JoinTokenResponse, LackingShard, RemoveNodeRequest,
+    ClusterNode, ClusterResponse, JoinTokenResponse, LackingShard, LostMajority, RemoveNodeRequest,
 };
 pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
 pub use self::outline::{

@@ -231,9 +231,13 @@ impl ClusterProcess {
     /// When it does not know, or does not answer.
     pub async fn leader(&self, asked: usize) -> anyhow::Result<usize> {
         // A leader that is slow to reach a majority does not name itself for a moment.
-        let has_leader = async || Ok(self.view(asked).await?.leader.is_some());
+        let mut leader = None;
+        let has_leader = async || {
+            leader = self.view(asked).await?.leader;
+            Ok(leader.is_some())
+        };
         wait_until("somebody leads", SETTLE_DEADLINE, has_leader).await?;
-        let leader = self.view(asked).await?.leader.context("nobody leads")?;
+        let leader = leader.context("nobody leads")?;
         let place = self.members.iter().position(|member| member.id == leader);
         place.context("the leader is none of ours")
     }

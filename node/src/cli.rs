@@ -114,7 +114,7 @@ pub enum NodeCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show the cluster and the state of a node
+    /// Show the cluster and the state of a node; fails if no majority of the cluster confirms it
     Status {
         /// Show it again every second
         #[arg(long)]

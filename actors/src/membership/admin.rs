@@ -23,35 +23,32 @@ fn refused(code: &'static str, message: String) -> PortError {
 
 impl Member {
     pub(crate) async fn view(&self) -> ClusterView {
-        let (this, state) = (self.node(), self.settings.state());
-        let others = state.nodes.keys().copied();
+        let (this, known) = (self.node(), self.settings.state());
+        let others = known.nodes.keys().copied();
         let others = others.filter(|id| *id != this).collect();
         let versions = versions(self.link.as_ref(), this, others);
-        let (versions, leader) = tokio::join!(versions, self.leader());
+        let contact = Contact::new(self.settings.clone());
+        let (versions, is_confirmed) = tokio::join!(versions, contact.is_fresh());
+        let members = self.settings.members();
+        // Raft goes on naming a leader that is dead or has lost its majority. A follower that is slow to get the
+        // confirmation has lost nothing while it reaches the leader and a majority.
+        let leader = self.settings.leader().filter(|leader| {
+            let answers = |node: &NodeId| versions.contains_key(node);
+            let voters = members.voters.iter().filter(|voter| answers(voter));
+            let has_majority = voters.count() > members.voters.len() / 2;
+            is_confirmed || (*leader != this && answers(leader) && has_majority)
+        });
         let peers = self.link.peers().borrow().clone();
         let silences = peers.iter();
         let silent_for = silences.map(|(id, peer)| (*id, peer.last_heard.elapsed()));
         cluster_view(&LocalView {
             this,
-            state: &state,
-            members: &self.settings.members(),
+            state: &known,
+            members: &members,
             leader,
             silent_for: silent_for.collect(),
             versions,
         })
-    }
-
-    /// The Raft leader. A leader that has lost the majority does not notice it: this node names itself only when a
-    /// majority confirms it.
-    async fn leader(&self) -> Option<NodeId> {
-        let leader = self.settings.leader()?;
-        if leader != self.node() {
-            return Some(leader);
-        }
-        let contact = Contact::new(self.settings.clone());
-        let is_confirmed = contact.is_fresh().await;
-        // Another node may have become leader and confirmed the state.
-        self.settings.leader().filter(|_| is_confirmed)
     }
 
     /// Why this node is not ready; `None` if it is.

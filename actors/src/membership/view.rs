@@ -20,8 +20,10 @@ pub(super) struct LocalView<'a> {
     pub(super) this: NodeId,
     pub(super) state: &'a ClusterState,
     pub(super) members: &'a Members,
+    /// `None` without a majority: `state` may then be outdated.
     pub(super) leader: Option<NodeId>,
     pub(super) silent_for: BTreeMap<NodeId, Duration>,
+    /// Of the nodes that have just answered.
     pub(super) versions: BTreeMap<NodeId, String>,
 }
 
@@ -32,6 +34,10 @@ pub(super) fn cluster_view(local: &LocalView<'_>) -> ClusterView {
     let nodes: Vec<NodeView> = nodes
         .map(|(id, node)| node_view(local, *id, node))
         .collect();
+    // Only a majority marks a node down. Without one, a replica counts if its node answers.
+    let is_live = |node: NodeId| {
+        !is_down(state, node) && (local.leader.is_some() || local.versions.contains_key(&node))
+    };
     ClusterView {
         cluster: format!("{:016x}", state.cluster_id),
         asked: local.this,
@@ -41,7 +47,7 @@ pub(super) fn cluster_view(local: &LocalView<'_>) -> ClusterView {
         replication: state.replication,
         effective_replication: effective_replication(state),
         nodes,
-        lacking: under_replicated_shards(state).collect(),
+        lacking: lacking_shards(state, is_live).collect(),
         lacking_copies: count(0..lacking(state, &BTreeSet::new())),
     }
 }
@@ -53,10 +59,17 @@ fn effective_replication(state: &ClusterState) -> u32 {
 
 /// The shards that have fewer replicas on live nodes than they should.
 pub(crate) fn under_replicated_shards(state: &ClusterState) -> impl Iterator<Item = ShardLack> {
+    lacking_shards(state, |node| !is_down(state, node))
+}
+
+fn lacking_shards(
+    state: &ClusterState,
+    is_live: impl Fn(NodeId) -> bool,
+) -> impl Iterator<Item = ShardLack> {
     let copies = (0..).map(ShardId).zip(&state.shard_map);
-    let copies = copies.map(|(shard, record)| ShardLack {
+    let copies = copies.map(move |(shard, record)| ShardLack {
         shard,
-        copies: count(record.isr.iter().filter(|node| !is_down(state, **node))),
+        copies: count(record.isr.iter().filter(|node| is_live(**node))),
     });
     copies.filter(|lack| lack.copies < effective_replication(state))
 }

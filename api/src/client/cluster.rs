@@ -11,7 +11,10 @@ impl Client {
     /// # Errors
     /// As every call.
     pub async fn cluster(&self) -> Result<ClusterResponse, ClientError> {
-        self.call::<(), _>(Method::GET, "/v1/cluster", None).await
+        let mut cluster: ClusterResponse =
+            self.call::<(), _>(Method::GET, "/v1/cluster", None).await?;
+        cluster.mark_lost_majority(crate::time::now());
+        Ok(cluster)
     }
 
     /// Drains the node: it hands over its shards and gets no new ones.

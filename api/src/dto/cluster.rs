@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use spandrel_model::cluster::{ClusterView, NewJoinToken, NodeView};
+use spandrel_model::ids::UnixNanos;
 
+use crate::limits::LEADER_SILENT_MS;
 use crate::time::Instant;
 
 /// One node of `GET /v1/cluster`.
@@ -11,7 +13,7 @@ use crate::time::Instant;
 pub struct ClusterNode {
     /// Its id.
     pub node: String,
-    /// `up`, `draining`, `full` or `down`.
+    /// `up`, `draining`, `full` or `down`. Without a majority, a node that does not answer is `unreachable`.
     pub state: String,
     /// Its role in the Raft group: `leader`, `voter`, `learner` or `none`.
     pub role: String,
@@ -74,6 +76,60 @@ pub struct ClusterResponse {
     pub lacking: Vec<LackingShard>,
     /// Pieces of older data (one shard, term and hour each) with too few copies.
     pub lacking_copies: u32,
+    /// Null while a majority of the voters confirms this answer. Otherwise it is only the last that the responding node
+    /// knew.
+    #[serde(default)]
+    pub lost_majority: Option<LostMajority>,
+}
+
+/// The responding node has no leader that a majority of the voters follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct LostMajority {
+    /// When it last heard from a majority; null if it still does, as during an election, or never did.
+    pub since: Option<Instant>,
+}
+
+impl ClusterResponse {
+    /// Fills in `lost_majority` and the nodes that are `unreachable`. Nodes of version 0.1.0 do not, and go on naming a
+    /// leader that is dead, so the client calls this too.
+    pub(crate) fn mark_lost_majority(&mut self, now: UnixNanos) {
+        let is_silent_leader = |node: &ClusterNode| {
+            let is_silent = node.silent_ms.is_some_and(|ms| ms >= LEADER_SILENT_MS);
+            node.role == "leader" && is_silent && node.version.is_none()
+        };
+        let has_leader = self.leader.is_some() && !self.nodes.iter().any(is_silent_leader);
+        if has_leader || self.lost_majority.is_some() {
+            return;
+        }
+        // The responding node has just asked each node for its version.
+        for node in &mut self.nodes {
+            if node.version.is_none() && node.state != "down" {
+                "unreachable".clone_into(&mut node.state);
+            }
+        }
+        let before_now = |ms: u64| {
+            now.0
+                .saturating_sub(ms.saturating_mul(UnixNanos::PER_MILLI))
+        };
+        let since = self.majority_silent_ms().map(before_now);
+        self.lost_majority = Some(LostMajority {
+            since: since.map(|nanos| Instant(UnixNanos(nanos))),
+        });
+    }
+
+    /// Milliseconds since the responding node heard from the last voter that it needs for a majority.
+    fn majority_silent_ms(&self) -> Option<u64> {
+        let nodes = self.nodes.iter();
+        let voters = nodes.filter(|node| matches!(node.role.as_str(), "leader" | "voter"));
+        let majority = voters.clone().count() / 2 + 1;
+        let (answering, silent): (Vec<_>, Vec<_>) = voters.partition(|node| node.version.is_some());
+        let mut silences: Vec<u64> = silent.iter().filter_map(|node| node.silent_ms).collect();
+        silences.sort_unstable();
+        let last_needed = majority.checked_sub(answering.len() + 1)?;
+        silences.get(last_needed).copied()
+    }
 }
 
 /// `POST /v1/admin/nodes/remove`.
@@ -135,6 +191,7 @@ impl From<ClusterView> for ClusterResponse {
             nodes: view.nodes.into_iter().map(Into::into).collect(),
             lacking: lacking.collect(),
             lacking_copies: view.lacking_copies,
+            lost_majority: None,
         }
     }
 }
@@ -145,5 +202,63 @@ impl From<NewJoinToken> for JoinTokenResponse {
             token: token.token,
             expires: Instant(token.expires),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const NOW_MS: u64 = 1_000_000;
+
+    /// The answer of node 1 in the form of version 0.1.0. Each voter has a silence, or `None` if it answers.
+    fn marked(leader: Option<usize>, silences: &[Option<u64>]) -> ClusterResponse {
+        let nodes = (1..).zip(silences).map(|(node, silent_ms)| {
+            json!({
+                "node": node.to_string(), "state": "up", "zone": "", "boot": 1,
+                "role": if leader == Some(node) { "leader" } else { "voter" },
+                "linkAddress": "", "httpAddress": "", "grpcAddress": "",
+                "version": silent_ms.is_none().then_some("0.1.0"), "silentMs": silent_ms,
+                "primaryShards": 0, "inSyncShards": 0, "fillingShards": 0, "neededCopies": 0,
+            })
+        });
+        let answer = json!({
+            "cluster": "ab", "asked": "1", "leader": leader.map(|node| node.to_string()), "epoch": 1,
+            "shards": 64, "replication": 3, "effectiveReplication": 3,
+            "nodes": nodes.collect::<Vec<_>>(), "lacking": [], "lackingCopies": 0,
+        });
+        let mut answer: ClusterResponse = serde_json::from_value(answer).unwrap();
+        answer.mark_lost_majority(UnixNanos(NOW_MS * UnixNanos::PER_MILLI));
+        answer
+    }
+
+    fn lost_for_ms(answer: &ClusterResponse) -> Option<u64> {
+        let Instant(since) = answer.lost_majority.unwrap().since?;
+        Some(NOW_MS - since.0 / UnixNanos::PER_MILLI)
+    }
+
+    /// Only a majority marks a node down, so dead nodes stayed `up` once it was lost.
+    #[test]
+    fn without_a_majority_silent_nodes_are_unreachable() {
+        let answer = marked(None, &[None, Some(9_000), None, Some(4_000), Some(7_000)]);
+        let states: Vec<&str> = answer.nodes.iter().map(|node| &*node.state).collect();
+        let silent = "unreachable";
+        assert_eq!(states, ["up", silent, "up", silent, silent]);
+        assert_eq!(lost_for_ms(&answer), Some(4_000));
+    }
+
+    #[test]
+    fn the_dead_leader_of_an_older_node_is_no_leader() {
+        let answer = marked(Some(2), &[None, Some(5_000), Some(8_000)]);
+        assert_eq!(lost_for_ms(&answer), Some(5_000));
+    }
+
+    #[test]
+    fn an_election_has_no_time_and_a_majority_no_mark() {
+        assert_eq!(lost_for_ms(&marked(None, &[None, Some(900), None])), None);
+        let led = marked(Some(1), &[None, Some(600), None]);
+        assert_eq!((led.lost_majority, &*led.nodes[1].state), (None, "up"));
     }
 }

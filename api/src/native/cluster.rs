@@ -10,7 +10,9 @@ use crate::dto::{ClusterResponse, DoneResponse, JoinTokenResponse, RemoveNodeReq
 use crate::error::ApiError;
 
 pub(super) async fn cluster(State(native): State<Native>) -> Response {
-    json_response(&ClusterResponse::from(native.ports.admin.cluster().await))
+    let mut cluster = ClusterResponse::from(native.ports.admin.cluster().await);
+    cluster.mark_lost_majority(crate::time::now());
+    json_response(&cluster)
 }
 
 pub(super) async fn leave(State(native): State<Native>) -> Result<Response, ApiError> {

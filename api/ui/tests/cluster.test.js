@@ -1,4 +1,7 @@
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
 import { test } from "node:test";
+import { BINARY } from "./support/program.js";
 import { setStage } from "./support/stage.js";
 
 /** Time limit for every shard to get its replicas. */
@@ -17,4 +20,19 @@ test("the sentence changes when one of three nodes is killed", (t) =>
       .first()
       .waitFor();
     t.diagnostic(`it said so after ${Math.round(performance.now() - killed)} ms`);
+  }));
+
+// Only a majority marks a node down, so the page showed the second dead node as up.
+test("without a majority no dead node is shown as up", () =>
+  stage.withPage(async (page) => {
+    await page.goto(`/cluster`);
+    await stage.programs[1].kill();
+    await page.getByText(/Node 1 has heard from no majority since/).waitFor();
+    assert.equal(await page.getByRole("cell", { name: "up", exact: true }).count(), 1);
+    assert.equal(await page.getByRole("cell", { name: "unreachable" }).count(), 1);
+    assert.equal(await page.getByText("spandrel node remove").count(), 0);
+
+    const status = spawnSync(BINARY, ["node", "status", "--addr", stage.programs[0].url]);
+    assert.match(String(status.stdout), /NO MAJORITY node 1 has heard from no majority/);
+    assert.equal(status.status, 1);
   }));

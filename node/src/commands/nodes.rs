@@ -3,7 +3,8 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use spandrel_api::dto::{ClusterNode, ClusterResponse};
+use spandrel_api::dto::{ClusterNode, ClusterResponse, LostMajority};
+use spandrel_api::time::format_second;
 
 use super::{connect, print_json};
 use crate::cli::ClientArgs;
@@ -12,9 +13,6 @@ use crate::waterfall::escape;
 
 /// Interval at which the progress of a leaving node is checked.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
-/// Milliseconds of silence after which a leader has lost its leadership. A majority would have elected another one, but
-/// a responding node without a vote does not know.
-const LEADER_SILENT_MS: u64 = 3_000;
 /// Most shards with too few replicas to list by number.
 const SHOWN_SHARDS: usize = 16;
 
@@ -74,11 +72,19 @@ pub async fn remove(node: u64, accept_loss: bool, args: &ClientArgs) -> anyhow::
 pub async fn repair(args: &ClientArgs) -> anyhow::Result<()> {
     let client = connect(args).await?;
     client.repair_node().await?;
-    let mut shown = None;
+    let (mut shown, mut has_warned) = (None, false);
     loop {
         let view = client.cluster().await?;
         let status = client.status().await?;
         let left = (view.lacking_copies, status.uncompared_buckets);
+        if let Some(lost) = view.lost_majority {
+            if !args.json && !has_warned {
+                print(&without_majority(&view, lost))?;
+            }
+            has_warned = true;
+            tokio::time::sleep(PROGRESS_PAUSE).await;
+            continue;
+        }
         if left == (0, 0) {
             let differing = status.differing_buckets;
             anyhow::ensure!(
@@ -149,24 +155,37 @@ pub fn render(view: &ClusterResponse) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = view.nodes.iter().map(row).collect();
-    let mut out = table(&head, &rows);
-    if view.leader.is_none() {
+    let replicas = match view.lost_majority {
+        Some(lost) => without_majority(view, lost),
+        None => lacking(view),
+    };
+    table(&head, &rows) + &replicas
+}
+
+/// What a node knows while no majority confirms its view. It cannot know that the shards have their replicas.
+fn without_majority(view: &ClusterResponse, lost: LostMajority) -> String {
+    let asked = escape(&view.asked);
+    let cause = match lost.since {
+        Some(since) => format!(
+            "node {asked} has heard from no majority of the voters since {}",
+            format_second(since.0)
+        ),
+        None => format!("node {asked} knows no leader that a majority of the voters follows"),
+    };
+    let mut out = format!(
+        "NO MAJORITY {cause}: the table is the last that it knew\n\
+         NO LEADER   settings cannot be changed and no shard fails over until a majority of the voters is back\n\
+         replicas    not confirmed: do not stop another node\n"
+    );
+    if !view.lacking.is_empty() {
         let _ = writeln!(
             out,
-            "NO LEADER   settings cannot be changed and no shard fails over until a majority of the voters is back"
+            "            {} of {} shards have fewer than {} replicas that answer",
+            view.lacking.len(),
+            view.shards,
+            view.effective_replication
         );
     }
-    let leader = view.nodes.iter().find(|node| node.role == "leader");
-    if let Some((node, silent_ms)) = leader.and_then(|node| Some((node, node.silent_ms?)))
-        && node.node != view.asked
-        && silent_ms >= LEADER_SILENT_MS
-    {
-        let _ = writeln!(
-            out,
-            "LEADER SILENT for {silent_ms} ms: without a majority of the voters nothing below is kept up to date, settings cannot be changed and no shard fails over"
-        );
-    }
-    out.push_str(&lacking(view));
     out
 }
 
@@ -248,6 +267,7 @@ mod tests {
             nodes: vec![node(1, "voter"), node(2, "leader")],
             lacking: Vec::new(),
             lacking_copies: 0,
+            lost_majority: None,
         }
     }
 
@@ -268,20 +288,21 @@ mod tests {
         assert_eq!(lines[3], "replicas    all 64 shards have 2");
     }
 
-    /// In a cluster of two, the node without a vote never learns that the leader is dead.
+    /// The line that the manual calls safe was printed from a state that nobody kept up to date.
     #[test]
-    fn a_silent_leader_is_reported() {
+    fn without_a_majority_nothing_is_called_safe() {
         let mut view = view();
-        view.nodes[1].silent_ms = Some(LEADER_SILENT_MS);
-        assert!(render(&view).contains("LEADER SILENT for 3000 ms"));
-        view.asked = "2".to_owned();
-        assert!(!render(&view).contains("SILENT"));
+        view.lost_majority = serde_json::from_str(r#"{"since": "2026-03-01T10:00:00Z"}"#).unwrap();
+        let shown = render(&view);
+        let told = "node 1 has heard from no majority of the voters since 2026-03-01T10:00:00Z";
+        assert!(shown.contains(told), "{shown}");
+        assert!(shown.contains("do not stop another node"), "{shown}");
+        assert!(!shown.contains("all 64 shards"), "{shown}");
     }
 
     #[test]
     fn lacking_shards_are_listed_up_to_a_limit() {
         let mut view = view();
-        view.leader = None;
         view.lacking = (0..40)
             .map(|shard| LackingShard {
                 shard,
@@ -289,7 +310,6 @@ mod tests {
             })
             .collect();
         let shown = render(&view);
-        assert!(shown.contains("NO LEADER"), "{shown}");
         assert!(shown.contains("WAITING     1 shards"), "{shown}");
         assert!(
             shown.contains("UNDER-REPLICATED  39 shards have fewer than 2 in-sync replicas"),

@@ -1,12 +1,12 @@
 // Derives the problems of a cluster from its status: whether each one resolves by itself, and the command to run if
 // not.
 
-import { counted } from "../lib/format.js";
+import { counted, timeOfDay } from "../lib/format.js";
 
 /**
  * @typedef {object} Node
  * @property {string} node
- * @property {"up" | "draining" | "full" | "down"} state
+ * @property {"up" | "draining" | "full" | "down" | "unreachable"} state
  * @property {string} role
  * @property {string} zone
  * @property {string} linkAddress
@@ -28,6 +28,7 @@ import { counted } from "../lib/format.js";
  * @property {Node[]} nodes
  * @property {{ shard: number, copies: number }[]} lacking
  * @property {number} lackingCopies
+ * @property {{ since: string | null } | null} lostMajority
  */
 
 /**
@@ -38,15 +39,14 @@ import { counted } from "../lib/format.js";
  * @property {boolean} isBad whether an operator must act now
  */
 
-/** A leader that is silent for longer has lost its leadership. */
-const LEADER_SILENT_MS = 3000;
-
 /**
  * @param {Cluster} cluster
  * @returns {Finding[]} the worst first; the first one is the page's heading
  */
 export function findings(cluster) {
-  const found = [...majority(cluster), ...waiting(cluster), ...down(cluster), ...others(cluster)];
+  // The other findings would rest on an outdated state, and their commands need a majority.
+  if (cluster.lostMajority) return [noMajority(cluster, cluster.lostMajority.since)];
+  const found = [...waiting(cluster), ...down(cluster), ...others(cluster)];
   return found.length > 0 ? found : [allIsWell(cluster)];
 }
 
@@ -72,20 +72,21 @@ function allIsWell({ nodes, effectiveReplication }) {
 
 /**
  * @param {Cluster} cluster
- * @returns {Finding[]}
+ * @param {string | null} since when the node that answers last heard from a majority
+ * @returns {Finding}
  */
-function majority({ asked, leader, nodes }) {
-  const leading = nodes.find((node) => node.role === "leader");
-  const isSilent = leading && leading.node !== asked && (leading.silentMs ?? 0) >= LEADER_SILENT_MS;
-  if (leader !== null && !isSilent) return [];
-  const names = list(nodes.filter((node) => isDown(node)));
-  return [
-    {
-      text: "Most of the nodes that vote cannot be reached.",
-      advice: `Until they are back no other node takes over a shard, and settings cannot be changed. Start ${names || "them"} again.`,
-      isBad: true,
-    },
-  ];
+function noMajority({ asked, nodes }, since) {
+  const names = list(nodes.filter(isSilent));
+  const cause = since
+    ? `Node ${asked} has heard from no majority since ${since.slice(0, 10)} ${timeOfDay(since).slice(0, 5)} UTC`
+    : `Node ${asked} knows no leader that a majority follows`;
+  return {
+    text: since ? "Most of the nodes that vote cannot be reached." : "The cluster has no leader.",
+    advice:
+      `${cause}, so the table shows the last that it knew. No other node takes over a shard, and settings cannot be changed. ` +
+      `Do not stop another node.${names ? ` Start ${names} again, or check the network.` : ""}`,
+    isBad: true,
+  };
 }
 
 /**
@@ -151,6 +152,11 @@ function others({ nodes, lacking, lackingCopies, effectiveReplication }) {
     found.push({ text, advice, isBad: false });
   }
   return found;
+}
+
+/** @param {Node} node */
+export function isSilent(node) {
+  return isDown(node) || node.state === "unreachable";
 }
 
 /** @param {Node} node */

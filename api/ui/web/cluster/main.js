@@ -6,7 +6,7 @@ import { byId, element, fill, foreign } from "../lib/dom.js";
 import { count, duration, size, timeAndAge, timeOfDay } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
-import { findings } from "./health.js";
+import { findings, isSilent } from "./health.js";
 
 /** @typedef {import("./health.js").Cluster} Cluster */
 /** @typedef {import("./health.js").Finding} Finding */
@@ -125,8 +125,9 @@ function table({ nodes, asked }) {
   const head = element("tr", {}, ...names.map((name) => element("th", { scope: "col" }, name)));
   const rows = nodes.map((node) => {
     const isHere = node.node === asked;
-    const state =
-      node.state === "down" ? element("span", { class: "error" }, "✗ down") : node.state;
+    const state = isSilent(node)
+      ? element("span", { class: "error" }, `✗ ${node.state}`)
+      : node.state;
     const heard = node.silentMs === null ? "never" : `${duration(node.silentMs * 1e6)} ago`;
     const cells = [
       node.version ?? "?",
