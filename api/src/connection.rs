@@ -1,6 +1,5 @@
 //! Accepts connections up to a limit, serves them with limits, and drains them at shutdown.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,7 +24,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
-use tower::ServiceExt;
 
 use crate::drain_body::DrainedBody;
 use crate::error::ApiError;
@@ -37,15 +35,15 @@ use crate::limits::{
     WIDE_CONNECTIONS,
 };
 use crate::native::{Encrypted, Peer};
-use crate::telemetry;
 use crate::tls::{HANDSHAKE, ServerTls};
+use crate::{grpc_web, telemetry};
 
 /// The largest chunk in bytes that the body of a request yields. Handlers find it in the extensions of the request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LargestChunk(pub(crate) usize);
 
 /// The first bytes of every HTTP/2 connection (RFC 9113, section 3.4).
-const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(crate) const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The routes and the certificate of a listener, which speaks HTTP/1.1 and HTTP/2 with prior knowledge.
 #[derive(Clone)]
@@ -205,7 +203,7 @@ async fn serve_connection(
         if is_encrypted {
             request.extensions_mut().insert(Encrypted);
         }
-        call(router.clone(), request)
+        grpc_web::route(router.clone(), request)
     });
     let builder = builder(windows);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), answer));
@@ -271,10 +269,6 @@ async fn first_bytes(stream: &TcpStream) -> Option<FirstBytes> {
     };
     let limit = Duration::from_millis(FIRST_BYTES_TIMEOUT_MS);
     tokio::time::timeout(limit, spoken).await.ok()?
-}
-
-async fn call(router: Router, request: Request<Body>) -> Result<Response, Infallible> {
-    router.oneshot(request).await
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ mod cursor;
 mod drain_body;
 pub mod dto;
 mod error;
+mod grpc_web;
 mod hints;
 pub mod limits;
 mod native;

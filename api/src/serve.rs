@@ -27,6 +27,11 @@ use crate::survey::SharedSamples;
 use crate::tls::ServerTls;
 use crate::{native, otlp, proto, sampling};
 
+/// The gRPC service of the native API's port.
+pub(crate) const QUERY_SERVICE: &str = "spandrel.v1.QueryService";
+/// The gRPC service of the OTLP ports.
+pub(crate) const EXPORT_SERVICE: &str = "opentelemetry.proto.collector.trace.v1.TraceService";
+
 /// The sockets. The caller binds them, because it can name the flag of a port that is in use.
 #[derive(Debug)]
 pub struct Listeners {
@@ -200,7 +205,7 @@ async fn queries(
         samples: SharedSamples::default(),
     };
     let native = native::router(native, &guard);
-    let http = with_grpc(native, "spandrel.v1.QueryService", proto::DESCRIPTORS).await?;
+    let http = with_grpc(native, QUERY_SERVICE, proto::DESCRIPTORS).await?;
     Ok(http
         .merge(grpc_queries().guarded(&guard).with_state(Arc::clone(ports)))
         .merge(sampling::router(Arc::clone(ports), &guard)))
@@ -215,8 +220,7 @@ async fn exporters(
     let guard = guard(ports);
     let http = otlp::http_router(exports.clone(), Arc::clone(&ports.access), cors_origins);
     let both = http.merge(otlp::grpc_router(exports, &guard));
-    let service = "opentelemetry.proto.collector.trace.v1.TraceService";
-    let otlp = with_grpc(both, service, opentelemetry_proto::DESCRIPTORS).await?;
+    let otlp = with_grpc(both, EXPORT_SERVICE, opentelemetry_proto::DESCRIPTORS).await?;
     Ok(otlp.merge(sampling::router(Arc::clone(ports), &guard)))
 }
 

@@ -140,11 +140,11 @@ impl Client {
             .map_err(|error| self.protocol(&error))?;
         let call = async {
             let response = self
-                .channel
+                .transport
                 .clone()
                 .oneshot(request)
                 .await
-                .map_err(|error| ClientError::connect(&self.addr, &error))?;
+                .map_err(|error| ClientError::connect(&self.addr, &*error))?;
             let status = response.status();
             let body = Limited::new(response.into_body(), MAX_CLIENT_ANSWER_BYTES)
                 .collect()
@@ -159,7 +159,7 @@ impl Client {
         }
         match serde_json::from_slice::<ErrorBody>(&body) {
             Ok(body) => Err(ClientError::from_detail(body.error)),
-            Err(_) => Err(self.protocol(&format_args!("status {status}"))),
+            Err(_) => Err(ClientError::foreign(&self.addr, status)),
         }
     }
 }

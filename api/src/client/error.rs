@@ -1,7 +1,9 @@
 //! The errors of a call, each with advice on what to try next.
 
+use http::StatusCode;
 use prost::Message;
 
+use super::transport::NoGrpc;
 use crate::dto::ErrorDetail;
 use crate::rpc_status::{ERROR_INFO_URL, ErrorInfo, RETRY_INFO_URL, RetryInfo, RpcStatus};
 use crate::time::{Instant, parse_instant};
@@ -105,8 +107,41 @@ impl ClientError {
         Self::Refused(Box::new(detail))
     }
 
+    /// From the status of a response that is not in a node's format. Usually a proxy has made it.
+    pub(super) fn foreign(addr: &str, status: StatusCode) -> Self {
+        let addr = addr.to_owned();
+        let advice = match status {
+            StatusCode::BAD_GATEWAY
+            | StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::GATEWAY_TIMEOUT => {
+                return Self::Connect {
+                    addr,
+                    message: format!("a proxy answered with status {status}"),
+                    advice: "check that the node behind the proxy runs",
+                };
+            }
+            StatusCode::PAYLOAD_TOO_LARGE => {
+                "let the proxy accept larger requests (nginx: client_max_body_size)"
+            }
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+                "a proxy in front of the node refuses the request"
+            }
+            _ => {
+                "queries go to the port of the native API, 3200 by default, or to the path under which a proxy serves it"
+            }
+        };
+        Self::Protocol {
+            addr,
+            message: format!("status {status}; {advice}"),
+        }
+    }
+
     /// From a gRPC status, which is either the server's response or a failure of the transport.
     pub(super) fn from_status(addr: &str, timeout_ms: u64, status: &tonic::Status) -> Self {
+        let source = std::error::Error::source(status);
+        if let Some(NoGrpc(status)) = source.and_then(|source| source.downcast_ref()) {
+            return Self::foreign(addr, *status);
+        }
         if status.details().is_empty() {
             match status.code() {
                 tonic::Code::Cancelled | tonic::Code::DeadlineExceeded => {
@@ -115,23 +150,18 @@ impl ClientError {
                         timeout_ms,
                     };
                 }
-                tonic::Code::Unavailable | tonic::Code::Unknown
-                    if std::error::Error::source(status).is_some() =>
-                {
+                tonic::Code::Unavailable | tonic::Code::Unknown if source.is_some() => {
                     return Self::connect(addr, status);
                 }
                 _ => {}
             }
         }
-        // Tonic's message for a response that did not come from a gRPC server.
-        if status.details().is_empty() && status.message().contains("grpc-status header missing") {
-            return Self::Protocol {
-                addr: addr.to_owned(),
-                message: "no gRPC; queries go to the port of the native API, 3200 by default"
-                    .to_owned(),
-            };
+        let mut detail = detail_of(status);
+        // Tonic's message for a response without its end.
+        if status.details().is_empty() && detail.message.contains("missing grpc-status trailer") {
+            detail.message += "; behind a proxy that speaks HTTP/1 the node needs version 0.2.0";
         }
-        Self::Refused(Box::new(detail_of(status)))
+        Self::Refused(Box::new(detail))
     }
 }
 

@@ -24,12 +24,12 @@ impl Client {
     /// # Errors
     /// [`ClientError::Refused`] with [`ClientError::retry_after_ms`] when the node is overloaded, and as every call.
     pub async fn export(&self, request: Bytes) -> Result<ExportReply, ClientError> {
-        let mut grpc = tonic::client::Grpc::new(self.channel.clone());
+        let mut grpc = tonic::client::Grpc::new(self.transport.clone());
         let path = PathAndQuery::from_static(EXPORT_PATH);
         let call = async {
             grpc.ready()
                 .await
-                .map_err(|error| ClientError::connect(&self.addr, &error))?;
+                .map_err(|error| ClientError::connect(&self.addr, &*error))?;
             grpc.unary(self.request(request), path, RawCodec)
                 .await
                 .map_err(|status| self.failure(&status))

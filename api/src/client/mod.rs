@@ -1,26 +1,30 @@
 //! A typed client of one node: queries by gRPC, administration by HTTP, raw export by OTLP/gRPC, all over one HTTP/2
-//! connection that reconnects by itself. A client serves one address: exports need a second client for the OTLP/gRPC
-//! port.
+//! connection that reconnects by itself. Through a proxy that speaks only HTTP/1.1 it uses that, with gRPC-Web. A client
+//! serves one address: exports need a second client for the OTLP/gRPC port.
 
 mod access;
 mod admin;
 mod cluster;
+mod connection;
 mod error;
 mod export;
+mod http1;
 mod options;
 mod query;
 mod raw_codec;
 mod tenants;
+mod transport;
 
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 
 use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 use error::innermost;
+use transport::Transport;
 
 pub use error::ClientError;
 pub use export::ExportReply;
@@ -33,11 +37,13 @@ pub use query::TraceReply;
 const TENANT_KEY: &str = "x-scope-orgid";
 /// The metadata key of the token.
 const TOKEN_KEY: &str = "x-spandrel-token";
+/// The client's name in `User-Agent`.
+const AGENT: &str = concat!("spandrel/", env!("CARGO_PKG_VERSION"));
 
 /// A connection to a node. Cheap to clone; clones share the connection.
 #[derive(Clone)]
 pub struct Client {
-    channel: Channel,
+    transport: Transport,
     addr: String,
     tenant: Option<tonic::metadata::AsciiMetadataValue>,
     token: Option<tonic::metadata::AsciiMetadataValue>,
@@ -115,7 +121,7 @@ impl Client {
                 .map_err(|error| invalid("addr", &options.addr, error.to_string()))?;
             if addr.starts_with("https://") {
                 let tls = ClientTlsConfig::new();
-                let tls = match credentials.authority {
+                let tls = match &credentials.authority {
                     Some(pem) => tls.ca_certificate(Certificate::from_pem(pem)),
                     None => tls.with_native_roots(),
                 };
@@ -123,18 +129,18 @@ impl Client {
                     .tls_config(tls)
                     .map_err(|error| invalid("addr", &options.addr, innermost(&error)))?;
             }
-            let channel = endpoint
-                .user_agent(concat!("spandrel/", env!("CARGO_PKG_VERSION")))
+            let endpoint = endpoint
+                .user_agent(AGENT)
                 .map_err(|error| invalid("addr", &options.addr, error.to_string()))?
                 .connect_timeout(timeout)
                 .tcp_nodelay(true)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
-                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-                .connect()
+                .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+            let transport = Transport::open(&endpoint, credentials.authority.as_deref(), timeout)
                 .await
-                .map_err(|error| ClientError::connect(&addr, &error))?;
+                .map_err(|error| ClientError::connect(&addr, &*error))?;
             Ok(Self {
-                channel,
+                transport,
                 addr,
                 tenant,
                 token,

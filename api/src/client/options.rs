@@ -8,7 +8,8 @@ use spandrel_model::ids::UnixNanos;
 /// How to reach a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClientOptions {
-    /// `http://host:port`, or `host:port`; a port alone, such as `:3200`, means this machine.
+    /// `http://host:port`, or `host:port`; a port alone, such as `:3200`, means this machine. Behind a proxy it may
+    /// have a path: `https://tools.example/traces`.
     pub addr: String,
     /// The tenant; with `None` the server uses `default`.
     pub tenant: Option<String>,

@@ -5,6 +5,7 @@ use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use spandrel_model::batch::StatusCode;
 
+use super::transport::Transport;
 use super::{Client, ClientError, NamesParameters, SearchOptions, SearchParameters};
 use crate::dto::{
     Decision, OperationsResponse, SearchResponse, ServicesResponse, TagValuesResponse,
@@ -264,8 +265,8 @@ impl Client {
             .into())
     }
 
-    fn queries(&self) -> QueryServiceClient<tonic::transport::Channel> {
-        QueryServiceClient::new(self.channel.clone())
+    fn queries(&self) -> QueryServiceClient<Transport> {
+        QueryServiceClient::new(self.transport.clone())
             .max_decoding_message_size(MAX_CLIENT_ANSWER_BYTES)
     }
 

@@ -20,6 +20,7 @@ mod otlp_grpc;
 mod otlp_http;
 mod pages;
 mod proxied;
+mod proxied_client;
 mod sampling;
 mod starting;
 mod stock;
