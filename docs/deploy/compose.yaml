@@ -25,6 +25,8 @@ x-environment: &environment
   SPANDREL_REPLICATION: "3"
   SPANDREL_PEERS: node-0:7200 node-1:7200 node-2:7200
   SPANDREL_PEERS_HTTP: http://node-0:3200 http://node-1:3200 http://node-2:3200
+  # For every node with an empty volume, also node 0 after it has lost its own. A token is valid for a day.
+  SPANDREL_JOIN_TOKEN: ${SPANDREL_JOIN_TOKEN:-}
 
 services:
   node-0:
@@ -43,7 +45,6 @@ services:
     environment:
       <<: *environment
       SPANDREL_ADVERTISE_ADDR: node-1:7200
-      SPANDREL_JOIN_TOKEN: ${SPANDREL_JOIN_TOKEN:-}
     volumes: ["data-1:/data"]
     ports: ["127.0.0.1:3201:3200", "127.0.0.1:4327:4317"]
   node-2:
@@ -52,7 +53,6 @@ services:
     environment:
       <<: *environment
       SPANDREL_ADVERTISE_ADDR: node-2:7200
-      SPANDREL_JOIN_TOKEN: ${SPANDREL_JOIN_TOKEN:-}
     volumes: ["data-2:/data"]
     ports: ["127.0.0.1:3202:3200", "127.0.0.1:4337:4317"]
 

@@ -1,11 +1,15 @@
 # Three nodes as a StatefulSet. Clients need a token; the NetworkPolicy below restricts who reaches the ports.
 #
-#   kubectl apply -f kubernetes.yaml           # spandrel-0 founds; spandrel-1 waits for a join token
+#   kubectl create configmap spandrel-found --from-literal=found=true
+#   kubectl apply -f kubernetes.yaml           # spandrel-0 founds the cluster; the others need a join token
+#   kubectl wait --for=condition=Ready pod/spandrel-0
+#   kubectl delete configmap spandrel-found    # from now on no pod founds a cluster
 #   kubectl create secret generic spandrel-join --from-literal=token="$(kubectl exec spandrel-0 -- spandrel token create --join)"
-#   kubectl delete pod spandrel-1              # it reads the token; spandrel-2 follows
-#   kubectl set env statefulset/spandrel SPANDREL_FOUND-      # from now on nobody founds
+#   kubectl delete pod spandrel-1 spandrel-2   # they read the token and join
 #   kubectl exec spandrel-0 -- spandrel node status
 #   kubectl exec spandrel-0 -- spandrel token create --role ingest      # programs need one to send spans
+#
+# A join token is valid for a day. Replace the secret before you add a pod, or replace the volume of one.
 #
 # TLS between nodes: issue a certificate for each pod's name (spandrel-N.spandrel-nodes), mount each under its own
 # directory, and set SPANDREL_LINK_TLS_DIR to it.
@@ -29,6 +33,7 @@ metadata:
   name: spandrel
   labels: {app: spandrel}
 spec:
+  ipFamilyPolicy: PreferDualStack
   selector: {app: spandrel}
   ports:
     - {name: http, port: 3200}
@@ -66,8 +71,8 @@ metadata:
 spec:
   serviceName: spandrel-nodes
   replicas: 3
-  # One after the other, and the next only when the one before is ready: also how an upgrade rolls.
-  podManagementPolicy: OrderedReady
+  # A pod is ready only once a majority runs, so all must start at once. Upgrades still replace one pod at a time.
+  podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   minReadySeconds: 15
   selector:
@@ -78,6 +83,8 @@ spec:
     spec:
       # No preStop: SIGTERM hands the shards over. 15 s for requests, 5 s for the shards, 10 s for the disk.
       terminationGracePeriodSeconds: 60
+      # Kubernetes would add variables for the service `spandrel` among those of the program.
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -93,22 +100,23 @@ spec:
               topologyKey: kubernetes.io/hostname
       containers:
         - name: spandrel
-          image: spandrel:0.1.0
+          image: spandrel:0.2.0
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - {name: HOSTNAME, value: "$(POD_NAME)"}
             - {name: SPANDREL_DATA_DIR, value: /data/node}
-            - {name: SPANDREL_MEMORY, value: 1GiB}
             - {name: SPANDREL_ACCESS, value: always}
-            - {name: SPANDREL_HTTP_ADDR, value: "0.0.0.0:3200"}
-            - {name: SPANDREL_OTLP_GRPC_ADDR, value: "0.0.0.0:4317"}
-            - {name: SPANDREL_OTLP_HTTP_ADDR, value: "0.0.0.0:4318"}
-            - {name: SPANDREL_LINK_ADDR, value: "0.0.0.0:7200"}
+            - {name: SPANDREL_HTTP_ADDR, value: "[::]:3200"}
+            - {name: SPANDREL_OTLP_GRPC_ADDR, value: "[::]:4317"}
+            - {name: SPANDREL_OTLP_HTTP_ADDR, value: "[::]:4318"}
+            - {name: SPANDREL_LINK_ADDR, value: "[::]:7200"}
             - {name: SPANDREL_ADVERTISE_ADDR, value: "$(POD_NAME).spandrel-nodes:7200"}
             - {name: SPANDREL_PEERS, value: "spandrel-0.spandrel-nodes:7200 spandrel-1.spandrel-nodes:7200 spandrel-2.spandrel-nodes:7200"}
             - {name: SPANDREL_PEERS_HTTP, value: "http://spandrel-0.spandrel-nodes:3200 http://spandrel-1.spandrel-nodes:3200 http://spandrel-2.spandrel-nodes:3200"}
-            - {name: SPANDREL_FOUND, value: "true"}
+            - name: SPANDREL_FOUND
+              valueFrom:
+                configMapKeyRef: {name: spandrel-found, key: found, optional: true}
             - name: SPANDREL_JOIN_TOKEN
               valueFrom:
                 secretKeyRef: {name: spandrel-join, key: token, optional: true}
@@ -124,6 +132,7 @@ spec:
           # No liveness probe: a node that waits for a majority, or replays its journal, must not be killed for it.
           resources:
             requests: {cpu: "2", memory: 2Gi}
+            # The node takes half of it; the rest is page cache.
             limits: {memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false
