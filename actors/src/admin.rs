@@ -59,9 +59,28 @@ impl AdminPort {
 
 /// The longest retention in seconds: the replicated settings name the holders of each shard's data by hour, and must keep
 /// room for changes of the cluster.
-pub(crate) fn longest_retention(shards: u16) -> u64 {
+#[must_use]
+pub fn longest_retention(shards: u16) -> u64 {
     let hours = MAX_HOLDERS as u64 / 2 / u64::from(shards.max(1));
     (hours * SECONDS_PER_HOUR).min(MAX_RETENTION_SECONDS)
+}
+
+/// Checks a retention in seconds for a cluster with this many shards.
+///
+/// # Errors
+/// It is too short or too long; the message names the bound.
+pub fn check_retention(seconds: u64, shards: u16) -> Result<(), PortError> {
+    if seconds < MIN_RETENTION_SECONDS {
+        let message = "the retention must be at least 1h: blocks are deleted by the hour";
+        return Err(PortError::invalid("retention", message));
+    }
+    let most = longest_retention(shards);
+    if seconds > most {
+        let days = most / SECONDS_PER_DAY;
+        let message = format!("the retention can be at most {days}d with {shards} shards");
+        return Err(PortError::invalid("retention", message));
+    }
+    Ok(())
 }
 
 fn period_text(seconds: u64) -> String {
@@ -200,16 +219,7 @@ impl Admin for AdminPort {
             );
             return Err(PortError::new(ErrorClass::Invalid, "loss", message));
         }
-        if seconds < MIN_RETENTION_SECONDS {
-            let message = "the retention must be at least 1h: blocks are deleted by the hour";
-            return Err(PortError::invalid("retention", message));
-        }
-        let most = longest_retention(state.shards);
-        if seconds > most {
-            let (days, shards) = (most / SECONDS_PER_DAY, state.shards);
-            let message = format!("the retention can be at most {days}d with {shards} shards");
-            return Err(PortError::invalid("retention", message));
-        }
+        check_retention(seconds, state.shards)?;
         let action = Action::SetRetention {
             expected_seconds: before,
             seconds,

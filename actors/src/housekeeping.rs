@@ -24,6 +24,12 @@ use crate::tenants::{Shares, StorageLimits, TokenExpiries};
 const TRIM_EVERY_ROUNDS: u64 = 5;
 const DAY_SECONDS: u64 = 86_400;
 
+/// The usual reserve of a disk of this size, in bytes.
+#[must_use]
+pub fn default_reserve_bytes(disk_bytes: u64) -> u64 {
+    (disk_bytes / 100 * DISK_RESERVE_PERCENT).max(DISK_RESERVE_BYTES)
+}
+
 pub(crate) struct Housekeeper;
 
 pub(crate) struct HousekeeperArguments {
@@ -149,10 +155,9 @@ impl HousekeeperState {
         let Ok(space) = shared.env.disk.space(&options.data_dir) else {
             return;
         };
-        let share = space.total / 100 * DISK_RESERVE_PERCENT;
         let reserve = options
             .disk_reserve_bytes
-            .unwrap_or(share.max(DISK_RESERVE_BYTES));
+            .unwrap_or(default_reserve_bytes(space.total));
         let (free, dir) = (space.free, options.data_dir.display());
         let room = DiskRoom::of(free, space.total, reserve, self.room);
         let before = std::mem::replace(&mut self.room, room);

@@ -45,7 +45,9 @@ mod tenants;
 #[path = "../tests/support/mod.rs"]
 mod test_support;
 
+pub use admin::{check_retention, longest_retention};
 pub use credit_account::CreditAccount;
+pub use housekeeping::default_reserve_bytes;
 pub use metric_texts::describe_metrics;
 pub use node::{Node, NodeOptions, StartError};
 pub use recovery::Recovery;

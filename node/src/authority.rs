@@ -12,6 +12,7 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose,
 };
 
+use crate::key_file::{self, EncryptedKey};
 use crate::text_file;
 
 /// File of the authority's certificate; also written next to each certificate that it issues.
@@ -53,6 +54,9 @@ pub enum AuthorityError {
         /// The file.
         path: PathBuf,
     },
+    /// The authority's key needs a passphrase.
+    #[error(transparent)]
+    Encrypted(#[from] EncryptedKey),
     /// A key or a name is invalid.
     #[error("{what}: {reason}")]
     Certificate {
@@ -105,7 +109,9 @@ impl Authority {
     /// # Errors
     /// [`AuthorityError`] naming the file.
     pub fn open(dir: &Path) -> Result<Self, AuthorityError> {
-        let key = read(&dir.join(AUTHORITY_KEY_FILE))?;
+        let path = dir.join(AUTHORITY_KEY_FILE);
+        let key = read(&path)?;
+        key_file::check(&path, key.as_bytes())?;
         let key = KeyPair::from_pem(&key).map_err(unusable("the authority's key"))?;
         Ok(Self {
             issuer: Issuer::new(authority_params(), key),

@@ -9,7 +9,7 @@ use spandrel_api::ServerTls;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::NodeStartOptions;
-use crate::link_streams::read;
+use crate::link_streams::{read, read_key};
 
 /// Time between two looks at the files. Tools that renew certificates do it weeks ahead.
 const RELOAD: Duration = Duration::from_secs(10);
@@ -84,5 +84,5 @@ impl CertificateFiles {
 }
 
 fn contents(certificate: &Path, key: &Path) -> anyhow::Result<[Vec<u8>; 2]> {
-    Ok([read(certificate.to_owned())?, read(key.to_owned())?])
+    Ok([read(certificate.to_owned())?, read_key(key.to_owned())?])
 }

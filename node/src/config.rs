@@ -10,8 +10,9 @@ use spandrel_link::{NEWEST_VERSION, OLDEST_VERSION};
 use spandrel_model::tenancy::AccessMode;
 
 use crate::host_port::{HostPort, deserialize_listener, parse_listener};
-use crate::memory::{MIN_MEMORY_BYTES, credit_bytes};
+use crate::memory::{DEFAULT_MEMORY_BYTES, MIN_MEMORY_BYTES, credit_bytes};
 use crate::output::{exact_size, period};
+use crate::small_disk::MIN_JOURNAL_BYTES;
 use crate::text_file::read_yaml;
 use crate::units::{bytes, period_ms};
 use crate::user_path::{self, user_path};
@@ -64,7 +65,8 @@ pub struct NodeSettings {
     #[arg(long, env = "SPANDREL_DATA_DIR", value_name = "DIRECTORY", value_parser = user_path())]
     #[serde(deserialize_with = "user_path::deserialize")]
     pub data_dir: Option<PathBuf>,
-    /// Bound of the process's anonymous memory, such as 480MiB or 2GiB [default: 480MiB]
+    /// Bound of the process's anonymous memory, such as 480MiB or 2GiB [default: half of the container's limit, at
+    /// least 480MiB]
     #[arg(long, env = "SPANDREL_MEMORY", value_name = "SIZE")]
     pub memory: Option<String>,
     /// Copies of each span, at most one a node; seeds a new cluster only [default: 3]
@@ -133,11 +135,11 @@ pub struct NodeSettings {
     /// How long dropped traces can be recovered [default: 1h]
     #[arg(long, env = "SPANDREL_JOURNAL_RECOVERY_WINDOW", value_name = "PERIOD")]
     pub journal_recovery_window: Option<String>,
-    /// Most bytes of the journal; its recovery window shrinks before that [default: 10GiB]
+    /// Most bytes of the journal; its recovery window shrinks before that [default: 10GiB, less on a small disk]
     #[arg(long, env = "SPANDREL_JOURNAL_MAX_BYTES", value_name = "SIZE")]
     pub journal_max_bytes: Option<String>,
     /// With less of the disk free than this, exports are refused until there is more [default: 5 % of the disk, at
-    /// least 2GiB]
+    /// least 2GiB; less on a small disk]
     #[arg(long, env = "SPANDREL_DISK_RESERVE", value_name = "SIZE")]
     pub disk_reserve: Option<String>,
     /// Speak to other nodes as this version of the links did, to try an upgrade
@@ -345,7 +347,10 @@ impl NodeSettings {
             data_dir: self
                 .data_dir
                 .unwrap_or_else(|| PathBuf::from("./spandrel-data")),
-            memory_bytes: bytes("memory", self.memory.as_deref().unwrap_or("480MiB"))?,
+            memory_bytes: match &self.memory {
+                Some(text) => bytes("memory", text)?,
+                None => DEFAULT_MEMORY_BYTES,
+            },
             replication: self.replication.unwrap_or(3),
             shards: self.shards.unwrap_or(64),
             policy: self.policy,
@@ -467,13 +472,6 @@ impl NodeStartOptions {
         if !(1..=7).contains(&self.replication) {
             return refuse("replication", "1 to 7", self.replication.to_string());
         }
-        if self.retention_seconds < 60 {
-            return refuse(
-                "retention",
-                "at least a minute",
-                period(self.retention_seconds.saturating_mul(1_000)),
-            );
-        }
         if !(OLDEST_VERSION..=NEWEST_VERSION).contains(&self.link_version) {
             return refuse(
                 "link_version",
@@ -481,7 +479,7 @@ impl NodeStartOptions {
                 self.link_version.to_string(),
             );
         }
-        if self.journal_max_bytes < 64 << 20 {
+        if self.journal_max_bytes < MIN_JOURNAL_BYTES {
             return refuse(
                 "journal_max_bytes",
                 "at least 64MiB",

@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use spandrel_link::{LinkPem, LinkTls, LinkTlsError, TcpStreams};
-use tokio::net::TcpListener;
 
 use crate::authority::{AUTHORITY_FILE, CERTIFICATE_FILE, KEY_FILE};
 use crate::config::NodeStartOptions;
+use crate::key_file::{self, EncryptedKey};
+use crate::listener;
 
 /// Largest TLS file in bytes. A chain of certificates has some KiB.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -25,6 +26,9 @@ pub enum LinkFilesError {
         /// Why.
         source: io::Error,
     },
+    /// The key needs a passphrase.
+    #[error(transparent)]
+    Encrypted(#[from] EncryptedKey),
     /// The content of the files is invalid.
     #[error("in {}", dir.display())]
     Content {
@@ -43,7 +47,7 @@ pub fn load_tls(dir: &Path) -> Result<LinkTls, LinkFilesError> {
     let pem = LinkPem {
         authority: read(dir.join(AUTHORITY_FILE))?,
         certificate: read(dir.join(CERTIFICATE_FILE))?,
-        key: read(dir.join(KEY_FILE))?,
+        key: read_key(dir.join(KEY_FILE))?,
     };
     LinkTls::new(&pem).map_err(|source| LinkFilesError::Content {
         dir: dir.to_owned(),
@@ -76,10 +80,16 @@ pub async fn listen(options: &NodeStartOptions) -> anyhow::Result<TcpStreams> {
             "no other node can reach this one: it advertises no address of this machine"
         );
     }
-    let listener = TcpListener::bind(addr).await.with_context(|| {
+    let listener = listener::bind(addr).await.with_context(|| {
         format!("cannot listen on {addr}: choose another address with --link-addr")
     })?;
     Ok(TcpStreams::new(listener, tls))
+}
+
+pub(crate) fn read_key(path: PathBuf) -> Result<Vec<u8>, LinkFilesError> {
+    let pem = read(path.clone())?;
+    key_file::check(&path, &pem)?;
+    Ok(pem)
 }
 
 pub(crate) fn read(path: PathBuf) -> Result<Vec<u8>, LinkFilesError> {

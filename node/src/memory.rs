@@ -18,6 +18,8 @@ const FIXED_BYTES: u64 = 2 * STORE_CACHE_BYTES
     + FRAME_CACHE_BYTES
     + (SUMMARY_CACHE_BYTES + COLUMN_CACHE_BYTES) as u64
     + UNBUDGETED_BYTES;
+/// Memory limit of a node in bytes, unless a setting or a large container gives another.
+pub const DEFAULT_MEMORY_BYTES: u64 = 480 * MIB;
 /// Least memory limit of a node in bytes.
 pub const MIN_MEMORY_BYTES: u64 = FIXED_BYTES + 64 * MIB;
 /// Bytes for the filters that find attribute values in journal frames, at the least memory limit: 180,000 varied spans.

@@ -8,6 +8,7 @@ mod access;
 mod allocator;
 mod architecture;
 mod browser;
+mod deploy;
 mod monitoring;
 mod policies;
 mod spellings;

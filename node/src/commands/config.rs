@@ -1,19 +1,25 @@
 //! `spandrel config`.
 
+use spandrel_actors::{check_retention, longest_retention};
+
 use crate::cli::{ConfigCommand, NodeArgs};
 use crate::config::{ConfigError, NodeSettings, NodeStartOptions};
+use crate::output::period;
+use crate::{container, small_disk};
 
 /// Prints the effective settings in the format of `--config`, or reports an invalid one.
 ///
 /// # Errors
-/// As [`options`].
+/// As [`options`], and for a retention that a new cluster would refuse.
 pub fn run(command: ConfigCommand) -> anyhow::Result<()> {
     let ConfigCommand::Check(args) = command;
-    let options = options(*args)?;
+    let mut options = options(*args)?;
+    fit_retention(&mut options)?;
     Ok(crate::output::print(&render(&options)?)?)
 }
 
-/// Merges the settings of a node: flags and environment first, then the file, then the defaults.
+/// Merges the settings of a node: flags and environment first, then the file, then the defaults, which depend
+/// on the container and the disk.
 ///
 /// # Errors
 /// The file cannot be read, or a value is invalid.
@@ -22,7 +28,28 @@ pub fn options(args: NodeArgs) -> Result<NodeStartOptions, ConfigError> {
         Some(path) => NodeSettings::read(path)?,
         None => NodeSettings::default(),
     };
-    args.settings.or(file).resolve()
+    let given = args.settings.or(file);
+    let memory_limit = container::memory_limit_bytes();
+    let mut options = container::with_memory(given.clone(), memory_limit).resolve()?;
+    container::warn_of_excess(options.memory_bytes, memory_limit);
+    small_disk::lower_defaults(&mut options, &given);
+    Ok(options)
+}
+
+/// Checks the retention of a new cluster as `retention set` would. A default that is too long for the number of shards is
+/// lowered. A used directory ignores the setting, so its node starts whatever the value is.
+pub(super) fn fit_retention(options: &mut NodeStartOptions) -> anyhow::Result<()> {
+    let longest = longest_retention(options.shards);
+    if options.retention_seconds > longest && !options.given_seeds.contains(&"retention") {
+        options.retention_seconds = longest;
+        tracing::info!(
+            retention = period(longest * 1_000),
+            shards = options.shards,
+            "the default of --retention is lowered to the longest that this many shards allow"
+        );
+    }
+    let checked = check_retention(options.retention_seconds, options.shards);
+    checked.map_err(|error| anyhow::anyhow!("--retention: {}", error.message))
 }
 
 fn render(options: &NodeStartOptions) -> anyhow::Result<String> {
@@ -86,6 +113,28 @@ mod tests {
             first.given_seeds.clone_from(&again.given_seeds);
             assert_eq!(again, first);
         }
+    }
+
+    /// `config check` accepted retentions that the cluster then refused.
+    #[test]
+    fn retentions_are_checked_as_the_cluster_checks_them() {
+        let fitted = |arguments: &[&str]| {
+            let mut options = options(parse(arguments)).unwrap();
+            let fitted = fit_retention(&mut options).map_err(|error| error.to_string());
+            fitted.map(|()| period(options.retention_seconds * 1_000))
+        };
+        for (arguments, told) in [
+            (&["--retention=30s"][..], "at least 1h"),
+            (&["--retention=59m"], "at least 1h"),
+            (&["--retention=342d"], "at most 341d with 64 shards"),
+            (&["--retention=7d", "--shards=4096"], "at most 5d"),
+        ] {
+            let error = fitted(arguments).unwrap_err();
+            assert!(error.contains(told), "{error}");
+        }
+        assert_eq!(fitted(&["--retention=1h"]).unwrap(), "1h");
+        assert_eq!(fitted(&["--retention=341d"]).unwrap(), "341d");
+        assert_eq!(fitted(&["--shards=4096"]).unwrap(), "128h");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spandrel_actors::membership::NodeStart;
+use spandrel_actors::membership::{NodeStart, settings_dir};
 use spandrel_api::dto::StatusResponse;
 use spandrel_api::time::format_second;
 use spandrel_runtime::Clock;
@@ -21,7 +21,11 @@ use crate::waterfall::escape;
 pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
     let (watch, args) = match command {
         NodeCommand::Start(args) => {
-            return node_start::run(config::options(*args)?, NodeStart::Found, clock).await;
+            let mut options = config::options(*args)?;
+            if !settings_dir(&options.data_dir).exists() {
+                config::fit_retention(&mut options)?;
+            }
+            return node_start::run(options, NodeStart::Found, clock).await;
         }
         NodeCommand::Join(args) => return node_join::run(*args, clock).await,
         NodeCommand::Leave { client } => return nodes::leave(&client).await,
@@ -44,6 +48,10 @@ pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<
             crate::output::print(&format!("{shown}\n{}", render(&status)))?;
         }
         if !watch {
+            anyhow::ensure!(
+                cluster.lost_majority.is_none(),
+                "no majority of the voters confirms this status; if that lasts longer than an election, start the nodes that do not answer"
+            );
             return Ok(());
         }
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -221,7 +221,7 @@ async fn run_metrics_upkeep(drain: impl Fn()) {
 }
 
 async fn listen(addr: SocketAddr, flag: &str) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(addr).await.map_err(|error| {
+    crate::listener::bind(addr).await.map_err(|error| {
         let taken = if error.kind() == std::io::ErrorKind::AddrInUse {
             " (perhaps by a node that runs already: `spandrel node status` tells)"
         } else {

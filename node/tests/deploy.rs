@@ -1,0 +1,92 @@
+//! The files for containers, and what the program says of the files that it is deployed with.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+
+fn read(path: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
+}
+
+const IMAGE: &str = concat!("spandrel:", env!("CARGO_PKG_VERSION"));
+
+/// A pod is ready only once a majority runs, so pods that start in order wait for ever after all were gone.
+#[test]
+fn pods_start_together_and_listen_on_both_address_families() {
+    let text = read("docs/deploy/kubernetes.yaml");
+    let documents = text.split("\n---\n");
+    let mut documents = documents.map(|text| serde_saphyr::from_str::<Value>(text).unwrap());
+    let set = documents.find(|document| document["kind"] == "StatefulSet");
+    let set = &set.unwrap()["spec"];
+    assert_eq!(set["podManagementPolicy"], "Parallel");
+    let container = &set["template"]["spec"]["containers"][0];
+    assert_eq!(container["image"], IMAGE);
+    let variable = |name: &str| {
+        let mut variables = container["env"].as_array().unwrap().iter();
+        variables.find(|variable| variable["name"] == name).unwrap()
+    };
+    for listener in ["HTTP", "OTLP_GRPC", "OTLP_HTTP", "LINK"] {
+        let address = &variable(&format!("SPANDREL_{listener}_ADDR"))["value"];
+        assert!(address.as_str().unwrap().starts_with("[::]:"), "{address}");
+    }
+    // Otherwise applying the file again lets a pod that has lost its volume found a second cluster.
+    assert!(variable("SPANDREL_FOUND")["value"].is_null());
+}
+
+/// Node 0 had no join token, so it could not come back after its volume was lost.
+#[test]
+fn every_node_of_the_compose_file_can_join() {
+    let compose: Value = serde_saphyr::from_str(&read("docs/deploy/compose.yaml")).unwrap();
+    let services = compose["services"].as_object().unwrap();
+    assert_eq!(services.len(), 3);
+    for (name, service) in services {
+        assert_eq!(service["image"], IMAGE);
+        let token = &service["environment"]["SPANDREL_JOIN_TOKEN"];
+        assert!(token.is_string(), "{name}");
+    }
+}
+
+#[test]
+fn builds_and_data_stay_out_of_the_image() {
+    let ignored = read(".dockerignore");
+    for pattern in [".git", "**/target", "**/node_modules", "**/spandrel-data"] {
+        assert!(ignored.lines().any(|line| line == pattern), "{pattern}");
+    }
+}
+
+/// The message for an encrypted key was "no items found", or spoke of base64.
+#[test]
+fn an_encrypted_key_is_named_as_such() {
+    const KEYS: [&str; 2] = [
+        "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----\n",
+        "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA\n-----END EC PRIVATE KEY-----\n",
+    ];
+    let dir = tempfile::tempdir().unwrap();
+    let run = |line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_spandrel"));
+        for listener in ["HTTP", "OTLP_GRPC", "OTLP_HTTP", "LINK"] {
+            command.env(format!("SPANDREL_{listener}_ADDR"), "127.0.0.1:0");
+        }
+        let output = command.args(line.split(' ')).current_dir(&dir).output();
+        output.unwrap()
+    };
+    let issue = "cluster ca issue --dir authority --host localhost --out";
+    assert!(run("cluster ca init --dir authority").status.success());
+    assert!(run(&format!("{issue} tls")).status.success());
+    for key in KEYS {
+        for (file, line) in [
+            (
+                "tls/node.key",
+                "node start --tls-cert tls/node.pem --tls-key tls/node.key",
+            ),
+            ("tls/node.key", "node start --link-tls-dir tls"),
+            ("authority/ca.key", &format!("{issue} other")),
+        ] {
+            std::fs::write(dir.path().join(file), key).unwrap();
+            let said = String::from_utf8(run(line).stderr).unwrap();
+            let told = format!("{file} is encrypted");
+            assert!(said.contains(&told), "{line}: {said}");
+        }
+    }
+}
