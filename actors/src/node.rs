@@ -167,6 +167,12 @@ impl Node {
         let state = member.settings.state();
         let compiled = compile(&state, &[]);
         let compiled = compiled.map_err(|error| start_error("compile the settings")(&error))?;
+        for policy in compiled.current().set().dropping_more_by_value() {
+            tracing::warn!(
+                policy,
+                "this policy can drop more traces than in Spandrel 0.1: attributes are compared by value, whatever their type"
+            );
+        }
         let settings = Arc::new(compiled);
         let node = member.node();
         let opened = open_storage(options, env, node, boot, &state, Arc::clone(&settings));

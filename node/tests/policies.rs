@@ -60,3 +60,28 @@ fn a_policy_that_keeps_nothing_is_refused() {
     let errors = String::from_utf8_lossy(&applied.stderr);
     assert!(errors.contains("type: always_sample"), "{errors}");
 }
+
+/// Comparing by value lets a policy drop traces that it kept before, so its author is told.
+#[test]
+fn policies_that_decide_differently_by_value_are_named() {
+    let collector = "\
+tail_sampling:
+  policies:
+    - {name: failed, type: numeric_attribute, numeric_attribute: {key: code, min_value: 500, max_value: 599}}
+    - {name: slow, type: latency, latency: {threshold_ms: 500}}
+    - name: noise
+      type: drop
+      drop: {drop_sub_policy: [{name: probe, type: boolean_attribute, boolean_attribute: {key: probe, value: true}}]}
+";
+    let imported = run("import", collector);
+    let notes = String::from_utf8_lossy(&imported.stderr);
+    assert!(notes.contains("`failed` can keep more"), "{notes}");
+    assert!(notes.contains("`noise` can drop more"), "{notes}");
+    assert!(!notes.contains("`slow`"), "{notes}");
+
+    let checked = run("check", &String::from_utf8_lossy(&imported.stdout));
+    let notes = String::from_utf8_lossy(&checked.stderr);
+    assert!(checked.status.success(), "{notes}");
+    assert!(notes.contains("`noise` can drop more"), "{notes}");
+    assert_eq!(notes.lines().count(), 1, "{notes}");
+}

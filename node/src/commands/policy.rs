@@ -13,6 +13,9 @@ use crate::cli::PolicyCommand;
 use crate::output::print;
 use crate::text_file;
 
+/// Why a policy can decide differently than where attributes must have its own type.
+const BY_VALUE: &str = "attributes are compared by value, so the text \"503\" counts as the number 503, and \"true\" as true";
+
 /// Runs one of the policy commands.
 ///
 /// # Errors
@@ -49,32 +52,67 @@ pub async fn run(command: PolicyCommand) -> anyhow::Result<()> {
             };
             check_yaml_for(&yaml, counts).with_context(shown)?;
             let import = import.with_context(shown)?;
+            let differences = differences(&PolicySet::parse(&import.yaml, 0)?);
             if json {
-                return print_json(
-                    &json!({"yaml": import.yaml, "notTakenOver": import.not_taken_over}),
-                );
+                return print_json(&json!({
+                    "yaml": import.yaml, "notTakenOver": import.not_taken_over, "notes": differences,
+                }));
             }
             print(&import.yaml)?;
             for sentence in &import.not_taken_over {
                 eprintln!("not taken over: {}", crate::waterfall::escape(sentence));
             }
+            print_notes(&differences);
             Ok(())
         }
         PolicyCommand::Check { file, json } => {
             let yaml = read(&file)?;
-            let policies =
-                check(&yaml).with_context(|| format!("policy file `{}`", file.display()))?;
+            let set = check(&yaml).with_context(|| format!("policy file `{}`", file.display()))?;
+            let (policies, notes) = (set.describe(), further_drops(&set));
             if json {
-                return print_json(&json!({"valid": true, "policies": policies}));
+                return print_json(&json!({"valid": true, "policies": policies, "notes": notes}));
             }
-            Ok(print(&render(&policies))?)
+            print(&render(&policies))?;
+            print_notes(&notes);
+            Ok(())
         }
     }
 }
 
-/// One line per policy.
-fn check(yaml: &str) -> anyhow::Result<Vec<String>> {
-    Ok(PolicySet::parse_new(yaml, 0)?.describe())
+fn check(yaml: &str) -> anyhow::Result<PolicySet> {
+    Ok(PolicySet::parse_new(yaml, 0)?)
+}
+
+/// A sentence for each imported policy that can decide differently here because attributes are compared by value.
+fn differences(set: &PolicySet) -> Vec<String> {
+    let dropping = set.dropping_more_by_value();
+    let sentence = |name| {
+        let verb = if dropping.contains(&name) {
+            "drop"
+        } else {
+            "keep"
+        };
+        format!("`{name}` can {verb} more traces than in the Collector: {BY_VALUE}")
+    };
+    set.matching_other_types()
+        .into_iter()
+        .map(sentence)
+        .collect()
+}
+
+/// A sentence for each policy that can drop traces which it kept in version 0.1.
+fn further_drops(set: &PolicySet) -> Vec<String> {
+    let sentence = |name| format!("`{name}` can drop more traces than in Spandrel 0.1: {BY_VALUE}");
+    set.dropping_more_by_value()
+        .into_iter()
+        .map(sentence)
+        .collect()
+}
+
+fn print_notes(notes: &[String]) {
+    for note in notes {
+        eprintln!("note: {}", crate::waterfall::escape(note));
+    }
 }
 
 fn render(policies: &[String]) -> String {
@@ -103,7 +141,7 @@ mod tests {
     #[test]
     fn the_default_policy_is_valid_and_described() {
         let policies = check(spandrel_model::policy::DEFAULT_POLICY).unwrap();
-        let shown = render(&policies);
+        let shown = render(&policies.describe());
         assert!(shown.starts_with("valid\n  "), "{shown}");
         assert!(shown.contains("error"), "{shown}");
     }

@@ -213,12 +213,9 @@ impl NumberCondition {
     fn admits_single(&self, value: RawValue<'_>) -> bool {
         let order = match value {
             RawValue::Int(int) => Some(self.number.order_of_int(int)),
-            RawValue::Double(double) => double.partial_cmp(&self.number.0),
-            RawValue::Text(text) => {
-                let number = text.trim().parse::<f64>().ok();
-                number.and_then(|number| number.partial_cmp(&self.number.0))
-            }
-            RawValue::Bool(_) | RawValue::List(_) | RawValue::Other(_) => None,
+            other => other
+                .number()
+                .and_then(|number| number.partial_cmp(&self.number.0)),
         };
         order.is_some_and(|order| self.comparison.admits(order))
     }

@@ -52,6 +52,19 @@ impl<'a> RawValue<'a> {
         }
     }
 
+    /// The number that searches and policies compare: a number, or text that is one. Integers above 2^53 are rounded,
+    /// so callers compare integers themselves.
+    #[must_use]
+    pub fn number(&self) -> Option<f64> {
+        match self {
+            #[allow(clippy::cast_precision_loss)] // see above
+            Self::Int(value) => Some(*value as f64),
+            Self::Double(value) => Some(*value),
+            Self::Text(text) => text.trim().parse().ok(),
+            Self::Bool(_) | Self::List(_) | Self::Other(_) => None,
+        }
+    }
+
     /// Parses an `AnyValue` message.
     #[must_use]
     pub fn read(message: &'a [u8]) -> Self {

@@ -10,6 +10,7 @@ use super::set::PolicySet;
 use crate::batch::{Run, SpanBatch, SpanHeader};
 use crate::interest::Interests;
 use crate::limits::UNKNOWN_SERVICE;
+use crate::otlp::RawValue;
 
 /// The W3C sampled flag in OTLP's `flags`.
 const SAMPLED_FLAG: u32 = 1;
@@ -136,7 +137,8 @@ impl BoundPolicy {
         for attribute in batch.attributes(run) {
             let leaves = self.by_key.get(usize::from(attribute.key));
             for (index, bit) in leaves.into_iter().flatten() {
-                let holds = |test: &ValueTest| test.holds(batch, attribute.value);
+                let holds =
+                    |test: &ValueTest| test.holds(RawValue::of(attribute.value, &batch.buffer));
                 // For an array, or several attributes with one key, one matching value is enough.
                 if bits & bit == 0 && self.value_test(*index).is_some_and(holds) {
                     bits |= bit;
@@ -156,7 +158,7 @@ impl BoundPolicy {
         // An absent attribute satisfies no condition on its value, not even a pattern that matches everything.
         if !service.is_empty() {
             for (index, bit) in &self.service_texts {
-                let holds = |test: &ValueTest| test.holds_for_text(service);
+                let holds = |test: &ValueTest| test.holds(RawValue::Text(service));
                 if self.value_test(*index).is_some_and(holds) {
                     bits |= bit;
                 }

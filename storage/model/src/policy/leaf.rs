@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use regex::Regex;
 
-use crate::batch::{AttributeValue, SpanBatch, StatusCode};
+use crate::batch::StatusCode;
+use crate::otlp::RawValue;
 
 /// Bit `i` is set when some span of the trace satisfied leaf condition `i` of the policy set.
 pub type LeafBits = u128;
@@ -38,45 +39,37 @@ pub(super) enum LeafTest {
     Attribute { key: String, test: ValueTest },
 }
 
-/// The test for an attribute's value. A value of another type fails it.
+/// The test for an attribute's value. It compares as a search does, by value and whatever the type: proxies send as
+/// text the status code that SDKs send as a number.
 #[derive(Debug)]
 pub(super) enum ValueTest {
-    /// Text that equals one of these values.
+    /// A value whose text equals one of these.
     Equal(BTreeSet<String>),
-    /// Text in which one of these patterns matches anywhere (unanchored, like the Collector's `MatchString`).
+    /// A value in whose text one of these patterns matches anywhere (unanchored, like the Collector's `MatchString`).
     Match(Vec<Regex>),
-    /// A number within both bounds.
+    /// A number, or text that is one, within both bounds. The least and the greatest integer stand for no bound.
     Range { min: i64, max: i64 },
-    /// This boolean.
+    /// This boolean, or its text.
     Bool(bool),
 }
 
 impl ValueTest {
-    /// True when the text passes the test.
-    pub(super) fn holds_for_text(&self, text: &str) -> bool {
-        match self {
-            Self::Equal(values) => values.contains(text),
-            Self::Match(patterns) => patterns.iter().any(|pattern| pattern.is_match(text)),
-            Self::Range { .. } | Self::Bool(_) => false,
-        }
-    }
-
     /// True when the value of an attribute passes the test.
-    pub(super) fn holds(&self, batch: &SpanBatch, value: AttributeValue) -> bool {
+    pub(super) fn holds(&self, value: RawValue<'_>) -> bool {
         match (self, value) {
-            (Self::Equal(_) | Self::Match(_), AttributeValue::Text(text)) => {
-                self.holds_for_text(batch.text(text))
-            }
-            (Self::Range { min, max }, AttributeValue::Int(number)) => {
-                (*min..=*max).contains(&number)
-            }
+            (Self::Equal(values), _) => value.text().is_some_and(|text| values.contains(&*text)),
+            (Self::Match(patterns), _) => value
+                .text()
+                .is_some_and(|text| patterns.iter().any(|pattern| pattern.is_match(&text))),
+            (Self::Range { min, max }, RawValue::Int(number)) => (*min..=*max).contains(&number),
             // Beyond 2^53 the bounds are rounded to the nearest double, like the values that they are compared with.
             #[allow(clippy::cast_precision_loss)]
-            (Self::Range { min, max }, AttributeValue::Double(number)) => {
-                number >= *min as f64 && number <= *max as f64
-            }
-            (Self::Bool(wanted), AttributeValue::Bool(value)) => *wanted == value,
-            _ => false,
+            (Self::Range { min, max }, _) => value.number().is_some_and(|number| {
+                !number.is_nan()
+                    && (*min == i64::MIN || number >= *min as f64)
+                    && (*max == i64::MAX || number <= *max as f64)
+            }),
+            (Self::Bool(wanted), _) => value.text() == RawValue::Bool(*wanted).text(),
         }
     }
 }

@@ -24,6 +24,7 @@ mod import_policy;
 mod import_values;
 mod leaf;
 mod limiters;
+mod other_types;
 mod priority;
 mod probability;
 mod re2;

@@ -14,6 +14,7 @@ use super::fields::{Fields, Item};
 use super::import_find::explain;
 use super::leaf::{Leaf, LeafTest, SERVICE_KEY};
 use super::limiters::{LimiterSpec, Limiters};
+use super::other_types::Effect;
 use super::priority::Priorities;
 use super::tree::{self, Place};
 use crate::ids::UnixNanos;
@@ -166,6 +167,29 @@ impl PolicySet {
             Role::Keep | Role::KeepWithinLimit => format!("{}: keep {}", policy.name, policy.text),
         };
         self.policies.iter().map(line).collect()
+    }
+
+    /// The names of the policies with a condition that a value of another type can meet, such as the text `"503"` for a
+    /// range of numbers. In the Collector and in Spandrel 0.1, no such value does.
+    #[must_use]
+    pub fn matching_other_types(&self) -> Vec<&str> {
+        self.names_where(|_, effect| effect.is_any())
+    }
+
+    /// Those of [`Self::matching_other_types`] by which such a value can cause a trace to be dropped.
+    #[must_use]
+    pub fn dropping_more_by_value(&self) -> Vec<&str> {
+        self.names_where(|role, effect| match role {
+            Role::Drop => effect.holds_more,
+            Role::Keep | Role::KeepWithinLimit => effect.holds_less,
+        })
+    }
+
+    fn names_where(&self, is_named: impl Fn(Role, Effect) -> bool) -> Vec<&str> {
+        let effect = |policy: &Policy| Effect::on(&policy.expression, &self.leaves);
+        let policies = self.policies.iter();
+        let named = policies.filter(|policy| is_named(policy.role, effect(policy)));
+        named.map(|policy| policy.name.as_str()).collect()
     }
 
     /// A trace is decided when its root has ended and no span arrived for this long, in milliseconds.

@@ -76,7 +76,7 @@ fn string_attribute_equals() {
             (span(vec![("k", Attr::Text("one"))]), true),
             (span(vec![("k", Attr::Text("200"))]), true),
             (span(vec![("k", Attr::Text("oneone"))]), false),
-            (span(vec![("k", Attr::Int(200))]), false),
+            (span(vec![("k", Attr::Int(200))]), true),
             (span(vec![("other", Attr::Text("one"))]), false),
             (
                 TestSpan {
@@ -155,7 +155,7 @@ fn numeric_attribute() {
             (n(Attr::Double(9.5)), true),
             (n(Attr::Double(10.5)), false),
             (n(Attr::Double(f64::NAN)), false),
-            (n(Attr::Text("7")), false),
+            (n(Attr::Text("7")), true),
         ],
     );
     check(
@@ -187,6 +187,46 @@ fn boolean_attribute() {
             (TestSpan::default(), true),
         ],
     );
+}
+
+/// The policy that keeps server errors dropped the status `"503"`, which proxies send as text, although a search for
+/// `>=500` found it.
+#[test]
+fn values_are_compared_whatever_their_type() {
+    use Attr::{Bool, Double, Int, Text};
+    let cases = [
+        (
+            "numeric_attribute, min_value: 500",
+            vec![Int(503), Text("503"), Text(" 503.5 "), Double(1e300)],
+            vec![Text("200"), Text("none"), Text("NaN"), Text(""), Bool(true)],
+        ),
+        (
+            "string_attribute, values: ['503', 'true', '0.5']",
+            vec![Int(503), Double(503.0), Double(0.5), Bool(true)],
+            vec![Int(5030), Text("0503"), Double(503.5), Bool(false)],
+        ),
+        (
+            "string_attribute, values: ['^5..$', '^fal'], enabled_regex_matching: true",
+            vec![Int(503), Double(500.0), Bool(false)],
+            vec![Int(200), Int(-503), Bool(true)],
+        ),
+        (
+            "boolean_attribute, value: true",
+            vec![Bool(true), Text("true")],
+            vec![Text("false"), Text("yes"), Int(1)],
+        ),
+    ];
+    for (policy, matching, others) in cases {
+        for inverted in [false, true] {
+            let matching = matching.iter().map(|value| (value, !inverted));
+            let values = matching.chain(others.iter().map(|value| (value, inverted)));
+            let spans = values.map(|(value, is_kept)| (span(vec![("k", value.clone())]), is_kept));
+            check(
+                &format!("- {{name: a, key: k, invert_match: {inverted}, type: {policy}}}"),
+                &spans.collect::<Vec<_>>(),
+            );
+        }
+    }
 }
 
 #[test]
