@@ -17,6 +17,7 @@ use opentelemetry_proto::tonic::trace::v1::{Span, TracesData};
 use prost::Message;
 use spandrel_api::outline::{Content, Outline, Spans};
 use spandrel_api::time::format_duration;
+use spandrel_model::limits::MAX_SPAN_ATTRIBUTES;
 
 use label::Label;
 use lines::Line;
@@ -29,8 +30,8 @@ pub const MIN_WIDTH: usize = 40;
 pub const MAX_WIDTH: usize = 400;
 /// Most events and links to show per span.
 const MAX_EVENTS_OF_A_SPAN: usize = 8;
-/// Most attributes to show per span.
-const MAX_ATTRIBUTES_OF_A_SPAN: usize = 128;
+/// Most attributes to show per span: all that a node stores, and its note on what it has changed.
+const MAX_ATTRIBUTES_OF_A_SPAN: usize = MAX_SPAN_ATTRIBUTES + 1;
 /// Width of a duration in columns.
 const DURATION_WIDTH: usize = 8;
 

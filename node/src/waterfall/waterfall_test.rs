@@ -268,3 +268,19 @@ fn a_long_chain_and_many_spans_stay_bounded() {
         "{drawn}"
     );
 }
+
+/// Only the first 128 attributes of a span were shown, without a word about the others.
+#[test]
+fn all_attributes_of_a_long_conversation_are_shown() {
+    let turns = (0..1_000).map(|turn| text(&format!("turn.{turn}"), "a parcel"));
+    let chat = Span {
+        attributes: turns.collect(),
+        ..span(1, 0, "chat", 0, 10)
+    };
+    let drawing = Drawing {
+        attributes: true,
+        ..Drawing::default()
+    };
+    let drawn = draw(&heading(), &trace(vec![("assistant", chat)]), &drawing);
+    assert_eq!(drawn.matches("= a parcel").count(), 1_000);
+}

@@ -17,8 +17,10 @@ pub const MIN_TIME_NANOS: u64 = 946_684_800 * 1_000_000_000;
 /// A span time after 2200-01-01T00:00:00Z is invalid (nanoseconds since 1970). The value is less than a thousand
 /// times `MIN_TIME_NANOS`, so that the size of a number reveals its unit.
 pub const MAX_TIME_NANOS: u64 = 7_258_118_400 * 1_000_000_000;
-/// Most attributes of a span, the default of the SDKs; the first ones are kept.
-pub const MAX_SPAN_ATTRIBUTES: usize = 128;
+/// Most attributes of a span, an event, a link, a resource or a scope; the first ones are kept. Instrumentations of
+/// language models write two for each message of a conversation, and its result after them. Only the node that receives
+/// a span applies this limit: stored spans with any number are read.
+pub const MAX_SPAN_ATTRIBUTES: usize = 1_000;
 /// Most events of a span, the default of the SDKs; exceptions are kept before others, then the first ones.
 pub const MAX_SPAN_EVENTS: usize = 128;
 /// Most links of a span, the default of the SDKs.

@@ -123,6 +123,14 @@ fn long_bytes_and_arrays_are_cut() {
     assert_eq!(stored(&scanned).attributes[..4], expected.attributes);
 }
 
+/// A conversation with a language model lost its attributes after the 128th, and with them its answer.
+#[test]
+fn a_span_keeps_a_thousand_small_attributes() {
+    let turns = (0..1_000).map(|turn| text(&format!("llm.input_messages.{turn}"), "a parcel"));
+    let conversation = request(vec![with_attributes(turns.collect())]);
+    assert!(oracle::scan(&conversation).unwrap().changed.is_empty());
+}
+
 #[test]
 fn attributes_beyond_the_limit_are_dropped_and_counted() {
     let attributes = |count: usize| {

@@ -9,8 +9,8 @@ pub const MAX_PAGE_SPAN_BYTES: usize = 256 << 20;
 pub const MAX_ATTRIBUTE_COLUMNS: usize = 4_096;
 /// Longest attribute key in bytes that gets a column; a span with a longer one is stored as raw bytes.
 pub const MAX_COLUMN_KEY_BYTES: usize = 512;
-/// Most fields of one span that are stored as columns: 128 attributes, 64 events, 64 links and the scalar
-/// fields fit; a span with more is stored as raw bytes.
+/// Most fields of one span that are stored as columns: 1,000 attributes and the scalar fields fit. Each event and link
+/// is a field too; a span with more is stored as raw bytes. Readers refuse longer shapes, so this is part of the format.
 pub const MAX_SHAPE_FIELDS: usize = 1_024;
 /// Size at which a group of columns is compressed, in bytes before compression. Small columns share a group, because
 /// each group costs about 20 bytes for directory and frame.
