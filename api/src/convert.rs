@@ -151,6 +151,7 @@ impl From<proto::TraceHead> for dto::TraceHead {
             missing: head.missing.into_iter().map(Into::into).collect(),
             decision: head.decision.map(Into::into),
             span_count: head.span_count,
+            cut_by: Vec::new(),
         }
     }
 }

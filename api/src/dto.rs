@@ -162,6 +162,9 @@ pub struct TraceHead {
     /// Spans at the time of the decision, without duplicates; absent before it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub span_count: u32,
+    /// The limits that have cut the trace, such as `trace_spans`: spans of it were rejected. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cut_by: Vec<String>,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde demands the reference

@@ -20,6 +20,7 @@ mod connection;
 mod convert;
 mod cross_site;
 mod cursor;
+mod cuts;
 mod drain_body;
 pub mod dto;
 mod error;

@@ -7,6 +7,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::otlp::with_valid_text;
 use spandrel_model::ports::TraceReader;
 
+use crate::cuts::Cuts;
 use crate::error::ApiError;
 use crate::otlp::json::{Mapping, RenderedTraces};
 
@@ -18,9 +19,14 @@ const EMPTY_FIELD: [u8; 2] = [FIELD, 0];
 /// The format of the body.
 pub(crate) struct Rendering {
     start: Bytes,
-    end: Bytes,
+    end: End,
     form: Form,
+    cuts: Cuts,
 }
+
+/// Writes the end of a body, given the names of the limits that have cut the trace. They are known only when all of its
+/// spans have been read.
+type End = Box<dyn FnOnce(&[String]) -> Vec<u8> + Send>;
 
 enum Form {
     /// `TracesData` as it is.
@@ -33,25 +39,39 @@ enum Form {
 
 impl Rendering {
     pub(crate) fn raw() -> Self {
-        Self::new(Form::Raw, Bytes::new(), Bytes::new())
+        Self::new(Form::Raw, Bytes::new(), Box::new(|_| Vec::new()))
     }
 
-    /// Each piece as a message in field 1, then `end`. The field is present even without any piece.
-    pub(crate) fn field(end: impl Into<Bytes>) -> Self {
-        Self::new(Form::Field, Bytes::from_static(&EMPTY_FIELD), end.into())
+    /// Each piece as a message in field 1, then the end. The field is present even without any piece.
+    pub(crate) fn field(end: impl FnOnce(&[String]) -> Vec<u8> + Send + 'static) -> Self {
+        Self::new(Form::Field, Bytes::from_static(&EMPTY_FIELD), Box::new(end))
     }
 
-    /// The JSON of all `ResourceSpans` between `start` and `end`.
-    pub(crate) fn json(mapping: Mapping, start: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
+    /// The JSON of all `ResourceSpans` between `start` and the end.
+    pub(crate) fn json(
+        mapping: Mapping,
+        start: impl Into<Bytes>,
+        end: impl FnOnce(&[String]) -> Vec<u8> + Send + 'static,
+    ) -> Self {
         let form = Form::Json(RenderedTraces::new(mapping));
-        Self::new(form, start.into(), end.into())
+        Self::new(form, start.into(), Box::new(end))
     }
 
-    fn new(form: Form, start: Bytes, end: Bytes) -> Self {
-        Self { start, end, form }
+    fn new(form: Form, start: Bytes, end: End) -> Self {
+        Self {
+            start,
+            end,
+            form,
+            cuts: Cuts::default(),
+        }
+    }
+
+    fn finish(self) -> Bytes {
+        (self.end)(&self.cuts.names()).into()
     }
 
     fn write(&mut self, piece: Bytes) -> Bytes {
+        self.cuts.add(&piece);
         match &mut self.form {
             // The JSON writer repairs text itself.
             Form::Raw => with_valid_text(piece),
@@ -111,7 +131,7 @@ impl Pieces {
                         let bytes = pieces.rendering.write(piece);
                         (Ok(bytes), Step::Read(pieces))
                     }
-                    Ok(None) => (Ok(std::mem::take(&mut pieces.rendering.end)), Step::Done),
+                    Ok(None) => (Ok(pieces.rendering.finish()), Step::Done),
                     Err(error) => {
                         tracing::warn!(code = error.code, message = %error.message, "reading a trace failed, aborting the response");
                         (Err(error), Step::Done)

@@ -4,6 +4,7 @@ use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{TenantId, UnixNanos};
@@ -11,6 +12,7 @@ use spandrel_model::search::{NamesAnswer, NamesKind};
 use tonic::{Request, Response, Status};
 
 use crate::convert::state_to_proto;
+use crate::cuts::Cuts;
 use crate::error::ApiError;
 use crate::hints;
 use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, SEARCH_LEVEL};
@@ -83,12 +85,14 @@ impl Queries {
             span_count: answer.span_count,
         };
         let pieces = Pieces::open(answer.reader, Rendering::raw()).await?;
-        let part = |part| proto::GetTraceResponse { part: Some(part) };
-        let head = part(get_trace_response::Part::Head(head));
+        let head = proto::GetTraceResponse {
+            part: Some(get_trace_response::Part::Head(head)),
+            cut_by: Vec::new(),
+        };
         let pieces = pieces.into_stream().filter_map(move |piece| {
             ready(match piece {
                 Ok(piece) if piece.is_empty() => None,
-                Ok(piece) => Some(Ok(part(get_trace_response::Part::TracesData(piece)))),
+                Ok(piece) => Some(Ok(spans_message(piece))),
                 Err(error) => Some(Err(ApiError::from(error).tonic_status())),
             })
         });
@@ -153,6 +157,16 @@ impl Queries {
             .chain([search_traces_response::Part::End(end)])
             .map(|part| Ok(proto::SearchTracesResponse { part: Some(part) }));
         Ok(Box::pin(stream::iter(parts.collect::<Vec<_>>())))
+    }
+}
+
+/// The message with a piece of a trace.
+fn spans_message(piece: Bytes) -> proto::GetTraceResponse {
+    let mut cuts = Cuts::default();
+    cuts.add(&piece);
+    proto::GetTraceResponse {
+        part: Some(get_trace_response::Part::TracesData(piece)),
+        cut_by: cuts.names(),
     }
 }
 

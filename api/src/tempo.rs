@@ -56,35 +56,39 @@ async fn trace_v2(
         Ok(answer) => answer,
         Err(response) => return *response,
     };
-    let partial = if answer.complete {
-        String::new()
-    } else {
-        "some nodes that may hold spans of this trace did not answer".to_owned()
-    };
+    let complete = answer.complete;
     if wants_protobuf(&headers) {
-        let end = TraceByIdEnd {
-            status: i32::from(!answer.complete),
-            message: partial,
+        let end = move |cut_by: &[String]| {
+            let lacks = what_lacks(complete, cut_by);
+            let end = TraceByIdEnd {
+                status: i32::from(lacks.is_some()),
+                message: lacks.unwrap_or_default(),
+            };
+            end.encode_to_vec()
         };
-        return send(
-            answer,
-            Rendering::field(end.encode_to_vec()),
-            "application/protobuf",
-        )
-        .await;
+        return send(answer, Rendering::field(end), "application/protobuf").await;
     }
-    let status = if answer.complete {
-        "COMPLETE"
-    } else {
-        "PARTIAL"
+    let end = move |cut_by: &[String]| {
+        let (status, message) = match what_lacks(complete, cut_by) {
+            Some(lacks) => ("PARTIAL", json!(lacks)),
+            None => ("COMPLETE", json!("")),
+        };
+        format!("]}},\"status\":\"{status}\",\"message\":{message}}}").into_bytes()
     };
-    let end = format!(
-        "]}},\"status\":\"{status}\",\"message\":{}}}",
-        json!(partial)
-    );
     let start = "{\"trace\":{\"resourceSpans\":[";
     let rendering = Rendering::json(Mapping::Protobuf, start, end);
     send(answer, rendering, "application/json").await
+}
+
+/// The message of a partial trace; `None` for a whole one.
+fn what_lacks(complete: bool, cut_by: &[String]) -> Option<String> {
+    let unanswered = "some nodes that may hold spans of this trace did not answer";
+    let cuts = cut_by
+        .iter()
+        .map(|limit| format!("spans were rejected because the trace reached the limit {limit}"));
+    let unanswered = (!complete).then(|| unanswered.to_owned());
+    let reasons: Vec<String> = unanswered.into_iter().chain(cuts).collect();
+    (!reasons.is_empty()).then(|| reasons.join("; "))
 }
 
 async fn trace_v1(
@@ -101,7 +105,7 @@ async fn trace_v1(
     }
     send(
         answer,
-        Rendering::json(Mapping::Protobuf, "{\"batches\":[", "]}"),
+        Rendering::json(Mapping::Protobuf, "{\"batches\":[", |_| b"]}".to_vec()),
         "application/json",
     )
     .await

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use spandrel_assembler::CompiledSettings;
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::{Credit, Need, Purpose};
 use spandrel_model::error::{ErrorClass, PortError};
@@ -19,6 +20,7 @@ use spandrel_runtime::{Shared, Stage, credit_for};
 use tokio::sync::watch;
 
 use crate::meters;
+use crate::placeholders::placeholders;
 use crate::route::{Dispatcher, Routed, route};
 use crate::writer::DISK_RESERVE;
 
@@ -148,20 +150,14 @@ impl IngestPort {
             rejected: scanned.rejected.total() + full.iter().map(|one| one.rejected).sum::<u64>(),
             message: describe(&scanned.rejected, &full, &scanned.changed, &limits, tenant),
         };
+        let credit = Arc::new(credit);
+        let placeholders = placeholders(&scanned.batch, &full, &settings);
         if accepted > 0 {
-            let (rows, shards) = route(self.shared.storage.router, &scanned.batch);
-            let request = Routed {
-                batch: Arc::new(scanned.batch),
-                settings,
-                rows,
-                request: Arc::new(credit),
-            };
-            let taken = self.dispatcher.take(&request, shards).await;
-            taken.map_err(|error| match error.code {
-                "memory" => self.refusal("memory", tenant),
-                DISK_RESERVE => self.refusal(DISK_RESERVE, tenant),
-                _ => error.with_tenant(tenant),
-            })?;
+            self.commit(scanned.batch, &settings, &credit).await?;
+        }
+        if let Some(placeholders) = placeholders {
+            self.commit(placeholders, &settings, &credit).await?;
+            self.shared.quotas.full_traces.marked(tenant, &full);
         }
         meters::received(accepted, &scanned.rejected, &full, &scanned.changed, bytes);
         let quotas = &self.shared.quotas;
@@ -175,6 +171,29 @@ impl IngestPort {
             quotas.lost(tenant, &reason, [(trace.service, trace.rejected)], now);
         }
         Ok(outcome)
+    }
+
+    /// Sends spans to the primaries of their shards, and returns when all are committed.
+    async fn commit(
+        &self,
+        batch: SpanBatch,
+        settings: &Arc<CompiledSettings>,
+        credit: &Arc<Credit>,
+    ) -> Result<(), PortError> {
+        let (rows, shards) = route(self.shared.storage.router, &batch);
+        let request = Routed {
+            batch: Arc::new(batch),
+            settings: Arc::clone(settings),
+            rows,
+            request: Arc::clone(credit),
+        };
+        let taken = self.dispatcher.take(&request, shards).await;
+        let tenant = &request.batch.tenant;
+        taken.map_err(|error| match error.code {
+            "memory" => self.refusal("memory", tenant),
+            DISK_RESERVE => self.refusal(DISK_RESERVE, tenant),
+            _ => error.with_tenant(tenant),
+        })
     }
 
     /// The request as the rules for its tenant leave it.

@@ -18,6 +18,7 @@ mod ingest;
 mod journal_decided;
 pub mod limits;
 mod meters;
+mod placeholders;
 mod replay;
 mod replication;
 mod route;

@@ -1,5 +1,7 @@
 //! Queries by gRPC.
 
+use std::collections::BTreeSet;
+
 use bytes::{Bytes, BytesMut};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
@@ -73,11 +75,13 @@ impl Client {
                 .map_err(|status| self.failure(&status))?
                 .into_inner();
             let (mut head, mut data) = (None, BytesMut::new());
+            let mut cut_by = BTreeSet::new();
             while let Some(message) = stream
                 .message()
                 .await
                 .map_err(|status| self.failure(&status))?
             {
+                cut_by.extend(message.cut_by);
                 match message.part {
                     Some(get_trace_response::Part::Head(part)) => head = Some(part),
                     Some(get_trace_response::Part::TracesData(piece)) => {
@@ -93,7 +97,10 @@ impl Client {
             }
             let head = head.ok_or_else(|| self.protocol(&"no head of the trace came"))?;
             Ok(TraceReply {
-                head: head.into(),
+                head: TraceHead {
+                    cut_by: cut_by.into_iter().collect(),
+                    ..head.into()
+                },
                 traces_data: data.freeze(),
             })
         };

@@ -38,6 +38,9 @@ pub struct ComparedTrace {
     pub span_count: usize,
     /// Spans with status error.
     pub error_count: usize,
+    /// The limits that have cut the trace, such as `trace_spans`: spans of it were rejected. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cut_by: Vec<String>,
 }
 
 /// Spans with the same service, name and kind below the same operations.

@@ -12,7 +12,7 @@ use super::{Native, in_time, json_response, tenant_and_parameters};
 use crate::dto::{NamedTrace, PromoteResponse, TraceHead};
 use crate::error::ApiError;
 use crate::limits::DEFAULT_QUERY_TIMEOUT_MS;
-use crate::otlp::json::{Mapping, TRACE_DOCUMENT_END, trace_document_start};
+use crate::otlp::json::{Mapping, trace_document_end, trace_document_start};
 use crate::parameters::Parameters;
 use crate::pieces::{Pieces, Rendering};
 use crate::trace_id::{find_trace_id, parse_trace_id};
@@ -33,7 +33,7 @@ pub(super) async fn trace(
     } else {
         let start = trace_document_start(&head);
         (
-            Rendering::json(Mapping::Otlp, start, TRACE_DOCUMENT_END),
+            Rendering::json(Mapping::Otlp, start, trace_document_end),
             "application/json",
         )
     };
@@ -111,6 +111,7 @@ pub(crate) fn wants_protobuf(headers: &HeaderMap) -> bool {
         .unwrap_or(false)
 }
 
+/// The head as it is known before the spans are read: without the limits that have cut the trace.
 pub(super) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
     TraceHead {
         trace_id: trace_id.to_string(),
@@ -119,5 +120,6 @@ pub(super) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
         missing: answer.missing.iter().cloned().map(Into::into).collect(),
         decision: answer.decision.clone().map(Into::into),
         span_count: answer.span_count,
+        cut_by: Vec::new(),
     }
 }

@@ -13,6 +13,7 @@ impl Outline {
         let is_span = |row: &&Row| matches!(row.content, Content::Span { .. });
         let spans = self.rows.iter().filter(is_span).count() + self.left_out_spans;
         head.span_count = u32::try_from(spans).unwrap_or(u32::MAX);
+        head.cut_by = self.cut_by;
         let (path, no_critical_path) = match self.critical_path {
             Ok(path) => (path, None),
             Err(reason) => (Vec::new(), Some(reason)),

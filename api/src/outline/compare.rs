@@ -101,6 +101,7 @@ impl Merged {
             duration_nanos: tree.nodes.iter().map(|node| node.end).max().unwrap_or(0),
             span_count: spans.facts.len() + spans.left_out,
             error_count: spans.facts.iter().filter(|span| span.is_error).count(),
+            cut_by: spans.cuts.names(),
             ..ComparedTrace::default()
         };
         // Spans below a missing parent are treated as roots, because only the id of the parent is known.

@@ -30,6 +30,8 @@ pub struct Outline {
     pub error_count: usize,
     /// Spans beyond the limit, which have no row.
     pub left_out_spans: usize,
+    /// The names of the limits that have cut the trace.
+    pub cut_by: Vec<String>,
     /// The span that failed first.
     pub first_error: Option<FirstError>,
     /// The critical path in order of time, or a sentence that says why there is none.
@@ -160,6 +162,7 @@ impl Outline {
             rows,
             error_count: facts.iter().filter(|span| span.is_error).count(),
             left_out_spans: spans.left_out,
+            cut_by: spans.cuts.names(),
             first_error: first_failure.map(|node| FirstError {
                 row: row_of[node],
                 message: message(node),

@@ -8,6 +8,7 @@ use spandrel_model::limits::UNKNOWN_SERVICE;
 use spandrel_model::otlp::visit_spans;
 
 use super::wire::{EventMessage, ResourceMessage, SpanMessage, text_of};
+use crate::cuts::Cuts;
 use crate::limits::MAX_OUTLINE_SPANS;
 
 /// OTLP's number of the status "error".
@@ -28,6 +29,7 @@ pub struct Spans {
     pub(super) services: Names,
     pub(super) names: Names,
     pub(super) left_out: usize,
+    pub(super) cuts: Cuts,
 }
 
 /// One span.
@@ -74,6 +76,7 @@ impl Spans {
     /// # Errors
     /// [`UnreadableSpans`]; some of the spans may have been added.
     pub fn add(&mut self, traces_data: &[u8]) -> Result<(), UnreadableSpans> {
+        self.cuts.add(traces_data);
         // Consecutive spans often share a resource.
         let mut of_last: Option<(&[u8], usize)> = None;
         let mut outcome = Ok(());

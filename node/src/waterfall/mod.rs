@@ -161,6 +161,10 @@ impl<'d> Canvas<'d> {
         for missing in &heading.missing {
             self.styled_line(Style::Error, &format!("incomplete: {}", escape(missing)));
         }
+        for limit in &self.outline.cut_by {
+            let text = format!("cut by {limit}: later spans were rejected");
+            self.styled_line(Style::Error, &text);
+        }
     }
 
     /// The time axis: zero and the duration of the trace at the ends of the bars.

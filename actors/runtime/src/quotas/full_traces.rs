@@ -3,6 +3,8 @@
 //! The replicas of a trace count what its entries get. Answers of its primary tell other nodes the sizes of full traces, so
 //! that they reject the spans that clients send them. Nothing that was acknowledged is dropped: a trace can exceed the limit
 //! by what was under way.
+//!
+//! For the first span of a trace that it rejects, a node stores a placeholder, by which the trace shows that it was cut.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,13 +31,15 @@ pub struct TraceSize {
 }
 
 /// Spans that were rejected because their trace is full.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct FullTrace {
     pub trace_id: TraceId,
     pub limit: Limit,
     /// The service of the first of these spans.
     pub service: String,
     pub rejected: u64,
+    /// The first of these spans, unless this node has stored a placeholder for the trace and the limit already.
+    pub unmarked: Option<SpanHeader>,
 }
 
 type TraceKey = (TenantId, TraceId);
@@ -61,6 +65,17 @@ struct Counted {
     entry: Option<EntrySize>,
     /// When the trace last got spans, or some of it were rejected.
     last_at: Instant,
+    /// The limit for which this node has stored a placeholder.
+    marked: Option<Limit>,
+}
+
+/// A trace that has reached a limit.
+struct Full {
+    limit: Limit,
+    /// The used part of the limit, at least 1.
+    used: f64,
+    /// Whether this node has stored a placeholder for that limit.
+    is_marked: bool,
 }
 
 impl Counted {
@@ -70,6 +85,7 @@ impl Counted {
             bytes: 0,
             entry: None,
             last_at: now,
+            marked: None,
         }
     }
 
@@ -204,16 +220,17 @@ impl FullTraces {
         }
         let is_rejected = |span: &SpanHeader| {
             let full = full.get(&span.trace_id);
-            full.filter(|(_, used)| span.status != StatusCode::Error || *used >= ERROR_ROOM)
+            full.filter(|full| span.status != StatusCode::Error || full.used >= ERROR_ROOM)
         };
         let mut rejected: BTreeMap<TraceId, FullTrace> = BTreeMap::new();
         for span in &batch.spans {
-            if let Some((limit, _)) = is_rejected(span) {
+            if let Some(full) = is_rejected(span) {
                 let trace = rejected.entry(span.trace_id).or_insert_with(|| FullTrace {
                     trace_id: span.trace_id,
-                    limit: *limit,
+                    limit: full.limit,
                     service: batch.text(batch.context(span).service).to_owned(),
                     rejected: 0,
+                    unmarked: (!full.is_marked).then_some(*span),
                 });
                 trace.rejected += 1;
             }
@@ -222,12 +239,18 @@ impl FullTraces {
         rejected.into_values().collect()
     }
 
-    /// The full traces of a request, with their limits and the used parts of these.
-    fn full_of(
-        &self,
-        batch: &SpanBatch,
-        limits: &EffectiveLimits,
-    ) -> HashMap<TraceId, (Limit, f64)> {
+    /// Notes that the placeholders for these traces are committed.
+    pub fn marked(&self, tenant: &TenantId, traces: &[FullTrace]) {
+        let mut table = self.table();
+        for trace in traces {
+            if let Some(counted) = table.traces.get_mut(&(tenant.clone(), trace.trace_id)) {
+                counted.marked = Some(trace.limit);
+            }
+        }
+    }
+
+    /// The full traces of a request.
+    fn full_of(&self, batch: &SpanBatch, limits: &EffectiveLimits) -> HashMap<TraceId, Full> {
         let now = Instant::now();
         let mut table = self.table();
         if table.traces.is_empty() {
@@ -242,7 +265,15 @@ impl FullTraces {
                 return None;
             }
             counted.last_at = now;
-            Some((trace_id, (limit, used)))
+            let is_marked = counted.marked == Some(limit);
+            Some((
+                trace_id,
+                Full {
+                    limit,
+                    used,
+                    is_marked,
+                },
+            ))
         });
         full.collect()
     }

@@ -10,7 +10,7 @@ mod write;
 pub(crate) use read::{TranscodeError, transcode_request};
 pub(crate) use text::to_utf8;
 pub(crate) use write::{
-    Mapping, RenderedTraces, TRACE_DOCUMENT_END, trace_document, trace_document_start,
+    Mapping, RenderedTraces, trace_document, trace_document_end, trace_document_start,
 };
 
 #[cfg(test)]

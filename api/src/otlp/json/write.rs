@@ -75,9 +75,12 @@ impl RenderedTraces {
 
 /// The complete document of `GET /v1/traces/{traceId}`, for the client.
 pub(crate) fn trace_document(head: &TraceHead, traces_data: &[u8]) -> String {
-    let mut out = trace_document_start(head);
+    let mut out = trace_document_start(&TraceHead {
+        cut_by: Vec::new(),
+        ..head.clone()
+    });
     out.extend_from_slice(&RenderedTraces::default().piece(traces_data));
-    out.extend_from_slice(TRACE_DOCUMENT_END);
+    out.extend_from_slice(&trace_document_end(&head.cut_by));
     // Everything was written from valid text, so nothing is replaced.
     String::from_utf8_lossy(&out).into_owned()
 }
@@ -91,8 +94,16 @@ pub(crate) fn trace_document_start(head: &TraceHead) -> Vec<u8> {
     out
 }
 
-/// The document after these elements.
-pub(crate) const TRACE_DOCUMENT_END: &[u8] = b"]}}";
+/// The document after these elements. The limits that have cut the trace come last, because the spans tell them.
+pub(crate) fn trace_document_end(cut_by: &[String]) -> Vec<u8> {
+    let mut out = b"]}".to_vec();
+    if !cut_by.is_empty() {
+        out.extend_from_slice(b",\"cutBy\":");
+        write_json(&cut_by, &mut out);
+    }
+    out.push(b'}');
+    out
+}
 
 #[derive(Clone, Copy)]
 enum WireValue<'a> {

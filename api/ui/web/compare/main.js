@@ -142,6 +142,7 @@ function describe(letter, head) {
     `${letter} `,
     element("a", { href }, foreign(name)),
     ` ${facts}`,
+    head.cutBy ? ` · cut by ${head.cutBy.join(" and ")}` : null,
   );
 }
 

@@ -16,6 +16,7 @@ import { shapeOf, Tree } from "../lib/tree.js";
  * @property {string} rootName
  * @property {number} spanCount
  * @property {number} errorCount
+ * @property {string[]} [cutBy]
  */
 /** @typedef {{ a: Head, b: Head, summary: string | null, rows: MergedRow[] }} Comparison */
 

@@ -99,6 +99,9 @@ export function decision({ state, decision: made }) {
 function notes(outline, aligned) {
   const { head } = outline;
   const notes = head.missing.map((part) => `Incomplete: node ${part.node}: ${part.reason}.`);
+  for (const limit of head.cutBy ?? []) {
+    notes.push(`Cut by the limit ${limit}: later spans of this trace were rejected.`);
+  }
   if (head.leftOutSpans > 0) notes.push(`${count(head.leftOutSpans)} more spans are not drawn.`);
   if (aligned && outline.clock) {
     const moved = outline.clock.filter((nanos) => nanos !== 0).length;

@@ -12,6 +12,7 @@
 mod attribute_policy;
 mod cut;
 mod edits;
+mod placeholder;
 mod report;
 mod rescan;
 mod rewrite;
@@ -30,6 +31,7 @@ pub use attribute_policy::{
     AttributeAction, AttributePolicy, AttributeRule, InvalidAttributePolicy,
 };
 pub use edits::{Edit, InvalidRules, KeyAction, Rule, RuleEngine, RulesFile, TenantKey};
+pub use placeholder::{CUT_KEY, placeholder, visit_placeholders};
 pub use report::{ChangeReason, ChangedSpans, InvalidRequest, RejectReason, RejectedSpans};
 pub use rescan::rescan;
 pub use rewrite::CHANGED_KEY;
