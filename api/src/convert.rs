@@ -3,7 +3,7 @@
 
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::UnixNanos;
-use spandrel_model::ports::{DecisionView, NodeStatus, PolicyView};
+use spandrel_model::ports::{DecisionView, NodeStatus, PolicyView, TraceExtent};
 use spandrel_model::search::{FoundTrace, MissingPart, Name, Receipt, TraceState};
 use spandrel_model::verdict::Verdict;
 
@@ -152,6 +152,28 @@ impl From<proto::TraceHead> for dto::TraceHead {
             decision: head.decision.map(Into::into),
             span_count: head.span_count,
             cut_by: Vec::new(),
+            extent: head.extent.map(|extent| dto::TraceExtent {
+                start: instant(extent.start_unix_nano),
+                end: instant(extent.end_unix_nano),
+            }),
+        }
+    }
+}
+
+impl From<TraceExtent> for dto::TraceExtent {
+    fn from(extent: TraceExtent) -> Self {
+        Self {
+            start: Instant(extent.start),
+            end: Instant(extent.end),
+        }
+    }
+}
+
+impl From<TraceExtent> for proto::TraceExtent {
+    fn from(extent: TraceExtent) -> Self {
+        Self {
+            start_unix_nano: extent.start.0,
+            end_unix_nano: extent.end.0,
         }
     }
 }

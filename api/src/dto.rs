@@ -165,6 +165,19 @@ pub struct TraceHead {
     /// The limits that have cut the trace, such as `trace_spans`: spans of it were rejected. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut_by: Vec<String>,
+    /// The times of the trace; absent if a node of version 0.1 holds a part of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extent: Option<TraceExtent>,
+}
+
+/// The times of a trace as decisions and searches count them: for these, a time that is more than a day ahead is the
+/// time of receipt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TraceExtent {
+    /// The earliest start.
+    pub start: Instant,
+    /// The latest end.
+    pub end: Instant,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde demands the reference

@@ -192,6 +192,9 @@ pub const STREAM_QUEUE: usize = 4;
 /// Most rows of an outline; further spans are only counted. A row has about 50 bytes in the response. A trace of 5 MB
 /// has far fewer.
 pub const MAX_OUTLINE_SPANS: usize = 250_000;
+/// A time that lies further behind the extent of its trace, in nanoseconds, is one that searches have replaced. These lie
+/// at least a day behind their receipt. Half a day leaves room for late spans that the extent does not include.
+pub const MAX_BEYOND_EXTENT_NANOS: u64 = spandrel_model::limits::MAX_TIME_AHEAD_NANOS / 2;
 /// Most concurrent analyses of whole traces, over all tenants. Each takes a core for up to a second and some 100 bytes
 /// per span.
 pub const MAX_ANALYSES: usize = 2;

@@ -83,6 +83,7 @@ impl Queries {
             missing: answer.missing.into_iter().map(Into::into).collect(),
             decision: answer.decision.map(Into::into),
             span_count: answer.span_count,
+            extent: answer.extent.map(Into::into),
         };
         let pieces = Pieces::open(answer.reader, Rendering::raw()).await?;
         let head = proto::GetTraceResponse {

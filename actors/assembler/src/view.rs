@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Lsn, SpanId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ports::TraceExtent;
 use spandrel_model::predicate::Answer;
 use spandrel_model::search::{Cursor, FoundTrace, SearchFilter, TraceState};
 use spandrel_model::search_plan::{KnownTrace, SearchPlan};
@@ -45,6 +46,8 @@ pub struct EntryView {
     pub references: Vec<Lsn>,
     /// Number of spans in the entry, without duplicates.
     pub span_count: u32,
+    /// The times of these spans; `None` without any.
+    pub extent: Option<TraceExtent>,
     /// The journal is being searched for an earlier decision.
     pub unconfirmed: bool,
     /// The record of its keep, if that was replayed and the shard has not heard since that it is committed.
@@ -235,6 +238,10 @@ impl ShardState {
             record,
             references: references_of(entry),
             span_count: entry.span_count(),
+            extent: (!entry.rows.is_empty()).then_some(TraceExtent {
+                start: entry.start,
+                end: entry.end,
+            }),
             unconfirmed: is_unconfirmed(entry),
             replayed_keep: match &entry.phase {
                 Phase::Kept(kept) if kept.at > self.committed() => Some(kept.at),

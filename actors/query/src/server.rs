@@ -261,6 +261,7 @@ impl QueryServer {
             decision: found.decision,
             is_in_doubt: found.is_in_doubt,
             span_count: found.span_count,
+            extent: found.extent,
             probability,
             first,
             reader,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use spandrel_assembler::{Depth, EntryView, Promotion};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
-use spandrel_model::ports::{DecisionView, TraceAbsence};
+use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
 use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord};
@@ -40,6 +40,7 @@ pub(crate) struct FoundPart {
     /// It is kept by a verdict that may never have been committed.
     pub(crate) is_in_doubt: bool,
     pub(crate) span_count: u32,
+    pub(crate) extent: Option<TraceExtent>,
     /// The locations of the spans, and the sampling probability to show on them.
     pub(crate) parts: TraceParts,
 }
@@ -83,6 +84,7 @@ impl QueryPort {
             .as_ref()
             .and_then(|view| view.record.clone())
             .or(stored.verdict);
+        let extent = extent(view.as_ref(), record.as_ref(), stored.summary.as_ref());
         let live = view.as_ref().map(|view| view.state);
         let dropped = record
             .as_ref()
@@ -187,6 +189,7 @@ impl QueryPort {
             decision,
             is_in_doubt,
             span_count: span_count.unwrap_or_default(),
+            extent,
             parts,
         }))
     }
@@ -317,6 +320,21 @@ impl QueryPort {
         let checked = self.remove_unreadable(parts, BTreeSet::new(), None).await;
         !checked.0.references.is_empty()
     }
+}
+
+/// The times of a trace. Each source knows those of some of its spans.
+fn extent(
+    view: Option<&EntryView>,
+    record: Option<&VerdictRecord>,
+    summary: Option<&TraceSummary>,
+) -> Option<TraceExtent> {
+    let between = |start, end| TraceExtent { start, end };
+    let known = [
+        view.and_then(|view| view.extent),
+        record.map(|record| between(record.start, record.end)),
+        summary.map(|summary| between(summary.earliest, summary.end)),
+    ];
+    known.into_iter().flatten().reduce(TraceExtent::joined)
 }
 
 fn stored(

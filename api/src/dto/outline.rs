@@ -21,6 +21,9 @@ pub struct TraceOutline {
     pub error_count: usize,
     /// Spans beyond the limit on rows, which are left out.
     pub left_out_spans: usize,
+    /// Spans with a time that was more than a day ahead. Their rows lie within the `extent`, as for searches.
+    #[serde(default)]
+    pub spans_ahead: usize,
     /// Services; rows refer to them by index.
     pub services: Vec<String>,
     /// Span names; rows refer to them by index.

@@ -21,6 +21,7 @@ pub(super) async fn compare(
     parameters.finish()?;
     let a = one(&native, &tenant, "a", ids[0]).await?;
     let b = one(&native, &tenant, "b", ids[1]).await?;
+    let extents = [a.extent, b.extent].map(|extent| extent.map(Into::into));
     let answer = JsonAnswer::to(&request);
 
     let analysis = native
@@ -32,6 +33,7 @@ pub(super) async fn compare(
         .await?
         .read(b.reader, |(_, spans), piece| Ok(spans.add(&piece)?));
     let compared = move |(a, b): (Spans, Spans)| {
+        let (a, b) = (a.placed_within(extents[0]), b.placed_within(extents[1]));
         let mut compared = outline::compare(&a, &b);
         compared.a.trace_id = ids[0].to_string();
         compared.b.trace_id = ids[1].to_string();

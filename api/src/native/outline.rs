@@ -23,8 +23,8 @@ pub(super) async fn outline(
     let answer = JsonAnswer::to(&request);
     let analysis = native.analysis_slots.begin(Spans::default()).await?;
     let analysis = analysis.read(trace.reader, |spans, piece| Ok(spans.add(&piece)?));
-    let outlined = move |spans| {
-        let outline = Outline::of(spans).into_columns(head);
+    let outlined = move |spans: Spans| {
+        let outline = Outline::of(spans.placed_within(head.extent)).into_columns(head);
         Ok(answer.response(to_json(&outline)?))
     };
     analysis.await?.finish(outlined).await?

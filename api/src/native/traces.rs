@@ -121,5 +121,6 @@ pub(super) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
         decision: answer.decision.clone().map(Into::into),
         span_count: answer.span_count,
         cut_by: Vec::new(),
+        extent: answer.extent.map(Into::into),
     }
 }

@@ -24,6 +24,7 @@ impl Outline {
             duration_nanos: self.duration_nanos,
             error_count: self.error_count,
             left_out_spans: self.left_out_spans,
+            spans_ahead: self.spans_ahead,
             services: self.services,
             names: self.names,
             first_error: self.first_error.map(|first| FirstErrorRow {

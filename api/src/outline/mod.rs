@@ -4,6 +4,7 @@
 //! Everything is a pure function of the spans. Ids come from clients: they may be missing, duplicated or cyclic. A
 //! chain of spans may be as long as the trace, so nothing here is recursive.
 
+mod ahead;
 mod children;
 mod clocks;
 mod columns;

@@ -30,6 +30,8 @@ pub struct Outline {
     pub error_count: usize,
     /// Spans beyond the limit, which have no row.
     pub left_out_spans: usize,
+    /// Spans with a time far ahead, which are placed within the extent of the trace.
+    pub spans_ahead: usize,
     /// The names of the limits that have cut the trace.
     pub cut_by: Vec<String>,
     /// The span that failed first.
@@ -79,6 +81,8 @@ pub enum Content {
         is_error: bool,
         /// Its end lies before its start.
         is_backwards: bool,
+        /// One of its times lies far ahead, and the row has the time that searches count instead.
+        is_ahead: bool,
         /// It has events.
         has_events: bool,
         /// It has links.
@@ -162,6 +166,7 @@ impl Outline {
             rows,
             error_count: facts.iter().filter(|span| span.is_error).count(),
             left_out_spans: spans.left_out,
+            spans_ahead: facts.iter().filter(|span| span.is_ahead).count(),
             cut_by: spans.cuts.names(),
             first_error: first_failure.map(|node| FirstError {
                 row: row_of[node],
@@ -280,6 +285,7 @@ impl Builder<'_> {
                 id: SpanId(span.id.to_be_bytes()),
                 is_error: span.is_error,
                 is_backwards: span.end < span.start,
+                is_ahead: span.is_ahead,
                 has_events: span.has_events,
                 has_links: span.has_links,
             },

@@ -43,6 +43,8 @@ pub(super) struct Facts {
     pub(super) start: u64,
     /// As sent by the client; may be before the start.
     pub(super) end: u64,
+    /// One of the times that were sent lies far ahead, and has been replaced.
+    pub(super) is_ahead: bool,
     pub(super) service: usize,
     pub(super) name: usize,
     /// OTLP's number, 0 to 5.
@@ -117,6 +119,7 @@ impl Facts {
             parent_id: id_number(&span.parent_span_id),
             start: span.start,
             end: span.end,
+            is_ahead: false,
             service,
             name,
             kind: kind_number(span.kind),

@@ -294,6 +294,7 @@ impl Query for Fake {
                 missing: Vec::new(),
                 decision: None,
                 span_count: stored.found.span_count,
+                extent: None,
                 reader: Box::new(FakeReader {
                     pieces: stored.pieces().into_iter(),
                     breaks: false,
@@ -321,6 +322,7 @@ impl Query for Fake {
             missing: Vec::new(),
             decision: Some(decision()),
             span_count: 2,
+            extent: None,
             reader: Box::new(FakeReader {
                 pieces: pieces.clone().into_iter(),
                 breaks: id == BROKEN,

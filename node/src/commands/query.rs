@@ -77,6 +77,7 @@ async fn trace(args: &TraceArgs) -> anyhow::Result<()> {
             .map(decision_line)
             .unwrap_or_default(),
         missing,
+        extent: head.extent,
     };
     let drawing = Drawing {
         width: args.width.unwrap_or_else(width),

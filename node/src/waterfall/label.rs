@@ -37,6 +37,10 @@ impl Label {
                 took: Some(total_nanos.into()),
                 ..label
             },
+            (Content::Span { is_ahead: true, .. }, _) => Self {
+                took: Some(line.row.duration_nanos.into()),
+                ..label
+            },
             (Content::Span { .. }, span) => Self {
                 took: span.map(|span| {
                     i128::from(span.end_time_unix_nano) - i128::from(span.start_time_unix_nano)

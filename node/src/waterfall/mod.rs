@@ -15,8 +15,10 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use opentelemetry_proto::tonic::trace::v1::span::Event;
 use opentelemetry_proto::tonic::trace::v1::{Span, TracesData};
 use prost::Message;
+use spandrel_api::dto::TraceExtent;
 use spandrel_api::outline::{Content, Outline, Spans};
-use spandrel_api::time::format_duration;
+use spandrel_api::time::{format_duration, format_second};
+use spandrel_model::ids::UnixNanos;
 use spandrel_model::limits::MAX_SPAN_ATTRIBUTES;
 
 use label::Label;
@@ -73,6 +75,8 @@ pub struct Heading {
     pub decision: String,
     /// A sentence for each missing part; empty for a complete trace.
     pub missing: Vec<String>,
+    /// The times of the trace as searches count them, if the node has told them.
+    pub extent: Option<TraceExtent>,
 }
 
 /// Draws a trace. No line is wider than the drawing. All text from clients is escaped, so that it cannot control the
@@ -83,7 +87,7 @@ pub fn draw(heading: &Heading, trace: &TracesData, drawing: &Drawing) -> String 
     let mut given = Spans::default();
     let added = given.add(&trace.encode_to_vec());
     debug_assert!(added.is_ok(), "{added:?}");
-    let outline = Outline::of(given);
+    let outline = Outline::of(given.placed_within(heading.extent));
     let mut canvas = Canvas::new(&outline, drawing);
     canvas.heading(heading, spans.len());
     if spans.is_empty() {
@@ -262,7 +266,14 @@ impl<'d> Canvas<'d> {
                 &format!("starts {early} before its parent: their clocks differ"),
             );
         }
-        if span.end_time_unix_nano < span.start_time_unix_nano {
+        if let Content::Span { is_ahead: true, .. } = line.row.content {
+            let sent = UnixNanos(span.start_time_unix_nano.max(span.end_time_unix_nano));
+            let text = format!(
+                "its time {} is far ahead: drawn as searches count it",
+                format_second(sent)
+            );
+            self.detail(line, Style::Dim, &text);
+        } else if span.end_time_unix_nano < span.start_time_unix_nano {
             self.detail(line, Style::Dim, "ends before it starts");
         }
     }

@@ -68,6 +68,7 @@ fn heading() -> Heading {
         state: "kept".to_owned(),
         decision: "keep by policy slow, trigger idle, probability 1".to_owned(),
         missing: Vec::new(),
+        extent: None,
     }
 }
 

@@ -109,6 +109,27 @@ pub trait TraceReader: Send {
     async fn next(&mut self) -> Result<Option<Bytes>, PortError>;
 }
 
+/// The earliest start and the latest end of a trace, as decisions and searches count them. For these, a time that is
+/// more than a day ahead of the node's clock is the time of receipt, while the span keeps the time that was sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TraceExtent {
+    /// The earliest start.
+    pub start: UnixNanos,
+    /// The latest end.
+    pub end: UnixNanos,
+}
+
+impl TraceExtent {
+    /// The least extent that covers both.
+    #[must_use]
+    pub fn joined(self, other: Self) -> Self {
+        Self {
+            start: self.start.min(other.start),
+            end: self.end.max(other.end),
+        }
+    }
+}
+
 /// A trace that was found.
 pub struct TraceAnswer {
     /// Open, kept or dropped.
@@ -121,6 +142,8 @@ pub struct TraceAnswer {
     pub decision: Option<DecisionView>,
     /// Number of spans, without duplicates.
     pub span_count: u32,
+    /// Its times; `None` if a node of version 0.1 holds a part of it.
+    pub extent: Option<TraceExtent>,
     /// The spans.
     pub reader: Box<dyn TraceReader>,
 }

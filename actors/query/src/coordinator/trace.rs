@@ -7,7 +7,9 @@ use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::ports::{DecisionView, TraceAbsence, TraceAnswer, TraceLookup, TraceReader};
+use spandrel_model::ports::{
+    DecisionView, TraceAbsence, TraceAnswer, TraceExtent, TraceLookup, TraceReader,
+};
 use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::StoredTraces;
@@ -59,6 +61,7 @@ pub(super) struct HolderPart {
     /// It is kept by a verdict that may never have been committed.
     is_in_doubt: bool,
     span_count: u32,
+    extent: Option<TraceExtent>,
     /// In units of 2^-32.
     probability: u64,
     /// It comes from the replica that was queried for live traces, which has the latest state.
@@ -162,6 +165,7 @@ impl Coordinator {
                     missing: found.missing,
                     decision: found.decision,
                     span_count: found.span_count,
+                    extent: found.extent,
                     reader: Box::new(PartsReader::new(shared, parts)),
                 })
             }
@@ -284,6 +288,8 @@ impl TraceQuery<'_> {
             Marks::None => CERTAIN,
         };
         let span_count = parts.iter().map(|(_, part)| part.span_count).max();
+        let extents = parts.iter().map(|(_, part)| part.extent);
+        let extent = extents.reduce(|all, one| Some(all?.joined(one?))).flatten();
         let mut sources = Vec::with_capacity(parts.len());
         for (node, part) in parts {
             add_missing(&mut missing, part.missing);
@@ -299,6 +305,7 @@ impl TraceQuery<'_> {
             missing,
             decision,
             span_count: span_count.unwrap_or_default(),
+            extent,
             reader: Box::new(reader),
         }
     }
@@ -332,6 +339,7 @@ impl TraceQuery<'_> {
             missing: found.missing,
             decision: found.decision,
             span_count: found.span_count,
+            extent: found.extent,
             probability: found.probability,
             is_in_doubt: found.is_in_doubt,
             is_live: part.live.contains(self.shard),
@@ -355,6 +363,7 @@ impl TraceQuery<'_> {
             missing: found.missing,
             decision: found.decision,
             span_count: found.span_count,
+            extent: found.extent,
             probability: found.parts.probability,
             is_in_doubt: found.is_in_doubt,
             is_live: part.live.contains(self.shard),
@@ -458,6 +467,7 @@ mod tests {
             decision: (state != Open).then_some(decision),
             is_in_doubt: false,
             span_count: 1,
+            extent: None,
             probability: CERTAIN,
             is_live: true,
             reader: Box::new(NoSpans),

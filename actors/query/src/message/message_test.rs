@@ -8,7 +8,7 @@ use spandrel_link::limits::MAX_ANSWER_BYTES;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
-use spandrel_model::ports::{DecisionView, TraceAbsence};
+use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
 use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
 use spandrel_model::search::{
     Cursor, FoundTrace, MissingPart, Name, NamesAnswer, NamesKind, NamesRequest, Receipt,
@@ -310,15 +310,18 @@ proptest! {
         decision in option::of(decisions()),
         missing in missing(),
         span_count in any::<u32>(),
+        times in option::of(any::<(u64, u64)>()),
         probability in 0..=1u64 << 32,
         reader in 0u64..3,
         bytes in vec(any::<u8>(), 0..9),
     ) {
+        let extent = times.map(|(start, end)| TraceExtent { start: UnixNanos(start), end: UnixNanos(end) });
         let found = OpenedTrace::Found(OpenedPart { is_in_doubt: true,
             state: TraceState::Kept,
             missing,
             decision: decision.clone(),
             span_count,
+            extent,
             probability,
             first: TracePiece { bytes: bytes.into(), goes_on: false, last: reader == 0 },
             reader,

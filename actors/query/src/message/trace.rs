@@ -1,7 +1,7 @@
 //! Converts queries for a trace by id between nodes.
 
 use spandrel_model::ids::UnixNanos;
-use spandrel_model::ports::{DecisionView, TraceAbsence};
+use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
 use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::verdict::{CERTAIN, Trigger, Verdict};
 use spandrel_runtime::wire;
@@ -25,6 +25,8 @@ pub(crate) struct OpenedPart {
     pub(crate) decision: Option<DecisionView>,
     pub(crate) is_in_doubt: bool,
     pub(crate) span_count: u32,
+    /// `None` from nodes of version 0.1.
+    pub(crate) extent: Option<TraceExtent>,
     /// In units of 2^-32.
     pub(crate) probability: u64,
     pub(crate) first: wire::TracePiece,
@@ -46,6 +48,10 @@ pub(crate) fn encode_trace(trace: OpenedTrace) -> wire::TraceAnswer {
             decision: part.decision.as_ref().map(encode_decision),
             is_in_doubt: part.is_in_doubt,
             span_count: part.span_count,
+            extent: part.extent.map(|extent| wire::TraceExtent {
+                start: extent.start.0,
+                end: extent.end.0,
+            }),
             probability: part.probability,
             first: Some(part.first),
             reader: part.reader,
@@ -76,6 +82,10 @@ pub(crate) fn decode_trace(answer: wire::TraceAnswer) -> Result<OpenedTrace, Mal
                 decision: part.decision.as_ref().map(decode_decision).transpose()?,
                 is_in_doubt: part.is_in_doubt,
                 span_count: part.span_count,
+                extent: part.extent.map(|extent| TraceExtent {
+                    start: UnixNanos(extent.start),
+                    end: UnixNanos(extent.end),
+                }),
                 probability: part.probability.min(CERTAIN),
                 first,
                 reader: part.reader,

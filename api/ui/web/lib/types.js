@@ -66,6 +66,7 @@
  * @property {number} durationNanos
  * @property {number} errorCount
  * @property {number} leftOutSpans
+ * @property {number} spansAhead
  * @property {string[]} [cutBy] the limits that have cut the trace
  * @property {string[]} services
  * @property {string[]} names

@@ -102,6 +102,10 @@ function notes(outline, aligned) {
   for (const limit of head.cutBy ?? []) {
     notes.push(`Cut by the limit ${limit}: later spans of this trace were rejected.`);
   }
+  if (head.spansAhead > 0) {
+    const spans = counted(head.spansAhead, "span");
+    notes.push(`Times more than a day ahead are drawn as searches count them: ${spans}.`);
+  }
   if (head.leftOutSpans > 0) notes.push(`${count(head.leftOutSpans)} more spans are not drawn.`);
   if (aligned && outline.clock) {
     const moved = outline.clock.filter((nanos) => nanos !== 0).length;
