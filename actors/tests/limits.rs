@@ -3,12 +3,13 @@
 use spandrel_actors::Node;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::TenantId;
+use spandrel_model::otlp::visit_placeholders;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::Test;
 use spandrel_model::search::SearchFilter;
 use spandrel_model::tenancy::{Author, Limit, LimitsFile, Tenants};
 
-use crate::support::members::Cluster;
+use crate::support::members::{Cluster, move_shards, stop_all};
 use crate::support::{
     HOUR, Sent, TestClock, TestNode, environment, options, pass, span, start, trace_id,
 };
@@ -126,15 +127,46 @@ async fn a_trace_at_its_limit_gets_no_more_spans_from_any_node() {
     // Errors have room, and so have other traces.
     nodes[0].send(&shop, &spans(1, 20, true)).await;
     nodes[0].send(&shop, &spans(2, 0, false)).await;
+    // Each node has stored one placeholder.
     let found = nodes[1].spans(&shop, 1).await.len();
-    assert_eq!(found as u64, accepted + 10);
+    assert_eq!(found as u64, accepted + 10 + 3);
     let view = tenants.tenant(&shop).await.unwrap();
     let lost = &view.losses[0];
     assert_eq!((&*lost.cause, lost.spans), ("trace_spans", 180 - accepted));
     assert_eq!(lost.services, [("shop".to_owned(), lost.spans)]);
-    for node in nodes {
-        node.node.stop().await;
+
+    // The trace did not show that it was cut. It does so also when the primary of its shard is gone.
+    assert_eq!(placeholders(&nodes[1], &team, 1).await, []);
+    assert_eq!(placeholders(&nodes[1], &shop, 2).await, []);
+    move_shards(&nodes[0].node, 1, &[1, 2, 3]).await;
+    let [primary, others @ ..] = nodes;
+    primary.node.stop().await;
+    pass(30).await;
+    for node in &others {
+        assert_eq!(placeholders(node, &shop, 1).await, [Limit::TraceSpans; 3]);
+        // Drawings rely on the extent, whichever node has answered.
+        let extent = node.find(&shop, 1).await.unwrap().extent.unwrap();
+        let found = node.search(&shop, SearchFilter::default()).await;
+        let found = found
+            .iter()
+            .find(|one| one.trace_id == trace_id(1))
+            .unwrap();
+        assert_eq!(
+            (extent.start, extent.end.since(extent.start)),
+            (found.earliest, found.duration)
+        );
     }
+    stop_all(others.map(|node| node.node)).await;
+}
+
+/// The limits that the placeholders of a trace name.
+async fn placeholders(node: &TestNode, tenant: &TenantId, trace: u8) -> Vec<Limit> {
+    let mut reader = node.find(tenant, trace).await.unwrap().reader;
+    let mut limits = Vec::new();
+    while let Some(piece) = reader.next().await.unwrap() {
+        visit_placeholders(&piece, &mut |limit| limits.push(limit));
+    }
+    limits
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,6 +16,7 @@ mod cluster_upgrade;
 mod command_line;
 mod damaged_index;
 mod kill_minus_nine;
+mod limits_shown;
 mod memory;
 mod pressure;
 mod search_conditions;

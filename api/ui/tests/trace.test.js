@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { PHONE } from "./support/browser.js";
 import { HOSTILE_TEXTS, hostileTrace, MARKUP, TRAP } from "./support/hostile_trace.js";
 import { LOOP_SPANS, largeTrace } from "./support/large_trace.js";
+import { newTraceId } from "./support/otlp.js";
 import { setStage } from "./support/stage.js";
 import {
   CLOCK_AHEAD_MS,
@@ -31,6 +32,27 @@ test("a trace opens at the span that failed first", () =>
     assert.match(await selectedRow(page).textContent(), new RegExp(FAILED_SPAN));
     await page.getByLabel("Selected span").getByText(FAILURE).first().waitFor();
     await page.getByText("psp-b").waitFor();
+  }));
+
+test("a span that ends decades ahead is drawn as long as a search says", () =>
+  stage.withPage(async (page) => {
+    const traceId = newTraceId();
+    const decades = 79 * 365 * 86_400_000;
+    const span = { traceId, name: "wrong end", startMs: Date.now() - 5_000, durationMs: decades };
+    await open(page, { traceId, spans: [span] });
+    const facts = await page.locator("#facts").textContent();
+    assert.match(facts, /^[\d.]+\s(s|min)/);
+    assert.match(facts, /more than a day ahead are drawn as searches count them: 1 span/);
+  }));
+
+test("a trace that a limit has cut names the limit, also in a comparison", () =>
+  stage.withPage(async (page) => {
+    const traceId = newTraceId();
+    const placeholder = { traceId, name: "import", attributes: { "spandrel.cut": "trace_bytes" } };
+    await open(page, { traceId, spans: [placeholder] });
+    await page.getByText("Cut by the limit trace_bytes").waitFor();
+    await page.goto(`/compare?a=${traceId}&b=${traceId}`);
+    await page.getByText("cut by trace_bytes").first().waitFor();
   }));
 
 test("on a phone the details leave the selected row in view", () =>
