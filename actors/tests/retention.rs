@@ -3,10 +3,18 @@
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::search::SearchFilter;
-use spandrel_model::tenancy::{Author, LimitsFile};
+use spandrel_model::tenancy::Author;
 
+use crate::limits::apply;
 use crate::support::members::{Cluster, stop_all};
 use crate::support::{HOUR, Sent, TestClock, TestNode, pass, span, start, trace_id};
+
+/// Creates the tenant `shop` with these limits, and `team` without any.
+async fn two_tenants(node: &TestNode, of_shop: &str) -> (TenantId, TenantId) {
+    let file = format!("tenants: {{shop: {of_shop}, team: {{}}}}");
+    apply(node.node.tenants().as_ref(), &file).await;
+    ("shop".parse().unwrap(), "team".parse().unwrap())
+}
 
 /// Whether a tenant finds its trace by id, and by a search over all times.
 async fn finds(node: &TestNode, tenant: &TenantId, trace: u8) -> bool {
@@ -24,10 +32,8 @@ async fn finds(node: &TestNode, tenant: &TenantId, trace: u8) -> bool {
 async fn a_tenants_retention_hides_at_once_and_deletes_after_an_hour() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());
     let node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
-    let (shop, team): (TenantId, TenantId) = ("shop".parse().unwrap(), "team".parse().unwrap());
+    let (shop, team) = two_tenants(&node, "{}").await;
     let (tenants, author) = (node.node.tenants(), Author::default());
-    let file = LimitsFile::parse("tenants: {shop: {}, team: {}}").unwrap();
-    tenants.apply_limits(&author, file, false).await.unwrap();
     node.send(&shop, &[span(1, 1, 0)]).await;
     node.send(&team, &[span(2, 1, 0)]).await;
     pass(15).await;
@@ -80,10 +86,7 @@ async fn a_tenants_retention_hides_at_once_and_deletes_after_an_hour() {
 async fn a_damaged_block_affects_only_tenants_that_still_keep_its_hour() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());
     let node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
-    let (shop, team): (TenantId, TenantId) = ("shop".parse().unwrap(), "team".parse().unwrap());
-    let (tenants, author) = (node.node.tenants(), Author::default());
-    let file = LimitsFile::parse("tenants: {shop: {retention: 4h}, team: {}}").unwrap();
-    tenants.apply_limits(&author, file, false).await.unwrap();
+    let (shop, team) = two_tenants(&node, "{retention: 4h}").await;
     node.send(&team, &[span(1, 1, 0)]).await;
     pass(15).await;
     node.flush().await;
@@ -126,10 +129,8 @@ async fn a_tenant_with_too_much_storage_loses_its_oldest_hours() {
         clock: clock.clone(),
     };
     pass(15).await;
-    let (shop, team): (TenantId, TenantId) = ("shop".parse().unwrap(), "team".parse().unwrap());
+    let (shop, team) = two_tenants(&node, "{}").await;
     let (tenants, author) = (node.node.tenants(), Author::default());
-    let file = LimitsFile::parse("tenants: {shop: {}, team: {}}").unwrap();
-    tenants.apply_limits(&author, file, false).await.unwrap();
     for hour in 1..=5 {
         let spans = (1..=20).map(|id| Sent {
             note: noise(u64::from(hour) << 8 | u64::from(id)),
