@@ -19,6 +19,7 @@ mod kill_minus_nine;
 mod limits_shown;
 mod memory;
 mod pressure;
+mod released_client;
 mod search_conditions;
 mod second_process;
 mod tempo;
