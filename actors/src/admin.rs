@@ -17,10 +17,11 @@ use spandrel_raft::limits::{MAX_HOLDERS, MAX_RETENTION_SECONDS, MIN_RETENTION_SE
 use spandrel_raft::state::tenancy::Action;
 use spandrel_runtime::disk_hang::DISK_HANGS;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
-use spandrel_runtime::{Gauges, RULES, Shared, rules_document};
+use spandrel_runtime::{Gauges, Shared, stored_rules};
 
 use crate::membership::Member;
-use crate::tenants::{Changes, Edit, set_document};
+use crate::rules::apply_rules;
+use crate::tenants::{Changes, Edit};
 
 const SECONDS_PER_HOUR: u64 = 3_600;
 const SECONDS_PER_DAY: u64 = 24 * SECONDS_PER_HOUR;
@@ -161,51 +162,11 @@ impl Admin for AdminPort {
     }
 
     async fn rules(&self) -> RulesView {
-        let state = self.member.settings.state();
-        let document = state.tenancy.document(RULES.0, RULES.1);
-        match (document, rules_document(&state)) {
-            (Some(document), Some(file)) => RulesView {
-                version: document.version,
-                file,
-            },
-            _ => RulesView {
-                version: state.attributes.version,
-                file: RulesFile::from_policy(&state.attributes.rules),
-            },
-        }
+        stored_rules(&self.member.settings.state())
     }
 
     async fn apply_rules(&self, file: RulesFile) -> Result<RulesView, PortError> {
-        let state = self.member.settings.state();
-        let document = state.tenancy.document(RULES.0, RULES.1);
-        let (before, after) = (self.rules().await.file.render(), file.render());
-        let policy = file.to_policy();
-        let text = policy.is_none().then(|| after.clone());
-        let set_document = set_document(RULES.0, RULES.1, document, text);
-        let set_policy = Action::SetAttributes {
-            expected_version: state.attributes.version,
-            rules: policy.clone().unwrap_or_default(),
-            indexed_keys: state.attributes.indexed_keys.clone(),
-        };
-        // The new rules come first, so that no span passes without any.
-        if policy.is_some() {
-            self.change("rules", (&before, &after), set_policy).await?;
-            if document.is_some() {
-                self.change("earlier rules", (&before, ""), set_document)
-                    .await?;
-            }
-        } else {
-            self.change("rules", (&before, &after), set_document)
-                .await?;
-            if !state.attributes.rules.is_empty() {
-                self.change("earlier rules", (&before, ""), set_policy)
-                    .await?;
-            }
-        }
-        self.shared
-            .settings
-            .adopt(&self.member.settings.state())
-            .map_err(|error| PortError::internal(error.to_string()))?;
+        apply_rules(&self.changes, &self.author, &file).await?;
         Ok(self.rules().await)
     }
 

@@ -38,6 +38,7 @@ mod pruning;
 #[cfg(test)]
 mod query_test;
 mod recovery;
+mod rules;
 mod starting;
 mod sweeper;
 mod tenants;

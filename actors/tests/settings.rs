@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use spandrel_link::VERSION_0_2;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::RulesFile;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::{SearchFilter, TagCondition};
+use spandrel_runtime::required_version;
 
+use crate::support::members::{Cluster, address, same_state, stop_all};
 use crate::support::{Sent, TestClock, TestNode, pass, span, start, trace_id};
 
 const DAY: u64 = 86_400;
@@ -45,7 +48,7 @@ async fn attribute_rules_apply_to_spans_that_arrive_later() {
     let admin = node.node.admin();
     let rules = RulesFile::parse("- {key: shop.*, do: hash}").unwrap();
     let applied = admin.apply_rules(rules.clone()).await.unwrap();
-    assert_eq!((applied.version, &applied.file), (2, &rules));
+    assert_eq!((applied.version, &applied.yaml), (2, &rules.render()));
     node.send(&tenant, &[of_ann(3), of_ann(4)]).await;
 
     let ids = |traces: &[u8]| {
@@ -82,7 +85,8 @@ async fn rules_of_both_kinds_replace_each_other() {
     let apply = async |yaml: &str| {
         let file = RulesFile::parse(yaml).unwrap();
         let applied = admin.apply_rules(file.clone()).await.unwrap();
-        assert_eq!(applied.file, file);
+        assert_eq!(applied.yaml, file.render());
+        applied.version
     };
     let has = |key: &str| Test::Exists(key.to_owned());
     let counts = async || {
@@ -93,16 +97,58 @@ async fn rules_of_both_kinds_replace_each_other() {
             found("team").await.len(),
         ]
     };
-    apply("- {key: shop.note, do: drop}").await;
+    assert_eq!(apply("- {key: shop.note, do: drop}").await, 2);
     node.send(&tenant, &[span(1, 1, 0)]).await;
     assert_eq!(counts().await, [0, 0, 0]);
-    apply("- {key: shop.note, do: {rename: memo}}\n- {add: {team: payments}}").await;
+    // Versions jumped with the kind of the rules, and with other settings.
+    admin.create_tenant("shop".parse().unwrap()).await.unwrap();
+    let renaming = "- {key: shop.note, do: {rename: memo}}\n- {add: {team: payments}}";
+    assert_eq!((apply(renaming).await, apply(renaming).await), (3, 3));
     node.send(&tenant, &[span(2, 1, 0)]).await;
     assert_eq!(counts().await, [0, 1, 1]);
-    apply("- {key: other, do: hash}").await;
+    assert_eq!(apply("- {key: other, do: hash}").await, 4);
     node.send(&tenant, &[span(3, 1, 0)]).await;
     assert_eq!(counts().await, [1, 1, 1]);
     node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn rules_that_an_older_node_would_ignore_wait_for_its_upgrade() {
+    let cluster = Cluster::new();
+    cluster.network.set_version(&address(3), VERSION_0_2 - 1);
+    let nodes = cluster.three().await;
+    let admin = nodes[0].admin();
+    let apply = async |yaml: &str| admin.apply_rules(RulesFile::parse(yaml).unwrap()).await;
+    let mask = "- {key: url.full, do: {mask: 'token=[^&]+'}}";
+
+    // The older node gets the rules that it knows, also while it is down.
+    cluster.network.cut_off(&address(3));
+    pass(1).await;
+    assert_eq!(apply("- {key: a, do: drop}").await.unwrap().version, 2);
+    cluster.network.heal(&address(3));
+    pass(1).await;
+    assert_eq!(
+        apply("- {key: a, do: keyed_hash}").await.unwrap().version,
+        3
+    );
+    for unknown in [mask, "- {key: otel.status_description, do: drop}"] {
+        let refused = apply(unknown).await.unwrap_err();
+        assert_eq!(refused.code, "older_nodes");
+        assert!(refused.message.contains("version: 3."), "{refused}");
+    }
+    let state = same_state(&nodes.each_ref()).await;
+    assert_eq!(required_version(&state), VERSION_0_2 - 1);
+    assert_eq!(
+        (state.attributes.rules.len(), state.tenancy.audit.len()),
+        (0, 1)
+    );
+
+    cluster.network.set_version(&address(3), VERSION_0_2);
+    pass(1).await;
+    assert_eq!(apply(mask).await.unwrap().version, 4);
+    let state = same_state(&nodes.each_ref()).await;
+    assert_eq!(required_version(&state), VERSION_0_2);
+    stop_all(nodes).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -395,6 +395,7 @@ impl From<PolicyView> for dto::PolicyResponse {
         Self {
             version: view.version,
             yaml: view.yaml,
+            warnings: Vec::new(),
         }
     }
 }

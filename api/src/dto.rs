@@ -416,6 +416,9 @@ pub struct PolicyResponse {
     pub version: u32,
     /// The YAML text as it was applied.
     pub yaml: String,
+    /// After a change: what may not work as intended, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// `POST /v1/admin/policy`.
@@ -433,6 +436,9 @@ pub struct RulesResponse {
     pub version: u32,
     /// The rules as a YAML file.
     pub yaml: String,
+    /// After a change: what may not work as intended, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// `POST /v1/admin/rules`.

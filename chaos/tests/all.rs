@@ -3,6 +3,7 @@
 // clippy.toml's exception covers only functions that are marked as tests, not their helpers.
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used)]
 
+mod attribute_rules;
 mod cluster;
 mod cluster_cut_off;
 mod cluster_inventory;

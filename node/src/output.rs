@@ -153,6 +153,13 @@ pub fn receipt_line(receipt: &Receipt) -> String {
     format!("INCOMPLETE from {range}: {missing}\n")
 }
 
+/// Prints warnings to standard error, a line each. They may quote what a file or a client has said.
+pub fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", crate::waterfall::escape(warning));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use spandrel_model::interest::Interests;
-use spandrel_model::otlp::{AttributePolicy, ScanRules};
+use spandrel_model::otlp::ScanRules;
 use spandrel_model::policy::{BoundPolicy, PolicySet};
 
 use crate::limits::MAX_LIVE_POLICIES;
@@ -21,11 +21,7 @@ impl CompiledSettings {
     /// Compiles the settings. `policies` are the sets that entries may refer to, oldest first, with the set in force
     /// last. If there are more than [`MAX_LIVE_POLICIES`], the oldest ones are ignored.
     #[must_use]
-    pub fn new(
-        allowlist: &[String],
-        attributes: &AttributePolicy,
-        policies: &[Arc<PolicySet>],
-    ) -> Self {
+    pub fn new(allowlist: &[String], policies: &[Arc<PolicySet>]) -> Self {
         let live = &policies[policies.len().saturating_sub(MAX_LIVE_POLICIES)..];
         let interests = Arc::new(Interests::new(
             allowlist.iter().map(String::as_str),
@@ -33,7 +29,7 @@ impl CompiledSettings {
         ));
         let policies = live.iter().map(|set| set.bind(&interests)).collect();
         Self {
-            rules: ScanRules::new(interests, attributes),
+            rules: ScanRules::new(interests),
             policies,
             attributes_version: 0,
         }

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Sta
 use prost::Message;
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId, UnixNanos};
-use spandrel_model::otlp::{AttributePolicy, scan_request};
+use spandrel_model::otlp::scan_request;
 use spandrel_model::policy::{Limiters, PolicySet};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::search::SearchFilter;
@@ -126,11 +126,7 @@ impl TestShard {
         };
         Self {
             state: ShardState::new(options, Lsn(0)),
-            settings: CompiledSettings::new(
-                &["http.route".to_owned()],
-                &AttributePolicy::default(),
-                &[set],
-            ),
+            settings: CompiledSettings::new(&["http.route".to_owned()], &[set]),
             journaled: JournaledVerdicts::default(),
             effects: Effects::default(),
             now: UnixNanos(1_800_000_000 * SECOND),
@@ -145,11 +141,7 @@ impl TestShard {
     pub(crate) fn set_policy(&mut self, policy: &str, version: u32) {
         let set = Arc::new(PolicySet::parse(policy, version).unwrap());
         let sets: Vec<_> = self.settings.sets().cloned().chain([set]).collect();
-        self.settings = CompiledSettings::new(
-            &["http.route".to_owned()],
-            &AttributePolicy::default(),
-            &sets,
-        );
+        self.settings = CompiledSettings::new(&["http.route".to_owned()], &sets);
     }
 
     /// Encodes the spans as a request and scans it.

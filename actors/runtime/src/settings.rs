@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use spandrel_assembler::CompiledSettings;
-use spandrel_model::otlp::AttributePolicy;
 use spandrel_model::policy::{Limiters, PolicyError, PolicySet};
 use spandrel_model::verdict::{NO_POLICY, PROMOTED_POLICY, VerdictRecord};
 use spandrel_raft::ClusterState;
@@ -17,10 +16,7 @@ pub fn compile(
     let mut sets: Vec<Arc<PolicySet>> = earlier.to_vec();
     sets.retain(|other| other.version() != state.policy.version);
     sets.push(Arc::new(set));
-    let rules = AttributePolicy {
-        rules: state.attributes.rules.clone(),
-    };
-    let settings = CompiledSettings::new(&state.attributes.indexed_keys, &rules, &sets);
+    let settings = CompiledSettings::new(&state.attributes.indexed_keys, &sets);
     Ok(settings.with_attributes_version(state.attributes.version))
 }
 

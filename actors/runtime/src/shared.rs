@@ -9,13 +9,13 @@ use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
 
 use crate::copying::Copying;
-use crate::edits::RulesInForce;
 use crate::env::Env;
 use crate::fair_shares::FairShares;
 use crate::gauges::Gauges;
 use crate::jobs::Jobs;
 use crate::pressure::Pressure;
 use crate::quotas::Quotas;
+use crate::rules_in_force::RulesInForce;
 use crate::samplers::Samplers;
 use crate::settings::SettingsInForce;
 use crate::stage::{Stage, StageCounters};

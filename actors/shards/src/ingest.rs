@@ -128,13 +128,14 @@ impl IngestPort {
             .fair_shares
             .enter(tenant, limits.weight(), bytes);
         let _in_flight = in_flight.await.ok_or_else(|| self.above_share(tenant))?;
-        let request = self.edited(tenant, request, &mut credit)?;
+        let (request, edits) = self.edited(tenant, request, &mut credit)?;
         let settings = self.shared.settings.load();
         let now = self.shared.env.now();
         let scan = || scan_request(request, tenant.clone(), now, settings.rules());
         let mut scanned = self.shared.measured(Stage::Scan, scan).map_err(|error| {
             PortError::invalid("request", format!("{error}")).with_tenant(tenant)
         })?;
+        scanned.changed.merge(&edits);
         let sender = match scanned.rejected.is_empty() {
             true => String::new(),
             false => only_service(&scanned.batch),
@@ -196,23 +197,25 @@ impl IngestPort {
         })
     }
 
-    /// The request as the rules for its tenant leave it.
+    /// The request as the rules for its tenant leave it, and what they have changed.
     fn edited(
         &self,
         tenant: &TenantId,
         request: Bytes,
         credit: &mut Credit,
-    ) -> Result<Bytes, PortError> {
+    ) -> Result<(Bytes, ChangedSpans), PortError> {
         let state = self.cluster.borrow().clone();
         let edit = || self.shared.rules.edit(&state, tenant, &request);
-        let Some(edited) = self.shared.measured(Stage::Scan, edit) else {
-            return Ok(request);
+        let edited = self.shared.measured(Stage::Scan, edit);
+        let Some(edited) = edited.map_err(|error| error.with_tenant(tenant))? else {
+            return Ok((request, ChangedSpans::default()));
         };
-        let more = (edited.len() as u64).saturating_sub(request.len() as u64);
-        match more == 0 || credit.try_grow(more) {
-            true => Ok(Bytes::from(edited)),
-            false => Err(self.refused_for_memory(tenant, edited.len() as u64)),
+        let bytes = edited.request.len() as u64;
+        let more = bytes.saturating_sub(request.len() as u64);
+        if more > 0 && !credit.try_grow(more) {
+            return Err(self.refused_for_memory(tenant, bytes));
         }
+        Ok((Bytes::from(edited.request), edited.changed))
     }
 
     /// The limits of a tenant, and the number of nodes that share them.

@@ -62,7 +62,7 @@ impl Changes {
             }
             Err(error) => return Err(unavailable(&error)),
         };
-        if response.applied != Applied::Unchanged {
+        if response.applied != Applied::Unchanged && !note.setting.is_empty() {
             let AuditNote {
                 by,
                 address,

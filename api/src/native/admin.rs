@@ -11,10 +11,12 @@ use axum::response::{IntoResponse, Response};
 use http_body_util::{BodyExt, Limited};
 use serde::de::DeserializeOwned;
 use spandrel_model::ids::TenantId;
+use spandrel_model::otlp::RulesFile;
 use spandrel_model::ports::Admin;
 use spandrel_model::tenancy::Permit;
 use spandrel_model::text_file::{check_yaml, decode, without_byte_order_mark};
 
+use super::settings::policy_warnings;
 use super::{Native, json_response};
 use crate::dto::{
     ApplyPolicyRequest, CreateTenantRequest, DoneResponse, PolicyResponse, StatusResponse,
@@ -64,7 +66,11 @@ pub(super) async fn apply_policy(
     let yaml = without_byte_order_mark(body.yaml);
     check_yaml(&yaml).map_err(|error| ApiError::invalid("policy", error.to_string()))?;
     let view = admin.apply_policy(yaml).await?;
-    Ok(json_response(&PolicyResponse::from(view)))
+    let rules = RulesFile::parse(&admin.rules().await.yaml).unwrap_or_default();
+    Ok(json_response(&PolicyResponse {
+        warnings: policy_warnings(&rules, &view),
+        ..view.into()
+    }))
 }
 
 pub(super) async fn tenants(State(native): State<Native>) -> Response {

@@ -5,7 +5,9 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
+use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::with_valid_text;
+use spandrel_model::ports::Query;
 
 use super::compression::JsonAnswer;
 use super::needle::Needle;
@@ -16,7 +18,8 @@ use crate::limits::{MAX_CONDITION_BYTES, MAX_FOUND_SPANS};
 use crate::outline::{UnreadableSpans, kind_number};
 
 struct Search {
-    needle: Needle,
+    /// The text, and the hashes that attribute rules may have stored in its place.
+    needles: Vec<Needle>,
     /// Ids and kinds of the spans found.
     found: Vec<(Vec<u8>, u8)>,
     is_cut: bool,
@@ -39,7 +42,7 @@ pub(super) async fn find(
     let trace = lookup(native.ports.query.as_ref(), &tenant, trace_id).await?;
     let answer = JsonAnswer::to(&request);
     let search = Search {
-        needle: Needle::new(&text),
+        needles: needles(native.ports.query.as_ref(), &tenant, &text),
         found: Vec::new(),
         is_cut: false,
     };
@@ -55,15 +58,28 @@ pub(super) async fn find(
     analysis.await?.finish(found).await?
 }
 
+fn needles(query: &dyn Query, tenant: &TenantId, text: &str) -> Vec<Needle> {
+    let mut texts = query.stored_forms(tenant, text);
+    if let Some((key, value)) = text.split_once('=') {
+        let forms = query.stored_forms(tenant, value).into_iter();
+        texts.extend(forms.map(|form| format!("{key}={form}")));
+    }
+    texts.push(text.to_owned());
+    texts.iter().map(|text| Needle::new(text)).collect()
+}
+
 impl Search {
     fn search_piece(&mut self, piece: &TracesData) {
         for resource_spans in &piece.resource_spans {
             let resource = resource_spans.resource.as_ref();
-            let is_in_resource =
-                resource.is_some_and(|resource| self.needle.is_in_attributes(&resource.attributes));
+            let is_in_resource = resource.is_some_and(|resource| {
+                self.needles
+                    .iter()
+                    .any(|needle| needle.is_in_attributes(&resource.attributes))
+            });
             let scopes = resource_spans.scope_spans.iter();
             for span in scopes.flat_map(|scope_spans| &scope_spans.spans) {
-                if !is_in_resource && !self.needle.is_in_span(span) {
+                if !is_in_resource && !self.needles.iter().any(|needle| needle.is_in_span(span)) {
                     continue;
                 }
                 if self.found.len() >= MAX_FOUND_SPANS {

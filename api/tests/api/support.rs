@@ -369,6 +369,10 @@ impl Query for Fake {
         })
     }
 
+    fn stored_forms(&self, _: &TenantId, _: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     async fn promote(&self, tenant: &TenantId, id: TraceId) -> Result<DecisionView, PortError> {
         if id.to_string() == KEPT {
             return Ok(decision());
@@ -428,12 +432,15 @@ impl Admin for Fake {
     async fn rules(&self) -> RulesView {
         RulesView {
             version: 5,
-            file: RulesFile::parse("- {key: user.email, do: hash}").unwrap(),
+            yaml: "- {key: user.email, do: hash}\n".to_owned(),
         }
     }
 
     async fn apply_rules(&self, file: RulesFile) -> Result<RulesView, PortError> {
-        Ok(RulesView { version: 6, file })
+        Ok(RulesView {
+            version: 6,
+            yaml: file.render(),
+        })
     }
 
     async fn set_retention(&self, seconds: u64, accepts_loss: bool) -> Result<(), PortError> {

@@ -37,6 +37,7 @@ pub async fn run(command: PolicyCommand) -> anyhow::Result<()> {
             let yaml = read(&file)?;
             check(&yaml).with_context(|| format!("policy file `{}`", file.display()))?;
             let policy = connect(&args).await?.apply_policy(yaml).await?;
+            crate::output::warn(&policy.warnings);
             if args.json {
                 return print_json(&policy);
             }

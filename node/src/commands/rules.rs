@@ -1,6 +1,7 @@
 //! `spandrel rules`.
 
 use std::collections::BTreeSet;
+use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use anyhow::Context;
@@ -9,12 +10,12 @@ use prost::Message;
 use serde_json::json;
 use spandrel_api::client::{Client, NamesParameters};
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::{Edit, KeyAction, RuleEngine, RulesFile, TenantKey};
+use spandrel_model::otlp::{RuleEngine, RulesFile, TenantKey};
 use spandrel_model::policy::PolicySet;
 
 use super::{connect, print_json, recent_spans};
-use crate::cli::RulesCommand;
-use crate::output::{changed_lines, print, table};
+use crate::cli::{ClientArgs, RulesCommand};
+use crate::output::{changed_lines, print, table, warn};
 use crate::text_file;
 
 /// Keys that are named for each rule.
@@ -36,43 +37,78 @@ pub async fn run(command: RulesCommand) -> anyhow::Result<()> {
                 rules.version, rules.yaml
             ))?)
         }
-        RulesCommand::Apply { file, client: args } => {
-            let (yaml, rules) = read(&file)?;
-            let client = connect(&args).await?;
-            warn_of_readers(&client, &rules).await?;
-            let before = client.rules().await?.yaml;
-            let applied = client.apply_rules(yaml).await?;
-            if args.json {
-                return print_json(&applied);
-            }
-            let changes = changed_lines(&before, &rules.render());
-            Ok(print(&format!(
-                "{changes}in force as version {}\n",
-                applied.version
-            ))?)
-        }
+        RulesCommand::Apply { file, client: args } => apply(&file, &args).await,
         RulesCommand::Check {
             file,
             recent,
             client: args,
-        } => {
-            let (_, rules) = read(&file)?;
-            let Some(spans) = recent else {
-                if args.json {
-                    return print_json(&json!({"valid": true, "yaml": rules.render()}));
-                }
-                return Ok(print(&format!("valid\n{}", rules.render()))?);
-            };
-            let client = connect(&args).await?;
-            warn_of_readers(&client, &rules).await?;
-            let tenant = args.tenant.as_deref().unwrap_or(TenantId::DEFAULT);
-            let trial = Trial::run(&client, &rules, &tenant.parse()?, spans).await?;
-            match args.json {
-                true => print_json(&trial.json(&rules)),
-                false => Ok(print(&trial.render(&rules))?),
-            }
-        }
+        } => check(&file, recent, &args).await,
     }
+}
+
+async fn apply(file: &Path, args: &ClientArgs) -> anyhow::Result<()> {
+    let (yaml, rules) = read(file)?;
+    let client = connect(args).await?;
+    let before = client.rules().await?.yaml;
+    warn(&rules.warnings());
+    warn(&warnings_in_cluster(&client, &rules).await?);
+    if let Some(warning) = rules.removal_warning(&before) {
+        warn(&[warning]);
+        anyhow::ensure!(is_confirmed("Remove all rules?")?, "nothing was changed");
+    }
+    let applied = client.apply_rules(yaml).await?;
+    if args.json {
+        return print_json(&applied);
+    }
+    let changes = changed_lines(&before, &rules.render());
+    Ok(print(&format!(
+        "{changes}in force as version {}\n",
+        applied.version
+    ))?)
+}
+
+async fn check(file: &Path, recent: Option<usize>, args: &ClientArgs) -> anyhow::Result<()> {
+    let (_, rules) = read(file)?;
+    warn(&rules.warnings());
+    let compared = async {
+        let client = connect(args).await?;
+        warn(&warnings_in_cluster(&client, &rules).await?);
+        warn(
+            rules
+                .removal_warning(&client.rules().await?.yaml)
+                .as_slice(),
+        );
+        anyhow::Ok(())
+    };
+    // A file can be checked where no node runs.
+    if let Err(error) = compared.await {
+        eprintln!(
+            "the file was not compared with the tenants and the policy of a cluster: {error}"
+        );
+    }
+    let Some(spans) = recent else {
+        if args.json {
+            return print_json(&json!({"valid": true, "yaml": rules.render()}));
+        }
+        return Ok(print(&format!("valid\n{}", rules.render()))?);
+    };
+    let tenant = args.tenant.as_deref().unwrap_or(TenantId::DEFAULT);
+    let trial = Trial::run(&connect(args).await?, &rules, &tenant.parse()?, spans).await?;
+    if args.json {
+        return print_json(&trial.json(&rules));
+    }
+    Ok(print(&trial.render(&rules))?)
+}
+
+/// Asks a question on the terminal. A script cannot answer, and means what it says.
+fn is_confirmed(question: &str) -> io::Result<bool> {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Ok(true);
+    }
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
 fn read(file: &Path) -> anyhow::Result<(String, RulesFile)> {
@@ -82,24 +118,31 @@ fn read(file: &Path) -> anyhow::Result<(String, RulesFile)> {
     Ok((yaml, rules))
 }
 
-/// Warns of rules that change what a sampling policy or the search index reads.
-async fn warn_of_readers(client: &Client, rules: &RulesFile) -> anyhow::Result<()> {
-    let policy = client.policy().await?;
+/// Compares rules with the tenants, the sampling policy and the search index. A node of 0.1 does not do that itself.
+async fn warnings_in_cluster(client: &Client, rules: &RulesFile) -> anyhow::Result<Vec<String>> {
+    let tenants = client.tenants().await?;
+    let tenants: Vec<TenantId> = tenants
+        .iter()
+        .filter_map(|name| name.parse().ok())
+        .collect();
+    let mut warnings = rules.tenant_warnings(&tenants);
     // A newer node may have policies that this program does not know.
-    let policies = PolicySet::parse_new(&policy.yaml, 0).ok();
-    let tags = client.tags(&NamesParameters::default()).await?.tags;
-    let indexed = tags.iter().filter(|tag| tag.indexed);
-    let readers = indexed.map(|tag| (tag.key.as_str(), "the search index"));
-    let keys = policies.iter().flat_map(PolicySet::keys);
-    for (key, reader) in readers.chain(keys.map(|key| (key, "a sampling policy"))) {
-        let edit = rules.rule_for(key).map(|rule| &rule.edit);
-        if let Some(Edit::Key { key: rule, action }) = edit
-            && *action != KeyAction::Allow
-        {
-            eprintln!("{reader} reads `{key}`, which the rule for `{rule}` changes");
-        }
+    if let Ok(policies) = PolicySet::parse(&client.policy().await?.yaml, 0) {
+        warnings.extend(rules.policy_warnings(&policies));
     }
-    Ok(())
+    // Listing keys needs a tenant, which a node may require and this command does not have.
+    if let Ok(names) = client.tags(&NamesParameters::default()).await {
+        let indexed = names.tags.iter().filter(|tag| tag.indexed);
+        warnings.extend(indexed.filter_map(|tag| {
+            let (number, action) = rules.change_of(&tag.key)?;
+            Some(format!(
+                "the search index reads `{}`, which rule {number} {}",
+                tag.key,
+                action.verb()
+            ))
+        }));
+    }
+    Ok(warnings)
 }
 
 /// The attributes of recent spans that each rule would change.
@@ -142,11 +185,15 @@ impl Trial {
     ) -> anyhow::Result<()> {
         // Only the matches count, not the hashes.
         let key = TenantKey::new(&[0; 32], tenant);
-        let mut note = |key: &str, rule: Option<usize>| {
+        let mut note = |key: &[u8], rules: &[usize]| {
             self.attributes += 1;
-            if let Some(effect) = rule.and_then(|rule| self.rules.get_mut(rule)) {
-                effect.attributes += 1;
-                effect.keys.insert(key.to_owned());
+            for rule in rules {
+                if let Some(effect) = self.rules.get_mut(*rule) {
+                    effect.attributes += 1;
+                    effect
+                        .keys
+                        .insert(String::from_utf8_lossy(key).into_owned());
+                }
             }
         };
         engine.apply(&data.encode_to_vec(), tenant, &key, &mut note)?;

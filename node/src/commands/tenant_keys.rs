@@ -269,7 +269,7 @@ mod tests {
         let rules = text.split_once("prints:\n").unwrap().1;
         let rules = RulesFile::parse(rules).unwrap();
         assert_eq!(rules.rules.len(), 2);
-        assert!(rules.rule_for("user id: 7").is_some());
-        assert!(rules.rule_for("region").is_none());
+        assert!(rules.change_of("user id: 7").is_some());
+        assert!(rules.change_of("region").is_none());
     }
 }

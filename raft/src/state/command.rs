@@ -55,7 +55,7 @@ pub enum Command {
         /// From now on, 1 to 7.
         replication: u8,
     },
-    /// Changes the attribute policy and the index allowlist.
+    /// Changes the attribute rules in their legacy form, and the index allowlist.
     SetAttributes {
         /// The version in force, as the proposer has seen it.
         expected_version: u32,

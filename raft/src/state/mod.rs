@@ -59,7 +59,7 @@ pub struct ClusterState {
     pub retention_seconds: u64,
     /// Sampling policies.
     pub policy: PolicyDocument,
-    /// Attribute policy and index allowlist.
+    /// Attribute rules in their legacy form, and index allowlist.
     pub attributes: AttributeSettings,
     /// Limits of spans and traces.
     pub limits: SpanLimits,

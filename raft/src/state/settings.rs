@@ -12,12 +12,12 @@ pub struct PolicyDocument {
     pub yaml: String,
 }
 
-/// The attribute policy, and the indexed attributes.
+/// The attribute rules in their legacy form, and the indexed attributes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttributeSettings {
     /// Counts the changes, 1 for the first.
     pub version: u32,
-    /// The rules of the attribute policy, in order.
+    /// The rules, in order. The document with the rules takes their place.
     pub rules: Vec<AttributeRule>,
     /// Keys of the index, in the order given.
     pub indexed_keys: Vec<String>,

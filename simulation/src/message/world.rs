@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex};
 
 use spandrel_assembler::CompiledSettings;
 use spandrel_model::ids::{NodeId, ShardId, Term, TraceId, UnixNanos};
-use spandrel_model::otlp::AttributePolicy;
 use spandrel_model::policy::{Limiters, PolicySet};
 use spandrel_model::routing::ShardRouter;
 use spandrel_raft::ClusterState;
@@ -131,11 +130,7 @@ impl World {
             next_content: 0,
             clients: Vec::new(),
             limiters: Arc::new(Mutex::new(Limiters::new(&set))),
-            settings: Arc::new(CompiledSettings::new(
-                &[],
-                &AttributePolicy::default(),
-                &[set],
-            )),
+            settings: Arc::new(CompiledSettings::new(&[], &[set])),
             router,
             turn: 0,
             truth: Truth::new(usize::from(plan.shards)),

@@ -10,7 +10,7 @@ mod sealed_scan;
 use libfuzzer_sys::fuzz_target;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, UnixNanos};
 use spandrel_model::interest::Interests;
-use spandrel_model::otlp::{AttributePolicy, ScanRules, scan_request};
+use spandrel_model::otlp::{ScanRules, scan_request};
 use spandrel_storage::journal::{EncodedFrame, FrameBuilder};
 
 static INTERESTS: LazyLock<Arc<Interests>> =
@@ -22,7 +22,7 @@ static FRAME: LazyLock<EncodedFrame> = LazyLock::new(|| {
     let mut request = vec![10, 35, 18, 33, 18, 31, 10, 16];
     request.extend([1; 16]);
     request.extend([18, 8, 1, 1, 1, 1, 1, 1, 1, 1, 42, 1, b'a']);
-    let rules = ScanRules::new(Arc::clone(&INTERESTS), &AttributePolicy::default());
+    let rules = ScanRules::new(Arc::clone(&INTERESTS));
     let scanned = scan_request(request.into(), TenantId::default(), UnixNanos(1), &rules);
     let mut builder = FrameBuilder::new(1).unwrap();
     let batch = scanned.unwrap().batch;

@@ -14,9 +14,7 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Sta
 use prost::Message;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::interest::Interests;
-use spandrel_model::otlp::{
-    AttributeAction, AttributePolicy, AttributeRule, ScanRules, scan_request,
-};
+use spandrel_model::otlp::{RuleEngine, RulesFile, ScanRules, TenantKey, scan_request};
 
 const RECEIVED_AT: u64 = 1_767_225_600_000_000_000;
 const SPANS: usize = 512;
@@ -133,45 +131,42 @@ fn request() -> Bytes {
 
 fn scans(criterion: &mut Criterion) {
     let request = request();
-    let rules = |allowlist: &[&str], policy: &AttributePolicy| {
-        let interests = Interests::new(allowlist.iter().copied(), []);
-        ScanRules::new(Arc::new(interests), policy)
-    };
-    let policy = |key: &str| AttributePolicy {
-        rules: vec![AttributeRule {
-            key: key.to_owned(),
-            action: AttributeAction::Hash,
-        }],
-    };
+    let tenant = TenantId::default();
+    let key = TenantKey::new(&[7; 32], &tenant);
     let mut group = criterion.benchmark_group(format!(
         "scan of {SPANS} spans of {} bytes",
         request.len() / SPANS
     ));
     group.throughput(Throughput::Elements(SPANS as u64));
-    for (name, rules) in [
-        ("header only", rules(&[], &AttributePolicy::default())),
+    for (name, indexed, file) in [
+        ("header only", &[][..], ""),
+        ("default allowlist", &ALLOWLIST, ""),
         (
-            "default allowlist",
-            rules(&ALLOWLIST, &AttributePolicy::default()),
+            "a rule that matches nothing",
+            &ALLOWLIST,
+            "- {key: absent, do: hash}",
         ),
         (
-            "a policy that matches nothing",
-            rules(&ALLOWLIST, &policy("absent")),
+            "a rule that changes each span",
+            &ALLOWLIST,
+            "- {key: enduser.id, do: hash}",
         ),
         (
-            "a policy that rewrites each span",
-            rules(&ALLOWLIST, &policy("enduser.id")),
+            "a mask for all values",
+            &ALLOWLIST,
+            r"- {key: '*', do: {mask: '[\w.+-]+@[\w.-]+'}}",
         ),
     ] {
+        let rules = ScanRules::new(Arc::new(Interests::new(indexed.iter().copied(), [])));
+        let engine = RuleEngine::new(RulesFile::parse(file).unwrap());
         group.bench_function(name, |bencher| {
             bencher.iter(|| {
-                let scanned = scan_request(
-                    request.clone(),
-                    TenantId::default(),
-                    UnixNanos(RECEIVED_AT),
-                    black_box(&rules),
-                )
-                .unwrap();
+                let edited = engine
+                    .apply(&request, &tenant, &key, &mut |_, _| {})
+                    .unwrap();
+                let edited = edited.map_or_else(|| request.clone(), |edited| edited.request.into());
+                let now = UnixNanos(RECEIVED_AT);
+                let scanned = scan_request(edited, tenant.clone(), now, black_box(&rules)).unwrap();
                 assert_eq!(scanned.batch.spans.len(), SPANS);
                 scanned
             });

@@ -8,8 +8,12 @@ pub const MIN_CUT_VALUE_BYTES: usize = 64;
 /// Longest attribute key in bytes: keys become columns and dictionary entries. Longer ones are cut at a character
 /// boundary.
 pub const MAX_ATTRIBUTE_KEY_BYTES: usize = 1_024;
-/// Most rules of an attribute policy: each prefix rule is checked against each attribute.
+/// Most attribute rules: each prefix rule is checked against each attribute.
 pub const MAX_ATTRIBUTE_RULES: usize = 256;
+/// Most attribute rules with a mask: each may take `MAX_MASK_BYTES`, and reads every value that it matches.
+pub const MAX_MASK_RULES: usize = 32;
+/// Memory of the compiled pattern of a mask in bytes: enough for about twenty classes such as `\w` over all of Unicode.
+pub const MAX_MASK_BYTES: usize = 1 << 20;
 /// A span time further ahead of the node's clock than this is invalid (24 h in nanoseconds).
 pub const MAX_TIME_AHEAD_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
 /// A span time before 2000-01-01T00:00:00Z is invalid (nanoseconds since 1970): no tracing system is that old.

@@ -189,6 +189,9 @@ pub trait Query: Send + Sync {
     /// As [`Query::search`].
     async fn names(&self, request: NamesRequest) -> Result<NamesAnswer, PortError>;
 
+    /// The hashes that attribute rules may have stored for a text.
+    fn stored_forms(&self, tenant: &TenantId, text: &str) -> Vec<String>;
+
     /// Keeps a trace that is open or was dropped. Returns the decision that then holds.
     ///
     /// # Errors
@@ -261,8 +264,8 @@ pub struct PolicyView {
 pub struct RulesView {
     /// Version, 1 for those of a new cluster.
     pub version: u32,
-    /// The rules.
-    pub file: RulesFile,
+    /// The rules as a file. A later version of the program may have written it.
+    pub yaml: String,
 }
 
 /// Reads and changes the state of the node and the cluster.

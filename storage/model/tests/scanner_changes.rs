@@ -1,4 +1,4 @@
-//! Tests each change that a scan makes: limits, times, ids, and the actions of the attribute policy.
+//! Tests each change that a scan makes: limits, times, ids, and what attribute rules leave for it.
 
 use std::sync::Arc;
 
@@ -19,8 +19,7 @@ use spandrel_model::limits::{
     MAX_SPAN_BYTES, MAX_SPAN_EVENTS, MAX_SPAN_LINKS,
 };
 use spandrel_model::otlp::{
-    AttributeAction, AttributePolicy, AttributeRule, CHANGED_KEY, ChangeReason, ScanRules, Scanned,
-    scan_request,
+    CHANGED_KEY, ChangeReason, RuleEngine, RulesFile, ScanRules, Scanned, TenantKey, scan_request,
 };
 
 /// The first span as stored.
@@ -410,28 +409,25 @@ fn an_earlier_mark_is_merged() {
     );
 }
 
-fn scan_with(rules: &[(&str, AttributeAction)], request: Vec<u8>) -> Scanned {
-    let policy = AttributePolicy {
-        rules: rules
-            .iter()
-            .map(|&(key, action)| AttributeRule {
-                key: key.to_owned(),
-                action,
-            })
-            .collect(),
-    };
-    let interests = Interests::new(["http.route", "n"], []);
-    scan_request(
-        Bytes::from(request),
-        TenantId::default(),
-        UnixNanos(RECEIVED_AT),
-        &ScanRules::new(Arc::new(interests), &policy),
-    )
-    .unwrap()
+/// Applies rules and scans the result, as a node does.
+fn scan_with(rules: &[(&str, &str)], request: Vec<u8>) -> Scanned {
+    let lines = rules
+        .iter()
+        .map(|(key, action)| format!("- {{key: {key}, do: {action}}}\n"));
+    let engine = RuleEngine::new(RulesFile::parse(&lines.collect::<String>()).unwrap());
+    let tenant = TenantId::default();
+    let key = TenantKey::new(&[7; 32], &tenant);
+    let edited = engine.apply(&request, &tenant, &key, &mut |_, _| {});
+    let edited = edited.unwrap().unwrap();
+    let rules = ScanRules::new(Arc::new(Interests::new(["http.route", "n"], [])));
+    let request = Bytes::from(edited.request);
+    let mut scanned = scan_request(request, tenant, UnixNanos(RECEIVED_AT), &rules).unwrap();
+    scanned.changed.merge(&edited.changed);
+    scanned
 }
 
 #[test]
-fn the_policy_drops_hashes_and_truncates() {
+fn rules_drop_hash_and_truncate() {
     let given = with_attributes(vec![
         text("user.email", "a@example.org"),
         text("user.id", "17"),
@@ -440,11 +436,11 @@ fn the_policy_drops_hashes_and_truncates() {
         text("short", "abc"),
     ]);
     let rules = [
-        ("user.email", AttributeAction::Drop),
-        ("user.*", AttributeAction::Hash),
-        ("n", AttributeAction::Hash),
-        ("http.route", AttributeAction::Truncate { max_bytes: 6 }),
-        ("short", AttributeAction::Truncate { max_bytes: 3 }),
+        ("user.email", "drop"),
+        ("user.*", "hash"),
+        ("n", "hash"),
+        ("http.route", "{truncate: 6}"),
+        ("short", "{truncate: 3}"),
     ];
     let scanned = scan_with(&rules, request(vec![given]));
     // XXH3-64 of `17`, for the text and the integer alike.
@@ -473,7 +469,7 @@ fn the_policy_drops_hashes_and_truncates() {
 }
 
 #[test]
-fn the_policy_applies_to_resources_scopes_events_and_links() {
+fn rules_apply_to_resources_scopes_events_and_links() {
     let secret = || vec![text("secret", "s")];
     let mut given = resource_spans(vec![Span {
         events: vec![Event {
@@ -489,7 +485,7 @@ fn the_policy_applies_to_resources_scopes_events_and_links() {
     given.resource.as_mut().unwrap().attributes.extend(secret());
     let scope = given.scope_spans[0].scope.as_mut().unwrap();
     scope.attributes = secret();
-    let scanned = scan_with(&[("secret", AttributeAction::Drop)], of_resource(given));
+    let scanned = scan_with(&[("secret", "drop")], of_resource(given));
     assert_eq!(scanned.changed.count(ChangeReason::PolicyDropped), 4);
     let batch = &scanned.batch;
     let span = stored(&scanned);
@@ -513,22 +509,19 @@ fn the_policy_applies_to_resources_scopes_events_and_links() {
 }
 
 #[test]
-fn a_policy_that_drops_the_service_name_leaves_the_service_empty() {
-    let scanned = scan_with(
-        &[("service.*", AttributeAction::Drop)],
-        request(vec![span(1)]),
-    );
+fn no_rule_drops_the_service_name() {
+    let scanned = scan_with(&[("service.*", "drop")], request(vec![span(1)]));
     let context = scanned.batch.contexts[0];
-    assert!(scanned.batch.bytes(context.service).is_empty());
+    assert_eq!(scanned.batch.text(context.service), "cart");
 }
 
 #[test]
-fn text_that_the_policy_removes_need_not_be_utf8() {
+fn text_that_a_rule_removes_need_not_be_utf8() {
     let value = bytes_field(2, &bytes_field(1, &[0xff]));
     let attribute = bytes_field(9, &[bytes_field(1, b"http.route"), value].concat());
     let span = [span(1).encode_to_vec(), attribute].concat();
     let request = bytes_field(1, &bytes_field(2, &bytes_field(2, &span)));
-    let scanned = scan_with(&[("http.route", AttributeAction::Hash)], request);
+    let scanned = scan_with(&[("http.route", "hash")], request);
     assert!(scanned.rejected.is_empty());
     assert_eq!(scanned.batch.spans.len(), 1);
 }

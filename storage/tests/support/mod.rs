@@ -24,7 +24,7 @@ use smallvec::smallvec;
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::interest::Interests;
-use spandrel_model::otlp::{AttributePolicy, ScanRules, scan_request};
+use spandrel_model::otlp::{ScanRules, scan_request};
 use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord};
 
 /// A small random number generator (splitmix64), so that a seed always gives the same test data.
@@ -197,7 +197,7 @@ pub fn batch(numbers: &mut Numbers, tenant_name: &str, count: usize) -> SpanBatc
 }
 
 pub fn scan(request: Bytes, tenant_name: &str, received_at: u64) -> SpanBatch {
-    let rules = ScanRules::new(interests(), &AttributePolicy::default());
+    let rules = ScanRules::new(interests());
     let received_at = UnixNanos(received_at);
     let scanned = scan_request(request, tenant(tenant_name), received_at, &rules);
     scanned.unwrap().batch

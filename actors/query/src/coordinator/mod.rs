@@ -96,6 +96,12 @@ impl Query for Coordinator {
         answer
     }
 
+    fn stored_forms(&self, tenant: &TenantId, text: &str) -> Vec<String> {
+        let state = self.parts.cluster.borrow().clone();
+        let rules = &self.parts.local.shared.rules;
+        Vec::from_iter(rules.stored_forms(&state, tenant, text))
+    }
+
     async fn promote(
         &self,
         tenant: &TenantId,

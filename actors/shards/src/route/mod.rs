@@ -255,7 +255,7 @@ mod tests {
     use prost::Message;
     use spandrel_model::ids::{Lsn, TenantId, Term, UnixNanos};
     use spandrel_model::interest::Interests;
-    use spandrel_model::otlp::{AttributePolicy, ScanRules, scan_request};
+    use spandrel_model::otlp::{ScanRules, scan_request};
     use spandrel_storage::journal::FrameBuilder;
 
     use super::*;
@@ -294,7 +294,7 @@ mod tests {
             resource_spans: (0..spans).map(of_resource).collect(),
         };
         let (now, tenant) = (UnixNanos(1_800_000_000_000_000_000), TenantId::default());
-        let rules = ScanRules::new(Arc::new(Interests::default()), &AttributePolicy::default());
+        let rules = ScanRules::new(Arc::new(Interests::default()));
         let request = request.encode_to_vec().into();
         scan_request(request, tenant, now, &rules).unwrap().batch
     }

@@ -137,7 +137,6 @@ fn pack_frames(
 pub(super) mod tests {
     use spandrel_model::credit::CreditPool;
     use spandrel_model::ids::UnixNanos;
-    use spandrel_model::otlp::AttributePolicy;
     use spandrel_model::policy::PolicySet;
     use spandrel_model::routing::ShardRouter;
     use spandrel_raft::state::ShardRecord;
@@ -173,11 +172,7 @@ pub(super) mod tests {
 
     pub(in crate::route) fn settings() -> Arc<CompiledSettings> {
         let set = PolicySet::parse("policies: [{name: all, type: always_sample}]", 1);
-        Arc::new(CompiledSettings::new(
-            &[],
-            &AttributePolicy::default(),
-            &[Arc::new(set.unwrap())],
-        ))
+        Arc::new(CompiledSettings::new(&[], &[Arc::new(set.unwrap())]))
     }
 
     /// A request with spans of as many traces, and the receiver of its response.

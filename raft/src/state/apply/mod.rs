@@ -2,8 +2,8 @@
 //! same log, and each command is applied in full or not at all.
 
 use spandrel_model::ids::{TenantId, UnixNanos};
-use spandrel_model::limits::MAX_TENANTS;
-use spandrel_model::otlp::{AttributePolicy, AttributeRule};
+use spandrel_model::limits::{MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_RULES, MAX_TENANTS};
+use spandrel_model::otlp::AttributeRule;
 
 use super::settings::{AttributeSettings, PolicyDocument, SpanLimits, TenantSettings};
 use super::{Applied, ClusterSeed, ClusterState, Command, Conflict, JoinToken};
@@ -282,12 +282,26 @@ fn check_policy(yaml: &str) -> Result<(), Conflict> {
 }
 
 fn check_rules(rules: &[AttributeRule]) -> Result<(), Conflict> {
-    let policy = AttributePolicy {
-        rules: rules.to_vec(),
+    if rules.len() > MAX_ATTRIBUTE_RULES {
+        let message = format!(
+            "there are {} rules, the limit is {MAX_ATTRIBUTE_RULES}",
+            rules.len()
+        );
+        return Err(Conflict::invalid("attributes", message));
+    }
+    let is_valid = |key: &str| {
+        (1..=MAX_ATTRIBUTE_KEY_BYTES).contains(&key.len())
+            && !key.strip_suffix('*').unwrap_or(key).contains('*')
     };
-    policy
-        .check()
-        .map_err(|error| Conflict::invalid("attributes", error.to_string()))
+    match rules.iter().position(|rule| !is_valid(&rule.key)) {
+        None => Ok(()),
+        Some(index) => Err(Conflict::invalid(
+            "attributes",
+            format!(
+                "key of attribute rule {index} must be 1 to {MAX_ATTRIBUTE_KEY_BYTES} bytes with `*` only at its end"
+            ),
+        )),
+    }
 }
 
 fn check_indexed_keys(keys: &[String]) -> Result<(), Conflict> {

@@ -1,8 +1,6 @@
 //! Cuts values that are too long.
 
-use smallvec::SmallVec;
-
-use super::value::Value;
+use super::value::{Value, parts_of};
 use super::wire::{Reader, WireFault};
 
 /// The value cut to `limit` bytes, as a field of an `AnyValue`; `None` when it is short enough.
@@ -45,25 +43,11 @@ pub(super) fn cut_text(text: &[u8], limit: usize) -> &[u8] {
 /// The first entries of an array or map (field `number` of the `AnyValue`) that fit `limit` bytes; `None` when all of
 /// them fit. Repeated values are merged as protobuf specifies.
 fn cut_entries(
-    mut message: Reader<'_>,
+    message: Reader<'_>,
     number: u32,
     limit: usize,
 ) -> Result<Option<Vec<u8>>, WireFault> {
-    let mut contents: SmallVec<[Reader<'_>; 1]> = SmallVec::new();
-    while !message.is_empty() {
-        let (2, field) = message.field()? else {
-            continue;
-        };
-        let mut value = field.bytes()?;
-        while !value.is_empty() {
-            match value.field()? {
-                (found, field) if found == number => contents.push(field.bytes()?),
-                // A value of another type replaces the earlier ones.
-                (1..=8, _) => contents.clear(),
-                _ => {}
-            }
-        }
-    }
+    let contents = parts_of(message, number)?;
     if contents.iter().map(Reader::len).sum::<usize>() <= limit {
         return Ok(None);
     }

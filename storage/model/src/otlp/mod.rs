@@ -1,4 +1,4 @@
-//! OTLP: the wire-format scanner, the attribute policy, and writing `TracesData` back.
+//! OTLP: the wire-format scanner, the attribute rules, and writing `TracesData` back.
 //!
 //! The hot path never decodes a span: it walks the wire format once, checks all of its structure, reads the header
 //! and the attributes of interest, and leaves the span where it lies. docs/api.md says what is accepted,
@@ -9,7 +9,6 @@
 //! rejected alone, and those with text that is not UTF-8. Checking all text would cost 0.35 to 0.8 us a span. Counts of
 //! dropped items and numbers of enums are not checked either.
 
-mod attribute_policy;
 mod cut;
 mod edits;
 mod placeholder;
@@ -27,10 +26,10 @@ mod walk;
 mod wire;
 mod writer;
 
-pub use attribute_policy::{
-    AttributeAction, AttributePolicy, AttributeRule, InvalidAttributePolicy,
+pub use edits::{
+    AttributeAction, AttributeRule, Edit, EditError, Edited, InvalidRules, KeyAction, Mask, Rule,
+    RuleEngine, RulesFile, TenantKey,
 };
-pub use edits::{Edit, InvalidRules, KeyAction, Rule, RuleEngine, RulesFile, TenantKey};
 pub use placeholder::{CUT_KEY, placeholder, visit_placeholders};
 pub use report::{ChangeReason, ChangedSpans, InvalidRequest, RejectReason, RejectedSpans};
 pub use rescan::rescan;
@@ -63,6 +62,8 @@ mod number {
     pub(super) const TRACE_ID: u32 = 1;
     /// `Span.trace_state`.
     pub(super) const TRACE_STATE: u32 = 3;
+    /// `Span.name`.
+    pub(super) const SPAN_NAME: u32 = 5;
     /// `Span.start_time_unix_nano`.
     pub(super) const SPAN_START: u32 = 7;
     /// `Span.end_time_unix_nano`.
@@ -83,6 +84,24 @@ mod number {
     pub(super) const LINK_ATTRIBUTES: u32 = 4;
     /// `InstrumentationScope.attributes`.
     pub(super) const SCOPE_ATTRIBUTES: u32 = 3;
+    /// `Span.status`.
+    pub(super) const SPAN_STATUS: u32 = 15;
+    /// `Status.message`.
+    pub(super) const STATUS_MESSAGE: u32 = 2;
+    /// `KeyValue.key`.
+    pub(super) const KEY: u32 = 1;
+    /// `KeyValue.value`.
+    pub(super) const VALUE: u32 = 2;
+    /// `AnyValue.string_value`.
+    pub(super) const TEXT: u32 = 1;
+    /// `AnyValue.array_value`.
+    pub(super) const ARRAY: u32 = 5;
+    /// `AnyValue.kvlist_value`.
+    pub(super) const MAP: u32 = 6;
+    /// `AnyValue.bytes_value`.
+    pub(super) const BYTES: u32 = 7;
+    /// `ArrayValue.values` and `KeyValueList.values`.
+    pub(super) const ENTRIES: u32 = 1;
 }
 
 /// The attribute of a resource that names the service.

@@ -149,12 +149,14 @@ reasons! {
         EventDropped => "event_dropped", "event beyond the limit of 128 dropped";
         /// A link beyond the limit.
         LinkDropped => "link_dropped", "link beyond the limit of 128 dropped";
-        /// The attribute policy drops it.
+        /// An attribute rule drops it.
         PolicyDropped => "policy_dropped", "attribute dropped by policy";
-        /// The attribute policy hashes it.
+        /// An attribute rule hashes it.
         PolicyHashed => "policy_hashed", "attribute hashed by policy";
-        /// The attribute policy truncates it.
+        /// An attribute rule truncates it.
         PolicyTruncated => "policy_truncated", "attribute value cut by policy";
+        /// An attribute rule masks a part of it.
+        PolicyMasked => "policy_masked", "part of a value masked by policy";
         /// The name, `service.name`, `trace_state` or an attribute of interest was not UTF-8.
         TextReplaced => "text_replaced", "invalid UTF-8 in text replaced with U+FFFD";
         /// An id of 8 bytes was padded with zeros on the left.
@@ -170,7 +172,7 @@ reasons! {
 }
 
 impl ChangedSpans {
-    /// The changes that lose data, which are reported to the client. Changes by the attribute policy are intended;
+    /// The changes that lose data, which are reported to the client. Changes by attribute rules are intended;
     /// padding an 8-byte id and raising an end to its start lose nothing.
     #[must_use]
     pub fn told(&self) -> Self {
@@ -187,6 +189,7 @@ impl ChangedSpans {
                 ChangeReason::PolicyDropped
                 | ChangeReason::PolicyHashed
                 | ChangeReason::PolicyTruncated
+                | ChangeReason::PolicyMasked
                 | ChangeReason::TraceIdPadded
                 | ChangeReason::EndBeforeStart => {}
             }

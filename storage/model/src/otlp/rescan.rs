@@ -15,7 +15,7 @@ use crate::interest::Interests;
 /// comes with the index of its context. Fills in services, attributes and headers.
 ///
 /// With the same interests, the batch is equal to that of the first scan. With other interests, values that are not
-/// UTF-8 are skipped, since the first scan did not check them. Limits and the attribute policy are not applied again.
+/// UTF-8 are skipped, since the first scan did not check them. Limits and attribute rules are not applied again.
 ///
 /// # Errors
 /// When a slice or an index is out of range, or when a message is malformed.
@@ -31,7 +31,7 @@ pub fn rescan(
     let walker = Walker {
         interests,
         lengths: KeyLengths::of(interests),
-        policy: None,
+        checks_limits: false,
         strict: false,
     };
     let mut attributes = Vec::new();

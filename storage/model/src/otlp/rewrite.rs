@@ -1,10 +1,7 @@
-//! Rewrites messages that exceed a limit or that the attribute policy changes. This is the cold path: few spans need
-//! it.
+//! Rewrites messages that exceed a limit. This is the cold path: few spans need it.
 
 use smallvec::SmallVec;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::attribute_policy::{AttributeAction, CompiledPolicy};
 use super::cut::{cut, cut_text};
 use super::report::{ChangeReason, ChangedSpans};
 use super::text::{self, Texts, repaired};
@@ -137,8 +134,7 @@ pub(super) struct Rewritten {
 
 /// How to rewrite a message.
 #[derive(Clone, Copy)]
-pub(super) struct RewriteOptions<'p> {
-    pub(super) policy: &'p CompiledPolicy,
+pub(super) struct RewriteOptions {
     pub(super) broken: BrokenText,
     /// While the message is larger, its longest values are cut further.
     pub(super) most_bytes: usize,
@@ -146,15 +142,13 @@ pub(super) struct RewriteOptions<'p> {
     pub(super) received_at: Option<UnixNanos>,
 }
 
-/// Applies limits and policy to a message that was walked before. `None` when nothing changes.
+/// Applies the limits to a message that was walked before. `None` when nothing changes.
 pub(super) fn rewrite(
     message: &[u8],
     layout: &Layout,
-    options: RewriteOptions<'_>,
+    options: RewriteOptions,
 ) -> Result<Option<Rewritten>, WireFault> {
-    let RewriteOptions {
-        policy, most_bytes, ..
-    } = options;
+    let most_bytes = options.most_bytes;
     let timed = match options.received_at {
         None => None,
         Some(at) => corrected(message, at)?,
@@ -171,14 +165,13 @@ pub(super) fn rewrite(
     let mut value_bytes = MAX_ATTRIBUTE_VALUE_BYTES;
     loop {
         let mut rewriter = Rewriter {
-            policy,
             value_bytes,
             changes: *first,
             earlier: Vec::new(),
         };
         let mut bytes = Vec::with_capacity(message.len().min(most_bytes) + 64);
         rewriter.message(message, layout, &mut bytes)?;
-        if let Some(mark) = rewriter.mark() {
+        if let Some(mark) = mark(&rewriter.earlier, &rewriter.changes) {
             let (key, mark) = (CHANGED_KEY.as_bytes(), mark.as_bytes());
             put_attribute(&mut bytes, layout.attributes, key, 1, mark);
         }
@@ -191,8 +184,7 @@ pub(super) fn rewrite(
     }
 }
 
-struct Rewriter<'p> {
-    policy: &'p CompiledPolicy,
+struct Rewriter {
     /// Longest value, in bytes.
     value_bytes: usize,
     changes: ChangedSpans,
@@ -256,7 +248,7 @@ impl Child {
     }
 }
 
-impl Rewriter<'_> {
+impl Rewriter {
     fn message(
         &mut self,
         message: &[u8],
@@ -388,11 +380,6 @@ impl Rewriter<'_> {
             }
             return Ok(Kept::No);
         }
-        let action = self.policy.action(key);
-        if action == AttributeAction::Drop {
-            self.changes.add(ChangeReason::PolicyDropped, 1);
-            return Ok(Kept::No);
-        }
         if kept >= MAX_SPAN_ATTRIBUTES {
             self.changes.add(ChangeReason::AttributeDropped, 1);
             return Ok(Kept::PastLimit);
@@ -402,26 +389,15 @@ impl Rewriter<'_> {
         let is_key_cut = key.len() < whole_key.len();
         self.changes
             .add(ChangeReason::ValueTruncated, u64::from(is_key_cut));
-        if action == AttributeAction::Hash {
-            self.changes.add(ChangeReason::PolicyHashed, 1);
-            put_attribute(out, number, key, 1, hash_text(value).as_bytes());
-            return Ok(Kept::Yes);
-        }
         let names_service = number == number::RESOURCE_ATTRIBUTES && key == SERVICE_NAME;
         let longest = if names_service {
             MAX_NAME_BYTES
         } else {
             self.value_bytes
         };
-        let (limit, reason) = match action {
-            AttributeAction::Truncate { max_bytes } if (max_bytes as usize) < longest => {
-                (max_bytes as usize, ChangeReason::PolicyTruncated)
-            }
-            _ => (longest, ChangeReason::ValueTruncated),
-        };
-        match cut(message, value, limit)? {
+        match cut(message, value, longest)? {
             Some((value_number, content)) => {
-                self.changes.add(reason, 1);
+                self.changes.add(ChangeReason::ValueTruncated, 1);
                 put_attribute(out, number, key, value_number, &content);
             }
             None if is_key_cut => put_with_key(out, number, key, message)?,
@@ -429,20 +405,21 @@ impl Rewriter<'_> {
         }
         Ok(Kept::Yes)
     }
+}
 
-    /// The text of the mark: earlier and new reasons. A padded id is not marked, since padding loses nothing.
-    fn mark(&self) -> Option<String> {
-        let earlier: Vec<&[u8]> = self.earlier.split(|&byte| byte == b',').collect();
-        let words: Vec<&str> = ChangeReason::ALL
-            .iter()
-            .filter(|&&reason| reason != ChangeReason::TraceIdPadded)
-            .filter(|&&reason| {
-                self.changes.count(reason) > 0 || earlier.contains(&reason.as_str().as_bytes())
-            })
-            .map(|reason| reason.as_str())
-            .collect();
-        (!words.is_empty()).then(|| words.join(","))
-    }
+/// The text of a mark: the reasons of an earlier one, and the new ones. A padded id is not marked, since padding loses
+/// nothing.
+pub(super) fn mark(earlier: &[u8], changes: &ChangedSpans) -> Option<String> {
+    let earlier: Vec<&[u8]> = earlier.split(|&byte| byte == b',').collect();
+    let words: Vec<&str> = ChangeReason::ALL
+        .iter()
+        .filter(|&&reason| reason != ChangeReason::TraceIdPadded)
+        .filter(|&&reason| {
+            changes.count(reason) > 0 || earlier.contains(&reason.as_str().as_bytes())
+        })
+        .map(|reason| reason.as_str())
+        .collect();
+    (!words.is_empty()).then(|| words.join(","))
 }
 
 enum Kept {
@@ -468,7 +445,7 @@ pub(super) fn put_attribute(
 }
 
 /// Appends a `KeyValue` field with its value unchanged and another key.
-pub(super) fn put_with_key(
+fn put_with_key(
     out: &mut Vec<u8>,
     number: u32,
     key: &[u8],
@@ -486,15 +463,4 @@ pub(super) fn put_with_key(
     }
     put_bytes_field(out, number, &content);
     Ok(())
-}
-
-pub(super) fn hash_text(value: Value<'_>) -> String {
-    let raw = value.raw();
-    let hash = match (raw.text(), raw) {
-        (Some(text), _) => xxh3_64(text.as_bytes()),
-        (None, super::RawValue::List(bytes) | super::RawValue::Other(bytes)) => xxh3_64(bytes),
-        // Unreachable: every other value has text.
-        (None, _) => xxh3_64(&[]),
-    };
-    format!("{hash:016x}")
 }

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::number;
@@ -11,6 +10,7 @@ use super::report::{ChangeReason, ChangedSpans, InvalidRequest, RejectReason, Re
 use super::rewrite::{BrokenText, Layout, RESOURCE, RewriteOptions, SCOPE, SPAN, rewrite};
 use super::rules::ScanRules;
 use super::times::are_likely;
+use super::value::Parts;
 use super::walk::{WalkedContext, WalkedSpan, Walker};
 use super::wire::{Reader, WireFault};
 use crate::batch::{Attribute, Context, Run, Slice, SpanBatch, SpanHeader};
@@ -102,9 +102,6 @@ pub(super) fn normalise_times(
         None
     }
 }
-
-/// The parts of a message that occurs repeatedly; nearly always one.
-type Parts<'a> = SmallVec<[Reader<'a>; 1]>;
 
 /// The two kinds of message in a context.
 #[derive(Clone, Copy)]
@@ -305,7 +302,6 @@ impl<'r> Scan<'r> {
                 continue;
             }
             let options = RewriteOptions {
-                policy: self.rules.policy(),
                 broken,
                 most_bytes: MAX_CONTEXT_BYTES,
                 received_at: None,
@@ -371,7 +367,7 @@ impl<'r> Scan<'r> {
         attributes_before: usize,
         context_bytes: usize,
     ) -> Result<SpanHeader, RejectReason> {
-        // First keep invalid UTF-8: the policy may remove the attribute that has it.
+        // First keep invalid UTF-8: a limit may remove the attribute that has it.
         match self.rewritten_span(message, BrokenText::Kept, attributes_before, context_bytes) {
             Err(RejectReason::InvalidUtf8) => self.rewritten_span(
                 message,
@@ -392,7 +388,6 @@ impl<'r> Scan<'r> {
     ) -> Result<SpanHeader, RejectReason> {
         self.attributes.truncate(attributes_before);
         let options = RewriteOptions {
-            policy: self.rules.policy(),
             broken,
             most_bytes: MAX_SPAN_BYTES.saturating_sub(context_bytes),
             received_at: Some(self.received_at),

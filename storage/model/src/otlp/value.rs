@@ -2,6 +2,9 @@
 
 use std::borrow::Cow;
 
+use smallvec::SmallVec;
+
+use super::number;
 use super::wire::{Field, Reader, WireFault};
 use crate::batch::AttributeValue;
 use crate::limits::MAX_VALUE_DEPTH;
@@ -214,6 +217,37 @@ pub(super) fn walk_any_value<'a>(
             }
             _ => continue,
         };
+    }
+    Ok(())
+}
+
+/// The parts of a message that occurs repeatedly; nearly always one.
+pub(super) type Parts<'a> = SmallVec<[Reader<'a>; 1]>;
+
+/// The parts of the array or map that a `KeyValue` has in field `wanted` of its value.
+pub(super) fn parts_of(mut pair: Reader<'_>, wanted: u32) -> Result<Parts<'_>, WireFault> {
+    let mut parts = Parts::new();
+    while !pair.is_empty() {
+        if let (number::VALUE, value) = pair.field()? {
+            add_parts(value.bytes()?, wanted, &mut parts)?;
+        }
+    }
+    Ok(parts)
+}
+
+/// Adds the parts of the array or map in field `wanted` of an `AnyValue`. Protobuf concatenates consecutive ones, and a
+/// value of another type replaces them.
+pub(super) fn add_parts<'a>(
+    mut any: Reader<'a>,
+    wanted: u32,
+    parts: &mut Parts<'a>,
+) -> Result<(), WireFault> {
+    while !any.is_empty() {
+        match any.field()? {
+            (found, part) if found == wanted => parts.push(part.bytes()?),
+            (1..=8, _) => parts.clear(),
+            _ => {}
+        }
     }
     Ok(())
 }

@@ -1,10 +1,7 @@
 //! Walks one span, resource or scope: checks its whole structure and reads the header without copying.
 
-use smallvec::SmallVec;
-
-use super::attribute_policy::{AttributeAction, CompiledPolicy};
 use super::report::RejectReason;
-use super::value::{Value, walk_any_value, walk_key_value};
+use super::value::{Value, parts_of, walk_any_value, walk_key_value};
 use super::wire::{Reader, WireFault, low_i32};
 use super::{SERVICE_NAME, number};
 use crate::batch::{Attribute, AttributeValue, Run, Slice, SpanHeader, SpanKind, StatusCode};
@@ -42,8 +39,8 @@ impl KeyLengths {
 pub(super) struct Walker<'w> {
     pub(super) interests: &'w Interests,
     pub(super) lengths: KeyLengths,
-    /// When set, the walk reports whether limits or the policy require a rewrite.
-    pub(super) policy: Option<&'w CompiledPolicy>,
+    /// When true, the walk reports whether limits require a rewrite.
+    pub(super) checks_limits: bool,
     /// True at ingest. On replay, a value of interest that is not UTF-8 is skipped: its key may not have been of
     /// interest when it was accepted.
     pub(super) strict: bool,
@@ -251,10 +248,7 @@ impl Walker<'_> {
     #[inline(always)]
     fn attribute<'a>(&self, message: Reader<'a>) -> Result<Found<'a>, WireFault> {
         let (key, value) = walk_key_value(message, 0)?;
-        let rewrite = match self.policy {
-            None => false,
-            Some(policy) => may_change(policy, key, message.len()),
-        };
+        let rewrite = self.checks_limits && may_exceed_limits(key, message.len());
         Ok(Found {
             message,
             key,
@@ -311,7 +305,7 @@ impl Walker<'_> {
         attributes: &mut Vec<Attribute>,
     ) -> Result<(), RejectReason> {
         let mut left = MAX_LISTED_VALUES;
-        for mut values in lists_of(message)? {
+        for mut values in parts_of(message, number::ARRAY)? {
             while !values.is_empty() && left > 0 {
                 let (1, value) = values.field()? else {
                     continue;
@@ -345,7 +339,7 @@ impl Walker<'_> {
                 _ => {}
             }
         }
-        let is_timed = self.policy.is_none() || time >= MIN_TIME_NANOS;
+        let is_timed = !self.checks_limits || time >= MIN_TIME_NANOS;
         Ok(rewrite || !is_timed || count > MAX_SPAN_ATTRIBUTES)
     }
 
@@ -385,27 +379,8 @@ impl Walker<'_> {
     /// Whether a text exceeds its limit.
     #[inline(always)]
     fn is_longer(&self, text: Reader<'_>, most_bytes: usize) -> bool {
-        self.policy.is_some() && text.len() > most_bytes
+        self.checks_limits && text.len() > most_bytes
     }
-}
-
-/// The arrays in the value of a `KeyValue`: protobuf concatenates consecutive ones, and another value replaces them.
-fn lists_of(mut message: Reader<'_>) -> Result<SmallVec<[Reader<'_>; 1]>, WireFault> {
-    let mut lists = SmallVec::new();
-    while !message.is_empty() {
-        let (2, value) = message.field()? else {
-            continue;
-        };
-        let mut value = value.bytes()?;
-        while !value.is_empty() {
-            match value.field()? {
-                (5, list) => lists.push(list.bytes()?),
-                (1..=8, _) => lists.clear(),
-                _ => {}
-            }
-        }
-    }
-    Ok(lists)
 }
 
 fn check_text(text: Reader<'_>) -> Result<(), RejectReason> {
@@ -415,19 +390,12 @@ fn check_text(text: Reader<'_>) -> Result<(), RejectReason> {
     }
 }
 
-/// True when the policy or a limit may change the attribute. It knows only the length of the whole `KeyValue`, so it
-/// can return true needlessly, but never false when a change is needed.
+/// True when a limit may change the attribute. It knows only the length of the whole `KeyValue`, so it can return true
+/// needlessly, but never false when a change is needed.
 #[inline(always)]
-fn may_change(policy: &CompiledPolicy, key: Reader<'_>, message_len: usize) -> bool {
+fn may_exceed_limits(key: Reader<'_>, message_len: usize) -> bool {
     let most_value_bytes = message_len.saturating_sub(key.len());
-    if key.len() > MAX_ATTRIBUTE_KEY_BYTES || most_value_bytes > MAX_ATTRIBUTE_VALUE_BYTES {
-        return true;
-    }
-    match policy.action(key.rest()) {
-        AttributeAction::Allow => false,
-        AttributeAction::Drop | AttributeAction::Hash => true,
-        AttributeAction::Truncate { max_bytes } => most_value_bytes > max_bytes as usize,
-    }
+    key.len() > MAX_ATTRIBUTE_KEY_BYTES || most_value_bytes > MAX_ATTRIBUTE_VALUE_BYTES
 }
 
 /// Walks a message whose fields 1 to `last` are strings: `EntityRef`.

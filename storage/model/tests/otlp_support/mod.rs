@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use proptest::prelude::ProptestConfig;
 use spandrel_model::interest::Interests;
-use spandrel_model::otlp::{AttributePolicy, ScanRules};
+use spandrel_model::otlp::ScanRules;
 
 /// 2026-01-01T00:00:00Z in nanoseconds.
 pub const RECEIVED_AT: u64 = 1_767_225_600_000_000_000;
@@ -31,8 +31,8 @@ pub fn cases(cases: u32) -> ProptestConfig {
     }
 }
 
-/// Rules with some keys of interest and no attribute policy.
+/// Rules with some keys of interest.
 pub fn rules() -> ScanRules {
     let interests = Interests::new(["http.route", "n"], ["service.name"]);
-    ScanRules::new(Arc::new(interests), &AttributePolicy::default())
+    ScanRules::new(Arc::new(interests))
 }

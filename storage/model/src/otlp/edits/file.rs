@@ -5,10 +5,10 @@ use std::fmt;
 
 use serde::Deserialize;
 
-use super::{Edit, KeyAction, PROTECTED, Rule, RulesFile, matches};
+use super::{EARLIER_NAME, Edit, KeyAction, Mask, Rule, RulesFile, is_protected};
 use crate::ids::TenantId;
 use crate::limits::{
-    MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_RULES, MAX_ATTRIBUTE_VALUE_BYTES,
+    MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_RULES, MAX_ATTRIBUTE_VALUE_BYTES, MAX_MASK_RULES,
     MAX_POLICY_ALIAS_EVENTS, MAX_POLICY_BYTES, MAX_POLICY_YAML_DEPTH,
 };
 use crate::policy::quote;
@@ -37,6 +37,7 @@ enum Action {
     KeyedHash,
     Truncate(u32),
     Rename(String),
+    Mask(String),
 }
 
 #[derive(Debug, Deserialize)]
@@ -108,6 +109,13 @@ impl RulesFile {
             let message = format!("the file has {count} rules, the limit is {MAX_ATTRIBUTE_RULES}");
             return Err(InvalidRules(message));
         }
+        let is_mask = |line: &&Line| matches!(line.action, Some(Action::Mask(_)));
+        let masks = lines.iter().filter(is_mask).count();
+        if masks > MAX_MASK_RULES {
+            return Err(InvalidRules(format!(
+                "the file has {masks} masks, the limit is {MAX_MASK_RULES}: join patterns with `|`"
+            )));
+        }
         let mut rules = Vec::new();
         for (number, line) in (1..).zip(lines) {
             let rule = line.into_rule();
@@ -133,7 +141,9 @@ impl Line {
         let edit = match (self.key, self.action, self.add, self.add_from, self.name) {
             (Some(key), Some(action), None, None, None) => {
                 check_pattern(&key)?;
-                check_not_protected(&key)?;
+                if key != EARLIER_NAME || matches!(action, Action::Rename(_)) {
+                    check_not_protected(&key)?;
+                }
                 let action = action.checked()?;
                 Edit::Key { key, action }
             }
@@ -192,6 +202,7 @@ impl Action {
                 check_new_key(&key)?;
                 KeyAction::Rename(key)
             }
+            Self::Mask(pattern) => KeyAction::Mask(Mask::new(&pattern)?),
         })
     }
 }
@@ -209,10 +220,12 @@ fn check_pattern(pattern: &str) -> Result<(), String> {
 }
 
 fn check_not_protected(key: &str) -> Result<(), String> {
-    match PROTECTED.iter().any(|protected| matches(protected, key)) {
-        true => Err("`service.name` and `spandrel.*` always stay as they are".to_owned()),
-        false => Ok(()),
+    if is_protected(key.as_bytes()) {
+        return Err(format!(
+            "`service.name` and `spandrel.*` always stay as they are; only the value of `{EARLIER_NAME}` can be changed"
+        ));
     }
+    Ok(())
 }
 
 fn check_new_key(key: &str) -> Result<(), String> {
@@ -237,6 +250,7 @@ impl fmt::Display for Rule {
                     KeyAction::KeyedHash => f.write_str("keyed_hash")?,
                     KeyAction::Truncate(bytes) => write!(f, "{{truncate: {bytes}}}")?,
                     KeyAction::Rename(key) => write!(f, "{{rename: {}}}", quote(key))?,
+                    KeyAction::Mask(mask) => write!(f, "{{mask: {}}}", quote(mask.pattern()))?,
                 }
             }
             Edit::Add(attributes) => {
@@ -284,35 +298,47 @@ mod tests {
 - {add: {team: payments, tier: 1}, services: [checkout]}
 - {add_from: {resource: k8s.namespace.name, as: namespace}}
 - {name: template, services: [gateway]}
+- {key: url.full, do: {mask: 'token=[^&\\s]+|\"'}}
 ";
 
     #[test]
     fn rules_are_read_in_their_order() {
         let file = RulesFile::parse(FILE).unwrap();
-        let action = |key: &str| match &file.rule_for(key).unwrap().edit {
-            Edit::Key { action, .. } => action.clone(),
-            edit => panic!("{edit:?}"),
-        };
-        assert_eq!(action("user.email"), KeyAction::Hash);
-        assert_eq!(action("http.request.header.cookie"), KeyAction::Drop);
-        assert_eq!(action("db.query.text"), KeyAction::Truncate(512));
-        assert_eq!(action("other"), KeyAction::Allow);
+        let action = |key: &str| file.change_of(key).map(|(_, action)| action.clone());
+        assert_eq!(action("user.email"), Some(KeyAction::Hash));
+        assert_eq!(action("http.request.header.cookie"), Some(KeyAction::Drop));
+        assert_eq!(action("db.query.text"), Some(KeyAction::Truncate(512)));
+        assert_eq!(action("other"), None);
         assert!(RulesFile::parse("").unwrap().rules.is_empty());
         assert_eq!(RulesFile::parse("[]").unwrap().render(), "[]\n");
     }
 
     /// Older nodes of a cluster can apply the rules that they know.
     #[test]
-    fn simple_rules_are_an_attribute_policy() {
+    fn simple_rules_have_the_legacy_form() {
         let file = RulesFile::parse(FILE).unwrap();
-        let policy = file.to_policy().unwrap();
+        let policy = file.to_legacy().unwrap();
         assert_eq!(policy.len(), 6);
         assert_eq!(policy[0].action, AttributeAction::Allow);
-        assert_eq!(RulesFile::from_policy(&policy), file);
-        assert_eq!(RulesFile::default().to_policy(), Some(Vec::new()));
+        assert_eq!(RulesFile::from_legacy(&policy), file);
+        assert_eq!(RulesFile::default().to_legacy(), Some(Vec::new()));
         for rule in RulesFile::parse(NEW).unwrap().rules {
             let file = RulesFile { rules: vec![rule] };
-            assert_eq!(file.to_policy(), None, "{}", file.render());
+            assert_eq!(file.to_legacy(), None, "{}", file.render());
+        }
+    }
+
+    #[test]
+    fn rules_that_older_nodes_would_ignore_are_known() {
+        for (rule, is_unknown) in [
+            ("{key: a, do: {mask: b}}", true),
+            ("{key: otel.status_description, do: drop}", true),
+            ("{key: spandrel.name, do: allow}", true),
+            ("{key: otel.status_description, do: allow}", false),
+            ("{key: a, do: keyed_hash}", false),
+        ] {
+            let file = RulesFile::parse(&format!("- {rule}")).unwrap();
+            assert_eq!(file.is_unknown_to_0_1(), is_unknown, "{rule}");
         }
     }
 
@@ -340,6 +366,10 @@ mod tests {
                 "- {key: a, do: drop}\n- {key: b, do: {truncate: 0}}",
                 "rule 2: `truncate`",
             ),
+            ("- {key: a, do: {mask: '(a'}}", "unclosed group"),
+            ("- {key: a, do: {mask: 'a*'}}", "matches the empty text"),
+            ("- {key: spandrel.name, do: {rename: a}}", "always stay"),
+            ("- {key: spandrel.*, do: drop}", "always stay"),
             ("- {key: a*b, do: drop}", "`a*b`"),
             ("- {key: '', do: drop}", "1 to 1024"),
         ] {

@@ -1,22 +1,46 @@
 //! The rules of operators for attributes and span names. They change requests before anything is stored.
+//!
+//! **Invariant.** A value that a rule drops, hashes, masks or cuts is in no byte of the edited request, under whatever
+//! key it was sent or would be stored (`secrecy_test.rs`). `docs/rules.md` describes the rules for users.
+//!
+//! `engine` walks a request, `treatment` decides which rules apply to a value, and `values` applies them.
 
 mod engine;
 #[cfg(test)]
 mod engine_test;
 mod file;
+mod hash;
+mod legacy;
+mod mask;
+mod message;
+mod mistakes;
 mod search;
+#[cfg(test)]
+mod secrecy_test;
 mod template;
+#[cfg(test)]
+mod test_support;
+mod treatment;
+mod values;
 
 use std::collections::BTreeMap;
 
-pub use engine::{RuleEngine, TenantKey};
+pub use engine::{EditError, Edited, RuleEngine};
 pub use file::InvalidRules;
+pub use hash::TenantKey;
+pub use legacy::{AttributeAction, AttributeRule};
+pub use mask::Mask;
 
-use super::attribute_policy::{AttributeAction, AttributeRule};
 use crate::ids::TenantId;
+use hash::HashKind;
 
 /// Keys that no rule changes: without the name of its service nobody finds a trace, and the others say what was changed.
+/// [`EARLIER_NAME`] is the exception.
 const PROTECTED: [&str; 2] = ["service.name", "spandrel.*"];
+/// The attribute with the name that a span had before it was replaced. Only a rule with exactly this key applies to it.
+const EARLIER_NAME: &str = "spandrel.name";
+/// OpenTelemetry's key for the message of a span's status. Only a rule with exactly this key applies to the message.
+const STATUS_MESSAGE: &str = "otel.status_description";
 
 /// The rules of a file, in order. The first one that matches an attribute applies to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -72,15 +96,31 @@ pub enum KeyAction {
     KeyedHash,
     /// Only so many bytes are stored.
     Truncate(u32),
-    /// It gets another key, unless there is an attribute with that one.
+    /// It gets another key, unless there is an attribute with that one. The rule of that key applies either way.
     Rename(String),
+    /// The parts that match are replaced.
+    Mask(Mask),
 }
 
-fn matches(pattern: &str, text: &str) -> bool {
-    match pattern.strip_suffix('*') {
-        Some(prefix) => text.starts_with(prefix),
-        None => pattern == text,
+impl KeyAction {
+    fn hash_kind(&self) -> Option<HashKind> {
+        match self {
+            Self::Hash => Some(HashKind::Plain),
+            Self::KeyedHash => Some(HashKind::Keyed),
+            _ => None,
+        }
     }
+}
+
+fn matches(pattern: &str, text: impl AsRef<[u8]>) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(prefix) => text.as_ref().starts_with(prefix.as_bytes()),
+        None => pattern.as_bytes() == text.as_ref(),
+    }
+}
+
+fn is_protected(key: &[u8]) -> bool {
+    PROTECTED.iter().any(|protected| matches(protected, key))
 }
 
 impl Rule {
@@ -95,79 +135,28 @@ impl Rule {
         self.services.is_empty() || patterns.any(|pattern| matches(pattern, service))
     }
 
-    /// Whether it changes attributes with this key.
-    #[must_use]
-    pub fn matches_key(&self, wanted: &str) -> bool {
-        matches!(&self.edit, Edit::Key { key, .. } if matches(key, wanted))
+    /// The pattern and the action of a rule for keys.
+    fn key_and_action(&self) -> Option<(&str, &KeyAction)> {
+        match &self.edit {
+            Edit::Key { key, action } => Some((key, action)),
+            _ => None,
+        }
+    }
+
+    fn matches_key(&self, wanted: &str) -> bool {
+        self.key_and_action()
+            .is_some_and(|(key, _)| matches(key, wanted))
     }
 }
 
 impl RulesFile {
-    /// The rule that applies to a key, for any tenant and service.
+    /// Whether a node of 0.1 cannot read the file, or would ignore one of its rules.
     #[must_use]
-    pub fn rule_for(&self, key: &str) -> Option<&Rule> {
-        if PROTECTED.iter().any(|protected| matches(protected, key)) {
-            return None;
-        }
-        self.rules.iter().find(|rule| rule.matches_key(key))
-    }
-
-    /// The rules in the form that all versions of the program know; `None` if they cannot say it.
-    #[must_use]
-    pub fn to_policy(&self) -> Option<Vec<AttributeRule>> {
-        if self.rules.is_empty() {
-            return Some(Vec::new());
-        }
-        let protected = PROTECTED.map(|key| AttributeRule {
-            key: key.to_owned(),
-            action: AttributeAction::Allow,
-        });
-        let mut rules = Vec::from(protected);
-        for rule in &self.rules {
-            let Edit::Key { key, action } = &rule.edit else {
-                return None;
-            };
-            let action = match action {
-                KeyAction::Allow => AttributeAction::Allow,
-                KeyAction::Drop => AttributeAction::Drop,
-                KeyAction::Hash => AttributeAction::Hash,
-                KeyAction::Truncate(max_bytes) => AttributeAction::Truncate {
-                    max_bytes: *max_bytes,
-                },
-                KeyAction::KeyedHash | KeyAction::Rename(_) => return None,
-            };
-            if !rule.tenants.is_empty() || !rule.services.is_empty() {
-                return None;
-            }
-            let key = key.clone();
-            rules.push(AttributeRule { key, action });
-        }
-        Some(rules)
-    }
-
-    /// The rules of an attribute policy, without those that protect keys.
-    #[must_use]
-    pub fn from_policy(rules: &[AttributeRule]) -> Self {
-        let protects = |(rule, key): (&AttributeRule, &str)| {
-            rule.action == AttributeAction::Allow && rule.key == key
-        };
-        let protected = rules.iter().zip(PROTECTED);
-        let protected = protected.take_while(|pair| protects(*pair)).count();
-        let rules = rules.iter().skip(protected).map(|rule| Rule {
-            edit: Edit::Key {
-                key: rule.key.clone(),
-                action: match rule.action {
-                    AttributeAction::Allow => KeyAction::Allow,
-                    AttributeAction::Drop => KeyAction::Drop,
-                    AttributeAction::Hash => KeyAction::Hash,
-                    AttributeAction::Truncate { max_bytes } => KeyAction::Truncate(max_bytes),
-                },
-            },
-            tenants: Vec::new(),
-            services: Vec::new(),
-        });
-        Self {
-            rules: rules.collect(),
-        }
+    pub fn is_unknown_to_0_1(&self) -> bool {
+        let mut rules = self.rules.iter().filter_map(Rule::key_and_action);
+        rules.any(|(key, action)| {
+            let changes_status = key == STATUS_MESSAGE && *action != KeyAction::Allow;
+            changes_status || key == EARLIER_NAME || matches!(action, KeyAction::Mask(_))
+        })
     }
 }

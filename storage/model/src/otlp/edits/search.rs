@@ -2,35 +2,47 @@
 
 use std::collections::BTreeSet;
 
-use xxhash_rust::xxh3::xxh3_64;
-
-use super::{Edit, KeyAction, RulesFile, TenantKey};
+use super::hash::HashKind;
+use super::{Edit, KeyAction, Rule, RulesFile, TenantKey};
 use crate::ids::TenantId;
+use crate::otlp::number::{ENTRIES, TEXT};
+use crate::otlp::wire::put_bytes_field;
 use crate::predicate::{Predicate, Test};
 use crate::search::{SearchFilter, TagCondition};
 
 impl RulesFile {
-    /// The other forms in which rules may have stored a text, for attributes with a key or for all.
-    fn stored_forms(
+    /// The hashes that rules may have stored for a text: under one key, or under any.
+    #[must_use]
+    pub fn stored_forms(
         &self,
         attribute: Option<&str>,
         text: &str,
         tenant: &TenantId,
         key: &TenantKey,
     ) -> BTreeSet<String> {
-        let mut forms = BTreeSet::new();
-        for rule in self.rules.iter().filter(|rule| rule.is_for(tenant)) {
-            if attribute.is_some_and(|attribute| !rule.matches_key(attribute)) {
-                continue;
-            }
-            if let Edit::Key { action, .. } = &rule.edit {
-                let form = match action {
-                    KeyAction::Hash => Some(format!("{:016x}", xxh3_64(text.as_bytes()))),
-                    KeyAction::KeyedHash => Some(key.hash(text.as_bytes())),
-                    _ => None,
-                };
-                forms.extend(form);
-            }
+        let rules: Vec<&Rule> = self
+            .rules
+            .iter()
+            .filter(|rule| rule.is_for(tenant))
+            .collect();
+        let names = attribute.map(|attribute| names_of_values(&rules, attribute));
+        let rules = rules.iter().filter(|rule| {
+            let has_name = |names: &BTreeSet<&str>| names.iter().any(|name| rule.matches_key(name));
+            names.as_ref().is_none_or(has_name)
+        });
+        let kinds: BTreeSet<HashKind> = rules
+            .filter_map(|rule| rule.key_and_action()?.1.hash_kind())
+            .collect();
+        let mut forms: BTreeSet<String> = kinds
+            .iter()
+            .map(|kind| kind.of(text.as_bytes(), key))
+            .collect();
+        if kinds.contains(&HashKind::Plain) {
+            // 0.1 stored the plain hash of an array of one as that of its encoding.
+            let (mut element, mut array) = (Vec::new(), Vec::new());
+            put_bytes_field(&mut element, TEXT, text.as_bytes());
+            put_bytes_field(&mut array, ENTRIES, &element);
+            forms.insert(HashKind::Plain.of(&array, key));
         }
         forms
     }
@@ -104,6 +116,35 @@ impl RulesFile {
     }
 }
 
+/// All keys whose rules may have applied to a value that is stored under `stored`.
+fn names_of_values<'r>(rules: &[&'r Rule], stored: &'r str) -> BTreeSet<&'r str> {
+    let mut names = with_new_keys(rules, stored);
+    // A copy may be made of an earlier copy.
+    for rule in rules.iter().rev() {
+        if let Edit::Copy { from, to } = &rule.edit
+            && !with_new_keys(rules, to).is_disjoint(&names)
+        {
+            names.extend(with_new_keys(rules, from));
+        }
+    }
+    names
+}
+
+/// A key, and all that it may be renamed to.
+fn with_new_keys<'r>(rules: &[&'r Rule], key: &'r str) -> BTreeSet<&'r str> {
+    let (mut names, mut open) = (BTreeSet::from([key]), vec![key]);
+    while let Some(key) = open.pop() {
+        for rule in rules.iter().filter(|rule| rule.matches_key(key)) {
+            if let Some((_, KeyAction::Rename(new_key))) = rule.key_and_action()
+                && names.insert(new_key)
+            {
+                open.push(new_key);
+            }
+        }
+    }
+    names
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,10 +176,10 @@ mod tests {
             Predicate::Any(any) => any.len(),
             other => panic!("{other:?}"),
         };
-        assert_eq!((forms(&all[0]), forms(&all[1])), (2, 3));
+        assert_eq!((forms(&all[0]), forms(&all[1])), (2, 4));
         let other = file.with_hashes(filter(), &team, &key);
         assert_eq!(other.tags.len(), 2);
-        assert_eq!(forms(&other.also), 2);
+        assert_eq!(forms(&other.also), 3);
         let none = RulesFile::default().with_hashes(filter(), &shop, &key);
         assert_eq!(none, filter());
     }

@@ -1,0 +1,204 @@
+//! The attribute rules in force: applies them to requests, and to searches for hashed values.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use spandrel_model::error::PortError;
+use spandrel_model::ids::TenantId;
+use spandrel_model::otlp::{Edited, RuleEngine, RulesFile, TenantKey};
+use spandrel_model::ports::RulesView;
+use spandrel_model::search::SearchFilter;
+use spandrel_raft::ClusterState;
+
+use crate::Derived;
+use crate::limits::PRESSURE_RETRY_MS;
+
+/// Kind and name of the document with the rules.
+pub const RULES: (&str, &str) = ("rules", "rules");
+/// The start of the document's first line, which ends in the version of the rules. To older nodes it is a comment.
+const VERSION_LINE: &str = "# version ";
+
+/// The rules of the settings: those of the document, or else those in the legacy form.
+#[must_use]
+pub fn stored_rules(state: &ClusterState) -> RulesView {
+    let Some(document) = state.tenancy.document(RULES.0, RULES.1) else {
+        return RulesView {
+            version: state.attributes.version,
+            yaml: RulesFile::from_legacy(&state.attributes.rules).render(),
+        };
+    };
+    let numbered = document.text.strip_prefix(VERSION_LINE).and_then(|rest| {
+        let (version, yaml) = rest.split_once('\n')?;
+        Some((version.parse().ok()?, yaml))
+    });
+    let (version, yaml) = numbered.unwrap_or((document.version, &document.text));
+    RulesView {
+        version,
+        yaml: yaml.to_owned(),
+    }
+}
+
+/// The text of the document for a version of the rules.
+#[must_use]
+pub fn rules_document(rules: &RulesView) -> String {
+    format!("{VERSION_LINE}{}\n{}", rules.version, rules.yaml)
+}
+
+#[derive(Default)]
+pub struct RulesInForce {
+    compiled: Derived<Arc<Compiled>>,
+}
+
+#[derive(Default)]
+struct Compiled {
+    yaml: String,
+    engine: RuleEngine,
+    /// A later version of the program has written them.
+    is_unreadable: bool,
+}
+
+impl RulesInForce {
+    /// The compiled rules. A change of another setting does not compile their patterns again.
+    fn compiled(&self, state: &ClusterState) -> Arc<Compiled> {
+        let last = self.compiled.last();
+        let compiled = self.compiled.get(state, |state| {
+            let yaml = stored_rules(state).yaml;
+            if yaml == last.yaml {
+                return Arc::clone(&last);
+            }
+            Arc::new(Compiled::new(state, yaml))
+        });
+        Arc::clone(&compiled)
+    }
+
+    /// The request as the rules for a tenant leave it; `None` if there are none.
+    ///
+    /// # Errors
+    /// `Unavailable` when this node cannot read the rules, and `Invalid` when they cannot be applied to the request.
+    /// Nothing of the request may be stored then: it may hold what the rules keep out.
+    pub fn edit(
+        &self,
+        state: &ClusterState,
+        tenant: &TenantId,
+        request: &[u8],
+    ) -> Result<Option<Edited>, PortError> {
+        let compiled = self.compiled(state);
+        if compiled.is_unreadable {
+            let message = "this node cannot read the attribute rules, and takes no spans without them: upgrade it, or apply rules that it can read";
+            return Err(PortError::unavailable(
+                "unreadable_rules",
+                message,
+                PRESSURE_RETRY_MS,
+            ));
+        }
+        if compiled.engine.file().rules.is_empty() {
+            return Ok(None);
+        }
+        let key = TenantKey::new(&state.tenancy.secret.0, tenant);
+        let edited = compiled.engine.apply(request, tenant, &key, &mut |_, _| {});
+        edited.map_err(|error| PortError::invalid("request", error.to_string()))
+    }
+
+    /// A filter that finds values also where rules have stored their hash.
+    pub fn with_hashes(
+        &self,
+        state: &ClusterState,
+        tenant: &TenantId,
+        filter: SearchFilter,
+    ) -> SearchFilter {
+        let compiled = self.compiled(state);
+        let file = compiled.engine.file();
+        if file.rules.is_empty() {
+            return filter;
+        }
+        let key = TenantKey::new(&state.tenancy.secret.0, tenant);
+        file.with_hashes(filter, tenant, &key)
+    }
+
+    /// The hashes that rules may have stored for a text.
+    pub fn stored_forms(
+        &self,
+        state: &ClusterState,
+        tenant: &TenantId,
+        text: &str,
+    ) -> BTreeSet<String> {
+        let key = TenantKey::new(&state.tenancy.secret.0, tenant);
+        let compiled = self.compiled(state);
+        compiled
+            .engine
+            .file()
+            .stored_forms(None, text, tenant, &key)
+    }
+}
+
+impl Compiled {
+    fn new(state: &ClusterState, yaml: String) -> Self {
+        // The legacy form is not parsed, because it allows rules that a file does not.
+        let file = match state.tenancy.document(RULES.0, RULES.1) {
+            Some(_) => RulesFile::parse(&yaml),
+            None => Ok(RulesFile::from_legacy(&state.attributes.rules)),
+        };
+        match &file {
+            Ok(file) => {
+                for warning in file.warnings() {
+                    tracing::warn!(%warning, "attribute rules may not do what they are meant to");
+                }
+            }
+            Err(error) => {
+                tracing::error!(%error, "attribute rules cannot be read: exports are refused")
+            }
+        }
+        Self {
+            yaml,
+            is_unreadable: file.is_err(),
+            engine: RuleEngine::new(file.unwrap_or_default()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::error::ErrorClass;
+    use spandrel_model::ids::UnixNanos;
+    use spandrel_raft::state::tenancy::{Document, DocumentKey};
+
+    use super::*;
+
+    fn state_with(text: &str) -> ClusterState {
+        let mut state = ClusterState::default();
+        let document = Document {
+            version: 15,
+            text: text.to_owned(),
+            previous: None,
+            changed_at: UnixNanos(0),
+        };
+        let documents = &mut Arc::make_mut(&mut state.tenancy).documents;
+        documents.insert(DocumentKey::new(RULES.0, RULES.1), Arc::new(document));
+        state
+    }
+
+    /// A node of 0.1 applied no rule of a file that it could not parse, and stored everything in the clear.
+    #[test]
+    fn rules_of_a_later_version_make_the_node_refuse_exports() {
+        let later = "- {key: a, do: encrypt}\n";
+        let (rules, tenant) = (RulesInForce::default(), TenantId::default());
+        let refused = rules.edit(&state_with(later), &tenant, &[]).unwrap_err();
+        assert_eq!(
+            (refused.class, refused.code),
+            (ErrorClass::Unavailable, "unreadable_rules")
+        );
+        assert_eq!(stored_rules(&state_with(later)).yaml, later);
+        let readable = state_with("- {key: a, do: drop}\n");
+        assert!(rules.edit(&readable, &tenant, &[]).unwrap().is_some());
+    }
+
+    #[test]
+    fn a_document_of_0_1_has_the_version_of_the_document() {
+        let rules = RulesView {
+            version: 3,
+            yaml: "- {key: a, do: keyed_hash}\n".to_owned(),
+        };
+        assert_eq!(stored_rules(&state_with(&rules_document(&rules))), rules);
+        assert_eq!(stored_rules(&state_with(&rules.yaml)).version, 15);
+    }
+}

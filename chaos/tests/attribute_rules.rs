@@ -1,0 +1,132 @@
+//! Attribute rules on a real node: what the commands warn of, and what is stored.
+
+use std::process::Stdio;
+
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
+use prost::Message;
+use spandrel_chaos::http::{Metrics, get};
+use spandrel_chaos::node_process::NodeProcess;
+use tokio::process::Command;
+
+const POLICY: &str = "policies:
+  - {name: watched, type: string_attribute, key: user.email, values: [ann@example.com]}";
+const RULES: &str = "
+- {key: user.email, do: keyed_hash}
+- {key: http.url, do: {rename: url.full}}
+- {key: url.full, do: {mask: 'ticket=[^&]+'}}
+- {key: 'exception.*', do: drop, tenants: [shpo]}
+- {key: otel.status_description, do: {mask: '\\S+@\\S+'}}";
+
+/// Runs `spandrel SETTING VERB FILE`, which must succeed, and returns its standard error.
+async fn warnings(node: &NodeProcess, command: [&str; 2], file: &str) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file.yaml");
+    std::fs::write(&path, file).unwrap();
+    let addr = format!("http://{}", node.ports().http);
+    let mut process = Command::new(node.binary());
+    process.args(command).arg(&path).args(["--addr", &addr]);
+    let output = process.stdin(Stdio::null()).output().await.unwrap();
+    let warnings = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{command:?}: {warnings}");
+    warnings
+}
+
+fn trace() -> Vec<u8> {
+    let text = |key: &str, value: &str| KeyValue {
+        key: key.to_owned(),
+        value: Some(AnyValue {
+            value: Some(Value::StringValue(value.to_owned())),
+        }),
+        ..KeyValue::default()
+    };
+    let span = Span {
+        trace_id: vec![0xab; 16],
+        span_id: vec![1; 8],
+        attributes: vec![
+            text("user.email", "ann@example.com"),
+            text("http.url", "/orders?ticket=hush&page=3"),
+        ],
+        status: Some(Status {
+            code: 2,
+            message: "no member ann@example.com".to_owned(),
+        }),
+        ..Span::default()
+    };
+    let resource_spans = ResourceSpans {
+        scope_spans: vec![ScopeSpans {
+            spans: vec![span],
+            ..ScopeSpans::default()
+        }],
+        ..ResourceSpans::default()
+    };
+    TracesData {
+        resource_spans: vec![resource_spans],
+    }
+    .encode_to_vec()
+}
+
+#[tokio::test]
+async fn rules_warn_of_mistakes_and_keep_secrets_out() {
+    let _turn = crate::turn::beside_others().await;
+    let node = NodeProcess::start(&["--memory=368MiB"], Some(POLICY));
+    let node = node.await.unwrap();
+    for verb in ["check", "apply"] {
+        let said = warnings(&node, ["rules", verb], RULES).await;
+        assert!(said.contains("rule 4 is for tenant `shpo`"), "{said}");
+        assert!(said.contains("policy reads `user.email`"), "{said}");
+        assert_eq!(said.lines().count(), 2, "{said}");
+    }
+    let said = warnings(&node, ["policy", "apply"], POLICY).await;
+    assert!(
+        said.contains("`user.email`, which attribute rule 1"),
+        "{said}"
+    );
+
+    node.exporter()
+        .await
+        .unwrap()
+        .export(trace().into())
+        .await
+        .unwrap();
+    let (id, http) = ("ab".repeat(16), node.ports().http);
+    let stored = node
+        .client()
+        .await
+        .unwrap()
+        .trace(&id)
+        .await
+        .unwrap()
+        .json();
+    assert!(
+        !stored.contains("ann@") && !stored.contains("hush"),
+        "{stored}"
+    );
+    assert!(
+        stored.contains("/orders?***&page=3") && stored.contains("no member ***"),
+        "{stored}"
+    );
+    let metrics = Metrics::read(http).await.unwrap();
+    assert_eq!(
+        metrics.sum("spandrel_spans_changed_total", "policy_masked"),
+        2.0
+    );
+    for (text, is_found) in [
+        ("ann@example.com", true),
+        ("user.email%3Dann@example.com", true),
+        ("url.full%3Dann@example.com", false),
+        ("bob@example.com", false),
+    ] {
+        let path = format!("/v1/traces/{id}/find?text={text}");
+        let found = get(http, &path, "application/json").await.unwrap().text();
+        assert_eq!(
+            found.contains("0101010101010101"),
+            is_found,
+            "{text}: {found}"
+        );
+    }
+
+    let said = warnings(&node, ["rules", "apply"], "# nothing\n").await;
+    assert!(said.contains("removes all rules"), "{said}");
+    assert_eq!(warnings(&node, ["rules", "apply"], "").await, "");
+}

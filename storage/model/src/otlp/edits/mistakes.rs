@@ -1,0 +1,286 @@
+//! Finds what a valid rules file does, or leaves undone, against its author's likely intent. Each finding is a sentence
+//! that says what to do.
+
+use super::{
+    EARLIER_NAME, Edit, KeyAction, Rule, RulesFile, STATUS_MESSAGE, is_protected, matches,
+};
+use crate::ids::TenantId;
+use crate::policy::PolicySet;
+
+/// The attribute whose text SDKs copy into the status message.
+const EXCEPTION_MESSAGE: &str = "exception.message";
+
+impl RulesFile {
+    /// The mistakes that the file shows by itself.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (number, rule) in self.numbered() {
+            warnings.extend(self.shadowed(number, rule));
+            warnings.extend(self.copy_of_dropped(number, rule));
+            warnings.extend(self.passes_allowlist(number, rule));
+        }
+        warnings.extend(self.clear_status_message());
+        warnings.extend(self.clear_earlier_name());
+        warnings
+    }
+
+    /// A warning for each rule that names a tenant which is not among the `known` ones.
+    #[must_use]
+    pub fn tenant_warnings(&self, known: &[TenantId]) -> Vec<String> {
+        let named = self.numbered();
+        let named =
+            named.flat_map(|(number, rule)| rule.tenants.iter().map(move |one| (number, one)));
+        let unknown = named.filter(|(_, tenant)| !known.contains(tenant));
+        let warnings = unknown.map(|(number, tenant)| {
+            format!("rule {number} is for tenant `{tenant}`, which does not exist: correct the name, or create the tenant")
+        });
+        warnings.collect()
+    }
+
+    /// A warning for each attribute that a sampling policy reads after a rule has changed it.
+    #[must_use]
+    pub fn policy_warnings(&self, policies: &PolicySet) -> Vec<String> {
+        let warnings = policies.keys().into_iter().filter_map(|key| {
+            let (number, action) = self.change_of(key)?;
+            let advice = match action {
+                KeyAction::Rename(new_key) => format!("let it read `{new_key}`"),
+                _ => "it decides on what the rules leave".to_owned(),
+            };
+            let verb = action.verb();
+            Some(format!(
+                "the sampling policy reads `{key}`, which attribute rule {number} {verb}: {advice}"
+            ))
+        });
+        warnings.collect()
+    }
+
+    /// A warning if the file has no rule, and replaces one that has.
+    #[must_use]
+    pub fn removal_warning(&self, replaced_yaml: &str) -> Option<String> {
+        let removes = self.rules.is_empty() && self.render() != replaced_yaml;
+        removes.then(|| "the file is empty and removes all rules: every attribute of every tenant is then stored as it is sent".to_owned())
+    }
+
+    /// The number and action of the first rule that changes a key for any tenant and service.
+    #[must_use]
+    pub fn change_of(&self, key: &str) -> Option<(usize, &KeyAction)> {
+        let rules = self.applying(key).into_iter();
+        let mut actions =
+            rules.filter_map(|(number, rule)| Some((number, rule.key_and_action()?.1)));
+        actions.find(|(_, action)| **action != KeyAction::Allow)
+    }
+
+    fn numbered(&self) -> impl Iterator<Item = (usize, &Rule)> {
+        (1..).zip(&self.rules)
+    }
+
+    /// The rules that are the first to match a key for some tenant and service.
+    fn applying(&self, key: &str) -> Vec<(usize, &Rule)> {
+        let mut found: Vec<(usize, &Rule)> = Vec::new();
+        for (number, rule) in self.numbered() {
+            let is_hidden = found.iter().any(|(_, earlier)| earlier.is_as_wide_as(rule));
+            if rule.matches_key(key) && !is_hidden && !is_protected(key.as_bytes()) {
+                found.push((number, rule));
+            }
+        }
+        found
+    }
+
+    /// The first rule that matches a key wherever `rule` applies: its number, pattern and action.
+    fn beside(&self, rule: &Rule, key: &str) -> Option<(usize, &str, &KeyAction)> {
+        let mut rules = self.applying(key).into_iter();
+        let (number, found) = rules.find(|(_, other)| other.is_as_wide_as(rule))?;
+        let (pattern, action) = found.key_and_action()?;
+        Some((number, pattern, action))
+    }
+
+    /// Whether a rule has exactly this key wherever `rule` applies.
+    fn names(&self, key: &str, rule: &Rule) -> bool {
+        self.rules.iter().any(|other| {
+            other.is_as_wide_as(rule) && other.key_and_action().is_some_and(|(own, _)| own == key)
+        })
+    }
+
+    fn shadowed(&self, number: usize, rule: &Rule) -> Option<String> {
+        let (key, action) = rule.key_and_action()?;
+        let is_special = [STATUS_MESSAGE, EARLIER_NAME].contains(&key);
+        let (earlier, _) = self.numbered().take(number - 1).find(|(_, earlier)| {
+            let Some((pattern, first)) = earlier.key_and_action() else {
+                return false;
+            };
+            let has_key =
+                pattern == key || !is_special && pattern.ends_with('*') && matches(pattern, key);
+            let is_added = matches!(action, KeyAction::Mask(_)) && *first != KeyAction::Allow;
+            has_key && !is_added && earlier.is_as_wide_as(rule)
+        })?;
+        Some(format!(
+            "rule {number} for `{key}` never applies, because rule {earlier} matches first: move it before that one"
+        ))
+    }
+
+    fn copy_of_dropped(&self, number: usize, rule: &Rule) -> Option<String> {
+        let Edit::Copy { from, to } = &rule.edit else {
+            return None;
+        };
+        let (other, pattern, action) = self.beside(rule, from)?;
+        (*action == KeyAction::Drop && pattern != "*").then(|| {
+            format!("rule {number} copies nothing, because rule {other} drops `{from}`: to keep it as `{to}`, rename it")
+        })
+    }
+
+    fn passes_allowlist(&self, number: usize, rule: &Rule) -> Option<String> {
+        let (Edit::Copy { to: key, .. }
+        | Edit::Key {
+            action: KeyAction::Rename(key),
+            ..
+        }) = &rule.edit
+        else {
+            return None;
+        };
+        let (other, pattern, action) = self.beside(rule, key)?;
+        (*action == KeyAction::Drop && pattern == "*").then(|| {
+            format!(
+                "rule {other} does not drop what rule {number} renames or copies to `{key}`: give `{key}` a rule of its own, `allow` if it may stay"
+            )
+        })
+    }
+
+    fn clear_status_message(&self) -> Option<String> {
+        let mut rules = self.applying(EXCEPTION_MESSAGE).into_iter();
+        let (number, _) = rules.find(|(_, rule)| {
+            let hides = rule
+                .key_and_action()
+                .is_some_and(|(_, action)| action.hides());
+            hides && !self.names(STATUS_MESSAGE, rule)
+        })?;
+        Some(format!(
+            "rule {number} covers `{EXCEPTION_MESSAGE}`, but the status message often has the same text and stays in the clear: add a rule for `{STATUS_MESSAGE}`, `allow` if it may stay"
+        ))
+    }
+
+    fn clear_earlier_name(&self) -> Option<String> {
+        let mut rules = self.numbered();
+        let (number, _) = rules
+            .find(|(_, rule)| rule.edit == Edit::NameTemplate && !self.names(EARLIER_NAME, rule))?;
+        Some(format!(
+            "rule {number} leaves the old span name in the clear: add a rule for `{EARLIER_NAME}`, `allow` if it may stay"
+        ))
+    }
+}
+
+impl Rule {
+    /// Whether it is for all tenants and services that another rule is for.
+    fn is_as_wide_as(&self, other: &Self) -> bool {
+        let has_tenants =
+            !other.tenants.is_empty() && other.tenants.iter().all(|one| self.is_for(one));
+        let mut services = other.services.iter();
+        let has_services =
+            !other.services.is_empty() && services.all(|one| self.is_for_service(one));
+        (self.tenants.is_empty() || has_tenants) && (self.services.is_empty() || has_services)
+    }
+}
+
+impl KeyAction {
+    /// Whether its purpose is to keep text from being read.
+    fn hides(&self) -> bool {
+        matches!(
+            self,
+            Self::Drop | Self::Hash | Self::KeyedHash | Self::Mask(_)
+        )
+    }
+
+    /// The verb for what it does to an attribute.
+    #[must_use]
+    pub fn verb(&self) -> &'static str {
+        match self {
+            Self::Allow => "allows",
+            Self::Drop => "drops",
+            Self::Hash | Self::KeyedHash => "hashes",
+            Self::Truncate(_) => "truncates",
+            Self::Rename(_) => "renames",
+            Self::Mask(_) => "masks",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(rules: &[&str]) -> RulesFile {
+        let lines: Vec<String> = rules.iter().map(|rule| format!("- {{{rule}}}\n")).collect();
+        RulesFile::parse(&lines.concat()).unwrap()
+    }
+
+    fn assert_warns(warnings: &[String], expected: &[&str]) {
+        assert_eq!(warnings.len(), expected.len(), "{warnings:?}");
+        for (warning, expected) in warnings.iter().zip(expected) {
+            assert!(warning.contains(expected), "{warning}");
+        }
+    }
+
+    #[test]
+    fn a_file_that_misses_its_aim_gets_a_warning() {
+        const STATUS: &str = "key: otel.status_description, do: allow";
+        let cases: &[(&[&str], &[&str])] = &[
+            (&["key: user.email, do: keyed_hash"], &[]),
+            (&["key: '*', do: drop"], &["`otel.status_description`"]),
+            (&["key: 'exception.*', do: {mask: a}"], &["status message"]),
+            (&["key: '*', do: drop", STATUS], &[]),
+            (
+                &[
+                    "key: '*', do: drop",
+                    "key: otel.status_description, do: drop, tenants: [shop]",
+                ],
+                &["status message"],
+            ),
+            (&["name: template"], &["`spandrel.name`"]),
+            (&["name: template", "key: spandrel.name, do: drop"], &[]),
+            (
+                &["key: 'a*', do: {mask: x}", "key: ab, do: drop"],
+                &["rule 2 for `ab` never"],
+            ),
+            (
+                &["key: a, do: allow, tenants: [shop]", "key: a, do: drop"],
+                &[],
+            ),
+            (&["key: a, do: {mask: x}", "key: a, do: {mask: y}"], &[]),
+            (
+                &["key: a, do: drop", "add_from: {resource: a, as: b}"],
+                &["copies nothing"],
+            ),
+            (
+                &["key: a, do: {rename: b}", STATUS, "key: '*', do: drop"],
+                &["renames or copies to `b`"],
+            ),
+        ];
+        for (rules, expected) in cases {
+            assert_warns(&file(rules).warnings(), expected);
+        }
+    }
+
+    #[test]
+    fn a_rule_for_an_unknown_tenant_gets_a_warning() {
+        let rules = file(&["key: a, do: drop, tenants: [shop, shpo]"]);
+        let warnings = rules.tenant_warnings(&["shop".parse().unwrap()]);
+        assert_warns(&warnings, &["rule 1 is for tenant `shpo`"]);
+    }
+
+    #[test]
+    fn a_policy_that_reads_a_changed_attribute_gets_a_warning() {
+        let policy = "policies:
+- {name: a, type: boolean_attribute, key: a, value: true}
+- {name: b, type: boolean_attribute, key: b, value: true}
+- {name: c, type: boolean_attribute, key: c, value: true}";
+        let rules = file(&[
+            "key: a, do: allow, tenants: [shop]",
+            "key: b, do: {rename: d}",
+            "key: c, do: allow",
+            "key: '*', do: drop",
+        ]);
+        let warnings = rules.policy_warnings(&PolicySet::parse(policy, 1).unwrap());
+        let expected = ["`a`, which attribute rule 4 drops", "let it read `d`"];
+        assert_warns(&warnings, &expected);
+    }
+}
