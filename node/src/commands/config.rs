@@ -10,11 +10,11 @@ use crate::{container, small_disk};
 /// Prints the effective settings in the format of `--config`, or reports an invalid one.
 ///
 /// # Errors
-/// As [`options`], and for a retention that a new cluster would refuse.
+/// As [`options`], and for a retention that `retention set` would refuse.
 pub fn run(command: ConfigCommand) -> anyhow::Result<()> {
     let ConfigCommand::Check(args) = command;
-    let mut options = options(*args)?;
-    fit_retention(&mut options)?;
+    let options = options(*args)?;
+    check_given_retention(&options)?;
     Ok(crate::output::print(&render(&options)?)?)
 }
 
@@ -36,20 +36,29 @@ pub fn options(args: NodeArgs) -> Result<NodeStartOptions, ConfigError> {
     Ok(options)
 }
 
-/// Checks the retention of a new cluster as `retention set` would. A default that is too long for the number of shards is
-/// lowered. A used directory ignores the setting, so its node starts whatever the value is.
-pub(super) fn fit_retention(options: &mut NodeStartOptions) -> anyhow::Result<()> {
-    let longest = longest_retention(options.shards);
-    if options.retention_seconds > longest && !options.given_seeds.contains(&"retention") {
-        options.retention_seconds = longest;
-        tracing::info!(
-            retention = period(longest * 1_000),
-            shards = options.shards,
-            "the default of --retention is lowered to the longest that this many shards allow"
-        );
+/// Checks a retention that was given as `retention set` would.
+fn check_given_retention(options: &NodeStartOptions) -> anyhow::Result<()> {
+    if !options.given_seeds.contains(&"retention") {
+        return Ok(());
     }
     let checked = check_retention(options.retention_seconds, options.shards);
     checked.map_err(|error| anyhow::anyhow!("--retention: {}", error.message))
+}
+
+/// Checks the retention with which a cluster is founded. One that is too long for the shards only gets a warning, because
+/// 0.1 founds such clusters.
+pub(super) fn check_founding_retention(options: &NodeStartOptions) -> anyhow::Result<()> {
+    let longest = longest_retention(options.shards);
+    if options.retention_seconds <= longest {
+        return check_given_retention(options);
+    }
+    tracing::warn!(
+        retention = period(options.retention_seconds.saturating_mul(1_000)),
+        longest = period(longest * 1_000),
+        shards = options.shards,
+        "the retention is longer than this many shards allow, so the record of which node holds which hour may fill up: lower --retention or --shards"
+    );
+    Ok(())
 }
 
 fn render(options: &NodeStartOptions) -> anyhow::Result<String> {
@@ -118,10 +127,9 @@ mod tests {
     /// `config check` accepted retentions that the cluster then refused.
     #[test]
     fn retentions_are_checked_as_the_cluster_checks_them() {
-        let fitted = |arguments: &[&str]| {
-            let mut options = options(parse(arguments)).unwrap();
-            let fitted = fit_retention(&mut options).map_err(|error| error.to_string());
-            fitted.map(|()| period(options.retention_seconds * 1_000))
+        let checked = |arguments: &[&str]| {
+            let options = options(parse(arguments)).unwrap();
+            check_given_retention(&options).map_err(|error| error.to_string())
         };
         for (arguments, told) in [
             (&["--retention=30s"][..], "at least 1h"),
@@ -129,12 +137,15 @@ mod tests {
             (&["--retention=342d"], "at most 341d with 64 shards"),
             (&["--retention=7d", "--shards=4096"], "at most 5d"),
         ] {
-            let error = fitted(arguments).unwrap_err();
+            let error = checked(arguments).unwrap_err();
             assert!(error.contains(told), "{error}");
         }
-        assert_eq!(fitted(&["--retention=1h"]).unwrap(), "1h");
-        assert_eq!(fitted(&["--retention=341d"]).unwrap(), "341d");
-        assert_eq!(fitted(&["--shards=4096"]).unwrap(), "128h");
+        for argument in ["--retention=1h", "--retention=341d", "--shards=4096"] {
+            assert_eq!(checked(&[argument]), Ok(()));
+        }
+        // Scripts that found a cluster with 0.1 go on working.
+        let founded = |argument| check_founding_retention(&options(parse(&[argument])).unwrap());
+        assert!(founded("--retention=365d").is_ok() && founded("--retention=59m").is_err());
     }
 
     #[test]

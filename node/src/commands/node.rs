@@ -21,9 +21,9 @@ use crate::waterfall::escape;
 pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
     let (watch, args) = match command {
         NodeCommand::Start(args) => {
-            let mut options = config::options(*args)?;
+            let options = config::options(*args)?;
             if !settings_dir(&options.data_dir).exists() {
-                config::fit_retention(&mut options)?;
+                config::check_founding_retention(&options)?;
             }
             return node_start::run(options, NodeStart::Found, clock).await;
         }
