@@ -4,12 +4,10 @@ use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
-use spandrel_model::ids::TenantId;
 
 use super::Native;
 use crate::error::ApiError;
 use crate::parameters::Parameters;
-use crate::tenant::TENANT_HEADER;
 
 /// Marks the methods of a setting for the whole cluster. Reading it is not checked.
 pub(super) fn whole_cluster(methods: MethodRouter<Native>) -> MethodRouter<Native> {
@@ -20,14 +18,13 @@ async fn check(request: Request, next: Next) -> Response {
     if request.method().is_safe() || !names_tenant(&request) {
         return next.run(request).await;
     }
-    let message = "this setting is for the whole cluster: send it without X-Scope-OrgID and the parameter `tenant`. The limits and the retention of one tenant are at /v1/admin/tenants/{tenant}, and a rule names its tenants in `tenants`";
+    let message = "this setting is for the whole cluster: send it without the parameter `tenant`. The limits and the retention of one tenant are at /v1/admin/tenants/{tenant}, and a rule names its tenants in `tenants`";
     ApiError::invalid("tenant", message).into_response()
 }
 
-/// Whether a request names a tenant outside of its body. A header with `default` says no more than none.
+/// Whether a request has the parameter `tenant`. `X-Scope-OrgID` does not count: gateways and scripts put it on every
+/// request, as a shell does with `SPANDREL_TENANT`.
 pub(super) fn names_tenant(request: &Request) -> bool {
-    let mut headers = request.headers().get_all(TENANT_HEADER).iter();
     let parameters = Parameters::parse(request.uri().query());
-    headers.any(|name| name != TenantId::DEFAULT)
-        || parameters.is_ok_and(|mut parameters| !parameters.many("tenant").is_empty())
+    parameters.is_ok_and(|mut parameters| !parameters.many("tenant").is_empty())
 }

@@ -174,7 +174,7 @@ async fn web_pages_administer_nothing_with_a_cookie_or_an_unknown_token() {
     }
 }
 
-/// Rules that were sent with the header of one tenant replaced those of all.
+/// Rules that were sent for one tenant replaced those of all.
 #[tokio::test]
 async fn a_change_for_the_whole_cluster_refuses_a_tenant() {
     let node = node(AccessMode::Open).await;
@@ -192,13 +192,12 @@ async fn a_change_for_the_whole_cluster_refuses_a_tenant() {
         ("access", r#"{"mode": "always"}"#),
         ("tokens", r#"{"name": "ci", "role": "ingest"}"#),
     ] {
-        let by_parameter = post(&format!("{path}?tenant=shop"), "default", body).await;
-        for refused in [post(path, "shop", body).await, by_parameter] {
-            assert_eq!(refused.status, 400, "{path}");
-            assert_eq!(refused.json()["error"]["field"], "tenant", "{path}");
-        }
+        let refused = post(&format!("{path}?tenant=shop"), "default", body).await;
+        assert_eq!(refused.status, 400, "{path}");
+        assert_eq!(refused.json()["error"]["field"], "tenant", "{path}");
     }
-    let taken = post("access", "default", r#"{"mode": "open"}"#).await;
+    // Programs that send the header with every request go on working.
+    let taken = post("access", "shop", r#"{"mode": "open"}"#).await;
     assert_eq!(taken.status, 200);
     let shop = [("x-scope-orgid", "shop")];
     let read = ask(node.http, &Method::GET, "/v1/admin/access", &shop).await;
