@@ -17,11 +17,8 @@ pub const CUT_KEY: &str = "spandrel.cut";
 /// Field numbers that only a placeholder needs.
 const SPAN_ID: u32 = 2;
 const PARENT_SPAN_ID: u32 = 4;
-const SPAN_NAME: u32 = 5;
 const SPAN_KIND: u32 = 6;
-const SPAN_STATUS: u32 = 15;
 const STATUS_CODE: u32 = 3;
-const STRING_VALUE: u32 = 1;
 
 /// The `Span` message that stands for a span of `batch` which `limit` rejects. It has the ids, name, kind, times and
 /// status code of that span.
@@ -33,16 +30,16 @@ pub fn placeholder(batch: &SpanBatch, span: &SpanHeader, limit: Limit) -> Vec<u8
     if !span.parent_span_id.is_zero() {
         put_bytes_field(&mut out, PARENT_SPAN_ID, &span.parent_span_id.0);
     }
-    put_bytes_field(&mut out, SPAN_NAME, batch.bytes(span.name));
+    put_bytes_field(&mut out, number::SPAN_NAME, batch.bytes(span.name));
     put_varint_field(&mut out, SPAN_KIND, span.kind as u64);
     put_fixed64_field(&mut out, number::SPAN_START, span.start.0);
     put_fixed64_field(&mut out, number::SPAN_END, span.end.0);
     let (key, name) = (CUT_KEY.as_bytes(), limit.name().as_bytes());
-    put_attribute(&mut out, number::SPAN_ATTRIBUTES, key, STRING_VALUE, name);
+    put_attribute(&mut out, number::SPAN_ATTRIBUTES, key, number::TEXT, name);
     if span.status != StatusCode::Unset {
         let mut status = Vec::new();
         put_varint_field(&mut status, STATUS_CODE, span.status as u64);
-        put_bytes_field(&mut out, SPAN_STATUS, &status);
+        put_bytes_field(&mut out, number::SPAN_STATUS, &status);
     }
     out
 }
