@@ -114,6 +114,7 @@ async fn outline_has_columns_in_display_order() {
             "toNanos": [10_000_000, 12_000_000, 17_000_000, 22_000_000, 100_000_000, 200_000_000, 210_000_000],
         },
         "noCriticalPath": null,
+        "spansAhead": 0,
         "folds": {"row": [2], "count": [6], "totalNanos": [30_000_000]},
     });
     let mut body = answer.json();
