@@ -5,6 +5,9 @@
 pub const MAX_ATTRIBUTE_VALUE_BYTES: usize = 64 << 10;
 /// The values of a span that is too large are halved down to this length, in bytes: a shorter value says nothing.
 pub const MIN_CUT_VALUE_BYTES: usize = 64;
+/// A span that is still too large then keeps this many attributes, and so does each of its events and links: the default
+/// limit of the SDKs.
+pub const MIN_CUT_ATTRIBUTES: usize = 128;
 /// Longest attribute key in bytes: keys become columns and dictionary entries. Longer ones are cut at a character
 /// boundary.
 pub const MAX_ATTRIBUTE_KEY_BYTES: usize = 1_024;

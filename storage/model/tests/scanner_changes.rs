@@ -130,6 +130,15 @@ fn a_span_keeps_a_thousand_small_attributes() {
     assert!(oracle::scan(&conversation).unwrap().changed.is_empty());
 }
 
+/// The higher limit must not cost a span that fitted with the lower one.
+#[test]
+fn a_span_too_large_for_all_its_attributes_keeps_the_first_ones() {
+    let wide = (0..1_000).map(|number| text(&format!("{number:0900}"), "value"));
+    let scanned = oracle::scan(&request(vec![with_attributes(wide.collect())])).unwrap();
+    assert!(scanned.rejected.is_empty());
+    assert_eq!(stored(&scanned).dropped_attributes_count, 1_000 - 128);
+}
+
 #[test]
 fn attributes_beyond_the_limit_are_dropped_and_counted() {
     let attributes = |count: usize| {

@@ -144,7 +144,7 @@ reasons! {
         /// A value, a name or a key exceeded its limit, or its share of the limit of the whole span.
         ValueTruncated => "value_truncated", "text cut: values to 65536 bytes, names and keys to 1024, and the longest values further when a span exceeds 524288";
         /// An attribute beyond the limit of attributes.
-        AttributeDropped => "attribute_dropped", "attribute beyond the limit of 1000 dropped";
+        AttributeDropped => "attribute_dropped", "attribute beyond the limit of 1000 dropped, or of 128 when a span still exceeds its size";
         /// An event beyond the limit.
         EventDropped => "event_dropped", "event beyond the limit of 128 dropped";
         /// A link beyond the limit.

@@ -12,7 +12,7 @@ use super::{SERVICE_NAME, number};
 use crate::ids::UnixNanos;
 use crate::limits::{
     MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_VALUE_BYTES, MAX_NAME_BYTES, MAX_SPAN_ATTRIBUTES,
-    MAX_SPAN_EVENTS, MAX_SPAN_LINKS, MIN_CUT_VALUE_BYTES,
+    MAX_SPAN_EVENTS, MAX_SPAN_LINKS, MIN_CUT_ATTRIBUTES, MIN_CUT_VALUE_BYTES,
 };
 
 /// The attribute that marks a changed span, resource or scope. Its value lists the words of the [`ChangeReason`]s,
@@ -136,7 +136,7 @@ pub(super) struct Rewritten {
 #[derive(Clone, Copy)]
 pub(super) struct RewriteOptions {
     pub(super) broken: BrokenText,
-    /// While the message is larger, its longest values are cut further.
+    /// While the message is larger, its longest values are cut further, and then its last attributes are dropped.
     pub(super) most_bytes: usize,
     /// For a span: when it was received, to correct its times.
     pub(super) received_at: Option<UnixNanos>,
@@ -162,10 +162,11 @@ pub(super) fn rewrite(
     let first = first.get_or_insert_default();
     first.add(ChangeReason::TextReplaced, u64::from(repaired.is_some()));
     let message = repaired.as_deref().unwrap_or(message);
-    let mut value_bytes = MAX_ATTRIBUTE_VALUE_BYTES;
+    let (mut value_bytes, mut attributes) = (MAX_ATTRIBUTE_VALUE_BYTES, MAX_SPAN_ATTRIBUTES);
     loop {
         let mut rewriter = Rewriter {
             value_bytes,
+            attributes,
             changes: *first,
             earlier: Vec::new(),
         };
@@ -179,6 +180,10 @@ pub(super) fn rewrite(
             value_bytes /= 2;
             continue;
         }
+        if bytes.len() > most_bytes && attributes > MIN_CUT_ATTRIBUTES {
+            attributes = MIN_CUT_ATTRIBUTES;
+            continue;
+        }
         let changes = rewriter.changes;
         return Ok((!changes.is_empty()).then_some(Rewritten { bytes, changes }));
     }
@@ -187,6 +192,8 @@ pub(super) fn rewrite(
 struct Rewriter {
     /// Longest value, in bytes.
     value_bytes: usize,
+    /// Most attributes of a message.
+    attributes: usize,
     changes: ChangedSpans,
     /// Text of a mark that the message already had.
     earlier: Vec<u8>,
@@ -380,7 +387,7 @@ impl Rewriter {
             }
             return Ok(Kept::No);
         }
-        if kept >= MAX_SPAN_ATTRIBUTES {
+        if kept >= self.attributes {
             self.changes.add(ChangeReason::AttributeDropped, 1);
             return Ok(Kept::PastLimit);
         }
