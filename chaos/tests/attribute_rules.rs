@@ -2,7 +2,9 @@
 
 use std::process::Stdio;
 
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value};
+use opentelemetry_proto::tonic::common::v1::{
+    AnyValue, InstrumentationScope, KeyValue, any_value::Value,
+};
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, TracesData};
 use prost::Message;
 use spandrel_chaos::http::{Metrics, get};
@@ -55,6 +57,10 @@ fn trace() -> Vec<u8> {
     };
     let resource_spans = ResourceSpans {
         scope_spans: vec![ScopeSpans {
+            scope: Some(InstrumentationScope {
+                attributes: vec![text("user.email", "cy@example.com")],
+                ..InstrumentationScope::default()
+            }),
             spans: vec![span],
             ..ScopeSpans::default()
         }],
@@ -115,6 +121,7 @@ async fn rules_warn_of_mistakes_and_keep_secrets_out() {
         ("ann@example.com", true),
         ("user.email%3Dann@example.com", true),
         ("url.full%3Dann@example.com", false),
+        ("cy@example.com", true),
         ("bob@example.com", false),
     ] {
         let path = format!("/v1/traces/{id}/find?text={text}");

@@ -3,6 +3,7 @@
 use axum::extract::{Path, State};
 use axum::http::request::Parts;
 use axum::response::Response;
+use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use spandrel_model::ids::TenantId;
@@ -72,24 +73,31 @@ impl Search {
     fn search_piece(&mut self, piece: &TracesData) {
         for resource_spans in &piece.resource_spans {
             let resource = resource_spans.resource.as_ref();
-            let is_in_resource = resource.is_some_and(|resource| {
-                self.needles
-                    .iter()
-                    .any(|needle| needle.is_in_attributes(&resource.attributes))
-            });
-            let scopes = resource_spans.scope_spans.iter();
-            for span in scopes.flat_map(|scope_spans| &scope_spans.spans) {
-                if !is_in_resource && !self.needles.iter().any(|needle| needle.is_in_span(span)) {
-                    continue;
+            let is_in_resource = resource.is_some_and(|resource| self.is_in(&resource.attributes));
+            for scope_spans in &resource_spans.scope_spans {
+                let scope = scope_spans.scope.as_ref();
+                let is_in_context =
+                    is_in_resource || scope.is_some_and(|scope| self.is_in(&scope.attributes));
+                for span in &scope_spans.spans {
+                    if !is_in_context && !self.needles.iter().any(|needle| needle.is_in_span(span))
+                    {
+                        continue;
+                    }
+                    if self.found.len() >= MAX_FOUND_SPANS {
+                        self.is_cut = true;
+                        return;
+                    }
+                    self.found
+                        .push((span.span_id.clone(), kind_number(span.kind)));
                 }
-                if self.found.len() >= MAX_FOUND_SPANS {
-                    self.is_cut = true;
-                    return;
-                }
-                self.found
-                    .push((span.span_id.clone(), kind_number(span.kind)));
             }
         }
+    }
+
+    fn is_in(&self, attributes: &[KeyValue]) -> bool {
+        self.needles
+            .iter()
+            .any(|needle| needle.is_in_attributes(attributes))
     }
 
     fn answer(&self) -> FoundSpans {

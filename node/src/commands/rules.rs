@@ -49,6 +49,14 @@ pub async fn run(command: RulesCommand) -> anyhow::Result<()> {
 async fn apply(file: &Path, args: &ClientArgs) -> anyhow::Result<()> {
     let (yaml, rules) = read(file)?;
     let client = connect(args).await?;
+    if rules.is_unknown_to_0_1() {
+        // Such a node would accept a rule for the status message, and ignore it.
+        anyhow::ensure!(
+            !client.status().await?.version.starts_with("0.1."),
+            "{} runs version 0.1, which cannot apply masks and rules for the status message or `spandrel.name`: upgrade all nodes first",
+            client.addr()
+        );
+    }
     let before = client.rules().await?.yaml;
     warn(&rules.warnings());
     warn(&warnings_in_cluster(&client, &rules).await?);

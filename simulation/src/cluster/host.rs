@@ -273,7 +273,7 @@ async fn check(
     }
     check_all(&fleet.world, query, Phase::Settled).await?;
     search_is_exact(&fleet.world, query).await?;
-    // Messages between nodes may hold credit at any moment. Leaked credit is still missing a second later.
+    // Credit may be in flight at this moment. Leaked credit is still missing a second later.
     if credit_is_held_by_entries(&node.credit()).is_err() {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

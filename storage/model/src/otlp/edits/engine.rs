@@ -63,7 +63,7 @@ impl RuleEngine {
     }
 
     /// Applies the rules to a `TracesData` or an `ExportTraceServiceRequest`. `None` if no rule is for the tenant.
-    /// `seen` gets the key of each attribute, with the positions of the rules that apply to it. What the scan rejects
+    /// `seen` gets the key of each attribute, sent or added, with the positions of the rules that apply to it. What the scan rejects
     /// stays as it is: malformed spans, and those of a resource or scope whose attributes are nested too deeply.
     ///
     /// # Errors
@@ -93,7 +93,7 @@ impl RuleEngine {
         let mut editor = Editor {
             tenant,
             values,
-            has_template: false,
+            template: None,
             seen,
             total: ChangedSpans::default(),
         };
@@ -127,8 +127,8 @@ fn unless_too_deep(edited: Result<bool, EditError>) -> Result<bool, EditError> {
 struct Editor<'e, 'o> {
     tenant: &'e TenantId,
     values: ValueEditor<'e>,
-    /// Whether a selected rule replaces span names.
-    has_template: bool,
+    /// The position of the selected rule that replaces span names.
+    template: Option<usize>,
     seen: Observer<'o>,
     total: ChangedSpans,
 }
@@ -194,7 +194,10 @@ impl<'e> Editor<'e, '_> {
         let selected = rules.map(|rule| rule.is_for(self.tenant) && rule.is_for_service(&service));
         selection.selected.clear();
         selection.selected.extend(selected);
-        self.has_template = selection.iter().any(|rule| rule.edit == Edit::NameTemplate);
+        let template = selection
+            .iter()
+            .find(|(_, rule)| rule.edit == Edit::NameTemplate);
+        self.template = template.map(|(position, _)| position);
     }
 
     fn resource(&mut self, resource: Reader<'_>, out: &mut Vec<u8>) -> Result<(), EditError> {
@@ -202,19 +205,26 @@ impl<'e> Editor<'e, '_> {
         let start = out.len();
         self.with_attributes(resource, ATTRIBUTES, out)?;
         let rules = self.values.selection.iter();
-        let additions = rules.filter(|rule| rule.key_and_action().is_none());
-        for rule in additions.collect::<SmallVec<[_; 4]>>() {
+        let additions = rules.filter(|(_, rule)| rule.key_and_action().is_none());
+        for (position, rule) in additions.collect::<SmallVec<[_; 4]>>() {
             match &rule.edit {
                 Edit::Add(attributes) => {
                     for (key, value) in attributes {
                         if !has_key(written(out, start), ATTRIBUTES, key)? {
                             let (key, value) = (key.as_bytes(), value.as_bytes());
                             put_attribute(out, ATTRIBUTES, key, number::TEXT, value);
+                            (self.seen)(key, &[position]);
                         }
                     }
                 }
                 Edit::Copy { from, to } => {
                     let copy = self.copy(resource, written(out, start), from, to)?;
+                    if !copy.is_empty() {
+                        self.values.applied.push(position);
+                    }
+                    if !self.values.applied.is_empty() {
+                        self.report(to.as_bytes());
+                    }
                     out.extend_from_slice(&copy);
                 }
                 Edit::Key { .. } | Edit::NameTemplate => {}
@@ -250,7 +260,6 @@ impl<'e> Editor<'e, '_> {
         if !has_key(edited, ATTRIBUTES, treatment.new_key.unwrap_or(to))? {
             self.values
                 .put_pair(&mut copy, ATTRIBUTES, pair, &treatment)?;
-            self.report(to.as_bytes());
         }
         Ok(copy)
     }
@@ -299,7 +308,7 @@ impl<'e> Editor<'e, '_> {
                 number::SPAN_STATUS => {
                     put_nested(out, number, |out| self.status(field.bytes()?, out))
                 }
-                number::SPAN_NAME if self.has_template => {
+                number::SPAN_NAME if self.template.is_some() => {
                     let name = field.bytes()?.rest();
                     let replaced = template(&String::from_utf8_lossy(name), route.as_deref());
                     if let Some(replaced) = &replaced {
@@ -311,6 +320,9 @@ impl<'e> Editor<'e, '_> {
                 _ => Ok(false),
             }
         })?;
+        if earlier_name.is_some() {
+            (self.seen)(EARLIER_NAME.as_bytes(), self.template.as_slice());
+        }
         if let Some(name) = earlier_name
             && let Some(name) = self.special_text(EARLIER_NAME, name)?
         {
@@ -328,7 +340,7 @@ impl<'e> Editor<'e, '_> {
     /// The route for the name of a span. The name is a copy of it, so its rules apply.
     fn route(&mut self, span: Reader<'_>) -> Result<Option<String>, EditError> {
         const ROUTE: &[u8] = b"http.route";
-        if !self.has_template {
+        if self.template.is_none() {
             return Ok(None);
         }
         let treatment = self.values.selection.treatment(ROUTE, Origin::Named);

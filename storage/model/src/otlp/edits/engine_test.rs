@@ -4,10 +4,10 @@ use opentelemetry_proto::tonic::trace::v1::span::Event;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status, TracesData};
 use prost::Message;
 
-use super::EditError;
 use super::test_support::{
-    array, attribute, edit, map, pair, request, shop_key, shown, span, text,
+    array, attribute, edit, map, pair, request, shop, shop_key, shown, span, text,
 };
+use super::{EditError, RuleEngine, RulesFile};
 use crate::otlp::CHANGED_KEY;
 use crate::otlp::wire::put_bytes_field;
 
@@ -436,6 +436,35 @@ fn fields_that_protobuf_merges_or_hides_are_covered_too() {
     let rules = file(&["key: user.email, do: drop", "key: note, do: {mask: secret}"]);
     let edited = edit(&rules, &request).unwrap().unwrap().request;
     assert!(!edited.windows(6).any(|part| part == b"secret"));
+}
+
+#[test]
+fn a_truncated_header_keeps_its_start() {
+    let sent = [pair("agent", array(vec![text("Mozilla/5.0 (X11)")]))];
+    check(
+        &sent,
+        &[(&["key: agent, do: {truncate: 7}"], "agent=[Mozilla]")],
+    );
+}
+
+/// `rules check --recent` counted no match for rules that add, copy or replace names.
+#[test]
+fn the_observer_hears_of_every_rule_that_has_an_effect() {
+    let rules = file(&[
+        "key: user.email, do: drop",
+        "add: {team: other, area: eu}",
+        "add_from: {resource: team, as: owner}",
+        "name: template",
+        "key: absent, do: drop",
+    ]);
+    let engine = RuleEngine::new(RulesFile::parse(&rules).unwrap());
+    let mut counts = [0; 5];
+    let mut count = |_: &[u8], rules: &[usize]| rules.iter().for_each(|rule| counts[*rule] += 1);
+    let request = data("cart").encode_to_vec();
+    engine
+        .apply(&request, &shop(), &shop_key(), &mut count)
+        .unwrap();
+    assert_eq!(counts, [2, 1, 1, 1, 0]);
 }
 
 #[test]

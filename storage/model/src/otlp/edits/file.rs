@@ -96,13 +96,7 @@ impl RulesFile {
         options.budget = Some(budget);
         options.alias_limits.max_total_replayed_events = MAX_POLICY_ALIAS_EVENTS;
         let lines: Option<Vec<Line>> = serde_saphyr::from_str_with_options(yaml, options)
-            .map_err(|error| {
-                let message = error.to_string();
-                let message = message.lines().next().unwrap_or_default();
-                InvalidRules(format!(
-                    "{message}; a rules file is a list of lines such as `- {{key: user.email, do: keyed_hash}}`"
-                ))
-            })?;
+            .map_err(|error| not_a_rules_file(&error))?;
         let lines = lines.unwrap_or_default();
         if lines.len() > MAX_ATTRIBUTE_RULES {
             let count = lines.len();
@@ -134,6 +128,18 @@ impl RulesFile {
             false => file,
         }
     }
+}
+
+/// The parser's message, with advice for the usual mistakes.
+fn not_a_rules_file(error: &serde_saphyr::Error) -> InvalidRules {
+    let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
+    let message = message.lines().next().unwrap_or_default();
+    let advice = if message.contains("escape") {
+        "write a pattern in single quotes, as in `do: {mask: '\\d+'}`"
+    } else {
+        "a rules file is a list of lines such as `- {key: user.email, do: keyed_hash}`, `- {key: db.statement, do: {truncate: 512}}` or `- {key: url.full, do: {mask: 'token=[^&]+'}}`"
+    };
+    InvalidRules(format!("{message}; {advice}"))
 }
 
 impl Line {
@@ -370,6 +376,7 @@ mod tests {
             ("- {key: a, do: {mask: 'a*'}}", "matches the empty text"),
             ("- {key: spandrel.name, do: {rename: a}}", "always stay"),
             ("- {key: spandrel.*, do: drop}", "always stay"),
+            (r#"- {key: a, do: {mask: "\d"}}"#, "single quotes"),
             ("- {key: a*b, do: drop}", "`a*b`"),
             ("- {key: '', do: drop}", "1 to 1024"),
         ] {

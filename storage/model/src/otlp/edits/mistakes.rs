@@ -9,6 +9,8 @@ use crate::policy::PolicySet;
 
 /// The attribute whose text SDKs copy into the status message.
 const EXCEPTION_MESSAGE: &str = "exception.message";
+/// The attribute that repeats the message of an exception.
+const STACK_TRACE: &str = "exception.stacktrace";
 
 impl RulesFile {
     /// The mistakes that the file shows by itself.
@@ -17,9 +19,11 @@ impl RulesFile {
         let mut warnings = Vec::new();
         for (number, rule) in self.numbered() {
             warnings.extend(self.shadowed(number, rule));
+            warnings.extend(renames_status_message(number, rule));
             warnings.extend(self.copy_of_dropped(number, rule));
             warnings.extend(self.passes_allowlist(number, rule));
         }
+        warnings.extend(self.clear_stack_trace());
         warnings.extend(self.clear_status_message());
         warnings.extend(self.clear_earlier_name());
         warnings
@@ -95,10 +99,19 @@ impl RulesFile {
         Some((number, pattern, action))
     }
 
-    /// Whether a rule has exactly this key wherever `rule` applies.
-    fn names(&self, key: &str, rule: &Rule) -> bool {
-        self.rules.iter().any(|other| {
-            other.is_as_wide_as(rule) && other.key_and_action().is_some_and(|(own, _)| own == key)
+    /// Whether a rule with exactly this key hides the text or allows it, wherever `rule` applies.
+    fn settles(&self, key: &str, rule: &Rule) -> bool {
+        let rules = self.rules.iter().filter(|other| other.is_as_wide_as(rule));
+        let mut rules = rules.filter_map(Rule::key_and_action);
+        rules.any(|(own, action)| own == key && (action.hides() || *action == KeyAction::Allow))
+    }
+
+    /// The numbered rules that hide the message of an exception.
+    fn hiding_exceptions(&self) -> impl Iterator<Item = (usize, &Rule)> {
+        let rules = self.applying(EXCEPTION_MESSAGE).into_iter();
+        rules.filter(|(_, rule)| {
+            rule.key_and_action()
+                .is_some_and(|(_, action)| action.hides())
         })
     }
 
@@ -111,7 +124,11 @@ impl RulesFile {
             };
             let has_key =
                 pattern == key || !is_special && pattern.ends_with('*') && matches(pattern, key);
-            let is_added = matches!(action, KeyAction::Mask(_)) && *first != KeyAction::Allow;
+            let is_added = matches!(action, KeyAction::Mask(_))
+                && matches!(
+                    first,
+                    KeyAction::Mask(_) | KeyAction::Truncate(_) | KeyAction::Rename(_)
+                );
             has_key && !is_added && earlier.is_as_wide_as(rule)
         })?;
         Some(format!(
@@ -146,14 +163,22 @@ impl RulesFile {
         })
     }
 
-    fn clear_status_message(&self) -> Option<String> {
-        let mut rules = self.applying(EXCEPTION_MESSAGE).into_iter();
-        let (number, _) = rules.find(|(_, rule)| {
-            let hides = rule
-                .key_and_action()
-                .is_some_and(|(_, action)| action.hides());
-            hides && !self.names(STATUS_MESSAGE, rule)
+    fn clear_stack_trace(&self) -> Option<String> {
+        let (number, _) = self.hiding_exceptions().find(|(_, rule)| {
+            let is_hidden = self
+                .beside(rule, STACK_TRACE)
+                .is_some_and(|(_, _, action)| action.hides());
+            let is_masked_too = rule.matches_key(STACK_TRACE);
+            !is_hidden && !is_masked_too && !self.settles(STACK_TRACE, rule)
         })?;
+        Some(format!(
+            "rule {number} covers `{EXCEPTION_MESSAGE}`, but `{STACK_TRACE}` often has the same text and stays in the clear: use the key `exception.*`, or `allow` it"
+        ))
+    }
+
+    fn clear_status_message(&self) -> Option<String> {
+        let mut rules = self.hiding_exceptions();
+        let (number, _) = rules.find(|(_, rule)| !self.settles(STATUS_MESSAGE, rule))?;
         Some(format!(
             "rule {number} covers `{EXCEPTION_MESSAGE}`, but the status message often has the same text and stays in the clear: add a rule for `{STATUS_MESSAGE}`, `allow` if it may stay"
         ))
@@ -161,12 +186,26 @@ impl RulesFile {
 
     fn clear_earlier_name(&self) -> Option<String> {
         let mut rules = self.numbered();
-        let (number, _) = rules
-            .find(|(_, rule)| rule.edit == Edit::NameTemplate && !self.names(EARLIER_NAME, rule))?;
+        let (number, _) = rules.find(|(_, rule)| {
+            rule.edit == Edit::NameTemplate && !self.settles(EARLIER_NAME, rule)
+        })?;
         Some(format!(
             "rule {number} leaves the old span name in the clear: add a rule for `{EARLIER_NAME}`, `allow` if it may stay"
         ))
     }
+}
+
+/// 0.1 accepts such a rule for attributes with that key, so it cannot be refused.
+fn renames_status_message(number: usize, rule: &Rule) -> Option<String> {
+    let is_renamed = matches!(
+        rule.key_and_action()?,
+        (STATUS_MESSAGE, KeyAction::Rename(_))
+    );
+    is_renamed.then(|| {
+        format!(
+            "rule {number} cannot move the status message into an attribute: drop, hash or mask it"
+        )
+    })
 }
 
 impl Rule {
@@ -234,6 +273,21 @@ mod tests {
                     "key: otel.status_description, do: drop, tenants: [shop]",
                 ],
                 &["status message"],
+            ),
+            (
+                &["key: exception.message, do: drop", STATUS],
+                &["`exception.stacktrace`"],
+            ),
+            (
+                &[
+                    "key: 'exception.*', do: drop",
+                    "key: otel.status_description, do: {rename: a}",
+                ],
+                &["cannot move", "stays in the clear"],
+            ),
+            (
+                &["key: a, do: drop", "key: a, do: {mask: x}"],
+                &["never applies"],
             ),
             (&["name: template"], &["`spandrel.name`"]),
             (&["name: template", "key: spandrel.name, do: drop"], &[]),

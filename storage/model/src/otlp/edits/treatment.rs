@@ -115,9 +115,9 @@ impl Treatment<'_> {
 }
 
 impl<'r> Selection<'r> {
-    /// The selected rules.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &'r Rule> {
-        let rules = self.rules.iter().zip(&self.selected);
+    /// The selected rules, with their positions.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &'r Rule)> {
+        let rules = self.rules.iter().enumerate().zip(&self.selected);
         rules.filter_map(|(rule, is_selected)| is_selected.then_some(rule))
     }
 

@@ -8,7 +8,7 @@ use super::hash::{HashKind, TenantKey};
 use super::mask::masked;
 use super::message::{merged, put_nested};
 use super::treatment::{Positions, Selection, Treatment};
-use crate::otlp::cut::cut;
+use crate::otlp::cut::{cut, cut_text};
 use crate::otlp::number::{ARRAY, BYTES, ENTRIES, KEY, MAP, TEXT, VALUE};
 use crate::otlp::report::{ChangeReason, ChangedSpans};
 use crate::otlp::rewrite::put_attribute;
@@ -66,6 +66,10 @@ impl<'e> ValueEditor<'e> {
             let edited = Reader::new(&message, 0);
             if let Some((kind, shorter)) = cut(edited, walk_key_value(edited, 0)?.1, most)? {
                 self.changed.add(ChangeReason::PolicyTruncated, 1);
+                let shorter = match kind {
+                    ARRAY if shorter.is_empty() => start_of_first_text(edited, most)?,
+                    _ => shorter,
+                };
                 put_attribute(out, number, key, kind, &shorter);
                 return Ok(true);
             }
@@ -206,6 +210,20 @@ impl<'e> ValueEditor<'e> {
         put_bytes_field(out, TEXT, hash.as_bytes());
         Ok(())
     }
+}
+
+/// The entries of an array with only the start of a pair's first element, if that is a text. A captured HTTP header is
+/// an array of one text, and nothing would be left of a long one.
+fn start_of_first_text(pair: Reader<'_>, most_bytes: usize) -> Result<Vec<u8>, WireFault> {
+    let (mut element, mut entries) = (Vec::new(), Vec::new());
+    walk_key_value(pair, 0)?.1.raw().visit_single(&mut |first| {
+        if let RawValue::Text(text) = first {
+            put_bytes_field(&mut element, TEXT, cut_text(text.as_bytes(), most_bytes));
+            put_bytes_field(&mut entries, ENTRIES, &element);
+        }
+        false
+    });
+    Ok(entries)
 }
 
 fn read(any: &[u8]) -> Result<Value<'_>, WireFault> {
