@@ -35,7 +35,9 @@ pub(super) fn check(
         None => headers.get(HOST).and_then(|host| host.to_str().ok()),
     };
     if !host.is_some_and(is_loopback_name) || headers.contains_key(ORIGIN) {
-        return refused("administration is taken under a loopback address, not from web pages");
+        return refused(
+            "administration is taken under a loopback address, not from web pages; through a proxy it needs an admin token",
+        );
     }
     let json = headers
         .get(CONTENT_TYPE)

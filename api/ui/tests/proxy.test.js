@@ -202,4 +202,10 @@ describe("two teams behind nginx", { skip }, () => {
     await proxy.command(`demo --spans 10 --endpoint ${proxy.origin}`, billing.ingest);
     assert.match(await proxy.command("query search", billing.read), /api-gateway/);
   });
+
+  test("a sampler without a token is answered once its service is listed", async () => {
+    assert.equal(await proxy.askAsSampler("cart"), "16");
+    await proxy.command("sampling allow --tenant shop --service cart", proxy.tokens.admin);
+    assert.equal(await proxy.askAsSampler("cart"), "0");
+  });
 });

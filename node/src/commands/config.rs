@@ -15,6 +15,12 @@ pub fn run(command: ConfigCommand) -> anyhow::Result<()> {
     let ConfigCommand::Check(args) = command;
     let options = options(*args)?;
     check_given_retention(&options)?;
+    if let Err(error) = check_retention(options.retention_seconds, options.shards) {
+        crate::output::warn(&[format!(
+            "the default is too long, set --retention: {}",
+            error.message
+        )]);
+    }
     Ok(crate::output::print(&render(&options)?)?)
 }
 

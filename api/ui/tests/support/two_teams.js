@@ -2,7 +2,9 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { once } from "node:events";
 import { readFile } from "node:fs/promises";
+import { connect } from "node:http2";
 import { request } from "node:https";
 import { delimiter, dirname, join } from "node:path";
 import { text } from "node:stream/consumers";
@@ -76,6 +78,27 @@ export async function setUpTwoTeams(program) {
         SPANDREL_CA: authority,
         ...(token && { SPANDREL_TOKEN: token }),
       }),
+    /** Asks for a service's probability by gRPC without a token, as Java's sampler does. Returns the status of gRPC. */
+    askAsSampler: async (service) => {
+      const session = connect(origin, { ca, family: 4 });
+      const call = session.request({
+        ":method": "POST",
+        ":path": "/jaeger.api_v2.SamplingManager/GetSamplingStrategy",
+        "content-type": "application/grpc",
+        te: "trailers",
+      });
+      let status;
+      for (const event of ["response", "trailers"]) {
+        call.on(event, (fields) => {
+          status ??= fields["grpc-status"];
+        });
+      }
+      const head = Buffer.from([0, 0, 0, 0, service.length + 2, 0x0a, service.length]);
+      call.end(Buffer.concat([head, Buffer.from(service)]));
+      await once(call.resume(), "close");
+      session.close();
+      return status;
+    },
     /** Sends a request to a path of the node, and returns the status and the text of the response. */
     ask: (method, path, { token, body } = {}) =>
       new Promise((resolve, reject) => {

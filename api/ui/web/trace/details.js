@@ -116,6 +116,9 @@ function summary(outline, row) {
 function missingReason(outline) {
   const [part] = outline.head.missing;
   if (part) return `Node ${part.node} did not answer for all it holds: the span may be there.`;
+  const [limit] = outline.head.cutBy ?? [];
+  if (limit)
+    return `The trace was cut by the limit ${limit}, which has probably rejected this span: a parent ends after its children, and is sent last.`;
   return "Other spans name it as their parent, but it was never received. Its program may have ended before it sent the span, or does not trace to this cluster.";
 }
 

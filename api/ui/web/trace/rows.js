@@ -248,7 +248,8 @@ function place(bar, window, start, end) {
 function label(outline, row) {
   if (outline.has(row, MISSING)) {
     const id = outline.id(row).slice(0, 4);
-    return [element("span", { class: "service" }, "missing"), ` ${id}… was never received`];
+    const reason = outline.head.cutBy ? "may have been cut" : "was never received";
+    return [element("span", { class: "service" }, "missing"), ` ${id}… ${reason}`];
   }
   const service = oneLine(outline.serviceName(row));
   const fold = outline.folds.get(row);
