@@ -193,6 +193,7 @@ impl From<FoundTrace> for dto::FoundTrace {
             state: trace.state.as_str().to_owned(),
             policy: trace.policy,
             probability: trace.probability,
+            cut_by: Vec::new(),
             failed_in: None,
             matched_spans: trace
                 .matched_spans
@@ -218,6 +219,7 @@ impl From<FoundTrace> for proto::FoundTrace {
             state: state_to_proto(trace.state).into(),
             policy: trace.policy,
             probability: Some(trace.probability),
+            cut_by: Vec::new(),
             matched_spans: trace
                 .matched_spans
                 .iter()
@@ -248,6 +250,7 @@ impl From<proto::FoundTrace> for dto::FoundTrace {
             matched_spans: trace.matched_spans,
             policy: trace.policy,
             probability: trace.probability.unwrap_or(1.0),
+            cut_by: trace.cut_by,
             failed_in: None,
         }
     }

@@ -250,6 +250,9 @@ pub struct FoundTrace {
     pub failed_in: Option<Option<FailedSpan>>,
     /// Spans that meet the conditions, 16 hexadecimal digits each.
     pub matched_spans: Vec<String>,
+    /// The limits in force that have cut it, such as `trace_spans`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cut_by: Vec<String>,
 }
 
 /// Default for older servers, which do not send the probability.

@@ -12,7 +12,7 @@ use spandrel_model::search::{NamesAnswer, NamesKind};
 use tonic::{Request, Response, Status};
 
 use crate::convert::state_to_proto;
-use crate::cuts::Cuts;
+use crate::cuts::{CutResults, Cuts};
 use crate::error::ApiError;
 use crate::hints;
 use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, SEARCH_LEVEL};
@@ -24,6 +24,7 @@ use crate::query_input::{NamesInput, SearchInput, next_cursor, up_to_now};
 use crate::search_order::SearchOrder;
 use crate::serve::Ports;
 use crate::span_input::SpanInput;
+use crate::survey::Budget;
 use crate::tenant;
 use crate::time::now;
 
@@ -142,18 +143,24 @@ impl Queries {
         };
         let search = input.into_newest_request(tenant, now())?;
         let query = self.ports.query.as_ref();
+        let budget = Budget::new(search.timeout_ms);
         let answer = order.search(query, &search).await?;
         let has_found = !answer.traces.is_empty();
+        let cuts = CutResults::find(query, &search, &answer.traces, budget).await;
+        let mut hints = hints::for_search(query, &search, &answer.receipt, has_found).await;
+        hints.extend(cuts.hint());
         let end = proto::SearchEnd {
-            hints: hints::for_search(query, &search, &answer.receipt, has_found).await,
+            hints,
             next_cursor: next_cursor(&search.filter, &answer, order).unwrap_or_default(),
             receipt: Some(up_to_now(answer.receipt, now()).into()),
             level: SEARCH_LEVEL,
         };
-        let traces = answer
-            .traces
-            .into_iter()
-            .map(|trace| search_traces_response::Part::Trace(trace.into()));
+        let traces = answer.traces.into_iter().map(|trace| {
+            search_traces_response::Part::Trace(proto::FoundTrace {
+                cut_by: cuts.of(&trace),
+                ..trace.into()
+            })
+        });
         let parts = traces
             .chain([search_traces_response::Part::End(end)])
             .map(|part| Ok(proto::SearchTracesResponse { part: Some(part) }));

@@ -158,6 +158,14 @@ async fn check_cut(node: &NodeProcess, trace: u8, limit: Option<&str>, spans: us
         "{drawn}"
     );
 
+    let results = found(node, "").await;
+    let result = results.iter().find(|result| result["traceId"] == id);
+    assert_eq!(result.unwrap()["cutBy"], cut_by);
+    let (client, all) = (node.client().await.unwrap(), Default::default());
+    let results = client.search(&all).await.unwrap().traces;
+    let result = results.iter().find(|result| result.trace_id == id);
+    assert_eq!(result.unwrap().cut_by, Vec::from_iter(limit));
+
     let path = format!("/api/v2/traces/{id}");
     let tempo = get(node, &path).await;
     assert_eq!(tempo["status"], limit.map_or("COMPLETE", |_| "PARTIAL"));

@@ -9,6 +9,7 @@ use spandrel_model::search::{SearchAnswer, SearchRequest};
 use super::survey::surveyor;
 use super::{Native, json_response, tenant_and_parameters};
 use crate::cursor::PageCursor;
+use crate::cuts::CutResults;
 use crate::dto::{FoundTrace, SearchResponse};
 use crate::error::ApiError;
 use crate::hints;
@@ -42,7 +43,7 @@ pub(super) async fn search(
     };
     let budget = Budget::new(request.timeout_ms);
     let mut response = match selection {
-        None => everything(&native, &request, order).await?,
+        None => everything(&native, &request, order, budget).await?,
         Some(selection) => {
             // The cursor was parsed above, so this cannot fail.
             let cursor = cursor.and_then(|text| PageCursor::decode(&text).ok());
@@ -64,11 +65,12 @@ async fn everything(
     native: &Native,
     request: &SearchRequest,
     order: SearchOrder,
+    budget: Budget,
 ) -> Result<SearchResponse, ApiError> {
     let query = native.ports.query.as_ref();
     let answer = order.search(query, request).await?;
     let next_cursor = next_cursor(&request.filter, &answer, order);
-    Ok(response(query, request, answer, next_cursor).await)
+    Ok(response(query, request, answer, next_cursor, budget).await)
 }
 
 async fn selected(
@@ -89,7 +91,7 @@ async fn selected(
     });
     let next_cursor = next_cursor.map(|cursor| cursor.encode());
     let query = surveyor.ports.query.as_ref();
-    Ok(response(query, surveyor.request, page.answer, next_cursor).await)
+    Ok(response(query, surveyor.request, page.answer, next_cursor, budget).await)
 }
 
 async fn response(
@@ -97,12 +99,20 @@ async fn response(
     request: &SearchRequest,
     answer: SearchAnswer,
     next_cursor: Option<String>,
+    budget: Budget,
 ) -> SearchResponse {
     let has_found = !answer.traces.is_empty();
+    let cuts = CutResults::find(query, request, &answer.traces, budget).await;
+    let mut hints = hints::for_search(query, request, &answer.receipt, has_found).await;
+    hints.extend(cuts.hint());
+    let traces = answer.traces.into_iter().map(|trace| FoundTrace {
+        cut_by: cuts.of(&trace),
+        ..trace.into()
+    });
     SearchResponse {
-        hints: hints::for_search(query, request, &answer.receipt, has_found).await,
+        hints,
         next_cursor,
-        traces: answer.traces.into_iter().map(FoundTrace::from).collect(),
+        traces: traces.collect(),
         receipt: up_to_now(answer.receipt, now()).into(),
     }
 }

@@ -373,6 +373,10 @@ impl Query for Fake {
         Vec::new()
     }
 
+    fn size_limits(&self, _: &TenantId) -> Vec<spandrel_model::tenancy::Limit> {
+        Vec::new()
+    }
+
     async fn promote(&self, tenant: &TenantId, id: TraceId) -> Result<DecisionView, PortError> {
         if id.to_string() == KEPT {
             return Ok(decision());

@@ -215,6 +215,14 @@ fn render_search(found: &SearchResponse, includes_dropped: bool) -> String {
         (true, true) => "no traces\n".to_owned(),
         (true, false) => "no traces; --include-dropped searches dropped ones too\n".to_owned(),
     };
+    for trace in found.traces.iter().filter(|trace| !trace.cut_by.is_empty()) {
+        let cut = format!(
+            "{} was cut by {}",
+            trace.trace_id,
+            trace.cut_by.join(" and ")
+        );
+        out.push_str(&format!("{}\n", crate::waterfall::escape(&cut)));
+    }
     for hint in &found.hints {
         out.push_str(&format!("{}\n", crate::waterfall::escape(hint)));
     }

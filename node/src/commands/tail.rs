@@ -199,6 +199,7 @@ mod tests {
             policy: String::new(),
             probability: 1.0,
             failed_in: None,
+            cut_by: Vec::new(),
             matched_spans: Vec::new(),
         }
     }

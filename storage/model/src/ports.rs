@@ -15,7 +15,7 @@ use crate::otlp::RulesFile;
 use crate::search::{
     MissingPart, NamesAnswer, NamesRequest, SearchAnswer, SearchRequest, TraceState,
 };
-use crate::tenancy::Author;
+use crate::tenancy::{Author, Limit};
 use crate::verdict::{Trigger, Verdict};
 
 /// The result of an acknowledged export request.
@@ -191,6 +191,9 @@ pub trait Query: Send + Sync {
 
     /// The hashes that attribute rules may have stored for a text.
     fn stored_forms(&self, tenant: &TenantId, text: &str) -> Vec<String>;
+
+    /// The limits in force that can cut a trace of the tenant.
+    fn size_limits(&self, tenant: &TenantId) -> Vec<Limit>;
 
     /// Keeps a trace that is open or was dropped. Returns the decision that then holds.
     ///

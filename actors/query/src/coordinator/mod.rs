@@ -102,6 +102,16 @@ impl Query for Coordinator {
         Vec::from_iter(rules.stored_forms(&state, tenant, text))
     }
 
+    fn size_limits(&self, tenant: &TenantId) -> Vec<Limit> {
+        let state = self.parts.cluster.borrow().clone();
+        let limits = self.parts.local.shared.quotas.limits(&state);
+        let is_set = |limit: &Limit| limits.of(tenant).value(*limit).is_some();
+        [Limit::TraceBytes, Limit::TraceSpans]
+            .into_iter()
+            .filter(is_set)
+            .collect()
+    }
+
     async fn promote(
         &self,
         tenant: &TenantId,

@@ -142,6 +142,7 @@
  * @property {"open" | "kept" | "dropped"} state
  * @property {string} policy
  * @property {number} probability
+ * @property {string[]} [cutBy] the limits that have cut the trace
  * @property {{ spanId: string, kind: number, service: string, operation: string, message: string } | null} [failedIn]
  */
 

@@ -38,8 +38,11 @@ function link(trace, { longestMs, isLive, isDated }) {
       " ",
       foreign(oneLine(trace.rootOperation)),
     );
-  } else {
+  } else if (!trace.cutBy) {
     root.append(element("span", { class: "soft" }, "root not received yet"));
+  }
+  if (trace.cutBy) {
+    root.prepend(element("span", { class: "soft" }, `cut by ${trace.cutBy.join(" and ")}`), " ");
   }
   return element(
     "a",
