@@ -51,7 +51,7 @@ test("a trace that a limit has cut names the limit, also in a comparison", () =>
     const placeholder = { traceId, name: "import", attributes: { "spandrel.cut": "trace_bytes" } };
     await open(page, { traceId, spans: [{ ...placeholder, parentSpanId: "12".repeat(8) }] });
     await rows(page).filter({ hasText: "may have been cut" }).waitFor();
-    await page.getByText("Cut by the limit trace_bytes").waitFor();
+    await page.getByText("Cut by the limit trace_bytes: later spans").waitFor();
     await page.goto(`/compare?a=${traceId}&b=${traceId}`);
     await page.getByText("cut by trace_bytes").first().waitFor();
   }));
