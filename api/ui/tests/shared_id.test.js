@@ -54,8 +54,11 @@ test("the node keeps both spans and each once, in the journal and in a block", a
     body: "{}",
   });
   assert.ok(flushed.ok, await flushed.text());
-  const status = await fetch(`${stage.programs[0].url}/v1/status`);
-  assert.equal((await status.json()).unpagedTraces, 0);
+  // The status shows a gauge, which a shard's assembler sets a moment after the flush has answered.
+  await waitFor("the trace to be in a block", async () => {
+    const status = await fetch(`${stage.programs[0].url}/v1/status`);
+    return (await status.json()).unpagedTraces === 0;
+  });
   await assertWhole();
 });
 
