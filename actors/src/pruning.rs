@@ -37,7 +37,7 @@ struct Version {
     obeys_earlier: bool,
 }
 
-/// What to do with a block.
+/// The next step for a block.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Skip,
@@ -68,7 +68,7 @@ impl Progress {
     }
 }
 
-/// What has expired, at one moment.
+/// Tells which tenants of a block have expired at one moment.
 struct Expiry<'a> {
     shared: &'a Shared,
     now: UnixNanos,

@@ -22,7 +22,7 @@ pub struct PublicPath(String);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("must be {rule}")]
 pub struct InvalidPath {
-    /// What is accepted.
+    /// The rule that a path must meet.
     pub rule: &'static str,
 }
 

@@ -23,7 +23,7 @@ pub(super) struct LocalView<'a> {
     /// `None` without a majority: `state` may then be outdated.
     pub(super) leader: Option<NodeId>,
     pub(super) silent_for: BTreeMap<NodeId, Duration>,
-    /// Of the nodes that have just answered.
+    /// The versions of the nodes that have just answered.
     pub(super) versions: BTreeMap<NodeId, String>,
 }
 

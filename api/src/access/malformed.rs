@@ -14,7 +14,7 @@ use crate::limits::LEAST_TOKEN_DIGITS;
 const QUOTES: [char; 8] = [
     '"', '\'', '`', '\\', '\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}',
 ];
-/// What programs and templates write for a value that is missing.
+/// Programs and templates write these words for a value that is missing.
 const MISSING: [&str; 6] = ["", "undefined", "null", "none", "nil", "token"];
 
 /// The mistake in a request that has no readable token, if it was meant to have one.

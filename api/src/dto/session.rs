@@ -1,4 +1,4 @@
-//! Who sends a request, and what they may read.
+//! Describes the sender of a request, and the tenants that it may read.
 
 use serde::{Deserialize, Serialize};
 

@@ -55,7 +55,7 @@ pub struct LossRow {
     /// Their services, the largest first, as far as they are known.
     #[serde(default)]
     pub services: Vec<LostService>,
-    /// What can be done about it.
+    /// Advice on how to avoid the loss.
     #[serde(default)]
     pub advice: String,
 }

@@ -25,7 +25,7 @@ use tokio_util::either::Either;
 
 use crate::support::{BROKEN, Fake, GONE, KEPT, Node, bind, piece, send};
 
-/// What the proxy speaks to clients.
+/// The protocol that the proxy speaks to clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Front {
     Plain,

@@ -63,8 +63,9 @@ impl RuleEngine {
     }
 
     /// Applies the rules to a `TracesData` or an `ExportTraceServiceRequest`. `None` if no rule is for the tenant.
-    /// `seen` gets the key of each attribute, sent or added, with the positions of the rules that apply to it. What the scan rejects
-    /// stays as it is: malformed spans, and those of a resource or scope whose attributes are nested too deeply.
+    /// `seen` gets the key of each attribute, sent or added, with the positions of the rules that apply to it. Spans that
+    /// the scan rejects stay as they are: malformed ones, and those of a resource or scope whose attributes are nested too
+    /// deeply.
     ///
     /// # Errors
     /// [`EditError`]; nothing of the request may be stored then.
