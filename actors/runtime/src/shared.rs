@@ -83,6 +83,12 @@ impl Shared {
         expired.max(self.quotas.kept_from(tenant))
     }
 
+    /// Whether the policy in force gives a tenant the priority `low`.
+    pub fn has_low_priority(&self, tenant: &TenantId) -> bool {
+        let settings = self.settings.load();
+        settings.current().set().has_low_priority(tenant)
+    }
+
     /// Runs a step of a stage and counts its processor time.
     pub fn measured<T>(&self, stage: Stage, step: impl FnOnce() -> T) -> T {
         self.measure_sampled(stage, 1, step)

@@ -17,7 +17,7 @@ use super::limiters::{LimiterSpec, Limiters};
 use super::other_types::Effect;
 use super::yaml::fields::{Fields, Item};
 use super::yaml::tree::{self, Place};
-use crate::ids::UnixNanos;
+use crate::ids::{TenantId, UnixNanos};
 use crate::interest::Interests;
 use crate::limits::{MAX_DECISION_MS, MAX_POLICIES, MIN_DECISION_MS};
 use crate::verdict::{CERTAIN, LimiterReading, NO_POLICY, PROMOTED_POLICY, Verdict};
@@ -317,6 +317,12 @@ impl PolicySet {
     #[must_use]
     pub fn priority(&self, facts: &TraceFacts<'_>) -> u8 {
         self.priorities.of(facts)
+    }
+
+    /// Whether the file gives a tenant the priority `low`.
+    #[must_use]
+    pub fn has_low_priority(&self, tenant: &TenantId) -> bool {
+        self.priorities.is_low(tenant)
     }
 
     /// A hash of the file.

@@ -73,6 +73,10 @@ impl Priorities {
             .or_else(|| self.tenants.get(facts.tenant).copied())
             .unwrap_or(NORMAL)
     }
+
+    pub(crate) fn is_low(&self, tenant: &TenantId) -> bool {
+        self.tenants.get(tenant) == Some(&LOW)
+    }
 }
 
 fn level_of(item: &Item<'_>) -> Result<u8, PolicyError> {
