@@ -52,6 +52,9 @@ impl SamplingGoal {
         goal: Option<Self>,
     ) -> Result<Update, PortError> {
         cluster.check_tenant(tenant)?;
+        // The tenant's other goals are not checked: a later version may have stored one that this version would refuse.
+        let checked = goal.map(Self::checked).transpose();
+        let goal = checked.map_err(invalid::<ServiceGoals>)?;
         let mut goals = ServiceGoals::named(cluster, tenant.as_str()).unwrap_or_default();
         let before = match goal {
             Some(goal) => goals.insert(service.to_owned(), goal),
@@ -97,11 +100,6 @@ impl ClusterSetting for ServiceGoals {
     fn link_version(&self) -> u16 {
         VERSION_0_1
     }
-
-    fn check(&self, _: &dyn StoredSettings) -> Result<(), PortError> {
-        let checked = self.values().try_for_each(|goal| goal.checked().map(drop));
-        checked.map_err(invalid::<Self>)
-    }
 }
 
 /// The goal for a service.
@@ -127,6 +125,7 @@ pub fn steer(last: f64, target: f64, arrived: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::Stored;
 
     #[test]
     fn a_service_is_steered_to_its_target() {
@@ -156,5 +155,44 @@ mod tests {
         assert_eq!(goal_of(&goals, &TenantId::default(), "cart"), None);
         let text = serde_json::to_string(&all).unwrap();
         assert_eq!(text, r#"{"target":50.0}"#);
+    }
+
+    /// A cluster in which every tenant has the goals of this text.
+    struct WithGoals(&'static str);
+
+    impl StoredSettings for WithGoals {
+        fn stored(&self, _: Kind, _: &str) -> Option<Stored> {
+            let text = self.0.to_owned();
+            Some(Stored { version: 1, text })
+        }
+
+        fn texts(&self, _: Kind) -> Vec<(&str, &str)> {
+            Vec::new()
+        }
+
+        fn tenants(&self) -> Vec<TenantId> {
+            Vec::new()
+        }
+
+        fn has_tenant(&self, _: &TenantId) -> bool {
+            true
+        }
+
+        fn shards(&self) -> u16 {
+            1
+        }
+    }
+
+    /// All goals of the tenant were checked, so one from a later version blocked every change.
+    #[test]
+    fn only_the_goal_that_changes_is_checked() {
+        let cluster = WithGoals(r#"{"later":{"probability":0.0}}"#);
+        let set = |goal| SamplingGoal::update(&cluster, &TenantId::default(), "cart", Some(goal));
+        assert_eq!(
+            set(SamplingGoal::Target(5.0)).unwrap().text.unwrap(),
+            r#"{"cart":{"target":5.0},"later":{"probability":0.0}}"#
+        );
+        let refused = set(SamplingGoal::Probability(0.0)).unwrap_err();
+        assert_eq!(refused.class, ErrorClass::Invalid);
     }
 }
