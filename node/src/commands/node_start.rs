@@ -14,6 +14,7 @@ use spandrel_api::client::{Credentials, address_flag};
 use spandrel_api::{Listeners, Ports, ServeOptions, ServerTls, serve, serve_until_started};
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::policy::{DEFAULT_POLICY, KEEP_ALL_POLICY, PolicySet};
+use spandrel_model::settings::PolicyFile;
 use spandrel_model::tenancy::{AccessMode, Author};
 use spandrel_model::text_file::check_yaml;
 use spandrel_raft::ClusterSeed;
@@ -243,7 +244,7 @@ pub(super) fn founding_policy(options: &NodeStartOptions) -> anyhow::Result<Stri
         check_yaml(&policy_yaml).context("the policy is not valid")?;
         return Err(error).context("the policy is not valid");
     }
-    Ok(policy_yaml)
+    Ok(PolicyFile::without_version(&policy_yaml).to_owned())
 }
 
 fn node_options(options: &NodeStartOptions, start: NodeStart) -> anyhow::Result<NodeOptions> {

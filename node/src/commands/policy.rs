@@ -7,7 +7,7 @@ use anyhow::Context;
 use clap::Subcommand;
 use serde_json::json;
 use spandrel_model::policy::{Import, PolicySet, import_collector};
-use spandrel_model::settings::PolicyFile;
+use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::text_file::check_yaml_for;
 
 use super::scope::Scope;
@@ -74,7 +74,7 @@ pub async fn run(command: PolicyCommand) -> anyhow::Result<()> {
     match command {
         PolicyCommand::Show(client) => setting::show::<PolicyFile>(&client).await,
         PolicyCommand::Apply { file, client: args } => {
-            let (yaml, _) = setting::read::<PolicyFile>(&file)?;
+            let yaml = setting::read::<PolicyFile>(&file)?.1.print();
             let policy = connect(&args).await?.apply_policy(yaml).await?;
             crate::output::warn(&policy.warnings);
             let text = format!("in force as version {}\n", policy.version);
@@ -160,8 +160,6 @@ fn contains_char(import: &Import, character: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use spandrel_model::settings::ClusterSetting;
-
     use super::*;
 
     #[test]

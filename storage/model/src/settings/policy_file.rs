@@ -5,11 +5,26 @@ use crate::error::PortError;
 use crate::otlp::RulesFile;
 use crate::policy::PolicySet;
 
-/// A policy file that may be put in force. It is stored as it was written, with its comments.
+/// A policy file that may be put in force. It is stored as it was written, with its own comments.
 pub struct PolicyFile {
     yaml: String,
     /// Its policies.
     pub policies: PolicySet,
+}
+
+impl PolicyFile {
+    /// Removes the lines `# version N` with which `spandrel policy show` begins a file. They would be wrong in the next
+    /// version, and each round of showing and applying would add one.
+    #[must_use]
+    pub fn without_version(mut yaml: &str) -> &str {
+        while let Some((line, rest)) = yaml.split_once('\n')
+            && let Some(version) = line.strip_prefix("# version ")
+            && version.trim_end().parse::<u32>().is_ok()
+        {
+            yaml = rest;
+        }
+        yaml
+    }
 }
 
 impl ClusterSetting for PolicyFile {
@@ -17,7 +32,7 @@ impl ClusterSetting for PolicyFile {
 
     fn parse(text: &str) -> Result<Self, PortError> {
         Ok(Self {
-            yaml: text.to_owned(),
+            yaml: Self::without_version(text).to_owned(),
             policies: PolicySet::parse_new(text, 0).map_err(invalid::<Self>)?,
         })
     }
@@ -37,5 +52,19 @@ impl FileSetting for PolicyFile {
     fn warnings(&self, cluster: &dyn StoredSettings) -> Vec<String> {
         let rules = RulesFile::in_force(cluster).unwrap_or_default();
         rules.policy_warnings(&self.policies)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policy::KEEP_ALL_POLICY;
+
+    /// Only the command removed these lines, so a client of the route stored them.
+    #[test]
+    fn the_version_that_was_shown_is_not_stored() {
+        let own = format!("# version two of ours\n{KEEP_ALL_POLICY}");
+        let shown = format!("# version 3\r\n# version 2\n{own}");
+        assert_eq!(PolicyFile::parse(&shown).unwrap().print(), own);
     }
 }
