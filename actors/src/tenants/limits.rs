@@ -270,6 +270,13 @@ impl Tenants for TenantsPort {
         self.shared.samplers.probabilities(&self.state())
     }
 
+    fn first_with_traces(&self, tenants: &[TenantId]) -> Option<TenantId> {
+        let quotas = &self.shared.quotas;
+        let is_stored = |tenant: &&TenantId| !quotas.stored.hours(tenant).is_empty();
+        let sender = || tenants.iter().find(|tenant| quotas.is_active(tenant));
+        tenants.iter().find(is_stored).or_else(sender).cloned()
+    }
+
     async fn limits(&self) -> LimitsFile {
         let state = self.state();
         let tiers = Tier::all(&*state).into_iter();

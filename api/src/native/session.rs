@@ -5,6 +5,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
 use axum::response::Response;
+use spandrel_model::ids::TenantId;
 use spandrel_model::tenancy::Permit;
 
 use super::{Native, json_response};
@@ -22,13 +23,17 @@ pub(super) async fn session(
         Some(own) => vec![own.clone()],
         None => native.ports.admin.settings().tenants(),
     };
-    let tenant = tenant::from_headers(native.ports.ingest.as_ref(), &headers);
+    let tenant = tenant::from_headers(native.ports.ingest.as_ref(), &headers).ok();
+    let usual = tenant.iter().filter(|tenant| tenants.contains(tenant));
+    let preferred: Vec<TenantId> = usual.chain(&tenants).cloned().collect();
+    let with_traces = native.ports.tenants.first_with_traces(&preferred);
     let token = Some(permit.author.token).filter(|name| !name.is_empty());
     json_response(&SessionResponse {
         can_log_out: token.is_some() && is_by_cookie(&headers),
         token,
-        tenant: tenant.ok().map(Into::into),
+        tenant: tenant.map(Into::into),
         tenants: tenants.into_iter().map(Into::into).collect(),
+        tenant_with_traces: with_traces.map(Into::into),
         all_tenants: permit.tenant.is_none(),
         otlp_grpc_port: native.addresses.otlp_grpc.port(),
         otlp_http_port: native.addresses.otlp_http.port(),

@@ -45,6 +45,21 @@ async fn a_session_lists_the_tenants_that_its_token_may_read() {
 }
 
 #[tokio::test]
+async fn a_session_names_a_tenant_with_traces_only_among_those_that_it_may_read() {
+    let node = node(AccessMode::Open).await;
+    let with_traces = async |token: &str| {
+        let request = Request::get(format!("http://{}/v1/session", node.http));
+        let answer = send(request.header("x-spandrel-token", token), "").await;
+        answer.unwrap().json()["tenantWithTraces"].clone()
+    };
+    assert_eq!(with_traces("read-all").await, Value::Null);
+    let admin = client(&node, "admin", None).await;
+    admin.create_tenant("billing").await.unwrap();
+    assert_eq!(with_traces("read-all").await, "billing");
+    assert_eq!(with_traces("read-shop").await, "shop");
+}
+
+#[tokio::test]
 async fn a_team_reads_its_own_limits_and_losses_only() {
     let node = node(AccessMode::Always).await;
     let team = client(&node, "read-shop", None).await;

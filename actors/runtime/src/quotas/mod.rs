@@ -306,6 +306,11 @@ impl Quotas {
         }
     }
 
+    /// Whether a tenant has sent spans in the last `IDLE_TENANT_SECONDS`, as far as this node knows.
+    pub fn is_active(&self, tenant: &TenantId) -> bool {
+        self.table.lock().tenants.contains_key(tenant)
+    }
+
     /// Describes a tenant, for operators.
     pub fn describe(&self, tenant: &TenantId, wall: UnixNanos) -> UseView {
         let stored_bytes = self.stored.hours(tenant).into_values().sum();

@@ -209,6 +209,12 @@ impl Tenants for FakeAccess {
         LimitsFile::parse("tiers: {gold: {weight: 4}}").unwrap()
     }
 
+    /// Every tenant but `default` has traces.
+    fn first_with_traces(&self, tenants: &[TenantId]) -> Option<TenantId> {
+        let mut tenants = tenants.iter().cloned();
+        tenants.find(|tenant| *tenant != TenantId::default())
+    }
+
     fn probabilities(&self) -> BTreeMap<(TenantId, String), f64> {
         BTreeMap::new()
     }

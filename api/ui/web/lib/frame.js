@@ -5,7 +5,7 @@ import { holdRequests, logIn, message, needsLogin, request } from "./api.js";
 import { byId, element, fill, foreign, notify, oneLine } from "./dom.js";
 import { startFinder } from "./finder.js";
 import { sentence } from "./format.js";
-import { asked, isPlain, session, tenantOf, tenantWithTraces } from "./session.js";
+import { asked, isPlain, session, tenantOf } from "./session.js";
 
 /** @typedef {import("./session.js").Session} Session */
 
@@ -32,7 +32,7 @@ export async function startLoginFrame() {
  */
 async function enter(known) {
   const isOpenChoice = document.body.classList.contains("search") && !parameters().get("tenant");
-  const tenant = isOpenChoice ? await tenantWithTraces(known) : tenantOf(known);
+  const tenant = (isOpenChoice && known.tenantWithTraces) || tenantOf(known);
   // People copy links from the address bar too.
   if (!isPlain(known)) setParameters({ tenant });
   drawTop(known);

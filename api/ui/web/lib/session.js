@@ -9,6 +9,7 @@ import { request } from "./api.js";
  * @property {boolean} canLogOut
  * @property {string | null} tenant the tenant of requests that name none
  * @property {string[]} tenants those that may be read
+ * @property {string | null} tenantWithTraces one of them of which the node has seen traces
  * @property {boolean} allTenants whether the policy and the cluster may be read too
  * @property {number} otlpGrpcPort
  * @property {number} otlpHttpPort
@@ -29,28 +30,6 @@ export const session = asked.catch(() => null);
  */
 export function tenantOf(known) {
   return parameters().get("tenant") || (known.tenant ?? known.tenants[0] ?? "");
-}
-
-/** Most tenants that are searched for one with traces, so that the start page appears soon. */
-const MAX_SEARCHED_TENANTS = 20;
-
-/**
- * The tenant of `tenantOf`, unless it has no traces and another one has.
- * @param {Session} known
- */
-export async function tenantWithTraces(known) {
-  const usual = tenantOf(known);
-  if (known.tenants.length < 2) return usual;
-  for (const tenant of [...new Set([usual, ...known.tenants])].slice(0, MAX_SEARCHED_TENANTS)) {
-    const headers = { "X-Scope-OrgID": tenant };
-    /** @type {import("./types.js").SearchAnswer | null} */
-    const found = await request(`${ROOT}/v1/traces/search?last=30d&limit=1`, { headers }).catch(
-      () => null,
-    );
-    if (!found) break;
-    if (found.traces.length > 0) return tenant;
-  }
-  return usual;
 }
 
 /**

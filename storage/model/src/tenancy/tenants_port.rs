@@ -100,6 +100,10 @@ pub trait Tenants: Send + Sync {
     /// The probability that this node tells each service with a target, by tenant and name.
     fn probabilities(&self) -> BTreeMap<(TenantId, String), f64>;
 
+    /// The first of these tenants that has traces in the blocks of this node, else the first that has lately sent spans
+    /// to it. This is a hint that needs no disk and no other node: a tenant that it passes over may have traces too.
+    fn first_with_traces(&self, tenants: &[TenantId]) -> Option<TenantId>;
+
     /// The limits of all tiers and tenants that have some.
     async fn limits(&self) -> LimitsFile;
 }
