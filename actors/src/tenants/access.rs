@@ -303,6 +303,10 @@ impl Access for AccessPort {
             let message = format!("the name must have 1 to {MAX_TOKEN_NAME_CHARS} characters");
             return Err(PortError::invalid("name", message));
         }
+        if request.lifetime == Some(Duration::ZERO) {
+            let message = "the token would have expired already: give a period above zero, or none for a token that never expires";
+            return Err(PortError::invalid("expiresIn", message));
+        }
         if request.role == Role::Admin && request.tenant.is_some() {
             let message = "an admin token is for all tenants: leave the tenant out";
             return Err(PortError::invalid("tenant", message));

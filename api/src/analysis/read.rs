@@ -14,8 +14,8 @@ use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, MAX_SURVEYED_TRACE_BYTES, TRACES_R
 /// The reason why a trace cannot be fetched.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LookupError {
-    #[error("there is no such trace")]
-    Absent(TraceAbsence),
+    #[error("tenant `{0}` has no such trace")]
+    Absent(TenantId, TraceAbsence),
     #[error(transparent)]
     Port(#[from] PortError),
 }
@@ -28,7 +28,7 @@ pub(crate) async fn lookup(
 ) -> Result<TraceAnswer, LookupError> {
     match in_time(DEFAULT_QUERY_TIMEOUT_MS, query.trace(tenant, trace_id)).await? {
         TraceLookup::Found(answer) => Ok(answer),
-        TraceLookup::Absent(absence) => Err(LookupError::Absent(absence)),
+        TraceLookup::Absent(absence) => Err(LookupError::Absent(tenant.clone(), absence)),
     }
 }
 
@@ -80,7 +80,7 @@ async fn pieces_of(
 ) -> Result<Vec<Bytes>, PortError> {
     let mut reader = match lookup(query, tenant, trace_id).await {
         Ok(answer) => answer.reader,
-        Err(LookupError::Absent(_)) => return Ok(Vec::new()),
+        Err(LookupError::Absent(..)) => return Ok(Vec::new()),
         Err(LookupError::Port(error)) => return Err(error),
     };
     let (mut pieces, mut bytes) = (Vec::new(), 0);

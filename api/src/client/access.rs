@@ -6,7 +6,7 @@ use spandrel_model::tenancy::AccessMode;
 
 use super::{Client, ClientError};
 use crate::dto::{
-    AccessResponse, AuditResponse, CreateTokenRequest, CreatedToken, DoneResponse,
+    AccessResponse, AuditResponse, CreateTokenRequest, CreatedToken, DoneResponse, SessionResponse,
     SetAccessRequest, TokenRow, TokensResponse,
 };
 
@@ -17,6 +17,14 @@ impl Client {
     /// As every call.
     pub async fn access(&self) -> Result<AccessResponse, ClientError> {
         self.get("/v1/admin/access").await
+    }
+
+    /// The token and the tenant of this client, as the node sees them.
+    ///
+    /// # Errors
+    /// As every call. A node of version 0.1 refuses it.
+    pub async fn session(&self) -> Result<SessionResponse, ClientError> {
+        self.get("/v1/session").await
     }
 
     /// Changes the access mode.

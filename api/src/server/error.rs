@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use prost::Message;
 use prost_types::Any;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ids::TenantId;
 use spandrel_model::ports::TraceAbsence;
 use tonic::metadata::MetadataValue;
 use tonic_types::{ErrorInfo, RetryInfo, pb};
@@ -53,7 +54,7 @@ impl From<PortError> for ApiError {
 impl From<LookupError> for ApiError {
     fn from(error: LookupError) -> Self {
         match error {
-            LookupError::Absent(absence) => Self::absent(absence),
+            LookupError::Absent(tenant, absence) => Self::absent(&tenant, absence),
             LookupError::Port(error) => error.into(),
         }
     }
@@ -99,9 +100,12 @@ impl ApiError {
     }
 
     /// There is no such trace; the error has the reason.
-    fn absent(absence: TraceAbsence) -> Self {
-        let not_found =
-            |message: &str| Self::from(PortError::new(ErrorClass::NotFound, "not_found", message));
+    fn absent(tenant: &TenantId, absence: TraceAbsence) -> Self {
+        let not_found = |message: &str| {
+            Self::from(
+                PortError::new(ErrorClass::NotFound, "not_found", message).with_tenant(tenant),
+            )
+        };
         match absence {
             TraceAbsence::Dropped(decision) => {
                 let mut error = not_found("the trace was dropped and its spans are gone");
@@ -111,7 +115,9 @@ impl ApiError {
             }
             TraceAbsence::Unknown { retained_since } => {
                 let since = format_second(retained_since);
-                let message = format!("no such trace; dropped ones are known since {since}");
+                let message = format!(
+                    "no such trace in tenant `{tenant}`; dropped ones are known since {since}"
+                );
                 let mut error = not_found(&message);
                 error.detail.reason = Some("unknown".to_owned());
                 error.detail.retained_since = Some(Instant(retained_since));

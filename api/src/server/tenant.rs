@@ -32,7 +32,9 @@ pub(crate) fn from_headers(ingest: &dyn Ingest, headers: &HeaderMap) -> Result<T
 pub(crate) fn check_parameter(tenant: &TenantId, parameter: Option<&str>) -> Result<(), ApiError> {
     match parameter {
         Some(named) if named != tenant.as_str() => {
-            let message = "the parameter `tenant` differs from the tenant of the request";
+            let message = format!(
+                "the parameter `tenant` differs from the tenant of the request, `{tenant}`: choose a tenant with the header `X-Scope-OrgID`, or with its token"
+            );
             let mut error = PortError::new(ErrorClass::Forbidden, "wrong_tenant", message);
             error.field = Some("tenant".to_owned());
             Err(error.with_tenant(tenant).into())

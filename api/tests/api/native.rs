@@ -206,6 +206,7 @@ async fn invalid_parameters_are_refused_by_name() {
     assert!(node.fake.search.lock().is_none());
     let other = node.get("/v1/traces/search?tenant=other").await;
     assert_eq!(other.status, StatusCode::FORBIDDEN);
+    assert!(other.text().contains("`X-Scope-OrgID`"), "{}", other.text());
     assert_eq!(
         node.get("/v1/nothing").await.json()["error"]["code"],
         "no_such_route"

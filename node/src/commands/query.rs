@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spandrel_api::client::{ClientError, NamesParameters, SearchOptions, SearchParameters};
+use spandrel_api::client::{Client, ClientError, NamesParameters, SearchOptions, SearchParameters};
 use spandrel_api::dto::{Decision, FoundTrace, PromoteResponse, Receipt, SearchResponse};
 use spandrel_api::time::{format_duration, format_instant, format_second, now, parse_time};
 use spandrel_api::trace_id::parse_trace_id;
@@ -39,14 +39,29 @@ pub async fn run(command: QueryCommand) -> anyhow::Result<()> {
 async fn search(args: &SearchArgs, order: OrderChoice) -> anyhow::Result<()> {
     let mut options = options(args);
     options.slowest_first = order == OrderChoice::Slowest;
-    let found = connect(&args.client)
-        .await?
-        .search_with(&parameters(args)?, &options)
-        .await?;
+    let client = connect(&args.client).await?;
+    let found = client.search_with(&parameters(args)?, &options).await?;
     if args.client.json {
         return print_json(&found);
     }
-    Ok(print(&render_search(&found, args.include_dropped))?)
+    let traces = if found.traces.is_empty() {
+        no_traces(&client, args).await
+    } else {
+        render_traces(&found.traces)
+    };
+    Ok(print(&(traces + &render_notes(&found)))?)
+}
+
+/// The line for a search that has found nothing. Only the node knows the tenant, because a token may name it.
+async fn no_traces(client: &Client, args: &SearchArgs) -> String {
+    let mut line = "no traces".to_owned();
+    if let Some(tenant) = client.session().await.ok().and_then(|known| known.tenant) {
+        line += &format!(" in tenant `{}`", crate::waterfall::escape(&tenant));
+    }
+    if !args.include_dropped {
+        line += "; --include-dropped searches dropped ones too";
+    }
+    line + "\n"
 }
 
 async fn trace(args: &TraceArgs) -> anyhow::Result<()> {
@@ -205,16 +220,16 @@ fn show(head: &[&str], rows: &[Vec<String>], receipt: &Receipt) -> anyhow::Resul
     ))?)
 }
 
-fn render_search(found: &SearchResponse, includes_dropped: bool) -> String {
+fn render_traces(traces: &[FoundTrace]) -> String {
     let head = [
         "START", "DURATION", "ROOT", "SERVICES", "SPANS", "ERRORS", "STATE", "TRACE",
     ];
-    let rows: Vec<Vec<String>> = found.traces.iter().map(row).collect();
-    let mut out = match (rows.is_empty(), includes_dropped) {
-        (false, _) => table(&head, &rows),
-        (true, true) => "no traces\n".to_owned(),
-        (true, false) => "no traces; --include-dropped searches dropped ones too\n".to_owned(),
-    };
+    table(&head, &traces.iter().map(row).collect::<Vec<_>>())
+}
+
+/// The lines below the traces of a search.
+fn render_notes(found: &SearchResponse) -> String {
+    let mut out = String::new();
     for trace in found.traces.iter().filter(|trace| !trace.cut_by.is_empty()) {
         let cut = format!(
             "{} was cut by {}",
