@@ -210,3 +210,5 @@ pub const MAX_WHOLE_SPANS: usize = 100;
 pub const MAX_FOUND_SPANS: usize = 10_000;
 /// The conditions that a search understands, as `SearchEnd.level` names them. Add 1 with each new kind of condition.
 pub(crate) const SEARCH_LEVEL: u32 = 1;
+/// Most bytes of an unknown path for which a browser gets a page. Every address in that page grows with the path's depth.
+pub const MAX_UNKNOWN_PAGE_PATH_BYTES: usize = 1_024;

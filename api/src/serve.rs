@@ -193,9 +193,11 @@ async fn queries(
         analysis_slots: AnalysisSlots::default(),
         samples: SharedSamples::default(),
     };
-    let native = native::routes().into_router(&guard).with_state(native);
+    let http = native::routes()
+        .into_router(&guard)
+        .with_state(native.clone());
     let over_ports = |routes: Routes<_>| routes.into_router(&guard).with_state(Arc::clone(ports));
-    let http = native::with_fallbacks(native.merge(over_ports(tempo::routes())));
+    let http = native::with_fallbacks(http.merge(over_ports(tempo::routes())), native);
     let http = with_grpc(http, QUERY_SERVICE, proto::DESCRIPTORS).await?;
     Ok(http
         .merge(over_ports(grpc::routes()))

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{FromRequestParts, Request, State};
+use axum::handler::Handler;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
@@ -173,9 +174,9 @@ fn administration() -> Routes<Native> {
 }
 
 /// Explains unknown paths, and wrong methods for the routes that `router` has so far.
-pub(crate) fn with_fallbacks(router: Router) -> Router {
+pub(crate) fn with_fallbacks(router: Router, native: Native) -> Router {
     router
-        .fallback(no_such_route)
+        .fallback_service(no_such_route.with_state(native))
         .method_not_allowed_fallback(wrong_method)
 }
 
@@ -184,9 +185,19 @@ pub(crate) fn observed(router: Router) -> Router {
     router.layer(middleware::from_fn(observe))
 }
 
-async fn no_such_route(method: Method, headers: HeaderMap, uri: Uri) -> Response {
+async fn no_such_route(
+    State(native): State<Native>,
+    method: Method,
+    headers: HeaderMap,
+    uri: Uri,
+) -> Response {
     if let Some(redirect) = pages::without_final_slash(&uri).filter(|_| method.is_safe()) {
         return redirect.into_response();
+    }
+    if method.is_safe()
+        && let Some(page) = pages::unknown(&native, &uri, &headers)
+    {
+        return page;
     }
     let mut error = nothing_at(&uri);
     if uri.path().starts_with("/opentelemetry.proto.collector.") {

@@ -3,14 +3,16 @@
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, VARY,
+    ACCEPT, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
+    REFERRER_POLICY, VARY,
 };
-use axum::http::{HeaderMap, HeaderValue, Uri};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
 use spandrel_ui::Asset;
 
 use super::Native;
+use crate::limits::MAX_UNKNOWN_PAGE_PATH_BYTES;
 use crate::server::compression::takes_gzip;
 use crate::server::error::ApiError;
 use crate::server::public_path::PREFIX_HEADER;
@@ -29,13 +31,21 @@ const REVALIDATE: HeaderValue = HeaderValue::from_static("no-cache");
 pub(super) fn page(name: &'static str) -> MethodRouter<Native> {
     get(
         move |State(native): State<Native>, uri: Uri, headers: HeaderMap| async move {
-            let root = match native.public_path(&headers) {
-                Some(path) => path.prefix().to_owned(),
-                None => relative_root(&uri).to_owned(),
-            };
-            send_page(name, &root, &headers)
+            send_page(name, &root(&native, &uri, &headers), &headers)
         },
     )
+}
+
+/// The page for an unknown path, if a browser asks. Paths of the APIs get none: some clients accept HTML by default.
+pub(super) fn unknown(native: &Native, uri: &Uri, headers: &HeaderMap) -> Option<Response> {
+    let path = uri.path();
+    let is_api = path.starts_with("/v1/") || path.starts_with("/api/");
+    let takes_html = headers.get(ACCEPT)?.to_str().ok()?.contains("text/html");
+    if is_api || !takes_html || path.len() > MAX_UNKNOWN_PAGE_PATH_BYTES {
+        return None;
+    }
+    let page = send_page("unknown", &root(native, uri, headers), headers);
+    Some((StatusCode::NOT_FOUND, page).into_response())
 }
 
 /// Leads from `/limits/` to `/limits`. The address is relative, so it is right below any path of a proxy.
@@ -51,12 +61,12 @@ pub(super) fn without_final_slash(uri: &Uri) -> Option<Redirect> {
     is_page.then(|| Redirect::temporary(&format!("../{name}{query}")))
 }
 
-/// The way from a page to the root. Such addresses work below any path, also if the proxy does not name it.
-fn relative_root(uri: &Uri) -> &'static str {
-    if uri.path().starts_with("/trace/") {
-        ".."
-    } else {
-        "."
+/// The way from a page to the root. It is relative unless the path of a proxy is known, and so works below any path.
+fn root(native: &Native, uri: &Uri, headers: &HeaderMap) -> String {
+    match (native.public_path(headers), uri.path().matches('/').count()) {
+        (Some(path), _) => path.prefix().to_owned(),
+        (None, 0 | 1) => ".".to_owned(),
+        (None, depth) => vec![".."; depth - 1].join("/"),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Requests for the pages of the web interface and their files.
 
-use http::StatusCode;
+use http::{Request, StatusCode};
 
-use crate::support::{Fake, KEPT, Node};
+use crate::support::{Fake, KEPT, Node, send};
 
 /// The path of each page.
 pub(crate) fn paths() -> [String; 7] {
@@ -43,6 +43,25 @@ async fn pages_allow_only_their_own_files_and_find_them() {
             assert_eq!(asset.status, StatusCode::OK, "{file}");
             assert!(!asset.header("content-type").starts_with("text/html"));
         }
+    }
+}
+
+/// A browser showed the JSON of the error.
+#[tokio::test]
+async fn an_unknown_address_is_a_page_for_browsers_and_json_for_programs() {
+    let node = Node::start(Fake::default()).await;
+    let long = "/a".repeat(600);
+    for (path, accept, says) in [
+        ("/traces", "text/html,*/*;q=0.8", r#"href="./ui/"#),
+        ("/a/b/c", "text/html", r#"href="../../ui/"#),
+        ("/traces", "*/*", "no_such_route"),
+        ("/v1/nothing", "text/html", "no_such_route"),
+        (&long, "text/html", "no_such_route"),
+    ] {
+        let request = Request::get(format!("http://{}{path}", node.http));
+        let answer = send(request.header("accept", accept), "").await.unwrap();
+        assert_eq!(answer.status, StatusCode::NOT_FOUND, "{path}");
+        assert!(answer.text().contains(says), "{path}: {}", answer.text());
     }
 }
 

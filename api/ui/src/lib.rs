@@ -44,8 +44,9 @@ pub fn asset(path: &str) -> Option<Asset> {
     Some(disk::asset(path, file.content_type).unwrap_or_else(|| embedded(file)))
 }
 
-/// A page by its name: `search`, `trace`, `compare`, `cluster`, `sampling`, `limits` or `login`. Its addresses begin with
-/// `root`, such as `/traces` or `..`, which must contain no character that has a meaning in HTML.
+/// A page by its name: `search`, `trace`, `compare`, `cluster`, `sampling`, `limits`, `login` or `unknown`. Its
+/// addresses begin with `root`, such as `/traces` or `..`, which must contain no character that has a meaning in
+/// HTML.
 #[must_use]
 pub fn page(name: &str, root: &str) -> Option<Asset> {
     let path = format!("{name}.html");
@@ -140,7 +141,7 @@ mod tests {
             }
             count += 1;
         }
-        assert_eq!(count, 7);
+        assert_eq!(count, 8);
     }
 
     #[test]

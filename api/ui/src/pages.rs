@@ -1,7 +1,7 @@
 // The list of pages, and how a page is assembled. build.rs and debug builds share this file.
 
 /// Pages: their file and title. Each has a script `NAME/main.js` and a style sheet `NAME/page.css`.
-const PAGES: [(&str, &str); 7] = [
+const PAGES: [(&str, &str); 8] = [
     ("search", "Search"),
     ("trace", "Trace"),
     ("compare", "Compare"),
@@ -9,6 +9,7 @@ const PAGES: [(&str, &str); 7] = [
     ("sampling", "Sampling"),
     ("limits", "Limits"),
     ("login", "Log in"),
+    ("unknown", "No such page"),
 ];
 
 /// Assembles a page from the common frame and its own part. `hash` is the hash of the assets. `{{root}}` stays

@@ -24,6 +24,7 @@ const PAGES = {
   sampling: ["/policies", (page) => page.getByRole("rowheader")],
   limits: ["/limits", (page) => page.getByRole("rowheader")],
   login: ["/login", (page) => page.getByLabel("Token")],
+  unknown: ["/no/such/page", (page) => page.getByText("Tenant")],
 };
 
 const stage = setStage({ spans: [...a.spans, ...b.spans, ...clockAhead().spans] });
@@ -52,6 +53,19 @@ for (const name of Object.keys(PAGES)) {
       assert.deepEqual(found, []);
     }));
 }
+
+test("the search box at the top shows its whole placeholder", () =>
+  stage.withPage(async (page) => {
+    await open(page, "limits");
+    for (const viewport of [DESKTOP, PHONE]) {
+      await page.setViewportSize(viewport);
+      const hiddenPixels = await page.locator("#find-text").evaluate((box) => {
+        box.value = box.placeholder;
+        return box.scrollWidth - box.clientWidth;
+      });
+      assert.equal(hiddenPixels, 0, `${viewport.width} pixels`);
+    }
+  }));
 
 test("what a page loads is small", (t) =>
   stage.withPage(async (page) => {

@@ -19,8 +19,8 @@ export function startFrame(take) {
   holdRequests(asked.then(enter, (error) => (needsLogin(error) ? logIn() : showAllLinks())));
 }
 
-/** Starts the top of the login page, which works without a session. */
-export async function startLoginFrame() {
+/** Starts the top of a page that works without a session. */
+export async function startOpenFrame() {
   startFinder();
   const known = await session;
   if (known) drawTop(known);

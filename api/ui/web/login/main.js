@@ -3,7 +3,7 @@
 import { parameters, ROOT } from "../lib/address.js";
 import { message, request } from "../lib/api.js";
 import { byId, inputById, notify, oneLine } from "../lib/dom.js";
-import { startLoginFrame } from "../lib/frame.js";
+import { startOpenFrame } from "../lib/frame.js";
 
 /** No token contains these, but a file or a message may have them around one. */
 const QUOTES = /["'`‘’“”]/;
@@ -41,5 +41,5 @@ byId("submit").removeAttribute("disabled");
 const tenant = parameters().get("tenant");
 if (tenant) byId("wanted").textContent = `The link is for tenant “${oneLine(tenant)}”.`;
 if (parameters().has("out")) notify("Logged out.");
-startLoginFrame();
+startOpenFrame();
 token.focus();
