@@ -91,7 +91,7 @@ async fn a_flipped_byte_costs_one_frame_and_is_reported() {
     let log = node.log();
     eprintln!("flipped byte {at} of {}\n{log}", slice.display());
     assert!(
-        log.contains(" 1 frames and 0 whole slices of the journal are damaged"),
+        log.contains(" 1 frame and 0 whole slices of the journal are damaged"),
         "the damage is not reported:\n{log}"
     );
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use spandrel_model::amount::counted;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::TenantId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -66,11 +67,14 @@ impl Gate {
                 ..PortError::new(
                     ErrorClass::OverLimit,
                     "too_many_queries",
-                    format!("tenant `{tenant}` runs {most} queries already, as many as its limit `queries` allows"),
+                    format!(
+                        "tenant `{tenant}` runs {} already, as many as its limit `queries` allows",
+                        counted(most, "query", "queries")
+                    ),
                 )
             }
             .with_tenant(tenant)
-            .with_limit(format!("{most} queries"))),
+            .with_limit(counted(most, "query", "queries"))),
         }
     }
 }

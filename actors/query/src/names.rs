@@ -6,6 +6,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use spandrel_assembler::LiveNames;
+use spandrel_model::amount::counted;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::error::PortError;
 use spandrel_model::interest::Interests;
@@ -62,7 +63,10 @@ impl QueryPort {
                 shards: Vec::new(),
                 from: request.from,
                 to: request.to,
-                reason: format!("summaries of {unreadable} blocks cannot be read"),
+                reason: format!(
+                    "summaries of {} cannot be read",
+                    counted(unreadable, "block", "blocks")
+                ),
             });
             let answer = NamesAnswer {
                 names: names.names.into_values().take(request.limit).collect(),

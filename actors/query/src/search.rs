@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_assembler::{HitLimits, ShardSearch, UnverifiedTrace};
+use spandrel_model::amount::counted;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::search::{
@@ -213,8 +214,12 @@ impl QueryPort {
         let damage = (unreadable.count > 0).then(|| MissingPart {
             shards: unreadable.shards(),
             ..part(format!(
-                "{} records, fragments or pages cannot be read",
-                unreadable.count
+                "{} cannot be read",
+                counted(
+                    unreadable.count,
+                    "record, fragment or page",
+                    "records, fragments or pages"
+                )
             ))
         });
         let whole = |reason: String, shards: Vec<ShardId>| MissingPart {

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use spandrel_assembler::{Depth, EntryView, Promotion};
+use spandrel_model::amount::counted;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
@@ -97,8 +98,8 @@ impl QueryPort {
             (None, Some(_)) => TraceState::Dropped,
             (None, None) if !stored.unopenable.is_empty() => {
                 let message = format!(
-                    "blocks of {} buckets cannot be opened",
-                    stored.unopenable.len()
+                    "blocks of {} cannot be opened",
+                    counted(stored.unopenable.len(), "bucket", "buckets")
                 );
                 return Err(PortError::new(
                     ErrorClass::Corrupt,
@@ -204,7 +205,10 @@ impl QueryPort {
             shards: vec![parts.shard],
             from: starts(first.map_or(0, |bucket| bucket.0.into())),
             to: starts(last.map_or(0, |bucket| u64::from(bucket.0) + 1)),
-            reason: format!("blocks of {} buckets cannot be opened", buckets.len()),
+            reason: format!(
+                "blocks of {} cannot be opened",
+                counted(buckets.len(), "bucket", "buckets")
+            ),
         }
     }
 
@@ -249,7 +253,10 @@ impl QueryPort {
                 shards: vec![parts.shard],
                 from: shared.storage.journal.covered_since(),
                 to: shared.env.now(),
-                reason: format!("{lost} of the trace's {before} journal records cannot be read"),
+                reason: format!(
+                    "{lost} of the trace's {} cannot be read",
+                    counted(before, "journal record", "journal records")
+                ),
             });
             (parts, missing.into_iter().collect())
         };

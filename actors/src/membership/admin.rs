@@ -1,6 +1,7 @@
 //! Administration of the cluster by its operators.
 
 use spandrel_cluster::copies::count_held_only_by;
+use spandrel_model::amount::counted;
 use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, UnixNanos};
@@ -110,8 +111,9 @@ impl Member {
         }
         let alone = count_held_only_by(&state, node);
         if alone > 0 && !accepts_loss {
+            let pieces = counted(alone, "piece", "pieces");
             let message = format!(
-                "no other node holds {alone} pieces of older data that node {id} holds: start it again and let it leave, or remove it with --i-accept-loss"
+                "no other node holds {pieces} of older data that node {id} holds: start it again and let it leave, or remove it with --i-accept-loss"
             );
             return Err(refused("only_copy", message));
         }

@@ -1,5 +1,6 @@
 //! `spandrel demo`.
 
+use spandrel_model::amount::counted;
 use tokio::sync::watch;
 
 use super::{credentials, print_json};
@@ -60,8 +61,8 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
     }
     anyhow::ensure!(
         report.abandoned_spans == 0,
-        "{} spans were given up: {}",
-        report.abandoned_spans,
+        "{} given up: {}",
+        counted(report.abandoned_spans, "span was", "spans were"),
         report.last_refusal
     );
     Ok(())

@@ -7,7 +7,7 @@ use std::time::Duration;
 use spandrel_actors::membership::{NodeStart, settings_dir};
 use spandrel_api::dto::StatusResponse;
 use spandrel_api::time::format_second;
-use spandrel_model::amount::{format_period, format_rounded_size};
+use spandrel_model::amount::{counted, format_period, format_rounded_size};
 use spandrel_runtime::Clock;
 
 use super::scope::{NO_TENANT, SHOW_TENANT, Scope};
@@ -87,8 +87,9 @@ fn render(status: &StatusResponse) -> String {
     );
     let _ = writeln!(
         out,
-        "state       {ready}, {} shards, pressure {} of 4",
-        status.shards, status.pressure
+        "state       {ready}, {}, pressure {} of 4",
+        counted(status.shards, "shard", "shards"),
+        status.pressure
     );
     let _ = writeln!(
         out,
@@ -112,7 +113,9 @@ fn render(status: &StatusResponse) -> String {
     if (uncompared, differing) != (0, 0) {
         let _ = writeln!(
             out,
-            "comparison  {uncompared} buckets are yet to be compared with other nodes, {differing} could not be or lack data"
+            "comparison  {} yet to be compared with other nodes, {differing} could not be or {} data",
+            counted(uncompared, "bucket is", "buckets are"),
+            if differing == 1 { "lacks" } else { "lack" }
         );
     }
     let _ = writeln!(

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use anyhow::{Context, ensure};
 use rand::Rng;
 use spandrel_actors::membership::settings_dir;
+use spandrel_model::amount::counted;
 use spandrel_model::ids::NodeId;
 use spandrel_raft::{Losses, RecoveredCluster, Survey, follow, recover, survey};
 use spandrel_storage::disk::RealDisk;
@@ -117,8 +118,8 @@ fn describe_losses(out: &mut String, known: &Survey, losses: &Losses) {
     );
     let _ = writeln!(
         out,
-        "older data  {} pieces were on lost nodes alone\n            \
+        "older data  {} on lost nodes alone\n            \
          as far as this log goes: what was agreed on after its end is not counted",
-        losses.pieces
+        counted(losses.pieces, "piece was", "pieces were")
     );
 }

@@ -12,6 +12,7 @@ use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_api::client::{Credentials, address_flag};
 use spandrel_api::{Listeners, Ports, ServeOptions, ServerTls, serve, serve_until_started};
+use spandrel_model::amount::counted;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::policy::{DEFAULT_POLICY, KEEP_ALL_POLICY, PolicySet};
 use spandrel_model::settings::PolicyFile;
@@ -348,13 +349,19 @@ async fn banner(options: &NodeStartOptions, node: &Node) {
     );
     if !recovery.created {
         println!(
-            "  recovered   {} journal frames, {} undecided or unpaged spans",
-            recovery.frames, recovery.spans
+            "  recovered   {}, {}",
+            counted(recovery.frames, "journal frame", "journal frames"),
+            counted(
+                recovery.spans,
+                "undecided or unpaged span",
+                "undecided or unpaged spans"
+            )
         );
         if recovery.lost_frames + recovery.lost_slices > 0 {
             println!(
-                "  LOST        {} frames and {} whole slices of the journal are damaged: the log names their records",
-                recovery.lost_frames, recovery.lost_slices
+                "  LOST        {} and {} of the journal are damaged: the log names their records",
+                counted(recovery.lost_frames, "frame", "frames"),
+                counted(recovery.lost_slices, "whole slice", "whole slices")
             );
         }
     }

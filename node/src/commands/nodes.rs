@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use spandrel_api::dto::{ClusterNode, ClusterResponse, LostMajority};
 use spandrel_api::time::format_second;
+use spandrel_model::amount::counted;
 
 use super::{connect, print_json};
 use crate::cli::ClientArgs;
@@ -89,7 +90,12 @@ pub async fn repair(args: &ClientArgs) -> anyhow::Result<()> {
             let differing = status.differing_buckets;
             anyhow::ensure!(
                 differing == 0,
-                "{differing} buckets could not be compared, or lack something that no other node has: the node's log says why"
+                "{} something that no other node has: the node's log says why",
+                counted(
+                    differing,
+                    "bucket could not be compared, or lacks",
+                    "buckets could not be compared, or lack"
+                )
             );
             if args.json {
                 return print_json(&view);
@@ -99,8 +105,14 @@ pub async fn repair(args: &ClientArgs) -> anyhow::Result<()> {
         }
         if !args.json && shown != Some(left) {
             print(&format!(
-                "{} pieces of older data have fewer than {} copies; this node has {} buckets left to compare\n",
-                view.lacking_copies, view.effective_replication, status.uncompared_buckets
+                "{} fewer than {}; this node has {} left to compare\n",
+                counted(
+                    view.lacking_copies,
+                    "piece of older data has",
+                    "pieces of older data have"
+                ),
+                counted(view.effective_replication, "copy", "copies"),
+                counted(status.uncompared_buckets, "bucket", "buckets")
             ))?;
             shown = Some(left);
         }
@@ -117,12 +129,16 @@ fn next_steps(node: &str) -> String {
 
 fn progress(node: &ClusterNode) -> String {
     format!(
-        "node {} still leads {} shards, has {} in-sync and {} joining replicas; {} pieces of its older data are not copied yet\n",
+        "node {} still leads {}, has {} in-sync and {}; {} not copied yet\n",
         escape(&node.node),
-        node.primary_shards,
+        counted(node.primary_shards, "shard", "shards"),
         node.in_sync_shards,
-        node.filling_shards,
-        node.needed_copies
+        counted(node.filling_shards, "joining replica", "joining replicas"),
+        counted(
+            node.needed_copies,
+            "piece of its older data is",
+            "pieces of its older data are"
+        )
     )
 }
 
@@ -180,10 +196,14 @@ fn without_majority(view: &ClusterResponse, lost: LostMajority) -> String {
     if !view.lacking.is_empty() {
         let _ = writeln!(
             out,
-            "            {} of {} shards have fewer than {} replicas that answer",
+            "            {} of {} shards have fewer than {}",
             view.lacking.len(),
             view.shards,
-            view.effective_replication
+            counted(
+                view.effective_replication,
+                "replica that answers",
+                "replicas that answer"
+            )
         );
     }
     out
@@ -195,7 +215,9 @@ fn lacking(view: &ClusterResponse) -> String {
     let older = match view.lacking_copies {
         0 => String::new(),
         some => format!(
-            "OLDER DATA  {some} pieces have fewer than {wanted} copies, they are being made\n"
+            "OLDER DATA  {} fewer than {}, they are being made\n",
+            counted(some, "piece has", "pieces have"),
+            counted(wanted, "copy", "copies")
         ),
     };
     if view.lacking.is_empty() {
@@ -217,14 +239,21 @@ fn lacking(view: &ClusterResponse) -> String {
     if waiting > 0 {
         let _ = writeln!(
             out,
-            "WAITING     {waiting} shards take no spans, all their in-sync replicas are down: {named}"
+            "WAITING     {} in-sync replicas are down: {named}",
+            counted(
+                waiting,
+                "shard takes no spans, all its",
+                "shards take no spans, all their"
+            )
         );
     }
     let (few, named) = numbers(false);
     if few > 0 {
         let _ = writeln!(
             out,
-            "UNDER-REPLICATED  {few} shards have fewer than {wanted} in-sync replicas: {named}"
+            "UNDER-REPLICATED  {} fewer than {}: {named}",
+            counted(few, "shard has", "shards have"),
+            counted(wanted, "in-sync replica", "in-sync replicas")
         );
     }
     out + &older
@@ -310,7 +339,7 @@ mod tests {
             })
             .collect();
         let shown = render(&view);
-        assert!(shown.contains("WAITING     1 shards"), "{shown}");
+        assert!(shown.contains("WAITING     1 shard takes"), "{shown}");
         assert!(
             shown.contains("UNDER-REPLICATED  39 shards have fewer than 2 in-sync replicas"),
             "{shown}"

@@ -9,6 +9,7 @@ use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use serde_json::json;
 use spandrel_api::client::{Client, NamesParameters};
+use spandrel_model::amount::counted;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::{RuleEngine, RulesFile, TenantKey};
 use spandrel_model::settings::{ClusterSetting, VERSION_0_1};
@@ -248,10 +249,10 @@ impl Trial {
         });
         let rows: Vec<Vec<String>> = rows.collect();
         format!(
-            "{}{} attributes of {} spans\n",
+            "{}{} of {}\n",
             table(&["RULE", "MATCHES", "KEYS"], &rows),
-            self.attributes,
-            self.spans
+            counted(self.attributes, "attribute", "attributes"),
+            counted(self.spans, "span", "spans")
         )
     }
 

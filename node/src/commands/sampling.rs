@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use spandrel_api::dto::{AllowSamplersRequest, SamplingResponse, SetSamplingRequest};
+use spandrel_model::amount::counted;
 use spandrel_model::ids::TenantId;
 
 use super::scope::{LISTS_ALL, Scope};
@@ -180,7 +181,7 @@ fn render_goals(sampling: &SamplingResponse) -> String {
         };
         let keeps = match (goal.probability, goal.target) {
             (Some(probability), _) => format!("{probability} of the traces"),
-            (None, Some(target)) => format!("{target} traces a second"),
+            (None, Some(target)) => counted(target, "trace a second", "traces a second"),
             (None, None) => "-".to_owned(),
         };
         vec![goal.tenant.clone(), service.to_owned(), keeps]

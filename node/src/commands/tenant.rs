@@ -6,6 +6,7 @@ use anyhow::Context;
 use clap::Subcommand;
 use serde_json::json;
 use spandrel_api::dto::{AppliedLimits, LossRow, SetLimitsRequest, TenantResponse};
+use spandrel_model::amount::counted;
 use spandrel_model::ids::TenantId;
 
 use super::scope::{SHOW_TENANT, Scope};
@@ -276,8 +277,8 @@ fn render_losses(tenant: &TenantResponse) -> String {
     }
     let lines = tenant.losses.iter().map(|loss| {
         format!(
-            "{} spans  {}: {}{}\n  {}\n",
-            loss.spans,
+            "{}  {}: {}{}\n  {}\n",
+            counted(loss.spans, "span", "spans"),
             loss.kind,
             loss.cause,
             services(loss),

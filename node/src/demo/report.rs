@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
+use spandrel_model::amount::counted;
 
 /// The final report of a run.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -89,13 +90,18 @@ impl fmt::Display for DemoReport {
         let latency = &self.latency_ms;
         writeln!(
             f,
-            "latency     p50 {:.1} ms, p90 {:.1} ms, p99 {:.1} ms, max {:.1} ms of {} requests",
-            latency.p50, latency.p90, latency.p99, latency.max, self.requests
+            "latency     p50 {:.1} ms, p90 {:.1} ms, p99 {:.1} ms, max {:.1} ms of {}",
+            latency.p50,
+            latency.p90,
+            latency.p99,
+            latency.max,
+            counted(self.requests, "request", "requests")
         )?;
         writeln!(
             f,
-            "refused     {} attempts, {} retries",
-            self.refused_attempts, self.retries
+            "refused     {}, {}",
+            counted(self.refused_attempts, "attempt", "attempts"),
+            counted(self.retries, "retry", "retries")
         )?;
         if !self.last_refusal.is_empty() {
             writeln!(

@@ -18,6 +18,7 @@ use prost::Message;
 use spandrel_api::dto::TraceExtent;
 use spandrel_api::outline::{Content, Outline, Spans};
 use spandrel_api::time::{format_duration, format_second};
+use spandrel_model::amount::counted;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::limits::MAX_SPAN_ATTRIBUTES;
 
@@ -140,9 +141,9 @@ impl<'d> Canvas<'d> {
             "{}  {}  {}  {}  {}",
             escape(&heading.state),
             format_duration(self.outline.duration_nanos.into()),
-            count(spans, "span"),
-            count(self.outline.services.len(), "service"),
-            count(self.outline.error_count, "error"),
+            counted(spans, "span", "spans"),
+            counted(self.outline.services.len(), "service", "services"),
+            counted(self.outline.error_count, "error", "errors"),
         );
         self.line(&facts);
         if let Some(first) = &self.outline.first_error {
@@ -305,7 +306,10 @@ impl<'d> Canvas<'d> {
                 self.detail(
                     line,
                     Style::Dim,
-                    &format!("and {left_out} more events and links (--json has all)"),
+                    &format!(
+                        "and {} (--json has all)",
+                        counted(left_out, "more event or link", "more events and links")
+                    ),
                 );
             }
         }
@@ -348,14 +352,14 @@ impl<'d> Canvas<'d> {
             let is_failed = |line: &&Line| line.span().is_some_and(is_error);
             let text = format!(
                 "{} not drawn, {} among them: --limit-spans draws more",
-                count(hidden_spans, "span"),
-                count(hidden.iter().filter(is_failed).count(), "error")
+                counted(hidden_spans, "span", "spans"),
+                counted(hidden.iter().filter(is_failed).count(), "error", "errors")
             );
             self.line(&text);
         }
         let left_out = self.outline.left_out_spans;
         if left_out > 0 {
-            let spans = count(left_out, "span");
+            let spans = counted(left_out, "span", "spans");
             self.line(&format!(
                 "too many spans: {spans} not looked at (--json has all)"
             ));
@@ -363,7 +367,7 @@ impl<'d> Canvas<'d> {
         let rows = self.outline.rows.iter();
         let early = rows.filter(|row| row.early_nanos > 0).count();
         if early > 0 {
-            let spans = count(early, "span");
+            let spans = counted(early, "span", "spans");
             self.line(&format!(
                 "earlier than the parent: {spans}, drawn where the clocks say"
             ));
@@ -437,14 +441,6 @@ fn is_error(span: &Span) -> bool {
     span.status.as_ref().is_some_and(|status| status.code == 2)
 }
 
-fn count(number: usize, noun: &str) -> String {
-    if number == 1 {
-        format!("1 {noun}")
-    } else {
-        format!("{number} {noun}s")
-    }
-}
-
 fn hex(bytes: &[u8]) -> String {
     // Ids have 8 or 16 bytes. Longer ones are invalid and truncated.
     const_hex::encode(bytes.get(..16).unwrap_or(bytes))
@@ -492,7 +488,7 @@ fn value_text(value: Option<&AnyValue>) -> String {
         Some(Value::BoolValue(truth)) => truth.to_string(),
         Some(Value::IntValue(number)) => number.to_string(),
         Some(Value::DoubleValue(number)) => number.to_string(),
-        Some(Value::BytesValue(bytes)) => format!("{} bytes", bytes.len()),
+        Some(Value::BytesValue(bytes)) => counted(bytes.len(), "byte", "bytes"),
         Some(Value::ArrayValue(array)) => {
             let values: Vec<String> = array
                 .values

@@ -1,6 +1,7 @@
 //! Parses and formats periods and sizes as people write them: `1h30m`, `7d`, `512MiB`. Flags, settings, policies and
 //! queries use it.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 /// Text that is not a valid period or size.
@@ -88,6 +89,13 @@ pub fn format_period(period: Duration) -> String {
         ("s", 1_000),
     ];
     in_units(period.as_millis(), &UNITS, "ms")
+}
+
+/// Formats a number with the words that agree with it: `1 span was`, `2 spans were`.
+pub fn counted(number: impl Display, one: &str, several: &str) -> String {
+    let number = number.to_string();
+    let words = if number == "1" { one } else { several };
+    format!("{number} {words}")
 }
 
 /// Formats a size exactly, in a large unit that divides it: `480MiB`, `100MB`.
@@ -188,6 +196,12 @@ fn times(number: &str, factor: u64) -> Option<u128> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_one_takes_the_singular() {
+        let shown = [0.0, 0.1, 1.0, 11.0].map(|number| counted(number, "copy", "copies"));
+        assert_eq!(shown, ["0 copies", "0.1 copies", "1 copy", "11 copies"]);
+    }
 
     #[test]
     fn periods_are_read_as_people_write_them() {

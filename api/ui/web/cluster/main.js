@@ -3,7 +3,7 @@
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill, foreign } from "../lib/dom.js";
-import { count, duration, size, timeAndAge, timeOfDay } from "../lib/format.js";
+import { count, counted, duration, size, timeAndAge, timeOfDay } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
 import { findings, isSilent } from "./health.js";
@@ -132,7 +132,7 @@ function table({ nodes, asked }) {
     const cells = [
       node.version ?? "?",
       isHere ? "here" : heard,
-      `${count(node.primaryShards)} shards`,
+      counted(node.primaryShards, "shard"),
       count(node.inSyncShards),
       count(node.fillingShards),
     ].map((text) => element("td", {}, text));
@@ -154,6 +154,7 @@ function table({ nodes, asked }) {
 function facts(status) {
   const now = Date.now();
   const days = status.retentionSeconds / 86400;
+  const shownDays = Number(days.toFixed(1));
   /** @type {[string, string][]} */
   const rows = [
     ["Node", `${status.node}, version ${status.version}`],
@@ -165,7 +166,9 @@ function facts(status) {
     ["Index", size(status.indexBytes)],
     [
       "Retention",
-      days >= 1 ? `${Number(days.toFixed(1))} days` : duration(status.retentionSeconds * 1e9),
+      days >= 1
+        ? `${shownDays} ${shownDays === 1 ? "day" : "days"}`
+        : duration(status.retentionSeconds * 1e9),
     ],
   ];
   return rows.flatMap(([name, value]) => [element("dt", {}, name), element("dd", {}, value)]);

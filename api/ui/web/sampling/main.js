@@ -33,7 +33,8 @@ async function drawOutcomes() {
     const { policies, dropped, isEstimate } = answer;
     const number = isEstimate ? (/** @type {number} */ some) => `about ${about(some)}` : count;
     const kept = policies.reduce((sum, one) => sum + one.traces, 0);
-    const text = `In the last hour ${number(kept)} traces were kept and ${number(dropped.traces)} dropped.`;
+    const traces = number(kept) === "1" ? "trace was" : "traces were";
+    const text = `In the last hour ${number(kept)} ${traces} kept and ${number(dropped.traces)} dropped.`;
     fill(byId("summary"), [text, missing(answer.receipt)].filter(Boolean).join(" "));
     const names = ["Policy", "Traces", "Spans", "Failed traces", "Examples"];
     const head = element("tr", {}, ...names.map((name) => element("th", { scope: "col" }, name)));

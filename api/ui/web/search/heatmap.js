@@ -1,7 +1,7 @@
 // The heat map of traces by time and duration. Dragging selects a box in it.
 
 import { byId, element, fill } from "../lib/dom.js";
-import { about, count, timeOfDay } from "../lib/format.js";
+import { about, count, counted, timeOfDay } from "../lib/format.js";
 
 /** @typedef {import("../lib/types.js").Distribution} Distribution */
 
@@ -66,8 +66,8 @@ export class HeatMap {
       (at) => `${isDated ? `${at.slice(5, 10)} ` : ""}${timeOfDay(at).slice(0, 5)}`,
     );
     fill(byId("times"), ...times.map((time) => element("span", {}, `${time} UTC`)));
-    const total = isEstimate ? `about ${about(traces)}` : count(traces);
-    const text = `${total} traces by time and duration, ${count(failed)} failed; times from ${times[0]} to ${times[2]} UTC`;
+    const total = isEstimate ? `about ${about(traces)} traces` : counted(traces, "trace");
+    const text = `${total} by time and duration, ${count(failed)} failed; times from ${times[0]} to ${times[2]} UTC`;
     this.canvas.setAttribute("aria-label", text);
     this.paint();
     this.showBox(selected);

@@ -4,7 +4,7 @@ import { address, here, parameters } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
 import { byId, element, fill, foreign, notify, oneLine } from "../lib/dom.js";
-import { about, count, counted, duration, timeAndAge, timeOfDay } from "../lib/format.js";
+import { about, counted, duration, timeAndAge, timeOfDay } from "../lib/format.js";
 import { ERROR, MISSING } from "./outline.js";
 
 /**
@@ -106,7 +106,7 @@ function notes(outline, aligned) {
     const spans = counted(head.spansAhead, "span");
     notes.push(`Times more than a day ahead are drawn as searches count them: ${spans}.`);
   }
-  if (head.leftOutSpans > 0) notes.push(`${count(head.leftOutSpans)} more spans are not drawn.`);
+  if (head.leftOutSpans > 0) notes.push(`Not drawn: ${counted(head.leftOutSpans, "more span")}.`);
   if (aligned && outline.clock) {
     const moved = outline.clock.filter((nanos) => nanos !== 0).length;
     notes.push(

@@ -2,6 +2,7 @@
 
 use super::values;
 use super::{Compiled, Compiler};
+use crate::amount::counted;
 use crate::ids::{InvalidTenant, TenantId, UnixNanos};
 use crate::limits::MAX_TRACE_SPANS;
 use crate::policy::decide::expression::Expression;
@@ -158,8 +159,8 @@ pub(crate) fn span_count(fields: &mut Fields<'_>) -> Result<Compiled, PolicyErro
         return Err(max.error(format!("must be at least min_spans, {low}, got {high}")));
     }
     let text = match high {
-        Some(high) => format!("it has {low} to {high} spans"),
-        None => format!("it has at least {low} spans"),
+        Some(high) => format!("it has {low} to {}", counted(high, "span", "spans")),
+        None => format!("it has at least {}", counted(low, "span", "spans")),
     };
     // Fits: at most MAX_TRACE_SPANS, a u32.
     let number = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);

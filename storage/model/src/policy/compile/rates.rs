@@ -2,6 +2,7 @@
 
 use super::values;
 use super::{Compiled, Compiler, PolicyPath};
+use crate::amount::counted;
 use crate::limits::MAX_POLICY_RATE;
 use crate::policy::decide::expression::{Cost, Expression, Share};
 use crate::policy::decide::probability::{Randomness, from_percentage};
@@ -26,7 +27,10 @@ impl Compiler {
         let limiter = self.limiter(kind, spec)?;
         Ok(Compiled::amount(
             Expression::Throughput { limiter },
-            format!("up to {rate} traces a second per node, above that sampled down to it"),
+            format!(
+                "up to {} a second per node, above that sampled down to it",
+                counted(rate, "trace", "traces")
+            ),
         ))
     }
 
@@ -41,10 +45,11 @@ impl Compiler {
             .whole(1, MAX_POLICY_RATE)?;
         // By default one second's worth. The Collector's default is twice that; an import writes it explicitly.
         let burst = burst_capacity(fields)?.unwrap_or(rate);
+        let spans = counted(rate, "span", "spans");
         let text = if burst == rate {
-            format!("up to {rate} spans a second per node")
+            format!("up to {spans} a second per node")
         } else {
-            format!("up to {rate} spans a second per node, {burst} at once")
+            format!("up to {spans} a second per node, {burst} at once")
         };
         self.bucket(kind, parent, (rate, burst), (Cost::Spans, text))
     }
@@ -128,7 +133,8 @@ impl Compiler {
                 },
             };
             texts.push(format!(
-                "{name} up to {rate} spans a second ({})",
+                "{name} up to {} a second ({})",
+                counted(rate, "span", "spans"),
                 compiled.text()
             ));
             shares.push(Share {

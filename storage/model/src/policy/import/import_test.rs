@@ -280,7 +280,7 @@ fn every_type_means_what_it_means_in_the_collector() {
             "type: bytes_limiting, bytes_limiting: {bytes_per_second: 1_000, burst_capacity: 0}",
             "up to 1000 bytes a second per node, 2000 at once",
         ),
-        ("type: span_count", "when it has at least 1 spans"),
+        ("type: span_count", "when it has at least 1 span"),
         (
             "type: span_count, span_count: {min_spans: 2, max_spans: 200000}",
             "when it has at least 2 spans",
