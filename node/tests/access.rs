@@ -185,6 +185,8 @@ async fn commands_and_tokens_mean_what_they_say() {
     assert_eq!(period, "7d");
     assert!(note.contains("SPANDREL_TENANT=shop is ignored"), "{note}");
 
+    let refused = fails(&mut command("token create --role read --expires 0s"));
+    assert!(refused.contains("a period above zero"), "{refused}");
     let (token, _) = succeeds(&mut command("token create --role ingest --tenant shop"));
     check_malformed_tokens(&node, &token).await;
 
@@ -254,4 +256,37 @@ async fn check_malformed_tokens(node: &Node, token: &str) {
     let exporter = Client::connect_with(options, credentials).await.unwrap();
     let refused = exporter.export(bytes::Bytes::new()).await.unwrap_err();
     assert!(refused.to_string().contains("in quotes"), "{refused}");
+}
+
+/// A new user asked for traces in `default` while they were in another tenant.
+#[test]
+fn answers_lead_to_the_tenant_with_the_traces() {
+    let home = tempfile::tempdir().unwrap();
+    let node = Node::start(home.path(), "data", &FOUNDS);
+    let command = |line: &str| node.command(home.path(), line);
+    let session = |header: &str| ask(&node.http, "GET /v1/session", header).1;
+    succeeds(&mut command("tenant create billing"));
+    succeeds(&mut command("tenant create shop"));
+    assert!(session(NO_TOKEN).contains(r#""tenantWithTraces":null"#));
+    let demo = format!(
+        "demo --spans 10 --tenant shop --endpoint http://{}",
+        node.otlp[0]
+    );
+    succeeds(&mut command(&demo));
+    assert!(session(NO_TOKEN).contains(r#""tenantWithTraces":"shop""#));
+
+    let trace = "query trace 0af7651916cd43dd8448eb211c80319c";
+    let absent = fails(&mut command(trace));
+    assert!(absent.contains("in tenant `default`"), "{absent}");
+
+    let (token, _) = succeeds(&mut command("token create --role read --tenant billing"));
+    let of_team = session(&format!("x-spandrel-token: {token}"));
+    assert!(of_team.contains(r#""tenantWithTraces":null"#), "{of_team}");
+    let absent = fails(command(trace).env("SPANDREL_TOKEN", &token));
+    assert!(absent.contains("in tenant `billing`"), "{absent}");
+    let (found, _) = succeeds(command("query search").env("SPANDREL_TOKEN", &token));
+    assert!(
+        found.starts_with("no traces in tenant `billing`"),
+        "{found}"
+    );
 }

@@ -53,9 +53,6 @@ async fn a_session_names_a_tenant_with_traces_only_among_those_that_it_may_read(
         answer.unwrap().json()["tenantWithTraces"].clone()
     };
     assert_eq!(with_traces("read-all").await, Value::Null);
-    let admin = client(&node, "admin", None).await;
-    admin.create_tenant("billing").await.unwrap();
-    assert_eq!(with_traces("read-all").await, "billing");
     assert_eq!(with_traces("read-shop").await, "shop");
 }
 
