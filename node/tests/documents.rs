@@ -116,11 +116,24 @@ fn entries(parents: &str, command: &Command, shared: &[SharedOptions]) -> String
     let (links, lines) = without_shared(argument_lines(command), shared);
     let values = command.get_positionals().filter(|one| !one.is_hide_set());
     let usage: Vec<_> = [name].into_iter().chain(values.map(spelling)).collect();
-    let mut entry = format!("- **`{}`**: {about}.{links}\n", usage.join(" "));
+    let choices = required_choices(command);
+    let mut entry = format!("- **`{}`**: {about}.{choices}{links}\n", usage.join(" "));
     for line in lines {
         entry += &format!("  - {line}\n");
     }
     entry
+}
+
+/// A sentence for each group of arguments of which one must be given.
+fn required_choices(command: &Command) -> String {
+    let required = command.get_groups().filter(|one| one.is_required_set());
+    let sentences = required.map(|group| {
+        let members = command.get_arguments();
+        let members = members.filter(|one| group.get_args().any(|id| id == one.get_id()));
+        let members: Vec<_> = members.map(|one| format!("`{}`", spelling(one))).collect();
+        format!(" One of {} is required.", members.join(" and "))
+    });
+    sentences.collect()
 }
 
 /// Takes the shared options out of the lines, and returns a sentence that links to them.
