@@ -324,6 +324,24 @@ fn only_the_simulation_enables_buggify() {
     assert!(!own.any(|feature| feature == "buggify"));
 }
 
+/// A crate that is renamed would silently leave its lane, or lose its exception.
+#[test]
+fn the_scripts_of_the_checks_name_existing_crates() {
+    let crates: Vec<String> = packages().iter().map(name_of).collect();
+    // rustc knows a crate by a name with underscores.
+    for (script, joint) in [(".ci/lane", "-"), (".ci/rustc", "_")] {
+        let text = std::fs::read_to_string(root().join(script)).expect("a script");
+        let words = text.split(|letter: char| !letter.is_alphanumeric() && !"-_".contains(letter));
+        let mut named: Vec<String> = words
+            .filter(|word| word.starts_with("spandrel"))
+            .map(str::to_owned)
+            .collect();
+        assert!(!named.is_empty(), "{script} names no crate");
+        named.retain(|name| !crates.iter().any(|one| one.replace('-', joint) == *name));
+        assert_none(&named, &format!("names in {script} that no crate has"));
+    }
+}
+
 #[test]
 fn crates_import_in_one_direction() {
     let imports = imports();

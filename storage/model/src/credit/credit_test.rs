@@ -1,5 +1,7 @@
 use std::collections::VecDeque;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -210,20 +212,33 @@ proptest! {
 /// Credit that one thread returns must not be missed by another one that has just begun to wait.
 #[test]
 fn no_waiting_request_is_forgotten() {
+    const TENANTS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
     let pool = CreditPool::new(1_000);
+    // The threads that have neither ended nor wait. Only these can grant credit, however long they take.
+    let running = Arc::new(AtomicUsize::new(TENANTS.len()));
+    let wait = |need| {
+        let ((sender, granted), woken) = (channel(), Arc::clone(&running));
+        let _place = pool.queue(need, move |credit| {
+            woken.fetch_add(1, Ordering::SeqCst);
+            drop(sender.send(credit));
+        });
+        running.fetch_sub(1, Ordering::SeqCst);
+        loop {
+            match granted.recv_timeout(Duration::from_millis(100)) {
+                Err(RecvTimeoutError::Timeout) => assert_ne!(running.load(Ordering::SeqCst), 0),
+                credit => return credit.unwrap(),
+            }
+        }
+    };
     let worker = |tenant: &'static str| {
         for round in 0..3_000 {
             let need = need(tenant, Purpose::Admit, 100 + round % 25, 0);
-            let credit = pool.try_take_for(&need).unwrap_or_else(|| {
-                let (sender, granted) = channel();
-                let _place = pool.queue(need, move |credit| drop(sender.send(credit)));
-                granted.recv_timeout(Duration::from_secs(60)).unwrap()
-            });
-            std::hint::black_box(credit);
+            std::hint::black_box(pool.try_take_for(&need).unwrap_or_else(|| wait(need)));
         }
+        running.fetch_sub(1, Ordering::SeqCst);
     };
     std::thread::scope(|scope| {
-        for tenant in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"] {
+        for tenant in TENANTS {
             scope.spawn(move || worker(tenant));
         }
     });
