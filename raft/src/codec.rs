@@ -105,7 +105,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::codec_oracle::{STORED, check_value, sealed};
+    use crate::codec_oracle::{check_any_message, check_any_stored};
 
     proptest! {
         #[test]
@@ -129,8 +129,10 @@ mod tests {
 
         #[test]
         fn arbitrary_values_with_a_valid_checksum_are_decoded_or_refused(value: Vec<u8>) {
-            for kind in STORED.into_iter().chain([Kind::Request, Kind::Answer]) {
-                check_value(kind, &sealed(kind, &value));
+            for selector in 0..16 {
+                let input = [&[selector], &value[..]].concat();
+                check_any_message(&input);
+                check_any_stored(&input);
             }
         }
     }

@@ -2,6 +2,8 @@
 //! decoding either refuses a value, or returns one that encodes and decodes to the same. Shared by the tests and the
 //! fuzz targets `raft_message` and `snapshot`.
 
+#![allow(clippy::unwrap_used)] // for tests alone
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,7 +18,7 @@ const HEAD_BYTES: usize = 2;
 const CHECKSUM_BYTES: usize = 8;
 
 /// Kinds that a node keeps in its log and its snapshot.
-pub(crate) const STORED: [Kind; 9] = [
+const STORED: [Kind; 9] = [
     Kind::StateWithTenancy,
     Kind::State,
     Kind::State2,
@@ -28,13 +30,31 @@ pub(crate) const STORED: [Kind; 9] = [
     Kind::Identity,
 ];
 
+/// Checks a message. The first byte selects request or response, and the rest is the value.
+pub fn check_any_message(input: &[u8]) {
+    check_selected(&[Kind::Request, Kind::Answer], input);
+}
+
+/// Checks a stored value. The first byte selects its kind, and the rest is the value.
+pub fn check_any_stored(input: &[u8]) {
+    check_selected(&STORED, input);
+}
+
+fn check_selected(kinds: &[Kind], input: &[u8]) {
+    if let Some((selector, value)) = input.split_first() {
+        let kind = kinds[usize::from(*selector) % kinds.len()];
+        check_value(kind, &sealed(kind, value));
+    }
+}
+
 /// Puts a header and a valid checksum around arbitrary bytes.
-pub(crate) fn sealed(kind: Kind, value: &[u8]) -> Vec<u8> {
+fn sealed(kind: Kind, value: &[u8]) -> Vec<u8> {
     let nothing = seal(kind, &()).unwrap();
     with_checksum(&nothing[..HEAD_BYTES], value)
 }
 
 /// Changes the value within sealed bytes and renews the checksum.
+#[cfg(test)]
 pub(crate) fn resealed(bytes: &[u8], edit: impl FnOnce(&mut [u8])) -> Vec<u8> {
     let (body, _) = bytes.split_last_chunk::<CHECKSUM_BYTES>().unwrap();
     let (head, value) = body.split_at(HEAD_BYTES);
@@ -75,7 +95,7 @@ pub(crate) fn check_state(bytes: &[u8]) {
 }
 
 /// Checks a value of any kind.
-pub(crate) fn check_value(kind: Kind, bytes: &[u8]) {
+fn check_value(kind: Kind, bytes: &[u8]) {
     match kind {
         Kind::Identity => check_round_trip::<Identity>(kind, bytes),
         Kind::Vote => check_round_trip::<Vote>(kind, bytes),

@@ -20,7 +20,7 @@ pub mod limits;
 pub mod state;
 
 mod codec;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod codec_oracle;
 mod error;
 mod inbox;
@@ -39,6 +39,8 @@ mod transport;
 mod types;
 mod voters;
 
+#[cfg(any(test, feature = "testing"))]
+pub use codec_oracle::{check_any_message, check_any_stored};
 pub use error::{OpenError, ProposeError, RequestError};
 pub use members::Members;
 pub use open::{DirectoryIdentity, RaftOptions, Start};

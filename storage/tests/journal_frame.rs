@@ -252,7 +252,7 @@ proptest! {
     /// A valid checksum does not guarantee valid content: the frame may come from a later version or a faulty node.
     #[test]
     fn arbitrary_content_causes_no_panic(raw in vec(any::<u8>(), 0..300), tail in 0..300_u32, kinds in 0..4_u8) {
-        sealed_frame::read_all(&sealed_frame::seal(kinds, tail, &raw));
+        sealed_frame::check_any(&[&[kinds], &tail.to_le_bytes()[..], &raw].concat());
     }
 
     #[test]

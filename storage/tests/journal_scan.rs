@@ -226,6 +226,7 @@ proptest! {
         let mut content = sealed_scan::unseal_scan(&frame).to_vec();
         let again = sealed_scan::seal_scan(&frame, &interests, &content);
         prop_assert_eq!(&again, frame.scan());
+        sealed_scan::check_any(&noise);
         *at.get_mut(&mut content) = byte;
         for content in [&content[..], &content[..cut.index(content.len())], &noise] {
             let scan = sealed_scan::seal_scan(&frame, &interests, content);

@@ -37,11 +37,11 @@ proptest! {
         if let Some(cut) = cut {
             open.truncate(cut.index(open.len()));
         }
-        let _ = sealed_page::read_all(&sealed_page::seal(&open));
+        sealed_page::check_any(&open);
     }
 
     #[test]
     fn arbitrary_content_causes_no_panic(open in vec(any::<u8>(), 0..300)) {
-        let _ = sealed_page::read_all(&sealed_page::seal(&open));
+        sealed_page::check_any(&open);
     }
 }

@@ -2,7 +2,4 @@
 //! encoding it again must give an equal one.
 #![no_main]
 
-use libfuzzer_sys::fuzz_target;
-use spandrel_link::testing::check_any;
-
-fuzz_target!(|bytes: &[u8]| check_any(bytes));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| spandrel_link::testing::check_any(input));

@@ -344,7 +344,7 @@ mod tests {
 
         #[test]
         fn random_bytes_do_not_panic(bytes: Vec<u8>) {
-            check_any(&Bytes::from(bytes));
+            check_any(&bytes);
         }
     }
 

@@ -1,5 +1,5 @@
 //! Properties of membership messages that hold for any input: a message is refused with the name of the wrong field, or
-//! encoding it again gives an equal one. The tests and the fuzz target `peer_message` use them.
+//! encoding it again gives an equal one. The tests and the fuzz target `membership_message` use them.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // for tests alone
 
@@ -10,7 +10,8 @@ use super::message::{Answer, Join, MessageError, Request};
 use crate::limits::{MAX_REASON_BYTES, MAX_TOKEN_BYTES, MAX_VERSION_BYTES};
 
 /// Reads the bytes as a request and as a response.
-pub fn check_any(bytes: &Bytes) {
+pub fn check_any(bytes: &[u8]) {
+    let bytes = Bytes::copy_from_slice(bytes);
     if let Some(request) = accepted(Request::decode(bytes.clone())) {
         let again = Request::decode(request.encode());
         let encoded = match request {

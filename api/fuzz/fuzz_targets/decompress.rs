@@ -2,7 +2,4 @@
 //! which must round-trip.
 #![no_main]
 
-use libfuzzer_sys::fuzz_target;
-use spandrel_api::testing::check_decompression;
-
-fuzz_target!(|input: &[u8]| check_decompression(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| spandrel_api::testing::check_decompression(input));

@@ -2,7 +2,4 @@
 //! within the limits, or an error that explains the fault.
 #![no_main]
 
-use libfuzzer_sys::fuzz_target;
-use spandrel_api::testing::check_query_parameters;
-
-fuzz_target!(|input: &str| check_query_parameters(input));
+libfuzzer_sys::fuzz_target!(|input: &str| spandrel_api::testing::check_query_parameters(input));

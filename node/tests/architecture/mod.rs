@@ -1,5 +1,6 @@
 //! Rules of the repository that no compiler checks: the direction of imports, and the size of files and folders.
 
+mod fuzz_targets;
 mod rooms;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,4 @@
 #[allow(dead_code)] // tests use the rest
 mod sealed_page;
 
-use libfuzzer_sys::fuzz_target;
-
-fuzz_target!(|open: &[u8]| {
-    let _ = sealed_page::read_all(&sealed_page::seal(open));
-});
+libfuzzer_sys::fuzz_target!(|input: &[u8]| sealed_page::check_any(input));

@@ -1,9 +1,11 @@
-//! Compares the OTLP scanner with an oracle that decodes every message. All tests are one program, to link once.
+//! Compares the OTLP scanner with an oracle that decodes every message, and parses damaged policy files. All tests are
+//! one program, to link once.
 
 // Clippy's exception for tests covers only functions marked as tests, not their helpers.
 #![allow(clippy::panic, clippy::unwrap_used)]
 
 mod otlp_support;
+mod policy_text;
 mod scanner_changes;
 mod scanner_fuzz;
 mod scanner_oracle;

@@ -51,3 +51,10 @@ pub fn read_all(bytes: &[u8]) {
 fn is_of_verdicts(kind: RecordKind) -> bool {
     matches!(kind, RecordKind::Verdicts | RecordKind::RepeatedVerdicts)
 }
+
+/// Reads any bytes as a frame: the kinds, four bytes for the start of the tables, and the content.
+pub fn check_any(input: &[u8]) {
+    if let Some(([kinds, tail @ ..], raw)) = input.split_first_chunk::<5>() {
+        read_all(&seal(*kinds, u32::from_le_bytes(*tail), raw));
+    }
+}

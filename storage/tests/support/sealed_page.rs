@@ -144,3 +144,8 @@ fn take_varint(rest: &mut &[u8]) -> usize {
     take(rest, len);
     usize::try_from(value).unwrap()
 }
+
+/// Reads any bytes as the content of a page, which may be refused.
+pub fn check_any(open: &[u8]) {
+    let _ = read_all(&seal(open));
+}

@@ -1,14 +1,41 @@
 //! Creates scans with a valid seal and arbitrary content. Also used by the fuzz target `frame_scan`.
 
+use std::sync::{Arc, LazyLock};
+
 use bytes::Bytes;
+use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, UnixNanos};
 use spandrel_model::interest::Interests;
-use spandrel_storage::journal::EncodedFrame;
+use spandrel_model::otlp::{ScanRules, scan_request};
+use spandrel_storage::journal::{EncodedFrame, FrameBuilder};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The position of the checksum in a frame.
 const FRAME_CHECKSUM: std::ops::Range<usize> = 12..20;
 /// Size of the header of a scan: version, fingerprint of the interests, seal.
 const SCAN_HEADER_BYTES: usize = 17;
+
+static INTERESTS: LazyLock<Arc<Interests>> =
+    LazyLock::new(|| Arc::new(Interests::new(["http.route"], [])));
+
+/// A frame with one span.
+static FRAME: LazyLock<EncodedFrame> = LazyLock::new(|| {
+    // Each message begins with its tag and its length: request, resource spans, scope spans, then ids and a name.
+    let mut request = vec![10, 35, 18, 33, 18, 31, 10, 16];
+    request.extend([1; 16]);
+    request.extend([18, 8, 1, 1, 1, 1, 1, 1, 1, 1, 42, 1, b'a']);
+    let rules = ScanRules::new(Arc::clone(&INTERESTS));
+    let scanned = scan_request(request.into(), TenantId::default(), UnixNanos(1), &rules);
+    let mut builder = FrameBuilder::new(1).unwrap();
+    let batch = scanned.unwrap().batch;
+    let pushed = builder.push_spans(ShardId(0), Term(1), Lsn(1), &batch, &[0]);
+    pushed.unwrap();
+    builder.finish().unwrap()
+});
+
+/// Reads any bytes as the content of the scan of a frame with one span.
+pub fn check_any(content: &[u8]) {
+    read_scan(&FRAME, &INTERESTS, &seal_scan(&FRAME, &INTERESTS, content));
+}
 
 /// A scan with this content, sealed for a frame.
 pub fn seal_scan(frame: &EncodedFrame, interests: &Interests, content: &[u8]) -> Bytes {

@@ -231,7 +231,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_cause_no_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            check_any(bytes.into());
+            check_any(&bytes);
         }
 
         #[test]
@@ -240,7 +240,7 @@ mod tests {
             let at = at.index(bytes.len());
             bytes[at] = to;
             bytes.truncate(cut.index(bytes.len()) + 1);
-            check_any(bytes.into());
+            check_any(&bytes);
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Checks the decoding of shipments for any input from a peer: it is refused, or packing it again gives the same
-//! shipment. Used by tests and by the fuzz target `peer_message`.
+//! shipment. Used by tests and by the fuzz target `shipment`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // only for tests
 
@@ -13,9 +13,9 @@ use super::shipment::{ReceivedShipment, pack, unpack};
 use crate::limits::SHIPMENT_BYTES;
 
 /// Decodes any bytes as a shipment and checks the result.
-pub fn check_any(bytes: Bytes) {
+pub fn check_any(bytes: &[u8]) {
     let fits_one_shipment = bytes.len() < SHIPMENT_BYTES;
-    match unpack(bytes) {
+    match unpack(Bytes::copy_from_slice(bytes)) {
         Err(reason) => assert!(!reason.to_string().is_empty()),
         Ok(received) => {
             check_received(&received);

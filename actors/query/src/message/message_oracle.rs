@@ -1,5 +1,5 @@
 //! Checks messages between nodes, whatever a peer sends: they are refused, or they can be encoded again without a
-//! change. The tests and the fuzz target `peer_message` use this.
+//! change. The tests and the fuzz target `query_message` use this.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // for tests alone
 

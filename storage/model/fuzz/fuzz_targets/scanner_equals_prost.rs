@@ -4,6 +4,4 @@
 #[path = "../../tests/otlp_support/mod.rs"]
 mod otlp_support;
 
-use libfuzzer_sys::fuzz_target;
-
-fuzz_target!(|request: &[u8]| otlp_support::oracle::check(request));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| otlp_support::oracle::check(input));

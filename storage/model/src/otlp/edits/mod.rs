@@ -5,6 +5,8 @@
 //!
 //! `engine` is the entry, `editor` walks a request, `treatment` decides which rules apply to a value, and `values` applies them.
 
+#[cfg(test)]
+mod any_request_test;
 mod editor;
 mod engine;
 #[cfg(test)]
