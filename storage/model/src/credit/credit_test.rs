@@ -70,6 +70,50 @@ fn credit_is_bounded_and_comes_back() {
     assert_eq!((pool.used(), pool.peak()), (0, 100));
 }
 
+const PART: Part = Part {
+    anytime_bytes: 50,
+    most_bytes: 400,
+    room_until_bytes: 700,
+};
+
+#[test]
+fn a_part_takes_much_of_an_empty_pool_and_little_of_a_full_one() {
+    let whole = CreditPool::new(1_000);
+    let part = whole.part(PART);
+    let mut credit = part.try_take(400).unwrap();
+    assert!(!credit.try_grow(1));
+    credit.shrink_to(10);
+    assert_eq!((part.used(), whole.used()), (10, 10));
+    let mut others = whole.try_take(690).unwrap();
+    assert!(credit.try_grow(40));
+    assert!(!credit.try_grow(1));
+    credit.shrink_to(10);
+    assert!(others.try_grow(295));
+    assert!(!credit.try_grow(6));
+    assert_eq!((part.used(), whole.used()), (10, 995));
+    drop((credit, others));
+    assert_eq!((part.used(), whole.used()), (0, 0));
+}
+
+#[test]
+fn the_requests_of_a_part_wait_only_for_each_other() {
+    let whole = CreditPool::new(1_000);
+    let mut others = whole.try_take(900).unwrap();
+    let queued = Queued {
+        pool: whole.part(PART),
+        ..Queued::new(0)
+    };
+    let first = queued.pool.try_take(40).unwrap();
+    let _second = queued.admit("a2", 40);
+    assert_eq!((queued.pool.waiting(), whole.waiting()), (1, 0));
+    drop(first);
+    assert_eq!(queued.served(), ["a2"]);
+
+    assert!(others.try_grow(100));
+    let _third = queued.admit("a3", 40);
+    assert_eq!((queued.pool.waiting(), queued.served()), (0, vec![]));
+}
+
 #[test]
 fn tenants_are_served_in_turn_and_their_requests_in_order() {
     let queued = Queued::new(1_000);

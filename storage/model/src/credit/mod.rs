@@ -11,6 +11,9 @@
 //!
 //! So the first request of the queue gets its credit once all work that does not wait is done. Open traces need no
 //! credit of the queue to be decided and written.
+//!
+//! A pool can be a [part](CreditPool::part) of another one. Its requests wait only for each other, and nobody else waits
+//! behind them.
 
 #[cfg(test)]
 mod credit_test;
@@ -62,13 +65,37 @@ pub struct CreditPool {
     /// those who return credit the lock of the queue.
     wake_below: AtomicU64,
     queue: Mutex<Queue>,
+    /// The pool that this one is a part of, and which counts its credit too.
+    whole: Option<(Arc<CreditPool>, Part)>,
+}
+
+/// The bounds of a pool within another one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Part {
+    /// Bytes that it may take whenever the whole pool has them.
+    pub anytime_bytes: u64,
+    /// Bytes that it may take while there is room.
+    pub most_bytes: u64,
+    /// There is room while no more than these bytes of the whole pool are used.
+    pub room_until_bytes: u64,
 }
 
 impl CreditPool {
     /// A pool of `capacity` bytes.
     #[must_use]
     pub fn new(capacity: u64) -> Arc<Self> {
+        Self::within(capacity, None)
+    }
+
+    /// A pool whose credit is also credit of this one.
+    #[must_use]
+    pub fn part(self: &Arc<Self>, part: Part) -> Arc<Self> {
+        Self::within(part.most_bytes, Some((Arc::clone(self), part)))
+    }
+
+    fn within(capacity: u64, whole: Option<(Arc<Self>, Part)>) -> Arc<Self> {
         Arc::new(Self {
+            whole,
             capacity,
             used: AtomicU64::new(0),
             peak: AtomicU64::new(0),
@@ -169,13 +196,29 @@ impl CreditPool {
         let Ok(before) = claimed else {
             return false;
         };
+        if !self.claim_of_whole(before + bytes, bytes) {
+            self.used.fetch_sub(bytes, Ordering::SeqCst);
+            return false;
+        }
         self.peak.fetch_max(before + bytes, Ordering::Relaxed);
         true
+    }
+
+    /// Counts `bytes` as used in the whole pool, if this is a part of one. The part then has `used` bytes.
+    fn claim_of_whole(&self, used: u64, bytes: u64) -> bool {
+        match &self.whole {
+            None => true,
+            Some((whole, part)) if used <= part.anytime_bytes => whole.claim(whole.capacity, bytes),
+            Some((whole, part)) => whole.claim(part.room_until_bytes, bytes),
+        }
     }
 
     fn release(self: &Arc<Self>, bytes: u64) {
         if bytes == 0 {
             return;
+        }
+        if let Some((whole, _)) = &self.whole {
+            whole.release(bytes);
         }
         let left = self.used.fetch_sub(bytes, Ordering::SeqCst) - bytes;
         if left < self.wake_below.load(Ordering::SeqCst) {
@@ -197,6 +240,20 @@ impl CreditPool {
                 // If the request is gone, its credit is returned, which serves the queue again.
                 drop(queue);
                 if let Some(waiter) = waiter {
+                    (waiter.grant)(credit);
+                }
+                continue;
+            }
+            if self.whole.is_some() {
+                // Whether the request fits depends on the whole pool, so each return of credit is a reason to look.
+                self.wake_below.store(u64::MAX, Ordering::SeqCst);
+                if self.used.load(Ordering::SeqCst) > 0 {
+                    return;
+                }
+                // No credit is left to return: this is the request's last try.
+                let (waiter, credit) = (queue.pop_first(), self.take_within(limit, bytes));
+                drop(queue);
+                if let Some((waiter, credit)) = waiter.zip(credit) {
                     (waiter.grant)(credit);
                 }
                 continue;
