@@ -4,7 +4,10 @@
 use metrics::{counter, describe_counter, describe_gauge, describe_histogram};
 use spandrel_model::otlp::{ChangeReason, RejectReason};
 use spandrel_model::verdict::Trigger;
-use spandrel_shards::DISK_RESERVE;
+use spandrel_shards::{DISK_RESERVE, FAIR_SHARE, LOW_PRIORITY, MEMORY};
+
+/// The reasons for which a node refuses requests of any tenant.
+const REFUSALS: &[&str] = &[MEMORY, FAIR_SHARE, LOW_PRIORITY, DISK_RESERVE];
 
 const PLAIN: &[(&str, &str)] = &[
     (
@@ -133,13 +136,13 @@ const LABELLED: &[(&str, &str, &str, &[&str])] = &[
         "spandrel_request_bytes_refused_total",
         "Bytes of export requests refused whole",
         "reason",
-        &["memory", DISK_RESERVE],
+        REFUSALS,
     ),
     (
         "spandrel_requests_refused_total",
         "Export requests refused whole",
         "reason",
-        &["memory", DISK_RESERVE],
+        REFUSALS,
     ),
     (
         "spandrel_stage_cpu_nanoseconds_total",
@@ -282,6 +285,10 @@ pub fn describe_metrics() {
     describe_counter!(
         "spandrel_tenant_spans_total",
         "Spans by tenant: accepted, refused for a limit or a full node, rejected, or dropped by the sampling policy"
+    );
+    describe_counter!(
+        "spandrel_error_reserve_spans_total",
+        "Error spans found in refused requests, by tenant: stored from the reserve, or refused too"
     );
     describe_counter!("spandrel_traces_decided_total", "Decided traces");
     describe_counter!("spandrel_spans_decided_total", "Spans of decided traces");

@@ -7,6 +7,7 @@
 mod access;
 mod copies;
 mod dropped;
+mod error_reserve;
 mod fairness;
 mod full_disk;
 mod hung_disk;

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::limits::apply;
 use crate::support::members::{Cluster, join_at, stop_all};
-use crate::support::{ERRORS_ONLY, pass};
+use crate::support::{ERRORS_ONLY, export, pass};
 
 const CREDIT_BYTES: u64 = 64 << 20;
 const DISK_BYTES_PER_SECOND: u64 = 100_000_000;
@@ -118,9 +118,14 @@ async fn offer(cluster: &Cluster, nodes: &[Node], tenant: &str, rate: u64) -> Se
         let (port, tenant, now) = (Arc::clone(port), tenant.clone(), cluster.clock.now());
         requests.spawn(async move {
             let (begun, patience) = (Instant::now(), Duration::from_secs(5));
-            let credit = port.admit(&tenant, REQUEST_BYTES, patience).await?;
-            let (bytes, failed) = request(now.0 + number, now);
-            assert_eq!(port.export(&tenant, bytes, credit).await?.accepted, SPANS);
+            let mut failed = None;
+            let body = || {
+                let bytes;
+                (bytes, failed) = request(now.0 + number, now);
+                bytes
+            };
+            let outcome = export(port.as_ref(), &tenant, (REQUEST_BYTES, body), patience).await?;
+            assert_eq!(outcome.accepted, SPANS);
             Ok::<_, PortError>((begun.elapsed(), failed))
         });
     }

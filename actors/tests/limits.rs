@@ -61,6 +61,7 @@ tenants: {shop: {tier: gold, queries: 8}, team: {}}";
         "spans_per_second 10 tier gold",
         "bytes_per_second unlimited built-in",
         "burst 1s tier gold",
+        "error_reserve 10% built-in",
         "trace_spans unlimited built-in",
         "trace_bytes unlimited built-in",
         "open_traces unlimited built-in",

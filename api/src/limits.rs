@@ -54,6 +54,9 @@ pub const DEADLINE_MARGIN_MS: u64 = 500;
 /// Most milliseconds that an export waits for memory credit, and at most half of its time. Paging frees some megabytes a
 /// second: enough for dozens of exports in this time.
 pub const MAX_CREDIT_WAIT_MS: u64 = 5_000;
+/// Most milliseconds for which a refused export is read for its error spans, and at most a quarter of its time: a slow
+/// sender must not keep the memory for that from others.
+pub const MAX_REFUSED_READ_MS: u64 = 2_000;
 /// Milliseconds after which a client may repeat an export that took too long.
 pub const TIMED_OUT_RETRY_MS: u64 = 1_000;
 /// Milliseconds after which a client may repeat a refused request when the port gave no hint. Without a hint,

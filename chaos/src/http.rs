@@ -1,4 +1,4 @@
-//! Plain HTTP requests that no client of ours covers: readiness, metrics, Tempo's paths.
+//! Plain HTTP requests that no client of ours covers: readiness, metrics, Tempo's paths, OTLP/HTTP.
 
 use std::net::SocketAddr;
 
@@ -35,6 +35,40 @@ pub async fn get(addr: SocketAddr, path: &str, accept: &str) -> anyhow::Result<A
     let mut stream = TcpStream::connect(addr).await?;
     let request = format!("GET {path} HTTP/1.0\r\nHost: {addr}\r\nAccept: {accept}\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
+    answer(stream).await
+}
+
+/// Sends the head of an OTLP/HTTP export in protobuf, which announces a body of `length` bytes.
+///
+/// # Errors
+/// When the port is closed.
+pub async fn begin_export(
+    addr: SocketAddr,
+    tenant: &str,
+    length: usize,
+) -> anyhow::Result<TcpStream> {
+    let mut stream = TcpStream::connect(addr).await?;
+    let head = format!(
+        "POST /v1/traces HTTP/1.0\r\nHost: {addr}\r\nX-Scope-OrgID: {tenant}\r\n\
+         Content-Type: application/x-protobuf\r\nContent-Length: {length}\r\n\r\n"
+    );
+    stream.set_nodelay(true)?;
+    stream.write_all(head.as_bytes()).await?;
+    Ok(stream)
+}
+
+/// Sends an OTLP/HTTP export in protobuf.
+///
+/// # Errors
+/// As [`get`].
+pub async fn export(addr: SocketAddr, tenant: &str, body: &[u8]) -> anyhow::Result<Answer> {
+    let mut stream = begin_export(addr, tenant, body.len()).await?;
+    stream.write_all(body).await?;
+    answer(stream).await
+}
+
+/// Reads an answer that ends with the connection.
+async fn answer(stream: TcpStream) -> anyhow::Result<Answer> {
     let mut bytes = Vec::new();
     stream
         .take(MAX_ANSWER_BYTES)

@@ -15,12 +15,13 @@ async fn a_tenant_is_served_while_another_one_sends_twenty_times_its_limit() {
         quiet: 500,
         noisy: 6_000,
         limit: "300".to_owned(),
+        error_reserve: "10%".to_owned(),
         seconds: 8,
         rounds: 1,
     };
     let report = scenario.run().await.unwrap();
     assert!(
-        report.noisy_refused > 0 && report.kept_errors > 0,
+        report.noisy_refused > 0 && report.kept_errors > 0 && report.refused_errors_found > 0,
         "{report:?}"
     );
 }

@@ -19,6 +19,7 @@ mod storage;
 pub use admission::credit_wait::credit_for;
 pub use admission::disk_hang;
 pub use admission::disk_room::{DiskRoom, Watermarks};
+pub use admission::error_reserve::{ErrorReserve, ErrorSpans, ReserveTerms};
 pub use admission::fair_shares::{FairShares, InFlight};
 pub use admission::follower_pressure::{FollowerReport, FollowerReports};
 pub use admission::pressure::Pressure;

@@ -61,6 +61,38 @@ pub const MAX_SHARED_LIMITS: usize = 3_072;
 /// Use of the memory credit in percent from which tenants above their fair share are refused. Early decisions, which
 /// begin at 80 %, get the chance to free enough first.
 pub const FAIR_CREDIT_PERCENT: u64 = 86;
+/// Use of the credit in percent from which tenants of low priority are refused: the traces of others would be decided
+/// early from here on.
+pub const LOW_PRIORITY_CREDIT_PERCENT: u64 = 80;
+/// The same while requests of others wait for their window: those are refused from [`BACKLOG_CREDIT_PERCENT`].
+pub const LOW_PRIORITY_BACKLOG_PERCENT: u64 = 60;
+/// The most that may wait for windows, divided by this, is the backlog of others from which tenants of low priority are
+/// refused. The others are refused from a half.
+pub const LOW_PRIORITY_BACKLOG_SHARE: u64 = 8;
+/// Seconds of its error reserve that a tenant can save: SDKs send every five seconds, and failures come in bursts.
+pub const ERROR_RESERVE_SECONDS: f64 = 10.0;
+/// The least rate from which a node's error reserve is reckoned, as a part of an equal share of the limit: the shares take
+/// some seconds to follow clients that come to another node.
+pub const LEAST_NODE_RATE: f64 = 0.25;
+/// The credit divided by this stands for the limit of the tenants that a full node refuses, in bytes a second: 9 MiB by
+/// default, a fifth of what two cores store.
+pub const FULL_NODE_RATE_SHARE: u64 = 16;
+/// The credit divided by this is read of refused requests in a second, for all tenants together: 18 MiB by default,
+/// some 40,000 spans.
+pub const REFUSED_READ_SHARE: u64 = 8;
+/// Multiple of its limit that is read of a tenant's refused requests besides, unless the node is full. With one error span
+/// in a hundred, so much fills the default reserve.
+pub const REFUSED_READ_FACTOR: f64 = 10.0;
+/// Seconds of this reading that a tenant can save. More would delay the others when a flood begins.
+pub const REFUSED_READ_SECONDS: f64 = 2.0;
+/// The credit divided by this is the most that refused requests hold while they are read, and only while less than
+/// [`BACKLOG_CREDIT_PERCENT`] is used.
+pub const REFUSED_CREDIT_SHARE: u64 = 4;
+/// The same at any time: less than what waiting requests leave free, and three gRPC frames of the least credit.
+pub const REFUSED_ANYTIME_CREDIT_SHARE: u64 = 20;
+/// Error spans that a node remembers having stored, so that retries do not use the reserve again: at least so many, and at
+/// most twice as many, in 1 MB.
+pub const REMEMBERED_ERROR_SPANS: usize = 28_000;
 /// Most services whose samplers are steered to a target. With the longest names, a message about them has a third of a
 /// mebibyte.
 pub const MAX_STEERED_SERVICES: usize = 1_024;

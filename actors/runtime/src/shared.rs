@@ -8,6 +8,7 @@ use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
 
+use crate::admission::error_reserve::ErrorReserve;
 use crate::admission::fair_shares::FairShares;
 use crate::admission::pressure::Pressure;
 use crate::env::Env;
@@ -33,6 +34,7 @@ pub struct Shared {
     /// Limits and use of the tenants.
     pub quotas: Quotas,
     pub fair_shares: FairShares,
+    pub error_reserve: ErrorReserve,
     pub rules: RulesInForce,
     pub samplers: Samplers,
     pub gauges: Gauges,
@@ -55,6 +57,7 @@ impl Shared {
             copy_progress: CopyProgress::default(),
             quotas: Quotas::default(),
             fair_shares: FairShares::new(pool.capacity()),
+            error_reserve: ErrorReserve::new(&pool),
             rules: RulesInForce::default(),
             samplers: Samplers::default(),
             stages: StageCounters::new(),

@@ -19,7 +19,6 @@ mod ingest;
 mod journal_decided;
 pub mod limits;
 mod meters;
-mod placeholders;
 mod replay;
 mod replication;
 mod route;
@@ -31,6 +30,7 @@ mod ticker;
 mod writer;
 
 pub use error::ReplayError;
+pub use ingest::{FAIR_SHARE, LOW_PRIORITY, MEMORY};
 pub use replay::{Recovered, ReplayCost, replay};
 pub use shards::{ShardParts, Shards};
 pub use writer::DISK_RESERVE;

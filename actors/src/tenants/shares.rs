@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use spandrel_model::ids::NodeId;
+use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::tenancy::{Demand, Limit, Share};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::Shared;
@@ -41,7 +41,9 @@ impl Shares {
         let state = self.peers.member.settings.state();
         let limits = self.shared.quotas.limits(&state);
         self.shared.quotas.update(&limits);
-        self.shared.fair_shares.compare(&limits);
+        let is_low = |tenant: &TenantId| self.shared.has_low_priority(tenant);
+        self.shared.fair_shares.compare(&limits, is_low);
+        self.shared.error_reserve.forget_idle_tenants();
         let has_limits = state.nodes.len() > 1 && limits.has_any(&Limit::RATES);
         if !has_limits && self.shared.samplers.goals(&state).is_empty() {
             return;

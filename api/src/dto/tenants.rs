@@ -300,6 +300,11 @@ fn advice(loss: &LossRow, tenant: &str) -> String {
         ("full", "disk_reserve") => {
             "clients try again; an administrator can free disk space or add nodes".to_owned()
         }
+        ("full", "low_priority") => {
+            "clients try again; the sampling policy gives this tenant low priority, and an administrator can change that, \
+             raise --memory or add nodes"
+                .to_owned()
+        }
         ("full", _) => {
             "clients try again; an administrator can raise --memory or add nodes".to_owned()
         }

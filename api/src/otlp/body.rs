@@ -2,7 +2,6 @@
 
 use axum::body::Body;
 use bytes::{Bytes, BytesMut};
-use http_body_util::BodyExt;
 use spandrel_model::credit::Credit;
 
 use super::admission::Admission;
@@ -16,7 +15,7 @@ pub(super) async fn read_whole(
     announced_bytes: Option<u64>,
     chunk_bytes: usize,
     most_bytes: usize,
-    admission: &Admission<'_>,
+    admission: &mut Admission<'_>,
 ) -> Result<(Bytes, Credit), ApiError> {
     let announced = announced_bytes.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
     if let Some(bytes) = announced.filter(|bytes| *bytes > most_bytes) {
@@ -24,7 +23,7 @@ pub(super) async fn read_whole(
     }
     let mut credit = admission.begin(announced.unwrap_or(chunk_bytes)).await?;
     let mut buffer = Buffer::default();
-    while let Some(chunk) = next_chunk(&mut body).await? {
+    while let Some(chunk) = admission.next_chunk(&mut body).await? {
         let length = buffer.len() + chunk.len();
         if length > most_bytes {
             return Err(too_large(length as u64, most_bytes));
@@ -43,19 +42,6 @@ pub(super) async fn read_whole(
     }
     credit.shrink_to(buffer.capacity() as u64);
     Ok((buffer.into_bytes(), credit))
-}
-
-/// The next chunk of a body; `None` at its end.
-pub(super) async fn next_chunk(body: &mut Body) -> Result<Option<Bytes>, ApiError> {
-    while let Some(frame) = body.frame().await {
-        let broken = |error| ApiError::invalid("body", format!("the body broke off: {error}"));
-        if let Ok(data) = frame.map_err(broken)?.into_data()
-            && !data.is_empty()
-        {
-            return Ok(Some(data));
-        }
-    }
-    Ok(None)
 }
 
 /// Joins chunks. A single chunk is not copied.

@@ -1,6 +1,8 @@
 //! OTLP/gRPC without decoding: this module reads the gRPC frame from the HTTP/2 body and forwards the message as bytes.
 //! Receiving costs 1.1 us per span (measured); decoding by prost alone would cost 6.7 us.
 
+use std::time::Duration;
+
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -13,16 +15,13 @@ use prost::Message;
 use spandrel_model::credit::Credit;
 use spandrel_model::ports::ExportOutcome;
 use spandrel_model::tenancy::Right;
-use tokio::time::Instant;
 
-use super::admission::{Admission, credit_until};
-use super::body::{Buffer, next_chunk};
+use super::admission::Admission;
+use super::body::Buffer;
 use super::budget::{Budget, too_large};
 use super::decompress::{ACCEPTED, Encoding, decompress, expected_bytes};
 use super::grpc_head::{GrpcHead, deadline};
-use super::{
-    AdmittedExport, Exports, chunk_bytes, forward, offloaded, response_of, within_deadline,
-};
+use super::{Exports, chunk_bytes, offloaded, response_of, within_deadline};
 use crate::limits::OFFLOAD_COMPRESSED_BYTES;
 use crate::server::access::{Guard, Routes};
 use crate::server::error::ApiError;
@@ -46,7 +45,7 @@ pub(crate) fn routes() -> Routes<Exports> {
 async fn export(State(exports): State<Exports>, request: Request<Body>) -> Response {
     let observed = Observed::start(API);
     let limit = deadline(request.headers());
-    match within_deadline(limit, receive(&exports, request, credit_until(limit))).await {
+    match within_deadline(limit, receive(&exports, request, limit)).await {
         Ok(outcome) => {
             observed.answered("ok");
             accepted(outcome)
@@ -67,26 +66,31 @@ async fn export(State(exports): State<Exports>, request: Request<Body>) -> Respo
 async fn receive(
     exports: &Exports,
     request: Request<Body>,
-    credit_until: Instant,
+    deadline: Duration,
 ) -> Result<ExportOutcome, ApiError> {
-    let chunk_bytes = chunk_bytes(&request);
-    let (parts, mut body) = request.into_parts();
-    let head = GrpcHead::parse(&parts.headers)?;
-    let tenant = tenant::from_headers(exports.ingest.as_ref(), &parts.headers)?;
-    let admission = Admission {
-        ingest: exports.ingest.as_ref(),
-        tenant: &tenant,
-        until: credit_until,
-    };
-    let most_bytes = exports.max_request_bytes;
-    let read = read_message(&mut body, chunk_bytes, most_bytes, &admission);
+    let head = GrpcHead::parse(request.headers())?;
+    let tenant = tenant::from_headers(exports.ingest.as_ref(), request.headers())?;
+    let mut admission = Admission::new(exports.ingest.as_ref(), tenant, deadline);
+    let read = read(request, head, exports.max_request_bytes, &mut admission).await;
+    admission.export(read).await
+}
+
+/// Reads the message of a call, and decompresses it.
+async fn read(
+    request: Request<Body>,
+    head: GrpcHead,
+    most_bytes: usize,
+    admission: &mut Admission<'_>,
+) -> Result<(Bytes, Credit), ApiError> {
+    let (chunk_bytes, mut body) = (chunk_bytes(&request), request.into_body());
+    let read = read_message(&mut body, chunk_bytes, most_bytes, admission);
     let (compressed, message, mut credit) = read.await?;
     received(API, message.len());
-    let (request, credit) = match (compressed, head.encoding) {
-        (false, _) => (message, credit),
+    match (compressed, head.encoding) {
+        (false, _) => Ok((message, credit)),
         (true, Encoding::Identity) => {
             let message = "a message is marked as compressed, but grpc-encoding is not given";
-            return Err(ApiError::invalid("grpc-encoding", message));
+            Err(ApiError::invalid("grpc-encoding", message))
         }
         (true, encoding) => {
             let used = credit.bytes();
@@ -99,18 +103,12 @@ async fn receive(
                 Ok((request, budget.into_credit()))
             };
             if is_small {
-                work()?
+                work()
             } else {
-                offloaded(work).await?
+                offloaded(work).await
             }
         }
-    };
-    let admitted = AdmittedExport {
-        tenant,
-        request,
-        credit,
-    };
-    forward(&exports.ingest, admitted).await
+    }
 }
 
 /// Reads the message of a unary call, of at most `most_bytes`. Credit for the first chunk, which has at most
@@ -119,13 +117,13 @@ async fn read_message(
     body: &mut Body,
     chunk_bytes: usize,
     most_bytes: usize,
-    admission: &Admission<'_>,
+    admission: &mut Admission<'_>,
 ) -> Result<(bool, Bytes, Credit), ApiError> {
     let mut credit = admission.begin(PREFIX_BYTES + chunk_bytes).await?;
     let broken = || ApiError::invalid("body", "the body ends within a message");
     let mut start = Buffer::default();
     while start.len() < PREFIX_BYTES {
-        let chunk = next_chunk(body).await?.ok_or_else(broken)?;
+        let chunk = admission.next_chunk(body).await?.ok_or_else(broken)?;
         start.push(chunk, PREFIX_BYTES);
     }
     let mut rest = start.into_bytes();
@@ -152,7 +150,7 @@ async fn read_message(
     credit.shrink_to(length as u64);
     let mut message = Buffer::default();
     message.push(rest, length);
-    while let Some(chunk) = next_chunk(body).await? {
+    while let Some(chunk) = admission.next_chunk(body).await? {
         if message.len() + chunk.len() > length {
             break;
         }

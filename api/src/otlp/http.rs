@@ -13,18 +13,17 @@ use axum::routing::post;
 use bytes::Bytes;
 use prost::Message;
 use serde_json::json;
-use spandrel_model::ids::TenantId;
+use spandrel_model::credit::Credit;
 use spandrel_model::ports::ExportOutcome;
 use spandrel_model::tenancy::{Access, Right};
 use tonic_types::RetryInfo;
 
-use super::admission::{Admission, credit_until};
+use super::admission::Admission;
 use super::body::read_whole;
 use super::budget::{Budget, no_credit};
 use super::decompress::{ACCEPTED, Encoding, decompress, expected_bytes};
 use super::{
-    AdmittedExport, CorsOrigin, Exports, chunk_bytes, forward, no_route, offloaded, origins,
-    response_of, within_deadline,
+    CorsOrigin, Exports, chunk_bytes, no_route, offloaded, origins, response_of, within_deadline,
 };
 use crate::limits::{
     DEFAULT_EXPORT_DEADLINE_MS, GROWTH_STEP_BYTES, OFFLOAD_BYTES, OFFLOAD_COMPRESSED_BYTES,
@@ -106,26 +105,41 @@ async fn receive(
     request: Request<Body>,
     format: Format,
 ) -> Result<ExportOutcome, ApiError> {
-    let until = credit_until(Duration::from_millis(DEFAULT_EXPORT_DEADLINE_MS));
-    let chunk_bytes = chunk_bytes(&request);
-    let (parts, body) = request.into_parts();
-    let headers = parts.headers;
+    let headers = request.headers();
     let encoding = Encoding::parse(headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes));
     let encoding = encoding.ok_or_else(|| {
         let message = format!("the content encoding must be one of {ACCEPTED}");
         ApiError::unsupported("content-encoding", message)
     })?;
-    let tenant = tenant::from_headers(exports.ingest.as_ref(), &headers)?;
-    let announced = headers
-        .get(CONTENT_LENGTH)
-        .and_then(|value| value.to_str().ok()?.parse().ok());
-    let admission = Admission {
-        ingest: exports.ingest.as_ref(),
-        tenant: &tenant,
-        until,
-    };
+    let tenant = tenant::from_headers(exports.ingest.as_ref(), headers)?;
+    let deadline = Duration::from_millis(DEFAULT_EXPORT_DEADLINE_MS);
+    let mut admission = Admission::new(exports.ingest.as_ref(), tenant, deadline);
     let most_bytes = exports.max_request_bytes;
-    let read = read_whole(body, announced, chunk_bytes, most_bytes, &admission);
+    let (read, left_out) = match read(request, (format, encoding), most_bytes, &mut admission).await
+    {
+        Ok((request, credit, left_out)) => (Ok((request, credit)), left_out),
+        Err(error) => (Err(error), String::new()),
+    };
+    let mut outcome = admission.export(read).await?;
+    if !left_out.is_empty() && !outcome.message.is_empty() {
+        outcome.message.push_str("; ");
+    }
+    outcome.message.push_str(&left_out);
+    Ok(outcome)
+}
+
+/// Reads the body of an export as protobuf. Also returns a message for the client about values that were left out.
+async fn read(
+    request: Request<Body>,
+    (format, encoding): (Format, Encoding),
+    most_bytes: usize,
+    admission: &mut Admission<'_>,
+) -> Result<(Bytes, Credit, String), ApiError> {
+    let chunk_bytes = chunk_bytes(&request);
+    let announced = request.headers().get(CONTENT_LENGTH);
+    let announced = announced.and_then(|value| value.to_str().ok()?.parse().ok());
+    let body = request.into_body();
+    let read = read_whole(body, announced, chunk_bytes, most_bytes, admission);
     let (wire, mut credit) = read.await?;
     received(API, wire.len());
     let used = credit.bytes();
@@ -138,15 +152,8 @@ async fn receive(
         let mut budget = budget;
         let body = decompress(encoding, wire, &mut budget, most_bytes)?;
         match format {
-            Format::Json => from_json(tenant, body, budget),
-            Format::Protobuf => {
-                let admitted = AdmittedExport {
-                    tenant,
-                    request: body,
-                    credit: budget.into_credit(),
-                };
-                Ok((admitted, String::new()))
-            }
+            Format::Json => from_json(body, budget),
+            Format::Protobuf => Ok((body, budget.into_credit(), String::new())),
         }
     };
     let cheap = format == Format::Protobuf && encoding == Encoding::Identity;
@@ -155,17 +162,11 @@ async fn receive(
         Encoding::Gzip | Encoding::Deflate | Encoding::Zstd => OFFLOAD_COMPRESSED_BYTES,
     };
     let small = announced.is_some_and(|bytes| bytes < most as u64);
-    let (admitted, left_out) = if cheap || small {
-        work()?
+    if cheap || small {
+        work()
     } else {
-        offloaded(work).await?
-    };
-    let mut outcome = forward(&exports.ingest, admitted).await?;
-    if !left_out.is_empty() && !outcome.message.is_empty() {
-        outcome.message.push_str("; ");
+        offloaded(work).await
     }
-    outcome.message.push_str(&left_out);
-    Ok(outcome)
 }
 
 /// Bytes that unpacking a body will probably need.
@@ -184,24 +185,15 @@ fn expected_in_memory(
     decompressed + transcoded
 }
 
-/// Transcodes an export from JSON. Also returns a message for the client about values that were left out.
-fn from_json(
-    tenant: TenantId,
-    body: Bytes,
-    mut budget: Budget,
-) -> Result<(AdmittedExport, String), ApiError> {
+/// Transcodes an export from JSON.
+fn from_json(body: Bytes, mut budget: Budget) -> Result<(Bytes, Credit, String), ApiError> {
     let body = to_utf8(body, &mut |more| budget.take(more).is_ok()).map_err(refusal)?;
     let before = budget.used();
     let read = transcode_request(&body, &mut |more| budget.take(more).is_ok()).map_err(refusal)?;
     drop(body);
     // Keep only the credit for the protobuf form: the JSON is freed.
     budget.keep((budget.used() - before).max(read.request.len() as u64));
-    let admitted = AdmittedExport {
-        tenant,
-        request: read.request,
-        credit: budget.into_credit(),
-    };
-    Ok((admitted, read.left_out.message()))
+    Ok((read.request, budget.into_credit(), read.left_out.message()))
 }
 
 fn refusal(error: TranscodeError) -> ApiError {

@@ -13,19 +13,15 @@ mod http;
 mod no_route;
 mod origins;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Request;
-use bytes::Bytes;
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTracePartialSuccess, ExportTraceServiceResponse,
 };
-use spandrel_model::credit::Credit;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::TenantId;
-use spandrel_model::ports::{ExportOutcome, Ingest};
+use spandrel_model::ports::ExportOutcome;
 
 pub(crate) use self::exports::Exports;
 pub(crate) use self::grpc::{router as grpc_router, routes as grpc_routes};
@@ -35,26 +31,6 @@ pub use self::origins::{CorsOrigin, InvalidOrigin};
 use crate::limits::{DEADLINE_MARGIN_MS, FRAME_BYTES, TIMED_OUT_RETRY_MS};
 use crate::server::connection::LargestChunk;
 use crate::server::error::ApiError;
-
-/// An export that was read completely, as protobuf, with its credit.
-struct AdmittedExport {
-    tenant: TenantId,
-    request: Bytes,
-    credit: Credit,
-}
-
-/// Forwards an export to the node. The caller limits the total time of reading and forwarding.
-async fn forward(
-    ingest: &Arc<dyn Ingest>,
-    admitted: AdmittedExport,
-) -> Result<ExportOutcome, ApiError> {
-    let AdmittedExport {
-        tenant,
-        request,
-        credit,
-    } = admitted;
-    Ok(ingest.export(&tenant, request, credit).await?)
-}
 
 /// The largest chunk in which the body of a request arrives.
 fn chunk_bytes(request: &Request<Body>) -> usize {

@@ -98,3 +98,40 @@ async fn a_client_that_gives_up_leaves_the_queue() {
     export.abort();
     waiting(&node, 0).await;
 }
+
+/// A node that has so many bytes of credit left, and reads refused requests.
+async fn with_reserve(left: u64) -> (Node, Credit) {
+    let fake = Fake {
+        reserve: Some(CreditPool::new(POOL_BYTES / 20)),
+        // Too small for requests to wait.
+        pool: CreditPool::new(1_400),
+        ..Fake::default()
+    };
+    let others = fake.pool.try_take(1_300 - left).unwrap();
+    (Node::start(fake).await, others)
+}
+
+#[tokio::test]
+async fn a_refused_export_is_read_for_its_errors_and_stays_refused() {
+    let json = [("content-type", "application/json")];
+    let spans = format!("{{\"resourceSpans\":[{{}}]{}}}", " ".repeat(200));
+    // With some credit left, a request is refused only when it is to be transcoded.
+    for left in [0, 1_000] {
+        let (node, _others) = with_reserve(left).await;
+        let refused = export_by_grpc(&node, "20S").await.unwrap_err();
+        assert_eq!(refused.message(), "no credit is left");
+        assert_eq!(node.export(&json, spans.clone()).await.status, 503);
+        let read = node.fake.refused.lock().clone();
+        assert_eq!((read.len(), &read[0]), (2, &piece("by gRPC")));
+
+        // Neither a broken body nor one that is too large for the reserve changes the response.
+        for body in ["{".repeat(300), " ".repeat(3_000_000)] {
+            assert_eq!(node.export(&json, body).await.status, 503);
+        }
+        assert_eq!(
+            (node.exported(), node.fake.refused.lock().len()),
+            (vec![], 2)
+        );
+        assert_eq!(node.fake.reserve.as_ref().unwrap().used(), 0);
+    }
+}

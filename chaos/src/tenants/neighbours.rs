@@ -12,7 +12,7 @@ use crate::examination::ensure_none;
 use crate::limits::DECIDED_DEADLINE;
 use crate::node_process::{MachineOptions, connect};
 use crate::observe::{fetch_all, wait_until_decided};
-use crate::oracle::{Stage, judge_traces};
+use crate::oracle::{Fetched, Stage, judge_traces};
 
 /// Seconds in which the noisy tenant spends its burst.
 const BURST_SECONDS: u64 = 3;
@@ -32,6 +32,9 @@ pub struct Neighbours {
     /// Its limit in spans a second, or `unlimited`
     #[arg(long, default_value = "4000")]
     pub limit: String,
+    /// Its reserve for the error spans of refused requests
+    #[arg(long, default_value = "10%")]
+    pub error_reserve: String,
     /// Seconds of each run
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(13..))]
     pub seconds: u64,
@@ -53,6 +56,10 @@ pub struct NeighboursReport {
     pub noisy_refused: u64,
     /// The traces with an error of both. All of them were kept.
     pub kept_errors: usize,
+    /// The traces with an error in the refused requests.
+    pub refused_errors: usize,
+    /// Those of them that are found all the same.
+    pub refused_errors_found: usize,
 }
 
 impl Neighbours {
@@ -84,6 +91,11 @@ impl Neighbours {
         }
         report.alone.sort_unstable();
         report.beside.sort_unstable();
+        let client = connect(cluster.node(0).ports().http, Some("noisy")).await?;
+        let refused = fetch_all(&client, &noisy.refused_errors).await?;
+        report.refused_errors = refused.len();
+        let found = refused.values().filter(|one| **one != Fetched::Absent);
+        report.refused_errors_found = found.count();
         for (tenant, errors) in [("quiet", quiet.errors), ("noisy", noisy.errors)] {
             let client = connect(cluster.node(0).ports().http, Some(tenant)).await?;
             let found = fetch_all(&client, &errors).await?;
@@ -105,8 +117,9 @@ impl Neighbours {
             machine: MachineOptions::default(),
         };
         let cluster = ClusterProcess::start(options).await?;
-        let limit = &self.limit;
-        let file = format!("tenants: {{quiet: {{}}, noisy: {{spans_per_second: {limit}}}}}");
+        let (limit, reserve) = (&self.limit, &self.error_reserve);
+        let noisy = format!("{{spans_per_second: {limit}, error_reserve: {reserve}}}");
+        let file = format!("tenants: {{quiet: {{}}, noisy: {noisy}}}");
         // At each node: it answers once it knows the tenants.
         for place in 0..cluster.len() {
             let client = cluster.client(place).await?;

@@ -20,6 +20,8 @@ pub(super) struct Sender {
     workload: Workload,
     /// The acknowledged traces with an error.
     pub(super) errors: History,
+    /// The error spans of refused requests.
+    pub(super) refused_errors: History,
 }
 
 /// The answers of one run.
@@ -49,6 +51,7 @@ impl Sender {
             exporters,
             workload: Workload::new(seed, options),
             errors: History::default(),
+            refused_errors: History::default(),
         })
     }
 
@@ -71,13 +74,13 @@ impl Sender {
             requests.spawn(async move {
                 let sent = Instant::now();
                 let answer = exporter.export(std::mem::take(&mut export.bytes)).await;
-                answer.map(|_| (sent - start, sent.elapsed(), export))
+                (answer.map(|_| (sent - start, sent.elapsed())), export)
             });
         }
         let mut answers = Answers::default();
-        for answer in done.into_iter().chain(requests.join_all().await) {
+        for (answer, mut export) in done.into_iter().chain(requests.join_all().await) {
             match answer {
-                Ok((sent, latency, mut export)) => {
+                Ok((sent, latency)) => {
                     answers
                         .acknowledged
                         .push((sent, latency, export.spans.len() as u64));
@@ -90,6 +93,8 @@ impl Sender {
                 Err(error) => {
                     ensure!(error.retry_after_ms().is_some(), "no retry hint: {error}");
                     answers.refused += 1;
+                    export.spans.retain(|span| span.error);
+                    self.refused_errors.sent(&export);
                 }
             }
         }

@@ -75,6 +75,22 @@ pub trait Ingest: Send + Sync {
         request: Bytes,
         credit: Credit,
     ) -> Result<ExportOutcome, PortError>;
+
+    /// Offers to store the error spans of a request that [`Ingest::admit`] or [`Ingest::expand`] has refused. `None` if
+    /// the request is not worth reading. [`Ingest::export`] does the same by itself for a request that it refuses.
+    fn refused(&self, tenant: &TenantId, refusal: &PortError) -> Option<Box<dyn RefusedRequest>>;
+}
+
+/// A request that stays refused, and is read for its error spans alone.
+#[async_trait]
+pub trait RefusedRequest: Send {
+    /// Takes credit for `more` bytes of the request, which holds `held` bytes of such credit. It waits like
+    /// [`Ingest::admit`]. `None`: the request cannot be read.
+    async fn credit(&mut self, more: u64, held: u64, patience: Duration) -> Option<Credit>;
+
+    /// Stores the error spans of an `ExportTraceServiceRequest`, as far as the tenant's reserve allows. Returns the
+    /// refusal, whose message now tells of them.
+    async fn store_errors(self: Box<Self>, request: Bytes, credit: Credit) -> PortError;
 }
 
 /// The decision about a trace, as users see it.

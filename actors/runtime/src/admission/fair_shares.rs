@@ -4,6 +4,8 @@
 //! flight. While several tenants send, each has a **window** of bytes in flight, by its weight; its other requests wait
 //! here, or are refused once they hold too much memory. A tenant that sends alone has no window.
 //!
+//! A tenant of low priority gives way before any other one is refused, but only while such another one sends.
+//!
 //! The load of a tenant is counted at the primaries. Traces spread evenly over these, so each node sees the proportions of
 //! the whole cluster, wherever clients send.
 
@@ -20,7 +22,8 @@ use tokio::time::Instant;
 
 use crate::limits::{
     ABOVE_FAIR_PERCENT, ACTIVE_SPANS_PER_SECOND, BACKLOG_CREDIT_PERCENT, BACKLOG_CREDIT_SHARE,
-    FAIR_CREDIT_PERCENT, WINDOW_CREDIT_SHARE, WINDOW_WAIT_MS,
+    FAIR_CREDIT_PERCENT, LOW_PRIORITY_BACKLOG_PERCENT, LOW_PRIORITY_BACKLOG_SHARE,
+    LOW_PRIORITY_CREDIT_PERCENT, WINDOW_CREDIT_SHARE, WINDOW_WAIT_MS,
 };
 
 pub struct FairShares {
@@ -36,6 +39,8 @@ pub struct FairShares {
 struct Load {
     spans: RecentRate,
     is_above_share: bool,
+    /// Whether its priority is known not to be low.
+    comes_first: bool,
     window: Arc<Semaphore>,
     waiting_bytes: Arc<AtomicU64>,
 }
@@ -97,6 +102,23 @@ impl FairShares {
         })
     }
 
+    /// Whether tenants of low priority must be refused for the sake of others, while this part of the credit is used.
+    /// `decides_early` is whether this node or a follower lacks memory for open traces.
+    pub fn refuses_low_priority(&self, used_percent: u64, decides_early: bool) -> bool {
+        let is_full = decides_early || used_percent >= LOW_PRIORITY_CREDIT_PERCENT;
+        if !is_full && !self.has_backlog() {
+            return false;
+        }
+        let tenants = self.tenants.lock();
+        let others = tenants.values().filter(|load| load.comes_first);
+        let backlogs = others.map(|load| load.waiting_bytes.load(Ordering::Relaxed));
+        backlogs.reduce(u64::saturating_add).is_some_and(|backlog| {
+            is_full
+                || backlog > 0 && used_percent >= LOW_PRIORITY_BACKLOG_PERCENT
+                || backlog >= self.most_waiting_bytes / LOW_PRIORITY_BACKLOG_SHARE
+        })
+    }
+
     /// Whether any request waits for its window.
     pub fn has_backlog(&self) -> bool {
         self.waiting_bytes.load(Ordering::Relaxed) > 0
@@ -112,7 +134,7 @@ impl FairShares {
 
     /// Compares the tenants with each other, and forgets those that have stopped sending.
     #[allow(clippy::cast_precision_loss)] // weights are small
-    pub fn compare(&self, limits: &TenantLimits) {
+    pub fn compare(&self, limits: &TenantLimits, is_low: impl Fn(&TenantId) -> bool) {
         let mut tenants = self.tenants.lock();
         let now = self.begun.elapsed();
         tenants.retain(|_, load| {
@@ -125,6 +147,7 @@ impl FairShares {
         for (tenant, load) in tenants.iter_mut() {
             let fair = all * weight(tenant) / weights;
             load.is_above_share = load.spans.per_second(now) > fair * ABOVE_FAIR_PERCENT / 100.0;
+            load.comes_first = !is_low(tenant);
         }
     }
 
@@ -142,6 +165,7 @@ impl FairShares {
         tenants.entry(tenant.clone()).or_insert_with(|| Load {
             spans: RecentRate::default(),
             is_above_share: false,
+            comes_first: false,
             window: Arc::new(Semaphore::new(self.window_bytes as usize)),
             waiting_bytes: Arc::default(),
         })
@@ -204,7 +228,7 @@ mod tests {
         assert_eq!(fill(&shares, &shop, 4, 100).await.len(), 40);
         assert_eq!(fill(&shares, &shop, 1, 5 * WINDOW).await.len(), 2);
         tokio::time::advance(Duration::from_secs(120)).await;
-        shares.compare(&TenantLimits::default());
+        shares.compare(&TenantLimits::default(), |_| false);
         assert_eq!(fill(&shares, &shop, 1, 100).await.len(), 100);
     }
 
@@ -213,7 +237,7 @@ mod tests {
         let (shares, [shop, team]) = start();
         shares.count(&shop, 1_000);
         shares.count(&team, 10);
-        shares.compare(&TenantLimits::default());
+        shares.compare(&TenantLimits::default(), |_| false);
         let refused = |percent| [&shop, &team].map(|tenant| shares.refuses(tenant, percent));
         assert_eq!((refused(0), refused(90)), ([false; 2], [true, false]));
         let _held = fill(&shares, &shop, 1, WINDOW).await;
@@ -229,5 +253,28 @@ mod tests {
         let waiting = shares.enter(&shop, 1, shares.most_waiting_bytes);
         let (late, meanwhile) = tokio::join!(waiting, async { refused(0) });
         assert_eq!((late.is_none(), meanwhile), (true, [true, false]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn low_priority_gives_way_before_another_tenant_is_refused() {
+        let (shares, [shop, team]) = start();
+        let compare = || shares.compare(&TenantLimits::default(), |tenant| *tenant == team);
+        shares.count(&team, 10);
+        compare();
+        assert!(!shares.refuses_low_priority(95, true), "nobody else sends");
+        shares.count(&shop, 1_000);
+        compare();
+        assert!(shares.refuses_low_priority(0, true));
+        let first_refused = || {
+            let low = (0..=100).find(|used| shares.refuses_low_priority(*used, false));
+            (low, (0..=100).find(|used| shares.refuses(&shop, *used)))
+        };
+        assert_eq!(first_refused(), (Some(80), Some(86)));
+        let _held = fill(&shares, &shop, 1, WINDOW).await;
+        for (backlog, expected) in [(WINDOW, (60, 70)), (shares.most_waiting_bytes / 4, (0, 70))] {
+            let waiting = shares.enter(&shop, 1, backlog);
+            let (_, refused) = tokio::join!(biased; waiting, async { first_refused() });
+            assert_eq!(refused, (Some(expected.0), Some(expected.1)));
+        }
     }
 }

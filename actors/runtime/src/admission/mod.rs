@@ -1,8 +1,10 @@
-//! Admission of spans: memory credit, the windows of tenants, and the pressure of memory, disk and followers.
+//! Admission of spans: memory credit, the windows of tenants, the reserve for errors, and the pressure of memory, disk
+//! and followers.
 
 pub(crate) mod credit_wait;
 pub mod disk_hang;
 pub(crate) mod disk_room;
+pub(crate) mod error_reserve;
 pub(crate) mod fair_shares;
 pub(crate) mod follower_pressure;
 pub(crate) mod pressure;

@@ -63,6 +63,13 @@ impl OverLimit {
     }
 }
 
+/// The part of a tenant's rate limits that falls to this node; infinite where there is no limit.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct NodeRates {
+    pub spans_per_second: f64,
+    pub bytes_per_second: f64,
+}
+
 /// Use of a tenant on this node.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct UseView {
@@ -235,6 +242,25 @@ impl Quotas {
             .metrics
             .accepted
             .increment(spans);
+    }
+
+    /// The part of a tenant's rate limits that falls to this node now.
+    pub fn node_rates(
+        &self,
+        tenant: &TenantId,
+        limits: &EffectiveLimits,
+        nodes: usize,
+    ) -> NodeRates {
+        let now = self.now();
+        self.table.lock().of(tenant).node_rates(limits, nodes, now)
+    }
+
+    /// Counts the error spans of a refused request: those that the reserve has stored, and those that it has not.
+    pub fn count_error_spans(&self, tenant: &TenantId, stored: u64, refused: u64) {
+        let mut table = self.table.lock();
+        let metrics = &table.of(tenant).metrics;
+        metrics.errors_stored.increment(stored);
+        metrics.errors_refused.increment(refused);
     }
 
     /// Records lost spans by service, for operators. A service without a name is unknown.

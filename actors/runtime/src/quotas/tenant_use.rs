@@ -10,9 +10,9 @@ use spandrel_model::tenancy::{
 };
 
 use super::losses::LossReason;
-use super::{OTHER_TENANTS, OverLimit};
+use super::{NodeRates, OTHER_TENANTS, OverLimit};
 use crate::limits::{
-    ACTIVE_SPANS_PER_SECOND, MAX_ALL_COUNTED_SERVICES, MAX_COUNTED_NAME_BYTES,
+    ACTIVE_SPANS_PER_SECOND, LEAST_NODE_RATE, MAX_ALL_COUNTED_SERVICES, MAX_COUNTED_NAME_BYTES,
     MAX_COUNTED_SERVICES, SHARE_LEASE_MS,
 };
 
@@ -36,11 +36,14 @@ pub(super) struct TenantMetrics {
     full: Counter,
     rejected: Counter,
     sampled: Counter,
+    pub(super) errors_stored: Counter,
+    pub(super) errors_refused: Counter,
 }
 
 impl TenantMetrics {
     fn new(label: &str) -> Self {
         let counter = |outcome: &'static str| counter!("spandrel_tenant_spans_total", "tenant" => label.to_owned(), "outcome" => outcome);
+        let errors = |outcome: &'static str| counter!("spandrel_error_reserve_spans_total", "tenant" => label.to_owned(), "outcome" => outcome);
         Self {
             label: label.to_owned(),
             accepted: counter("accepted"),
@@ -48,6 +51,8 @@ impl TenantMetrics {
             full: counter("full"),
             rejected: counter("rejected"),
             sampled: counter("sampled"),
+            errors_stored: errors("stored"),
+            errors_refused: errors("refused"),
         }
     }
 
@@ -127,6 +132,24 @@ impl TenantUse {
         let lease = Duration::from_millis(SHARE_LEASE_MS);
         self.token_bucket(limit, rate, now)
             .adopt(rate, share, lease, now);
+    }
+
+    pub(super) fn node_rates(
+        &mut self,
+        limits: &EffectiveLimits,
+        nodes: usize,
+        now: Duration,
+    ) -> NodeRates {
+        let [spans_per_second, bytes_per_second] = Limit::RATES.map(|limit| {
+            limits.rate(limit, nodes).map_or(f64::INFINITY, |rate| {
+                let share = self.token_bucket(limit, rate, now).rate(rate);
+                share.max(rate.equal_part() * LEAST_NODE_RATE)
+            })
+        });
+        NodeRates {
+            spans_per_second,
+            bytes_per_second,
+        }
     }
 
     /// Whether a request was read, by which the size of unread ones can be estimated.

@@ -19,8 +19,8 @@ use spandrel_model::credit::{Credit, CreditPool, Need, Purpose};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{
-    Admin, DecisionView, ExportOutcome, Ingest, NodeStatus, Query, TraceAbsence, TraceAnswer,
-    TraceLookup, TraceReader,
+    Admin, DecisionView, ExportOutcome, Ingest, NodeStatus, Query, RefusedRequest, TraceAbsence,
+    TraceAnswer, TraceLookup, TraceReader,
 };
 use spandrel_model::search::{
     Cursor, FoundTrace, MissingPart, Name, NamesAnswer, NamesKind, NamesRequest, Receipt,
@@ -59,6 +59,9 @@ pub struct Fake {
     pub exports: Mutex<Vec<(TenantId, Bytes)>>,
     pub export_reply: Mutex<Result<ExportOutcome, PortError>>,
     pub export_hangs: bool,
+    /// If set, refused requests are read with credit of this pool.
+    pub reserve: Option<Arc<CreditPool>>,
+    pub refused: Arc<Mutex<Vec<Bytes>>>,
     /// If set, exports wait for a permit.
     pub gate: Option<Arc<Semaphore>>,
     pub pieces: Vec<Bytes>,
@@ -86,6 +89,8 @@ impl Default for Fake {
             exports: Mutex::default(),
             export_reply: Mutex::new(Ok(ExportOutcome::default())),
             export_hangs: false,
+            reserve: None,
+            refused: Arc::default(),
             gate: None,
             pieces: vec![piece("first"), piece("<second>")],
             other_pieces: Vec::new(),
@@ -222,6 +227,33 @@ impl Ingest for Fake {
         }
         self.exports.lock().push((tenant.clone(), request));
         self.export_reply.lock().clone()
+    }
+
+    fn refused(&self, _: &TenantId, refusal: &PortError) -> Option<Box<dyn RefusedRequest>> {
+        Some(Box::new(FakeRefused {
+            pool: self.reserve.clone()?,
+            read: Arc::clone(&self.refused),
+            refusal: refusal.clone(),
+        }))
+    }
+}
+
+struct FakeRefused {
+    pool: Arc<CreditPool>,
+    read: Arc<Mutex<Vec<Bytes>>>,
+    refusal: PortError,
+}
+
+#[async_trait]
+impl RefusedRequest for FakeRefused {
+    async fn credit(&mut self, more: u64, _: u64, _: Duration) -> Option<Credit> {
+        self.pool.try_take(more)
+    }
+
+    async fn store_errors(self: Box<Self>, request: Bytes, credit: Credit) -> PortError {
+        assert!(credit.bytes() >= request.len() as u64);
+        self.read.lock().push(request);
+        self.refusal
     }
 }
 

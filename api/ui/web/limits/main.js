@@ -50,6 +50,7 @@ const MEANINGS = {
   spans_per_second: "spans a second",
   bytes_per_second: "bytes a second",
   burst: "time of both rates that may be saved up",
+  error_reserve: "error spans stored from refused requests, as a part of both rates",
   trace_spans: "spans of one trace",
   trace_bytes: "size of one trace",
   open_traces: "traces that wait for a decision",

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::amount::{format_period, format_size, parse_period, parse_size};
-use crate::settings::VERSION_0_1;
+use crate::settings::{VERSION_0_1, VERSION_0_2};
 
 /// A limit that tenants and tiers can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -15,6 +15,8 @@ pub enum Limit {
     BytesPerSecond,
     /// For how long a tenant that has sent little may send without these limits, in seconds of them.
     Burst,
+    /// Error spans of refused requests that are stored all the same, in percent of these limits.
+    ErrorReserve,
     /// Spans of one trace.
     TraceSpans,
     /// Bytes of the spans of one trace.
@@ -39,12 +41,13 @@ enum Unit {
     Count,
     Bytes,
     Seconds,
+    Percent,
 }
 
 /// The value of a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Setting {
-    /// At most this; in bytes or seconds if the limit has such a unit.
+    /// At most this; in bytes, seconds or percent if the limit has such a unit.
     Of(u64),
     /// Without end.
     Unlimited,
@@ -52,10 +55,11 @@ pub enum Setting {
 
 impl Limit {
     /// Every limit.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::SpansPerSecond,
         Self::BytesPerSecond,
         Self::Burst,
+        Self::ErrorReserve,
         Self::TraceSpans,
         Self::TraceBytes,
         Self::OpenTraces,
@@ -76,6 +80,7 @@ impl Limit {
             Self::SpansPerSecond => "spans_per_second",
             Self::BytesPerSecond => "bytes_per_second",
             Self::Burst => "burst",
+            Self::ErrorReserve => "error_reserve",
             Self::TraceSpans => "trace_spans",
             Self::TraceBytes => "trace_bytes",
             Self::OpenTraces => "open_traces",
@@ -103,6 +108,7 @@ impl Limit {
             | Self::Weight => Unit::Count,
             Self::BytesPerSecond | Self::TraceBytes | Self::StoredBytes => Unit::Bytes,
             Self::Burst | Self::Retention => Unit::Seconds,
+            Self::ErrorReserve => Unit::Percent,
         }
     }
 
@@ -120,6 +126,7 @@ impl Limit {
             | Self::Weight
             | Self::Retention
             | Self::StoredBytes => VERSION_0_1,
+            Self::ErrorReserve => VERSION_0_2,
         }
     }
 
@@ -133,7 +140,7 @@ impl Limit {
             | Self::OpenTraces
             | Self::IndexValues
             | Self::StoredBytes => Setting::Unlimited,
-            Self::Burst => Setting::Of(10),
+            Self::Burst | Self::ErrorReserve => Setting::Of(10),
             Self::Queries => Setting::Of(16),
             Self::Weight => Setting::Of(1),
             Self::Retention => Setting::Of(retention_seconds),
@@ -150,6 +157,7 @@ impl Limit {
             // Each shard takes an equal part.
             Self::OpenTraces => 1_000,
             Self::StoredBytes => 1_000_000,
+            Self::ErrorReserve => 0,
             _ => 1,
         }
     }
@@ -158,6 +166,7 @@ impl Limit {
     fn most(self) -> u64 {
         match self {
             Self::Burst => 3_600,
+            Self::ErrorReserve => 100,
             Self::Queries => 1_024,
             Self::Weight => 1_000,
             Self::Retention => 315_360_000,
@@ -193,8 +202,15 @@ impl Limit {
             }
             Unit::Bytes => parse_size(text).map_err(|error| wrong(&error))?,
             Unit::Seconds => parse_period(text).map_err(|error| wrong(&error))?.as_secs(),
+            // A bare number could mean spans.
+            Unit::Percent if text == "0" => 0,
+            Unit::Percent => {
+                let digits = text.strip_suffix('%').map(str::trim_end);
+                let percent = digits.and_then(|digits| digits.parse().ok());
+                percent.ok_or_else(|| wrong(&"must be a whole percentage such as 10%"))?
+            }
         };
-        if value == 0 {
+        if value == 0 && self.least() > 0 {
             return Err(if can_be_unlimited {
                 wrong(&"must not be 0: `unlimited` lifts the limit")
             } else {
@@ -224,6 +240,7 @@ impl Limit {
             Unit::Count => grouped(value),
             Unit::Bytes => format_size(value),
             Unit::Seconds => format_period(Duration::from_secs(value)),
+            Unit::Percent => format!("{value}%"),
         }
     }
 }
@@ -268,6 +285,8 @@ mod tests {
             (Limit::BytesPerSecond, "100 MiB", "100MiB"),
             (Limit::Burst, "90s", "90s"),
             (Limit::Burst, "60s", "1m"),
+            (Limit::ErrorReserve, "25 %", "25%"),
+            (Limit::ErrorReserve, "0", "0%"),
         ] {
             let read = limit.parse(text).unwrap();
             assert_eq!(limit.show(read), shown);
@@ -280,6 +299,8 @@ mod tests {
             (Limit::Queries, "unlimited", "cannot be unlimited"),
             (Limit::Queries, "5000", "at most 1,024"),
             (Limit::Burst, "10", "unit"),
+            (Limit::ErrorReserve, "50", "percentage such as 10%"),
+            (Limit::ErrorReserve, "101%", "at most 100%"),
             (Limit::Retention, "5m", "at least 1h"),
             (Limit::TraceSpans, "10", "at least 100"),
             (Limit::StoredBytes, "0", "`unlimited` lifts"),

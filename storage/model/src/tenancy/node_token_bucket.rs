@@ -96,7 +96,9 @@ impl NodeTokenBucket {
         self.level = (self.level + risen).min(limit.burst() * self.part_of_savings(limit));
     }
 
-    fn rate(&self, limit: RateLimit) -> f64 {
+    /// The rate of this node: its share while it has one, else an equal part.
+    #[must_use]
+    pub fn rate(&self, limit: RateLimit) -> f64 {
         let share = self.share.map(|(rate, _)| rate.min(limit.per_second));
         share.unwrap_or(limit.equal_part())
     }

@@ -18,7 +18,8 @@ pub struct RateLimit {
 #[allow(clippy::cast_precision_loss)] // there are few nodes
 impl RateLimit {
     /// The rate of a node without a share.
-    pub(super) fn equal_part(self) -> f64 {
+    #[must_use]
+    pub fn equal_part(self) -> f64 {
         self.per_second / self.nodes.max(1) as f64
     }
 

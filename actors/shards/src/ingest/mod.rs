@@ -1,5 +1,9 @@
 //! The ingest port: admits, scans, routes and journals spans, then acknowledges them.
 
+mod error_spans;
+mod placeholders;
+mod refusals;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,24 +13,23 @@ use spandrel_assembler::CompiledSettings;
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::{Credit, Need, Purpose};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{TenantId, UnixNanos};
-use spandrel_model::otlp::{ChangedSpans, RejectedSpans, scan_request};
-use spandrel_model::ports::{ExportOutcome, Ingest};
+use spandrel_model::ids::TenantId;
+use spandrel_model::otlp::{ChangedSpans, RejectedSpans, Scanned, scan_request};
+use spandrel_model::ports::{ExportOutcome, Ingest, RefusedRequest};
 use spandrel_model::tenancy::EffectiveLimits;
 use spandrel_raft::ClusterState;
-use spandrel_runtime::limits::PRESSURE_RETRY_MS;
-use spandrel_runtime::quotas::{FullTrace, LossReason, OverLimit};
+use spandrel_runtime::quotas::{FullTrace, LossReason};
 use spandrel_runtime::{Shared, Stage, credit_for};
 use tokio::sync::watch;
 
+use self::error_spans::Refused;
+use self::placeholders::placeholders;
+pub use self::refusals::{FAIR_SHARE, LOW_PRIORITY, MEMORY};
 use crate::meters;
-use crate::placeholders::placeholders;
 use crate::route::{Dispatcher, Routed, route};
 use crate::writer::DISK_RESERVE;
 
-/// The code of a refusal in favour of other tenants.
-const FAIR_SHARE: &str = "fair_share";
-
+#[derive(Clone)]
 pub(crate) struct IngestPort {
     pub(crate) shared: Arc<Shared>,
     pub(crate) dispatcher: Dispatcher,
@@ -112,6 +115,11 @@ impl Ingest for IngestPort {
         }
         outcome
     }
+
+    fn refused(&self, tenant: &TenantId, refusal: &PortError) -> Option<Box<dyn RefusedRequest>> {
+        let refused = Refused::unread(self, tenant, refusal)?;
+        Some(Box::new(refused))
+    }
 }
 
 impl IngestPort {
@@ -127,15 +135,17 @@ impl IngestPort {
             .shared
             .fair_shares
             .enter(tenant, limits.weight(), bytes);
-        let _in_flight = in_flight.await.ok_or_else(|| self.above_share(tenant))?;
-        let (request, edits) = self.edited(tenant, request, &mut credit)?;
+        let Some(in_flight) = in_flight.await else {
+            let refusal = self.above_share(tenant);
+            return Err(match self.refused(tenant, &refusal) {
+                Some(refused) => refused.store_errors(request, credit).await,
+                None => refusal,
+            });
+        };
         let settings = self.shared.settings.load();
-        let now = self.shared.env.now();
-        let scan = || scan_request(request, tenant.clone(), now, settings.rules());
-        let mut scanned = self.shared.measured(Stage::Scan, scan).map_err(|error| {
-            PortError::invalid("request", format!("{error}")).with_tenant(tenant)
-        })?;
-        scanned.changed.merge(&edits);
+        let no_credit = |bytes| self.refused_for_memory(tenant, bytes);
+        let mut scanned = self.scan(tenant, request, &mut credit, &settings, no_credit)?;
+        let now = scanned.batch.received_at;
         let sender = if scanned.rejected.is_empty() {
             String::new()
         } else {
@@ -144,24 +154,20 @@ impl IngestPort {
         let full = &self.shared.quotas.full_traces;
         let full = full.reject(&mut scanned.batch, &limits);
         let accepted = scanned.batch.spans.len() as u64;
-        self.charge(&scanned.batch, bytes)?;
-        let state = self.cluster.borrow().clone();
-        self.shared.samplers.count(&state, &scanned.batch);
+        let (batch, credit) = (Arc::new(scanned.batch), Arc::new(credit));
+        let stored = self.store(&batch, bytes, &full, &settings, &credit).await;
+        drop(in_flight);
+        if let Err(refusal) = stored {
+            return Err(match Refused::new(self, tenant, &refusal) {
+                Some(refused) => refused.store_errors_of(batch, settings, credit).await,
+                None => refusal,
+            });
+        }
         let outcome = ExportOutcome {
             accepted,
             rejected: scanned.rejected.total() + full.iter().map(|one| one.rejected).sum::<u64>(),
             message: describe(&scanned.rejected, &full, &scanned.changed, &limits, tenant),
         };
-        let credit = Arc::new(credit);
-        // Placeholders come first. If they fail, no span of the client is stored, and its retry tries them again. A client
-        // that is told of a rejection does not retry, so the trace must show by then that it is cut.
-        if let Some(placeholders) = placeholders(&scanned.batch, &full, &settings) {
-            self.commit(placeholders, &settings, &credit).await?;
-            self.shared.quotas.full_traces.marked(tenant, &full);
-        }
-        if accepted > 0 {
-            self.commit(scanned.batch, &settings, &credit).await?;
-        }
         meters::received(accepted, &scanned.rejected, &full, &scanned.changed, bytes);
         let quotas = &self.shared.quotas;
         quotas.accepted(tenant, accepted);
@@ -176,27 +182,74 @@ impl IngestPort {
         Ok(outcome)
     }
 
-    /// Sends spans to the primaries of their shards, and returns when all are committed.
-    async fn commit(
+    /// Applies the rules to a request, and scans it. `no_credit` makes the error for a request that they have grown to
+    /// more bytes than there is credit for.
+    fn scan(
         &self,
-        batch: SpanBatch,
+        tenant: &TenantId,
+        request: Bytes,
+        credit: &mut Credit,
+        settings: &CompiledSettings,
+        no_credit: impl FnOnce(u64) -> PortError,
+    ) -> Result<Scanned, PortError> {
+        let (request, edits) = self.edited(tenant, request, credit, no_credit)?;
+        let now = self.shared.env.now();
+        let scan = || scan_request(request, tenant.clone(), now, settings.rules());
+        let mut scanned = self.shared.measured(Stage::Scan, scan).map_err(|error| {
+            PortError::invalid("request", format!("{error}")).with_tenant(tenant)
+        })?;
+        scanned.changed.merge(&edits);
+        Ok(scanned)
+    }
+
+    /// Stores the spans of a request of so many bytes, if the limits of its tenant allow it. `full` are the traces whose
+    /// spans were removed from it.
+    async fn store(
+        &self,
+        batch: &Arc<SpanBatch>,
+        bytes: u64,
+        full: &[FullTrace],
         settings: &Arc<CompiledSettings>,
         credit: &Arc<Credit>,
     ) -> Result<(), PortError> {
-        let (rows, shards) = route(self.shared.storage.router, &batch);
+        self.charge(batch, bytes)?;
+        let state = self.cluster.borrow().clone();
+        self.shared.samplers.count(&state, batch);
+        let tenant = &batch.tenant;
+        let refusal = |error: PortError| match error.code {
+            MEMORY | DISK_RESERVE => self.refusal(error.code, tenant),
+            _ => error.with_tenant(tenant),
+        };
+        // Placeholders come first. If they fail, no span of the client is stored, and its retry tries them again. A client
+        // that is told of a rejection does not retry, so the trace must show by then that it is cut.
+        if let Some(placeholders) = placeholders(batch, full, settings) {
+            let placeholders = Arc::new(placeholders);
+            let committed = self.commit(&placeholders, settings, credit);
+            committed.await.map_err(refusal)?;
+            self.shared.quotas.full_traces.marked(tenant, full);
+        }
+        if !batch.spans.is_empty() {
+            let committed = self.commit(batch, settings, credit);
+            committed.await.map_err(refusal)?;
+        }
+        Ok(())
+    }
+
+    /// Sends spans to the primaries of their shards, and returns when all are committed.
+    async fn commit(
+        &self,
+        batch: &Arc<SpanBatch>,
+        settings: &Arc<CompiledSettings>,
+        credit: &Arc<Credit>,
+    ) -> Result<(), PortError> {
+        let (rows, shards) = route(self.shared.storage.router, batch);
         let request = Routed {
-            batch: Arc::new(batch),
+            batch: Arc::clone(batch),
             settings: Arc::clone(settings),
             rows,
             request: Arc::clone(credit),
         };
-        let taken = self.dispatcher.take(&request, shards).await;
-        let tenant = &request.batch.tenant;
-        taken.map_err(|error| match error.code {
-            "memory" => self.refusal("memory", tenant),
-            DISK_RESERVE => self.refusal(DISK_RESERVE, tenant),
-            _ => error.with_tenant(tenant),
-        })
+        self.dispatcher.take(&request, shards).await
     }
 
     /// The request as the rules for its tenant leave it, and what they have changed.
@@ -205,6 +258,7 @@ impl IngestPort {
         tenant: &TenantId,
         request: Bytes,
         credit: &mut Credit,
+        no_credit: impl FnOnce(u64) -> PortError,
     ) -> Result<(Bytes, ChangedSpans), PortError> {
         let state = self.cluster.borrow().clone();
         let edit = || self.shared.rules.edit(&state, tenant, &request);
@@ -216,7 +270,7 @@ impl IngestPort {
         // The growth is known only now. Credit for the most that rules may add would refuse requests that fit.
         let more = bytes.saturating_sub(request.len() as u64);
         if more > 0 && !credit.try_grow(more) {
-            return Err(self.refused_for_memory(tenant, bytes));
+            return Err(no_credit(bytes));
         }
         Ok((Bytes::from(edited.request), edited.changed))
     }
@@ -226,115 +280,6 @@ impl IngestPort {
         let state = self.cluster.borrow();
         let limits = self.shared.quotas.limits(&state);
         (Arc::clone(limits.of(tenant)), state.running_nodes())
-    }
-
-    /// Refuses a request before it is read, if its tenant has used up a limit, or if it uses more than its fair share of
-    /// a full node.
-    fn check_share(&self, tenant: &TenantId) -> Result<(), PortError> {
-        let (limits, nodes) = self.limits(tenant);
-        let quotas = &self.shared.quotas;
-        let entered = quotas.enter(tenant, &limits, nodes);
-        entered.map_err(|over| self.over_limit(tenant, &limits, &over, None))?;
-        let pool = &self.shared.pool;
-        let used_percent = pool.used().saturating_mul(100) / pool.capacity().max(1);
-        if self.shared.fair_shares.refuses(tenant, used_percent) {
-            meters::refused(FAIR_SHARE, 0);
-            return Err(self.above_share(tenant));
-        }
-        Ok(())
-    }
-
-    fn above_share(&self, tenant: &TenantId) -> PortError {
-        let (reason, now) = (
-            LossReason::Full(FAIR_SHARE.to_owned()),
-            self.shared.env.now(),
-        );
-        self.shared.quotas.lost_unread(tenant, &reason, now);
-        let message = format!(
-            "this node is full, and tenant `{tenant}` uses more than its fair share: others come first"
-        );
-        PortError::unavailable(FAIR_SHARE, message, PRESSURE_RETRY_MS).with_tenant(tenant)
-    }
-
-    /// Counts the spans of a request against the limits of its tenant.
-    fn charge(&self, batch: &SpanBatch, bytes: u64) -> Result<(), PortError> {
-        let (limits, nodes) = self.limits(&batch.tenant);
-        let charged = self.shared.quotas.charge(batch, bytes, &limits, nodes);
-        charged.map_err(|over| self.over_limit(&batch.tenant, &limits, &over, Some(batch)))
-    }
-
-    /// The refusal of a request over a limit, with its spans if it was read.
-    fn over_limit(
-        &self,
-        tenant: &TenantId,
-        limits: &EffectiveLimits,
-        over: &OverLimit,
-        batch: Option<&SpanBatch>,
-    ) -> PortError {
-        let (limit, now) = (over.limit, self.shared.env.now());
-        let reason = LossReason::Limit(limit.name().to_owned());
-        match batch {
-            Some(batch) => {
-                let services = batch.count_by_service(|_| true);
-                self.shared.quotas.lost(tenant, &reason, services, now);
-            }
-            None => {
-                meters::refused(limit.name(), 0);
-                self.shared.quotas.lost_unread(tenant, &reason, now);
-            }
-        }
-        let (setting, origin) = limits.get(limit);
-        let value = limit.show(setting);
-        let retry_ms = over.retry_ms(now.0 / UnixNanos::PER_MILLI);
-        let largest = over
-            .largest
-            .as_ref()
-            .map_or_else(String::new, |(name, percent)| {
-                format!("; {percent} % come from `{name}`")
-            });
-        let message = format!(
-            "tenant `{tenant}` is over {} ({value}, {origin}){largest}; retry in {} s",
-            limit.name(),
-            retry_ms.div_ceil(1_000)
-        );
-        PortError {
-            retry_after_ms: Some(retry_ms),
-            ..PortError::new(ErrorClass::OverLimit, limit.name(), message)
-        }
-        .with_tenant(tenant)
-        .with_limit(format!("{} {value}", limit.name()))
-    }
-
-    /// Counts a request that is refused before it is complete.
-    fn refused_for_memory(&self, tenant: &TenantId, bytes: u64) -> PortError {
-        meters::refused("memory", bytes);
-        self.refusal("memory", tenant)
-    }
-
-    fn refusal(&self, reason: &'static str, tenant: &TenantId) -> PortError {
-        let lost = LossReason::Full(reason.to_owned());
-        let now = self.shared.env.now();
-        self.shared.quotas.lost_unread(tenant, &lost, now);
-        let (message, limit) = match reason {
-            DISK_RESERVE => (
-                format!(
-                    "the disk has reached its reserve, and other nodes cannot take over: spans of tenant `{tenant}` are refused"
-                ),
-                "disk reserve".to_owned(),
-            ),
-            _ => {
-                let capacity = self.shared.pool.capacity();
-                (
-                    format!(
-                        "no memory credit left for spans of tenant `{tenant}`: the pool is {capacity} bytes"
-                    ),
-                    format!("{capacity} bytes of credit"),
-                )
-            }
-        };
-        PortError::unavailable(reason, message, PRESSURE_RETRY_MS)
-            .with_tenant(tenant)
-            .with_limit(limit)
     }
 }
 

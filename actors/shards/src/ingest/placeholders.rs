@@ -8,7 +8,7 @@ use spandrel_runtime::quotas::FullTrace;
 
 /// A batch with a placeholder for each of the traces that lacks one; `None` if none does. `batch` is the request from
 /// which their spans were removed. The attribute rules have been applied to it, and are not applied again.
-pub(crate) fn placeholders(
+pub(super) fn placeholders(
     batch: &SpanBatch,
     traces: &[FullTrace],
     settings: &CompiledSettings,

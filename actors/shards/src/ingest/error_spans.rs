@@ -1,0 +1,208 @@
+//! Stores the error spans of refused requests, so that an incident which overloads the cluster leaves its failed traces.
+//!
+//! Nothing is acknowledged by that: the client is refused, and may send the whole request again. The spans are stored
+//! with the bytes that they then have, so the assemblers and the pager recognise them as duplicates.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use spandrel_assembler::CompiledSettings;
+use spandrel_model::batch::{SpanBatch, SpanHeader};
+use spandrel_model::credit::{Credit, Need, Purpose};
+use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ids::TenantId;
+use spandrel_model::ports::RefusedRequest;
+use spandrel_model::tenancy::Limit;
+use spandrel_runtime::{ErrorSpans, ReserveTerms, TraceSpans, credit_for};
+use tokio::sync::oneshot;
+
+use super::IngestPort;
+use super::refusals::FULL_NODE;
+use crate::limits::{ERROR_SPANS_WAIT_MS, REFUSED_REQUEST_BYTES};
+
+/// A refused request whose error spans may be stored.
+pub(super) struct Refused {
+    port: IngestPort,
+    tenant: TenantId,
+    refusal: PortError,
+    terms: ReserveTerms,
+    /// The spans and bytes that were read, which are counted when this is dropped. Until the request is complete, its
+    /// credit stands for the bytes.
+    read: Option<(usize, u64)>,
+}
+
+impl Refused {
+    /// `None` if the cause of the refusal is not overload, or the tenant has no reserve.
+    pub(super) fn new(port: &IngestPort, tenant: &TenantId, refusal: &PortError) -> Option<Self> {
+        let is_node_full = FULL_NODE.contains(&refusal.code);
+        if !is_node_full && refusal.class != ErrorClass::OverLimit {
+            return None;
+        }
+        let (limits, nodes) = port.limits(tenant);
+        let percent = limits.value(Limit::ErrorReserve);
+        let terms = ReserveTerms {
+            percent: percent.filter(|percent| *percent > 0)?,
+            rates: port.shared.quotas.node_rates(tenant, &limits, nodes),
+            is_node_full,
+        };
+        Some(Self {
+            port: port.clone(),
+            tenant: tenant.clone(),
+            refusal: refusal.clone(),
+            terms,
+            read: None,
+        })
+    }
+
+    /// As [`Self::new`], for a request that is not scanned yet. Also `None` if the tenant has used up its reserve.
+    pub(super) fn unread(
+        port: &IngestPort,
+        tenant: &TenantId,
+        refusal: &PortError,
+    ) -> Option<Self> {
+        let may_read = port.shared.error_reserve.may_read(tenant);
+        may_read.then(|| Self::new(port, tenant, refusal))?
+    }
+
+    /// Stores the error spans of a scanned request, and returns the refusal. The request and its credit are given up first.
+    pub(super) async fn store_errors_of(
+        self,
+        batch: Arc<SpanBatch>,
+        settings: Arc<CompiledSettings>,
+        credit: Arc<Credit>,
+    ) -> PortError {
+        let (port, mut refusal) = (self.port.clone(), self.refusal.clone());
+        let (tenant, terms) = (self.tenant.clone(), self.terms);
+        drop(self);
+        let ErrorSpans {
+            new,
+            known,
+            refused,
+        } = port.shared.error_reserve.take(&batch, terms);
+        let copied = copy(&port, &batch, &new, &settings);
+        drop((batch, credit));
+        let all = known + refused + new.len() as u64;
+        let stored = match copied {
+            Some(copied) => known + commit(&port, copied, settings).await,
+            None => known,
+        };
+        if refused > 0 {
+            let quotas = &port.shared.quotas;
+            quotas.count_error_spans(&tenant, 0, refused);
+        }
+        if stored > 0 {
+            let told = format!("; error spans are stored all the same ({stored} of {all})");
+            refusal.message.push_str(&told);
+        }
+        refusal
+    }
+}
+
+#[async_trait]
+impl RefusedRequest for Refused {
+    async fn credit(&mut self, more: u64, held: u64, patience: Duration) -> Option<Credit> {
+        let need = Need {
+            tenant: self.tenant.clone(),
+            purpose: if held == 0 {
+                Purpose::Admit
+            } else {
+                Purpose::Expand
+            },
+            bytes: more,
+            held,
+        };
+        let credit = credit_for(&self.port.shared.error_reserve.pool, need, patience).await?;
+        self.read = Some((0, held + more));
+        Some(credit)
+    }
+
+    async fn store_errors(mut self: Box<Self>, request: Bytes, mut credit: Credit) -> PortError {
+        let (port, tenant) = (&self.port, &self.tenant);
+        let (settings, bytes) = (port.shared.settings.load(), request.len() as u64);
+        let no_credit = |_| self.refusal.clone();
+        let scanned = port.scan(tenant, request, &mut credit, &settings, no_credit);
+        let spans = scanned.as_ref().map_or(0, |one| one.batch.spans.len());
+        self.read = Some((spans, bytes));
+        let Ok(mut scanned) = scanned else {
+            return self.refusal.clone();
+        };
+        let (limits, _) = port.limits(tenant);
+        let full_traces = &port.shared.quotas.full_traces;
+        full_traces.reject(&mut scanned.batch, &limits);
+        let (batch, credit) = (Arc::new(scanned.batch), Arc::new(credit));
+        self.store_errors_of(batch, settings, credit).await
+    }
+}
+
+impl Drop for Refused {
+    fn drop(&mut self) {
+        if let Some((spans, bytes)) = self.read {
+            let (reserve, bytes) = (
+                &self.port.shared.error_reserve,
+                bytes.max(REFUSED_REQUEST_BYTES),
+            );
+            reserve.count_read(&self.tenant, self.terms, spans, bytes);
+        }
+    }
+}
+
+/// Copies spans into a batch with its own credit, so that the request need not stay in memory until they are committed.
+/// `None` if there are none, or there is no credit.
+fn copy(
+    port: &IngestPort,
+    batch: &SpanBatch,
+    spans: &[SpanHeader],
+    settings: &CompiledSettings,
+) -> Option<(SpanBatch, Credit)> {
+    if spans.is_empty() {
+        return None;
+    }
+    // The buffer of the copy grows by doubling.
+    let credit = port
+        .shared
+        .pool
+        .try_take(2 * batch.stored_bytes(spans) as u64);
+    let copied = credit.and_then(|credit| {
+        let mut copy = TraceSpans::default();
+        for span in spans {
+            copy.push(
+                &batch.context(span).of(&batch.buffer),
+                batch.bytes(span.span),
+            );
+        }
+        Some((
+            copy.scan(&batch.tenant, batch.received_at, settings)?,
+            credit,
+        ))
+    });
+    if copied.is_none() {
+        let quotas = &port.shared.quotas;
+        quotas.count_error_spans(&batch.tenant, 0, spans.len() as u64);
+    }
+    copied
+}
+
+/// Commits error spans, also if their client goes away. Returns their number, or 0 if they are not committed soon.
+async fn commit(
+    port: &IngestPort,
+    (batch, credit): (SpanBatch, Credit),
+    settings: Arc<CompiledSettings>,
+) -> u64 {
+    let (sender, stored) = oneshot::channel();
+    let (job_port, batch) = (port.clone(), Arc::new(batch));
+    port.shared.spawn_job("error reserve", async move {
+        let committed = job_port.commit(&batch, &settings, &Arc::new(credit)).await;
+        let (shared, spans) = (&job_port.shared, batch.spans.len() as u64);
+        if committed.is_err() {
+            return shared.quotas.count_error_spans(&batch.tenant, 0, spans);
+        }
+        shared.error_reserve.remember(&batch.tenant, &batch.spans);
+        shared.quotas.count_error_spans(&batch.tenant, spans, 0);
+        // The client may be gone.
+        let _ = sender.send(spans);
+    });
+    let stored = tokio::time::timeout(Duration::from_millis(ERROR_SPANS_WAIT_MS), stored).await;
+    stored.ok().and_then(Result::ok).unwrap_or(0)
+}
