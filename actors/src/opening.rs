@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use metrics::counter;
 use spandrel_assembler::CompiledSettings;
 use spandrel_model::credit::CreditPool;
 use spandrel_model::ids::NodeId;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{Env, Shared, Storage};
 use spandrel_storage::block::{BlockOptions, BlockStore};
-use spandrel_storage::disk::GuardedDisk;
+use spandrel_storage::disk::{CountedDisk, GuardedDisk, Store};
 use spandrel_storage::index::{IndexOptions, IndexStore};
 use spandrel_storage::journal::{Corruption, Journal, JournalOptions};
 use spandrel_storage::values::ValueIndex;
@@ -16,18 +17,31 @@ use spandrel_storage::values::ValueIndex;
 use crate::limits::JOURNAL_SLICES;
 use crate::node::{NodeOptions, StartError, start_error};
 
-/// Wraps the disk, so that a failed sync stops the process and is known to the next start.
+/// Wraps the disk, so that failed writes are counted, and a failed sync stops the process and is known to the next start.
 pub(crate) async fn guard_disk(options: &Arc<NodeOptions>, env: Env) -> Result<Env, StartError> {
     let (inner, halt) = (Arc::clone(&env.disk), Arc::clone(&env.halt));
     let data_dir = options.data_dir.clone();
+    let open = move || {
+        // Below the guard, which does not return from a failed sync.
+        let counted = CountedDisk::open(inner, &data_dir, Box::new(report_write_errors));
+        GuardedDisk::open(
+            Arc::new(counted),
+            &data_dir,
+            Box::new(move |reason| halt(reason)),
+        )
+    };
     let guarded = env
-        .block(move || GuardedDisk::open(inner, &data_dir, Box::new(move |reason| halt(reason))))
+        .block(open)
         .await
         .map_err(|error| start_error("open the data directory")(&error))?;
     Ok(Env {
         disk: Arc::new(guarded),
         ..env
     })
+}
+
+fn report_write_errors(store: Store, total: u64) {
+    counter!("spandrel_storage_write_errors_total", "store" => store.name()).absolute(total);
 }
 
 /// Bytes of a slice in a journal of at most `journal_max_bytes`. The current slice is never deleted, so even a small

@@ -12,15 +12,19 @@ use redb::StorageBackend;
 use crate::limits::REWRITE_CHUNK_BYTES;
 
 mod bad_sectors;
+mod counted;
 mod guarded;
 mod real;
 mod simulated;
 mod simulated_file;
+mod write_errors;
 
 pub(crate) use bad_sectors::is_unreadable;
+pub use counted::CountedDisk;
 pub use guarded::{GuardError, GuardedDisk};
 pub use real::RealDisk;
 pub use simulated::{DiskImage, SimulatedDisk};
+pub use write_errors::{ReportErrors, Store};
 
 /// Free and total bytes of the file system under a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
