@@ -12,6 +12,7 @@ use spandrel_raft::ClusterState;
 use spandrel_runtime::{AssemblerMessage, DiskRoom, Gauges, Shared, Site};
 use tokio::sync::watch;
 
+use crate::backlogs::Backlogs;
 use crate::limits::{
     DISK_RESERVE_BYTES, DISK_RESERVE_PERCENT, FOLLOWER_RELIEF_PERCENT, HOUSEKEEPING_TICK_MS,
     PRESSURE_EARLY_PERCENT, PRESSURE_RELEASE_PERCENT, PRESSURE_TIGHTEN_PERCENT,
@@ -47,6 +48,7 @@ pub(crate) struct HousekeeperState {
     /// The level of free disk space at the last check.
     room: DiskRoom,
     tokens: TokenExpiries,
+    backlogs: Backlogs,
 }
 
 pub(crate) struct Round;
@@ -69,6 +71,7 @@ impl Actor for Housekeeper {
             round: 0,
             room: DiskRoom::default(),
             tokens: TokenExpiries::default(),
+            backlogs: Backlogs::default(),
         })
     }
 
@@ -81,6 +84,7 @@ impl Actor for Housekeeper {
         state.round += 1;
         state.watch_disk();
         state.update_pressure();
+        state.backlogs.report(&state.arguments.shared);
         state.renew_shares();
         state.clean().await;
         myself.send_after(Duration::from_millis(HOUSEKEEPING_TICK_MS), || Round);
@@ -158,6 +162,7 @@ impl HousekeeperState {
         let room = DiskRoom::of(free, space.total, reserve, self.room);
         let before = std::mem::replace(&mut self.room, room);
         gauge!("spandrel_disk_free_bytes").set(free as f64);
+        gauge!("spandrel_disk_size_bytes").set(space.total as f64);
         let state = self.arguments.cluster.borrow();
         gauge!("spandrel_shards_lacking_copies")
             .set(under_replicated_shards(&state).count() as f64);
@@ -191,24 +196,15 @@ impl HousekeeperState {
         gauge!("spandrel_credit_capacity_bytes").set(shared.pool.capacity() as f64);
         gauge!("spandrel_credit_used_bytes").set(shared.pool.used() as f64);
         gauge!("spandrel_credit_peak_bytes").set(shared.pool.peak() as f64);
-        gauge!("spandrel_credit_waiting_requests").set(shared.pool.waiting() as f64);
         let entries = Gauges::total(&shared.gauges.entry_credit);
         gauge!("spandrel_credit_entries_bytes").set(entries as f64);
-        gauge!("spandrel_open_traces").set(Gauges::total(&shared.gauges.open_traces) as f64);
-        gauge!("spandrel_unpaged_traces").set(Gauges::total(&shared.gauges.unpaged_traces) as f64);
-        let waiting: usize = shared
-            .storage
-            .recent
-            .waiting()
-            .iter()
-            .map(|(_, count)| count)
-            .sum();
-        gauge!("spandrel_unindexed_traces").set(waiting as f64);
         let age = shared
             .env
             .now()
             .since(shared.storage.journal.covered_since());
         gauge!("spandrel_journal_age_seconds").set(spandrel_runtime::seconds(age));
+        let window = self.arguments.options.recovery_window_seconds;
+        gauge!("spandrel_journal_recovery_window_seconds").set(window as f64);
         gauge!("spandrel_disk_bytes", "kind" => "journal")
             .set(shared.storage.journal.bytes_on_disk() as f64);
         let blocks = shared.storage.blocks.buckets().unwrap_or_default();

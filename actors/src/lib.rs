@@ -10,6 +10,7 @@
 //! | [`controller`] | the duties of the Raft leader: nodes that are down, voters, failover |
 //! | `tenants` | tokens, access, and the record of changes |
 //! | `housekeeping` | memory pressure, disk reserve, trimming of the journal |
+//! | `backlogs` | gauges of queues, undecided traces and the lag of the indexes |
 //! | `sweeper` | sealing and expiry of blocks |
 //!
 //! Invariants:
@@ -25,10 +26,12 @@
 extern crate self as spandrel_actors;
 
 mod admin;
+mod backlogs;
 pub mod controller;
 mod credit_account;
 mod housekeeping;
 mod identity;
+mod index_lag;
 pub mod limits;
 pub mod membership;
 mod metric_texts;
@@ -47,6 +50,6 @@ mod test_support;
 
 pub use credit_account::CreditAccount;
 pub use housekeeping::default_reserve_bytes;
-pub use metric_texts::describe_metrics;
+pub use metric_texts::{DECISION_DELAY, describe_metrics};
 pub use node::{Node, NodeOptions, StartError};
 pub use recovery::Recovery;

@@ -87,3 +87,6 @@ pub const STORAGE_CHECK_MS: u64 = 60_000;
 pub const MAX_REPORTED_HOURS: usize = 50_000;
 /// New tenants that are proposed at once.
 pub const PROPOSALS_AT_ONCE: usize = 64;
+/// Most points in time that are remembered for the data of a block that an index lacks: one for each round of the
+/// housekeeper in the block's hour, 58 KB.
+pub const MAX_LAG_MARKS: usize = 3_600;

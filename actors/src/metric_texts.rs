@@ -1,13 +1,16 @@
 //! Describes the metrics of this crate for Prometheus, and creates the counters with the value 0: Prometheus sees no
 //! increase if a counter first appears with 1.
 
-use metrics::{counter, describe_counter, describe_gauge, describe_histogram};
+use metrics::{counter, describe_counter, describe_gauge, describe_histogram, histogram};
 use spandrel_model::otlp::{ChangeReason, RejectReason};
 use spandrel_model::verdict::Trigger;
 use spandrel_shards::{DISK_RESERVE, FAIR_SHARE, LOW_PRIORITY, MEMORY};
 
 /// The reasons for which a node refuses requests of any tenant.
 const REFUSALS: &[&str] = &[MEMORY, FAIR_SHARE, LOW_PRIORITY, DISK_RESERVE];
+
+/// The name of the only histogram whose durations reach hours.
+pub const DECISION_DELAY: &str = "spandrel_decision_delay_seconds";
 
 const PLAIN: &[(&str, &str)] = &[
     (
@@ -150,17 +153,15 @@ const LABELLED: &[(&str, &str, &str, &[&str])] = &[
         "stage",
         &[],
     ),
+    (
+        "spandrel_storage_write_errors_total",
+        "Failed writes and syncs in this data directory, also before restarts",
+        "store",
+        &[],
+    ),
 ];
 
 const GAUGES: &[(&str, &str)] = &[
-    (
-        "spandrel_attribute_keys_not_counted",
-        "Attribute keys beyond those whose values are counted",
-    ),
-    (
-        "spandrel_attribute_values",
-        "Approximate number of values of an attribute",
-    ),
     (
         "spandrel_credit_capacity_bytes",
         "Memory for requests, open traces and queries",
@@ -178,6 +179,10 @@ const GAUGES: &[(&str, &str)] = &[
         "spandrel_credit_waiting_requests",
         "Requests that wait for memory",
     ),
+    (
+        "spandrel_decision_wait_seconds",
+        "The times idle and max_age of the policy in force",
+    ),
     ("spandrel_disk_bytes", "Bytes on disk"),
     (
         "spandrel_disk_free_bytes",
@@ -185,12 +190,28 @@ const GAUGES: &[(&str, &str)] = &[
     ),
     ("spandrel_disk_hangs", "1 while the disk does not answer"),
     (
+        "spandrel_disk_size_bytes",
+        "Size of the disk that has the data directory",
+    ),
+    (
         "spandrel_expiring_bytes_per_day",
         "Bytes of blocks that expire within a day",
     ),
     (
+        "spandrel_index_lag_seconds",
+        "Time since the oldest data that an index lacks was stored in a block",
+    ),
+    (
         "spandrel_journal_age_seconds",
         "Time that the journal covers",
+    ),
+    (
+        "spandrel_journal_recovery_window_seconds",
+        "Time that the journal should cover",
+    ),
+    (
+        "spandrel_oldest_open_trace_seconds",
+        "Longest time that a trace of this node's shards has waited for its verdict so far",
     ),
     ("spandrel_open_traces", "Traces that wait for a decision"),
     (
@@ -229,12 +250,24 @@ const GAUGES: &[(&str, &str)] = &[
         "spandrel_waiting_shards",
         "Shards whose complete replicas are all on nodes that are down",
     ),
+    (
+        "spandrel_window_waiting_requests",
+        "Requests that wait for the window of their tenant",
+    ),
+    (
+        "spandrel_writer_queue_bytes",
+        "Uncompressed bytes that wait for the next write of the journal",
+    ),
 ];
 
 const HISTOGRAMS: &[(&str, &str)] = &[
     (
         "spandrel_credit_wait_seconds",
         "Time for which a request waited for memory",
+    ),
+    (
+        "spandrel_decision_delay_seconds",
+        "Time from the receipt of a trace's first span until its first verdict is durable",
     ),
     (
         "spandrel_query_seconds",
@@ -296,7 +329,14 @@ pub fn describe_metrics() {
         "spandrel_policy_decisions_total",
         "Decided traces by the policy that decided; without a name when none keeps the trace"
     );
+    for query in ["search", "trace", "names"] {
+        let _ = histogram!("spandrel_query_seconds", "query" => query);
+    }
+    let _ = histogram!("spandrel_credit_wait_seconds");
     for trigger in (0..=u8::MAX).map_while(Trigger::from_number) {
+        if !matches!(trigger, Trigger::LateSpan | Trigger::Promoted) {
+            let _ = histogram!(DECISION_DELAY, "trigger" => trigger.as_str());
+        }
         for verdict in ["keep", "drop"] {
             for name in [
                 "spandrel_traces_decided_total",

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use ractor::ActorRef;
 use spandrel_link::Link;
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::ports::{Admin, Ingest, Query};
 use spandrel_model::tenancy::{Access, Tenants};
 use spandrel_pages::Pages;
@@ -300,6 +300,17 @@ impl Node {
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.member.settings
+    }
+
+    /// A function that sets the gauges whose series come and go. Each call needs a new recorder.
+    pub fn passing_gauges(&self) -> impl Fn() + Send + Sync + use<> {
+        let shared = Arc::downgrade(&self.shared);
+        move || {
+            if let Some(shared) = shared.upgrade() {
+                let hour = Bucket::containing(shared.env.now(), shared.storage.bucket_nanos);
+                shared.gauges.top_attributes.report(hour);
+            }
+        }
     }
 
     /// The use of the credit pool.

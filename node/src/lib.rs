@@ -22,6 +22,7 @@ pub mod config;
 mod container;
 pub mod data_dir;
 pub mod demo;
+mod exporter;
 mod founding;
 pub mod host_port;
 pub mod hub_links;

@@ -121,6 +121,8 @@ pub(crate) struct Entry {
     /// Version of the policy set that was in force when the first span arrived. It decides the trace.
     pub(crate) policy_version: u32,
     pub(crate) phase: Phase,
+    /// When a primary received the first span. Unlike `opened_at`, it is the same on every replica.
+    pub(crate) received_at: UnixNanos,
     pub(crate) opened_at: UnixNanos,
     pub(crate) last_at: UnixNanos,
     pub(crate) bucket: Bucket,
@@ -166,6 +168,7 @@ impl Entry {
             tenant,
             policy_version,
             phase,
+            received_at: now,
             opened_at: now,
             last_at: now,
             bucket,

@@ -12,6 +12,7 @@
 
 mod collect;
 mod decide;
+mod delays;
 mod early;
 mod entry;
 mod found;

@@ -530,6 +530,7 @@ impl ShardState {
         let partial = matches!(phase, Phase::Kept(_) | Phase::LateDropped(_));
         let kept = matches!(phase, Phase::Kept(_));
         let mut entry = Entry::new(trace_id, tenant_number, version, phase, step.now, bucket);
+        entry.received_at = batch.received_at;
         entry.partial = partial;
         self.kept += usize::from(kept);
         self.insert(&batch.tenant, entry)

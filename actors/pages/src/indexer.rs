@@ -11,7 +11,7 @@ use spandrel_runtime::{Shared, Stage};
 use tokio::sync::oneshot;
 
 use crate::error::WriteError;
-use crate::limits::INDEX_STEP_SUMMARIES;
+use crate::limits::{INDEX_MAX_WAIT_MS, INDEX_STEP_SUMMARIES};
 use crate::value_indexer;
 
 /// Milliseconds between two checks for new data.
@@ -49,6 +49,7 @@ pub(crate) struct IndexerState {
     shared: Arc<Shared>,
     /// The error that was logged last. Damage is permanent, so it is not logged at each tick.
     last_error: Option<String>,
+    ticks: u64,
 }
 
 impl Actor for Indexer {
@@ -67,6 +68,7 @@ impl Actor for Indexer {
         Ok(IndexerState {
             shared,
             last_error: None,
+            ticks: 0,
         })
     }
 
@@ -76,10 +78,17 @@ impl Actor for Indexer {
         message: IndexerMessage,
         state: &mut IndexerState,
     ) -> Result<(), ActorProcessingErr> {
-        let IndexerState { shared, last_error } = state;
+        let IndexerState {
+            shared,
+            last_error,
+            ticks,
+        } = state;
         match message {
             IndexerMessage::Tick => {
-                let error = self.catch_up(shared, false).await.err();
+                *ticks += 1;
+                let is_overdue = matches!(self, Self::Summaries)
+                    && ticks.is_multiple_of(INDEX_MAX_WAIT_MS / INDEXER_TICK_MS);
+                let error = self.catch_up(shared, is_overdue).await.err();
                 let error = error.map(|error| error.to_string());
                 if let Some(error) = error.as_ref().filter(|_| error != *last_error) {
                     tracing::error!(

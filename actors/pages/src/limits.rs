@@ -11,6 +11,9 @@ pub const PAGING_SHARE_256: u64 = 24;
 /// Summaries that are collected in memory for a segment of the index. Smaller segments cost 2 to 3 times the CPU per
 /// trace (measured).
 pub const INDEX_STEP_SUMMARIES: usize = 10_000;
+/// Milliseconds after which summaries are indexed though they do not fill a segment. So the lag of a quiet node's index tells
+/// whether its indexer works, at the cost of 30 small segments an hour.
+pub const INDEX_MAX_WAIT_MS: u64 = 120_000;
 /// Spans whose values are added to the value index in one step: about 20 ms of processor time.
 pub const VALUE_STEP_SPANS: u64 = 50_000;
 /// Spans of older buckets whose values are added between two ticks of the indexer, half a second: a twentieth of a core.

@@ -1,19 +1,6 @@
 //! Metrics of pages and of the repair of stored data.
 
-use metrics::{counter, gauge};
-use spandrel_storage::page::Cardinality;
-
-use crate::limits::TOP_ATTRIBUTES;
-
-/// Sets the number of values of the attribute keys with the most values. A key that is no longer among them keeps its
-/// last figure until the node stops; there are at most 256 keys.
-#[allow(clippy::cast_precision_loss)] // the figures are estimates
-pub(crate) fn attributes(cardinality: &Cardinality) {
-    for (key, values) in cardinality.top(TOP_ATTRIBUTES) {
-        gauge!("spandrel_attribute_values", "key" => key.to_owned()).set(values as f64);
-    }
-    gauge!("spandrel_attribute_keys_not_counted").set(cardinality.left_out() as f64);
-}
+use metrics::counter;
 
 /// Counts a shipment of pages to one follower.
 pub(crate) fn pages_shipped(outcome: &'static str) {

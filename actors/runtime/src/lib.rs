@@ -40,6 +40,7 @@ pub use status::copy_progress::CopyProgress;
 pub use status::gauges::{Gauges, Waiting};
 pub use status::stage::{Stage, seconds};
 pub use status::start_phase::StartPhase;
+pub use status::top_attributes::{CountedAttributes, TopAttributes};
 pub use storage::arena::{SpanArena, SpanList};
 pub use storage::checkpoints::Checkpoints;
 pub use storage::facts::{TraceSpans, evaluate, single_trace_state};

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{counter, histogram};
-use spandrel_assembler::Applied;
+use spandrel_assembler::{Applied, ShardState};
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::otlp::{ChangedSpans, RejectedSpans};
-use spandrel_model::verdict::{Verdict, VerdictRecord};
+use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
 use spandrel_runtime::quotas::FullTrace;
 use spandrel_runtime::seconds;
 
@@ -62,6 +62,8 @@ pub(crate) fn decided(
     policy: impl Fn(&VerdictRecord) -> Arc<str>,
 ) {
     let mut by_policy: BTreeMap<(u16, u32, &str), (Arc<str>, u64)> = BTreeMap::new();
+    // Looking a metric up costs more than counting, so each is looked up once for all records.
+    let mut by_trigger: BTreeMap<(Trigger, &str), (u64, u64)> = BTreeMap::new();
     for record in records {
         let verdict = match record.verdict {
             Verdict::Keep => "keep",
@@ -72,11 +74,16 @@ pub(crate) fn decided(
             .entry(decided)
             .or_insert_with(|| (policy(record), 0));
         *count += 1;
-        let trigger = record.trigger.as_str();
+        let (traces, spans) = by_trigger.entry((record.trigger, verdict)).or_default();
+        *traces += 1;
+        *spans += u64::from(record.span_count);
+    }
+    for ((trigger, verdict), (traces, spans)) in by_trigger {
+        let trigger = trigger.as_str();
         counter!("spandrel_traces_decided_total", "verdict" => verdict, "trigger" => trigger)
-            .increment(1);
+            .increment(traces);
         counter!("spandrel_spans_decided_total", "verdict" => verdict, "trigger" => trigger)
-            .increment(u64::from(record.span_count));
+            .increment(spans);
     }
     for ((_, _, verdict), (policy, count)) in by_policy {
         counter!("spandrel_policy_decisions_total", "policy" => policy, "verdict" => verdict)
@@ -84,6 +91,20 @@ pub(crate) fn decided(
     }
     if let Some(first) = records.first() {
         histogram!("spandrel_verdict_commit_seconds").record(seconds(now.since(first.decided_at)));
+    }
+}
+
+/// Records for how long traces waited for these verdicts, which have become durable and are not applied to `state` yet.
+pub(crate) fn decision_delays(state: &ShardState, records: &[VerdictRecord], now: UnixNanos) {
+    let mut histograms = BTreeMap::new();
+    for record in records {
+        let Some(since) = state.waiting_since(record) else {
+            continue;
+        };
+        let trigger = record.trigger.as_str();
+        let look_up = || histogram!("spandrel_decision_delay_seconds", "trigger" => trigger);
+        let histogram = histograms.entry(record.trigger).or_insert_with(look_up);
+        histogram.record(seconds(now.since(since)));
     }
 }
 

@@ -264,11 +264,11 @@ impl ControllerState {
     #[allow(clippy::cast_precision_loss)] // a gauge for people
     fn report_waiting_shards(&mut self, cluster: &ClusterState) {
         let waiting = waiting_shards(cluster);
+        gauge!("spandrel_waiting_shards").set(waiting.len() as f64);
         if waiting.len() == self.waiting_shards {
             return;
         }
         self.waiting_shards = waiting.len();
-        gauge!("spandrel_waiting_shards").set(waiting.len() as f64);
         let first = waiting.first().map(|shard| shard.0);
         tracing::warn!(
             shards = waiting.len(),

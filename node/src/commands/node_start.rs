@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use metrics::{describe_gauge, gauge};
-use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use rand::Rng;
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
@@ -29,6 +27,7 @@ use crate::client_tls::CertificateFiles;
 use crate::config::NodeStartOptions;
 use crate::data_dir::LockedDirectory;
 use crate::demo::{self, DemoOptions};
+use crate::exporter::Exporter;
 use crate::founding::Founding;
 use crate::hub_links::HubLinks;
 use crate::local_token::LocalToken;
@@ -37,12 +36,6 @@ use crate::text_file;
 
 /// Length of a time bucket: an hour.
 const BUCKET_NANOS: u64 = 3_600 * UnixNanos::PER_SECOND;
-/// Histogram buckets of all durations: upper bounds in seconds.
-const SECONDS_BUCKETS: [f64; 14] = [
-    0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0,
-];
-/// Interval at which histograms are drained.
-const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 /// Age of the first demonstration traffic of a new node, so that its charts show something at once.
 const DEMO_PAST: Duration = Duration::from_secs(10 * 60);
 
@@ -55,7 +48,7 @@ pub async fn run(
     start: NodeStart,
     clock: Arc<dyn Clock>,
 ) -> anyhow::Result<()> {
-    let metrics = install_metrics(&options)?;
+    let metrics = Exporter::install(&options)?;
     let certificate = CertificateFiles::open(&options)?;
     let tls = certificate.as_ref().map(|files| Arc::clone(&files.tls));
     let listeners = Listeners {
@@ -93,14 +86,11 @@ pub async fn run(
         access,
         tenants: node.tenants(),
         metrics: Arc::new({
-            let metrics = metrics.clone();
-            move || {
-                metrics.run_upkeep();
-                metrics.render()
-            }
+            let (metrics, passing_gauges) = (metrics.clone(), node.passing_gauges());
+            move || metrics.render(&passing_gauges)
         }),
     };
-    tokio::spawn(run_metrics_upkeep(move || metrics.run_upkeep()));
+    tokio::spawn(metrics.run_upkeep());
     if !is_new {
         warn_of_ignored_seeds(&options, &policy_yaml, &node, mode);
     }
@@ -193,32 +183,6 @@ fn random_bits() -> [u8; 32] {
     let mut bits = [0; 32];
     random.fill_bytes(&mut bits);
     bits
-}
-
-fn install_metrics(options: &NodeStartOptions) -> anyhow::Result<PrometheusHandle> {
-    PrometheusBuilder::new()
-        .add_global_label("node", options.advertise_addr.to_string())
-        .add_global_label("zone", &options.zone)
-        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &SECONDS_BUCKETS)
-        .and_then(PrometheusBuilder::install_recorder)
-        .context("metrics cannot be set up")
-        .inspect(|_| describe_metrics())
-}
-
-fn describe_metrics() {
-    spandrel_actors::describe_metrics();
-    spandrel_api::describe_metrics();
-    describe_gauge!("spandrel_build_info", "The program that runs");
-    gauge!("spandrel_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
-}
-
-/// Drains histograms regularly. They keep every value until then and would grow without limit if `/metrics` is never
-/// read.
-async fn run_metrics_upkeep(drain: impl Fn()) {
-    loop {
-        tokio::time::sleep(METRICS_UPKEEP).await;
-        drain();
-    }
 }
 
 async fn listen(addr: SocketAddr, flag: &str) -> anyhow::Result<TcpListener> {
@@ -399,21 +363,5 @@ async fn stop_signal() {
         biased;
         _ = interrupt => {}
         () = terminate => {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::cell::Cell;
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn histograms_are_drained_without_requests_for_metrics() {
-        let drained = Cell::new(0);
-        let ten_times = METRICS_UPKEEP * 10 + METRICS_UPKEEP / 2;
-        let keeps_up = run_metrics_upkeep(|| drained.set(drained.get() + 1));
-        assert!(tokio::time::timeout(ten_times, keeps_up).await.is_err());
-        assert_eq!(drained.get(), 10);
     }
 }

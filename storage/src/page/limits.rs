@@ -25,7 +25,8 @@ pub const DICTIONARY_TRIAL_VALUES: usize = 256;
 /// Fragments with at most this many spans find a span's parent by comparing all ids, which is faster than a hash
 /// table.
 pub const LINEAR_PARENT_SEARCH_SPANS: usize = 32;
-/// Attribute keys whose values are counted; each takes 256 bytes.
-pub const CARDINALITY_KEYS: usize = 256;
-/// Registers of a HyperLogLog sketch, one byte each: the error is 6.5 %.
-pub const CARDINALITY_REGISTERS: usize = 256;
+/// Most attribute keys whose values are counted, over all tenants. Each takes about a kibibyte and its name. At least half
+/// of them are in use once there are more, so a key is found when it has a few thousandths of all values.
+pub const CARDINALITY_KEYS: usize = 1_024;
+/// Registers of a HyperLogLog sketch, one byte each; a power of two. The standard error is 1.04 / sqrt(1,024), 3.3 %.
+pub const CARDINALITY_REGISTERS: usize = 1_024;

@@ -33,7 +33,7 @@ pub use read::reader::{AttributeColumnView, PageBytes, PagePart, PageReader, Unp
 pub use read::rebuild::RebuiltSpan;
 pub use search::condition::{ContextMatch, PageCondition};
 pub use write::builder::{EncodedPage, FragmentHead, PageBuilder, PageSpan, PlacedFragment};
-pub use write::cardinality::Cardinality;
+pub use write::cardinality::{Cardinality, KeyValues};
 
 pub(crate) use search::compare::stored_value;
 pub(crate) use write::dissect::split_attribute;

@@ -113,8 +113,13 @@ impl ValuesBuilder {
         }
     }
 
+    /// Its values; repeated ones may occur more than once.
+    pub(crate) fn values<'a>(&'a self, arena: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        self.entries.iter().map(|entry| entry.of(arena))
+    }
+
     /// The hashes of its values; repeated values may occur more than once.
-    pub(crate) fn hashes<'a>(&'a self, arena: &'a [u8]) -> impl Iterator<Item = u64> + 'a {
+    pub(crate) fn hashes<'a>(&'a self, arena: &'a [u8]) -> impl Iterator<Item = u64> + Clone + 'a {
         self.entries.iter().map(|entry| match entry.hash {
             0 => value_hash(entry.of(arena)),
             hash => hash,

@@ -40,6 +40,7 @@ mod shipment;
 #[cfg(any(test, feature = "testing"))]
 mod shipment_oracle;
 mod shipper;
+mod value_counts;
 mod write;
 
 /// Number of job budgets of span bytes that may wait for pages from primaries. Only their entries are in memory, a

@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use spandrel_assembler::{KeptTrace, ShippedTrace};
-use spandrel_model::ids::{Bucket, NodeId, ShardId, TraceId};
+use spandrel_model::ids::{NodeId, ShardId, TraceId};
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::{Shared, SpanArena, single_trace_state};
 use spandrel_storage::block::BlockWrite;
-use spandrel_storage::page::{EncodedPage, FragmentHead, PageBuilder, PageSpan};
+use spandrel_storage::page::{Cardinality, EncodedPage, FragmentHead, PageBuilder, PageSpan};
 
 use super::commit::{SpansFrom, commit_pages};
 use super::gather::{TraceWithSpans, gather, scan};
 use super::shipment::{Shipment, pack};
+use super::value_counts::ValueCounts;
 use crate::error::WriteError;
 use crate::limits::PAGE_SPANS;
 
@@ -23,8 +24,7 @@ pub(super) struct Buffers {
     arena: SpanArena,
     builder: PageBuilder,
     frame: Vec<u8>,
-    /// The bucket for which the builder counts attribute values.
-    counted: Bucket,
+    values: ValueCounts,
 }
 
 /// A trace of a job, and the followers that get its page.
@@ -41,9 +41,10 @@ pub(super) fn write_pages(
         arena,
         builder,
         frame,
-        counted,
+        values,
     } = buffers;
     arena.clear();
+    let cardinality = values.of_this_hour(shared);
     let no_followers: Arc<[NodeId]> = Arc::default();
     let traces = gather(shared, arena, frame, kept)?.into_iter();
     let mut traces: Vec<ShippedTo> = traces
@@ -73,16 +74,9 @@ pub(super) fn write_pages(
     };
     let mut shipments = Vec::new();
     for group in traces.chunk_by_mut(same_pages) {
-        shipments.extend(write_group(shared, arena, builder, group)?);
+        shipments.extend(write_group(shared, arena, builder, cardinality, group)?);
     }
-    let buckets = traces.iter().map(|(one, _)| one.kept.bucket);
-    let newest = buckets.max().unwrap_or(*counted);
-    crate::meters::attributes(builder.cardinality());
-    if newest > *counted {
-        // The metric shows the bucket that is being written.
-        builder.cardinality().clear();
-        *counted = newest;
-    }
+    values.publish(shared);
     Ok(shipments)
 }
 
@@ -91,6 +85,7 @@ fn write_group(
     shared: &Shared,
     arena: &SpanArena,
     builder: &mut PageBuilder,
+    cardinality: &mut Cardinality,
     group: &mut [ShippedTo],
 ) -> Result<Vec<Shipment>, WriteError> {
     let Some((first, followers)) = group.first() else {
@@ -128,10 +123,10 @@ fn write_group(
             late.insert(one.kept.trace_id);
         }
         if builder.span_count() as usize >= PAGE_SPANS {
-            pages.extend(builder.finish()?);
+            pages.extend(builder.finish_counted(&tenant, cardinality)?);
         }
     }
-    pages.extend(builder.finish()?);
+    pages.extend(builder.finish_counted(&tenant, cardinality)?);
     if pages.is_empty() {
         return Ok(Vec::new());
     }

@@ -32,6 +32,7 @@ pub struct FairShares {
     most_waiting_bytes: u64,
     /// Bytes of the requests of all tenants that wait for their windows.
     waiting_bytes: AtomicU64,
+    waiting_requests: AtomicU64,
     /// The tenants that have sent lately.
     tenants: Mutex<HashMap<TenantId, Load>>,
 }
@@ -58,6 +59,7 @@ impl FairShares {
             window_bytes: u32::try_from(credit_bytes / WINDOW_CREDIT_SHARE).unwrap_or(u32::MAX),
             most_waiting_bytes: credit_bytes / BACKLOG_CREDIT_SHARE,
             waiting_bytes: AtomicU64::new(0),
+            waiting_requests: AtomicU64::new(0),
             tenants: Mutex::default(),
         }
     }
@@ -85,6 +87,7 @@ impl FairShares {
         }
         let permit = window.acquire_many_owned(cost);
         let _waiting = [&self.waiting_bytes, &*waiting_bytes].map(|sum| Counted::new(sum, bytes));
+        let _request = Counted::new(&self.waiting_requests, 1);
         let permit = tokio::time::timeout(Duration::from_millis(WINDOW_WAIT_MS), permit).await;
         Some(InFlight {
             _permit: Some(permit.ok()?.ok()?),
@@ -122,6 +125,11 @@ impl FairShares {
     /// Whether any request waits for its window.
     pub fn has_backlog(&self) -> bool {
         self.waiting_bytes.load(Ordering::Relaxed) > 0
+    }
+
+    /// The number of requests that wait for their windows.
+    pub fn waiting_requests(&self) -> u64 {
+        self.waiting_requests.load(Ordering::Relaxed)
     }
 
     /// Counts spans for shards that this node leads.
@@ -172,22 +180,22 @@ impl FairShares {
     }
 }
 
-/// Bytes that are part of a sum until this is dropped: a client may cancel a request while it waits.
+/// An amount that is part of a sum until this is dropped: a client may cancel a request while it waits.
 struct Counted<'a> {
     sum: &'a AtomicU64,
-    bytes: u64,
+    amount: u64,
 }
 
 impl<'a> Counted<'a> {
-    fn new(sum: &'a AtomicU64, bytes: u64) -> Self {
-        sum.fetch_add(bytes, Ordering::Relaxed);
-        Self { sum, bytes }
+    fn new(sum: &'a AtomicU64, amount: u64) -> Self {
+        sum.fetch_add(amount, Ordering::Relaxed);
+        Self { sum, amount }
     }
 }
 
 impl Drop for Counted<'_> {
     fn drop(&mut self) {
-        self.sum.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.sum.fetch_sub(self.amount, Ordering::Relaxed);
     }
 }
 
@@ -251,8 +259,10 @@ mod tests {
             tokio::join!(biased; shares.enter(&shop, 1, 1), async { [0, 75].map(refused) });
         assert_eq!(little, [[false; 2], [true, false]]);
         let waiting = shares.enter(&shop, 1, shares.most_waiting_bytes);
-        let (late, meanwhile) = tokio::join!(waiting, async { refused(0) });
-        assert_eq!((late.is_none(), meanwhile), (true, [true, false]));
+        let meanwhile = async { (refused(0), shares.waiting_requests()) };
+        let (late, meanwhile) = tokio::join!(waiting, meanwhile);
+        assert_eq!((late.is_none(), meanwhile), (true, ([true, false], 1)));
+        assert_eq!(shares.waiting_requests(), 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use spandrel_model::ids::{ShardId, UnixNanos};
 
+use super::top_attributes::TopAttributes;
+
 #[derive(Debug, Default)]
 pub struct Gauges {
     pub open_traces: Vec<AtomicU64>,
@@ -17,6 +19,11 @@ pub struct Gauges {
     pub entry_bytes: Vec<AtomicU64>,
     /// Traces whose earlier spans are being fetched.
     pub recalls: Vec<AtomicU64>,
+    /// The time since which each shard may owe a verdict, in Unix nanoseconds.
+    pub undecided_since: Vec<AtomicU64>,
+    /// Raw bytes of the records that wait for the next write of the journal.
+    pub writer_bytes: AtomicU64,
+    pub top_attributes: TopAttributes,
 }
 
 /// Kept traces that wait for a page, by shard.
@@ -78,6 +85,9 @@ impl Gauges {
             entry_credit: zeros(),
             entry_bytes: zeros(),
             recalls: zeros(),
+            undecided_since: (0..shards).map(|_| AtomicU64::new(u64::MAX)).collect(),
+            writer_bytes: AtomicU64::new(0),
+            top_attributes: TopAttributes::default(),
         }
     }
 
@@ -86,6 +96,13 @@ impl Gauges {
             .iter()
             .map(|value| value.load(Ordering::Relaxed))
             .sum()
+    }
+
+    /// The earliest time since which a shard may owe a verdict.
+    pub fn undecided_since(&self) -> UnixNanos {
+        let times = self.undecided_since.iter();
+        let times = times.map(|time| time.load(Ordering::Relaxed));
+        UnixNanos(times.min().unwrap_or(u64::MAX))
     }
 
     pub fn oldest(&self) -> UnixNanos {

@@ -24,7 +24,7 @@ use spandrel_runtime::{
 use tokio::sync::oneshot;
 
 use crate::journal_decided::JournalDecided;
-use crate::limits::{CHECKED_PER_MESSAGE, LOST_SHARD_MS, MESSAGES_PER_TIMING};
+use crate::limits::{ASSEMBLER_TICK_MS, CHECKED_PER_MESSAGE, LOST_SHARD_MS, MESSAGES_PER_TIMING};
 use crate::writer::WriterMessage;
 
 pub(crate) struct Assembler;
@@ -373,14 +373,15 @@ impl AssemblerState {
                 self.credit.join(credit);
             }
             ReplicaRecord::Verdicts { records, repeated } => {
-                self.decided(repeated, lsn, &records, step);
                 // Only the primary counts a verdict, so that it is counted once in the cluster.
                 if self.role == ShardRole::Primary && !repeated {
+                    crate::meters::decision_delays(&self.state, &records, step.now);
                     crate::meters::decided(&records, step.now, |record| {
                         self.shared.settings.policy_name(record)
                     });
                     dropped::count(&self.shared, &records, step);
                 }
+                self.decided(repeated, lsn, &records, step);
             }
         }
     }
@@ -449,6 +450,17 @@ impl AssemblerState {
             .checkpoints
             .raise_mark(self.shard, self.low_mark());
         self.show_backlog();
+        self.show_undecided(step.now);
+    }
+
+    /// Publishes a time and not an age, so that the age grows if this actor stops. For the same reason a shard without open
+    /// traces answers only for the time until its next tick is overdue.
+    fn show_undecided(&self, now: UnixNanos) {
+        let overdue = now.plus(2 * ASSEMBLER_TICK_MS * UnixNanos::PER_MILLI);
+        let decides = self.role == ShardRole::Primary;
+        let oldest = decides.then(|| self.state.oldest_undecided()).flatten();
+        let since = &self.shared.gauges.undecided_since[usize::from(self.shard.0)];
+        since.store(oldest.unwrap_or(overdue).0, Ordering::Relaxed);
     }
 
     fn show_backlog(&self) {

@@ -30,6 +30,7 @@ mod roles;
 mod work;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use spandrel_cluster::ShardProgress;
@@ -248,6 +249,7 @@ impl Actor for Writer {
             return Ok(());
         }
         state.feed();
+        state.show_queue();
         state.answer_drains();
         if state.feeds.ticks_soon {
             state.start_ticking(&myself);
@@ -274,6 +276,12 @@ impl WriterState {
     /// Whether other nodes send frames here, or get frames.
     fn has_peers(&self) -> bool {
         self.map.nodes.len() > 1
+    }
+
+    fn show_queue(&self) {
+        let bytes = self.queue.bytes() + self.pipeline.waiting_bytes();
+        let shown = &self.shared.gauges.writer_bytes;
+        shown.store(bytes as u64, Ordering::Relaxed);
     }
 
     /// Answers drains when everything before them is committed: no record waits, is built, is written or lacks a replica.

@@ -41,6 +41,8 @@ pub(super) struct Pipeline {
     builder: Option<Box<FrameBuilder>>,
     /// Frames for the next write.
     frames: Vec<EncodedFrame>,
+    /// Their raw bytes.
+    frame_bytes: usize,
     /// Steps after the next write, in the order of their frames.
     landings: Vec<Landing>,
     /// Steps after the write that is under way.
@@ -54,6 +56,7 @@ impl Pipeline {
         Ok(Self {
             builder: Some(Box::new(FrameBuilder::new(FRAME_LEVEL)?.with_filters())),
             frames: Vec::new(),
+            frame_bytes: 0,
             landings: Vec::new(),
             writing: None,
             batching: Batching::default(),
@@ -70,8 +73,14 @@ impl Pipeline {
         !self.is_building() && self.landings.is_empty() && self.writing.is_none()
     }
 
+    /// Raw bytes of the frames that wait for the next write.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.frame_bytes
+    }
+
     /// Adds a frame to the next write.
     pub(super) fn add(&mut self, frame: EncodedFrame, landing: Landing) {
+        self.frame_bytes += frame.raw_bytes();
         self.frames.push(frame);
         self.landings.push(landing);
     }
@@ -83,6 +92,7 @@ impl Pipeline {
 
     pub(super) fn clear(&mut self) {
         self.frames.clear();
+        self.frame_bytes = 0;
         self.landings.clear();
     }
 
@@ -169,6 +179,7 @@ impl WriterState {
             return;
         }
         let frames = std::mem::take(&mut pipeline.frames);
+        pipeline.frame_bytes = 0;
         if !frames.is_empty() {
             pipeline.batching.began();
         }

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
-use spandrel_model::ids::{Lsn, ShardId, TraceId, UnixNanos};
-use spandrel_model::otlp::RawContext;
+use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::otlp::{RawContext, visit_context_attributes};
 
 use super::cardinality::Cardinality;
 use super::encoder::{Encoder, Row};
-use crate::page::context::{ContextHash, StoredContext, put_context};
+use crate::page::context::{ContextHash, StoredContext, put_context, read_context};
 use crate::page::error::PageFull;
 use crate::page::limits::{MAX_PAGE_SPAN_BYTES, MAX_PAGE_SPANS};
 
@@ -178,16 +178,41 @@ impl PageBuilder {
         number
     }
 
-    /// The estimated number of values per attribute key, over all pages so far.
-    pub fn cardinality(&mut self) -> &mut Cardinality {
-        &mut self.encoder.cardinality
-    }
-
     /// Encodes the added spans; `None` when there are none. The builder is empty afterwards.
     ///
     /// # Errors
     /// When zstd fails, which means that memory is short.
     pub fn finish(&mut self) -> std::io::Result<Option<EncodedPage>> {
+        let page = self.encode()?;
+        self.clear();
+        Ok(page)
+    }
+
+    /// Like [`Self::finish`], and counts the values of all attributes of the page for its tenant.
+    ///
+    /// # Errors
+    /// As [`Self::finish`].
+    pub fn finish_counted(
+        &mut self,
+        tenant: &TenantId,
+        cardinality: &mut Cardinality,
+    ) -> std::io::Result<Option<EncodedPage>> {
+        let Some(page) = self.encode()? else {
+            return Ok(None);
+        };
+        self.encoder.count(&self.arena, tenant, cardinality);
+        let contexts = page.contexts.iter();
+        for context in contexts.filter_map(|stored| read_context(&stored.bytes)) {
+            // The rest of a malformed resource cannot be interpreted.
+            let _ = visit_context_attributes(&context, &mut |key, value| {
+                cardinality.add_attribute(tenant, key, value);
+            });
+        }
+        self.clear();
+        Ok(Some(page))
+    }
+
+    fn encode(&mut self) -> std::io::Result<Option<EncodedPage>> {
         if self.rows.is_empty() {
             return Ok(None);
         }
@@ -212,19 +237,21 @@ impl PageBuilder {
         let encoded = self
             .encoder
             .encode(&self.arena, &rows, &fragments, &hashes)?;
-        let page = EncodedPage {
+        Ok(Some(EncodedPage {
             bytes: Bytes::from(encoded.bytes),
             fragments,
             contexts: std::mem::take(&mut self.contexts),
             min_start: UnixNanos(encoded.counts.min_start),
             max_start: UnixNanos(encoded.counts.max_start),
             span_count: encoded.counts.spans,
-        };
+        }))
+    }
+
+    fn clear(&mut self) {
         self.arena.clear();
         self.rows.clear();
         self.pending.clear();
         self.context_numbers.clear();
-        Ok(Some(page))
     }
 }
 

@@ -1,96 +1,153 @@
-//! Estimates the number of values per attribute key in limited memory, to find keys with an excessive number of
-//! values.
+//! Finds the attribute keys with the most values, in limited memory however many keys there are.
+//!
+//! Each pair of a key and a value draws a lot, which is its hash, and a key's lot is the lowest of its values. The keys with
+//! the lowest lots are watched. A key with a million values has drawn a million times, so it displaces keys with few,
+//! however late it appears. Only its values before the first low lot are missing in its estimate.
 
-use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
+use spandrel_model::ids::TenantId;
+use spandrel_model::otlp::RawValue;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::page::limits::{CARDINALITY_KEYS, CARDINALITY_REGISTERS};
+use super::sketch::Sketch;
+use crate::page::limits::{CARDINALITY_KEYS, MAX_COLUMN_KEY_BYTES};
 
-/// A HyperLogLog sketch (Flajolet, Fusy, Gandouet and Meunier, 2007) of 256 registers: its standard error is
-/// 1.04 / sqrt(256), 6.5 %.
-#[derive(Debug, Clone)]
-struct Sketch([u8; CARDINALITY_REGISTERS]);
-
-impl Sketch {
-    fn add(&mut self, hash: u64) {
-        let register = (hash >> 56) as usize;
-        // The bits after those that select the register; the marker bit limits the run of zeros.
-        let rank = ((hash << 8) | 0x80).leading_zeros() + 1;
-        if let (Some(most), Ok(rank)) = (self.0.get_mut(register), u8::try_from(rank)) {
-            *most = rank.max(*most);
-        }
-    }
-
-    #[allow(
-        clippy::cast_precision_loss,
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss
-    )]
-    // an estimate for people, always below 2^60
-    fn estimate(&self) -> u64 {
-        let registers = CARDINALITY_REGISTERS as f64;
-        let sum: f64 = self.0.iter().map(|rank| (-f64::from(*rank)).exp2()).sum();
-        let raw = 0.7213 / (1.0 + 1.079 / registers) * registers * registers / sum;
-        let empty = self.0.iter().filter(|rank| **rank == 0).count() as f64;
-        let estimate = if raw <= 2.5 * registers && empty > 0.0 {
-            registers * (registers / empty).ln()
-        } else {
-            raw
-        };
-        estimate.round() as u64
-    }
+/// An attribute key of a tenant, and the estimated number of its values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyValues {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The key.
+    pub key: String,
+    /// The estimate.
+    pub values: u64,
 }
 
-/// Sketches of the values of the first 256 attribute keys.
-#[derive(Debug, Default)]
+/// Sketches of the values of attribute keys.
+///
+/// Invariants: fewer than [`CARDINALITY_KEYS`] keys are watched; the lot of each is below `lot_limit`.
+#[derive(Debug)]
 pub struct Cardinality {
-    keys: BTreeMap<Box<[u8]>, Sketch>,
-    /// Number of times that a key was not counted because the limit was reached.
+    /// By the hash of tenant and key.
+    watched: HashMap<u64, Watched, FixedState>,
+    lot_limit: u64,
     left_out: u64,
 }
 
+#[derive(Debug)]
+struct Watched {
+    tenant: TenantId,
+    key: Box<str>,
+    lot: u64,
+    sketch: Sketch,
+}
+
+impl Default for Cardinality {
+    fn default() -> Self {
+        Self {
+            watched: HashMap::default(),
+            lot_limit: u64::MAX,
+            left_out: 0,
+        }
+    }
+}
+
 impl Cardinality {
-    /// Adds values of a key by their hashes.
-    pub(crate) fn add(&mut self, key: &[u8], hashes: impl Iterator<Item = u64>) {
-        if !self.keys.contains_key(key) {
-            if self.keys.len() >= CARDINALITY_KEYS {
-                self.left_out += 1;
-                return;
+    /// Adds values of a key by their hashes. Keys that are not UTF-8, or too long for a column, are left out.
+    pub(crate) fn add(
+        &mut self,
+        tenant: &TenantId,
+        key: &[u8],
+        hashes: impl Iterator<Item = u64> + Clone,
+    ) {
+        let id = xxh3_64_with_seed(key, xxh3_64(tenant.as_str().as_bytes()));
+        let lots = hashes.map(move |hash| xxh3_64_with_seed(&hash.to_le_bytes(), id));
+        let watched = match self.watched.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => {
+                let Some(lot) = lots.clone().min() else {
+                    return;
+                };
+                let fits = lot < self.lot_limit && key.len() <= MAX_COLUMN_KEY_BYTES;
+                let Some(key) = std::str::from_utf8(key).ok().filter(|_| fits) else {
+                    self.left_out += 1;
+                    return;
+                };
+                unknown.insert(Watched {
+                    tenant: tenant.clone(),
+                    key: key.into(),
+                    lot,
+                    sketch: Sketch::new(),
+                })
             }
-            let sketch = Sketch([0; CARDINALITY_REGISTERS]);
-            self.keys.insert(key.into(), sketch);
+        };
+        for lot in lots {
+            watched.lot = watched.lot.min(lot);
+            // A low lot begins with zeros, which the sketch would take for a sign of many values.
+            watched.sketch.add(lot.rotate_left(u64::BITS / 2));
         }
-        if let Some(sketch) = self.keys.get_mut(key) {
-            hashes.for_each(|hash| sketch.add(hash));
+        if self.watched.len() >= CARDINALITY_KEYS {
+            self.halve();
         }
     }
 
-    /// The `count` keys with the most values, with the estimated number of values. Keys that are not UTF-8 are
-    /// omitted.
+    /// Adds one attribute that has no column.
+    pub(crate) fn add_attribute(&mut self, tenant: &TenantId, key: &str, value: RawValue<'_>) {
+        let hash = match value {
+            RawValue::Text(text) => value_hash(text.as_bytes()),
+            RawValue::Int(number) => value_hash(&number.to_le_bytes()),
+            RawValue::Double(number) => value_hash(&number.to_le_bytes()),
+            RawValue::Bool(truth) => value_hash(&[u8::from(truth)]),
+            RawValue::List(bytes) | RawValue::Other(bytes) => value_hash(bytes),
+        };
+        self.add(tenant, key.as_bytes(), std::iter::once(hash));
+    }
+
+    /// Forgets the half of the keys with the higher lots.
+    fn halve(&mut self) {
+        let mut lots: Vec<u64> = self.watched.values().map(|key| key.lot).collect();
+        let before = lots.len();
+        let (_, &mut median, _) = lots.select_nth_unstable(before / 2);
+        self.lot_limit = median;
+        self.watched.retain(|_, key| key.lot < median);
+        self.left_out += (before - self.watched.len()) as u64;
+    }
+
+    /// The `count` keys with the most values among those that `is_wanted` accepts, in descending order.
     #[must_use]
-    pub fn top(&self, count: usize) -> Vec<(&str, u64)> {
-        let keys = self.keys.iter().filter_map(|(key, sketch)| {
-            let key = std::str::from_utf8(key).ok()?;
-            Some((key, sketch.estimate()))
+    pub fn top(
+        &self,
+        count: usize,
+        mut is_wanted: impl FnMut(&TenantId, &str) -> bool,
+    ) -> Vec<KeyValues> {
+        let keys = self.watched.values();
+        let keys = keys.map(|one| {
+            (
+                std::cmp::Reverse(one.sketch.estimate()),
+                &one.tenant,
+                &*one.key,
+            )
         });
-        let mut keys: Vec<(&str, u64)> = keys.collect();
-        keys.sort_by_key(|(key, values)| (std::cmp::Reverse(*values), *key));
-        keys.truncate(count);
-        keys
+        let mut keys: Vec<_> = keys.collect();
+        keys.sort_unstable();
+        let wanted = keys.into_iter();
+        let wanted = wanted.filter(|(_, tenant, key)| is_wanted(tenant, key));
+        let top = wanted.take(count).map(|(values, tenant, key)| KeyValues {
+            tenant: tenant.clone(),
+            key: key.to_owned(),
+            values: values.0,
+        });
+        top.collect()
     }
 
-    /// How many times a key was not counted; above 0 there are more keys than the limit.
+    /// The number of times that a key was not counted, or was forgotten.
     #[must_use]
     pub fn left_out(&self) -> u64 {
         self.left_out
-    }
-
-    /// Removes all keys.
-    pub fn clear(&mut self) {
-        self.keys.clear();
-        self.left_out = 0;
     }
 }
 
@@ -101,35 +158,67 @@ pub(crate) fn value_hash(value: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::*;
 
-    fn hashes(values: std::ops::Range<u64>) -> impl Iterator<Item = u64> {
-        values.map(|value| value_hash(&value.to_be_bytes()))
+    fn add(cardinality: &mut Cardinality, tenant: &str, key: &str, values: Range<u64>) {
+        let hashes = values.map(|value| value_hash(&value.to_be_bytes()));
+        cardinality.add(&tenant.parse().unwrap(), key.as_bytes(), hashes);
+    }
+
+    fn top(cardinality: &Cardinality, count: usize) -> Vec<KeyValues> {
+        cardinality.top(count, |_, _| true)
     }
 
     #[test]
-    fn keys_are_sorted_by_their_estimated_number_of_values() {
+    fn the_keys_of_each_tenant_are_sorted_by_their_number_of_values() {
         let mut cardinality = Cardinality::default();
-        for (key, values) in [("few", 3), ("session.id", 100_000), ("some", 900)] {
-            cardinality.add(key.as_bytes(), hashes(0..values));
-            cardinality.add(key.as_bytes(), hashes(0..values / 2));
+        let sent = [("b", "id", 100_000), ("a", "id", 900), ("a", "few", 3)];
+        for (tenant, key, values) in sent {
+            add(&mut cardinality, tenant, key, 0..values);
+            add(&mut cardinality, tenant, key, 0..values / 2);
         }
-        let top = cardinality.top(2);
-        assert_eq!([top[0].0, top[1].0], ["session.id", "some"]);
-        assert!((80_000..120_000).contains(&top[0].1), "{top:?}");
-        assert!((720..1_080).contains(&top[1].1), "{top:?}");
-        assert_eq!(cardinality.top(3)[2], ("few", 3));
+        let found = top(&cardinality, 5);
+        assert_eq!(found.len(), sent.len());
+        for (found, (tenant, key, values)) in found.iter().zip(sent) {
+            assert_eq!((found.tenant.as_str(), found.key.as_str()), (tenant, key));
+            assert!(found.values.abs_diff(values) <= values / 10, "{found:?}");
+        }
+        let of_a = cardinality.top(1, |tenant, _| tenant.as_str() == "a");
+        assert_eq!(of_a, found[1..2]);
     }
 
+    /// Only the first 256 keys were watched, so a later one was never named.
     #[test]
-    fn memory_is_bounded_by_the_number_of_keys() {
+    fn a_late_key_with_many_values_is_found_among_any_number_of_keys() {
         let mut cardinality = Cardinality::default();
-        for number in 0..1_000u64 {
-            cardinality.add(format!("key-{number}").as_bytes(), hashes(0..1));
+        for number in 0..2_000 {
+            add(&mut cardinality, "a", &format!("early.{number}"), 0..100);
         }
-        assert_eq!(cardinality.top(usize::MAX).len(), CARDINALITY_KEYS);
-        assert_eq!(cardinality.left_out(), 1_000 - CARDINALITY_KEYS as u64);
-        cardinality.clear();
-        assert_eq!(cardinality.top(1), []);
+        // It comes value by value, between keys that contain an id.
+        for number in 0..100_000 {
+            add(&mut cardinality, "a", &format!("cart.{number}"), 0..1);
+            add(&mut cardinality, "a", "late", number..number + 1);
+            assert!(cardinality.watched.len() < CARDINALITY_KEYS);
+        }
+        let found = top(&cardinality, 2);
+        assert_eq!(found[0].key, "late");
+        assert!(found[0].values.abs_diff(100_000) < 10_000, "{found:?}");
+        assert!(found[1].values < 120, "{found:?}");
+        assert!(cardinality.left_out() > 100_000);
+    }
+
+    /// The alert is about 100,000 values.
+    #[test]
+    fn the_standard_error_is_below_four_percent() {
+        let mut cardinality = Cardinality::default();
+        for number in 0..100 {
+            add(&mut cardinality, "a", &number.to_string(), 0..100_000);
+        }
+        let found = top(&cardinality, 100);
+        let squares = found.iter().map(|one| one.values.abs_diff(100_000).pow(2));
+        let error = (squares.sum::<u64>() / 100).isqrt();
+        assert!(error < 4_000, "{error}");
     }
 }

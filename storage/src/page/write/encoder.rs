@@ -4,6 +4,8 @@ use std::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
+use spandrel_model::ids::TenantId;
+use spandrel_model::otlp::visit_all_attributes;
 use spandrel_model::varint::{delta, put_varint, zigzag};
 
 use super::builder::PlacedFragment;
@@ -15,6 +17,7 @@ use crate::page::field::{self, FIRST_ATTRIBUTE, Step, VALUE_COLUMNS, ValueKind};
 use crate::page::layout::{Counts, GroupWriter};
 use crate::page::limits::{LINEAR_PARENT_SEARCH_SPANS, MAX_SHAPE_FIELDS};
 use crate::page::search::compare::RawSpan;
+use crate::page::search::nested::visit_nested;
 use crate::page::shapes::ShapesBuilder;
 use crate::page::values::{ValuesBuilder, index_mode, write_indexes};
 
@@ -59,8 +62,6 @@ pub(crate) struct Encoder {
     parent_rows: HashTable<u32>,
     writer: GroupWriter,
     scratch: Vec<u8>,
-    /// Counted over all pages so far.
-    pub(crate) cardinality: Cardinality,
 }
 
 impl std::fmt::Debug for Encoder {
@@ -104,6 +105,30 @@ impl Encoder {
         self.write_values(arena);
         let bytes = self.writer.finish(counts)?;
         Ok(Encoded { bytes, counts })
+    }
+
+    /// Counts the attribute values of the spans that were encoded last, with those of their events and links.
+    pub(crate) fn count(&self, arena: &[u8], tenant: &TenantId, cardinality: &mut Cardinality) {
+        for ((key, _), column) in self.keys.columns(arena).zip(&self.attributes) {
+            cardinality.add(tenant, key, column.hashes(arena));
+        }
+        let messages = |step: Step| {
+            let column = self.fixed.get(usize::from(step)).into_iter();
+            column.flat_map(|column| column.values(arena))
+        };
+        for step in [field::EVENT, field::LINK] {
+            for message in messages(step) {
+                visit_nested(step, message, &mut |key, value| {
+                    cardinality.add_attribute(tenant, key, value);
+                });
+            }
+        }
+        for span in messages(field::RAW) {
+            // Attributes before an error are still valid.
+            let _ = visit_all_attributes(span, &mut |key, value| {
+                cardinality.add_attribute(tenant, key, value);
+            });
+        }
     }
 
     fn clear(&mut self) {
@@ -309,7 +334,6 @@ impl Encoder {
             self.scratch.clear();
             column.write(arena, &mut self.scratch);
             self.writer.attribute(key, kind, &self.scratch);
-            self.cardinality.add(key, column.hashes(arena));
         }
     }
 }
