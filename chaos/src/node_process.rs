@@ -225,9 +225,12 @@ impl NodeProcess {
             .args(["--otlp-grpc-addr", &ports.otlp_grpc.to_string()])
             .args(["--otlp-http-addr", &ports.otlp_http.to_string()])
             .args(["--link-addr", &ports.link.to_string()])
-            .args(["--disk-reserve", &format!("{}B", self.disk_reserve_bytes())])
             .args(&self.arguments)
             .stdin(Stdio::null());
+        let mut arguments = self.arguments.iter();
+        if !arguments.any(|argument| argument.starts_with("--disk-reserve")) {
+            command.args(["--disk-reserve", &format!("{}B", self.disk_reserve_bytes())]);
+        }
         self.set_clock_file(&mut command);
         command
     }

@@ -19,6 +19,7 @@ mod damaged_index;
 mod kill_minus_nine;
 mod limits_shown;
 mod memory;
+mod monitoring;
 mod overload;
 mod pressure;
 mod released_client;

@@ -10,6 +10,5 @@ mod architecture;
 mod browser;
 mod deploy;
 mod documents;
-mod monitoring;
 mod policies;
 mod spellings;

@@ -25,12 +25,30 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Check the disk of {{ $labels.node }}: it has not answered for 5 s."
+      - alert: SpandrelDiskIsFull
+        expr: spandrel_pressure_level == 4
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} refuses spans, because its disk has reached the reserve: free disk space, or shorten the retention."
+      # The counter continues over restarts, and an error may have kept the node down for days. So the first part compares with
+      # the last value that was seen half an hour ago or earlier, or with 0. The second part is for a counter that began anew.
+      - alert: SpandrelStorageWriteErrors
+        expr: |
+          max by (node, store) (spandrel_storage_write_errors_total) > (
+            max by (node, store) (last_over_time(spandrel_storage_write_errors_total[7d] offset 30m))
+            or 0 * max by (node, store) (spandrel_storage_write_errors_total)
+          )
+          or max by (node, store) (increase(spandrel_storage_write_errors_total[30m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} could not write to its disk ({{ $labels.store }}), and may have restarted for it. Its log names file and cause: free disk space, or replace the disk."
       - alert: SpandrelRefusesRequests
-        expr: sum by (reason) (rate(spandrel_requests_refused_total{reason!~"spans_per_second|bytes_per_second"}[5m])) > 0
+        expr: sum by (zone, reason) (rate(spandrel_requests_refused_total{reason!~"spans_per_second|bytes_per_second"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Exports are refused ({{ $labels.reason }}). memory, fair_share: raise --memory or add nodes; disk_reserve: free disk space."
+          summary: "Exports are refused{{ with $labels.zone }} in zone {{ . }}{{ end }} ({{ $labels.reason }}). memory, fair_share, low_priority: raise --memory or add nodes; disk_reserve: free disk space."
       # Every reason is counted from 0. The window covers a sampler that asks every five minutes, and one refusal, such as
       # that of a browser before its login, has left it before the alert fires.
       - alert: SpandrelRefusesTokens
@@ -46,19 +64,61 @@ groups:
         annotations:
           summary: "{{ $labels.tenant }} is over its limit: `spandrel tenant losses {{ $labels.tenant }}` says what to do."
       - alert: SpandrelMemoryPressure
-        expr: spandrel_pressure_level >= 2
+        expr: spandrel_pressure_level >= 2 < 4
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} decides traces before they are complete: raise --memory or add nodes."
+      - alert: SpandrelRequestsWaitForMemory
+        expr: avg_over_time(spandrel_credit_waiting_requests[5m]) >= 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Exports queue for memory at {{ $labels.node }}, and are refused after 5 s: raise --memory or add nodes."
+      - alert: SpandrelRequestsWaitForTheirTenant
+        expr: avg_over_time(spandrel_window_waiting_requests[5m]) >= 10
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Exports of busy tenants queue at {{ $labels.node }}, so that others are served: add nodes, or limit the tenants that send most (`spandrel tenant set`)."
+      - alert: SpandrelJournalIsSlow
+        expr: avg_over_time(spandrel_writer_queue_bytes[5m]) > spandrel_credit_capacity_bytes / 10
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Spans queue for the journal of {{ $labels.node }}: give it a faster disk, or add nodes."
+      # A quantile from the buckets is at most twice the true one. A trace keeps the policy under which it began, for up to an hour.
+      - alert: SpandrelDecisionsAreLate
+        expr: |
+          histogram_quantile(0.99, sum by (node, le) (rate(spandrel_decision_delay_seconds_bucket[5m])))
+          > 2 * max by (node) (max_over_time(spandrel_decision_wait_seconds{setting="max_age"}[70m])) + 30
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} decides traces long after the policy's max_age: give it more processors or a faster disk, or add nodes."
+      - alert: SpandrelDecisionsHaveStopped
+        expr: |
+          max by (node) (spandrel_oldest_open_trace_seconds)
+          > max by (node) (max_over_time(spandrel_decision_wait_seconds{setting="max_age"}[70m])) + 120
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "A trace has waited {{ $value | humanizeDuration }} for its verdict at {{ $labels.node }}: read the node's log and `spandrel node status`, then restart the node."
+      - alert: SpandrelIndexLags
+        expr: spandrel_index_lag_seconds > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.index }} index of {{ $labels.node }} is {{ $value | humanizeDuration }} behind, so searches are slower. Unless it is being rebuilt, look for errors in the node's log, or add processors."
       - alert: SpandrelRejectsSpans
         expr: sum by (reason) (rate(spandrel_spans_rejected_total[5m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "Fix the sender of invalid spans: {{ $labels.reason }}."
+      # The first hours of a node say nothing: its journal grows only until it covers the recovery window.
       - alert: SpandrelDiskFillsUp
-        expr: predict_linear(spandrel_disk_free_bytes[6h], 4 * 86400) < 0
+        expr: predict_linear(spandrel_disk_free_bytes[6h], 4 * 86400) < 0 and spandrel_disk_free_bytes offset 6h
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -68,18 +128,22 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Check the disk of {{ $labels.node }}: it lost data, which the node fetched from another one."
+      # The journal of a new node is short too, but its age never falls.
       - alert: SpandrelJournalIsShort
-        expr: spandrel_journal_age_seconds < 3600
+        expr: spandrel_journal_age_seconds < spandrel_journal_recovery_window_seconds and resets(spandrel_journal_age_seconds[1h]) > 0
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: "Raise --journal-max-bytes of {{ $labels.node }}: dropped traces are forgotten before the recovery window (here 1 h) ends."
+          summary: "Raise --journal-max-bytes of {{ $labels.node }}: dropped traces are forgotten before the recovery window ends."
+      # The count begins anew each hour. Clients choose keys, so the text quotes them.
       - alert: SpandrelAttributeHasManyValues
-        expr: max by (key) (spandrel_attribute_values) > 100000
-        for: 1h
+        expr: max by (tenant, key) (max_over_time(spandrel_attribute_values{indexed!="false"}[70m])) > 100000
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.key }} has {{ $value }} values an hour. If nobody searches for it, a rule saves its space: - {key: {{ $labels.key }}, do: drop}"
+          summary: >-
+            An attribute has about {{ $value | humanize }} values an hour on one node. If nobody searches for it, a rule keeps it out of the indexes:
+            - {key: {{ $labels.key | printf "%q" }}, do: no_index{{ with $labels.tenant }}, tenants: [{{ printf "%q" . }}]{{ end }}}
+            {{- if match "[*]$" $labels.key }} Mind that a final * in a rule matches any text.{{ end }}
       - alert: SpandrelCertificateExpires
         expr: spandrel_certificate_expiry_seconds < 14 * 86400
         for: 1h
