@@ -63,6 +63,9 @@ policies:
   - name: staging
     type: tenant
     values: [staging]
+  - name: paying
+    type: tier
+    values: [gold, premium]          # tiers of `spandrel tenant apply`; a tenant that names none is of `default`
 
   # Several conditions together, and how many of such traces to keep.
   - name: a tenth of search
@@ -114,5 +117,6 @@ policies:
 
 # In which order a node that runs out of memory decides early: low first, errors always last.
 priorities:
+  services: {load-test: low, pay: high}    # a service counts before the tenant, and the tenant before its tier
   tenants: {staging: low, shop: high}
-  services: {load-test: low, pay: high}
+  tiers: {free: low, premium: high}

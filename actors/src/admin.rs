@@ -79,8 +79,10 @@ impl Admin for AdminPort {
         if !is_policy {
             return Ok(());
         }
-        // Before the answer, so that a new policy decides about the author's next trace.
-        let adopted = self.shared.settings.adopt(&self.member.settings.state());
+        // Before the answer, so that a new policy decides about the author's next trace, by the current tiers.
+        let state = self.member.settings.state();
+        self.shared.quotas.limits(&state);
+        let adopted = self.shared.settings.adopt(&state);
         adopted.map_err(|error| PortError::internal(error.to_string()))
     }
 

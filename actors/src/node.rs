@@ -9,7 +9,9 @@ use futures_util::future::BoxFuture;
 use ractor::ActorRef;
 use spandrel_link::Link;
 use spandrel_model::ids::{Bucket, UnixNanos};
+use spandrel_model::policy::PolicySet;
 use spandrel_model::ports::{Admin, Ingest, Query};
+use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::tenancy::{Access, Tenants};
 use spandrel_pages::Pages;
 use spandrel_query::{Coordinator, CoordinatorParts, QueryPort, QueryServer};
@@ -167,16 +169,13 @@ impl Node {
         let state = member.settings.state();
         let compiled = compile(&state, &[]);
         let compiled = compiled.map_err(|error| start_error("compile the settings")(&error))?;
-        for policy in compiled.current().set().dropping_more_by_value() {
-            tracing::warn!(
-                policy,
-                "this policy can drop more traces than in Spandrel 0.1: attributes are compared by value, whatever their type"
-            );
-        }
+        warn_of_policy(compiled.current().set(), &state);
         let settings = Arc::new(compiled);
         let node = member.node();
         let opened = open_storage(options, env, node, boot, &state, Arc::clone(&settings));
         let (shared, damage) = opened.await?;
+        // The replay decides traces, by the tiers of their tenants.
+        shared.quotas.limits(&state);
         let shared = Arc::new(shared);
         let worker = Arc::clone(&shared);
         let (recovered, cost) = env
@@ -331,5 +330,19 @@ impl Node {
             self.shared.end_jobs().await;
         }
         .boxed()
+    }
+}
+
+/// Logs the parts of the policy in force that may not work as intended.
+fn warn_of_policy(set: &PolicySet, state: &ClusterState) {
+    for policy in set.dropping_more_by_value() {
+        tracing::warn!(
+            policy,
+            "this policy can drop more traces than in Spandrel 0.1: attributes are compared by value, whatever their type"
+        );
+    }
+    let file = PolicyFile::in_force(state);
+    for warning in file.iter().flat_map(|file| file.tier_warnings(state)) {
+        tracing::warn!("{warning}");
     }
 }

@@ -250,8 +250,18 @@ impl Plan {
                    \x20 - {{name: errors, type: status_code, status_codes: [ERROR]}}\n\
                    \x20 - {{name: some, type: probabilistic, sampling_percentage: 20}}\n"
                     )
+                    + self.tier_policy()
             }
         }
+    }
+
+    /// One more policy for the runs in which tenants have tiers; empty for the others.
+    fn tier_policy(&self) -> &'static str {
+        if !self.outlives_retention() {
+            return "";
+        }
+        "  - {name: tiered, type: and, and_sub_policy: [{type: span_count, min_spans: 4}, \
+         {type: not, not_sub_policy: {type: tier, values: [default]}}]}\n"
     }
 
     /// Milliseconds after the last span until every trace is decided.

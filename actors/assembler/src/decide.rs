@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
-use spandrel_model::policy::{Decision, TraceFacts, Upstream};
+use spandrel_model::policy::{Decision, LeafBits, PolicySet, TraceFacts, Upstream};
 use spandrel_model::verdict::{CERTAIN, PROMOTED_POLICY, Trigger, Verdict, VerdictRecord};
 
 use super::entry::{Deciding, Entry, Kept, Phase};
@@ -38,7 +38,7 @@ impl ShardState {
     }
 
     /// The facts that a policy decides on: those of the entry and, for an entry with only late spans, those in the
-    /// record of the drop.
+    /// record of the drop. They include the tier of the tenant.
     pub(super) fn facts<'a>(&'a self, entry: &Entry, step: &Step<'_>) -> TraceFacts<'a> {
         let mut facts = TraceFacts {
             tenant: &self.tenants[entry.tenant as usize],
@@ -60,6 +60,11 @@ impl ShardState {
             facts.upstream = Upstream::of_trace(facts.upstream, recorded);
             facts.end = facts.end.max(record.end);
             facts.span_count = facts.span_count.saturating_add(record.span_count);
+        }
+        let set = step.settings.policy(entry.policy_version).set();
+        if !set.tiers().is_empty() {
+            let tier = tier_bits(set, facts.tenant, entry, step);
+            facts.bits = set.tiers().combine(facts.bits, tier);
         }
         facts
     }
@@ -431,6 +436,15 @@ impl ShardState {
         let mut entry = Entry::new(trace_id, number, version, phase, step.now, bucket);
         entry.partial = true;
         self.insert(&tenant, entry)
+    }
+}
+
+/// Bits that contain the conditions of `set` on the tenant's tier. A dropped trace keeps the tier in its verdict, like
+/// the levels of the limiters, so that only its spans can change the decision. Those bits mean nothing to another set.
+fn tier_bits(set: &PolicySet, tenant: &TenantId, entry: &Entry, step: &Step<'_>) -> LeafBits {
+    match &entry.phase {
+        Phase::LateDropped(record) if record.policy_version == set.version() => record.votes,
+        _ => set.tiers().of(step.limits.of(tenant).tier()),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::tenancy::{Limit, TenantLimits};
+use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::Trigger;
 
 use super::entry::{Entry, Phase};
@@ -12,15 +12,9 @@ use super::state::{Effects, ShardState, Step};
 impl ShardState {
     /// Decides open traces early, until about `bytes` of memory will be freed. The tenants that hold the most for their
     /// weight give way until all hold equally much for it.
-    pub fn free_memory(
-        &mut self,
-        bytes: u64,
-        limits: &TenantLimits,
-        step: &Step<'_>,
-        effects: &mut Effects,
-    ) {
+    pub fn free_memory(&mut self, bytes: u64, step: &Step<'_>, effects: &mut Effects) {
         let mut held = self.sum_open(Entry::memory_bytes);
-        let weight = |tenant: u32| limits.of(&self.tenants[tenant as usize]).weight();
+        let weight = |tenant: u32| step.limits.of(&self.tenants[tenant as usize]).weight();
         let weighted = held.iter().map(|(tenant, held)| (*held, weight(*tenant)));
         let fair = fair_share(weighted.collect(), bytes);
         for (tenant, held) in &mut held {
@@ -30,18 +24,13 @@ impl ShardState {
     }
 
     /// Decides traces early of the tenants that have more open ones than they may.
-    pub fn limit_open_traces(
-        &mut self,
-        limits: &TenantLimits,
-        step: &Step<'_>,
-        effects: &mut Effects,
-    ) {
-        if !limits.has_any(&[Limit::OpenTraces]) {
+    pub fn limit_open_traces(&mut self, step: &Step<'_>, effects: &mut Effects) {
+        if !step.limits.has_any(&[Limit::OpenTraces]) {
             return;
         }
         let mut open = self.sum_open(|_| 1);
         for (tenant, open) in &mut open {
-            let limits = limits.of(&self.tenants[*tenant as usize]);
+            let limits = step.limits.of(&self.tenants[*tenant as usize]);
             let most = limits.value(Limit::OpenTraces).unwrap_or(u64::MAX);
             *open = open.saturating_sub(part_of_shard(most, self.options.router.shards().into()));
         }
@@ -123,7 +112,7 @@ fn fair_share(mut held: Vec<(u64, u64)>, freed: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use spandrel_model::policy::DEFAULT_POLICY;
-    use spandrel_model::tenancy::{OwnLimits, Setting};
+    use spandrel_model::tenancy::{OwnLimits, Setting, TenantLimits};
     use spandrel_model::verdict::Verdict;
 
     use super::super::test_shard::{TestShard, error_span, span};
@@ -152,8 +141,8 @@ mod tests {
             shard.send(number, &[span(1, 0)]);
         }
         shard.pressure = 2;
-        let (third, limits) = (shard.state.memory_bytes() / 3, TenantLimits::default());
-        shard.step(|state, step, effects| state.free_memory(third, &limits, step, effects));
+        let third = shard.state.memory_bytes() / 3;
+        shard.step(|state, step, effects| state.free_memory(third, step, effects));
         let decided = decided(&mut shard)["default"];
         assert!((2..9).contains(&decided), "about a third, got {decided}");
         shard.send(20, &[error_span(1, 7)]);
@@ -176,18 +165,19 @@ mod tests {
         }
         shard.pressure = 2;
         let held = shard.state.memory_bytes();
-        let mut free = |part: u64, limits: &TenantLimits| {
+        let mut free = |part: u64, limits: TenantLimits| {
+            shard.limits = limits;
             shard.step(|state, step, effects| {
-                state.free_memory(held / part, limits, step, effects);
+                state.free_memory(held / part, step, effects);
             });
             decided(&mut shard)
         };
-        let first = free(4, &TenantLimits::default());
+        let first = free(4, TenantLimits::default());
         assert_eq!(first.keys().collect::<Vec<_>>(), ["large"]);
         // With a weight of ten, the others hold more for theirs.
-        let second = free(12, &limits("large", Limit::Weight, 10));
+        let second = free(12, limits("large", Limit::Weight, 10));
         assert_eq!(second.keys().collect::<Vec<_>>(), ["middle"]);
-        let third = free(5, &TenantLimits::default());
+        let third = free(5, TenantLimits::default());
         assert!(third["large"] > 0 && !third.contains_key("small"));
     }
 
@@ -202,14 +192,14 @@ mod tests {
                 shard.send(number, &[span(1, 0)]);
             }
         }
-        let limits = limits("shop", Limit::OpenTraces, 4);
-        shard.step(|state, step, effects| state.limit_open_traces(&limits, step, effects));
+        shard.limits = limits("shop", Limit::OpenTraces, 4);
+        shard.step(ShardState::limit_open_traces);
         let verdicts = shard.effects.verdicts.iter();
         let traces: Vec<u8> = verdicts.map(|record| record.trace_id.0[0]).collect();
         let expected: Vec<u8> = (1..=12 - u8::try_from(most).unwrap()).collect();
         assert_eq!(traces, expected);
         assert_eq!(decided(&mut shard).len(), 1);
-        shard.step(|state, step, effects| state.limit_open_traces(&limits, step, effects));
+        shard.step(ShardState::limit_open_traces);
         assert!(shard.effects.verdicts.is_empty());
     }
 

@@ -49,3 +49,5 @@ mod regressions_test;
 mod state_test;
 #[cfg(test)]
 mod test_shard;
+#[cfg(test)]
+mod tiers_test;

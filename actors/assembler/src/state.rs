@@ -8,6 +8,7 @@ use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, Term, TraceId, UnixNan
 use spandrel_model::policy::Limiters;
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::summary::{AttributeText, SpanClass};
+use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 
 use super::entry::{Entry, EntrySize, Phase};
@@ -48,6 +49,8 @@ pub trait VerdictHistory {
 pub struct Step<'a> {
     /// The settings that the spans were scanned with, or the current ones.
     pub settings: &'a CompiledSettings,
+    /// The current tiers and limits of the tenants.
+    pub limits: &'a TenantLimits,
     /// Earlier decisions.
     pub decided: &'a dyn VerdictHistory,
     /// Rate limiters of the node.

@@ -12,6 +12,7 @@ use spandrel_model::otlp::scan_request;
 use spandrel_model::policy::{Limiters, PolicySet};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::search::SearchFilter;
+use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
 use spandrel_test_spans::{encoded, of_service, text};
 
@@ -91,6 +92,7 @@ impl VerdictHistory for JournaledVerdicts {
 pub(crate) struct TestShard {
     pub(crate) state: ShardState,
     pub(crate) settings: CompiledSettings,
+    pub(crate) limits: TenantLimits,
     pub(crate) journaled: JournaledVerdicts,
     pub(crate) effects: Effects,
     pub(crate) now: UnixNanos,
@@ -115,6 +117,7 @@ impl TestShard {
         Self {
             state: ShardState::new(options, Lsn(0)),
             settings: CompiledSettings::new(&["http.route".to_owned()], &[set]),
+            limits: TenantLimits::default(),
             journaled: JournaledVerdicts::default(),
             effects: Effects::default(),
             now: UnixNanos(1_800_000_000 * SECOND),
@@ -178,6 +181,7 @@ impl TestShard {
         let step = Step {
             decides: true,
             settings: &self.settings,
+            limits: &self.limits,
             decided: &self.journaled,
             limiters: &self.limiters,
             pressure: self.pressure,

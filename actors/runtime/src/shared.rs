@@ -86,10 +86,11 @@ impl Shared {
         expired.max(self.quotas.kept_from(tenant))
     }
 
-    /// Whether the policy in force gives a tenant the priority `low`.
+    /// Whether the policy in force gives a tenant, or else its tier, the priority `low`.
     pub fn has_low_priority(&self, tenant: &TenantId) -> bool {
-        let settings = self.settings.load();
-        settings.current().set().has_low_priority(tenant)
+        let (settings, limits) = (self.settings.load(), self.quotas.last_limits());
+        let tier = limits.of(tenant).tier();
+        settings.current().set().has_low_priority(tenant, tier)
     }
 
     /// Runs a step of a stage and counts its processor time.

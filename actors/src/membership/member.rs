@@ -9,12 +9,14 @@ use std::time::Duration;
 use spandrel_link::{Link, LinkIdentity, PeerService};
 use spandrel_model::ids::{NodeId, Term};
 use spandrel_model::policy::PolicySet;
+use spandrel_model::settings::{ClusterSetting, PolicyFile};
+use spandrel_model::tenancy::Author;
 use spandrel_model::text_file::check_yaml;
 use spandrel_raft::state::{NodeRegistration, NodeState, ShardRecord};
 use spandrel_raft::{
     ClusterState, Command, DirectoryIdentity, RaftOptions, Settings, Start, survey,
 };
-use spandrel_runtime::Env;
+use spandrel_runtime::{Env, required_version};
 
 use super::handler::{MembershipHandler, describe};
 use super::join::{ask_to_join, check_membership, check_newest};
@@ -26,6 +28,7 @@ use crate::controller::{ControllerArguments, peer_addresses};
 use crate::identity::StartIds;
 use crate::limits::STEP_DOWN_MS;
 use crate::node::{NodeOptions, StartError, start_error};
+use crate::tenants::Changes;
 
 /// The node that founds a cluster; it assigns the ids of all others.
 const FIRST_NODE: NodeId = NodeId(1);
@@ -107,7 +110,6 @@ impl Member {
         );
         let handler =
             MembershipHandler::new(env.clone(), settings.clone(), options.require_join_token);
-        router.set(PeerService::Membership, Arc::new(handler));
         let peers = peer_addresses(&settings.state(), origin.node);
         // The response of a member is newer than the state that this node stored before it stopped.
         let mut reachable = peers.clone();
@@ -131,16 +133,41 @@ impl Member {
             peers,
             stopping: Arc::default(),
         };
-        match member
-            .register(matches!(origin.start, Start::Found(_)), env)
-            .await
-        {
+        let founds = matches!(origin.start, Start::Found(_));
+        let registered = async {
+            member.refuse_older_nodes(founds, env).await?;
+            router.set(PeerService::Membership, Arc::new(handler));
+            member.register(founds, env).await
+        };
+        match registered.await {
             Ok(()) => Ok(member),
             Err(error) => {
                 member.settings.shutdown().await;
                 Err(error)
             }
         }
+    }
+
+    /// Makes the links refuse nodes that cannot read the settings; no node may join before that. The first policy of a
+    /// cluster has not passed the gate for older nodes, so the founder records the link version that it needs.
+    async fn refuse_older_nodes(&self, founds: bool, env: &Env) -> Result<(), StartError> {
+        let state = self.settings.state();
+        if founds
+            && state.nodes.is_empty()
+            && let Some(policy) = PolicyFile::in_force(&*state)
+        {
+            let changes = Changes {
+                env: env.clone(),
+                member: self.clone(),
+            };
+            let required = changes
+                .require(&Author::default(), policy.link_version())
+                .await;
+            required.map_err(|error| start_error("found the cluster")(&error))?;
+        }
+        self.link
+            .require_version(required_version(&self.settings.state()));
+        Ok(())
     }
 
     async fn register(&mut self, founds: bool, env: &Env) -> Result<(), StartError> {

@@ -97,7 +97,7 @@ impl Changes {
 
     /// The gate. It fails with `older_nodes` until all members speak a link version, and then records that the cluster
     /// refuses older nodes. The version of 0.1 needs no record of its own, because every recorded change requires it.
-    async fn require(&self, author: &Author, version: u16) -> Result<(), PortError> {
+    pub(crate) async fn require(&self, author: &Author, version: u16) -> Result<(), PortError> {
         let state = self.member.settings.state();
         let required = required_version(&state);
         if version <= required.max(VERSION_0_1) {

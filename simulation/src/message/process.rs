@@ -8,7 +8,6 @@ use spandrel_assembler::{
     VerdictHistory,
 };
 use spandrel_model::ids::{Lsn, NodeId, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 use spandrel_raft::state::NodeState;
 
@@ -66,7 +65,7 @@ impl World {
         let epoch = self.states.len() - 1;
         let state = Arc::clone(&self.states[epoch]);
         let (now, router, settings) = (self.clock(), self.router, Arc::clone(&self.settings));
-        let limiters = Arc::clone(&self.limiters);
+        let (limiters, limits) = (Arc::clone(&self.limiters), Arc::clone(&self.limits));
         let one = &mut self.nodes[node];
         one.boot += 1;
         one.heard = self.now;
@@ -87,6 +86,7 @@ impl World {
             let step = Step {
                 decides: true,
                 settings: &settings,
+                limits: &limits,
                 decided: &decided,
                 limiters: &limiters,
                 pressure: 0,
@@ -196,7 +196,7 @@ impl World {
                 self.step(node, shard, |state, step, effects| {
                     state.tick(step, effects);
                     if has_no_memory {
-                        state.free_memory(2_000, &TenantLimits::default(), step, effects);
+                        state.free_memory(2_000, step, effects);
                     }
                 });
                 self.perform(node, shard);
@@ -219,7 +219,7 @@ impl World {
         work: impl FnOnce(&mut ShardState, &Step<'_>, &mut Effects) -> T,
     ) -> Option<T> {
         let (now, settings) = (self.clock(), Arc::clone(&self.settings));
-        let limiters = Arc::clone(&self.limiters);
+        let (limiters, limits) = (Arc::clone(&self.limiters), Arc::clone(&self.limits));
         let Node {
             disk,
             process,
@@ -231,6 +231,7 @@ impl World {
         let step = Step {
             decides: matches!(side.role, Role::Primary(_)) && side.decides,
             settings: &settings,
+            limits: &limits,
             decided: &decided,
             limiters: &limiters,
             pressure: if *no_memory_until > self.now { 2 } else { 0 },

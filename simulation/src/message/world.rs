@@ -8,6 +8,7 @@ use spandrel_assembler::CompiledSettings;
 use spandrel_model::ids::{NodeId, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::policy::{Limiters, PolicySet};
 use spandrel_model::routing::ShardRouter;
+use spandrel_model::tenancy::TenantLimits;
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::{NodeAddresses, NodeRecord, NodeState, ShardChange, ShardRecord};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -98,6 +99,7 @@ pub(crate) struct World {
     pub(crate) next_content: u64,
     pub(crate) clients: Vec<Client>,
     pub(crate) settings: Arc<CompiledSettings>,
+    pub(crate) limits: Arc<TenantLimits>,
     pub(crate) limiters: Arc<Mutex<Limiters>>,
     pub(crate) router: ShardRouter,
     /// Rotation of the planned placement of the shards.
@@ -130,6 +132,7 @@ impl World {
             next_proposal: 0,
             next_content: 0,
             clients: Vec::new(),
+            limits: Arc::default(),
             limiters: Arc::new(Mutex::new(Limiters::new(&set))),
             settings: Arc::new(CompiledSettings::new(&[], &[set])),
             router,

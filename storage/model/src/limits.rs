@@ -81,7 +81,7 @@ pub const MAX_POLICY_ALIAS_EVENTS: usize = 10_000;
 pub const MAX_POLICY_DEPTH: usize = 8;
 /// Most top-level policies of a file.
 pub const MAX_POLICIES: usize = 128;
-/// Most distinct conditions on spans of a policy file: one bit each of `policy::LeafBits`.
+/// Most distinct conditions on spans and tiers of a policy file: one bit each of `policy::LeafBits`.
 pub const MAX_POLICY_LEAVES: usize = 128;
 /// Most rate limits of a policy file: a decision records the level of each one that it read.
 pub const MAX_POLICY_LIMITERS: usize = 64;

@@ -75,6 +75,7 @@ pub fn single_trace_state(
     let step = Step {
         decides: true,
         settings,
+        limits: &shared.quotas.last_limits(),
         decided: &NoDecisions,
         limiters: &shared.settings.limiters,
         pressure: 0,

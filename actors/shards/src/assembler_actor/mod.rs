@@ -16,6 +16,7 @@ use spandrel_assembler::{
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId, UnixNanos};
+use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::VerdictRecord;
 use spandrel_runtime::{
     AssemblerMessage, Generation, RecordSpans, ReplicaRecord, ShardCommit, ShardRole, Shared,
@@ -84,12 +85,14 @@ pub(crate) struct AssemblerState {
 fn step<'a>(
     shared: &'a Shared,
     settings: &'a CompiledSettings,
+    limits: &'a TenantLimits,
     decided: &'a JournalDecided<'a>,
     role: ShardRole,
 ) -> Step<'a> {
     Step {
         decides: role == ShardRole::Primary,
         settings,
+        limits,
         decided,
         limiters: &shared.settings.limiters,
         pressure: shared.pressure.level(),
@@ -166,7 +169,8 @@ impl AssemblerState {
         let shared = Arc::clone(&self.shared);
         let decided = JournalDecided(&shared);
         let settings = shared.settings.load();
-        let step = step(&shared, &settings, &decided, self.role);
+        let limits = shared.quotas.last_limits();
+        let step = step(&shared, &settings, &limits, &decided, self.role);
         match message {
             // The effects that waited for it are performed below.
             AssemblerMessage::Connected => {}
@@ -263,9 +267,7 @@ impl AssemblerState {
                 let _ = reply.send(promotion);
             }
             AssemblerMessage::DecideEarly(bytes) => {
-                let limits = shared.quotas.last_limits();
-                let effects = &mut self.effects;
-                self.state.free_memory(bytes, &limits, &step, effects);
+                self.state.free_memory(bytes, &step, &mut self.effects);
             }
         }
         self.check();
@@ -441,9 +443,7 @@ impl AssemblerState {
 
     fn tick(&mut self, step: &Step<'_>) {
         self.state.tick(step, &mut self.effects);
-        let limits = self.shared.quotas.last_limits();
-        self.state
-            .limit_open_traces(&limits, step, &mut self.effects);
+        self.state.limit_open_traces(step, &mut self.effects);
         self.page_after_loss(step.now);
         self.shared
             .storage

@@ -372,6 +372,7 @@ fn apply_record(
     let step = Step {
         decides: true,
         settings,
+        limits: &shared.quotas.last_limits(),
         decided,
         limiters: &shared.settings.limiters,
         pressure: 0,

@@ -95,12 +95,13 @@ impl Actor for Keeper {
             let mut epoch = None;
             loop {
                 let state = Arc::clone(&states.borrow_and_update());
+                // Queries hide traces by the new retentions from now on. This comes first, so that a policy never
+                // decides by tiers that are older than itself.
+                shared.quotas.limits(&state);
                 if let Err(error) = shared.settings.adopt(&state) {
                     // The nodes that applied them have validated them, so this program is older than theirs.
                     tracing::error!(%error, "cannot read the cluster's settings: this node's version may be too old");
                 }
-// Queries hide traces by the new retentions from now on.
-shared.quotas.limits(&state);
                 if epoch != Some(state.epoch) {
                     epoch = Some(state.epoch);
                     let _ = keeper.cast(KeeperMessage::MapChanged);

@@ -1,9 +1,10 @@
 //! Tail-sampling policies: parsing, compilation, evaluation of spans, and decisions on compact facts.
 //!
 //! A policy file (`docs/policy.md`) becomes a [`PolicySet`]: boolean expressions over *leaf conditions* ("some span of
-//! the trace satisfies X", one bit each), facts of the trace (duration, span count, tenant), samplers on the trace id
-//! and rate limits. A [`BoundPolicy`] determines the bits of each span as it arrives. To decide about the trace,
-//! [`PolicySet::decide`] needs only its [`TraceFacts`] and the node's [`Limiters`], and no spans.
+//! the trace satisfies X" or "its tenant is of tier Y", one bit each), facts of the trace (duration, span count,
+//! tenant), samplers on the trace id and rate limits. A [`BoundPolicy`] determines the bits of each span as it arrives,
+//! and [`TierBits`] those of the tier. To decide about the trace, [`PolicySet::decide`] needs only its [`TraceFacts`]
+//! and the node's [`Limiters`], and no spans.
 //!
 //! [`PolicySet::recompute`] can repeat every decision from the data in its verdict.
 
@@ -19,6 +20,7 @@ mod yaml;
 pub use decide::bound::BoundPolicy;
 pub use decide::facts::{Decision, TraceFacts};
 pub use decide::leaf::LeafBits;
+pub use decide::tiers::TierBits;
 pub use decide::upstream::Upstream;
 pub(crate) use decide::upstream::derived_randomness;
 pub use error::PolicyError;

@@ -52,6 +52,7 @@ impl Effect {
             | Expression::Duration { .. }
             | Expression::SpanCount { .. }
             | Expression::Tenant(_)
+            | Expression::Tier(_)
             | Expression::Sample { .. }
             | Expression::Bucket { .. }
             | Expression::Throughput { .. } => Self::default(),

@@ -11,6 +11,7 @@ use super::decide::expression::{Class, Expression, Levels, Vote};
 use super::decide::facts::{Decision, TraceFacts};
 use super::decide::leaf::{Leaf, LeafTest, SERVICE_KEY};
 use super::decide::priority::Priorities;
+use super::decide::tiers::TierBits;
 use super::error::PolicyError;
 use super::import::find::explain;
 use super::limiters::{LimiterSpec, Limiters};
@@ -44,6 +45,8 @@ pub struct PolicySet {
     leaves: Vec<Leaf>,
     limiters: Vec<LimiterSpec>,
     priorities: Priorities,
+    tiers: TierBits,
+    mentions_tiers: bool,
 }
 
 #[derive(Debug)]
@@ -127,6 +130,8 @@ impl PolicySet {
             idle_ms,
             max_age_ms,
             policies,
+            tiers: TierBits::new(&compiler.leaves),
+            mentions_tiers: compiler.mentions_tiers,
             leaves: compiler.leaves,
             limiters: compiler.limiters,
             priorities,
@@ -222,6 +227,12 @@ impl PolicySet {
         keys
     }
 
+    /// The conditions on the tier of a tenant, those of the priorities included.
+    #[must_use]
+    pub fn tiers(&self) -> &TierBits {
+        &self.tiers
+    }
+
     /// Resolves the attribute keys to the numbers that they have in the interests.
     #[must_use]
     pub fn bind(self: &Arc<Self>, interests: &Interests) -> BoundPolicy {
@@ -312,17 +323,22 @@ impl PolicySet {
     }
 
     /// The rank in which a node under memory pressure decides the trace early, from 0 (first) to 3 (last). Traces
-    /// with an error have 3; others have the highest priority of their services, else that of their tenant, else 1
-    /// (normal).
+    /// with an error have 3; others have the highest priority of their services, else that of their tenant, else that
+    /// of its tier, else 1 (normal).
     #[must_use]
     pub fn priority(&self, facts: &TraceFacts<'_>) -> u8 {
         self.priorities.of(facts)
     }
 
-    /// Whether the file gives a tenant the priority `low`.
+    /// True when `priorities.tenants`, else `priorities.tiers`, gives a tenant of this tier the priority `low`.
     #[must_use]
-    pub fn has_low_priority(&self, tenant: &TenantId) -> bool {
-        self.priorities.is_low(tenant)
+    pub fn has_low_priority(&self, tenant: &TenantId, tier: &str) -> bool {
+        self.priorities.is_low(tenant, self.tiers.of(tier))
+    }
+
+    /// True when the file has the type `tier` or the field `priorities.tiers`, which Spandrel 0.1 refuses.
+    pub(crate) fn mentions_tiers(&self) -> bool {
+        self.mentions_tiers
     }
 
     /// A hash of the file.

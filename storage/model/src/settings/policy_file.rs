@@ -1,9 +1,10 @@
 //! The sampling policies as a setting.
 
-use super::{ClusterSetting, FileSetting, Kind, StoredSettings, VERSION_0_1, invalid};
+use super::{ClusterSetting, FileSetting, Kind, StoredSettings, VERSION_0_1, VERSION_0_2, invalid};
 use crate::error::PortError;
 use crate::otlp::RulesFile;
 use crate::policy::PolicySet;
+use crate::tenancy::Tier;
 
 /// A policy file that may be put in force. It is stored as it was written, with its own comments.
 pub struct PolicyFile {
@@ -25,6 +26,17 @@ impl PolicyFile {
         }
         yaml
     }
+
+    /// A warning for each tier that the file names and the cluster does not have.
+    #[must_use]
+    pub fn tier_warnings(&self, cluster: &dyn StoredSettings) -> Vec<String> {
+        let named = self.policies.tiers().names();
+        let unknown = named.filter(|tier| !Tier::exists(cluster, tier));
+        let warnings = unknown.map(|tier| {
+            format!("the sampling policy names tier `{tier}`, which does not exist: correct the name, or define the tier under `tiers:` in a file for `spandrel tenant apply`")
+        });
+        warnings.collect()
+    }
 }
 
 impl ClusterSetting for PolicyFile {
@@ -42,7 +54,11 @@ impl ClusterSetting for PolicyFile {
     }
 
     fn link_version(&self) -> u16 {
-        VERSION_0_1
+        if self.policies.mentions_tiers() {
+            VERSION_0_2
+        } else {
+            VERSION_0_1
+        }
     }
 }
 
@@ -51,7 +67,11 @@ impl FileSetting for PolicyFile {
 
     fn warnings(&self, cluster: &dyn StoredSettings) -> Vec<String> {
         let rules = RulesFile::in_force(cluster).unwrap_or_default();
-        rules.policy_warnings(&self.policies)
+        [
+            self.tier_warnings(cluster),
+            rules.policy_warnings(&self.policies),
+        ]
+        .concat()
     }
 }
 

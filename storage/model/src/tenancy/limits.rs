@@ -130,6 +130,14 @@ impl ClusterSetting for OwnLimits {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tier(pub OwnLimits);
 
+impl Tier {
+    /// Whether a tenant can be of the tier with this name. The tier `default` exists without stored limits.
+    #[must_use]
+    pub fn exists(cluster: &dyn StoredSettings, name: &str) -> bool {
+        name == DEFAULT_TIER || Self::named(cluster, name).is_some()
+    }
+}
+
 impl ClusterSetting for Tier {
     const KIND: Kind = Kind::TIER;
 
@@ -165,7 +173,7 @@ fn unknown(name: &str) -> InvalidLimits {
 ///
 /// # Errors
 /// The rule, for people.
-pub(super) fn check_tier_name(name: &str) -> Result<&str, InvalidLimits> {
+pub(crate) fn check_tier_name(name: &str) -> Result<&str, InvalidLimits> {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
     if (1..=64).contains(&name.len()) && name.chars().all(legal) {
         return Ok(name);
@@ -203,6 +211,8 @@ impl fmt::Display for Origin {
 /// The limits in force for a tenant, with their origins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EffectiveLimits {
+    /// The tier that the tenant names.
+    tier: Option<String>,
     limits: BTreeMap<Limit, (Setting, Origin)>,
 }
 
@@ -232,8 +242,15 @@ impl EffectiveLimits {
             from_tier.unwrap_or_else(|| (limit.built_in(retention_seconds), origin))
         };
         Self {
+            tier: own.tier.clone(),
             limits: Limit::ALL.map(|limit| (limit, inherit(limit))).into(),
         }
+    }
+
+    /// The tier of the tenant.
+    #[must_use]
+    pub fn tier(&self) -> &str {
+        self.tier.as_deref().unwrap_or(DEFAULT_TIER)
     }
 
     /// The value of a limit and its origin.

@@ -21,6 +21,7 @@ pub use access::{
 pub use allowed_samplers::{AllowedSamplers, SamplersChange};
 pub use kept_from::KeptFrom;
 pub use limit::{InvalidLimits, Limit, Setting};
+pub(crate) use limits::check_tier_name;
 pub use limits::{DEFAULT_TIER, EffectiveLimits, Origin, OwnLimits, TenantLimits, Tier};
 pub use limits_file::LimitsFile;
 pub use node_token_bucket::NodeTokenBucket;

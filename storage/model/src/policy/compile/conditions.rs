@@ -1,14 +1,17 @@
 //! Compiles conditions on the spans of a trace and on its facts.
 
+use std::collections::BTreeSet;
+
 use super::values;
 use super::{Compiled, Compiler};
 use crate::amount::counted;
 use crate::ids::{InvalidTenant, TenantId, UnixNanos};
 use crate::limits::MAX_TRACE_SPANS;
 use crate::policy::decide::expression::Expression;
-use crate::policy::decide::leaf::{LeafTest, ValueTest};
+use crate::policy::decide::leaf::{LeafBits, LeafTest, ValueTest};
 use crate::policy::error::PolicyError;
 use crate::policy::yaml::fields::{Fields, Item};
+use crate::tenancy::check_tier_name;
 
 impl Compiler {
     pub(crate) fn status_code(&mut self, fields: &mut Fields<'_>) -> Result<Compiled, PolicyError> {
@@ -103,6 +106,31 @@ impl Compiler {
         let text = format!("a span is of service {}", values::quoted(&services));
         self.leaf(&list, text, LeafTest::Service(services))
     }
+
+    pub(crate) fn tier(&mut self, fields: &mut Fields<'_>) -> Result<Compiled, PolicyError> {
+        let list = fields.required("values")?;
+        for item in list.list()? {
+            check_tier_name(item.text()?).map_err(|error| item.error(error.to_string()))?;
+        }
+        let tiers = values::text_set(&list)?;
+        let text = tier_clause(&tiers);
+        let bit = self.tier_bit(&list, tiers)?;
+        Ok(Compiled::condition(Expression::Tier(bit), text))
+    }
+
+    /// The bit of the condition that the tenant is of one of these tiers.
+    pub(crate) fn tier_bit(
+        &mut self,
+        at: &Item<'_>,
+        tiers: BTreeSet<String>,
+    ) -> Result<LeafBits, PolicyError> {
+        self.mentions_tiers = true;
+        self.leaf_bit(at, &tier_clause(&tiers), LeafTest::Tier(tiers))
+    }
+}
+
+fn tier_clause(tiers: &BTreeSet<String>) -> String {
+    format!("its tenant is of tier {}", values::quoted(tiers))
 }
 
 fn flag(item: Option<Item<'_>>) -> Result<bool, PolicyError> {

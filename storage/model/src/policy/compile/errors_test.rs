@@ -334,6 +334,13 @@ fn ranges() {
         "values[0]",
         "tenant must be",
     );
+    c(
+        "tier",
+        "values: [a/b]",
+        (4, 14),
+        "values[0]",
+        "the name of a tier must be",
+    );
 }
 
 #[test]
@@ -505,6 +512,18 @@ fn priorities() {
         (2, 24),
         "priorities.tenants.a/b",
         "tenant must be",
+    );
+    check(
+        "tiers: {a/b: low}",
+        (2, 22),
+        "priorities.tiers.a/b",
+        "the name of a tier must be",
+    );
+    check(
+        "tiers: {a: urgent}",
+        (2, 25),
+        "priorities.tiers.a",
+        "low, normal or high",
     );
     check("hosts: {}", (2, 14), "priorities.hosts", "unknown field");
 }

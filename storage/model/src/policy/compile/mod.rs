@@ -19,7 +19,7 @@ use crate::limits::{
 };
 
 /// The policy types, in the order of the documentation.
-pub(crate) const TYPES: [&str; 18] = [
+pub(crate) const TYPES: [&str; 19] = [
     "always_sample",
     "status_code",
     "latency",
@@ -31,6 +31,7 @@ pub(crate) const TYPES: [&str; 18] = [
     "trace_flags",
     "service",
     "tenant",
+    "tier",
     "probabilistic",
     "throughput",
     "rate_limiting",
@@ -95,6 +96,8 @@ pub(crate) struct Compiler {
     pub(crate) leaves: Vec<Leaf>,
     pub(crate) limiters: Vec<LimiterSpec>,
     pub(crate) regexes: usize,
+    /// True when the file has the type `tier` or the field `priorities.tiers`, even an empty one.
+    pub(crate) mentions_tiers: bool,
 }
 
 /// The position within nested policies.
@@ -150,6 +153,7 @@ impl Compiler {
             }
             "service" => self.service(&mut fields)?,
             "tenant" => conditions::tenant(&mut fields)?,
+            "tier" => self.tier(&mut fields)?,
             "probabilistic" => rates::probabilistic(&mut fields)?,
             "throughput" => self.throughput(kind, &mut fields, parent)?,
             "rate_limiting" => self.rate_limiting(kind, &mut fields, parent)?,
@@ -235,7 +239,7 @@ impl Compiler {
         if known.is_none() {
             if self.leaves.len() >= MAX_POLICY_LEAVES {
                 return Err(at.error(format!(
-                    "the file has more than {MAX_POLICY_LEAVES} distinct conditions on spans"
+                    "the file has more than {MAX_POLICY_LEAVES} distinct conditions on spans and tiers"
                 )));
             }
             self.leaves.push(Leaf {

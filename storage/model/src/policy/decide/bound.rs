@@ -66,6 +66,7 @@ impl BoundPolicy {
                     *self.by_service.entry(service.clone()).or_default() |= bit;
                 }
             }
+            LeafTest::Tier(_) => {}
             LeafTest::TraceState { .. } => self.trace_states.push((index, bit)),
             LeafTest::Attribute { key, .. } if key == SERVICE_KEY => {
                 self.service_texts.push((index, bit));

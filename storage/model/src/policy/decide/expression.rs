@@ -22,6 +22,8 @@ pub(crate) enum Expression {
     SpanCount { min: u32, max: Option<u32> },
     /// The trace belongs to one of these tenants.
     Tenant(Vec<TenantId>),
+    /// The tier of the tenant satisfies the condition with this bit. No span can change that.
+    Tier(LeafBits),
     /// A fixed share of the traces is kept.
     Sample {
         probability: u64,
@@ -168,6 +170,7 @@ impl Expression {
             | Self::Duration { .. }
             | Self::SpanCount { .. }
             | Self::Tenant(_)
+            | Self::Tier(_)
             | Self::Not(_) => Class::Condition,
             Self::Sample { .. } => Class::Sampled,
             Self::Bucket { .. } | Self::Throughput { .. } | Self::Composite(_) => Class::Limited,
@@ -183,7 +186,7 @@ impl Expression {
     pub(crate) fn vote(&self, facts: &TraceFacts<'_>, levels: &mut Levels<'_>) -> Vote {
         match self {
             Self::Always => Vote::YES,
-            Self::Leaf(bit) => Vote::condition(facts.bits & bit != 0),
+            Self::Leaf(bit) | Self::Tier(bit) => Vote::condition(facts.bits & bit != 0),
             Self::Duration { min_ms, max_ms } => {
                 let ms = duration_ms(facts);
                 Vote::condition(ms >= *min_ms && max_ms.is_none_or(|max| ms <= max))
@@ -214,7 +217,7 @@ impl Expression {
     pub(crate) fn is_finally_true(&self, facts: &TraceFacts<'_>) -> bool {
         match self {
             Self::Always => true,
-            Self::Leaf(bit) => facts.bits & bit != 0,
+            Self::Leaf(bit) | Self::Tier(bit) => facts.bits & bit != 0,
             Self::Duration { min_ms, max_ms } => max_ms.is_none() && duration_ms(facts) >= *min_ms,
             Self::SpanCount { min, max } => max.is_none() && facts.span_count >= *min,
             Self::Tenant(tenants) => tenants.contains(facts.tenant),
@@ -235,6 +238,7 @@ impl Expression {
             Self::Duration { max_ms, .. } => max_ms.is_some_and(|max| duration_ms(facts) > max),
             Self::SpanCount { max, .. } => max.is_some_and(|max| facts.span_count > max),
             Self::Tenant(tenants) => !tenants.contains(facts.tenant),
+            Self::Tier(bit) => facts.bits & bit == 0,
             Self::Sample {
                 probability,
                 randomness,

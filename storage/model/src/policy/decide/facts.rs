@@ -15,7 +15,8 @@ pub struct TraceFacts<'a> {
     pub tenant: &'a TenantId,
     /// The trace.
     pub trace_id: TraceId,
-    /// The union of [`BoundPolicy::observe`](crate::policy::BoundPolicy::observe) over its spans.
+    /// The union of [`BoundPolicy::observe`](crate::policy::BoundPolicy::observe) over its spans, and the
+    /// [`TierBits`](crate::policy::TierBits) of its tenant's tier.
     pub bits: LeafBits,
     /// Earliest start of its spans.
     pub start: UnixNanos,

@@ -1,4 +1,5 @@
-//! Leaf conditions on single spans. For a trace, each condition is one bit: some span satisfied it.
+//! Leaf conditions on single spans. For a trace, each condition is one bit: some span satisfied it. Conditions on the
+//! tier of the tenant have such a bit too (`tiers.rs`).
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use regex::Regex;
 use crate::batch::StatusCode;
 use crate::otlp::RawValue;
 
-/// Bit `i` is set when some span of the trace satisfied leaf condition `i` of the policy set.
+/// Bit `i` is set when some span of the trace, or the tier of its tenant, satisfied leaf condition `i` of the policy set.
 pub type LeafBits = u128;
 
 /// The resource attribute that the scanner reports as [`crate::batch::Context::service`] instead of as an attribute.
@@ -20,7 +21,7 @@ pub(crate) struct Leaf {
     pub(crate) test: LeafTest,
 }
 
-/// The test that a span must pass.
+/// The test that a span or a tenant must pass.
 #[derive(Debug)]
 pub(crate) enum LeafTest {
     /// The span has one of these statuses.
@@ -37,6 +38,8 @@ pub(crate) enum LeafTest {
     },
     /// The span or its resource has the attribute with a matching value.
     Attribute { key: String, test: ValueTest },
+    /// The tenant is of one of these tiers.
+    Tier(BTreeSet<String>),
 }
 
 /// The test for an attribute's value. It compares as a search does, by value and whatever the type: proxies send as

@@ -10,6 +10,9 @@ pub(crate) mod priority;
 pub(crate) mod probability;
 #[cfg(test)]
 mod properties_test;
+pub(crate) mod tiers;
+#[cfg(test)]
+mod tiers_test;
 #[cfg(test)]
 mod types_test;
 pub(crate) mod upstream;

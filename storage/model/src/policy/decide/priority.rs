@@ -9,6 +9,7 @@ use crate::policy::compile::Compiler;
 use crate::policy::compile::values::quoted;
 use crate::policy::error::PolicyError;
 use crate::policy::yaml::fields::Item;
+use crate::tenancy::check_tier_name;
 
 /// Priority of traces with an error.
 const ERROR: u8 = 3;
@@ -22,6 +23,8 @@ pub(crate) struct Priorities {
     tenants: BTreeMap<TenantId, u8>,
     /// By level, highest first: the bit for "a span belongs to one of the services with this level".
     services: Vec<(u8, LeafBits)>,
+    /// By level: the bit for "the tenant is of one of the tiers with this level".
+    tiers: Vec<(u8, LeafBits)>,
 }
 
 impl Priorities {
@@ -57,26 +60,57 @@ impl Priorities {
                 priorities.services.push((level, bit));
             }
         }
+        if let Some(tiers) = fields.optional("tiers") {
+            priorities.tiers = tier_levels(&tiers, compiler)?;
+        }
         fields.finish("priorities")?;
         Ok(priorities)
     }
 
-    /// The highest priority among the services of the trace, else that of its tenant, else normal.
+    /// The highest priority among the services of the trace, else that of its tenant.
     pub(crate) fn of(&self, facts: &TraceFacts<'_>) -> u8 {
         if facts.error {
             return ERROR;
         }
-        let mut services = self.services.iter();
-        services
-            .find(|(_, bit)| facts.bits & bit != 0)
-            .map(|(level, _)| *level)
-            .or_else(|| self.tenants.get(facts.tenant).copied())
-            .unwrap_or(NORMAL)
+        first_level(&self.services, facts.bits)
+            .unwrap_or_else(|| self.of_tenant(facts.tenant, facts.bits))
     }
 
-    pub(crate) fn is_low(&self, tenant: &TenantId) -> bool {
-        self.tenants.get(tenant) == Some(&LOW)
+    /// True when a tenant has the priority `low`. `bits` contains those of its tier.
+    pub(crate) fn is_low(&self, tenant: &TenantId, bits: LeafBits) -> bool {
+        self.of_tenant(tenant, bits) == LOW
     }
+
+    /// The priority of a tenant, else that of its tier, else normal.
+    fn of_tenant(&self, tenant: &TenantId, bits: LeafBits) -> u8 {
+        let own = self.tenants.get(tenant).copied();
+        own.or_else(|| first_level(&self.tiers, bits))
+            .unwrap_or(NORMAL)
+    }
+}
+
+/// The first of the levels whose bit is set.
+fn first_level(levels: &[(u8, LeafBits)], bits: LeafBits) -> Option<u8> {
+    let found = levels.iter().find(|(_, bit)| bits & bit != 0);
+    found.map(|(level, _)| *level)
+}
+
+/// Reads `priorities.tiers`, and returns a bit for each level in it.
+fn tier_levels(
+    tiers: &Item<'_>,
+    compiler: &mut Compiler,
+) -> Result<Vec<(u8, LeafBits)>, PolicyError> {
+    compiler.mentions_tiers = true;
+    let mut by_level: BTreeMap<u8, BTreeSet<String>> = BTreeMap::new();
+    for (entry, level) in tiers.fields()?.rest() {
+        check_tier_name(&entry.key).map_err(|error| {
+            PolicyError::new(entry.place, level.path.clone(), error.to_string())
+        })?;
+        let names = by_level.entry(level_of(&level)?).or_default();
+        names.insert(entry.key.clone());
+    }
+    let with_bit = |(level, names)| Ok((level, compiler.tier_bit(tiers, names)?));
+    by_level.into_iter().map(with_bit).collect()
 }
 
 fn level_of(item: &Item<'_>) -> Result<u8, PolicyError> {
