@@ -273,7 +273,12 @@ async fn a_file_with_a_fault_changes_nothing() {
     assert_eq!(node.admin().settings().tenants(), [TenantId::default()]);
     // Tenants and tiers without limits are created too.
     let applied = apply("{tiers: {gold: {}}, tenants: {shop: {}}}", false).await;
-    assert_eq!(applied.unwrap()[0].setting, "tenant shop (new)");
+    let settings: Vec<_> = applied
+        .unwrap()
+        .into_iter()
+        .map(|one| one.setting)
+        .collect();
+    assert_eq!(settings, ["tier gold (new)", "tenant shop (new)"]);
     apply("tenants: {shop: {tier: gold}}", false).await.unwrap();
     node.stop().await;
 }

@@ -145,12 +145,16 @@ fn missing(state: &ClusterState, file: &LimitsFile) -> Result<Vec<TenantId>, Por
     Ok(missing)
 }
 
-/// The differences for people. The `new` tenants, which are sorted, are marked: one of them may be misspelt.
+/// The differences for people. The `new` tenants, which are sorted, are marked: one of them may be misspelt. So is a
+/// new tier without limits, which has no other line to show.
 fn differences(updates: &[Update], new: &[TenantId]) -> Vec<Difference> {
     let differences = updates.iter().filter_map(|update| {
         let mut difference = update.difference.clone();
         let found = new.binary_search_by(|tenant| tenant.as_str().cmp(&update.name));
-        let is_new = update.kind == Kind::TENANT && found.is_ok();
+        let is_bare_tier = update.kind == Kind::TIER
+            && update.replaced.text.is_empty()
+            && difference.after.is_empty();
+        let is_new = is_bare_tier || (update.kind == Kind::TENANT && found.is_ok());
         if is_new {
             difference.setting += " (new)";
         }
@@ -164,10 +168,7 @@ fn check_tier(own: &OwnLimits, state: &ClusterState, file: &LimitsFile) -> Resul
     let Some(tier) = &own.tier else {
         return Ok(());
     };
-    let exists = tier == DEFAULT_TIER
-        || state.document(Kind::TIER, tier).is_some()
-        || file.tiers.contains_key(tier);
-    if exists {
+    if Tier::exists(state, tier) || file.tiers.contains_key(tier) {
         return Ok(());
     }
     let message = format!(
