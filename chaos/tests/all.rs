@@ -25,6 +25,7 @@ mod pressure;
 mod released_client;
 mod search_conditions;
 mod second_process;
+mod settings;
 mod tempo;
 mod tenants;
 mod torn_frame;

@@ -1,0 +1,3 @@
+//! Settings of the cluster and of tenants, changed through the command line of a real node.
+
+mod tiers;
