@@ -53,6 +53,13 @@ impl RuleEngine {
         &self.file
     }
 
+    /// False when the rules for a tenant leave every request as it is, so that they need not be applied.
+    #[must_use]
+    pub fn may_change(&self, tenant: &TenantId) -> bool {
+        let mut rules = self.file.rules.iter().filter(|rule| rule.is_for(tenant));
+        rules.any(|rule| rule.no_index_pattern().is_none() && rule.allowed_pattern().is_none())
+    }
+
     /// Applies the rules to a `TracesData` or an `ExportTraceServiceRequest`. `None` if no rule is for the tenant.
     /// `seen` gets the key of each attribute, sent or added, with the positions of the rules that apply to it. Spans that
     /// the scan rejects stay as they are: malformed ones, and those of a resource or scope whose attributes are nested too

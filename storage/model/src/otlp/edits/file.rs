@@ -38,6 +38,7 @@ enum Action {
     Truncate(u32),
     Rename(String),
     Mask(String),
+    NoIndex,
 }
 
 #[derive(Debug, Deserialize)]
@@ -76,7 +77,7 @@ impl fmt::Display for Scalar {
 /// A rules file that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidRules(String);
+pub struct InvalidRules(pub(super) String);
 
 impl RulesFile {
     /// Parses a rules file.
@@ -145,8 +146,7 @@ impl Line {
                 if key != EARLIER_NAME || matches!(action, Action::Rename(_)) {
                     check_not_protected(&key)?;
                 }
-                let action = action.checked()?;
-                Edit::Key { key, action }
+                action.into_edit(key)?
             }
             (Some(_), None, None, None, None) => return Err("it lacks `do`".to_owned()),
             (None, None, Some(add), None, None) => {
@@ -172,6 +172,9 @@ impl Line {
                 return Err(rule.to_owned());
             }
         };
+        if matches!(edit, Edit::NoIndex(_)) && !self.services.is_empty() {
+            return Err("`no_index` cannot have `services`, because the services of a tenant share its index: remove `services`, or use `tenants`".to_owned());
+        }
         let tenants = self.tenants.iter().map(|name| name.parse::<TenantId>());
         let tenants = tenants.collect::<Result<_, _>>();
         for service in &self.services {
@@ -186,8 +189,9 @@ impl Line {
 }
 
 impl Action {
-    fn checked(self) -> Result<KeyAction, String> {
-        Ok(match self {
+    fn into_edit(self, key: String) -> Result<Edit, String> {
+        let action = match self {
+            Self::NoIndex => return Ok(Edit::NoIndex(key)),
             Self::Allow => KeyAction::Allow,
             Self::Drop => KeyAction::Drop,
             Self::Hash => KeyAction::Hash,
@@ -204,7 +208,8 @@ impl Action {
                 KeyAction::Rename(key)
             }
             Self::Mask(pattern) => KeyAction::Mask(Mask::new(&pattern)?),
-        })
+        };
+        Ok(Edit::Key { key, action })
     }
 }
 
@@ -264,6 +269,7 @@ impl fmt::Display for Rule {
                 let (from, to) = (quote(from), quote(to));
                 write!(f, "{{add_from: {{resource: {from}, as: {to}}}")?;
             }
+            Edit::NoIndex(key) => write!(f, "{{key: {}, do: no_index", quote(key))?,
             Edit::NameTemplate => f.write_str("{name: template")?,
         }
         let list = |names: Vec<String>| names.join(", ");
@@ -301,6 +307,7 @@ mod tests {
 - {add: {team: payments, tier: 1}, services: [checkout]}
 - {add_from: {resource: k8s.namespace.name, as: namespace}}
 - {name: template, services: [gateway]}
+- {key: 'db.*', do: no_index}
 - {key: url.full, do: {mask: 'token=[^&\\s]+|\"'}}
 ";
 
@@ -338,6 +345,7 @@ mod tests {
             ("{key: otel.status_description, do: drop}", true),
             ("{key: spandrel.name, do: allow}", true),
             ("{key: otel.status_description, do: allow}", false),
+            ("{key: a, do: no_index}", true),
             ("{key: a, do: keyed_hash}", false),
         ] {
             let file = RulesFile::parse(&format!("- {rule}")).unwrap();
@@ -374,6 +382,8 @@ mod tests {
             ("- {key: spandrel.name, do: {rename: a}}", "always stay"),
             ("- {key: spandrel.*, do: drop}", "always stay"),
             (r#"- {key: a, do: {mask: "\d"}}"#, "single quotes"),
+            ("- {key: a, do: no_index, services: [b]}", "use `tenants`"),
+            ("- {key: service.name, do: no_index}", "always stay"),
             ("- {key: a*b, do: drop}", "`a*b`"),
             ("- {key: '', do: drop}", "1 to 1024"),
         ] {

@@ -19,6 +19,7 @@ impl RulesFile {
         let mut warnings = Vec::new();
         for (number, rule) in self.numbered() {
             warnings.extend(self.shadowed(number, rule));
+            warnings.extend(self.idle_no_index(number, rule));
             warnings.extend(renames_status_message(number, rule));
             warnings.extend(self.copy_of_dropped(number, rule));
             warnings.extend(self.passes_allowlist(number, rule));
@@ -133,22 +134,90 @@ impl RulesFile {
 
     fn shadowed(&self, number: usize, rule: &Rule) -> Option<String> {
         let (key, action) = rule.key_and_action()?;
-        let is_special = [STATUS_MESSAGE, EARLIER_NAME].contains(&key);
+        if self.keeps_indexed(number, rule) {
+            return None;
+        }
         let (earlier, _) = self.numbered().take(number - 1).find(|(_, earlier)| {
             let Some((pattern, first)) = earlier.key_and_action() else {
                 return false;
             };
-            let has_key =
-                pattern == key || !is_special && pattern.ends_with('*') && matches(pattern, key);
             let is_added = matches!(action, KeyAction::Mask(_))
                 && matches!(
                     first,
                     KeyAction::Mask(_) | KeyAction::Truncate(_) | KeyAction::Rename(_)
                 );
-            has_key && !is_added && earlier.is_as_wide_as(rule)
+            covers(pattern, key) && !is_added && earlier.is_as_wide_as(rule)
         })?;
         Some(format!(
             "rule {number} for `{key}` never applies, because rule {earlier} matches first: move it before that one"
+        ))
+    }
+
+    /// Whether it is an `allow` rule that comes before a `no_index` rule for one of its keys. It then has an effect even
+    /// if an earlier rule changes the value.
+    fn keeps_indexed(&self, number: usize, rule: &Rule) -> bool {
+        let Some(key) = rule.allowed_pattern() else {
+            return false;
+        };
+        let later = self.rules.iter().skip(number);
+        let mut later = later.filter_map(Rule::no_index_pattern);
+        later.any(|pattern| covers(pattern, key) || covers(key, pattern))
+    }
+
+    /// The warning for a `no_index` rule without effect, and for an `allow` rule that comes too late for the index.
+    fn idle_no_index(&self, number: usize, rule: &Rule) -> Option<String> {
+        let key = rule.no_index_pattern().or(rule.allowed_pattern())?;
+        let is_no_index = rule.no_index_pattern().is_some();
+        let first = self.numbered().take(number - 1).find(|(_, earlier)| {
+            let allowed = earlier.allowed_pattern().filter(|_| is_no_index);
+            let pattern = earlier.no_index_pattern().or(allowed);
+            pattern.is_some_and(|pattern| covers(pattern, key)) && earlier.has_tenants_of(rule)
+        });
+        match first {
+            Some((earlier, _)) if is_no_index => Some(format!(
+                "rule {number} for `{key}` never applies, because rule {earlier} matches first: move it before that one"
+            )),
+            Some((earlier, _)) if !self.shields(number, key) => Some(format!(
+                "rule {number} does not keep `{key}` indexed, because rule {earlier} matches first: move it before that one"
+            )),
+            None if is_no_index => self.never_stored(number, rule, key),
+            _ => None,
+        }
+    }
+
+    /// Whether a rule behind this number would change a value with the key.
+    fn shields(&self, number: usize, key: &str) -> bool {
+        let later = self.rules.iter().skip(number);
+        let mut later = later.filter_map(Rule::key_and_action);
+        later.any(|(pattern, action)| {
+            *action != KeyAction::Allow && (covers(pattern, key) || covers(key, pattern))
+        })
+    }
+
+    /// The warning for a `no_index` rule whose key other rules drop or rename.
+    fn never_stored(&self, number: usize, rule: &Rule, key: &str) -> Option<String> {
+        let is_made = self.rules.iter().any(|other| match &other.edit {
+            Edit::Add(added) => added.contains_key(key),
+            Edit::Copy { to, .. }
+            | Edit::Key {
+                action: KeyAction::Rename(to),
+                ..
+            } => to == key,
+            _ => false,
+        });
+        let (other, _, action) = self.beside(rule, key)?;
+        let is_first = self.applying(key).first()?.0 == other;
+        let advice = match action {
+            _ if is_made || !is_first || key.ends_with('*') => return None,
+            KeyAction::Drop => {
+                "to store it, put this rule and an `allow` rule before that one".to_owned()
+            }
+            KeyAction::Rename(new_key) => format!("name `{new_key}` instead"),
+            _ => return None,
+        };
+        let verb = action.verb();
+        Some(format!(
+            "rule {number} has nothing to leave out, because rule {other} {verb} `{key}`: {advice}"
         ))
     }
 
@@ -211,6 +280,12 @@ impl RulesFile {
     }
 }
 
+/// Whether a rule with the pattern matches all that one with `key` does.
+fn covers(pattern: &str, key: &str) -> bool {
+    let is_special = [STATUS_MESSAGE, EARLIER_NAME].contains(&key);
+    pattern == key || !is_special && pattern.ends_with('*') && matches(pattern, key)
+}
+
 /// 0.1 accepts such a rule for attributes with that key, so it cannot be refused.
 fn renames_status_message(number: usize, rule: &Rule) -> Option<String> {
     let is_renamed = matches!(
@@ -227,12 +302,16 @@ fn renames_status_message(number: usize, rule: &Rule) -> Option<String> {
 impl Rule {
     /// Whether it is for all tenants and services that another rule is for.
     fn is_as_wide_as(&self, other: &Self) -> bool {
-        let has_tenants =
-            !other.tenants.is_empty() && other.tenants.iter().all(|one| self.is_for(one));
         let mut services = other.services.iter();
         let has_services =
             !other.services.is_empty() && services.all(|one| self.is_for_service(one));
-        (self.tenants.is_empty() || has_tenants) && (self.services.is_empty() || has_services)
+        self.has_tenants_of(other) && (self.services.is_empty() || has_services)
+    }
+
+    fn has_tenants_of(&self, other: &Self) -> bool {
+        let has_named =
+            !other.tenants.is_empty() && other.tenants.iter().all(|one| self.is_for(one));
+        self.tenants.is_empty() || has_named
     }
 }
 
@@ -324,6 +403,32 @@ mod tests {
                 &["key: a, do: {rename: b}", STATUS, "key: '*', do: drop"],
                 &["renames or copies to `b`"],
             ),
+        ];
+        for (rules, expected) in cases {
+            assert_warns(&file(rules).warnings(), expected);
+        }
+    }
+
+    #[test]
+    fn a_rule_for_the_index_without_effect_gets_a_warning() {
+        const NO_INDEX: &str = "key: a, do: no_index";
+        const ALLOW: &str = "key: a, do: allow";
+        const REST: &str = "key: '*', do: no_index";
+        let cases: &[(&[&str], &[&str])] = &[
+            (&[NO_INDEX, "key: a, do: {truncate: 9}"], &[]),
+            (&["key: a, do: {truncate: 9}", NO_INDEX], &[]),
+            (&["key: a, do: hash", ALLOW, REST], &[]),
+            (&[NO_INDEX, ALLOW, "key: 'a*', do: drop"], &[]),
+            (&[REST, "key: b, do: drop"], &[]),
+            (
+                &[ALLOW, "key: a, do: hash", REST],
+                &["rule 2 for `a` never"],
+            ),
+            (&[ALLOW, NO_INDEX], &["rule 2 for `a` never"]),
+            (&[REST, NO_INDEX], &["rule 2 for `a` never"]),
+            (&[REST, ALLOW], &["does not keep `a` indexed"]),
+            (&[NO_INDEX, "key: 'a*', do: drop"], &["rule 2 drops `a`"]),
+            (&["key: a, do: {rename: b}", NO_INDEX], &["name `b`"]),
         ];
         for (rules, expected) in cases {
             assert_warns(&file(rules).warnings(), expected);

@@ -4,6 +4,7 @@
 //! key it was sent or would be stored (`secrecy_test.rs`). `docs/rules.md` describes the rules for users.
 //!
 //! `engine` is the entry, `editor` walks a request, `treatment` decides which rules apply to a value, and `values` applies them.
+//! `indexing` has the rules for the value index, which change no request.
 
 #[cfg(test)]
 mod any_request_test;
@@ -13,6 +14,7 @@ mod engine;
 mod engine_test;
 mod file;
 mod hash;
+mod indexing;
 mod legacy;
 mod mask;
 mod message;
@@ -33,6 +35,7 @@ use std::collections::BTreeMap;
 pub use engine::{EditError, Edited, RuleEngine};
 pub use file::InvalidRules;
 pub use hash::TenantKey;
+pub use indexing::{IndexRule, IndexRules};
 pub use legacy::{AttributeAction, AttributeRule};
 pub use mask::Mask;
 
@@ -90,6 +93,8 @@ pub enum Edit {
     },
     /// Replaces the variable parts of span names.
     NameTemplate,
+    /// Keeps stored attributes out of the value index: those with a key, or with a prefix that ends in `*`.
+    NoIndex(String),
 }
 
 /// The change of an attribute.
@@ -169,14 +174,19 @@ impl ClusterSetting for RulesFile {
         self.render()
     }
 
-    /// A node of 0.1 cannot read masks, and ignores rules for the status message and for the earlier name.
+    /// A node of 0.1 cannot read masks and `no_index`, and ignores rules for the status message and for the earlier name.
     fn link_version(&self) -> u16 {
         let mut rules = self.rules.iter().filter_map(Rule::key_and_action);
         let is_new = rules.any(|(key, action)| {
             let changes_status = key == STATUS_MESSAGE && *action != KeyAction::Allow;
             changes_status || key == EARLIER_NAME || matches!(action, KeyAction::Mask(_))
         });
-        if is_new { VERSION_0_2 } else { VERSION_0_1 }
+        let mut rules = self.rules.iter();
+        if is_new || rules.any(|rule| rule.no_index_pattern().is_some()) {
+            VERSION_0_2
+        } else {
+            VERSION_0_1
+        }
     }
 }
 

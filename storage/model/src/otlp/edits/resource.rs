@@ -32,7 +32,8 @@ impl<'e> Editor<'e, '_> {
         self.with_attributes(resource, ATTRIBUTES, out)?;
         let mut copied = Vec::new();
         let rules = self.values.selection.iter();
-        let additions = rules.filter(|(_, rule)| rule.key_and_action().is_none());
+        let additions =
+            rules.filter(|(_, rule)| matches!(rule.edit, Edit::Add(_) | Edit::Copy { .. }));
         for (position, rule) in additions.collect::<SmallVec<[_; 4]>>() {
             match &rule.edit {
                 Edit::Add(attributes) => {
@@ -56,7 +57,7 @@ impl<'e> Editor<'e, '_> {
                     }
                     out.extend_from_slice(&copy);
                 }
-                Edit::Key { .. } | Edit::NameTemplate => {}
+                Edit::Key { .. } | Edit::NameTemplate | Edit::NoIndex(_) => {}
             }
         }
         Ok(())

@@ -52,6 +52,7 @@ fn rule() -> impl Strategy<Value = String> {
     prop_oneof![
         5 => (pattern(), select(&HIDING[..])).prop_map(|(key, action)| format!("key: '{key}', do: {action}")),
         1 => pattern().prop_map(|key| format!("key: '{key}', do: allow")),
+        2 => pattern().prop_map(|key| format!("key: '{key}', do: no_index")),
         3 => (renamed, key()).prop_map(|(key, to)| format!("key: '{key}', do: {{rename: {to}}}")),
         2 => (key(), key()).prop_map(|(from, to)| format!("add_from: {{resource: {from}, as: {to}}}")),
         1 => Just("name: template".to_owned()),
