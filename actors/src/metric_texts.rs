@@ -223,8 +223,16 @@ const GAUGES: &[(&str, &str)] = &[
         "Shards with too few replicas on running nodes",
     ),
     (
+        "spandrel_tenant_indexed_keys",
+        "Attribute keys of a tenant that count against its limit index_keys on this node, in this hour",
+    ),
+    (
         "spandrel_tenant_indexed_values",
         "Entries of a tenant in this node's index of attribute values, in this hour",
+    ),
+    (
+        "spandrel_tenant_keys_beyond_limit",
+        "Attribute keys of a tenant that its limit index_keys leaves out on this node, in this hour",
     ),
     (
         "spandrel_tenant_limit_used_ratio",

@@ -308,6 +308,7 @@ impl Node {
             if let Some(shared) = shared.upgrade() {
                 let hour = Bucket::containing(shared.env.now(), shared.storage.bucket_nanos);
                 shared.gauges.top_attributes.report(hour);
+                shared.quotas.stored.report_keys_beyond_limit();
             }
         }
     }

@@ -66,6 +66,7 @@ tenants: {shop: {tier: gold, queries: 8}, team: {}}";
         "trace_bytes unlimited built-in",
         "open_traces unlimited built-in",
         "index_values unlimited built-in",
+        "index_keys unlimited built-in",
         "queries 8 tenant",
         "weight 1 built-in",
         "retention 7d cluster",

@@ -17,7 +17,9 @@ use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_storage::block::{BlockOptions, BlockStore, BlockWrite};
 use spandrel_storage::disk::RealDisk;
 use spandrel_storage::page::PageBuilder;
-use spandrel_storage::values::{PageHashes, ValueHasher, ValueIndex};
+use spandrel_storage::values::{
+    HashedPages, IndexPolicy, KeyChooser, Lookup, ValueHasher, ValueIndex,
+};
 use support::{SPANS_PER_TRACE, encode, resources, traces};
 
 mod support;
@@ -52,21 +54,27 @@ fn index(dir: &Path) -> ValueIndex {
 }
 
 /// The pages of the block in the steps in which the indexer adds them.
-fn steps(store: &BlockStore) -> Vec<(u64, Vec<PageHashes>)> {
+fn steps(store: &BlockStore) -> Vec<HashedPages> {
     let (mut steps, mut after) = (Vec::new(), 0);
     while after < PAGES {
         let hashed = store
-            .attribute_hashes(Bucket(0), after, STEP_SPANS, &|_| u64::MAX)
+            .attribute_hashes(
+                Bucket(0),
+                after,
+                STEP_SPANS,
+                &|_| IndexPolicy::default(),
+                KeyChooser::default(),
+            )
             .unwrap();
         after = hashed.up_to;
-        steps.push((after, hashed.pages));
+        steps.push(hashed);
     }
     steps
 }
 
-fn add(index: &ValueIndex, bucket: u32, steps: Vec<(u64, Vec<PageHashes>)>) {
-    for (up_to, pages) in steps {
-        index.add(Bucket(bucket), 1, up_to, pages).unwrap();
+fn add(index: &ValueIndex, bucket: u32, steps: Vec<HashedPages>) {
+    for hashed in steps {
+        index.add(Bucket(bucket), 1, hashed).unwrap();
     }
 }
 
@@ -120,7 +128,7 @@ fn values(criterion: &mut Criterion) {
         }
         index.finish(Bucket(bucket), 1, &|_| true).unwrap();
         if bucket == 0 {
-            let hashes = pages.iter().flat_map(|(_, pages)| pages);
+            let hashes = pages.iter().flat_map(|step| &step.pages);
             let hashes: usize = hashes.map(|page| page.hashes.as_ref().unwrap().len()).sum();
             println!(
                 "{:.2} values a span, {:.1} bytes",
@@ -133,9 +141,8 @@ fn values(criterion: &mut Criterion) {
     let mut number = 0;
     let mut unknown = move || {
         number += 1;
-        vec![vec![
-            hasher.wanted(None, &format!("order-{number}")).unwrap(),
-        ]]
+        let hash = hasher.wanted(None, &format!("order-{number}")).unwrap();
+        Lookup::under_any_key(hasher, vec![vec![hash]])
     };
     criterion.bench_function("look up a value, one block", |bencher| {
         bencher.iter(|| black_box(index.pages(Bucket(0), 1, &unknown())));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_model::ids::Bucket;
 use spandrel_model::summary::TraceSummary;
+use spandrel_raft::Settings;
 use spandrel_runtime::{Shared, Stage};
 use tokio::sync::oneshot;
 
@@ -28,19 +29,18 @@ pub(crate) enum IndexerMessage {
 impl ractor::Message for IndexerMessage {}
 
 /// An actor for each index, so that none waits for the other.
-#[derive(Clone, Copy)]
 pub(crate) enum Indexer {
     /// Adds summaries to the search index.
     Summaries,
-    /// Adds the attribute values of pages to the value index.
-    Values,
+    /// Adds the attribute values of pages to the value index, under the rules and limits in these settings.
+    Values(Settings),
 }
 
 impl Indexer {
-    async fn catch_up(self, shared: &Arc<Shared>, all: bool) -> Result<(), WriteError> {
+    async fn catch_up(&self, shared: &Arc<Shared>, all: bool) -> Result<(), WriteError> {
         match self {
             Self::Summaries => catch_up(shared, all).await,
-            Self::Values => value_indexer::catch_up(shared, all).await,
+            Self::Values(settings) => value_indexer::catch_up(shared, &settings.state(), all).await,
         }
     }
 }

@@ -77,7 +77,7 @@ impl Pages {
             let (pager, _) = Actor::spawn_linked(None, Pager, arguments, cell()).await?;
             let start = |indexer| Actor::spawn_linked(None, indexer, Arc::clone(shared), cell());
             let (summaries, _) = start(Indexer::Summaries).await?;
-            let (values, _) = start(Indexer::Values).await?;
+            let (values, _) = start(Indexer::Values(parts.settings.clone())).await?;
             let arguments = CopierArguments {
                 shared: Arc::clone(shared),
                 settings: parts.settings.clone(),

@@ -6,15 +6,21 @@ use std::sync::Arc;
 
 use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_model::tenancy::Limit;
+use spandrel_raft::ClusterState;
 use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::block::{BlockError, BlockInfo};
+use spandrel_storage::values::IndexPolicy;
 
 use crate::error::WriteError;
 use crate::limits::{FILLED_FRAMES, OLD_VALUE_SPANS, VALUE_STEP_SPANS};
 
 /// Indexes all new pages of the current and the last bucket, and as many of older ones as fit in the background; with
 /// `all`, everything. A damaged block does not hold up the others. Returns the first error.
-pub(crate) async fn catch_up(shared: &Arc<Shared>, all: bool) -> Result<(), WriteError> {
+pub(crate) async fn catch_up(
+    shared: &Arc<Shared>,
+    state: &Arc<ClusterState>,
+    all: bool,
+) -> Result<(), WriteError> {
     let storage = &shared.storage;
     if storage.journal.lacks_filters() {
         let worker = Arc::clone(shared);
@@ -22,6 +28,7 @@ pub(crate) async fn catch_up(shared: &Arc<Shared>, all: bool) -> Result<(), Writ
         shared.block(Stage::Index, fill).await;
     }
     let current = Bucket::containing(shared.env.now(), storage.bucket_nanos);
+    let recent = Bucket(current.0.saturating_sub(1))..=Bucket(current.0.saturating_add(1));
     let (mut old_spans, mut first_error) = (0, None);
     let blocks = storage.blocks.buckets()?;
     let openable = blocks
@@ -31,7 +38,8 @@ pub(crate) async fn catch_up(shared: &Arc<Shared>, all: bool) -> Result<(), Writ
         let is_old = !all && block.bucket.0.saturating_add(1) < current.0;
         while !is_old || old_spans < OLD_VALUE_SPANS {
             let (worker, info) = (Arc::clone(shared), block.clone());
-            let step = shared.block(Stage::Index, move || index_step(&worker, &info));
+            let state = Arc::clone(state);
+            let step = shared.block(Stage::Index, move || index_step(&worker, &state, &info));
             match step.await {
                 Ok(Some(spans)) => old_spans += if is_old { spans } else { 0 },
                 Ok(None) => break,
@@ -41,21 +49,31 @@ pub(crate) async fn catch_up(shared: &Arc<Shared>, all: bool) -> Result<(), Writ
                 }
             }
         }
+        storage.values.keep_only_keys_of(&recent);
     }
     first_error.map_or(Ok(()), Err)
 }
 
 /// Adds the next pages of a block, and returns the number of their spans. When all of them are indexed and the block is
 /// sealed, it leaves one run; `None` when nothing more is to do.
-fn index_step(shared: &Shared, block: &BlockInfo) -> Result<Option<u64>, WriteError> {
+fn index_step(
+    shared: &Shared,
+    state: &ClusterState,
+    block: &BlockInfo,
+) -> Result<Option<u64>, WriteError> {
     let (blocks, values) = (&shared.storage.blocks, &shared.storage.values);
     let (bucket, block_id) = (block.bucket, block.block_id);
     let coverage = values.coverage(bucket, block_id);
     if coverage.up_to < block.last_page {
-        let room = room(shared, block)?;
-        let hashed = blocks.attribute_hashes(bucket, coverage.up_to, VALUE_STEP_SPANS, &room)?;
-        values.add(bucket, block_id, hashed.up_to, hashed.pages)?;
-        return Ok(Some(hashed.spans));
+        let (policy, keys) = (
+            policy(shared, state, block)?,
+            values.key_chooser(bucket, block_id),
+        );
+        let hashed =
+            blocks.attribute_hashes(bucket, coverage.up_to, VALUE_STEP_SPANS, &policy, keys)?;
+        let spans = hashed.spans;
+        values.add(bucket, block_id, hashed)?;
+        return Ok(Some(spans));
     }
     if block.sealed && block.last_page > 0 && !coverage.is_one_run {
         // Sealing has replaced the small pages.
@@ -65,10 +83,14 @@ fn index_step(shared: &Shared, block: &BlockInfo) -> Result<Option<u64>, WriteEr
     Ok(None)
 }
 
-/// The entries that each tenant may still add to the index of a block. The index itself says how many it has, so a
-/// restart or a seal counts nothing twice.
-fn room(shared: &Shared, block: &BlockInfo) -> Result<impl Fn(&TenantId) -> u64, BlockError> {
-    let limits = shared.quotas.last_limits();
+/// The rules and limits of each tenant for the next pages of a block. The index itself says how many entries a tenant
+/// has, so a restart or a seal counts nothing twice.
+fn policy(
+    shared: &Shared,
+    state: &ClusterState,
+    block: &BlockInfo,
+) -> Result<impl Fn(&TenantId) -> IndexPolicy, BlockError> {
+    let limits = shared.quotas.limits(state);
     let indexed = if limits.has_any(&[Limit::IndexValues]) {
         shared.storage.indexed_values(block)?
     } else {
@@ -77,6 +99,10 @@ fn room(shared: &Shared, block: &BlockInfo) -> Result<impl Fn(&TenantId) -> u64,
     Ok(move |tenant: &TenantId| {
         let most = limits.of(tenant).value(Limit::IndexValues);
         let used = indexed.get(tenant).copied().unwrap_or(0);
-        most.map_or(u64::MAX, |most| most.saturating_sub(used))
+        IndexPolicy {
+            rules: shared.rules.for_index(state, tenant),
+            most_keys: limits.of(tenant).value(Limit::IndexKeys),
+            room: most.map(|most| most.saturating_sub(used)),
+        }
     })
 }

@@ -14,7 +14,7 @@ use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Shared;
 use spandrel_storage::block::{BlockError, BlockInfo, BlockScan, FoundFragment, ScanRequest};
 use spandrel_storage::page::PageCondition;
-use spandrel_storage::values::ValueHasher;
+use spandrel_storage::values::{Lookup, ValueHasher};
 use tokio::time::Instant;
 
 use super::sources::{
@@ -44,7 +44,7 @@ pub(super) struct ColumnScan {
     /// The conditions on spans.
     predicate: Predicate,
     /// The hashes that the value index looks up.
-    hashes: Vec<Vec<u64>>,
+    hashes: Lookup,
 }
 
 impl ColumnScan {
@@ -62,7 +62,7 @@ impl ColumnScan {
         let predicate = request.filter.predicate();
         let hasher = ValueHasher::new(&request.tenant);
         Self {
-            hashes: PageCondition::new(&predicate).value_hashes(&hasher),
+            hashes: PageCondition::new(&predicate).lookup(&hasher),
             predicate,
             scanned,
             blocks,

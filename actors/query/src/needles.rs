@@ -29,7 +29,8 @@ pub(super) fn live_traces(
 ) -> Option<BTreeSet<TraceId>> {
     let predicate = request.filter.predicate();
     let condition = PageCondition::new(&predicate);
-    let wanted = condition.value_hashes(&ValueHasher::new(&request.tenant));
+    let wanted = condition.lookup(&ValueHasher::new(&request.tenant));
+    let wanted = wanted.into_hashes();
     if wanted.is_empty() {
         return None;
     }

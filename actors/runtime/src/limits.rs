@@ -41,6 +41,8 @@ pub const WINDOW_WAIT_MS: u64 = 5_000;
 pub const IDLE_TENANT_SECONDS: u64 = 3_600;
 /// Most tenants with metrics of their own; all others are summed up as `other`.
 pub const MAX_LABELLED_TENANTS: usize = 200;
+/// Keys beyond a tenant's limit that a metric names: enough to recognise their source, and each becomes an alert.
+pub const NAMED_KEYS_BEYOND_LIMIT: usize = 5;
 /// Blocks whose tenants' bytes are counted in one step: a block of a million spans takes a millisecond.
 pub const BLOCKS_COUNTED_AT_ONCE: usize = 16;
 /// Most services of a limited tenant whose spans are counted, to name the largest in a refusal.

@@ -11,8 +11,8 @@ use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::limits::MAX_TENANTS;
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::{
-    Author, DEFAULT_TIER, Limit, LimitView, LimitsFile, LossView, OwnLimits, TenantView, Tenants,
-    Tier,
+    Author, DEFAULT_TIER, KeysView, Limit, LimitView, LimitsFile, LossView, OwnLimits, TenantView,
+    Tenants, Tier,
 };
 use spandrel_raft::ClusterState;
 use spandrel_runtime::quotas::{Loss, LossReason, UseView};
@@ -20,10 +20,10 @@ use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
-use super::Changes;
 use super::peers::Peers;
 use super::server::use_from_wire;
 use super::storage::copies;
+use super::{Changes, keys};
 use crate::limits::{LIMITS_PER_COMMAND, PROPOSALS_AT_ONCE};
 
 pub(crate) struct TenantsPort {
@@ -64,6 +64,7 @@ impl TenantsPort {
             sum.losses.extend(other.losses);
             sum.stored_bytes += other.stored_bytes;
             sum.indexed_values = sum.indexed_values.max(other.indexed_values);
+            sum.indexed_keys = sum.indexed_keys.max(other.indexed_keys);
         }
         sum.stored_bytes /= copies(&self.state());
         (sum, silent)
@@ -191,6 +192,7 @@ impl Tenants for TenantsPort {
                 Limit::SpansPerSecond => Some(used.spans_per_second),
                 Limit::BytesPerSecond => Some(used.bytes_per_second),
                 Limit::IndexValues => Some(used.indexed_values as f64),
+                Limit::IndexKeys => Some(used.indexed_keys as f64),
                 Limit::StoredBytes => Some(used.stored_bytes as f64),
                 _ => None,
             };
@@ -214,6 +216,11 @@ impl Tenants for TenantsPort {
             losses: sum_losses(used.losses),
             silent,
         })
+    }
+
+    async fn keys(&self, tenant: &TenantId) -> Result<KeysView, PortError> {
+        self.state().check_tenant(tenant)?;
+        Ok(keys::gather(&self.shared, &self.peers, tenant).await)
     }
 
     async fn set_limits(

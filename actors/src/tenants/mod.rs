@@ -5,6 +5,7 @@ mod access;
 mod callers;
 mod change;
 mod expiry;
+mod keys;
 mod ledger;
 mod limits;
 mod peers;

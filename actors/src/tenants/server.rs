@@ -12,7 +12,7 @@ use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
 use super::shares::Report;
-use super::{Callers, Shares, storage};
+use super::{Callers, Shares, keys, storage};
 
 /// Handles the calls of [`PeerService::Tenants`](spandrel_link::PeerService::Tenants).
 pub(crate) struct TenantsServer {
@@ -50,6 +50,11 @@ impl TenantsServer {
                 let state = self.shares.state();
                 Answer::Stored(storage::describe(&self.shared, &state, &request.after))
             }
+            Some(Request::Keys(request)) => {
+                let tenant: TenantId =
+                    request.tenant.parse().map_err(|error| format!("{error}"))?;
+                Answer::Keys(keys::describe(&self.shared, &tenant))
+            }
             None => return Err("unknown request".to_owned()),
         };
         let answer = wire::TenantsAnswer { body: Some(body) };
@@ -70,6 +75,7 @@ fn use_to_wire(view: UseView) -> wire::TenantUse {
         losses: losses.collect(),
         stored_bytes: view.stored_bytes,
         indexed_values: view.indexed_values,
+        indexed_keys: view.indexed_keys,
     }
 }
 
@@ -87,5 +93,6 @@ pub(super) fn use_from_wire(answer: wire::TenantUse) -> UseView {
         losses: losses.collect(),
         stored_bytes: answer.stored_bytes,
         indexed_values: answer.indexed_values,
+        indexed_keys: answer.indexed_keys,
     }
 }

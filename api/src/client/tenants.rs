@@ -5,7 +5,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use super::{Client, ClientError};
 use crate::dto::{
     AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, LimitsResponse, SamplingResponse,
-    SetLimitsRequest, SetSamplingRequest, TenantResponse,
+    SetLimitsRequest, SetSamplingRequest, TenantKeysResponse, TenantResponse,
 };
 
 fn path(tenant: &str) -> String {
@@ -40,6 +40,15 @@ impl Client {
             Some(name) => self.tenant(name).await,
             None => self.get("/v1/tenant").await,
         }
+    }
+
+    /// Says which attribute keys of a tenant are indexed. A token that may read its traces is enough.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] for an unknown tenant and from a node of version 0.1, and as every call.
+    pub async fn tenant_keys(&self, tenant: &str) -> Result<TenantKeysResponse, ClientError> {
+        let name = utf8_percent_encode(tenant, NON_ALPHANUMERIC);
+        self.get(&format!("/v1/tenant/keys?tenant={name}")).await
     }
 
     /// Sets and removes limits of a tenant.

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use spandrel_model::tenancy::{
-    LimitView, LimitsChange, LossView, SamplingGoal, SamplingGoals, SamplingView, TenantView,
+    KeyState, KeysView, LimitView, LimitsChange, LossView, SamplingGoal, SamplingGoals,
+    SamplingView, TenantView,
 };
 
 use super::serde_with_decimal as decimal;
@@ -23,6 +24,33 @@ pub struct TenantResponse {
     pub losses: Vec<LossRow>,
     /// Nodes that did not answer: the numbers lack theirs.
     pub silent_nodes: Vec<String>,
+}
+
+/// `GET /v1/tenant/keys`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TenantKeysResponse {
+    /// The attribute keys that the value index has met in this hour and the one before, as far as the nodes remember them.
+    pub keys: BTreeMap<String, KeyState>,
+    /// The keys that count against `index_keys` in this hour, on the node with the most; an estimate if they are many.
+    #[serde(with = "decimal")]
+    pub indexed: u64,
+    /// The keys beyond that limit, likewise.
+    #[serde(with = "decimal")]
+    pub beyond_limit: u64,
+    /// Nodes that did not answer: their keys are missing.
+    pub silent_nodes: Vec<String>,
+}
+
+impl From<KeysView> for TenantKeysResponse {
+    fn from(view: KeysView) -> Self {
+        Self {
+            keys: view.keys,
+            indexed: view.indexed,
+            beyond_limit: view.beyond_limit,
+            silent_nodes: view.silent.iter().map(|node| node.0.to_string()).collect(),
+        }
+    }
 }
 
 /// A limit that is in force.

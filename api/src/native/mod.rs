@@ -90,6 +90,7 @@ pub(crate) fn routes() -> Routes<Native> {
         .add(Right::Public, "/ready", get(admin::ready))
         .add(Right::Read, "/v1/session", get(session::session))
         .add(Right::Read, "/v1/tenant", get(tenants::own_tenant))
+        .add(Right::Read, "/v1/tenant/keys", get(tenants::own_keys))
         .merge(traces())
         .add(Right::Observe, "/metrics", get(metrics))
         .add(Right::Observe, "/v1/status", get(admin::status))

@@ -15,8 +15,8 @@ use super::admin::read_json;
 use super::{Native, json_response};
 use crate::dto::{
     AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, CreateTenantRequest, DoneResponse,
-    LimitsResponse, SamplingResponse, SetLimitsRequest, SetSamplingRequest, TenantResponse,
-    TenantsResponse,
+    LimitsResponse, SamplingResponse, SetLimitsRequest, SetSamplingRequest, TenantKeysResponse,
+    TenantResponse, TenantsResponse,
 };
 use crate::input::parameters::Parameters;
 use crate::server::error::ApiError;
@@ -60,18 +60,41 @@ pub(super) async fn own_tenant(
     headers: HeaderMap,
     uri: Uri,
 ) -> Result<Response, ApiError> {
+    let tenant = readable_tenant(&native, &permit, &headers, &uri)?;
+    let view = native.ports.tenants.tenant(&tenant).await?;
+    Ok(json_response(&TenantResponse::from(view)))
+}
+
+/// `GET /v1/tenant/keys`: which of its attribute keys are indexed, for the same readers.
+pub(super) async fn own_keys(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    headers: HeaderMap,
+    uri: Uri,
+) -> Result<Response, ApiError> {
+    let tenant = readable_tenant(&native, &permit, &headers, &uri)?;
+    let view = native.ports.tenants.keys(&tenant).await?;
+    Ok(json_response(&TenantKeysResponse::from(view)))
+}
+
+/// The tenant that the parameter `tenant` names, or that of the request.
+fn readable_tenant(
+    native: &Native,
+    permit: &Permit,
+    headers: &HeaderMap,
+    uri: &Uri,
+) -> Result<TenantId, ApiError> {
     let mut parameters = Parameters::parse(uri.query())?;
     let named = parameters.one("tenant")?;
     parameters.finish()?;
     let tenant = match named {
         Some(name) => parse(&name)?,
-        None => crate::server::tenant::from_headers(native.ports.ingest.as_ref(), &headers)?,
+        None => crate::server::tenant::from_headers(native.ports.ingest.as_ref(), headers)?,
     };
     // Before the tenant is looked up: the answer must not tell whether another one exists.
     let access = &native.ports.access;
-    access.authorize_tenant(&permit, tenant.as_str())?;
-    let view = native.ports.tenants.tenant(&tenant).await?;
-    Ok(json_response(&TenantResponse::from(view)))
+    access.authorize_tenant(permit, tenant.as_str())?;
+    Ok(tenant)
 }
 
 pub(super) async fn set_limits(

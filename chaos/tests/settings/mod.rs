@@ -1,3 +1,4 @@
 //! Settings of the cluster and of tenants, changed through the command line of a real node.
 
+mod no_index;
 mod tiers;

@@ -1,5 +1,6 @@
 //! Reads the newest spans of a tenant, to try or count something on them.
 
+use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use spandrel_api::client::{Client, SearchParameters};
 
@@ -42,4 +43,21 @@ pub(super) async fn read(
             return Ok(spans);
         }
     }
+}
+
+/// The attributes of all resources, scopes, spans, events and links.
+pub(super) fn attributes(data: &TracesData) -> Vec<&KeyValue> {
+    let mut all = Vec::new();
+    for resource in &data.resource_spans {
+        all.extend(resource.resource.iter().flat_map(|one| &one.attributes));
+        for scope in &resource.scope_spans {
+            all.extend(scope.scope.iter().flat_map(|one| &one.attributes));
+            for span in &scope.spans {
+                all.extend(&span.attributes);
+                all.extend(span.events.iter().flat_map(|one| &one.attributes));
+                all.extend(span.links.iter().flat_map(|one| &one.attributes));
+            }
+        }
+    }
+    all
 }

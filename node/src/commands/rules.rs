@@ -11,7 +11,7 @@ use serde_json::json;
 use spandrel_api::client::{Client, NamesParameters};
 use spandrel_model::amount::counted;
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::{RuleEngine, RulesFile, TenantKey};
+use spandrel_model::otlp::{IndexRules, RuleEngine, RulesFile, TenantKey};
 use spandrel_model::settings::{ClusterSetting, VERSION_0_1};
 
 use super::scope::Scope;
@@ -96,7 +96,7 @@ async fn apply(file: &Path, args: &ClientArgs) -> anyhow::Result<()> {
         // Such a node would accept a rule for the status message, and ignore it.
         anyhow::ensure!(
             !client.status().await?.version.starts_with("0.1."),
-            "{} runs version 0.1, which cannot apply masks and rules for the status message or `spandrel.name`: upgrade all nodes first",
+            "{} runs version 0.1, which cannot apply masks, `no_index`, and rules for the status message or `spandrel.name`: upgrade all nodes first",
             client.addr()
         );
     }
@@ -161,18 +161,23 @@ async fn warnings_in_cluster(
         .collect();
     let mut warnings = rules.warnings_in_cluster(&tenants, &client.policy().await?.yaml, replaced);
     // Listing keys needs a tenant, which a node may require and this command does not have.
-    if let Ok(names) = client.tags(&NamesParameters::default()).await {
-        let indexed = names.tags.iter().filter(|tag| tag.indexed);
-        warnings.extend(indexed.filter_map(|tag| {
-            let (number, action) = rules.change_of(&tag.key)?;
+    if let Ok(keys) = search_keys(client).await {
+        warnings.extend(keys.iter().filter_map(|key| {
+            let (number, action) = rules.change_of(key)?;
             Some(format!(
-                "the search index reads `{}`, which rule {number} {}",
-                tag.key,
+                "the search index reads `{key}`, which rule {number} {}",
                 action.verb()
             ))
         }));
     }
     Ok(warnings)
+}
+
+/// The keys of the search index, as a token that may read a tenant sees them.
+pub(super) async fn search_keys(client: &Client) -> anyhow::Result<Vec<String>> {
+    let tags = client.tags(&NamesParameters::default()).await?.tags;
+    let indexed = tags.into_iter().filter(|tag| tag.indexed);
+    Ok(indexed.map(|tag| tag.key).collect())
 }
 
 /// The attributes of recent spans that each rule would change.
@@ -186,7 +191,15 @@ struct Trial {
 #[derive(Default, Clone)]
 struct Effect {
     attributes: u64,
+    /// The attributes whose indexing it decides. An `allow` rule may count one both here and above.
+    for_index: u64,
     keys: BTreeSet<String>,
+}
+
+impl Effect {
+    fn matches(&self) -> u64 {
+        self.attributes.max(self.for_index)
+    }
 }
 
 impl Trial {
@@ -197,11 +210,14 @@ impl Trial {
         spans: usize,
     ) -> anyhow::Result<Self> {
         let engine = RuleEngine::new(rules.clone());
+        let index = IndexRules::new(rules, tenant, &search_keys(client).await?);
         let mut trial = Self {
             rules: vec![Effect::default(); rules.rules.len()],
             ..Self::default()
         };
-        let read = recent_spans::read(client, spans, |data| trial.add(&engine, tenant, data));
+        let read = recent_spans::read(client, spans, |data| {
+            trial.add((&engine, &index), tenant, data)
+        });
         let read = read.await?;
         trial.spans = read;
         Ok(trial)
@@ -209,7 +225,7 @@ impl Trial {
 
     fn add(
         &mut self,
-        engine: &RuleEngine,
+        (engine, index): (&RuleEngine, &IndexRules),
         tenant: &TenantId,
         data: &TracesData,
     ) -> anyhow::Result<()> {
@@ -226,7 +242,18 @@ impl Trial {
                 }
             }
         };
-        engine.apply(&data.encode_to_vec(), tenant, &key, &mut note)?;
+        let Some(edited) = engine.apply(&data.encode_to_vec(), tenant, &key, &mut note)? else {
+            return Ok(());
+        };
+        // The index sees the keys that the other rules leave.
+        let stored = TracesData::decode(edited.request.as_slice())?;
+        for attribute in recent_spans::attributes(&stored) {
+            let rule = index.rule_of(attribute.key.as_bytes());
+            if let Some(effect) = rule.and_then(|rule| self.rules.get_mut(rule.position)) {
+                effect.for_index += 1;
+                effect.keys.insert(attribute.key.clone());
+            }
+        }
         Ok(())
     }
 
@@ -245,7 +272,7 @@ impl Trial {
                 0 => keys.join(", "),
                 _ => format!("{} and {more} more", keys.join(", ")),
             };
-            vec![rule, effect.attributes.to_string(), keys]
+            vec![rule, effect.matches().to_string(), keys]
         });
         let rows: Vec<Vec<String>> = rows.collect();
         format!(
@@ -259,7 +286,7 @@ impl Trial {
     fn json(&self, rules: &RulesFile) -> serde_json::Value {
         let effects = self.effects(rules);
         let effects = effects.map(|(rule, effect)| {
-            json!({"rule": rule, "matches": effect.attributes, "keys": effect.keys})
+            json!({"rule": rule, "matches": effect.matches(), "keys": effect.keys})
         });
         json!({
             "spans": self.spans,

@@ -43,7 +43,7 @@ pub enum TenantCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Show which attributes of a tenant's newest spans have the most values, and suggest rules for them
+    /// Show which attributes of a tenant's newest spans have the most values and which are indexed, and suggest rules for them
     Keys {
         /// The tenant
         name: TenantId,

@@ -1,4 +1,5 @@
-//! `spandrel tenant keys`: which attributes of a tenant take the most room, and which have too many values.
+//! `spandrel tenant keys`: which attributes of a tenant take the most room, which have too many values, and which are
+//! indexed.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -7,10 +8,15 @@ use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use serde::Serialize;
+use spandrel_api::client::ClientError;
+use spandrel_api::dto::TenantKeysResponse;
+use spandrel_model::tenancy::KeyState;
 
+use super::rules::search_keys;
 use super::{connect, print_json, recent_spans};
 use crate::cli::ClientArgs;
 use crate::output::{print, table};
+use crate::waterfall::escape;
 
 /// Keys that are listed.
 const SHOWN: usize = 20;
@@ -34,7 +40,15 @@ pub(super) async fn run(
         Ok(())
     });
     let spans = spans.await?;
-    let report = seen.report(spans);
+    let index = match node.tenant_keys(&tenant).await {
+        // A node of version 0.1 does not say what it indexes.
+        Err(ClientError::Refused(detail)) if detail.code == "no_such_route" => None,
+        index => Some(index?),
+    };
+    let report = Report {
+        search_keys: search_keys(&node).await?,
+        ..seen.report(spans, index)
+    };
     if client.json {
         print_json(&report)
     } else {
@@ -63,6 +77,11 @@ struct Report {
     spans: usize,
     keys: Vec<KeyRow>,
     services: Vec<ServiceRow>,
+    /// The answer of the nodes, also about keys that the spans lack; `None` from a node of version 0.1.
+    index: Option<TenantKeysResponse>,
+    /// The keys of the search index, for which `no_index` is refused.
+    #[serde(skip)]
+    search_keys: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -71,6 +90,8 @@ struct KeyRow {
     values: usize,
     times: usize,
     bytes: usize,
+    /// `None` if no node remembers the key.
+    index: Option<KeyState>,
 }
 
 #[derive(Debug, Serialize)]
@@ -82,26 +103,22 @@ struct ServiceRow {
 
 impl Seen {
     fn add(&mut self, data: &TracesData) {
+        for attribute in recent_spans::attributes(data) {
+            self.add_attribute(attribute);
+        }
         for resource in &data.resource_spans {
             let attributes = resource.resource.iter().flat_map(|one| &one.attributes);
             let mut service = "";
             for attribute in attributes {
-                self.add_attribute(attribute);
                 if attribute.key == "service.name" {
                     service = text(attribute);
                 }
             }
             let (names, spans) = self.services.entry(service.to_owned()).or_default();
             let all = resource.scope_spans.iter().flat_map(|scope| &scope.spans);
-            for span in all.clone() {
+            for span in all {
                 names.insert(self.hasher.hash_one(&span.name));
                 *spans += 1;
-            }
-            for span in all {
-                let events = span.events.iter().flat_map(|event| &event.attributes);
-                for attribute in span.attributes.iter().chain(events) {
-                    self.add_attribute(attribute);
-                }
             }
         }
     }
@@ -119,8 +136,11 @@ impl Seen {
         }
     }
 
-    fn report(self, spans: usize) -> Report {
+    fn report(self, spans: usize, index: Option<TenantKeysResponse>) -> Report {
         let keys = self.keys.into_iter().map(|(key, seen)| KeyRow {
+            index: index
+                .as_ref()
+                .and_then(|index| index.keys.get(&key).copied()),
             key,
             values: seen.values.len(),
             times: seen.times,
@@ -138,6 +158,8 @@ impl Seen {
             spans,
             keys,
             services: services.collect(),
+            index,
+            search_keys: Vec::new(),
         }
     }
 }
@@ -166,6 +188,13 @@ impl Report {
                 row.values.to_string(),
                 row.times.to_string(),
                 row.bytes.to_string(),
+                match row.index {
+                    Some(KeyState::Indexed) => "indexed",
+                    Some(KeyState::NoIndex) => "no_index rule",
+                    Some(KeyState::BeyondLimit) => "beyond limit",
+                    None => "-",
+                }
+                .to_owned(),
             ]
         });
         let mut text = format!(
@@ -173,17 +202,24 @@ impl Report {
             self.spans,
             self.keys.len(),
             table(
-                &["key", "values", "times", "bytes"],
+                &["key", "values", "times", "bytes", "index"],
                 &rows.collect::<Vec<_>>()
             )
         );
-        let keys = self.keys.iter();
-        let keys = keys.filter(|row| is_unbounded(row.values, row.times));
+        text.extend(self.index.as_ref().map(|index| render_index(index, tenant)));
+        text + &self.render_rules(tenant)
+    }
+
+    /// Suggests rules for keys and span names with too many values.
+    fn render_rules(&self, tenant: &str) -> String {
+        let keys = self.keys.iter().filter(|row| {
+            is_unbounded(row.values, row.times) && row.index != Some(KeyState::NoIndex)
+        });
         let keys = keys.map(|row| {
-            format!(
-                "- {{key: {}, do: drop, tenants: [{tenant}]}}",
-                quoted(&row.key)
-            )
+            let can_be_left_out = self.index.is_some() && !self.search_keys.contains(&row.key);
+            let action = if can_be_left_out { "no_index" } else { "drop" };
+            let key = quoted(&row.key);
+            format!("- {{key: {key}, do: {action}, tenants: [{tenant}]}}")
         });
         let names = self.services.iter();
         let names = names.filter(|row| is_unbounded(row.names, row.spans));
@@ -192,13 +228,38 @@ impl Report {
             format!("- {{name: template, services: [{service}], tenants: [{tenant}]}}")
         });
         let rules: Vec<String> = keys.chain(names).collect();
-        if !rules.is_empty() {
-            text += "\nThese have a new value nearly every time, which takes disk space. If nobody searches for some of them, add their lines to the rules that `spandrel rules show` prints:\n";
-            text += &rules.join("\n");
-            text.push('\n');
+        if rules.is_empty() {
+            return String::new();
         }
-        text
+        format!(
+            "\nThese have a new value nearly every time, which takes disk space. `no_index` saves that of the index, and `drop` that of the values too. If nobody searches for some of them, add their lines to the rules that `spandrel rules show` prints:\n{}\n",
+            rules.join("\n")
+        )
     }
+}
+
+/// Names the keys beyond the limit, and the nodes whose keys are missing.
+fn render_index(index: &TenantKeysResponse, tenant: &str) -> String {
+    let mut text = String::new();
+    let beyond = index.keys.iter();
+    let beyond = beyond.filter(|(_, state)| **state == KeyState::BeyondLimit);
+    let mut names: Vec<String> = beyond.map(|(key, _)| escape(key)).collect();
+    if names.len() > SHOWN {
+        names.truncate(SHOWN);
+        names.push("and more (`--json` lists them)".to_owned());
+    }
+    if !names.is_empty() {
+        text += &format!(
+            "\nBeyond the limit `index_keys`, so searches for them are slower: {}\nIn this hour a node indexes up to {} keys and leaves about {} out. Raise the limit with `spandrel tenant set {tenant} index_keys=...`, or give useless keys the rule `no_index`.\n",
+            names.join(", "),
+            index.indexed,
+            index.beyond_limit
+        );
+    }
+    for node in &index.silent_nodes {
+        text += &format!("node {node} did not answer: what it indexes is missing\n");
+    }
+    text
 }
 
 /// A string for YAML. JSON's form is one, and leaves no control characters.
@@ -257,7 +318,11 @@ mod tests {
                 ..ResourceSpans::default()
             }],
         });
-        let report = seen.report(200);
+        let index = TenantKeysResponse {
+            keys: [("region".to_owned(), KeyState::BeyondLimit)].into(),
+            ..TenantKeysResponse::default()
+        };
+        let report = seen.report(200, Some(index));
         let found: Vec<_> = report
             .keys
             .iter()
@@ -271,7 +336,7 @@ mod tests {
         let rules = text.split_once("prints:\n").unwrap().1;
         let rules = RulesFile::parse(rules).unwrap();
         assert_eq!(rules.rules.len(), 2);
-        assert!(rules.change_of("user id: 7").is_some());
-        assert!(rules.change_of("region").is_none());
+        assert_eq!(rules.no_index_rule_of("user id: 7"), Some(1));
+        assert!(text.contains("slower: region\n"), "{text}");
     }
 }

@@ -15,6 +15,8 @@ pub const MAX_ATTRIBUTE_KEY_BYTES: usize = 1_024;
 pub const MAX_ATTRIBUTE_RULES: usize = 256;
 /// Most attribute rules with a mask: each may take `MAX_MASK_BYTES`, and reads every value that it matches.
 pub const MAX_MASK_RULES: usize = 32;
+/// Greatest value of the limit `index_keys`. A node keeps the keys within it in memory, each in about 100 bytes.
+pub const MAX_INDEX_KEYS: u64 = 10_000;
 /// Memory of the compiled pattern of a mask in bytes: enough for about twenty classes such as `\w` over all of Unicode.
 pub const MAX_MASK_BYTES: usize = 1 << 20;
 /// A span time further ahead of the node's clock than this is invalid (24 h in nanoseconds).

@@ -26,7 +26,7 @@ mod write;
 #[cfg(test)]
 mod block_life_test;
 #[cfg(test)]
-mod block_test;
+pub(crate) mod block_test;
 #[cfg(test)]
 mod failed_sync_test;
 #[cfg(test)]
@@ -35,7 +35,6 @@ mod misdirected_test;
 pub use copies::export::{BlockExport, PagePlace, Wanted};
 pub use copies::inventory::{Inventory, Slice, Tally};
 pub use error::BlockError;
-pub use read::attribute_hashes::HashedPages;
 pub use read::fragments::VisitSpan;
 pub use read::scan::{BlockScan, FoundFragment, ScanRequest, ScannedPage};
 pub use read::{AttributeScope, FragmentLocation};

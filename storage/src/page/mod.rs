@@ -37,3 +37,4 @@ pub use write::cardinality::{Cardinality, KeyValues};
 
 pub(crate) use search::compare::stored_value;
 pub(crate) use write::dissect::split_attribute;
+pub(crate) use write::sketch::Sketch;

@@ -220,16 +220,17 @@ fn hashes(
     fragments: &[OwnedFragment],
     hasher: &ValueHasher,
 ) -> (Vec<u64>, FrameFilter) {
-    let (mut in_page, mut in_frame) = (Vec::new(), FrameHashes::default());
+    let rules = spandrel_model::otlp::IndexRules::default();
+    let mut in_page = crate::values::PageValues::new(*hasher, &rules);
+    let mut in_frame = FrameHashes::default();
     let mut reader = PageReader::open(&page.bytes).unwrap();
-    let read = reader.attribute_hashes(hasher, &mut in_page, usize::MAX);
-    read.unwrap();
+    let spans = reader.spans_by_column().unwrap();
+    reader.attribute_hashes(&spans, &mut in_page).unwrap();
     let contexts = contexts();
     for (number, context) in (0..).zip(&contexts) {
         let context = context.raw();
-        let mut add = |hash| in_page.push(hash);
         let visited = visit_context_attributes(&context, &mut |key, value| {
-            hasher.attribute(key, value, &mut add);
+            in_page.add_attribute(key, value);
         });
         visited.unwrap();
         in_frame.add_span(hasher, (number, &context), &[]);
@@ -238,7 +239,7 @@ fn hashes(
         let context = (u32::try_from(*number).unwrap(), &contexts[*number].raw());
         in_frame.add_span(hasher, context, span);
     }
-    (in_page, in_frame.finish().unwrap())
+    (in_page.into_hashes().unwrap(), in_frame.finish().unwrap())
 }
 
 proptest! {
@@ -287,7 +288,7 @@ proptest! {
             prop_assert_eq!(&matching, &expected, "{:?}", condition);
             // and: the value index finds the page, and a frame with the same spans
             let hasher = ValueHasher::new(&TenantId::default());
-            let wanted = prepared.value_hashes(&hasher);
+            let wanted = prepared.lookup(&hasher).into_hashes();
             let (in_page, in_frame) = hashes(&page, &fragments, &hasher);
             let is_in_page = |list: &Vec<u64>| list.iter().any(|hash| in_page.contains(hash));
             prop_assert!(expected.is_empty() || wanted.iter().all(is_in_page), "{:?}", condition);

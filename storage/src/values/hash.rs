@@ -19,9 +19,9 @@ const MAX_INTEGER_BYTES: usize = 20;
 ///
 /// A value counts by its text ([`RawValue::text`]): 200, 200.0 and `200` have the same hash. Arrays count by element.
 /// Each key has a hash too, so that a search can find a rare key, whatever its value.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ValueHasher {
-    tenant: u64,
+    pub(super) tenant: u64,
 }
 
 impl ValueHasher {
@@ -59,6 +59,16 @@ impl ValueHasher {
         let key = self.key(key.as_bytes());
         add(key.hash);
         key.value(value, add);
+    }
+
+    /// The hash that a page has in place of a key that it leaves out, by the hash of that key.
+    pub(super) fn marker(&self, key: u64) -> u64 {
+        xxh3_64_with_seed(&key.to_le_bytes(), self.tenant.rotate_left(32))
+    }
+
+    /// The hash that a page has if it leaves any key out.
+    pub(super) fn any_marker(&self) -> u64 {
+        self.marker(0)
     }
 
     /// The hash of an encoded attribute. It only recognises repeated ones and is not stored, so it can be a faster one.

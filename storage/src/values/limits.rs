@@ -19,6 +19,20 @@ pub const GROUP_ENTRIES_BITS: u32 = 11;
 /// Most hashes of a page, which take 32 MiB while it is indexed. A full page has about 60,000; one with more than this
 /// limit, of the largest traces, is inspected by every search.
 pub const MAX_PAGE_HASHES: usize = 4 << 20;
+/// Most distinct keys of a page, which take about 20 MB while it is indexed. A page usually has some hundred; one with
+/// more than this limit is inspected by every search.
+pub const MAX_PAGE_KEYS: usize = 1 << 18;
+/// Most keys that a page leaves out with a marker entry for each: more than programs usually have. A flood of keys gets
+/// no entries.
+pub const MAX_MARKED_KEYS: usize = 256;
+/// Keys that a node remembers for an hour, beside those within a limit: about 5 MB. The tenants share them equally.
+pub const REMEMBERED_KEYS_OF_BLOCK: usize = 50_000;
+/// Most of these for one tenant: each of its pages compares them all once there are more.
+pub const MAX_REMEMBERED_KEYS: usize = 2_000;
+/// Least of these for one tenant: enough to name its most common keys.
+pub const MIN_REMEMBERED_KEYS: usize = 16;
+/// Longest key whose name is remembered, in bytes. Those of OpenTelemetry's conventions have fewer than 100.
+pub const MAX_REMEMBERED_KEY_BYTES: usize = 256;
 /// Most bytes of the description at the end of a run: enough for 2^24 pages. A block has some thousand.
 pub const MAX_DESCRIPTION_BYTES: u64 = 256 << 20;
 /// Size at which the runs in memory of a block are merged into a file, in bytes: about 60 full pages. So much has to be

@@ -5,6 +5,7 @@ use std::io::Write;
 
 use super::group::mask;
 use super::limits::FINISHED_HASH_BITS;
+use super::omissions::Omissions;
 use super::run::{Coverage, Description, Layout, OpenRun, RunError, bits_below};
 use super::run_writer::RunWriter;
 use super::sort::RadixSorter;
@@ -45,7 +46,9 @@ pub(super) fn merge<W: Write>(
         .map(|run| run.layout.hash_bits)
         .min()
         .unwrap_or(1);
+    let mut omissions = Omissions::merged(descriptions().map(|run| &run.omissions), keep);
     if finished {
+        omissions.finish();
         hash_bits = hash_bits.min(bits_below(entries) + FINISHED_HASH_BITS);
     }
     let layout = Layout::new(hash_bits, pages().count(), entries);
@@ -56,6 +59,7 @@ pub(super) fn merge<W: Write>(
         layout,
         pages().map(|(page, _)| *page),
         unreadable.filter(|page| keep(*page)).collect(),
+        omissions,
     );
     let mut next_place = 0;
     let mut cursors: Vec<Cursor<'_>> = sources

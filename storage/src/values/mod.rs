@@ -6,22 +6,39 @@
 //! number of pages.
 //!
 //! The answers may name pages and frames without the value, but never leave one out that has it.
+//!
+//! Rules and a limit keep keys out of the runs: `page_values` gathers the keys of a page, `tenant_keys` and `block_keys`
+//! choose among them, and `omissions` records the choice in the run.
 
+mod block_keys;
 mod filter;
 mod group;
 mod hash;
 pub mod limits;
+mod lookup;
 mod merge;
+mod omissions;
+mod page_values;
 mod run;
 mod run_file;
 mod run_writer;
 mod sort;
 mod store;
+mod tenant_keys;
 
+#[cfg(test)]
+mod omissions_test;
 #[cfg(test)]
 mod run_test;
 
+pub use block_keys::{BlockKeys, KeyChooser};
 pub use filter::{FrameFilter, FrameHashes};
 pub use hash::ValueHasher;
-pub use run_writer::PageHashes;
+pub use lookup::Lookup;
+pub use omissions::Omissions;
+pub use run_writer::{HashedPages, PageHashes};
 pub use store::{FoundPages, ValueCoverage, ValueIndex};
+pub use tenant_keys::{IndexPolicy, KeyCounts, SeenKey};
+
+pub(crate) use lookup::WantedHashes;
+pub(crate) use page_values::PageValues;

@@ -16,11 +16,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::group::{Group, MAX_LOW_BITS, mask};
 use super::limits::{GROUP_ENTRIES_BITS, MAX_DESCRIPTION_BYTES};
+use super::omissions::Omissions;
 use crate::wire::Wire;
 
 const MAGIC: [u8; 8] = *b"SPDRLVAL";
 /// Version 1 lacks the attributes of events, links and scopes.
 const VERSION: u8 = 2;
+/// The version of a run with [`Omissions`]. A program that does not know them must not use the run.
+const VERSION_WITH_OMISSIONS: u8 = 3;
 /// Bytes behind the description: its length and its checksum.
 const TAIL_BYTES: u64 = 12;
 /// Bytes of a group's position.
@@ -128,13 +131,18 @@ pub(super) struct Description {
     pub(super) pages: Vec<(u64, u64)>,
     /// Pages that could not be read: they may contain every value.
     pub(super) unreadable: Vec<u64>,
+    pub(super) omissions: Omissions,
 }
 
 impl Description {
     /// The bytes at the end of a run.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
-        out.push(VERSION);
+        out.push(if self.omissions.is_empty() {
+            VERSION
+        } else {
+            VERSION_WITH_OMISSIONS
+        });
         let (
             Coverage {
                 bucket,
@@ -170,6 +178,9 @@ impl Description {
             put_varint(&mut out, page - before);
             before = *page;
         }
+        if !self.omissions.is_empty() {
+            self.omissions.encode(&mut out);
+        }
         let checksum = xxh3_64(&out);
         // Fits: the number of pages is limited.
         let length = u32::try_from(out.len()).unwrap_or(u32::MAX);
@@ -195,7 +206,7 @@ impl Description {
         }
         if let [magic @ .., version] = described.get(..=MAGIC.len()).unwrap_or_default()
             && *magic == MAGIC
-            && *version != VERSION
+            && ![VERSION, VERSION_WITH_OMISSIONS].contains(version)
         {
             return Err(RunError::Damaged(
                 "another version has written it; it is built again",
@@ -212,9 +223,10 @@ impl Description {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut wire = Wire::new(bytes);
-        if wire.array() != Some(MAGIC) || wire.byte()? != VERSION {
+        if wire.array() != Some(MAGIC) {
             return None;
         }
+        let version = wire.byte()?;
         let block_id = wire.u64()?;
         let bucket = Bucket(u32::try_from(wire.minimal_varint()?).ok()?);
         let coverage = Coverage {
@@ -248,6 +260,11 @@ impl Description {
             page = page.checked_add(wire.minimal_varint()?)?;
             unreadable.push(page);
         }
+        let omissions = match version {
+            VERSION => Omissions::default(),
+            VERSION_WITH_OMISSIONS => Omissions::decode(&mut wire)?,
+            _ => return None,
+        };
         (wire.is_empty() && layout.is_valid()).then_some(Self {
             coverage,
             number,
@@ -256,6 +273,7 @@ impl Description {
             longest_group,
             pages,
             unreadable,
+            omissions,
         })
     }
 }

@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::limits::HASH_BITS;
 use super::merge::{Source, merge};
+use super::omissions::Omissions;
 use super::run::{Coverage, Description, Layout, OpenRun, RunError};
 use super::run_writer::{PageHashes, encode};
 
@@ -32,7 +33,12 @@ fn run(coverage: Coverage, number: u64, pages: &Pages) -> (Vec<u8>, Description)
         page: *page,
         hashes: hashes.clone(),
     });
-    let encoded = encode((coverage, number), &pages.collect::<Vec<_>>()).unwrap();
+    let encoded = encode(
+        (coverage, number),
+        &pages.collect::<Vec<_>>(),
+        Omissions::default(),
+    )
+    .unwrap();
     let read = Description::read(&OpenRun::Memory(&encoded.0)).unwrap();
     assert_eq!(read, encoded.1);
     encoded
@@ -143,6 +149,7 @@ proptest! {
             longest_group,
             pages: pages.iter().map(|(step, entries)| { page += step; (page, *entries) }).collect(),
             unreadable: Vec::new(),
+            omissions: Omissions::default(),
         };
         let mut bytes = groups;
         bytes.extend(description.encode());

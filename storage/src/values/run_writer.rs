@@ -4,6 +4,7 @@ use std::io::{self, Write};
 
 use super::group::{mask, put_group};
 use super::limits::HASH_BITS;
+use super::omissions::Omissions;
 use super::run::{Coverage, Description, Layout, seed};
 use super::sort::RadixSorter;
 
@@ -15,6 +16,21 @@ pub struct PageHashes {
     /// The hashes, in any order, also repeated ones; `None` when the page could not be read. Then every search has to
     /// inspect it.
     pub hashes: Option<Vec<u64>>,
+}
+
+/// The hashes of the next pages of a block.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HashedPages {
+    /// The pages, ascending.
+    pub pages: Vec<PageHashes>,
+    /// The last page before those that were considered.
+    pub after: u64,
+    /// The last page that was considered: all existing ones up to it are in `pages`.
+    pub up_to: u64,
+    /// Number of spans in the pages; a small page counts as a larger one.
+    pub spans: u64,
+    /// The record of the keys that the pages leave out.
+    pub omissions: Omissions,
 }
 
 /// Writes the groups of a run, their positions and the description.
@@ -33,6 +49,7 @@ impl<W: Write> RunWriter<W> {
         layout: Layout,
         pages: impl Iterator<Item = u64>,
         unreadable: Vec<u64>,
+        omissions: Omissions,
     ) -> Self {
         Self {
             out,
@@ -44,6 +61,7 @@ impl<W: Write> RunWriter<W> {
                 longest_group: 0,
                 pages: pages.map(|page| (page, 0)).collect(),
                 unreadable,
+                omissions,
             },
             positions: vec![0],
             bytes: Vec::new(),
@@ -95,6 +113,7 @@ impl<W: Write> RunWriter<W> {
 pub(super) fn encode(
     identity: (Coverage, u64),
     pages: &[PageHashes],
+    omissions: Omissions,
 ) -> io::Result<(Vec<u8>, Description)> {
     let readable = || {
         let pages = pages.iter();
@@ -123,6 +142,7 @@ pub(super) fn encode(
         layout,
         readable().map(|(page, _)| page),
         unreadable.map(|page| page.page).collect(),
+        omissions,
     );
     let (mut rest, mut group_numbers) = (numbers.as_slice(), Vec::new());
     for group in 1..=layout.groups() {

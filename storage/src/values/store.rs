@@ -7,17 +7,21 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use spandrel_model::ids::Bucket;
 
+use super::block_keys::{BlockKeys, KeyChooser};
 use super::limits::{MAX_MEMORY_BYTES, MAX_MEMORY_RUNS, MERGED_RUNS};
+use super::lookup::Lookup;
 use super::merge::{Source, merge};
+use super::omissions::Omissions;
 use super::run::{Coverage, Description, RunError};
 use super::run_file::{RUN, Run, RunFiles};
-use super::run_writer::{PageHashes, encode};
+use super::run_writer::{HashedPages, encode};
 use crate::disk::Disk;
 
 /// The pages that may contain what was looked up.
@@ -63,6 +67,8 @@ pub struct ValueIndex {
     /// Size at which the runs in memory of a block are merged into a file, in bytes.
     file_bytes: u64,
     blocks: RwLock<BTreeMap<Bucket, Arc<BlockRuns>>>,
+    /// The keys of the blocks that are being indexed.
+    keys: Mutex<BTreeMap<Bucket, Arc<BlockKeys>>>,
     writer: Mutex<Writer>,
 }
 
@@ -92,7 +98,7 @@ impl BlockRuns {
         last.map_or(0, |run| run.description.coverage.up_to)
     }
 
-    fn find(&self, wanted: &[Vec<u64>]) -> Result<Vec<u64>, RunError> {
+    fn find(&self, wanted: &Lookup) -> Result<Vec<u64>, RunError> {
         let mut pages = Vec::new();
         for run in &self.runs {
             pages.append(&mut run.find(wanted)?);
@@ -134,14 +140,15 @@ impl ValueIndex {
             files,
             file_bytes: MAX_MEMORY_BYTES,
             blocks: RwLock::new(chains(runs)),
+            keys: Mutex::default(),
             writer: Mutex::new(Writer { next_number }),
         })
     }
 
-    /// The pages of a block that have, for each of the lists, at least one of its hashes. Call this before the list of
+    /// The pages of a block that may have all attributes of a lookup. Call this before the list of
     /// the block's pages is read: when a block is sealed, pages are replaced by others.
     #[must_use]
-    pub fn pages(&self, bucket: Bucket, block_id: u64, wanted: &[Vec<u64>]) -> FoundPages {
+    pub fn pages(&self, bucket: Bucket, block_id: u64, wanted: &Lookup) -> FoundPages {
         let Some(block) = self.block(bucket, block_id) else {
             return FoundPages::default();
         };
@@ -176,20 +183,51 @@ impl ValueIndex {
             .collect()
     }
 
-    /// Adds the pages of a block after the covered ones, up to and including `up_to`. Does nothing when they are
-    /// covered already. An index of another block of the bucket is removed.
+    /// The keys of a block that is being indexed.
+    #[must_use]
+    pub fn keys(&self, bucket: Bucket) -> Option<Arc<BlockKeys>> {
+        self.keys.lock().get(&bucket).cloned()
+    }
+
+    /// Begins the choice of keys for the next pages of a block. After a start it continues from what the runs record.
+    #[must_use]
+    pub fn key_chooser(&self, bucket: Bucket, block_id: u64) -> KeyChooser {
+        let earlier = bucket.0.checked_sub(1).map(Bucket).and_then(|earlier| {
+            let block_id = self.blocks.read().get(&earlier).map(|block| block.block_id);
+            let restored = || Some(self.keep_keys(earlier, block_id?));
+            self.keys(earlier).or_else(restored)
+        });
+        KeyChooser::new(self.keep_keys(bucket, block_id), earlier)
+    }
+
+    /// Keeps the keys of a block in memory, until [`Self::keep_only_keys_of`] ends that.
+    fn keep_keys(&self, bucket: Bucket, block_id: u64) -> Arc<BlockKeys> {
+        if let Some(keys) = self.keys(bucket).filter(|keys| keys.block_id == block_id) {
+            return keys;
+        }
+        let block = self.block(bucket, block_id);
+        let runs = block.iter().flat_map(|block| &block.runs);
+        let stored = Omissions::merged(runs.map(|run| &run.description.omissions), &|_| false);
+        let keys = Arc::new(BlockKeys::restored(block_id, &stored));
+        self.keys.lock().insert(bucket, Arc::clone(&keys));
+        keys
+    }
+
+    /// Frees the memory for the keys of all other buckets.
+    pub fn keep_only_keys_of(&self, buckets: &RangeInclusive<Bucket>) {
+        let mut keys = self.keys.lock();
+        keys.retain(|bucket, _| buckets.contains(bucket));
+    }
+
+    /// Adds the pages of a block after the covered ones. Does nothing when they are covered already, or when the index
+    /// of the pages before them was removed meanwhile. An index of another block of the bucket is removed.
     ///
     /// The pages stay in memory until they fill a file: after a crash they have to be added again.
     ///
     /// # Errors
     /// When a file cannot be written; the index did not change.
-    pub fn add(
-        &self,
-        bucket: Bucket,
-        block_id: u64,
-        up_to: u64,
-        mut pages: Vec<PageHashes>,
-    ) -> io::Result<()> {
+    pub fn add(&self, bucket: Bucket, block_id: u64, hashed: HashedPages) -> io::Result<()> {
+        let (mut pages, up_to) = (hashed.pages, hashed.up_to);
         let mut writer = self.writer.lock();
         let before = self.blocks.read().get(&bucket).cloned();
         let mut block = match &before {
@@ -200,7 +238,7 @@ impl ValueIndex {
             },
         };
         let after = block.covered();
-        if up_to <= after {
+        if up_to <= after || hashed.after > after {
             return Ok(());
         }
         pages.retain(|page| (after + 1..=up_to).contains(&page.page));
@@ -212,7 +250,7 @@ impl ValueIndex {
             after,
             up_to,
         };
-        let (bytes, description) = encode((coverage, writer.number()), &pages)?;
+        let (bytes, description) = encode((coverage, writer.number()), &pages, hashed.omissions)?;
         block
             .runs
             .push(Arc::new(Run::in_memory(bytes, description)));

@@ -6,6 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
 use crate::disk::SimulatedDisk;
+use crate::values::{PageHashes, ValueHasher};
 
 const DIR: &str = "/data/values";
 /// Values that the pages of a test have; each page has about a tenth of them.
@@ -19,6 +20,18 @@ fn open(disk: &SimulatedDisk) -> ValueIndex {
 
 fn hash(value: u64) -> u64 {
     xxh3_64(&value.to_le_bytes())
+}
+
+fn lookup(lists: Vec<Vec<u64>>) -> Lookup {
+    Lookup::under_any_key(ValueHasher { tenant: 0 }, lists)
+}
+
+fn hashed(up_to: u64, pages: Vec<PageHashes>) -> HashedPages {
+    HashedPages {
+        pages,
+        up_to,
+        ..HashedPages::default()
+    }
 }
 
 fn has(block_id: u64, page: u64, value: u64) -> bool {
@@ -40,8 +53,7 @@ fn fill(index: &ValueIndex, bucket: u32, block_id: u64, up_to: u64) {
         let added = index.add(
             Bucket(bucket),
             block_id,
-            number,
-            vec![page(block_id, number)],
+            hashed(number, vec![page(block_id, number)]),
         );
         added.unwrap();
     }
@@ -52,7 +64,7 @@ fn check(index: &ValueIndex, bucket: u32, block_id: u64, exists: &dyn Fn(u64) ->
     let covered = index.coverage(Bucket(bucket), block_id).up_to;
     let mut found_pages = 0;
     for value in 0..VALUES {
-        let found = index.pages(Bucket(bucket), block_id, &[vec![hash(value)]]);
+        let found = index.pages(Bucket(bucket), block_id, &lookup(vec![vec![hash(value)]]));
         assert_eq!(found.covered, covered);
         let pages: BTreeSet<u64> = found.pages.iter().copied().collect();
         let mut with_value =
@@ -119,11 +131,11 @@ fn a_page_must_have_a_hash_of_each_list() {
             hashes: Some(vec![hash(2), hash(3)]),
         },
     ];
-    index.add(Bucket(1), 9, 8, pages).unwrap();
+    index.add(Bucket(1), 9, hashed(8, pages)).unwrap();
     let find = |wanted: &[&[u64]]| {
         let hashes = |values: &&[u64]| values.iter().copied().map(hash).collect();
         let wanted: Vec<Vec<u64>> = wanted.iter().map(hashes).collect();
-        let found = index.pages(Bucket(1), 9, &wanted);
+        let found = index.pages(Bucket(1), 9, &lookup(wanted));
         assert_eq!(found.covered, 8);
         found.pages
     };
@@ -135,7 +147,7 @@ fn a_page_must_have_a_hash_of_each_list() {
     assert_eq!(find(&[&[]]), [5]);
     assert_eq!(find(&[]), [4, 5, 6]);
     assert_eq!(
-        index.pages(Bucket(1), 8, &[]),
+        index.pages(Bucket(1), 8, &lookup(Vec::new())),
         FoundPages::default(),
         "another block"
     );
@@ -147,11 +159,11 @@ fn a_lookup_continues_while_its_runs_are_replaced() {
     let index = open(&disk);
     fill(&index, 1, 2, 30);
     let before = index.block(Bucket(1), 2).unwrap();
-    let expected = before.find(&[vec![hash(5)]]).unwrap();
+    let expected = before.find(&lookup(vec![vec![hash(5)]])).unwrap();
     let old = files(&disk);
     index.finish(Bucket(1), 2, &|_| true).unwrap();
     assert_eq!(files(&disk), old + 1);
-    assert_eq!(before.find(&[vec![hash(5)]]).unwrap(), expected);
+    assert_eq!(before.find(&lookup(vec![vec![hash(5)]])).unwrap(), expected);
     drop(before);
     assert_eq!(files(&disk), 1, "removed when the last reader has ended");
 }
@@ -193,7 +205,7 @@ fn a_damaged_run_is_removed_and_built_again() {
         };
         let exact = |value| (1..=40).filter(move |page| has(2, *page, value));
         for value in 0..VALUES {
-            let found = index.pages(Bucket(1), 2, &[vec![hash(value)]]);
+            let found = index.pages(Bucket(1), 2, &lookup(vec![vec![hash(value)]]));
             let mut covered = exact(value).take_while(|page| *page <= found.covered);
             assert!(covered.all(|page| found.pages.contains(&page)));
         }
@@ -202,6 +214,19 @@ fn a_damaged_run_is_removed_and_built_again() {
         fill(&index, 1, 2, 41);
         assert_eq!(check(&index, 1, 2, &|_| true), 41, "seed {seed}");
     }
+}
+
+/// A lookup removed a damaged index while the next pages were being read. These then counted as the whole index, and
+/// searches missed all earlier pages.
+#[test]
+fn pages_are_not_added_behind_a_gap() {
+    let index = open(&SimulatedDisk::new(6));
+    let late = HashedPages {
+        after: 40,
+        ..hashed(41, vec![page(2, 41)])
+    };
+    index.add(Bucket(1), 2, late).unwrap();
+    assert_eq!(index.coverage(Bucket(1), 2).up_to, 0);
 }
 
 #[test]
@@ -227,7 +252,7 @@ fn after_a_crash_at_any_point_no_page_is_left_out() {
             disk.fail_power_after(hash(seed ^ round << 32) % 60 + 1);
             let run = |step: u64, bucket: Bucket| {
                 let next = index.coverage(bucket, 7).up_to + 1;
-                index.add(bucket, 7, next, vec![page(7, next)])?;
+                index.add(bucket, 7, hashed(next, vec![page(7, next)]))?;
                 match step % 25 {
                     24 => index.finish(bucket, 7, &|_| true),
                     _ => Ok(()),

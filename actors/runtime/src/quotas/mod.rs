@@ -81,6 +81,8 @@ pub struct UseView {
     pub stored_bytes: u64,
     /// Entries in the value index of this hour.
     pub indexed_values: u64,
+    /// Keys in it that count against the limit.
+    pub indexed_keys: u64,
 }
 
 pub struct Quotas {
@@ -344,6 +346,7 @@ impl Quotas {
         let mut view = UseView {
             stored_bytes,
             indexed_values: self.stored.indexed_values(tenant),
+            indexed_keys: self.stored.indexed_keys(tenant),
             losses: self.table.lock().losses.of_day(tenant, wall),
             ..UseView::default()
         };

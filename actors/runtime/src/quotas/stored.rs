@@ -1,15 +1,18 @@
 //! Knows how much of each tenant is stored in the blocks of this node, by hour, and how much of this hour is indexed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
-use metrics::gauge;
+use metrics::{describe_gauge, gauge};
 use parking_lot::Mutex;
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_model::tenancy::KeyState;
 use spandrel_storage::block::BlockInfo;
+use spandrel_storage::values::{BlockKeys, KeyCounts};
 
 use super::OTHER_TENANTS;
 use crate::Storage;
-use crate::limits::{BLOCKS_COUNTED_AT_ONCE, MAX_LABELLED_TENANTS};
+use crate::limits::{BLOCKS_COUNTED_AT_ONCE, MAX_LABELLED_TENANTS, NAMED_KEYS_BEYOND_LIMIT};
 
 /// The bytes of the buckets of a tenant.
 pub type HourBytes = BTreeMap<Bucket, u64>;
@@ -25,6 +28,8 @@ struct Table {
     blocks: BTreeMap<Bucket, Counted>,
     /// Entries in the value index of the current hour.
     indexed: BTreeMap<TenantId, u64>,
+    /// The keys in it.
+    keys: Arc<BlockKeys>,
     /// Tenants with a gauge of their own.
     labelled: BTreeSet<TenantId>,
 }
@@ -67,16 +72,50 @@ impl StoredBytes {
             self.0.lock().set(block, bytes);
         }
         let current = Bucket::containing(now, storage.bucket_nanos);
+        let keys = storage.values.keys(current).unwrap_or_default();
         let current = blocks.iter().find(|block| block.bucket == current);
         let indexed = current.and_then(|block| storage.indexed_values(block).ok());
         let mut table = self.0.lock();
         table.indexed = indexed.unwrap_or_default();
+        table.keys = keys;
         table.report();
     }
 
     /// The entries of a tenant in the value index of the current hour.
     pub fn indexed_values(&self, tenant: &TenantId) -> u64 {
         self.0.lock().indexed.get(tenant).copied().unwrap_or(0)
+    }
+
+    /// The keys of a tenant in that index that count against its limit.
+    pub fn indexed_keys(&self, tenant: &TenantId) -> u64 {
+        self.0.lock().keys.counts(tenant).indexed
+    }
+
+    /// Sets a gauge for the most common keys beyond the limit of each tenant. The recorder must be a new one, because the
+    /// keys come and go.
+    #[allow(clippy::cast_precision_loss)] // a gauge for people
+    pub fn report_keys_beyond_limit(&self) {
+        const NAME: &str = "spandrel_attribute_beyond_index_keys";
+        describe_gauge!(
+            NAME,
+            "Pages of this hour with a key that is beyond its tenant's limit index_keys"
+        );
+        let (keys, tenants) = {
+            let table = self.0.lock();
+            (Arc::clone(&table.keys), table.labelled.clone())
+        };
+        for tenant in tenants {
+            if keys.counts(&tenant).beyond_limit == 0 {
+                continue;
+            }
+            let seen = keys.seen(&tenant).into_iter();
+            let beyond = seen.filter(|key| key.state == KeyState::BeyondLimit);
+            for key in beyond.take(NAMED_KEYS_BEYOND_LIMIT) {
+                // The exporter takes a backslash for the start of an escape sequence.
+                let name = key.name.replace('\\', r"\\");
+                gauge!(NAME, "tenant" => tenant.to_string(), "key" => name).set(key.pages as f64);
+            }
+        }
     }
 
     /// The hours of a tenant.
@@ -129,21 +168,29 @@ impl Table {
 
     #[allow(clippy::cast_precision_loss)] // gauges for people
     fn report(&mut self) {
-        let set = |tenant: &str, (bytes, values): (u64, u64)| {
+        let set = |tenant: &str, (bytes, values, keys): (u64, u64, KeyCounts)| {
+            gauge!("spandrel_tenant_indexed_keys", "tenant" => tenant.to_owned())
+                .set(keys.indexed as f64);
+            gauge!("spandrel_tenant_keys_beyond_limit", "tenant" => tenant.to_owned())
+                .set(keys.beyond_limit as f64);
             gauge!("spandrel_tenant_stored_bytes", "tenant" => tenant.to_owned()).set(bytes as f64);
             gauge!("spandrel_tenant_indexed_values", "tenant" => tenant.to_owned())
                 .set(values as f64);
         };
-        let mut others = (0, 0);
+        let mut others = (0, 0, KeyCounts::default());
         for (tenant, bytes) in self.sums() {
             if self.labelled.len() < MAX_LABELLED_TENANTS {
                 self.labelled.insert(tenant.clone());
             }
             let values = self.indexed.get(&tenant).copied().unwrap_or(0);
+            let keys = self.keys.counts(&tenant);
             if self.labelled.contains(&tenant) {
-                set(tenant.as_str(), (bytes, values))
+                set(tenant.as_str(), (bytes, values, keys));
             } else {
-                others = (others.0 + bytes, others.1 + values)
+                others.0 += bytes;
+                others.1 += values;
+                others.2.indexed += keys.indexed;
+                others.2.beyond_limit += keys.beyond_limit;
             }
         }
         if self.names.len() > MAX_LABELLED_TENANTS {

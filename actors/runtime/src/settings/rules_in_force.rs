@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::{Edited, RuleEngine, RulesFile, TenantKey};
+use spandrel_model::otlp::{Edited, IndexRules, RuleEngine, RulesFile, TenantKey};
 use spandrel_model::search::SearchFilter;
 use spandrel_model::settings::{Kind, StoredSettings};
 use spandrel_raft::ClusterState;
@@ -40,7 +40,7 @@ impl RulesInForce {
         Arc::clone(&compiled)
     }
 
-    /// The request as the rules for a tenant leave it; `None` if there are none.
+    /// The request as the rules for a tenant leave it; `None` if none of them can change it.
     ///
     /// # Errors
     /// `Unavailable` when this node cannot read the rules, and `Invalid` when they cannot be applied to the request.
@@ -60,12 +60,22 @@ impl RulesInForce {
                 PRESSURE_RETRY_MS,
             ));
         }
-        if compiled.engine.file().rules.is_empty() {
+        if !compiled.engine.may_change(tenant) {
             return Ok(None);
         }
         let key = TenantKey::new(&state.tenancy.secret.0, tenant);
         let edited = compiled.engine.apply(request, tenant, &key, &mut |_, _| {});
         edited.map_err(|error| PortError::invalid("request", error.to_string()))
+    }
+
+    /// The rules that keep keys of a tenant out of the value index. Rules that cannot be read leave nothing out.
+    pub fn for_index(&self, state: &ClusterState, tenant: &TenantId) -> IndexRules {
+        let compiled = self.compiled(state);
+        IndexRules::new(
+            compiled.engine.file(),
+            tenant,
+            &state.attributes.indexed_keys,
+        )
     }
 
     /// A filter that finds values also where rules have stored their hash.

@@ -10,8 +10,9 @@ use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::settings::ClusterSetting;
 use spandrel_model::tenancy::{
     Access, AccessMode, AccessRules, AccessView, AllowedSamplers, AuditView, Author, Caller,
-    KnownToken, Limit, LimitView, LimitsChange, LimitsFile, LossView, NewToken, NewTokenRequest,
-    Origin, OwnLimits, Permit, Right, Setting, StrangerView, TenantView, Tenants, TokenView,
+    KeysView, KnownToken, Limit, LimitView, LimitsChange, LimitsFile, LossView, NewToken,
+    NewTokenRequest, Origin, OwnLimits, Permit, Right, Setting, StrangerView, TenantView, Tenants,
+    TokenView,
 };
 
 /// The tokens are their own hashes.
@@ -150,6 +151,10 @@ impl Access for FakeAccess {
 
 #[async_trait]
 impl Tenants for FakeAccess {
+    async fn keys(&self, _: &TenantId) -> Result<KeysView, PortError> {
+        Ok(KeysView::default())
+    }
+
     async fn tenant(&self, tenant: &TenantId) -> Result<TenantView, PortError> {
         let limit = LimitView {
             limit: Limit::SpansPerSecond,

@@ -55,6 +55,7 @@ const MEANINGS = {
   trace_bytes: "size of one trace",
   open_traces: "traces that wait for a decision",
   index_values: "indexed values an hour and node",
+  index_keys: "indexed attribute keys an hour and node",
   queries: "queries at once on a node",
   weight: "share of a full node",
   retention: "how long traces are stored",

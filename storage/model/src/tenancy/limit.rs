@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::amount::{format_period, format_size, parse_period, parse_size};
+use crate::limits::MAX_INDEX_KEYS;
 use crate::settings::{VERSION_0_1, VERSION_0_2};
 
 /// A limit that tenants and tiers can have.
@@ -25,6 +26,8 @@ pub enum Limit {
     OpenTraces,
     /// Entries an hour in the index of attribute values, on each node.
     IndexValues,
+    /// Distinct attribute keys an hour in that index, on each node.
+    IndexKeys,
     /// Queries at once, on each node.
     Queries,
     /// The tenant's part of a full node, in relation to that of others.
@@ -55,7 +58,7 @@ pub enum Setting {
 
 impl Limit {
     /// Every limit.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::SpansPerSecond,
         Self::BytesPerSecond,
         Self::Burst,
@@ -64,6 +67,7 @@ impl Limit {
         Self::TraceBytes,
         Self::OpenTraces,
         Self::IndexValues,
+        Self::IndexKeys,
         Self::Queries,
         Self::Weight,
         Self::Retention,
@@ -85,6 +89,7 @@ impl Limit {
             Self::TraceBytes => "trace_bytes",
             Self::OpenTraces => "open_traces",
             Self::IndexValues => "index_values",
+            Self::IndexKeys => "index_keys",
             Self::Queries => "queries",
             Self::Weight => "weight",
             Self::Retention => "retention",
@@ -104,6 +109,7 @@ impl Limit {
             | Self::TraceSpans
             | Self::OpenTraces
             | Self::IndexValues
+            | Self::IndexKeys
             | Self::Queries
             | Self::Weight => Unit::Count,
             Self::BytesPerSecond | Self::TraceBytes | Self::StoredBytes => Unit::Bytes,
@@ -126,7 +132,7 @@ impl Limit {
             | Self::Weight
             | Self::Retention
             | Self::StoredBytes => VERSION_0_1,
-            Self::ErrorReserve => VERSION_0_2,
+            Self::ErrorReserve | Self::IndexKeys => VERSION_0_2,
         }
     }
 
@@ -139,6 +145,7 @@ impl Limit {
             | Self::TraceBytes
             | Self::OpenTraces
             | Self::IndexValues
+            | Self::IndexKeys
             | Self::StoredBytes => Setting::Unlimited,
             Self::Burst | Self::ErrorReserve => Setting::Of(10),
             Self::Queries => Setting::Of(16),
@@ -166,6 +173,7 @@ impl Limit {
     fn most(self) -> u64 {
         match self {
             Self::Burst => 3_600,
+            Self::IndexKeys => MAX_INDEX_KEYS,
             Self::ErrorReserve => 100,
             Self::Queries => 1_024,
             Self::Weight => 1_000,

@@ -32,6 +32,8 @@ pub use port::{
 pub use recent_rate::RecentRate;
 pub use samplers::{SamplingGoal, SamplingGoals, ServiceGoals, goal_of, steer};
 pub use shares::{ClusterTokenBucket, Demand, RateLimit, Share};
-pub use tenants_port::{LimitView, LossView, SamplingView, TenantView, Tenants};
+pub use tenants_port::{
+    KeyState, KeysView, LimitView, LossView, SamplingView, TenantView, Tenants,
+};
 
 pub use crate::settings::Difference as LimitsChange;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 
 use super::{
     AllowedSamplers, Author, Limit, LimitsChange, LimitsFile, Origin, SamplingGoals, Setting,
@@ -53,6 +54,32 @@ pub struct TenantView {
     pub silent: Vec<NodeId>,
 }
 
+/// The treatment that the value index gave an attribute key when it last met it. Among nodes that differ, the greatest
+/// counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyState {
+    /// Its values are indexed.
+    Indexed,
+    /// A rule leaves it out.
+    NoIndex,
+    /// The limit `index_keys` leaves it out.
+    BeyondLimit,
+}
+
+/// The attribute keys of a tenant in the value index, for operators.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KeysView {
+    /// The keys of this hour and the one before, as far as the nodes remember them.
+    pub keys: BTreeMap<String, KeyState>,
+    /// The keys that count against `index_keys` in this hour, on the node with the most; an estimate if they are many.
+    pub indexed: u64,
+    /// The keys beyond that limit, likewise.
+    pub beyond_limit: u64,
+    /// Nodes that did not answer.
+    pub silent: Vec<NodeId>,
+}
+
 /// The samplers of programs, for operators.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SamplingView {
@@ -72,6 +99,12 @@ pub trait Tenants: Send + Sync {
     /// # Errors
     /// `NotFound`.
     async fn tenant(&self, tenant: &TenantId) -> Result<TenantView, PortError>;
+
+    /// Says which attribute keys of a tenant the nodes index.
+    ///
+    /// # Errors
+    /// `NotFound`.
+    async fn keys(&self, tenant: &TenantId) -> Result<KeysView, PortError>;
 
     /// Sets and removes limits of a tenant by their names.
     ///

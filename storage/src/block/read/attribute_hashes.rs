@@ -16,25 +16,13 @@ use crate::block::limits::SMALL_PAGE_SPANS;
 use crate::block::schema::{PAGES, RESOURCES, TENANTS};
 use crate::block::store::BlockStore;
 use crate::page::{ContextHash, PageError, PageReader, read_context};
-use crate::values::limits::MAX_PAGE_HASHES;
-use crate::values::{PageHashes, ValueHasher};
-
-/// The hashes of the next pages of a block.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HashedPages {
-    /// The pages, ascending.
-    pub pages: Vec<PageHashes>,
-    /// The last page that was considered: all existing ones up to it are in `pages`.
-    pub up_to: u64,
-    /// Number of spans in the pages; a small page counts as [`SMALL_PAGE_SPANS`].
-    pub spans: u64,
-}
+use crate::values::{HashedPages, IndexPolicy, KeyChooser, PageHashes, PageValues, ValueHasher};
 
 impl BlockStore {
     /// The hashes of all attributes on the spans and resources of the pages after `after`, for the value index. It
     /// stops behind the page that reaches `most_spans`. Damaged pages have no hashes, and those with too many neither.
     ///
-    /// `room` gives the number of hashes that a tenant may still add. Its pages behind the one that reaches it have none.
+    /// `policy` gives the settings of a tenant, and `keys` chooses the keys that are indexed under them.
     ///
     /// # Errors
     /// When the block cannot be read.
@@ -43,11 +31,12 @@ impl BlockStore {
         bucket: Bucket,
         after: u64,
         most_spans: u64,
-        room: &dyn Fn(&TenantId) -> u64,
+        policy: &dyn Fn(&TenantId) -> IndexPolicy,
+        mut keys: KeyChooser,
     ) -> Result<HashedPages, BlockError> {
         panic_as_damage(|| {
             let view = self.view(bucket)?;
-            let (mut tenants, mut waiting) = (BTreeMap::new(), Vec::new());
+            let (mut policies, mut waiting) = (Vec::new(), Vec::new());
             let mut order = KeyOrder::of_table("tenants");
             for row in view.table(TENANTS)?.iter()? {
                 let (name, number) = row?;
@@ -57,18 +46,19 @@ impl BlockStore {
                 let pages = (number, after.saturating_add(1))..(number, u64::MAX);
                 let mut pages = pages_in(&view, pages)?;
                 if !pages.is_empty() {
-                    tenants.insert(
-                        number,
-                        TenantHasher::new(&view, number, &tenant, room(&tenant))?,
-                    );
+                    policies.push((number, ValueHasher::new(&tenant), policy(&tenant)));
                     waiting.append(&mut pages);
                 }
             }
             waiting.sort_unstable();
+            let mut tenants = BTreeMap::new();
+            for (number, hasher, policy) in &policies {
+                tenants.insert(*number, TenantHasher::new(&view, *number, *hasher, policy)?);
+            }
             let mut hashed = HashedPages {
-                pages: Vec::new(),
+                after,
                 up_to: view.meta()?.last_page,
-                spans: 0,
+                ..HashedPages::default()
             };
             for (page, tenant, spans) in waiting {
                 if hashed.spans >= most_spans {
@@ -77,7 +67,7 @@ impl BlockStore {
                 }
                 hashed.spans += spans.max(SMALL_PAGE_SPANS);
                 let hasher = tenants.get_mut(&tenant).ok_or_else(|| corrupt("tenant"))?;
-                let hashes = match hasher.hashes_of(&view, bucket, page) {
+                let hashes = match hasher.hashes_of(&view, (bucket, page), &mut keys) {
                     Err(error) if is_damaged_page(&error) => {
                         tracing::error!(%error, "searches for values always read a damaged page");
                         None
@@ -86,6 +76,7 @@ impl BlockStore {
                 };
                 hashed.pages.push(PageHashes { page, hashes });
             }
+            hashed.omissions = keys.finish();
             Ok(hashed)
         })
     }
@@ -121,26 +112,30 @@ fn pages_in(view: &View, range: Range<(u16, u64)>) -> Result<Vec<(u64, u16, u64)
 }
 
 /// Hashes the pages of one tenant; the hashes of resources are kept, because most pages have the same ones.
-struct TenantHasher {
+struct TenantHasher<'p> {
     number: u16,
     hasher: ValueHasher,
+    policy: &'p IndexPolicy,
     resources: ReadOnlyTable<&'static [u8; 18], &'static [u8]>,
-    known: BTreeMap<ContextHash, Vec<u64>>,
-    /// Number of hashes of the last page: the next one has about as many.
-    last: usize,
+    known: BTreeMap<ContextHash, PageValues<'p>>,
     /// Number of hashes that the tenant may still add.
-    room: u64,
+    room: Option<u64>,
 }
 
-impl TenantHasher {
-    fn new(view: &View, number: u16, tenant: &TenantId, room: u64) -> Result<Self, BlockError> {
+impl<'p> TenantHasher<'p> {
+    fn new(
+        view: &View,
+        number: u16,
+        hasher: ValueHasher,
+        policy: &'p IndexPolicy,
+    ) -> Result<Self, BlockError> {
         Ok(Self {
             number,
-            hasher: ValueHasher::new(tenant),
+            hasher,
+            policy,
             resources: view.table(RESOURCES)?,
             known: BTreeMap::new(),
-            last: 0,
-            room,
+            room: policy.room,
         })
     }
 
@@ -148,40 +143,57 @@ impl TenantHasher {
     fn hashes_of(
         &mut self,
         view: &View,
-        bucket: Bucket,
-        page: u64,
+        (bucket, page): (Bucket, u64),
+        keys: &mut KeyChooser,
     ) -> Result<Option<Vec<u64>>, BlockError> {
-        if self.room == 0 {
+        if self.room == Some(0) {
             return Ok(None);
         }
-        let source = stored_page(view, self.number, page)?;
-        let failed = page_error(bucket, page);
-        let mut reader = PageReader::open(&source).map_err(&failed)?;
-        let mut hashes = Vec::with_capacity(self.last + self.last / 8);
-        let read = reader.attribute_hashes(&self.hasher, &mut hashes, MAX_PAGE_HASHES);
-        read.map_err(&failed)?;
-        for context in reader.context_hashes().map_err(&failed)? {
-            if let Entry::Vacant(unknown) = self.known.entry(context) {
-                let stored = read_resource(&self.resources, self.number, context)?;
-                let context = read_context(&stored).ok_or_else(|| corrupt("resource"))?;
-                let mut hashes = Vec::new();
-                // The rest of a malformed resource cannot be interpreted.
-                let _ = visit_context_attributes(&context, &mut |key, value| {
-                    let mut add = |hash| hashes.push(hash);
-                    self.hasher.attribute(key, value, &mut add);
-                });
-                unknown.insert(hashes);
-            }
-            hashes.extend(self.known.get(&context).into_iter().flatten());
-        }
-        self.last = hashes.len();
-        if self.room < u64::MAX {
+        let mut values = self.values_of(view, bucket, page)?;
+        keys.choose((self.hasher, self.policy), page, &mut values);
+        let mut hashes = values.into_hashes();
+        if let Some((room, hashes)) = self.room.as_mut().zip(hashes.as_mut()) {
             // As the index counts them.
             hashes.sort_unstable();
             hashes.dedup();
-            self.room = self.room.saturating_sub(hashes.len() as u64);
+            *room = room.saturating_sub(hashes.len() as u64);
         }
-        Ok((hashes.len() < MAX_PAGE_HASHES).then_some(hashes))
+        Ok(hashes)
+    }
+
+    fn values_of(
+        &mut self,
+        view: &View,
+        bucket: Bucket,
+        page: u64,
+    ) -> Result<PageValues<'p>, BlockError> {
+        let source = stored_page(view, self.number, page)?;
+        let failed = page_error(bucket, page);
+        let mut reader = PageReader::open(&source).map_err(&failed)?;
+        let rules = &self.policy.rules;
+        let mut values = PageValues::new(self.hasher, rules);
+        // Only a limit needs to know which keys are frequent.
+        let spans = self.policy.most_keys.map(|_| reader.spans_by_column());
+        let spans = spans.transpose().map_err(&failed)?.unwrap_or_default();
+        let read = reader.attribute_hashes(&spans, &mut values);
+        read.map_err(&failed)?;
+        for context in reader.context_hashes().map_err(&failed)? {
+            let known = match self.known.entry(context) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => {
+                    let stored = read_resource(&self.resources, self.number, context)?;
+                    let context = read_context(&stored).ok_or_else(|| corrupt("resource"))?;
+                    let mut values = PageValues::new(self.hasher, rules);
+                    // The rest of a malformed resource cannot be interpreted.
+                    let _ = visit_context_attributes(&context, &mut |key, value| {
+                        values.add_attribute(key, value);
+                    });
+                    unknown.insert(values)
+                }
+            };
+            values.add_context(known);
+        }
+        Ok(values)
     }
 }
 

@@ -9,7 +9,7 @@ use spandrel_model::ids::{Bucket, ShardId};
 use crate::block::block_test::{open, tenant, trace, write};
 use crate::block::store::BlockStore;
 use crate::disk::SimulatedDisk;
-use crate::values::{ValueHasher, ValueIndex};
+use crate::values::{IndexPolicy, Lookup, ValueHasher, ValueIndex};
 
 const BUCKET: Bucket = Bucket(5);
 
@@ -28,10 +28,11 @@ fn catch_up(store: &BlockStore, index: &ValueIndex) -> usize {
             finished.unwrap();
             return step;
         }
+        let keys = index.key_chooser(BUCKET, block.block_id);
         let hashed = store
-            .attribute_hashes(BUCKET, covered.up_to, 1, &|_| u64::MAX)
+            .attribute_hashes(BUCKET, covered.up_to, 1, &|_| IndexPolicy::default(), keys)
             .unwrap();
-        let added = index.add(BUCKET, block.block_id, hashed.up_to, hashed.pages);
+        let added = index.add(BUCKET, block.block_id, hashed);
         added.unwrap();
     }
     unreachable!()
@@ -40,8 +41,13 @@ fn catch_up(store: &BlockStore, index: &ValueIndex) -> usize {
 /// The pages that may have an attribute; all of them must be covered.
 fn find(store: &BlockStore, index: &ValueIndex, name: &str, key: &str, text: &str) -> Vec<u64> {
     let block = store.block(BUCKET).unwrap().unwrap();
-    let wanted = ValueHasher::new(&tenant(name)).wanted(Some(key), text);
-    let found = index.pages(BUCKET, block.block_id, &[vec![wanted.unwrap()]]);
+    let hasher = ValueHasher::new(&tenant(name));
+    let wanted = vec![vec![hasher.wanted(Some(key), text).unwrap()]];
+    let found = index.pages(
+        BUCKET,
+        block.block_id,
+        &Lookup::under_any_key(hasher, wanted),
+    );
     assert_eq!(found.covered, block.last_page);
     found.pages
 }

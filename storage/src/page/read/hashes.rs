@@ -1,5 +1,7 @@
 //! Hashes the attributes of a page's spans for the value index.
 
+use std::collections::BTreeMap;
+
 use spandrel_model::otlp::visit_all_attributes;
 
 use super::reader::PageReader;
@@ -7,49 +9,64 @@ use crate::page::error::{PageError, corrupt};
 use crate::page::field::{self, Step};
 use crate::page::search::nested::visit_nested;
 use crate::page::values::any_entry;
-use crate::values::ValueHasher;
+use crate::values::PageValues;
 
 impl PageReader<'_> {
-    /// Appends the hashes of all attributes of the spans, their events and links, most of them once. It reads the values of the columns, but
-    /// not the rows that have them. Stops behind the column that reaches `most` hashes.
+    /// Adds all attributes of the spans, their events and links, most of them once. It reads the values of the columns
+    /// that no rule leaves out. `spans` is the result of [`Self::spans_by_column`], or empty.
     ///
     /// # Errors
     /// When the bytes are corrupt or cannot be read.
     pub(crate) fn attribute_hashes(
         &mut self,
-        hasher: &ValueHasher,
-        hashes: &mut Vec<u64>,
-        most: usize,
+        spans: &BTreeMap<Step, u64>,
+        values: &mut PageValues<'_>,
     ) -> Result<(), PageError> {
         let columns = self.attribute_columns();
         let columns: Vec<_> = columns
-            .map(|column| (column.step, column.kind, hasher.key(column.key)))
+            .map(|column| (column.step, column.kind, column.key.to_vec()))
             .collect();
-        for (step, kind, key) in columns {
-            if hashes.len() >= most {
-                return Ok(());
-            }
-            hashes.push(key.hash);
-            self.visit_entries(step, &mut |stored| {
-                key.stored(kind, stored, &mut |hash| hashes.push(hash));
+        for (step, kind, name) in columns {
+            let times = spans.get(&step).copied().unwrap_or(1);
+            values.add(&name, times, |key, hashes| {
+                self.visit_entries(step, &mut |stored| {
+                    key.stored(kind, stored, &mut |hash| hashes.push(hash));
+                })
             })?;
         }
         for step in self.nested_columns() {
             self.visit_entries(step, &mut |message| {
                 visit_nested(step, message, &mut |key, value| {
-                    hasher.attribute(key, value, &mut |hash| hashes.push(hash));
+                    values.add_attribute(key, value)
                 });
             })?;
         }
         if self.head.place(field::RAW).is_some() {
             self.visit_entries(field::RAW, &mut |span| {
                 // Attributes before an error are still valid.
-                let _ = visit_all_attributes(span, &mut |key, value| {
-                    hasher.attribute(key, value, &mut |hash| hashes.push(hash));
-                });
+                let _ =
+                    visit_all_attributes(span, &mut |key, value| values.add_attribute(key, value));
             })?;
         }
         Ok(())
+    }
+
+    /// The number of spans with a value in each column. It reads the rows.
+    ///
+    /// # Errors
+    /// When the bytes are corrupt or cannot be read.
+    pub(crate) fn spans_by_column(&mut self) -> Result<BTreeMap<Step, u64>, PageError> {
+        let rows = self.rows()?;
+        let (mut by_shape, mut by_column) = (BTreeMap::new(), BTreeMap::new());
+        for shape in &rows.row_shapes {
+            *by_shape.entry(*shape).or_insert(0_u64) += 1;
+        }
+        for (shape, spans) in by_shape {
+            for step in rows.shapes.steps(shape) {
+                *by_column.entry(*step).or_insert(0) += spans;
+            }
+        }
+        Ok(by_column)
     }
 
     pub(crate) fn visit_entries(

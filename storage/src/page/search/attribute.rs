@@ -8,7 +8,7 @@ use spandrel_model::search::TagCondition;
 use super::compare::{Wanted, stored_value};
 use super::tag::WantedTag;
 use crate::page::field::ValueKind;
-use crate::values::ValueHasher;
+use crate::values::{ValueHasher, WantedHashes};
 
 /// An attribute that a span, its context, or one of its events or links must have.
 #[derive(Debug, Clone)]
@@ -50,12 +50,19 @@ impl<'a> WantedAttribute<'a> {
 
     /// The value hashes of which a span with the attribute has at least one; `None` if the value
     /// cannot be looked up.
-    pub(crate) fn value_hashes(&self, hasher: &ValueHasher) -> Option<Vec<u64>> {
+    pub(crate) fn value_hashes(&self, hasher: &ValueHasher) -> Option<WantedHashes> {
+        let any_value = |key: &str| WantedHashes {
+            hashes: vec![hasher.wanted_key(key)],
+            keys: Some(vec![hasher.wanted_key(key)]),
+        };
         match self {
             Self::Tag(tag) => tag.value_hashes(hasher),
-            Self::Value(wanted, _) => Some(vec![hasher.wanted(None, wanted.text())?]),
-            Self::Exists(key, _) => Some(vec![hasher.wanted_key(key)]),
-            Self::Number(condition, _) => Some(vec![hasher.wanted_key(&condition.key)]),
+            Self::Value(wanted, _) => Some(WantedHashes {
+                hashes: vec![hasher.wanted(None, wanted.text())?],
+                keys: None,
+            }),
+            Self::Exists(key, _) => Some(any_value(key)),
+            Self::Number(condition, _) => Some(any_value(&condition.key)),
         }
     }
 

@@ -7,7 +7,7 @@ use spandrel_model::predicate::{Predicate, Test};
 use super::attribute::WantedAttribute;
 use super::compare::RawSpan;
 use crate::page::context::service_of;
-use crate::values::ValueHasher;
+use crate::values::{Lookup, ValueHasher, WantedHashes};
 
 /// A [`Predicate`] prepared for evaluation on pages and spans.
 #[derive(Debug, Clone)]
@@ -98,17 +98,24 @@ impl<'a> PageCondition<'a> {
     /// For each attribute that a matching span must have, the value hashes of which it has at least one. Attributes that
     /// cannot be looked up are left out.
     #[must_use]
-    pub fn value_hashes(&self, hasher: &ValueHasher) -> Vec<Vec<u64>> {
+    pub fn lookup(&self, hasher: &ValueHasher) -> Lookup {
         let of_test = |test: &usize| match self.tests.get(*test)? {
             WantedProperty::Attribute(wanted) => wanted.value_hashes(hasher),
             _ => None,
         };
         let required = self.required.iter().filter_map(of_test);
         let alternatives = self.alternatives.iter().filter_map(|tests| {
-            let hashes: Option<Vec<Vec<u64>>> = tests.iter().map(of_test).collect();
-            hashes.map(|hashes| hashes.concat())
+            let hashes: Option<Vec<WantedHashes>> = tests.iter().map(of_test).collect();
+            let none = WantedHashes {
+                hashes: Vec::new(),
+                keys: Some(Vec::new()),
+            };
+            Some(hashes?.into_iter().fold(none, WantedHashes::or))
         });
-        required.chain(alternatives).collect()
+        Lookup {
+            hasher: *hasher,
+            attributes: required.chain(alternatives).collect(),
+        }
     }
 
     /// Evaluates the tests on a resource and a scope.

@@ -8,7 +8,7 @@ use memchr::memmem::Finder;
 use spandrel_model::search::TagCondition;
 
 use super::compare::Wanted;
-use crate::values::ValueHasher;
+use crate::values::{ValueHasher, WantedHashes};
 
 /// The characters that end a key. The condition does not record which one it was split at.
 const SEPARATORS: [char; 2] = [':', '='];
@@ -68,17 +68,22 @@ impl<'a> WantedTag<'a> {
     }
 
     /// The hashes of its value with the shortest key and with each longer one; `None` if one of them cannot be looked up.
-    pub(crate) fn value_hashes(&self, hasher: &ValueHasher) -> Option<Vec<u64>> {
+    pub(crate) fn value_hashes(&self, hasher: &ValueHasher) -> Option<WantedHashes> {
         let mut hashes = vec![hasher.wanted(Some(self.key), self.value.text())?];
+        let mut keys = vec![hasher.wanted_key(self.key)];
         for longer in &self.longer {
             for separator in SEPARATORS {
                 let key = format!("{}{separator}{}", self.key, longer.rest);
                 hashes.push(hasher.wanted(Some(&key), longer.value.text())?);
+                keys.push(hasher.wanted_key(&key));
             }
         }
         hashes.sort_unstable();
         hashes.dedup();
-        Some(hashes)
+        Some(WantedHashes {
+            hashes,
+            keys: Some(keys),
+        })
     }
 
     /// False when the message certainly lacks the attribute. This is a byte search that takes a tenth of the time of

@@ -5,4 +5,4 @@ pub(crate) mod cardinality;
 pub(crate) mod dissect;
 pub(crate) mod encoder;
 pub(crate) mod keys;
-mod sketch;
+pub(crate) mod sketch;

@@ -9,8 +9,8 @@ const REGISTER_BITS: u32 = CARDINALITY_REGISTERS.ilog2();
 ///
 /// Invariants: `sum` is that of 2^-rank over the registers, and `empty` counts those of rank 0. So an estimate reads no
 /// register.
-#[derive(Debug)]
-pub(super) struct Sketch {
+#[derive(Debug, Clone)]
+pub(crate) struct Sketch {
     ranks: Box<[u8; CARDINALITY_REGISTERS]>,
     sum: f64,
     empty: usize,
@@ -18,7 +18,7 @@ pub(super) struct Sketch {
 
 #[allow(clippy::cast_precision_loss)] // numbers of registers are small
 impl Sketch {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             ranks: Box::new([0; CARDINALITY_REGISTERS]),
             sum: CARDINALITY_REGISTERS as f64,
@@ -27,7 +27,7 @@ impl Sketch {
     }
 
     /// Adds a hash whose bits are all evenly distributed.
-    pub(super) fn add(&mut self, hash: u64) {
+    pub(crate) fn add(&mut self, hash: u64) {
         let register = usize::try_from(hash % CARDINALITY_REGISTERS as u64).unwrap_or(0);
         // The marker bit ends the run of zeros before the bits that select the register.
         let zeros = (hash | 1 << (REGISTER_BITS - 1)).leading_zeros();
@@ -40,7 +40,7 @@ impl Sketch {
     }
 
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // an estimate for people, never negative
-    pub(super) fn estimate(&self) -> u64 {
+    pub(crate) fn estimate(&self) -> u64 {
         let registers = CARDINALITY_REGISTERS as f64;
         let raw = 0.7213 / (1.0 + 1.079 / registers) * registers * registers / self.sum;
         let estimate = if raw <= 2.5 * registers && self.empty > 0 {
