@@ -26,6 +26,8 @@ const PAGES = {
   login: ["/login", (page) => page.getByLabel("Token")],
   unknown: ["/no/such/page", (page) => page.getByText("Tenant")],
 };
+/** The browser reports the status of the unknown page as an error. */
+const NOT_FOUND = { expected: /status of 404 .*\/no\/such\/page\)$/ };
 
 const stage = setStage({ spans: [...a.spans, ...b.spans, ...clockAhead().spans] });
 
@@ -51,7 +53,7 @@ for (const name of Object.keys(PAGES)) {
         if (isWide) found.push(`${viewport.width} pixels: the whole page scrolls sideways`);
       }
       assert.deepEqual(found, []);
-    }));
+    }, NOT_FOUND));
 }
 
 test("the search box at the top shows its whole placeholder", () =>
@@ -81,7 +83,7 @@ test("what a page loads is small", (t) =>
       t.diagnostic(`${name}: ${bytes} bytes in ${files.length} files`);
       assert.ok(files.length > 3 && bytes <= MAX_PAGE_BYTES, `${name} loads ${bytes} bytes`);
     }
-  }));
+  }, NOT_FOUND));
 
 test("all files together are small", async (t) => {
   const entries = await readdir(WEB, { recursive: true, withFileTypes: true });
