@@ -6,7 +6,7 @@ mod any_request_test;
 #[path = "../../src/otlp/edits/secrecy_test.rs"]
 mod secrecy_test;
 #[path = "../../src/otlp/edits/test_support.rs"]
-#[allow(dead_code)] // tests use the rest
+#[allow(dead_code, unused_imports)] // tests use the rest
 mod test_support;
 
 use spandrel_model::{ids, interest, otlp};

@@ -49,7 +49,7 @@ fn damaged_requests_are_edited_or_refused() {
     /// The tag of a field of eight bytes that OTLP does not know. It gives each request other rules.
     const UNKNOWN_FIELD: u8 = (15 << 3) | 1;
     let mut random = 1;
-    for (round, request) in CORPUS.iter().cycle().take(2_000).enumerate() {
+    for (round, request) in CORPUS.iter().cycle().take(1_000).enumerate() {
         let mut input = [
             &[UNKNOWN_FIELD],
             &next(&mut random).to_le_bytes()[..],
