@@ -10,6 +10,7 @@ use prost::Message;
 use serde::Serialize;
 use spandrel_api::client::ClientError;
 use spandrel_api::dto::TenantKeysResponse;
+use spandrel_model::amount::counted;
 use spandrel_model::tenancy::KeyState;
 
 use super::rules::search_keys;
@@ -198,9 +199,9 @@ impl Report {
             ]
         });
         let mut text = format!(
-            "{} recent spans, {} keys\n{}",
-            self.spans,
-            self.keys.len(),
+            "{}, {}\n{}",
+            counted(self.spans, "recent span", "recent spans"),
+            counted(self.keys.len(), "key", "keys"),
             table(
                 &["key", "values", "times", "bytes", "index"],
                 &rows.collect::<Vec<_>>()

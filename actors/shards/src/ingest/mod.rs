@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use spandrel_assembler::CompiledSettings;
+use spandrel_model::amount::counted;
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::{Credit, Need, Purpose};
 use spandrel_model::error::{ErrorClass, PortError};
@@ -314,16 +315,18 @@ fn describe(
     }
     for trace in full.iter().take(NAMED_TRACES) {
         let (limit, (setting, origin)) = (trace.limit, limits.get(trace.limit));
+        let verb = if trace.rejected == 1 { "is" } else { "are" };
         parts.push(format!(
-            "{} spans of tenant `{tenant}` are rejected: trace {} has reached {} ({}, {origin})",
-            trace.rejected,
+            "{} of tenant `{tenant}` {verb} rejected: trace {} has reached {} ({}, {origin})",
+            counted(trace.rejected, "span", "spans"),
             trace.trace_id,
             limit.name(),
             limit.show(setting)
         ));
     }
     if full.len() > NAMED_TRACES {
-        parts.push(format!("and {} more traces", full.len() - NAMED_TRACES));
+        let more = counted(full.len() - NAMED_TRACES, "more trace", "more traces");
+        parts.push(format!("and {more}"));
     }
     let changed = changed.told();
     if !changed.is_empty() {
