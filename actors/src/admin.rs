@@ -74,12 +74,12 @@ impl Admin for AdminPort {
     }
 
     async fn store(&self, author: &Author, update: Update) -> Result<(), PortError> {
-        let is_policy = update.kind == Kind::POLICY;
+        let is_compiled = matches!(update.kind, Kind::POLICY | Kind::INDEXED_KEYS);
         self.changes.store(author, update).await?;
-        if !is_policy {
+        if !is_compiled {
             return Ok(());
         }
-        // Before the answer, so that a new policy decides about the author's next trace, by the current tiers.
+        // Before the answer, so that the author's next trace gets the new policy or keys, and the current tiers.
         let state = self.member.settings.state();
         self.shared.quotas.limits(&state);
         let adopted = self.shared.settings.adopt(&state);

@@ -9,7 +9,7 @@ use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::{SearchFilter, TagCondition};
 use spandrel_model::settings::{
-    ClusterSetting, Kind, Retention, Scope, Update, VERSION_0_1, VERSION_0_2, invalid,
+    ClusterSetting, IndexedKeys, Kind, Retention, Scope, Update, VERSION_0_1, VERSION_0_2, invalid,
 };
 use spandrel_model::tenancy::Author;
 use spandrel_raft::Command;
@@ -232,6 +232,52 @@ async fn a_new_setting_is_stored_compared_recorded_and_gated() {
         ["volume", "7", "11"]
     );
     stop_all(nodes).await;
+}
+
+/// Spans reach their primary and its followers with the scan of the node that took them.
+#[tokio::test(start_paused = true)]
+async fn indexed_keys_need_all_nodes_and_each_replica_finds_all_traces() {
+    let cluster = Cluster::new();
+    cluster.network.set_version(&address(3), VERSION_0_1);
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    let (tenant, keys) = (TenantId::default(), r#"["shop.note"]"#);
+    let refused = apply::<IndexedKeys>(&nodes[0].node, keys).await;
+    assert_eq!(refused.unwrap_err().code, "older_nodes");
+    cluster.network.set_version(&address(3), VERSION_0_2);
+    pass(30).await;
+
+    let noted = |trace: u8, id: u8, note| Sent {
+        note,
+        has_event: trace.is_multiple_of(2),
+        ..span(trace, id, 0)
+    };
+    let before = [noted(1, 1, "rare"), noted(2, 1, "rare"), span(3, 1, 0)];
+    nodes[1].send(&tenant, &before).await;
+    apply::<IndexedKeys>(&nodes[0].node, keys).await.unwrap();
+    for (node, trace) in nodes.iter().zip(1..) {
+        let after = [span(trace, 2, 1), noted(trace + 3, 1, "rare")];
+        node.send(&tenant, &after).await;
+    }
+    let filter = SearchFilter {
+        tags: vec![TagCondition {
+            key: "shop.note".to_owned(),
+            value: "rare".to_owned(),
+        }],
+        ..SearchFilter::default()
+    };
+    for seconds in [1, 12, 1] {
+        pass(seconds).await;
+        for node in &nodes {
+            let request = node.request(&tenant, filter.clone());
+            let found = node.node.query_local().search(request).await.unwrap();
+            let found: BTreeSet<_> = found.traces.iter().map(|one| one.trace_id).collect();
+            assert_eq!(found, [1, 2, 4, 5, 6].map(trace_id).into());
+            if seconds > 1 {
+                node.flush().await;
+            }
+        }
+    }
+    stop_all(nodes.map(|node| node.node)).await;
 }
 
 #[tokio::test(start_paused = true)]

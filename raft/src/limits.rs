@@ -54,9 +54,9 @@ pub const MAX_SHARDS: u16 = 4_096;
 pub const MAX_REPLICATION: u8 = 7;
 /// Largest policy document in bytes: some thousand policies; half of [`MAX_COMMAND_BYTES`].
 pub const MAX_POLICY_BYTES: usize = 262_144;
-/// Most attribute keys in the index allowlist.
+/// Most indexed keys in the legacy form of that setting.
 pub const MAX_INDEXED_KEYS: usize = 64;
-/// Longest attribute key in the index allowlist, in bytes: names of the semantic conventions stay below 64.
+/// Longest indexed key in that form, in bytes: names of the semantic conventions stay below 64.
 pub const MAX_KEY_BYTES: usize = 256;
 /// Longest address and longest zone name in bytes: a DNS name has at most 253, a port six more.
 pub const MAX_ADDRESS_BYTES: usize = 260;

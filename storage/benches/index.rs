@@ -71,6 +71,7 @@ fn summary(number: u64) -> TraceSummary {
             attribute("k8s.pod.name", format!("pod-{}", random(36, 90))),
             attribute("user.tier", format!("tier-{}", random(37, 5))),
         ],
+        added_keys: keys().into_iter().collect(),
         truncated: false,
         decision: SummaryDecision::default(),
     }

@@ -13,6 +13,7 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use criterion::{Criterion, criterion_group, criterion_main};
+use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::predicate::{Predicate, Test};
@@ -74,6 +75,7 @@ fn summary(trace: &Trace, random: &mut Random) -> TraceSummary {
         error_count: 0,
         classes,
         attributes,
+        added_keys: AddedKeys::default(),
         truncated: false,
         decision: SummaryDecision {
             policy: Arc::from("keep-all"),

@@ -1,10 +1,13 @@
 //! Adds spans to entries.
 
+use std::sync::Arc;
+
 use spandrel_model::batch::{AttributeValue, Run, SpanBatch, SpanKind, StatusCode};
 use spandrel_model::ids::Lsn;
+use spandrel_model::interest::Listing;
 use spandrel_model::limits::{
-    MAX_INDEXED_VALUE_BYTES, MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES, RESERVED_SERVICE_CLASSES,
-    UNKNOWN_SERVICE,
+    MAX_ADDED_VALUES, MAX_INDEXED_VALUE_BYTES, MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES,
+    MAX_VALUES_OF_ADDED_KEY, RESERVED_SERVICE_CLASSES, UNKNOWN_SERVICE,
 };
 use spandrel_model::policy::Upstream;
 
@@ -16,6 +19,7 @@ use crate::settings::CompiledSettings;
 /// Number of classes that any span may add to an entry. The rest is reserved for services that the trace does not have
 /// yet.
 const UNRESERVED_CLASSES: usize = MAX_SUMMARY_CLASSES - RESERVED_SERVICE_CLASSES;
+const _: () = assert!(MAX_ADDED_VALUES <= u8::MAX as usize);
 
 impl ShardState {
     /// Adds the spans `rows` of `batch` to an entry, without duplicates.
@@ -36,6 +40,12 @@ impl ShardState {
             (entry.memory_bytes(), entry.span_count(), entry.bytes);
         let policy = settings.policy(entry.policy_version);
         let is_observed = policy.set().version() == entry.policy_version;
+        let scanned_for = settings.rules().interests().added();
+        if entry.rows.is_empty() {
+            entry.added_keys = scanned_for.clone();
+        } else {
+            entry.added_keys.intersect(scanned_for);
+        }
         let mut context_seen = u32::MAX;
         for &row in rows {
             let Some(span) = batch.spans.get(row as usize) else {
@@ -157,10 +167,7 @@ impl ShardState {
     ) {
         let interests = settings.rules().interests();
         for attribute in batch.attributes(run) {
-            let Some(key) = interests
-                .key(attribute.key)
-                .filter(|_| attribute.key < interests.indexed())
-            else {
+            let Some((key, listing)) = interests.listing(attribute.key) else {
                 continue;
             };
             let mut digits = itoa::Buffer::new();
@@ -175,24 +182,59 @@ impl ShardState {
                     decimal.as_bytes()
                 }
             };
-            let (text, cut) = indexed_part(text);
-            entry.truncated |= cut;
-            let borrowed = (key, text);
-            let full = entry.attributes().len() >= MAX_SUMMARY_ATTRIBUTES;
-            let number = if full {
-                self.attributes.find(borrowed)
-            } else {
-                Some(self.attributes.intern(borrowed))
-            };
-            match number {
-                Some(number) if entry.attributes().contains(&number) => {}
-                Some(number) if !full => {
-                    self.attributes.retain(number);
-                    entry.push_attribute(number);
-                }
-                _ => entry.truncated = true,
+            match listing {
+                Listing::Standard => self.list_standard(entry, key, text),
+                Listing::Added => self.list_added(entry, key, text),
+                Listing::LeftOut => entry.added_keys.remove(key),
             }
         }
+    }
+
+    /// Lists a value of a standard key, or marks the entry as truncated.
+    fn list_standard(&mut self, entry: &mut Entry, key: &Arc<str>, text: &[u8]) {
+        let (text, cut) = indexed_part(text);
+        entry.truncated |= cut;
+        let borrowed = (key, text);
+        let listed = entry.attributes().len() - usize::from(entry.added_values);
+        let full = listed >= MAX_SUMMARY_ATTRIBUTES;
+        let number = if full {
+            self.attributes.find(borrowed)
+        } else {
+            Some(self.attributes.intern(borrowed))
+        };
+        match number {
+            Some(number) if entry.attributes().contains(&number) => {}
+            Some(number) if !full => {
+                self.attributes.retain(number);
+                entry.push_attribute(number);
+            }
+            _ => entry.truncated = true,
+        }
+    }
+
+    /// Lists a value of an added key, or stops listing that key. So a key with very many values makes no search for
+    /// anything else slower.
+    fn list_added(&mut self, entry: &mut Entry, key: &Arc<str>, text: &[u8]) {
+        if !entry.added_keys.contains(key) {
+            return;
+        }
+        let known = self.attributes.find((key, text));
+        if known.is_some_and(|number| entry.attributes().contains(&number)) {
+            return;
+        }
+        let listed = entry.attributes().iter();
+        let listed = listed.filter_map(|&number| self.attributes.get(number));
+        let fits = text.len() <= MAX_INDEXED_VALUE_BYTES
+            && usize::from(entry.added_values) < MAX_ADDED_VALUES
+            && listed.filter(|other| other.key == *key).count() < MAX_VALUES_OF_ADDED_KEY;
+        if !fits {
+            entry.added_keys.remove(key);
+            return;
+        }
+        let number = known.unwrap_or_else(|| self.attributes.intern((key, text)));
+        self.attributes.retain(number);
+        entry.push_attribute(number);
+        entry.added_values += 1;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use hashbrown::HashTable;
 use smallvec::SmallVec;
+use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::ids::{Bucket, Lsn, SpanId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_SUMMARY_CLASSES;
 use spandrel_model::policy::{LeafBits, Upstream};
@@ -141,8 +142,12 @@ pub(crate) struct Entry {
     pub(crate) partial: bool,
     /// A resync has repeated all of its spans for a joining replica; none arrived otherwise.
     pub(crate) repeated_only: bool,
-    /// Some classes or attributes did not fit.
+    /// Some classes or values of standard keys did not fit.
     pub(crate) truncated: bool,
+    /// The added keys of which `attributes()` has all values: each span was scanned for them, and all values did fit.
+    pub(crate) added_keys: AddedKeys,
+    /// Number of `attributes()` whose keys are not standard ones.
+    pub(crate) added_values: u8,
     pub(crate) rows: Vec<Row>,
     /// Hash table over `rows`, if there are more than [`LINEAR_ROWS`].
     row_table: Option<Box<HashTable<u32>>>,
@@ -184,6 +189,8 @@ impl Entry {
             partial: false,
             repeated_only: false,
             truncated: false,
+            added_keys: AddedKeys::default(),
+            added_values: 0,
             rows: Vec::new(),
             row_table: None,
             symbols: Vec::new(),
@@ -289,7 +296,7 @@ impl Entry {
         &self.symbols[..usize::from(self.class_count)]
     }
 
-    /// Numbers of its distinct indexed attributes.
+    /// Numbers of its distinct attributes with standard or added keys.
     pub(crate) fn attributes(&self) -> &[u32] {
         &self.symbols[usize::from(self.class_count)..]
     }

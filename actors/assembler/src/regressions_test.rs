@@ -27,7 +27,7 @@ fn hits(shard: &TestShard) -> Vec<MemoryHit> {
         meeting: 10,
     };
     let search = search_of(any_trace(), limits);
-    shard.state.search(&search, &|_| true, &|_| "".into()).hits
+    shard.state.search(&search, &|_| "".into()).hits
 }
 
 /// A trace was promoted, and the process was killed. The spans were before the checkpoint, so the replay found the

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use spandrel_model::added_keys::STANDARD_KEYS;
 use spandrel_model::interest::Interests;
 use spandrel_model::otlp::ScanRules;
 use spandrel_model::policy::{BoundPolicy, PolicySet};
@@ -14,40 +15,53 @@ pub struct CompiledSettings {
     rules: ScanRules,
     /// Oldest first. The last one is in force; the others decide the entries that were opened under them.
     policies: Vec<BoundPolicy>,
-    attributes_version: u32,
+    indexed_keys: Vec<String>,
+    keys_version: u32,
 }
 
 impl CompiledSettings {
     /// Compiles the settings. `policies` are the sets that entries may refer to, oldest first, with the set in force
     /// last. If there are more than [`MAX_LIVE_POLICIES`], the oldest ones are ignored.
     #[must_use]
-    pub fn new(allowlist: &[String], policies: &[Arc<PolicySet>]) -> Self {
+    pub fn new(indexed_keys: &[String], policies: &[Arc<PolicySet>]) -> Self {
         let live = &policies[policies.len().saturating_sub(MAX_LIVE_POLICIES)..];
-        let interests = Arc::new(Interests::new(
-            allowlist.iter().map(String::as_str),
-            live.iter().flat_map(|set| set.keys()),
-        ));
+        let interests = Interests::new(STANDARD_KEYS, live.iter().flat_map(|set| set.keys()));
+        let added = indexed_keys.iter().map(String::as_str).collect();
+        let interests = Arc::new(interests.with_added(added));
         let policies = live.iter().map(|set| set.bind(&interests)).collect();
         Self {
             rules: ScanRules::new(interests),
             policies,
-            attributes_version: 0,
+            indexed_keys: indexed_keys.to_vec(),
+            keys_version: 0,
         }
     }
 
-    /// Sets the version of the attribute settings.
+    /// Sets the version of the indexed keys.
     #[must_use]
-    pub fn with_attributes_version(self, attributes_version: u32) -> Self {
+    pub fn with_keys_version(self, keys_version: u32) -> Self {
         Self {
-            attributes_version,
+            keys_version,
             ..self
         }
     }
 
-    /// Versions of the policy and the attribute settings in force. They only increase.
+    /// Versions of the policy and the indexed keys in force. They only increase.
     #[must_use]
     pub fn versions(&self) -> (u32, u32) {
-        (self.current().set().version(), self.attributes_version)
+        (self.current().set().version(), self.keys_version)
+    }
+
+    /// The keys that new segments of the search index get. Older data may lack any of them.
+    #[must_use]
+    pub fn indexed_keys(&self) -> &[String] {
+        &self.indexed_keys
+    }
+
+    /// Whether a key is one of the [`Self::indexed_keys`].
+    #[must_use]
+    pub fn is_indexed(&self, key: &str) -> bool {
+        self.indexed_keys.iter().any(|indexed| indexed == key)
     }
 
     /// The rules for scanning requests.

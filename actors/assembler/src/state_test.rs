@@ -315,7 +315,7 @@ fn search_matches_conditions_on_one_span_from_memory() {
             meeting: 10,
         };
         let search = search_of(filter.clone(), limits);
-        let found = shard.state.search(&search, &|_| true, &|_| "".into());
+        let found = shard.state.search(&search, &|_| "".into());
         let hits = found.hits.into_iter().map(|hit| match hit {
             MemoryHit::Meets(found, _) => (found.trace_id, true, found.matched_spans.len()),
             MemoryHit::Unverified(trace) => (trace.trace_id, false, 0),
@@ -343,7 +343,7 @@ fn a_search_reports_further_hits() {
             ..filter
         };
         let search = search_of(filter, limits);
-        let found = shard.state.search(&search, &|_| false, &|_| "".into());
+        let found = shard.state.search(&search, &|_| "".into());
         let meeting = found.hits.iter();
         let meeting = meeting.filter(|hit| matches!(hit, MemoryHit::Meets(..)));
         (found.hits.len(), meeting.count(), found.more)

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
+use spandrel_model::added_keys::is_decided_by_list;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Lsn, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::TraceExtent;
@@ -126,7 +127,7 @@ pub struct MemoryHits {
 pub struct LiveNames {
     /// Service, operation and kind.
     pub operations: BTreeSet<(Arc<str>, Arc<str>, SpanKind)>,
-    /// Keys and values of indexed attributes.
+    /// Keys and values that entries list.
     pub attributes: BTreeSet<(Arc<str>, Arc<str>)>,
 }
 
@@ -137,18 +138,8 @@ struct ResolvedPlan<'a> {
     services: Vec<Vec<bool>>,
     /// For each class, whether it meets the conditions on a single span. Empty without such conditions.
     span: Vec<Answer>,
-    /// For each tag of the plan, how entries show that they have it.
-    tags: Vec<ResolvedTag>,
-}
-
-/// How an entry shows that its trace has an attribute.
-enum ResolvedTag {
-    /// It has the attribute with this number.
-    Attribute(u32),
-    /// No entry of the shard has it.
-    Nowhere,
-    /// The attribute is not indexed: only the spans show it.
-    Unknown,
+    /// For each tag of the plan, the number of its attribute; `None` if no entry of the shard lists it.
+    tags: Vec<Option<u32>>,
 }
 
 /// An entry as a search sees it.
@@ -182,11 +173,13 @@ impl KnownTrace for SearchedEntry<'_> {
     }
 
     fn may_have_tag(&self, index: usize) -> bool {
-        match self.resolved.tags.get(index) {
-            Some(ResolvedTag::Attribute(number)) => self.entry.attributes().contains(number),
-            Some(ResolvedTag::Nowhere) => false,
-            Some(ResolvedTag::Unknown) | None => true,
-        }
+        let ResolvedPlan { plan, tags, .. } = self.resolved;
+        let (Some(tag), Some(number)) = (plan.tags.get(index), tags.get(index)) else {
+            return true;
+        };
+        number.is_some_and(|number| self.entry.attributes().contains(&number))
+            || !self.entry.added_keys.lists(&tag.key)
+            || !is_decided_by_list(tag)
     }
 }
 
@@ -274,6 +267,7 @@ impl ShardState {
         let attributes = entry.attributes().iter();
         let attributes = attributes.filter_map(|&number| self.attributes.get(number).cloned());
         let mut attributes: Vec<_> = attributes.collect();
+        attributes.retain(|text| entry.added_keys.lists(&text.key));
         attributes.sort_unstable();
         TraceSummary {
             tenant: self.tenants[entry.tenant as usize].clone(),
@@ -289,6 +283,7 @@ impl ShardState {
             error_count: entry.error_count,
             classes,
             attributes,
+            added_keys: entry.added_keys.clone(),
             truncated: entry.truncated,
             decision: SummaryDecision {
                 policy,
@@ -324,11 +319,7 @@ impl ShardState {
         })
     }
 
-    fn resolve<'a>(
-        &self,
-        filter: &'a SearchFilter,
-        indexed: &dyn Fn(&str) -> bool,
-    ) -> ResolvedPlan<'a> {
+    fn resolve<'a>(&self, filter: &'a SearchFilter) -> ResolvedPlan<'a> {
         let plan = SearchPlan::new(filter);
         let services = filter.services.iter().map(|service| {
             let mut set = vec![false; self.classes.bound()];
@@ -347,11 +338,7 @@ impl ShardState {
         }
         let tags = plan.tags.iter().map(|tag| {
             let key: Arc<str> = Arc::from(tag.key.as_str());
-            match self.attributes.find((&key, tag.value.as_bytes())) {
-                Some(number) => ResolvedTag::Attribute(number),
-                None if indexed(&tag.key) => ResolvedTag::Nowhere,
-                None => ResolvedTag::Unknown,
-            }
+            self.attributes.find((&key, tag.value.as_bytes()))
         });
         ResolvedPlan {
             services,
@@ -363,12 +350,7 @@ impl ShardState {
 
     /// Finds the newest traces after the cursor that match the filter or may match it.
     #[must_use]
-    pub fn search(
-        &self,
-        search: &ShardSearch,
-        indexed: &dyn Fn(&str) -> bool,
-        policy_name: PolicyName<'_>,
-    ) -> MemoryHits {
+    pub fn search(&self, search: &ShardSearch, policy_name: PolicyName<'_>) -> MemoryHits {
         let ShardSearch {
             tenant,
             filter,
@@ -380,7 +362,7 @@ impl ShardState {
         let Some(number) = self.tenants.iter().position(|known| known == tenant) else {
             return found;
         };
-        let resolved = self.resolve(filter, indexed);
+        let resolved = self.resolve(filter);
         // The top of the heap is the last of the best hits: the one with the oldest start, then with the greatest id.
         let mut best: BinaryHeap<(Reverse<UnixNanos>, TraceId, u32, bool)> = BinaryHeap::new();
         for (slot, entry) in (0u32..).zip(&self.slots) {
@@ -440,7 +422,7 @@ impl ShardState {
     /// conditions on spans.
     pub fn only_found(&self, filter: &SearchFilter) -> Option<FoundTrace> {
         let entry = self.entries().next()?;
-        let resolved = self.resolve(filter, &|_| true);
+        let resolved = self.resolve(filter);
         if resolved.judge(entry) == Answer::No {
             return None;
         }

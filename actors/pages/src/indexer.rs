@@ -159,17 +159,12 @@ fn index_step(shared: &Shared, bucket: Bucket, block_id: u64, done: u64) -> Resu
         });
     };
     let settings = shared.settings.load();
-    let interests = settings.rules().interests();
-    let keys = interests
-        .keys()
-        .iter()
-        .take(usize::from(interests.indexed()));
-    let keys: Vec<String> = keys.map(|key| key.to_string()).collect();
+    let keys = settings.indexed_keys();
     let summaries: Vec<TraceSummary> = summaries.into_iter().map(|(_, summary)| summary).collect();
     shared
         .storage
         .index
-        .add(bucket, block_id.into(), last, &summaries, &keys)?;
+        .add(bucket, block_id.into(), last, &summaries, keys)?;
     shared.storage.recent.indexed(bucket, last);
     Ok(())
 }

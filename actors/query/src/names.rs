@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
-use spandrel_assembler::LiveNames;
+use spandrel_assembler::{CompiledSettings, LiveNames};
+use spandrel_model::added_keys::is_standard;
 use spandrel_model::amount::counted;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::error::PortError;
-use spandrel_model::interest::Interests;
 use spandrel_model::otlp::{RawValue, visit_all_attributes, visit_context_attributes};
 use spandrel_model::search::{MissingPart, Name, NamesAnswer, NamesKind, NamesRequest, Receipt};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::{AssemblerMessage, Shared, Stage};
-use spandrel_storage::block::AttributeScope;
+use spandrel_storage::block::{AttributeScope, BlockInfo};
 use spandrel_storage::index::IndexError;
 use spandrel_storage::journal::Frame;
 use spandrel_storage::page::ValueKind;
@@ -30,6 +30,7 @@ use crate::limits::{MAX_NAME_FRAME_BYTES, MAX_NAME_FRAMES};
 /// The names found so far, with details from the first source that had them.
 struct Names<'a> {
     request: &'a NamesRequest,
+    settings: Arc<CompiledSettings>,
     names: BTreeMap<(String, Option<SpanKind>), Name>,
 }
 
@@ -53,6 +54,7 @@ impl QueryPort {
         let collect = move || -> Result<NamesPart, PortError> {
             let mut names = Names {
                 request: &request,
+                settings: shared.settings.load(),
                 names: BTreeMap::new(),
             };
             live.iter().for_each(|live| names.live(live));
@@ -89,25 +91,27 @@ impl QueryPort {
 }
 
 impl Names<'_> {
-    fn add(&mut self, name: &str, kind: Option<SpanKind>, indexed: Option<bool>, value: bool) {
+    fn add(&mut self, name: &str, kind: Option<SpanKind>) {
         if !name.starts_with(&self.request.prefix) {
             return;
         }
+        let is_tag = matches!(self.request.kind, NamesKind::Tags);
+        let is_value = matches!(self.request.kind, NamesKind::TagValues { .. });
         self.names
             .entry((name.to_owned(), kind))
             .or_insert_with(|| Name {
                 name: name.to_owned(),
                 kind,
-                scope: value.then_some("string"),
-                indexed,
+                scope: is_value.then_some("string"),
+                indexed: is_tag.then(|| self.settings.is_indexed(name)),
             });
     }
 
     fn operation(&mut self, service: &str, operation: &str, kind: SpanKind) {
         match &self.request.kind {
-            NamesKind::Services => self.add(service, None, None, false),
+            NamesKind::Services => self.add(service, None),
             NamesKind::Operations { service: wanted } if wanted == service => {
-                self.add(operation, Some(kind), None, false);
+                self.add(operation, Some(kind));
             }
             _ => {}
         }
@@ -115,17 +119,17 @@ impl Names<'_> {
 
     fn attribute(&mut self, key: &str, value: &str) {
         match &self.request.kind {
-            NamesKind::Tags => self.add(key, None, Some(true), false),
+            NamesKind::Tags => self.add(key, None),
             NamesKind::TagValues { key: wanted } if wanted == key => {
-                self.add(value, None, None, true);
+                self.add(value, None);
             }
             _ => {}
         }
     }
 
     /// Adds a key from the pages, with its scope, which the index does not have.
-    fn tag(&mut self, key: &str, scope: AttributeScope, indexed: bool) {
-        self.add(key, None, Some(indexed), false);
+    fn tag(&mut self, key: &str, scope: AttributeScope) {
+        self.add(key, None);
         if let Some(name) = self.names.get_mut(&(key.to_owned(), None)) {
             name.scope = Some(match scope {
                 AttributeScope::Resource => "resource",
@@ -135,7 +139,7 @@ impl Names<'_> {
     }
 
     fn value(&mut self, text: &str, kind: ValueKind) {
-        self.add(text, None, None, true);
+        self.add(text, None);
         if let Some(name) = self.names.get_mut(&(text.to_owned(), None)) {
             name.scope = Some(match kind {
                 ValueKind::Int => "int",
@@ -161,8 +165,6 @@ impl Names<'_> {
         if !matches!(request.kind, NamesKind::Tags | NamesKind::TagValues { .. }) {
             return;
         }
-        let settings = shared.settings.load();
-        let interests = settings.rules().interests();
         // Names are a help for people: what cannot be read here is left out.
         let Ok(Some(oldest)) = oldest_needed(shared, shards) else {
             return;
@@ -174,7 +176,7 @@ impl Names<'_> {
             let Ok(frame) = shared.storage.journal.frame(found.id) else {
                 continue;
             };
-            self.frame(&frame, interests);
+            self.frame(&frame);
             bytes += frame.raw_bytes();
             if bytes >= MAX_NAME_FRAME_BYTES {
                 break;
@@ -183,7 +185,7 @@ impl Names<'_> {
     }
 
     /// Adds the attributes in a frame of the journal, those of each context once.
-    fn frame(&mut self, frame: &Frame, interests: &Interests) {
+    fn frame(&mut self, frame: &Frame) {
         let request = self.request;
         let mut contexts: HashSet<u32, FixedState> = HashSet::default();
         let records = (0..frame.records().len()).filter(|number| {
@@ -201,7 +203,7 @@ impl Names<'_> {
                         true
                     });
                 }
-                NamesKind::Tags => self.tag(key, scope, interests.is_indexed(key)),
+                NamesKind::Tags => self.tag(key, scope),
                 _ => {}
             };
             // The scanner has accepted these messages.
@@ -257,29 +259,21 @@ impl Names<'_> {
                 known => known
                     .map_err(storage_error)?
                     .iter()
-                    .for_each(|name| self.indexed(name)),
+                    .for_each(|name| self.add(&name.name, name.kind)),
             }
-            self.page_attributes(shared, block.bucket)?;
+            self.page_attributes(shared, &block)?;
         }
         Ok(unreadable)
     }
 
-    fn indexed(&mut self, name: &Name) {
-        let is_tag = matches!(self.request.kind, NamesKind::Tags);
-        let is_value = matches!(self.request.kind, NamesKind::TagValues { .. });
-        self.add(&name.name, name.kind, is_tag.then_some(true), is_value);
-    }
-
-    /// Adds keys and values that are not indexed, from the dictionaries of the pages.
-    fn page_attributes(
-        &mut self,
-        shared: &Shared,
-        bucket: spandrel_model::ids::Bucket,
-    ) -> Result<(), PortError> {
-        let request = self.request;
-        let settings = shared.settings.load();
-        let interests = settings.rules().interests();
-        let indexed = |key: &str| interests.is_indexed(key);
+    /// Adds keys, and values that the index may lack, from the dictionaries of the pages.
+    fn page_attributes(&mut self, shared: &Shared, block: &BlockInfo) -> Result<(), PortError> {
+        let (request, bucket) = (self.request, block.bucket);
+        // Any summary may have left out an added key.
+        let has_all_values = |key: &String| {
+            let (index, keys) = (&shared.storage.index, std::slice::from_ref(key));
+            is_standard(key) && index.has_keys(bucket, block.block_id.into(), keys)
+        };
         match &request.kind {
             NamesKind::Tags => {
                 let keys = shared
@@ -287,10 +281,10 @@ impl Names<'_> {
                     .blocks
                     .attribute_keys(bucket, &request.tenant);
                 for (key, scope) in keys.map_err(storage_error)? {
-                    self.tag(&key, scope, indexed(&key));
+                    self.tag(&key, scope);
                 }
             }
-            NamesKind::TagValues { key } if !indexed(key) => {
+            NamesKind::TagValues { key } if !has_all_values(key) => {
                 let values = shared.storage.blocks.attribute_values(
                     bucket,
                     &request.tenant,

@@ -10,22 +10,22 @@ use spandrel_model::amount::counted;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::search::{
-    Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchFilter, SearchRequest,
+    Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchRequest,
 };
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::{AssemblerMessage, Shared, Stage};
 use spandrel_storage::block::BlockInfo;
-use spandrel_storage::index::covers;
 use spandrel_storage::page::PageCondition;
 use tokio::time::Instant;
 
 use super::columns::ColumnScan;
 use super::dropped::{DroppedRound, DroppedScan, DroppedView, recently_joined};
 use super::found::{Reached, SearchPart};
+use super::index_use::IndexUse;
 use super::live::{LiveScan, Stop};
 use super::needles::live_traces;
 use super::part::NodePart;
-use super::sources::{self, Batch, Candidate, Key, Origin, Wanted, after};
+use super::sources::{self, Batch, Candidate, Key, Origin, Scanned, Wanted, after};
 use super::verify::{Inspected, prepare, verify};
 use super::{QueryPort, storage_error};
 use crate::limits::{MAX_SEARCH_FRAME_BYTES, MAX_SHARD_CANDIDATES, SEARCH_GROUP};
@@ -58,7 +58,8 @@ struct Progress {
     inspected: Inspected,
     /// Blocks with summaries that cannot be read.
     unreadable_blocks: u64,
-    /// The column scan, once one was needed.
+    index_use: IndexUse,
+    /// The scan of the blocks that the index does not serve; `None` before the first round.
     columns: Option<ColumnScan>,
     dropped: DroppedScan,
     /// Shards whose dropped traces may be missing, because this replica is new.
@@ -112,6 +113,7 @@ impl QueryPort {
             seen: BTreeSet::new(),
             inspected: Inspected::default(),
             unreadable_blocks: 0,
+            index_use: IndexUse::new(&self.shared, &request.filter),
             columns: None,
             dropped: DroppedScan::default(),
             joined,
@@ -121,7 +123,7 @@ impl QueryPort {
             shards: (!whole).then(|| Arc::new(part.stored.clone())),
             request: Arc::new(request),
         };
-        if !is_indexed(&self.shared, &progress.request.filter) {
+        if !progress.index_use.is_covered {
             let (shared, shards) = (Arc::clone(&self.shared), part.stored.clone());
             let look_up = move || progress.look_up(&shared, &shards);
             progress = self.shared.block(Stage::Query, look_up).await;
@@ -353,17 +355,6 @@ impl Progress {
         });
     }
 
-    fn wanted<'a>(&'a self, blocks: &'a [BlockInfo], limit: usize) -> Wanted<'a> {
-        Wanted {
-            request: &self.request,
-            shards: self.shards.as_deref(),
-            blocks,
-            cursor: self.cursor,
-            limit,
-            scanned: None,
-        }
-    }
-
     fn dropped(&mut self, shared: &Shared, view: &DroppedView) -> Result<(Batch, bool), PortError> {
         let round = DroppedRound {
             shared,
@@ -385,25 +376,13 @@ impl Progress {
         batches: &mut Vec<Batch>,
     ) -> Result<bool, PortError> {
         let limit = self.request.limit + ROUND_SPARE;
-        let settings = shared.settings.load();
-        let interests = settings.rules().interests();
-        let indexed = |key: &str| interests.is_indexed(key);
-        if is_indexed(shared, &self.request.filter) {
-            batches.extend(self.summaries(shared, blocks, limit, &indexed)?);
-            return Ok(true);
-        }
         let (request, cursor) = (Arc::clone(&self.request), self.cursor);
-        let mut columns = match self.columns.take() {
-            Some(columns) => columns,
-            None => ColumnScan::new(&request, self.shards.clone(), blocks),
-        };
-        let wanted = Wanted {
-            scanned: Some(columns.scanned()),
-            ..self.wanted(blocks, limit)
-        };
-        let (recent, unreadable) = sources::recent(shared, &wanted, &indexed)?;
-        self.unreadable_blocks = unreadable;
-        batches.push(recent);
+        let mut columns = self.columns.take().unwrap_or_else(|| {
+            let mut scanned = blocks.to_vec();
+            scanned.retain(|block| !self.index_use.serves(shared, block));
+            ColumnScan::new(&request, self.shards.clone(), &scanned)
+        });
+        batches.extend(self.summaries(shared, blocks, limit, columns.scanned())?);
         let deadline = self.scan_deadline;
         let (found, in_time) = columns.next(
             shared,
@@ -418,20 +397,28 @@ impl Progress {
         Ok(in_time)
     }
 
-    /// Candidates from summaries that are not indexed, and from the index. If the index of a bucket is damaged, the
-    /// lookup deletes it, and the next lookup reads the summaries from the block: a damaged index costs time, not
-    /// answers.
+    /// Candidates from summaries that are not indexed, and from the index of the blocks that are not `scanned`. If the
+    /// index of a bucket is damaged, the lookup deletes it, and the next lookup reads the summaries from the block: a
+    /// damaged index costs time, not answers.
     fn summaries(
         &mut self,
         shared: &Shared,
         blocks: &[BlockInfo],
         limit: usize,
-        indexed: &dyn Fn(&str) -> bool,
+        scanned: &Scanned,
     ) -> Result<[Batch; 2], PortError> {
+        let wanted = Wanted {
+            request: &self.request,
+            shards: self.shards.as_deref(),
+            blocks,
+            cursor: self.cursor,
+            limit,
+            scanned,
+        };
+        let narrows_by = |key: &str| self.index_use.narrows_by(key);
         // Each lookup except the last one deletes the index of a bucket.
         for _ in 0..=blocks.len() {
-            let wanted = self.wanted(blocks, limit);
-            let (recent, unreadable) = sources::recent(shared, &wanted, indexed)?;
+            let (recent, unreadable) = sources::recent(shared, &wanted, &narrows_by)?;
             if let Some(stored) = sources::index(shared, &wanted)? {
                 self.unreadable_blocks = unreadable;
                 return Ok([recent, stored]);
@@ -514,7 +501,13 @@ impl Progress {
     /// Verifies a group. Returns the reason if the search stops in it or after it.
     fn verify_group(&mut self, shared: &Shared, group: Group) -> Result<Option<Stop>, PortError> {
         let request = Arc::clone(&self.request);
-        for prepared in prepare(shared, &request, group.candidates, &mut self.inspected)? {
+        for prepared in prepare(
+            shared,
+            &request,
+            &self.index_use,
+            group.candidates,
+            &mut self.inspected,
+        )? {
             let at = prepared.candidate.key;
             if Instant::now() >= self.deadline {
                 return Ok(Some(Stop::Time));
@@ -528,11 +521,4 @@ impl Progress {
         }
         Ok(group.stopped)
     }
-}
-
-/// Whether the index has terms for all conditions on spans.
-fn is_indexed(shared: &Shared, filter: &SearchFilter) -> bool {
-    let settings = shared.settings.load();
-    let interests = settings.rules().interests();
-    covers(filter, &|key| interests.is_indexed(key))
 }

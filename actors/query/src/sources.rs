@@ -76,7 +76,7 @@ pub(super) struct Wanted<'a> {
     pub(super) cursor: Option<Cursor>,
     pub(super) limit: usize,
     /// The last summary of each bucket whose trace a scan of columns finds.
-    pub(super) scanned: Option<&'a Scanned>,
+    pub(super) scanned: &'a Scanned,
 }
 
 /// The last sequence number by bucket.
@@ -134,7 +134,7 @@ impl Batch {
 struct SearchedSummary<'a> {
     summary: &'a TraceSummary,
     plan: &'a SearchPlan<'a>,
-    indexed: &'a dyn Fn(&str) -> bool,
+    narrows_by: &'a dyn Fn(&str) -> bool,
 }
 
 impl KnownTrace for SearchedSummary<'_> {
@@ -163,24 +163,22 @@ impl KnownTrace for SearchedSummary<'_> {
     }
 
     fn may_have_tag(&self, index: usize) -> bool {
-        let mut attributes = self.summary.attributes.iter();
-        self.plan.tags.get(index).is_none_or(|tag| {
-            !(self.indexed)(&tag.key)
-                || attributes.any(|text| *text.key == *tag.key && *text.value == *tag.value)
-        })
+        let tag = self.plan.tags.get(index);
+        !tag.is_some_and(|tag| (self.narrows_by)(&tag.key) && self.summary.lacks(tag))
     }
 }
 
-/// Whether a summary matches. If the spans must be read to know, the answer is `Perhaps`.
+/// Whether a summary matches. If the spans must be read to know, the answer is `Perhaps`. `narrows_by` names the keys
+/// whose values may rule the trace out.
 pub(super) fn judge_summary(
     summary: &TraceSummary,
     plan: &SearchPlan<'_>,
-    indexed: &dyn Fn(&str) -> bool,
+    narrows_by: &dyn Fn(&str) -> bool,
 ) -> Answer {
     plan.judge(&SearchedSummary {
         summary,
         plan,
-        indexed,
+        narrows_by,
     })
 }
 
@@ -234,7 +232,7 @@ pub(super) fn visit_unindexed(
 pub(super) fn recent(
     shared: &Shared,
     wanted: &Wanted<'_>,
-    indexed: &dyn Fn(&str) -> bool,
+    narrows_by: &dyn Fn(&str) -> bool,
 ) -> Result<(Batch, u64), PortError> {
     let (request, shards) = (wanted.request, wanted.shards);
     // If a trace has several summaries, only the last one of its newest fragment is used, whether it meets the filter
@@ -243,9 +241,7 @@ pub(super) fn recent(
     let filter = &request.filter;
     let plan = SearchPlan::new(filter);
     let is_scanned = |sequence: u64, summary: &TraceSummary| {
-        let last = wanted
-            .scanned
-            .and_then(|scanned| scanned.get(&summary.bucket));
+        let last = wanted.scanned.get(&summary.bucket);
         last.is_some_and(|last| sequence <= *last)
     };
     let mut offer = |sequence: u64, summary: &Arc<TraceSummary>| {
@@ -269,7 +265,7 @@ pub(super) fn recent(
         if !after(wanted.cursor, key) {
             return None;
         }
-        let answer = judge_summary(&summary, &plan, indexed);
+        let answer = judge_summary(&summary, &plan, narrows_by);
         (answer != Answer::No).then_some(Candidate {
             key,
             origin: Origin::Recent(summary),
@@ -298,10 +294,12 @@ pub(super) fn index(shared: &Shared, wanted: &Wanted<'_>) -> Result<Option<Batch
         blocks,
         cursor,
         limit,
-        scanned: _,
+        scanned,
     } = *wanted;
     let mut candidates: Vec<Candidate> = Vec::new();
-    for block in blocks_in_range(blocks, request) {
+    let mut blocks = blocks_in_range(blocks, request);
+    blocks.retain(|block| !scanned.contains_key(&block.bucket));
+    for block in blocks {
         let enough = candidates.len() > limit
             && candidates
                 .get(limit)

@@ -17,6 +17,7 @@ use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::{Shared, evaluate};
 use spandrel_storage::block::{BlockError, FragmentLocation};
 
+use super::index_use::IndexUse;
 use super::reader::{TraceParts, all_spans};
 use super::sources::{Candidate, Origin};
 use super::{block_error, stored_fragments};
@@ -70,7 +71,7 @@ pub(super) struct Prepared {
     pub(super) candidate: Candidate,
     /// Empty for live traces that are not kept.
     fragments: Vec<FragmentLocation>,
-    /// The newest one. `None` for live traces, and if it is gone or cannot be read.
+    /// The newest one. `None` for live traces, and if it is gone, cannot be read or rules the trace out.
     summary: Option<Arc<TraceSummary>>,
     matched: Vec<SpanId>,
 }
@@ -90,6 +91,7 @@ impl Prepared {
 pub(super) fn prepare(
     shared: &Shared,
     request: &SearchRequest,
+    index_use: &IndexUse,
     group: Vec<Candidate>,
     inspected: &mut Inspected,
 ) -> Result<Vec<Prepared>, PortError> {
@@ -117,6 +119,9 @@ pub(super) fn prepare(
         });
     }
     read_summaries(shared, &mut prepared, inspected)?;
+    for one in &mut prepared {
+        one.summary.take_if(|summary| index_use.rules_out(summary));
+    }
     read_matched(shared, request, &mut prepared, inspected)?;
     Ok(prepared)
 }

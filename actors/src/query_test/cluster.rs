@@ -323,22 +323,7 @@ impl TestCluster {
 
     /// Copies the blocks of one node to another.
     pub(super) fn copy_blocks(&self, from: u64, to: u64) {
-        let [from, to] = [from, to].map(|node| &self.nodes[&node].node.shared);
-        for block in from.storage.blocks.buckets().unwrap() {
-            let mut after = Some(PagePlace::default());
-            while let Some(place) = after {
-                let part = from
-                    .storage
-                    .blocks
-                    .export(block.bucket, &|_| true, to.node, place);
-                let part = part.unwrap();
-                if let Some(write) = part.write {
-                    let unreadable = BTreeSet::new();
-                    commit_pages(to, write, &SpansFrom::Node { unreadable }).unwrap();
-                }
-                after = part.next;
-            }
-        }
+        copy_blocks(&self.nodes[&from], &self.nodes[&to]);
     }
 
     pub(super) async fn flush(&self) {
@@ -350,6 +335,26 @@ impl TestCluster {
     pub(super) async fn stop(self) {
         for node in self.nodes.into_values() {
             node.node.stop().await;
+        }
+    }
+}
+
+/// Copies the blocks of one node to another.
+pub(super) fn copy_blocks(from: &TestNode, to: &TestNode) {
+    let (from, to) = (&from.node.shared, &to.node.shared);
+    for block in from.storage.blocks.buckets().unwrap() {
+        let mut after = Some(PagePlace::default());
+        while let Some(place) = after {
+            let part = from
+                .storage
+                .blocks
+                .export(block.bucket, &|_| true, to.node, place);
+            let part = part.unwrap();
+            if let Some(write) = part.write {
+                let unreadable = BTreeSet::new();
+                commit_pages(to, write, &SpansFrom::Node { unreadable }).unwrap();
+            }
+            after = part.next;
         }
     }
 }

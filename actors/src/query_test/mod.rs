@@ -1,6 +1,7 @@
 //! Queries over whole nodes.
 
 mod cluster;
+mod indexed_keys;
 mod large_trace;
 mod predicates;
 mod queries;

@@ -29,10 +29,10 @@ const SPAN_NANOS: u64 = 5_000_000;
 const PREDICATES: usize = 150;
 
 /// Numbers that look random and are the same on each run.
-struct Numbers(u64);
+pub(super) struct Numbers(pub(super) u64);
 
 impl Numbers {
-    fn below(&mut self, limit: usize) -> usize {
+    pub(super) fn below(&mut self, limit: usize) -> usize {
         self.0 = self
             .0
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -40,7 +40,7 @@ impl Numbers {
         usize::try_from(self.0 >> 33).unwrap() % limit
     }
 
-    fn of<T: Copy>(&mut self, values: &[T]) -> T {
+    pub(super) fn of<T: Copy>(&mut self, values: &[T]) -> T {
         values[self.below(values.len())]
     }
 
@@ -128,7 +128,7 @@ fn meets(span: &Sent, predicate: &Predicate) -> bool {
 }
 
 /// The traces of all pages of a search, each once and in order.
-async fn found(query: &dyn Query, filter: SearchFilter) -> BTreeSet<TraceId> {
+pub(super) async fn found(query: &dyn Query, filter: SearchFilter) -> BTreeSet<TraceId> {
     let (mut request, mut found) = (request(filter, 7), BTreeSet::new());
     loop {
         let answer = query.search(request.clone()).await.unwrap();

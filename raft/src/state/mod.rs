@@ -64,7 +64,7 @@ pub struct ClusterState {
     pub retention_seconds: u64,
     /// Sampling policies.
     pub policy: PolicyDocument,
-    /// Attribute rules in their legacy form, and index allowlist.
+    /// Attribute rules and indexed keys in their legacy form.
     pub attributes: AttributeSettings,
     /// Limits of spans and traces.
     pub limits: SpanLimits,

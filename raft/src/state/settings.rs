@@ -1,6 +1,7 @@
 //! The settings that are older than documents and have fields of their own, and their changes.
 
 use serde::{Deserialize, Serialize};
+use spandrel_model::added_keys::STANDARD_KEYS;
 use spandrel_model::otlp::AttributeRule;
 
 /// The sampling policies in force.
@@ -12,32 +13,24 @@ pub struct PolicyDocument {
     pub yaml: String,
 }
 
-/// The attribute rules in their legacy form, and the indexed attributes.
+/// The attribute rules in their legacy form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttributeSettings {
     /// Counts the changes, 1 for the first.
     pub version: u32,
     /// The rules, in order. The document with the rules takes their place.
     pub rules: Vec<AttributeRule>,
-    /// Keys of the index, in the order given.
+    /// The keys that nodes of 0.1 index. They never change: later nodes read the document of the indexed keys.
     pub indexed_keys: Vec<String>,
 }
 
 impl Default for AttributeSettings {
-    /// No rules, and the default allowlist of the index.
+    /// No rules, and the standard keys.
     fn default() -> Self {
-        let keys = [
-            "deployment.environment.name",
-            "http.route",
-            "http.request.method",
-            "http.response.status_code",
-            "rpc.method",
-            "messaging.destination.name",
-        ];
         Self {
             version: 1,
             rules: Vec::new(),
-            indexed_keys: keys.map(str::to_owned).to_vec(),
+            indexed_keys: STANDARD_KEYS.map(str::to_owned).to_vec(),
         }
     }
 }

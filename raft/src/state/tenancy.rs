@@ -147,7 +147,7 @@ pub enum Action {
     ApplyPolicy(PolicyChange),
     /// Changes the retention.
     SetRetention(RetentionChange),
-    /// Changes the attribute rules in their legacy form, and the index allowlist.
+    /// Changes the attribute rules in their legacy form.
     SetAttributes(AttributesChange),
     /// Makes a tenant known; a known one is left as it is.
     CreateTenant(TenantId),

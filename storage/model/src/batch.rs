@@ -162,7 +162,7 @@ pub struct Context {
     pub scope_schema_url: Slice,
     /// Text of the resource's `service.name`; empty when absent.
     pub service: Slice,
-    /// The resource's attributes of interest.
+    /// The attributes of interest of the resource, and those of the scope that have added keys.
     pub attributes: Run,
 }
 
@@ -210,7 +210,7 @@ pub struct SpanHeader {
     pub flags: u32,
     /// XXH3-64 of the bytes of `span`, seed 0. Together with the ids it is the key that identifies duplicates.
     pub hash: u64,
-    /// The span's attributes of interest.
+    /// The span's attributes of interest, and those of its events and links that have added keys.
     pub attributes: Run,
 }
 

@@ -1,4 +1,4 @@
-//! The attribute keys that the scanner reports: those of the index allowlist and those that a policy reads.
+//! The attribute keys that the scanner reports: those that summaries list and those that a policy reads.
 
 use std::sync::Arc;
 
@@ -6,44 +6,107 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::added_keys::AddedKeys;
+
 /// An immutable, numbered set of attribute keys.
 ///
-/// The first [`Self::indexed`] keys are the index allowlist, in its order; only policies read the others.
+/// The standard keys come first, in their order. An added key has two more numbers beside its own, which policies do not
+/// know: one for its values on events, links and scopes, and one that says that a value was left out.
 #[derive(Debug, Clone, Default)]
 pub struct Interests {
     keys: Vec<Arc<str>>,
-    indexed: u16,
+    /// By number, as `keys`.
+    listings: Vec<Option<Listing>>,
     numbers: HashMap<Arc<str>, u16, FixedState>,
+    added: AddedKeys,
+    /// The further numbers of each added key, by its own.
+    further: HashMap<u16, FurtherNumbers, FixedState>,
     fingerprint: u64,
 }
 
+/// The meaning of a reported attribute for the summary of its trace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Listing {
+    /// It is a value of a standard key.
+    Standard,
+    /// It is a value of an added key.
+    Added,
+    /// An added key has a value that the scan does not report.
+    LeftOut,
+}
+
+/// The numbers that an added key has beside its own.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FurtherNumbers {
+    /// For its values on events, links and scopes.
+    pub(crate) nested: u16,
+    /// For [`Listing::LeftOut`].
+    pub(crate) left_out: u16,
+}
+
 impl Interests {
-    /// The union of the index allowlist and the keys that policies read. Keys beyond 65,535 are ignored; the settings
+    /// The union of the standard keys and the keys that policies read. Keys beyond 65,535 are ignored; the settings
     /// allow far fewer.
     pub fn new<'a>(
-        allowlist: impl IntoIterator<Item = &'a str>,
+        standard: impl IntoIterator<Item = &'a str>,
         policies: impl IntoIterator<Item = &'a str>,
     ) -> Self {
         let mut interests = Self::default();
-        allowlist.into_iter().for_each(|key| interests.add(key));
-        interests.indexed = u16::try_from(interests.keys.len()).unwrap_or(u16::MAX);
-        policies.into_iter().for_each(|key| interests.add(key));
-        let keys = interests.keys.iter();
-        interests.fingerprint = keys.fold(u64::from(interests.indexed), |seed, key| {
-            xxh3_64_with_seed(key.as_bytes(), seed)
-        });
-        interests
+        for key in standard {
+            interests.add(key);
+        }
+        interests.listings.fill(Some(Listing::Standard));
+        for key in policies {
+            interests.add(key);
+        }
+        interests.with_fingerprint()
     }
 
-    fn add(&mut self, key: &str) {
-        let Ok(number) = u16::try_from(self.keys.len()) else {
-            return;
-        };
-        if !self.numbers.contains_key(key) {
-            let key: Arc<str> = Arc::from(key);
-            self.keys.push(Arc::clone(&key));
-            self.numbers.insert(key, number);
+    /// Adds keys that are reported wherever a search finds them.
+    #[must_use]
+    pub fn with_added(mut self, added: AddedKeys) -> Self {
+        self.added = added.clone();
+        for key in added.iter() {
+            let own = self.add(key);
+            let nested = self.push(key, Some(Listing::Added));
+            let left_out = self.push(key, Some(Listing::LeftOut));
+            let (Some(own), Some(nested), Some(left_out)) = (own, nested, left_out) else {
+                self.added.remove(key);
+                continue;
+            };
+            if let Some(listing) = self.listings.get_mut(usize::from(own)) {
+                *listing = Some(Listing::Added);
+            }
+            self.further
+                .insert(own, FurtherNumbers { nested, left_out });
         }
+        self.with_fingerprint()
+    }
+
+    fn with_fingerprint(mut self) -> Self {
+        let listings = self.listings.iter();
+        let standard = listings.filter(|listing| **listing == Some(Listing::Standard));
+        let seed = standard.count() as u64;
+        let keys = self.keys.iter();
+        self.fingerprint = keys.fold(seed, |seed, key| xxh3_64_with_seed(key.as_bytes(), seed));
+        self
+    }
+
+    /// The own number of a key, which it gets unless it has one.
+    fn add(&mut self, key: &str) -> Option<u16> {
+        self.number(key).or_else(|| {
+            let key: Arc<str> = Arc::from(key);
+            let number = self.push(&key, None)?;
+            self.numbers.insert(key, number);
+            Some(number)
+        })
+    }
+
+    fn push(&mut self, key: &Arc<str>, listing: Option<Listing>) -> Option<u16> {
+        let number = u16::try_from(self.keys.len()).ok()?;
+        self.keys.push(Arc::clone(key));
+        self.listings.push(listing);
+        Some(number)
     }
 
     /// The number of a key, if the set has it. Hot path: one fast hash of the key.
@@ -59,16 +122,24 @@ impl Interests {
         self.keys.get(usize::from(number))
     }
 
-    /// The number of keys in the index allowlist; they come first.
+    /// The key of a number and its meaning for summaries; `None` if only policies read it.
+    #[inline]
     #[must_use]
-    pub fn indexed(&self) -> u16 {
-        self.indexed
+    pub fn listing(&self, number: u16) -> Option<(&Arc<str>, Listing)> {
+        let listing = (*self.listings.get(usize::from(number))?)?;
+        Some((self.key(number)?, listing))
     }
 
-    /// True for a key of the index allowlist.
+    /// The added keys. A scan reports each value of them, or else that it has left one out.
+    #[inline]
     #[must_use]
-    pub fn is_indexed(&self, key: &str) -> bool {
-        self.number(key).is_some_and(|number| number < self.indexed)
+    pub fn added(&self) -> &AddedKeys {
+        &self.added
+    }
+
+    /// The further numbers of the key with this number, if it is an added one.
+    pub(crate) fn further(&self, number: u16) -> Option<FurtherNumbers> {
+        self.further.get(&number).copied()
     }
 
     /// A hash of the keys and their order. Nodes with the same fingerprint give each key the same number.

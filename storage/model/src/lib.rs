@@ -14,6 +14,7 @@
 //!
 //! `tests/scanner_*` compare the scanner in [`otlp`] with prost, on generated, damaged and committed inputs.
 
+pub mod added_keys;
 pub mod amount;
 pub mod batch;
 pub mod cluster;

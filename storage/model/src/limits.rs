@@ -61,11 +61,21 @@ pub const MAX_SUMMARY_CLASSES: usize = 96;
 /// So many of the `MAX_SUMMARY_CLASSES` are reserved for services that the summary does not name yet, so that it
 /// names every service of a trace, even when one service has more operations than fit.
 pub const RESERVED_SERVICE_CLASSES: usize = 16;
-/// Distinct indexed attributes that a summary names before it is marked truncated.
+/// Distinct values of the standard keys that a summary names before it is marked truncated.
 pub const MAX_SUMMARY_ATTRIBUTES: usize = 64;
+/// Distinct values of all added keys that a summary names: at most 16 KiB of text. A key with a value that does not
+/// fit is not listed for the trace, so a search for it reads the spans.
+pub const MAX_ADDED_VALUES: usize = 64;
+/// So many of the `MAX_ADDED_VALUES` may belong to one key, so that a key with very many values leaves room for others.
+pub const MAX_VALUES_OF_ADDED_KEY: usize = 16;
+/// Most keys of the search index: an entry has one bit for each.
+pub const MAX_SEARCH_INDEX_KEYS: usize = 64;
+/// Longest key of the search index in bytes: it is a part of each term. Names of the semantic conventions stay below 64.
+pub const MAX_SEARCH_INDEX_KEY_BYTES: usize = 256;
 /// Most elements of an array value that the index and policies see; a search reads all of them from the span.
 pub const MAX_LISTED_VALUES: usize = 64;
-/// Longest indexed value in bytes: longer ones are cut for the index and the summary is marked truncated.
+/// Longest indexed value in bytes: a longer one of a standard key is cut and the summary is marked truncated; an
+/// added key is not listed for the trace.
 pub const MAX_INDEXED_VALUE_BYTES: usize = 256;
 /// Most matched spans that a search returns per trace.
 pub const MAX_MATCHED_SPANS: usize = 20;

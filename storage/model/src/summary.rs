@@ -3,9 +3,13 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use crate::added_keys::{AddedKeys, is_decided_by_list, is_standard};
 use crate::batch::{SpanKind, StatusCode};
 use crate::ids::{Bucket, Lsn, ShardId, SpanId, TenantId, TraceId, UnixNanos};
-use crate::limits::{MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES};
+use crate::limits::{
+    MAX_ADDED_VALUES, MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES, MAX_VALUES_OF_ADDED_KEY,
+};
+use crate::search::TagCondition;
 use crate::verdict::{CERTAIN, Trigger};
 
 /// A distinct combination of service, operation, span kind and status within a trace. It answers conditions on the
@@ -22,7 +26,7 @@ pub struct SpanClass {
     pub status: StatusCode,
 }
 
-/// A distinct indexed attribute of a trace, from a span or a resource, with its value as text.
+/// A distinct attribute of a trace with a standard or an added key, and its value as text.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AttributeText {
     /// The key.
@@ -76,7 +80,8 @@ impl Default for SummaryDecision {
 /// fragment covers the whole trace.
 ///
 /// Invariants: `earliest <= start <= end`; `error_count <= span_count`; classes and attributes are sorted and
-/// distinct, at most [`MAX_SUMMARY_CLASSES`] and [`MAX_SUMMARY_ATTRIBUTES`] of them.
+/// distinct; there are at most [`MAX_SUMMARY_CLASSES`] classes, [`MAX_SUMMARY_ATTRIBUTES`] attributes with standard keys
+/// and [`MAX_ADDED_VALUES`] with `added_keys`, and none with another key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceSummary {
     /// The tenant that owns the trace.
@@ -104,9 +109,12 @@ pub struct TraceSummary {
     pub error_count: u32,
     /// Distinct combinations of service, operation, kind and status.
     pub classes: Vec<SpanClass>,
-    /// Distinct indexed attributes.
+    /// Distinct attributes with standard or added keys.
     pub attributes: Vec<AttributeText>,
-    /// True when classes or attributes were left out for lack of room: a search must verify the trace on its spans.
+    /// The further keys of which `attributes` has all values.
+    pub added_keys: AddedKeys,
+    /// True when classes or values of standard keys were left out for lack of room: a search must verify the trace on
+    /// its spans.
     pub truncated: bool,
     /// The verdict that kept the trace.
     pub decision: SummaryDecision,
@@ -118,10 +126,8 @@ impl TraceSummary {
     pub fn tidy(&mut self) {
         self.classes.sort_unstable();
         self.classes.dedup();
-        self.attributes.sort_unstable();
-        self.attributes.dedup();
+        self.tidy_attributes();
         self.truncated |= self.classes.len() > MAX_SUMMARY_CLASSES;
-        self.truncated |= self.attributes.len() > MAX_SUMMARY_ATTRIBUTES;
         if self.classes.len() > MAX_SUMMARY_CLASSES {
             let classes = std::mem::take(&mut self.classes);
             let mut last: Option<Arc<str>> = None;
@@ -134,7 +140,40 @@ impl TraceSummary {
             self.classes.truncate(MAX_SUMMARY_CLASSES);
             self.classes.sort_unstable();
         }
-        self.attributes.truncate(MAX_SUMMARY_ATTRIBUTES);
+    }
+
+    /// An added key whose values do not all fit is no longer listed.
+    fn tidy_attributes(&mut self) {
+        self.attributes.sort_unstable();
+        self.attributes.dedup();
+        let mut room = MAX_ADDED_VALUES;
+        for values in self.attributes.chunk_by(|a, b| a.key == b.key) {
+            let key = values.first().map_or("", |text| &text.key);
+            if values.len() > room.min(MAX_VALUES_OF_ADDED_KEY) {
+                self.added_keys.remove(key);
+            } else if self.added_keys.contains(key) {
+                room -= values.len();
+            }
+        }
+        let mut standard = 0;
+        self.attributes.retain(|text| {
+            if !is_standard(&text.key) {
+                return self.added_keys.contains(&text.key);
+            }
+            standard += 1;
+            standard <= MAX_SUMMARY_ATTRIBUTES
+        });
+        self.truncated |= standard > MAX_SUMMARY_ATTRIBUTES;
+    }
+
+    /// Whether the summary lists the values of the condition's key, and the wanted one is not among them. The trace may
+    /// still have it if the summary is truncated.
+    #[must_use]
+    pub fn lacks(&self, tag: &TagCondition) -> bool {
+        let is_wanted = |text: &AttributeText| *text.key == *tag.key && *text.value == *tag.value;
+        self.added_keys.lists(&tag.key)
+            && is_decided_by_list(tag)
+            && !self.attributes.iter().any(is_wanted)
     }
 
     /// Combines two summaries of one trace; the fragment and bucket are those of `later`. Start and decision do not
@@ -160,12 +199,14 @@ impl TraceSummary {
             error_count: self.error_count.saturating_add(later.error_count),
             classes: self.classes,
             attributes: self.attributes,
+            added_keys: self.added_keys,
             truncated: self.truncated || later.truncated,
             decision: self.decision,
             ..later
         };
         merged.classes.extend(later.classes);
         merged.attributes.extend(later.attributes);
+        merged.added_keys.intersect(&later.added_keys);
         merged.tidy();
         merged
     }
@@ -201,6 +242,7 @@ mod tests {
             error_count: 0,
             classes: Vec::new(),
             attributes: Vec::new(),
+            added_keys: AddedKeys::default(),
             truncated: false,
             decision: SummaryDecision::default(),
         }
@@ -227,6 +269,36 @@ mod tests {
             let merged = first.merged(later).root.unwrap();
             assert_eq!(&*merged.service, root);
         }
+    }
+
+    #[test]
+    fn a_merged_summary_lists_only_keys_of_which_it_has_all_values() {
+        let of = |keys: &[&str], values: std::ops::Range<usize>| {
+            let text = |key: &str, value: usize| AttributeText {
+                key: key.into(),
+                value: value.to_string().into(),
+            };
+            let single = keys.iter().map(|key| text(key, 0));
+            TraceSummary {
+                attributes: values
+                    .map(|value| text("many", value))
+                    .chain(single)
+                    .collect(),
+                added_keys: keys.iter().copied().chain(["many"]).collect(),
+                ..summary(1, None)
+            }
+        };
+        let first = of(&["both", "earlier"], 0..MAX_VALUES_OF_ADDED_KEY);
+        let merged = first.merged(of(&["both", "later"], 100..101));
+        assert_eq!(merged.added_keys, AddedKeys::from_iter(["both"]));
+        assert_eq!((merged.attributes.len(), merged.truncated), (1, false));
+        let lacks = |key: &str, value: &str| {
+            let (key, value) = (key.to_owned(), value.to_owned());
+            merged.lacks(&TagCondition { key, value })
+        };
+        assert!(lacks("both", "1") && lacks("http.route", "a:1"));
+        assert!(!lacks("both", "0") && !lacks("both", "a:1") && !lacks("both", "[0]"));
+        assert!(!lacks("earlier", "1") && !lacks("later", "1") && !lacks("many", "1"));
     }
 
     /// Cutting a summary in alphabetical order lost the last services of a giant trace.

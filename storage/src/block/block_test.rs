@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::otlp::{RawContext, TracesDataWriter};
@@ -110,6 +111,7 @@ pub(crate) fn summary(number: u64, bucket: u32, tenant: &TenantId) -> TraceSumma
             status: StatusCode::Unset,
         }],
         attributes: Vec::new(),
+        added_keys: AddedKeys::default(),
         truncated: false,
         decision: SummaryDecision::default(),
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::{AttributeText, RootSpan, SpanClass, SummaryDecision, TraceSummary};
@@ -13,12 +14,17 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::limits::{MAX_SUMMARY_BATCH_BYTES, SUMMARY_BATCH};
 use crate::wire::{Wire, put_bytes};
 
-const VERSION: u8 = 1;
+/// The version of a batch without added keys, which Spandrel 0.1 can read.
+const VERSION_1: u8 = 1;
+/// The version of a batch with added keys. Keys can be added only once all nodes can read it.
+const VERSION_2: u8 = 2;
 const LEVEL: i32 = 1;
 const HAS_ROOT: u8 = 1;
 const TRUNCATED: u8 = 2;
 /// Set when the root has no parent. Older versions do not write this flag, and ignore it.
 const PARENTLESS_ROOT: u8 = 4;
+/// Set when the summary ends with the number of its set of added keys.
+const HAS_ADDED_KEYS: u8 = 8;
 
 /// Numbers values in the order of their first occurrence.
 struct Dictionary<T> {
@@ -49,6 +55,7 @@ impl<T: Ord + Clone> Dictionary<T> {
 pub(crate) fn encode(tenant: &TenantId, summaries: &[&TraceSummary]) -> std::io::Result<Vec<u8>> {
     let (mut texts, mut classes, mut attributes) =
         (Dictionary::new(), Dictionary::new(), Dictionary::new());
+    let mut key_sets = Dictionary::new();
     let mut body = Vec::new();
     put_varint(&mut body, summaries.len() as u64);
     let mut before = 0u64;
@@ -64,7 +71,8 @@ pub(crate) fn encode(tenant: &TenantId, summaries: &[&TraceSummary]) -> std::io:
             None => 0,
             Some(root) => HAS_ROOT | (u8::from(root.parentless) * PARENTLESS_ROOT),
         };
-        body.push(root | (u8::from(summary.truncated) * TRUNCATED));
+        let added = u8::from(!summary.added_keys.is_empty()) * HAS_ADDED_KEYS;
+        body.push(root | added | (u8::from(summary.truncated) * TRUNCATED));
         if let Some(root) = &summary.root {
             body.extend_from_slice(&root.span_id.0);
             put_varint(&mut body, texts.number(&root.service));
@@ -86,6 +94,10 @@ pub(crate) fn encode(tenant: &TenantId, summaries: &[&TraceSummary]) -> std::io:
         for attribute in &summary.attributes {
             put_varint(&mut body, attributes.number(attribute));
         }
+        if added != 0 {
+            let keys: Vec<&Arc<str>> = summary.added_keys.iter().collect();
+            put_varint(&mut body, key_sets.number(&keys));
+        }
     }
     let mut entries = Vec::new();
     put_varint(&mut entries, classes.entries.len() as u64);
@@ -99,6 +111,7 @@ pub(crate) fn encode(tenant: &TenantId, summaries: &[&TraceSummary]) -> std::io:
         put_varint(&mut entries, texts.number(&attribute.key));
         put_varint(&mut entries, texts.number(&attribute.value));
     }
+    let version = put_key_sets(&mut entries, &key_sets.entries, &mut texts);
     let mut raw = Vec::with_capacity(body.len() + entries.len() + 1_024);
     put_bytes(&mut raw, tenant.as_str().as_bytes());
     put_varint(&mut raw, texts.entries.len() as u64);
@@ -107,9 +120,33 @@ pub(crate) fn encode(tenant: &TenantId, summaries: &[&TraceSummary]) -> std::io:
     }
     raw.extend_from_slice(&entries);
     raw.extend_from_slice(&body);
-    let compressed = zstd::bulk::compress(&raw, LEVEL)?;
+    seal(version, &raw)
+}
+
+/// Appends the sets of added keys if there are any, and returns the version that the batch needs.
+fn put_key_sets(
+    out: &mut Vec<u8>,
+    sets: &[Vec<&Arc<str>>],
+    texts: &mut Dictionary<Arc<str>>,
+) -> u8 {
+    if sets.is_empty() {
+        return VERSION_1;
+    }
+    put_varint(out, sets.len() as u64);
+    for keys in sets {
+        put_varint(out, keys.len() as u64);
+        for key in keys {
+            put_varint(out, texts.number(key));
+        }
+    }
+    VERSION_2
+}
+
+/// Compresses a batch, and adds its version and its checksum.
+fn seal(version: u8, raw: &[u8]) -> std::io::Result<Vec<u8>> {
+    let compressed = zstd::bulk::compress(raw, LEVEL)?;
     let mut out = Vec::with_capacity(compressed.len() + 16);
-    out.push(VERSION);
+    out.push(version);
     put_varint(&mut out, raw.len() as u64);
     out.extend_from_slice(&compressed);
     let checksum = xxh3_64(&out);
@@ -144,7 +181,8 @@ impl Batch {
             return None;
         }
         let mut wire = Wire::new(covered);
-        if wire.byte()? != VERSION {
+        let version = wire.byte()?;
+        if !matches!(version, VERSION_1 | VERSION_2) {
             return None;
         }
         let raw_len = usize::try_from(wire.minimal_varint()?).ok()?;
@@ -157,7 +195,7 @@ impl Batch {
             .ok()?
             .parse()
             .ok()?;
-        let dictionaries = Dictionaries::read(&mut wire)?;
+        let dictionaries = Dictionaries::read(&mut wire, version)?;
         let count = usize::try_from(wire.minimal_varint()?).ok()?;
         if count > SUMMARY_BATCH {
             return None;
@@ -211,7 +249,8 @@ fn skip_summary(wire: &mut Wire<'_>, before: u64) -> Option<u64> {
     // Earliest start and end.
     wire.minimal_varint()?;
     wire.minimal_varint()?;
-    if wire.byte()? & HAS_ROOT != 0 {
+    let flags = wire.byte()?;
+    if flags & HAS_ROOT != 0 {
         wire.take(size_of::<SpanId>())?;
         wire.minimal_varint()?;
         wire.minimal_varint()?;
@@ -227,6 +266,9 @@ fn skip_summary(wire: &mut Wire<'_>, before: u64) -> Option<u64> {
             wire.minimal_varint()?;
         }
     }
+    if flags & HAS_ADDED_KEYS != 0 {
+        wire.minimal_varint()?;
+    }
     Some(start)
 }
 
@@ -235,6 +277,7 @@ struct Dictionaries {
     texts: Vec<Arc<str>>,
     classes: Vec<SpanClass>,
     attributes: Vec<AttributeText>,
+    key_sets: Vec<AddedKeys>,
 }
 
 /// Reads a count and that many items. Each item takes at least one byte, so the number of remaining bytes limits the
@@ -248,7 +291,7 @@ fn list<T>(wire: &mut Wire<'_>, read: impl Fn(&mut Wire<'_>) -> Option<T>) -> Op
 }
 
 impl Dictionaries {
-    fn read(wire: &mut Wire<'_>) -> Option<Self> {
+    fn read(wire: &mut Wire<'_>, version: u8) -> Option<Self> {
         let mut dictionaries = Self {
             texts: list(wire, |wire| {
                 std::str::from_utf8(wire.minimal_bytes()?)
@@ -257,6 +300,7 @@ impl Dictionaries {
             })?,
             classes: Vec::new(),
             attributes: Vec::new(),
+            key_sets: Vec::new(),
         };
         dictionaries.classes = list(wire, |wire| {
             let (service, operation) = (dictionaries.text(wire)?, dictionaries.text(wire)?);
@@ -274,13 +318,21 @@ impl Dictionaries {
                 value: dictionaries.text(wire)?,
             })
         })?;
+        if version == VERSION_2 {
+            dictionaries.key_sets = list(wire, |wire| {
+                list(wire, |wire| dictionaries.text(wire)).map(AddedKeys::from_iter)
+            })?;
+        }
         Some(dictionaries)
     }
 
     fn memory_bytes(&self) -> usize {
         // Each text takes its bytes and two reference counters, in addition to its pointer.
         let texts = self.texts.iter().map(|text| text.len() + 16);
-        texts.sum::<usize>()
+        let key_sets = self.key_sets.iter();
+        let key_sets =
+            key_sets.map(|set| size_of::<AddedKeys>() + set.iter().count() * size_of::<Arc<str>>());
+        texts.chain(key_sets).sum::<usize>()
             + self.texts.capacity() * size_of::<Arc<str>>()
             + self.classes.capacity() * size_of::<SpanClass>()
             + self.attributes.capacity() * size_of::<AttributeText>()
@@ -334,6 +386,10 @@ impl Dictionaries {
             error_count: u32::try_from(wire.minimal_varint()?).ok()?,
             classes: list(wire, |wire| entry(&self.classes, wire))?,
             attributes: list(wire, |wire| entry(&self.attributes, wire))?,
+            added_keys: match flags & HAS_ADDED_KEYS {
+                0 => AddedKeys::default(),
+                _ => entry(&self.key_sets, wire)?,
+            },
             truncated: flags & TRUNCATED != 0,
             decision,
         })
@@ -373,35 +429,39 @@ mod tests {
             any::<(u32, u32)>(),
             btree_set(class, 0..5),
             btree_set(attribute, 0..5),
+            vec(text(), 0..2),
         )
-            .prop_map(|(ids, root, counts, classes, attributes)| TraceSummary {
-                tenant: TenantId::default(),
-                shard: ShardId(ids.0),
-                trace_id: TraceId(ids.1),
-                fragment: Lsn(ids.2),
-                bucket: Bucket(3),
-                start: UnixNanos(ids.3),
-                earliest: UnixNanos(ids.3.wrapping_sub(ids.2)),
-                end: UnixNanos(ids.4),
-                root: root.map(|(id, service, operation, parentless)| RootSpan {
-                    span_id: SpanId(id),
-                    service,
-                    operation,
-                    parentless,
-                }),
-                span_count: counts.0,
-                error_count: counts.1,
-                classes: classes.into_iter().collect(),
-                attributes: attributes.into_iter().collect(),
-                truncated: ids.5,
-                decision: SummaryDecision {
-                    policy: Arc::from("errors"),
-                    trigger: Trigger::Idle,
-                    policy_version: counts.0,
-                    probability: ids.2,
-                    decided_at: UnixNanos(ids.4),
+            .prop_map(
+                |(ids, root, counts, classes, attributes, keys)| TraceSummary {
+                    tenant: TenantId::default(),
+                    shard: ShardId(ids.0),
+                    trace_id: TraceId(ids.1),
+                    fragment: Lsn(ids.2),
+                    bucket: Bucket(3),
+                    start: UnixNanos(ids.3),
+                    earliest: UnixNanos(ids.3.wrapping_sub(ids.2)),
+                    end: UnixNanos(ids.4),
+                    root: root.map(|(id, service, operation, parentless)| RootSpan {
+                        span_id: SpanId(id),
+                        service,
+                        operation,
+                        parentless,
+                    }),
+                    span_count: counts.0,
+                    error_count: counts.1,
+                    classes: classes.into_iter().collect(),
+                    attributes: attributes.into_iter().collect(),
+                    added_keys: keys.into_iter().collect(),
+                    truncated: ids.5,
+                    decision: SummaryDecision {
+                        policy: Arc::from("errors"),
+                        trigger: Trigger::Idle,
+                        policy_version: counts.0,
+                        probability: ids.2,
+                        decided_at: UnixNanos(ids.4),
+                    },
                 },
-            })
+            )
     }
 
     /// Two summaries, the second one without a root.
@@ -433,6 +493,7 @@ mod tests {
                 key: Arc::from("http.route"),
                 value: Arc::from("/cart"),
             }],
+            added_keys: AddedKeys::default(),
             truncated: true,
             decision: SummaryDecision {
                 policy: Arc::from("errors"),
@@ -454,6 +515,23 @@ mod tests {
         let batch = Batch::open(stored, Bucket(3)).unwrap();
         let read: Option<Vec<_>> = (0..batch.len()).map(|at| batch.summary(at)).collect();
         assert_eq!(read, Some(two()));
+    }
+
+    #[test]
+    fn only_a_batch_with_added_keys_has_the_second_version() {
+        let version = |summaries: &[TraceSummary]| {
+            let summaries: Vec<_> = summaries.iter().collect();
+            encode(&TenantId::default(), &summaries).unwrap()[0]
+        };
+        let mut summaries = two();
+        assert_eq!(version(&summaries), VERSION_1);
+        summaries[0].added_keys = AddedKeys::from_iter(["shop.region", "shop.tier"]);
+        assert_eq!(version(&summaries), VERSION_2);
+
+        let stored = include_bytes!("../../tests/golden/summaries-2.bin");
+        let batch = Batch::open(stored, Bucket(3)).unwrap();
+        let read: Option<Vec<_>> = (0..batch.len()).map(|at| batch.summary(at)).collect();
+        assert_eq!(read, Some(summaries));
     }
 
     proptest! {

@@ -27,10 +27,11 @@ pub(super) struct Built {
 }
 
 /// Builds one segment from as many of the first `summaries` as its memory limit allows, at least one, and returns
-/// their number. `summaries` must be ordered by start, newest first, and not empty.
+/// their number. `summaries` must be ordered by start, newest first, and not empty. `keys` must be sorted.
 pub(super) fn build(
     schema: &DocumentSchema,
     summaries: &[&TraceSummary],
+    keys: &[String],
 ) -> Result<(Built, usize), TantivyError> {
     let raw = RamDirectory::create();
     let budget = (summaries.len() * BUDGET_BYTES_PER_DOCUMENT)
@@ -42,7 +43,7 @@ pub(super) fn build(
     let mut taken = 0;
     for chunk in summaries.chunks(DOCUMENTS_PER_CHECK) {
         for summary in chunk {
-            writer.add_document(schema.document(summary))?;
+            writer.add_document(schema.document(summary, keys))?;
         }
         taken += chunk.len();
         if writer.mem_usage() >= MAX_BUILD_BYTES {

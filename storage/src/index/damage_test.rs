@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::{Cursor, NamesKind, SearchFilter};
@@ -36,6 +37,7 @@ fn summary(trace: u8, fragment: u64, service: &str) -> TraceSummary {
             status: StatusCode::Unset,
         }],
         attributes: Vec::new(),
+        added_keys: AddedKeys::default(),
         truncated: false,
         decision: SummaryDecision::default(),
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::predicate::{Answer, Predicate, Test};
@@ -19,7 +20,8 @@ const BUCKET: Bucket = Bucket(5);
 const BLOCK: u128 = 77;
 const SERVICES: [&str; 3] = ["cart", "ca", "pay\0ment"];
 const OPERATIONS: [&str; 3] = ["get", "get/all", "\0"];
-const KEYS: [&str; 3] = ["env", "env.x", "user"];
+const KEYS: [&str; 4] = ["env", "env.x", "user", STANDARD];
+const STANDARD: &str = "http.route";
 const VALUES: [&str; 3] = ["1", "prod", "prod-2"];
 const TENANTS: [&str; 2] = ["acme", "acme2"];
 
@@ -49,6 +51,7 @@ fn summary(tenant: TenantId, trace: u8, fragment: u64) -> TraceSummary {
         error_count: 0,
         classes: Vec::new(),
         attributes: Vec::new(),
+        added_keys: AddedKeys::default(),
         truncated: false,
         decision: SummaryDecision::default(),
     }
@@ -61,7 +64,7 @@ fn summaries() -> impl Strategy<Value = TraceSummary> {
         kind: SpanKind::from_wire(k),
         status: status(e),
     });
-    let attribute = (0..3_usize, 0..3_usize).prop_map(|(key, value)| AttributeText {
+    let attribute = (0..KEYS.len(), 0..3_usize).prop_map(|(key, value)| AttributeText {
         key: KEYS[key].into(),
         value: VALUES[value].into(),
     });
@@ -73,14 +76,22 @@ fn summaries() -> impl Strategy<Value = TraceSummary> {
         proptest::collection::btree_set(class, 0..4),
         proptest::collection::btree_set(attribute, 0..3),
         proptest::bool::weighted(0.1),
+        // the key that the summary does not list, if any
+        0..3 * KEYS.len(),
     )
         .prop_map(
-            |(of, trace, fragment, duration, classes, attributes, truncated)| {
+            |(of, trace, fragment, duration, classes, attributes, truncated, unlisted)| {
+                let mut added_keys = AddedKeys::from_iter(KEYS);
+                added_keys.remove(KEYS.get(unlisted).unwrap_or(&""));
+                let listed = attributes
+                    .into_iter()
+                    .filter(|text| added_keys.lists(&text.key));
                 let plain = summary(tenant(of), trace, fragment);
                 TraceSummary {
                     end: plain.start.plus(duration),
                     classes: classes.into_iter().collect(),
-                    attributes: attributes.into_iter().collect(),
+                    attributes: listed.collect(),
+                    added_keys,
                     truncated,
                     ..plain
                 }
@@ -89,7 +100,7 @@ fn summaries() -> impl Strategy<Value = TraceSummary> {
 }
 
 fn filters() -> impl Strategy<Value = SearchFilter> {
-    let tag = (0..3_usize, 0..3_usize).prop_map(|(key, value)| TagCondition {
+    let tag = (0..KEYS.len(), 0..3_usize).prop_map(|(key, value)| TagCondition {
         key: KEYS[key].to_owned(),
         value: VALUES[value].to_owned(),
     });
@@ -158,8 +169,11 @@ fn naive(summary: &TraceSummary, filter: &SearchFilter, keys: &[String]) -> Naiv
                 && filter.status.is_none_or(|status| class.status == status)
                 && (!kind_is_known || filter.also.of_class(class) == Answer::Yes)
         });
+    let all_standard = filter.tags.iter().all(|tag| tag.key == STANDARD);
     let has = |tag: &TagCondition| {
         !keys.contains(&tag.key)
+            || !summary.added_keys.lists(&tag.key)
+            || (tag.key == STANDARD && !all_standard)
             || summary
                 .attributes
                 .iter()
@@ -168,7 +182,7 @@ fn naive(summary: &TraceSummary, filter: &SearchFilter, keys: &[String]) -> Naiv
     let holds = services && span && filter.tags.iter().all(has);
     let tags_are_sure = match filter.tags.as_slice() {
         [] => true,
-        [only] => keys.contains(&only.key) && !needs_span && one.is_none() && !summary.truncated,
+        [only] => only.key == STANDARD && !needs_span && one.is_none() && !summary.truncated,
         _ => false,
     };
     let is_sure = tags_are_sure && (!has_kind || kind_is_known);
@@ -219,7 +233,7 @@ fn open(dir: &Path) -> IndexStore {
 }
 
 fn keys() -> Vec<String> {
-    vec!["user".to_owned(), "env".to_owned()]
+    [STANDARD, "env.x", "env"].map(str::to_owned).to_vec()
 }
 
 fn add_batches(store: &IndexStore, batches: &[Vec<TraceSummary>]) {
@@ -389,7 +403,8 @@ proptest! {
                 }
                 NamesKind::Tags => {
                     let attributes = mine().flat_map(|s| &s.attributes);
-                    attributes.map(|a| (a.key.to_string(), None)).collect()
+                    let indexed = attributes.filter(|a| *a.key != *"user");
+                    indexed.map(|a| (a.key.to_string(), None)).collect()
                 }
                 NamesKind::TagValues { key } => {
                     let attributes = mine().flat_map(|s| &s.attributes);
@@ -406,6 +421,27 @@ proptest! {
             prop_assert_eq!(names, all);
         }
     }
+}
+
+#[test]
+fn a_segment_gets_no_key_that_many_of_its_summaries_do_not_list() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = IndexStore::open(Arc::new(RealDisk), dir.path(), IndexOptions::default()).unwrap();
+    let has = |key: &str| store.has_keys(BUCKET, BLOCK, &[key.to_owned()]);
+    let older: Vec<_> = (1..=100)
+        .map(|trace| summary(tenant(0), trace, 1))
+        .collect();
+    let (few, many) = older.split_at(10);
+    store.add(BUCKET, BLOCK, 1, few, &keys()).unwrap();
+    assert!(has("env") && has(STANDARD) && !has("user"));
+    store.add(BUCKET, BLOCK, 2, many, &keys()).unwrap();
+    assert!(!has("env") && has(STANDARD));
+    let (key, value) = ("env".to_owned(), "prod".to_owned());
+    let filter = SearchFilter {
+        tags: vec![TagCondition { key, value }],
+        ..everything()
+    };
+    assert_eq!(search(&store, &tenant(0), &filter, None, 1_000).len(), 100);
 }
 
 fn kinds() -> Vec<NamesKind> {

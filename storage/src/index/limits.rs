@@ -9,6 +9,11 @@ pub(super) const MAX_BUILD_BYTES: usize = 64 << 20;
 /// Longest index term in bytes. Names have at most 1 KiB, and a class joins two of them; tantivy's own limit is near
 /// 64 KiB. A summary with a longer term is indexed as truncated, so that a search verifies it.
 pub(super) const MAX_TERM_BYTES: usize = 8 << 10;
+/// Percent of the summaries of a new segment that may lack the values of one of its keys. A search for the key verifies
+/// each of these traces, so with more of them it is left to the value index and the columns.
+pub(super) const MAX_UNLISTED_PERCENT: usize = 10;
+/// So many summaries may lack them in any case: a few late traces must not cost an hour its key.
+pub(super) const FEW_UNLISTED: usize = 64;
 /// A segment with at least this many documents is not merged again, which would save little.
 pub(super) const SMALL_SEGMENT_DOCUMENTS: u32 = 100_000;
 /// Most small segments of a bucket before they are merged: each one adds lookups to every search.

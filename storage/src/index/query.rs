@@ -1,5 +1,6 @@
 //! Translates the conditions of a search to terms, and determines which of them the index answers exactly.
 
+use spandrel_model::added_keys::{is_decided_by_list, is_standard};
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::TenantId;
 use spandrel_model::predicate::{Predicate, Test};
@@ -13,6 +14,8 @@ use super::terms::TenantTerms;
 pub(super) enum Condition {
     /// Exactly this term.
     Term(Vec<u8>),
+    /// One of these two terms.
+    Either([Vec<u8>; 2]),
     /// Any term with this prefix and, if a status is given, with that status at its end.
     Prefix(Vec<u8>, Option<StatusCode>),
 }
@@ -98,7 +101,8 @@ impl<'a> SpanTerms<'a> {
 pub fn covers(filter: &SearchFilter, is_indexed: &dyn Fn(&str) -> bool) -> bool {
     let predicate = filter.predicate();
     let terms = SpanTerms::of(&predicate);
-    terms.is_complete && terms.tags.iter().all(|tag| is_indexed(&tag.key))
+    let has_terms = |tag: &&TagCondition| is_indexed(&tag.key) && is_decided_by_list(tag);
+    terms.is_complete && terms.tags.iter().all(has_terms)
 }
 
 impl Plan {
@@ -114,18 +118,23 @@ impl Plan {
             conditions.extend(services.map(|name| Condition::Prefix(terms.service(name), None)));
         }
         conditions.extend(span.condition(&terms));
-        let mut all_indexed = true;
-        for tag in &span.tags {
-            if indexed_keys.binary_search(&tag.key).is_ok() {
-                conditions.push(Condition::Term(terms.attribute(&tag.key, &tag.value)));
-            } else {
-                all_indexed = false;
+        // Beside a condition on another key, a standard key also matches events, links and scopes, which its terms lack.
+        let all_standard = span.tags.iter().all(|tag| is_standard(&tag.key));
+        let has_terms = |tag: &TagCondition| indexed_keys.binary_search(&tag.key).is_ok();
+        for tag in span.tags.iter().filter(|tag| has_terms(tag)) {
+            let value = terms.attribute(&tag.key, &tag.value);
+            if all_standard {
+                conditions.push(Condition::Term(value));
+            } else if !is_standard(&tag.key) && is_decided_by_list(tag) {
+                conditions.push(Condition::Either([value, terms.unlisted(&tag.key)]));
             }
         }
         let exact = match span.tags.as_slice() {
             [] => true,
             // Exact only if the span with the tag has to meet no other condition.
-            [only] => all_indexed && !span.has_class() && !may_be_cut(&only.value),
+            [only] => {
+                all_standard && has_terms(only) && !span.has_class() && !may_be_cut(&only.value)
+            }
             _ => false,
         };
         let exact = exact && span.is_complete;
@@ -151,29 +160,35 @@ mod tests {
     }
 
     fn exact(filter: &SearchFilter) -> bool {
-        Plan::new(&TenantId::default(), filter, &["env".to_owned()]).exact
+        Plan::new(
+            &TenantId::default(),
+            filter,
+            &["env", "http.route"].map(str::to_owned),
+        )
+        .exact
     }
 
     #[test]
-    fn only_a_single_indexed_tag_is_exact() {
+    fn only_a_single_standard_tag_is_exact() {
         let tags = |tags: Vec<TagCondition>| SearchFilter {
             tags,
             ..SearchFilter::default()
         };
         assert!(exact(&tags(vec![])));
-        assert!(exact(&tags(vec![tag("env")])));
+        assert!(exact(&tags(vec![tag("http.route")])));
+        assert!(!exact(&tags(vec![tag("env")])));
         assert!(!exact(&tags(vec![tag("other")])));
-        assert!(!exact(&tags(vec![tag("env"), tag("env")])));
+        assert!(!exact(&tags(vec![tag("http.route"), tag("http.route")])));
         // a single service must be that of the matching span; two must only occur in the trace
         let with_services = |names: &[&str]| SearchFilter {
             services: names.iter().map(|name| (*name).to_owned()).collect(),
-            ..tags(vec![tag("env")])
+            ..tags(vec![tag("http.route")])
         };
         assert!(!exact(&with_services(&["a"])));
         assert!(exact(&with_services(&["a", "b"])));
         assert!(!exact(&SearchFilter {
             status: Some(StatusCode::Error),
-            ..tags(vec![tag("env")])
+            ..tags(vec![tag("http.route")])
         }));
     }
 

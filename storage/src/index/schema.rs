@@ -46,9 +46,10 @@ impl DocumentSchema {
         }
     }
 
-    pub(super) fn document(&self, summary: &TraceSummary) -> TantivyDocument {
+    /// `keys` are those of the segment, sorted.
+    pub(super) fn document(&self, summary: &TraceSummary, keys: &[String]) -> TantivyDocument {
         let mut document = TantivyDocument::new();
-        for term in terms_of(summary) {
+        for term in terms_of(summary, keys) {
             document.add_bytes(self.terms, &term);
         }
         let (high, low) = trace_halves(summary.trace_id);
@@ -101,8 +102,8 @@ fn is_truncated(summary: &TraceSummary, longest_term: usize) -> bool {
     summary.truncated || longest_term > MAX_TERM_BYTES
 }
 
-/// The distinct terms of a summary.
-fn terms_of(summary: &TraceSummary) -> Vec<Vec<u8>> {
+/// The distinct terms of a summary. For each of the keys they name all values, or say that these are unknown.
+fn terms_of(summary: &TraceSummary, keys: &[String]) -> Vec<Vec<u8>> {
     let tenant: &TenantId = &summary.tenant;
     let terms = TenantTerms::of(tenant);
     let mut found = Vec::with_capacity(2 + 4 * summary.classes.len() + summary.attributes.len());
@@ -114,8 +115,15 @@ fn terms_of(summary: &TraceSummary) -> Vec<Vec<u8>> {
         found.push(terms.class(service, operation, class.kind, class.status));
     }
     for attribute in &summary.attributes {
-        found.push(terms.attribute(&attribute.key, &attribute.value));
+        if keys
+            .binary_search_by(|key| key.as_str().cmp(&attribute.key))
+            .is_ok()
+        {
+            found.push(terms.attribute(&attribute.key, &attribute.value));
+        }
     }
+    let unlisted = keys.iter().filter(|key| !summary.added_keys.lists(key));
+    found.extend(unlisted.map(|key| terms.unlisted(key)));
     let longest = found.iter().map(Vec::len).max().unwrap_or_default();
     if is_truncated(summary, longest) {
         found.retain(|term| term.len() <= MAX_TERM_BYTES);

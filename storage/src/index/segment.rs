@@ -158,6 +158,13 @@ impl OpenSegment {
                     lists.0.push(read(&info)?);
                 }
             }
+            Condition::Either(terms) => {
+                for term in terms {
+                    if let Some(info) = self.terms.terms().get(term)? {
+                        lists.0.push(read(&info)?);
+                    }
+                }
+            }
             Condition::Prefix(prefix, status) => {
                 // At most 18 terms: six kinds and three statuses can follow a prefix.
                 let mut stream = self.terms.terms().range().ge(prefix).into_stream()?;

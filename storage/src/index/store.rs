@@ -101,12 +101,21 @@ impl IndexStore {
         }
     }
 
+    /// Whether each segment of a block's index has terms for these attribute keys. If one has not, a search for them is
+    /// still right, but nearly all of its traces are hits that must be verified.
+    #[must_use]
+    pub fn has_keys(&self, bucket: Bucket, block_id: u128, keys: &[String]) -> bool {
+        let manifest = self.manifest(bucket).filter(|one| one.block_id == block_id);
+        let mut segments = manifest.iter().flat_map(|manifest| &manifest.segments);
+        segments.all(|entry| keys.iter().all(|key| entry.keys.contains(key)))
+    }
+
     /// Adds the summaries after the checkpoint up to and including `up_to_sequence`. Durable when it returns. Does
     /// nothing when they are already indexed; starts a new index when the block is another one.
     ///
-    /// `indexed_keys` are the attribute keys that are indexed for all of these summaries; a search can narrow down
-    /// only by these. Only the newest version of a trace is found. Versions are recognised by their equal start,
-    /// which the first verdict fixes.
+    /// New segments get terms for those of the `indexed_keys` that nearly all summaries list, whatever the keys were
+    /// when these were made. Only the newest version of a trace is found. Versions are recognised by their equal
+    /// start, which the first verdict fixes.
     ///
     /// Memory: at most about 200 MiB while a segment is built or merged, whatever the size of the summaries.
     ///

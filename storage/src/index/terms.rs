@@ -28,6 +28,8 @@ enum Family {
     Class = 6,
     /// key, value
     Attribute = 7,
+    /// key
+    Unlisted = 8,
 }
 
 /// Ends a text inside a term; a NUL in the text itself is followed by [`ESCAPED`].
@@ -57,6 +59,13 @@ impl TenantTerms {
 
     pub(super) fn truncated(&self) -> Vec<u8> {
         self.begin(Family::Truncated, 0)
+    }
+
+    /// The term of documents whose summary does not list the values of a key of the segment.
+    pub(super) fn unlisted(&self, key: &str) -> Vec<u8> {
+        let mut term = self.begin(Family::Unlisted, key.len());
+        push_text(&mut term, key);
+        term
     }
 
     pub(super) fn status(&self, status: StatusCode) -> Vec<u8> {

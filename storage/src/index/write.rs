@@ -10,7 +10,10 @@ use spandrel_model::summary::TraceSummary;
 
 use super::build::{Built, build, merge};
 use super::error::{Fault, IndexError};
-use super::limits::{MAX_MERGE_BYTES, MAX_SMALL_SEGMENTS, SMALL_SEGMENT_DOCUMENTS};
+use super::limits::{
+    FEW_UNLISTED, MAX_MERGE_BYTES, MAX_SMALL_SEGMENTS, MAX_UNLISTED_PERCENT,
+    SMALL_SEGMENT_DOCUMENTS,
+};
 use super::manifest::{Manifest, SegmentEntry};
 use super::segment::OpenSegment;
 use super::store::{IndexStore, Writer};
@@ -36,14 +39,13 @@ impl IndexStore {
         let bucket = manifest.bucket;
         let before: BTreeSet<u64> = manifest.segments.iter().map(|s| s.number).collect();
         let fresh = self.supersede(&mut manifest, addition.summaries)?;
-        let mut keys = addition.indexed_keys.to_vec();
-        keys.sort_unstable();
-        keys.dedup();
+        let keys = segment_keys(addition.indexed_keys, &fresh);
         let mut rest = fresh.as_slice();
         while let (Some(first), Some(last)) = (rest.first(), rest.last()) {
             let at_most = rest.len().min(self.options.max_segment_documents.max(1));
             let chunk = rest.get(..at_most).unwrap_or(rest);
-            let (built, taken) = build(&self.schema, chunk).map_err(IndexError::build(bucket))?;
+            let (built, taken) =
+                build(&self.schema, chunk, &keys).map_err(IndexError::build(bucket))?;
             let coverage = Coverage {
                 first_sequence: manifest.checkpoint + 1,
                 last_sequence: addition.up_to_sequence,
@@ -189,6 +191,19 @@ impl IndexStore {
             stale: Vec::new(),
         })
     }
+}
+
+/// The wanted keys whose values nearly all summaries list, sorted.
+fn segment_keys(wanted: &[String], summaries: &[&TraceSummary]) -> Vec<String> {
+    let most = FEW_UNLISTED.max(summaries.len() * MAX_UNLISTED_PERCENT / 100);
+    let mut keys = wanted.to_vec();
+    keys.sort_unstable();
+    keys.dedup();
+    keys.retain(|key| {
+        let unlisted = summaries.iter().filter(|one| !one.added_keys.lists(key));
+        unlisted.count() <= most
+    });
+    keys
 }
 
 /// The sequence numbers and starts that a segment covers, both ends included.

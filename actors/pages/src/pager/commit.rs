@@ -283,6 +283,7 @@ fn stored_fragments(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use proptest::prelude::*;
+    use spandrel_model::added_keys::AddedKeys;
     use spandrel_model::ids::{Lsn, TenantId, UnixNanos};
     use spandrel_model::summary::SummaryDecision;
 
@@ -303,6 +304,7 @@ mod tests {
             error_count: errors,
             classes: Vec::new(),
             attributes: Vec::new(),
+            added_keys: AddedKeys::default(),
             truncated: false,
             decision: SummaryDecision::default(),
         }

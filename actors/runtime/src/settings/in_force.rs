@@ -5,6 +5,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use spandrel_assembler::CompiledSettings;
 use spandrel_model::policy::{Limiters, PolicyError, PolicySet};
+use spandrel_model::settings::{IndexedKeys, Kind};
 use spandrel_model::verdict::{NO_POLICY, PROMOTED_POLICY, VerdictRecord};
 use spandrel_raft::ClusterState;
 
@@ -17,8 +18,13 @@ pub fn compile(
     let mut sets: Vec<Arc<PolicySet>> = earlier.to_vec();
     sets.retain(|other| other.version() != state.policy.version);
     sets.push(Arc::new(set));
-    let settings = CompiledSettings::new(&state.attributes.indexed_keys, &sets);
-    Ok(settings.with_attributes_version(state.attributes.version))
+    let settings = CompiledSettings::new(IndexedKeys::of(state).keys(), &sets);
+    Ok(settings.with_keys_version(keys_version(state)))
+}
+
+fn keys_version(state: &ClusterState) -> u32 {
+    let document = state.document(Kind::INDEXED_KEYS, "");
+    document.map_or(0, |document| document.version)
 }
 
 pub struct SettingsInForce {
@@ -42,8 +48,8 @@ impl SettingsInForce {
     /// Applies the settings of a state, unless these or newer ones are in force.
     pub fn adopt(&self, state: &ClusterState) -> Result<(), PolicyError> {
         let settings = self.load();
-        let (policy, attributes) = settings.versions();
-        if state.policy.version > policy || state.attributes.version > attributes {
+        let (policy, keys) = settings.versions();
+        if state.policy.version > policy || keys_version(state) > keys {
             let earlier: Vec<Arc<PolicySet>> = settings.sets().cloned().collect();
             self.replace(Arc::new(compile(state, &earlier)?));
         }

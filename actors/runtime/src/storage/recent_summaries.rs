@@ -125,6 +125,7 @@ impl RecentSummaries {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use spandrel_model::added_keys::AddedKeys;
     use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
     use spandrel_model::summary::SummaryDecision;
 
@@ -143,6 +144,7 @@ mod tests {
             error_count: 0,
             classes: Vec::new(),
             attributes: Vec::new(),
+            added_keys: AddedKeys::default(),
             truncated: false,
             decision: SummaryDecision {
                 decided_at: UnixNanos(decided_at),

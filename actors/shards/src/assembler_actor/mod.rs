@@ -221,10 +221,8 @@ impl AssemblerState {
                 let _ = reply.send((view, self.in_effect(depth)));
             }
             AssemblerMessage::Search(search, reply) => {
-                let interests = settings.rules().interests();
-                let indexed = |key: &str| interests.is_indexed(key);
                 let name = |record: &VerdictRecord| shared.settings.policy_name(record);
-                let mut hits = self.state.search(&search, &indexed, &name);
+                let mut hits = self.state.search(&search, &name);
                 hits.in_effect = self.in_effect(search.depth);
                 let _ = reply.send(hits);
             }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::report::InvalidRequest;
-use super::scan::{check_size, normalise_times, run};
+use super::scan::{check_size, joined, normalise_times, run};
 use super::walk::{KeyLengths, Walker};
 use super::wire::Reader;
 use crate::batch::{Context, Slice, SpanBatch, SpanHeader};
@@ -57,6 +57,14 @@ pub fn rescan(
             }
         }
         previous = Some(*context);
+        if !interests.added().is_empty() {
+            let mut of_scope = Vec::new();
+            let message = message_at(&buffer, context.scope, "InstrumentationScope")?;
+            walker
+                .scope(message, &mut of_scope)
+                .map_err(InvalidRequest::within("InstrumentationScope"))?;
+            context.attributes = joined(&mut attributes, context.attributes, &of_scope);
+        }
     }
     let mut headers = Vec::with_capacity(spans.size_hint().0);
     for (context, slice) in spans {

@@ -133,7 +133,7 @@ impl Kind {
     ) -> Result<WalkedContext, WireFault> {
         match self {
             Self::Resource => walker.resource(message, attributes),
-            Self::Scope => walker.scope(message),
+            Self::Scope => walker.scope(message, attributes),
         }
     }
 }
@@ -219,7 +219,9 @@ impl<'r> Scan<'r> {
     ) -> Result<(), InvalidRequest> {
         let fault = InvalidRequest::within("ScopeSpans");
         let (parts, schema_url) = context_of(message).map_err(&fault)?;
+        let attributes_before = self.attributes.len();
         let (scope, walked) = self.context_message(Kind::Scope, &parts)?;
+        let of_scope: Vec<Attribute> = self.attributes.drain(attributes_before..).collect();
         let context = Context {
             scope,
             scope_schema_url: schema_url,
@@ -245,7 +247,12 @@ impl<'r> Scan<'r> {
                 Err(reason) => self.rejected.add(reason, 1),
                 Ok(header) => {
                     let number = *number.get_or_insert_with(|| {
-                        self.contexts.push(context);
+                        let attributes =
+                            joined(&mut self.attributes, context.attributes, &of_scope);
+                        self.contexts.push(Context {
+                            attributes,
+                            ..context
+                        });
                         self.contexts_left -= context_bytes;
                         // Fits: each context has a span, and a request has less than 2^32 bytes.
                         u32::try_from(self.contexts.len() - 1).unwrap_or(u32::MAX)
@@ -442,6 +449,17 @@ impl<'r> Scan<'r> {
     fn end_of_buffer(&self) -> usize {
         self.request_len + self.appended.len()
     }
+}
+
+/// The attributes of a context: those of its resource, which are copied only if its scope has some too.
+pub(super) fn joined(all: &mut Vec<Attribute>, of_resource: Run, of_scope: &[Attribute]) -> Run {
+    if of_scope.is_empty() {
+        return of_resource;
+    }
+    let before = all.len();
+    all.extend_from_within(of_resource.start as usize..of_resource.end as usize);
+    all.extend_from_slice(of_scope);
+    run(before, all.len())
 }
 
 /// A range of attributes. The casts are safe: each attribute takes more than one byte of a buffer below 4 GiB.

@@ -118,11 +118,11 @@ impl Walker<'_> {
                 }
                 number::SPAN_EVENTS => {
                     event_count += 1;
-                    rewrite |= self.event(field.bytes()?)?;
+                    rewrite |= self.event(field.bytes()?, attributes)?;
                 }
                 13 => {
                     link_count += 1;
-                    rewrite |= self.link(field.bytes()?)?;
+                    rewrite |= self.link(field.bytes()?, attributes)?;
                 }
                 10 | 12 | 14 => drop(field.varint()?),
                 15 => rewrite |= self.status(field.bytes()?, &mut status)?,
@@ -216,11 +216,15 @@ impl Walker<'_> {
         Ok(walked)
     }
 
-    /// Walks an `InstrumentationScope`. Its attributes are never of interest.
+    /// Walks an `InstrumentationScope` and appends its attributes with added keys to `attributes`.
     ///
     /// # Errors
     /// When the structure is malformed, as for a resource.
-    pub(super) fn scope(&self, mut message: Reader<'_>) -> Result<WalkedContext, WireFault> {
+    pub(super) fn scope(
+        &self,
+        mut message: Reader<'_>,
+        attributes: &mut Vec<Attribute>,
+    ) -> Result<WalkedContext, WireFault> {
         let mut walked = WalkedContext::default();
         let mut count = 0_usize;
         while !message.is_empty() {
@@ -230,11 +234,11 @@ impl Walker<'_> {
                 }
                 (3, field) => {
                     count += 1;
-                    match self.attribute(field.bytes()?) {
+                    match self.nested_attribute(field.bytes()?, attributes) {
                         Err(WireFault::TooDeep) => {
                             walked.fault = Some(RejectReason::NestedTooDeep);
                         }
-                        found => walked.rewrite |= found?.rewrite,
+                        rewrite => walked.rewrite |= rewrite?,
                     }
                 }
                 (4, field) => drop(field.varint()?),
@@ -264,21 +268,65 @@ impl Walker<'_> {
         found: &Found<'_>,
         attributes: &mut Vec<Attribute>,
     ) -> Result<(), RejectReason> {
-        if !self.lengths.contains(found.key.len()) {
-            return Ok(());
-        }
-        let key = std::str::from_utf8(found.key.rest()).unwrap_or_default();
-        let Some(key) = self.interests.number(key) else {
+        let Some(key) = self.number(found) else {
             return Ok(());
         };
         match found.value {
-            Value::Array(_) => self.report_list(key, found.message, attributes),
+            Value::Array(_) => {
+                let further = self.interests.further(key);
+                let left_out = further.map(|numbers| numbers.left_out);
+                Ok(self.report_list(key, left_out, found.message, attributes)?)
+            }
             value => {
                 let value = self.scalar(value)?;
                 attributes.extend(value.map(|value| Attribute { key, value }));
                 Ok(())
             }
         }
+    }
+
+    /// The number of the attribute's key, if that is of interest.
+    #[inline(always)]
+    fn number(&self, found: &Found<'_>) -> Option<u16> {
+        if !self.lengths.contains(found.key.len()) {
+            return None;
+        }
+        let key = std::str::from_utf8(found.key.rest()).unwrap_or_default();
+        self.interests.number(key)
+    }
+
+    /// Walks an attribute of an event, a link or a scope, and appends it if its key is an added one. Returns true when
+    /// it may need a rewrite.
+    #[inline(always)]
+    fn nested_attribute(
+        &self,
+        message: Reader<'_>,
+        attributes: &mut Vec<Attribute>,
+    ) -> Result<bool, WireFault> {
+        let found = self.attribute(message)?;
+        if !self.interests.added().is_empty() {
+            self.report_nested(&found, attributes)?;
+        }
+        Ok(found.rewrite)
+    }
+
+    /// Skips text that is not UTF-8, which no search finds.
+    fn report_nested(
+        &self,
+        found: &Found<'_>,
+        attributes: &mut Vec<Attribute>,
+    ) -> Result<(), WireFault> {
+        let own = self.number(found);
+        let Some(further) = own.and_then(|own| self.interests.further(own)) else {
+            return Ok(());
+        };
+        let key = further.nested;
+        if matches!(found.value, Value::Array(_)) {
+            return self.report_list(key, Some(further.left_out), found.message, attributes);
+        }
+        let value = self.scalar(found.value).ok().flatten();
+        attributes.extend(value.map(|value| Attribute { key, value }));
+        Ok(())
     }
 
     #[inline(always)]
@@ -296,15 +344,17 @@ impl Walker<'_> {
     }
 
     /// Appends an attribute for each of the first [`MAX_LISTED_VALUES`] elements of an array: captured headers come
-    /// as arrays of one. Skips text that is not UTF-8.
+    /// as arrays of one. Skips text that is not UTF-8. If there are more elements, or arrays among them, it appends an
+    /// attribute with the number `left_out`.
     #[cold]
     fn report_list(
         &self,
         key: u16,
+        left_out: Option<u16>,
         message: Reader<'_>,
         attributes: &mut Vec<Attribute>,
-    ) -> Result<(), RejectReason> {
-        let mut left = MAX_LISTED_VALUES;
+    ) -> Result<(), WireFault> {
+        let (mut left, mut is_whole) = (MAX_LISTED_VALUES, true);
         for mut values in parts_of(message, number::ARRAY)? {
             while !values.is_empty() && left > 0 {
                 let (1, value) = values.field()? else {
@@ -312,16 +362,26 @@ impl Walker<'_> {
                 };
                 let mut single = Value::Absent;
                 walk_any_value(value.bytes()?, 1, &mut single)?;
+                is_whole &= !matches!(single, Value::Array(_));
                 let value = self.scalar(single).ok().flatten();
                 attributes.extend(value.map(|value| Attribute { key, value }));
                 left -= 1;
             }
+            is_whole &= values.is_empty();
+        }
+        if let Some(key) = left_out.filter(|_| !is_whole) {
+            let value = AttributeValue::Bool(true);
+            attributes.push(Attribute { key, value });
         }
         Ok(())
     }
 
     /// Walks a `Span.Event`; returns true when it may need a rewrite.
-    fn event(&self, mut message: Reader<'_>) -> Result<bool, WireFault> {
+    fn event(
+        &self,
+        mut message: Reader<'_>,
+        attributes: &mut Vec<Attribute>,
+    ) -> Result<bool, WireFault> {
         let mut rewrite = false;
         let mut count = 0_usize;
         let mut time = 0;
@@ -333,7 +393,7 @@ impl Walker<'_> {
                 }
                 (3, field) => {
                     count += 1;
-                    rewrite |= self.attribute(field.bytes()?)?.rewrite;
+                    rewrite |= self.nested_attribute(field.bytes()?, attributes)?;
                 }
                 (4, field) => drop(field.varint()?),
                 _ => {}
@@ -344,7 +404,11 @@ impl Walker<'_> {
     }
 
     /// Walks a `Span.Link`; returns true when it may need a rewrite.
-    fn link(&self, mut message: Reader<'_>) -> Result<bool, WireFault> {
+    fn link(
+        &self,
+        mut message: Reader<'_>,
+        attributes: &mut Vec<Attribute>,
+    ) -> Result<bool, WireFault> {
         let mut rewrite = false;
         let mut count = 0_usize;
         while !message.is_empty() {
@@ -352,7 +416,7 @@ impl Walker<'_> {
                 (1..=3, field) => drop(field.bytes()?),
                 (4, field) => {
                     count += 1;
-                    rewrite |= self.attribute(field.bytes()?)?.rewrite;
+                    rewrite |= self.nested_attribute(field.bytes()?, attributes)?;
                 }
                 (5, field) => drop(field.varint()?),
                 (6, field) => drop(field.fixed32()?),

@@ -31,6 +31,8 @@ impl Kind {
     pub const RETENTION: Self = Self::new("retention", "retention", Cluster("retention"));
     /// The attribute rules.
     pub const RULES: Self = Self::new("rules", "rules", Cluster("rules"));
+    /// The keys of the search index.
+    pub const INDEXED_KEYS: Self = Self::new("index", "indexed keys", Cluster("keys"));
     /// The access mode.
     pub const ACCESS: Self = Self::new("access", "access", Cluster("mode"));
     /// The samplers that need no token. All tenants share the list, so that two cannot list a name at the same time.

@@ -2,16 +2,16 @@
 //!
 //! Keys may contain these separators themselves (`guid:x-request-id`, `aws:cloudformation:stack-name`), so the text
 //! does not reveal where the key ends. The condition is split after the shortest key; an attribute with a longer key
-//! also matches if its key and value together give the whole text.
+//! also matches if its key and value together give the whole text. The condition does not record which separator it
+//! was split at.
 
 use memchr::memmem::Finder;
+use spandrel_model::added_keys::KEY_SEPARATORS;
 use spandrel_model::search::TagCondition;
 
 use super::compare::Wanted;
 use crate::values::{ValueHasher, WantedHashes};
 
-/// The characters that end a key. The condition does not record which one it was split at.
-const SEPARATORS: [char; 2] = [':', '='];
 /// Most longer keys that are tried in addition to the shortest one.
 const MAX_LONGER_KEYS: usize = 8;
 
@@ -37,7 +37,7 @@ struct LongerKey<'a> {
 impl<'a> WantedTag<'a> {
     pub(crate) fn new(tag: &'a TagCondition) -> Self {
         let value = Wanted::new(&tag.value);
-        let ends = tag.value.match_indices(SEPARATORS);
+        let ends = tag.value.match_indices(KEY_SEPARATORS);
         let longer = ends
             .take(MAX_LONGER_KEYS)
             .map(|(end, separator)| LongerKey {
@@ -62,7 +62,7 @@ impl<'a> WantedTag<'a> {
         let mut longer = self.longer.iter();
         longer
             .find(|longer| {
-                SEPARATORS.contains(&char::from(separator)) && longer.rest.as_bytes() == rest
+                KEY_SEPARATORS.contains(&char::from(separator)) && longer.rest.as_bytes() == rest
             })
             .map(|longer| &longer.value)
     }
@@ -72,7 +72,7 @@ impl<'a> WantedTag<'a> {
         let mut hashes = vec![hasher.wanted(Some(self.key), self.value.text())?];
         let mut keys = vec![hasher.wanted_key(self.key)];
         for longer in &self.longer {
-            for separator in SEPARATORS {
+            for separator in KEY_SEPARATORS {
                 let key = format!("{}{separator}{}", self.key, longer.rest);
                 hashes.push(hasher.wanted(Some(&key), longer.value.text())?);
                 keys.push(hasher.wanted_key(&key));
