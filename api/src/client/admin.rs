@@ -7,14 +7,14 @@ use http_body_util::{BodyExt, Full, Limited};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use spandrel_model::otlp::RulesFile;
-use spandrel_model::settings::{FileSetting, PolicyFile};
+use spandrel_model::settings::{FileSetting, IndexedKeys, PolicyFile};
 use tower::ServiceExt;
 
 use super::{Client, ClientError, TOKEN_KEY};
 use crate::dto::{
     ApplyPolicyRequest, ApplySettingRequest, CreateTenantRequest, DoneResponse, ErrorBody,
-    PolicyResponse, RulesResponse, SetRetentionRequest, SettingResponse, StatusResponse,
-    TenantsResponse,
+    IndexedKeysResponse, PolicyResponse, RulesResponse, SetIndexedKeysRequest, SetRetentionRequest,
+    SettingResponse, StatusResponse, TenantsResponse,
 };
 use crate::limits::MAX_CLIENT_ANSWER_BYTES;
 
@@ -77,6 +77,27 @@ impl Client {
     /// [`ClientError::Refused`] naming the wrong rule, and as every call.
     pub async fn apply_rules(&self, yaml: String) -> Result<RulesResponse, ClientError> {
         self.apply_setting::<RulesFile>(yaml).await
+    }
+
+    /// The keys of the search index.
+    ///
+    /// # Errors
+    /// As every call.
+    pub async fn indexed_keys(&self) -> Result<IndexedKeysResponse, ClientError> {
+        self.get(IndexedKeys::PATH).await
+    }
+
+    /// Replaces the keys of the search index; with a `version`, only if that one is in force.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] naming a wrong key or the version in force, and as every call.
+    pub async fn set_indexed_keys(
+        &self,
+        keys: Vec<String>,
+        version: Option<u32>,
+    ) -> Result<IndexedKeysResponse, ClientError> {
+        let body = SetIndexedKeysRequest { keys, version };
+        self.call(Method::PUT, IndexedKeys::PATH, Some(&body)).await
     }
 
     /// Changes how long kept traces are stored, such as `14d`.

@@ -3,6 +3,7 @@
 mod access;
 mod cluster;
 mod compare;
+mod index;
 mod outline;
 mod session;
 mod survey;
@@ -22,6 +23,7 @@ pub use self::cluster::{
     ClusterNode, ClusterResponse, JoinTokenResponse, LackingShard, LostMajority, RemoveNodeRequest,
 };
 pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
+pub use self::index::{IndexedKeysResponse, SetIndexedKeysRequest};
 pub use self::outline::{
     FirstErrorRow, FoldColumns, FoundSpans, RowColumns, RowFlag, SegmentColumns, TraceOutline,
 };
@@ -327,7 +329,7 @@ pub struct Tag {
     pub key: String,
     /// `span` or `resource`.
     pub scope: String,
-    /// Whether the attribute is indexed; a search for any other one reads spans.
+    /// Whether the key is one of the search index now; a search for any other one reads spans.
     pub indexed: bool,
 }
 

@@ -30,11 +30,11 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, get, post};
+use axum::routing::{delete, get, post, put};
 use serde::Serialize;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::RulesFile;
-use spandrel_model::settings::PolicyFile;
+use spandrel_model::settings::{IndexedKeys, PolicyFile};
 use spandrel_model::tenancy::Right;
 
 use self::whole_cluster::whole_cluster;
@@ -129,6 +129,16 @@ fn administration() -> Routes<Native> {
     Routes::new()
         .merge(settings::file::<PolicyFile>(Right::Observe))
         .merge(settings::file::<RulesFile>(ADMIN))
+        .add(
+            Right::Observe,
+            IndexedKeys::PATH,
+            get(settings::indexed_keys),
+        )
+        .add(
+            ADMIN,
+            IndexedKeys::PATH,
+            whole_cluster(put(settings::set_indexed_keys)),
+        )
         .add(ADMIN, "/v1/admin/tenants", all_tenants)
         .add(
             ADMIN,

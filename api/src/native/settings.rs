@@ -5,14 +5,20 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 use spandrel_model::amount::parse_period;
-use spandrel_model::settings::{FileSetting, Retention, Stored, Update, invalid};
+use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::settings::{
+    FileSetting, IndexedKeys, Kind, Retention, Stored, StoredSettings, Update, invalid,
+};
 use spandrel_model::tenancy::{Permit, Right};
 use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
 
 use super::admin::read_json;
 use super::whole_cluster::whole_cluster;
 use super::{Native, json_response};
-use crate::dto::{ApplySettingRequest, DoneResponse, SetRetentionRequest, SettingResponse};
+use crate::dto::{
+    ApplySettingRequest, DoneResponse, IndexedKeysResponse, SetIndexedKeysRequest,
+    SetRetentionRequest, SettingResponse,
+};
 use crate::server::access::Routes;
 use crate::server::error::ApiError;
 
@@ -49,6 +55,38 @@ fn response(stored: Stored, warnings: Vec<String>) -> Response {
     json_response(&SettingResponse {
         version: stored.version,
         yaml: stored.text,
+        warnings,
+    })
+}
+
+pub(super) async fn indexed_keys(State(native): State<Native>) -> Response {
+    keys_response(&*native.ports.admin.settings(), Vec::new())
+}
+
+pub(super) async fn set_indexed_keys(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let body: SetIndexedKeysRequest = read_json(request).await?;
+    let (admin, keys) = (&native.ports.admin, IndexedKeys::new(body.keys)?);
+    let cluster = admin.settings();
+    let update = Update::new(&*cluster, &keys)?;
+    let in_force = update.replaced.version;
+    if let Some(version) = body.version.filter(|version| *version != in_force) {
+        let message = format!(
+            "the indexed keys have version {in_force}, not {version}: read them again, and repeat the change"
+        );
+        return Err(PortError::new(ErrorClass::Invalid, "changed", message).into());
+    }
+    admin.store(&permit.author, update).await?;
+    Ok(keys_response(&*admin.settings(), keys.warnings(&*cluster)))
+}
+
+fn keys_response(cluster: &dyn StoredSettings, warnings: Vec<String>) -> Response {
+    json_response(&IndexedKeysResponse {
+        version: cluster.current(Kind::INDEXED_KEYS).version,
+        keys: IndexedKeys::of(cluster).keys().to_vec(),
         warnings,
     })
 }

@@ -4,6 +4,7 @@ pub mod access;
 pub mod cluster;
 pub mod config;
 pub mod demo;
+pub mod index;
 pub mod node;
 pub mod node_join;
 pub mod node_recover;
@@ -53,6 +54,9 @@ pub enum Command {
     /// Show, check and change the rules that drop, hash or shorten attributes
     #[command(subcommand)]
     Rules(rules::RulesCommand),
+    /// Show and change the attribute keys of the search index, which is for keys with few values
+    #[command(subcommand)]
+    Index(index::IndexCommand),
     /// Show and change how long kept traces are stored
     #[command(subcommand)]
     Retention(retention::RetentionCommand),
@@ -102,6 +106,7 @@ impl Command {
             | Self::Completions { .. } => Scope::AsGiven,
             Self::Policy(command) => command.scope(),
             Self::Rules(command) => command.scope(),
+            Self::Index(command) => command.scope(),
             Self::Tenant(command) => command.scope(),
             Self::Sampling(command) => command.scope(),
             Self::Token(command) => command.scope(),
@@ -132,6 +137,7 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
         Command::Audit(args) => access::audit(args).await,
         Command::Policy(command) => policy::run(command).await,
         Command::Rules(command) => rules::run(command).await,
+        Command::Index(command) => index::run(command).await,
         Command::Retention(command) => retention::run(command).await,
         Command::Config(command) => config::run(command),
         Command::Demo(args) => demo::run(args).await,

@@ -99,6 +99,7 @@ mod tests {
             ("rules check f", "--recent"),
             ("policy apply f", "{type: tenant, values: [billing]}"),
             ("policy show", "{type: tenant, values: [billing]}"),
+            ("index add k", "All tenants have the same keys"),
             ("retention set 3d", "tenant set billing retention="),
             ("retention show", "tenant show billing"),
             ("tenant apply f", "tenant set billing"),
