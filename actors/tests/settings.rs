@@ -234,6 +234,21 @@ async fn a_new_setting_is_stored_compared_recorded_and_gated() {
     stop_all(nodes).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn no_key_is_both_indexed_and_named_by_no_index() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());
+    let node = start(dir.path(), &clock, KEEP_ALL_POLICY).await.node;
+    let rules = "[{key: http.route, do: no_index}, {key: '*', do: no_index}]";
+    let refused = apply::<RulesFile>(&node, rules).await.unwrap_err();
+    assert!(refused.message.contains("index remove http.route"));
+    apply::<IndexedKeys>(&node, "[]").await.unwrap();
+    apply::<RulesFile>(&node, rules).await.unwrap();
+    let refused = apply::<IndexedKeys>(&node, r#"["http.route"]"#).await;
+    assert!(refused.unwrap_err().message.contains("rule 1 keeps"));
+    apply::<IndexedKeys>(&node, r#"["region"]"#).await.unwrap();
+    node.stop().await;
+}
+
 /// Spans reach their primary and its followers with the scan of the node that took them.
 #[tokio::test(start_paused = true)]
 async fn indexed_keys_need_all_nodes_and_each_replica_finds_all_traces() {

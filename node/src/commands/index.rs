@@ -9,6 +9,7 @@ use spandrel_api::dto::IndexedKeysResponse;
 use super::scope::Scope;
 use super::{answer, connect};
 use crate::cli::ClientArgs;
+use crate::output::warn;
 
 /// `spandrel index`.
 #[derive(Debug, Subcommand)]
@@ -88,9 +89,7 @@ async fn change(
     let stored = client
         .set_indexed_keys(keys, Some(in_force.version))
         .await?;
-    for warning in &stored.warnings {
-        eprintln!("warning: {warning}");
-    }
+    warn(&stored.warnings);
     if has_new {
         eprintln!(
             "note: new keys are indexed for traces from now on; searches find older traces as before"
@@ -103,7 +102,7 @@ fn show(args: &ClientArgs, setting: &IndexedKeysResponse) -> anyhow::Result<()> 
     let mut lines = vec![format!("# version {}", setting.version)];
     lines.extend(setting.keys.iter().cloned());
     lines.push(
-        "# The search index is for keys with few values. Other attributes, such as ids, are in the value index.\n"
+        "# The search index is for keys with few values. Other attributes, such as ids, are in the value index,\n# unless a rule or a limit leaves them out.\n"
             .to_owned(),
     );
     answer(args, setting, &lines.join("\n"))

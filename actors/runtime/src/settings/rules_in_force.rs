@@ -7,7 +7,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::{Edited, IndexRules, RuleEngine, RulesFile, TenantKey};
 use spandrel_model::search::SearchFilter;
-use spandrel_model::settings::{Kind, StoredSettings};
+use spandrel_model::settings::{IndexedKeys, Kind, StoredSettings};
 use spandrel_raft::ClusterState;
 
 use crate::Derived;
@@ -74,7 +74,7 @@ impl RulesInForce {
         IndexRules::new(
             compiled.engine.file(),
             tenant,
-            &state.attributes.indexed_keys,
+            IndexedKeys::of(state).keys(),
         )
     }
 

@@ -108,6 +108,17 @@ impl ClusterSetting for IndexedKeys {
         VERSION_0_2
     }
 
+    fn check(&self, cluster: &dyn StoredSettings) -> Result<(), PortError> {
+        let rules = RulesFile::in_force(cluster).unwrap_or_default();
+        let mut keys = self.0.iter();
+        match keys.find_map(|key| Some((rules.no_index_rule_of(key)?, key))) {
+            None => Ok(()),
+            Some((number, key)) => Err(invalid::<Self>(format!(
+                "attribute rule {number} keeps `{key}` out of the index: remove that `no_index` rule first"
+            ))),
+        }
+    }
+
     fn describe(&self) -> String {
         self.0.join("\n")
     }

@@ -42,7 +42,8 @@ pub use mask::Mask;
 use crate::error::PortError;
 use crate::ids::TenantId;
 use crate::settings::{
-    ClusterSetting, FileSetting, Kind, StoredSettings, VERSION_0_1, VERSION_0_2, invalid,
+    ClusterSetting, FileSetting, IndexedKeys, Kind, StoredSettings, VERSION_0_1, VERSION_0_2,
+    invalid,
 };
 use hash::HashKind;
 
@@ -187,6 +188,11 @@ impl ClusterSetting for RulesFile {
         } else {
             VERSION_0_1
         }
+    }
+
+    fn check(&self, cluster: &dyn StoredSettings) -> Result<(), PortError> {
+        self.check_search_keys(IndexedKeys::of(cluster).keys())
+            .map_err(invalid::<Self>)
     }
 }
 
