@@ -153,6 +153,15 @@ async fn keys_that_are_left_out_are_named_and_still_found() {
     let expected = ["indexed", "no_index", "indexed", "indexed"];
     tested.store_until(expected).await;
 
+    // A key cannot be both left out and in the search index.
+    let refused = tested.try_run(&["index", "add", "db.query.text"]).await;
+    assert!(refused.unwrap_err().contains("rule 1 keeps"));
+    for verb in ["check", "apply"] {
+        let named = "- {key: http.route, do: no_index}";
+        let refused = tested.rules(&[verb], named).await.unwrap_err();
+        assert!(refused.contains("index remove http.route"), "{refused}");
+    }
+
     // An allowlist, which does not touch the keys of the search index.
     tested.rules(&["apply"], ALLOWLIST).await.unwrap();
     let expected = ["indexed", "no_index", "no_index", "indexed"];

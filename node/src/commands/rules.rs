@@ -128,6 +128,12 @@ async fn check(file: &Path, recent: Option<usize>, args: &ClientArgs) -> anyhow:
             "the file was not compared with the tenants and the policy of a cluster: {error}"
         );
     }
+    // A node of 0.1 has no such setting, and the token of one tenant may not read it.
+    if let Ok(client) = &client
+        && let Ok(indexed) = client.indexed_keys().await
+    {
+        rules.check_search_keys(&indexed.keys)?;
+    }
     let Some(spans) = recent else {
         let text = format!("valid\n{}", rules.render());
         return answer(args, &json!({"valid": true, "yaml": rules.render()}), &text);
