@@ -264,6 +264,19 @@ tests:
             exp_annotations:
               summary: 'An attribute has about 200k values an hour on one node. If nobody searches for it, a rule keeps it out of the indexes: - {key: "\"}, do: drop}\n*", do: no_index, tenants: ["shop"]} Mind that a final * in a rule matches any text.'
 
+  - name: a tenant has more keys than are indexed
+    interval: 1m
+    input_series:
+      - {series: 'spandrel_attribute_beyond_index_keys{tenant="shop", key="cart.17"}', values: 1x10}
+      - {series: 'spandrel_attribute_beyond_index_keys{tenant="shop", key="cart.3"}', values: 1 0x10}
+    alert_rule_test:
+      - alertname: SpandrelTenantHasTooManyKeys
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: info, tenant: shop, key: cart.17}
+            exp_annotations:
+              summary: 'shop is over its limit index_keys, so searches for "cart.17" are slower. `spandrel tenant keys shop` lists its keys: raise the limit, or give useless ones the rule no_index.'
+
   - name: a certificate and a token expire
     interval: 1m
     input_series:

@@ -157,7 +157,14 @@ async fn prometheus_evaluates_every_alert_and_panel() {
 
     // Some series exist only for a tenant that is over its limits.
     let addr = format!("--addr=http://{}", nodes[0].ports().http);
-    let limits = ["tenant", "set", "default", "spans_per_second=50", &addr];
+    let limits = [
+        "tenant",
+        "set",
+        "default",
+        "spans_per_second=50",
+        "index_keys=16",
+        &addr,
+    ];
     run(nodes[0].binary(), &limits).await;
     let panels = panel_queries();
     let alerts = rules.iter().map(|rule| rule["query"].as_str().unwrap());

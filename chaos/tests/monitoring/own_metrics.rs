@@ -154,15 +154,19 @@ async fn a_write_error_that_stops_the_node_is_counted_after_its_restart() {
     assert_eq!(metrics(&node).await.sum(WRITE_ERRORS, "journal"), errors);
 }
 
-#[tokio::test]
-async fn the_attributes_with_the_most_values_are_named_wherever_they_are() {
-    let _turn = crate::turn::beside_others().await;
+/// The metrics of a new node that has stored three attributes with 500 values each; `None` if an hour has ended meanwhile,
+/// so that it began to count anew.
+async fn metrics_of_many_values() -> Option<Metrics> {
+    let hour = || spandrel_api::time::now().0 / 3_600_000_000_000;
+    let began = hour();
     let node = NodeProcess::start(&SMALL, None).await.unwrap();
     let client = node.client().await.unwrap();
     // Keys that contain an id come first, and are more than are watched.
     let carts = (1..=1_500).map(|trace| root(trace, vec![int(&format!("cart.{trace}"), 1)]));
     keep(&node, encoded([of_resource(Vec::new(), carts)]), 1_500.0).await;
     client.flush().await.unwrap();
+    let rule = "- {key: message.id, do: no_index}";
+    client.apply_rules(rule.to_owned()).await.unwrap();
     let orders = (2_000..2_500).map(|trace| {
         let event = Event {
             attributes: vec![text("message.id", format!("m{trace}"))],
@@ -178,11 +182,28 @@ async fn the_attributes_with_the_most_values_are_named_wherever_they_are() {
     client.flush().await.unwrap();
 
     let metrics = metrics(&node).await;
+    (hour() == began).then_some(metrics)
+}
+
+#[tokio::test]
+async fn the_attributes_with_the_most_values_are_named_wherever_they_are() {
+    let _turn = crate::turn::beside_others().await;
+    let metrics = loop {
+        if let Some(metrics) = metrics_of_many_values().await {
+            break metrics;
+        }
+    };
     let values = |labels: &str| metrics.sum("spandrel_attribute_values", labels);
-    for key in ["order.id", "message.id", "process.pid"] {
-        let found = values(&format!("tenant=\"default\",key=\"{key}\""));
+    for (key, indexed) in [
+        ("order.id", true),
+        ("message.id", false),
+        ("process.pid", true),
+    ] {
+        let found = values(&format!(
+            "tenant=\"default\",key=\"{key}\",indexed=\"{indexed}\""
+        ));
         assert!((440.0..560.0).contains(&found), "{key}: {found}");
     }
-    assert_eq!(values("cart."), 17.0, "the former 20 have not all stayed");
+    assert_eq!(values("cart."), 18.0, "the former 20 have not all stayed");
     assert!(metrics.sum("spandrel_attribute_keys_not_counted", "") > 0.0);
 }

@@ -144,6 +144,14 @@ groups:
             An attribute has about {{ $value | humanize }} values an hour on one node. If nobody searches for it, a rule keeps it out of the indexes:
             - {key: {{ $labels.key | printf "%q" }}, do: no_index{{ with $labels.tenant }}, tenants: [{{ printf "%q" . }}]{{ end }}}
             {{- if match "[*]$" $labels.key }} Mind that a final * in a rule matches any text.{{ end }}
+      - alert: SpandrelTenantHasTooManyKeys
+        expr: max by (tenant, key) (spandrel_attribute_beyond_index_keys) > 0
+        for: 5m
+        labels: {severity: info}
+        annotations:
+          summary: >-
+            {{ $labels.tenant }} is over its limit index_keys, so searches for {{ $labels.key | printf "%q" }} are slower.
+            `spandrel tenant keys {{ $labels.tenant }}` lists its keys: raise the limit, or give useless ones the rule no_index.
       - alert: SpandrelCertificateExpires
         expr: spandrel_certificate_expiry_seconds < 14 * 86400
         for: 1h

@@ -221,8 +221,10 @@ impl PagerState {
         let shared = Arc::clone(&self.shared);
         let mut buffers = std::mem::take(&mut self.buffers);
         let followers = self.followers();
+        let state = self.cluster.borrow().clone();
         let job = move || {
             let result = write_pages(&shared, &mut buffers, kept, &followers);
+            buffers.values.publish(&shared, &state);
             (result, buffers)
         };
         let (result, buffers) = self.shared.block(Stage::Page, job).await;

@@ -24,7 +24,7 @@ pub(super) struct Buffers {
     arena: SpanArena,
     builder: PageBuilder,
     frame: Vec<u8>,
-    values: ValueCounts,
+    pub(super) values: ValueCounts,
 }
 
 /// A trace of a job, and the followers that get its page.
@@ -76,7 +76,6 @@ pub(super) fn write_pages(
     for group in traces.chunk_by_mut(same_pages) {
         shipments.extend(write_group(shared, arena, builder, cardinality, group)?);
     }
-    values.publish(shared);
     Ok(shipments)
 }
 

@@ -12,7 +12,9 @@ pub struct TopAttributes(Mutex<CountedAttributes>);
 #[derive(Debug, Default)]
 pub struct CountedAttributes {
     pub hour: Bucket,
-    pub keys: Vec<KeyValues>,
+    pub indexed: Vec<KeyValues>,
+    /// Keys under a rule `no_index`.
+    pub not_indexed: Vec<KeyValues>,
     /// The number of times that a key was not counted.
     pub left_out: u64,
 }
@@ -39,10 +41,12 @@ impl TopAttributes {
         } else {
             &nothing
         };
-        for one in &counted.keys {
+        let indexed = counted.indexed.iter().map(|one| (one, "true"));
+        let not_indexed = counted.not_indexed.iter().map(|one| (one, "false"));
+        for (one, indexed) in indexed.chain(not_indexed) {
             // The exporter takes a backslash for the start of an escape sequence, and would merge different keys.
             let (tenant, key) = (one.tenant.to_string(), one.key.replace('\\', r"\\"));
-            gauge!("spandrel_attribute_values", "tenant" => tenant, "key" => key)
+            gauge!("spandrel_attribute_values", "tenant" => tenant, "key" => key, "indexed" => indexed)
                 .set(one.values as f64);
         }
         gauge!("spandrel_attribute_keys_not_counted").set(counted.left_out as f64);
