@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
-use spandrel_assembler::{KeptTrace, ShippedTrace};
+use spandrel_assembler::{CompiledSettings, KeptTrace, ShippedTrace};
 use spandrel_model::batch::{SpanBatch, SpanHeader};
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Lsn, ShardId, SpanId, TraceId};
@@ -177,13 +177,17 @@ fn read_frame(
     }
 }
 
-/// Scans the spans of a trace again.
-pub(super) fn scan(shared: &Shared, arena: &SpanArena, one: &TraceWithSpans) -> Option<SpanBatch> {
+/// Scans the spans of a trace again. The numbers of the attribute keys belong to these settings.
+pub(super) fn scan(
+    arena: &SpanArena,
+    one: &TraceWithSpans,
+    settings: &CompiledSettings,
+) -> Option<SpanBatch> {
     let mut copy = TraceSpans::default();
     let spans = arena.iter(&one.spans);
     spans.for_each(|(context, span)| copy.push(&context, span));
     let (tenant, at) = (&one.kept.tenant, one.kept.record.decided_at);
-    copy.scan(tenant, at, &shared.settings.load())
+    copy.scan(tenant, at, settings)
 }
 
 /// Removes spans from late fragments that blocks have already. Compares the span ids first, and reads the stored spans
@@ -213,12 +217,12 @@ fn remove_stored_spans(
     for (&at, ids) in owners.iter().zip(ids) {
         stored[at].extend(ids);
     }
-    let mut stored = stored.into_iter();
+    let (mut stored, settings) = (stored.into_iter(), shared.settings.load());
     late.retain(|(one, _)| {
         let stored = stored.next().unwrap_or_default();
         let is_stored = |span: &SpanHeader| stored.contains(&span.span_id);
         // If the spans cannot be scanned, all stored spans are compared.
-        scan(shared, arena, one).is_none_or(|own| own.spans.iter().any(is_stored))
+        scan(arena, one, &settings).is_none_or(|own| own.spans.iter().any(is_stored))
     });
 
     let (owners, fragments) = located(&late);

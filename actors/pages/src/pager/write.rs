@@ -154,10 +154,11 @@ fn summarise(
     if let Some(summary) = one.kept.summary.take() {
         return Ok(Some(summary));
     }
-    let Some(batch) = scan(shared, arena, one) else {
+    let settings = shared.settings.load();
+    let Some(batch) = scan(arena, one, &settings) else {
         return Ok(None);
     };
-    let state = single_trace_state(shared, &batch, &shared.settings.load());
+    let state = single_trace_state(shared, &batch, &settings);
     let record = &one.kept.record;
     let name = shared.settings.policy_name(record);
     let Some(mut summary) = state.only_summary(one.kept.fragment, record.start, record, name)
