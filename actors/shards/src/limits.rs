@@ -42,9 +42,9 @@ pub const EXPORT_DEADLINE_MS: u64 = 60_000;
 /// Milliseconds that a request whose spans are in memory waits for credit for its traces. It rarely waits, because other
 /// requests leave it a part of the pool.
 pub const STORE_CREDIT_WAIT_MS: u64 = 2_000;
-/// Milliseconds for which a refusal waits until the error spans of its request are committed, to tell of them. It must
-/// not wait for a failover.
-pub const ERROR_SPANS_WAIT_MS: u64 = 1_000;
+/// Milliseconds for which a refusal waits until the error spans of its request are committed, to tell of them. A client
+/// with a deadline of a second must get the refusal in time, also during a failover.
+pub const ERROR_SPANS_WAIT_MS: u64 = 500;
 /// The least bytes that reading a refused request counts as: a request without spans costs as much as ten spans.
 pub const REFUSED_REQUEST_BYTES: u64 = 4_096;
 /// How long a node of a cluster collects records for the next commit, and spans for the next message to a primary, as a

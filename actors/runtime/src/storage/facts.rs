@@ -22,6 +22,11 @@ pub struct TraceSpans {
 }
 
 impl TraceSpans {
+    /// Reserves memory for so many bytes of spans and contexts.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.arena.reserve(bytes);
+    }
+
     pub fn push(&mut self, context: &RawContext<'_>, span: &[u8]) {
         self.arena.push(&mut self.list, context, span);
     }

@@ -62,16 +62,20 @@ impl Refused {
         tenant: &TenantId,
         refusal: &PortError,
     ) -> Option<Self> {
-        let may_read = port.shared.error_reserve.may_read(tenant);
-        may_read.then(|| Self::new(port, tenant, refusal))?
+        Self::new(port, tenant, refusal).filter(Self::may_read)
     }
 
-    /// Stores the error spans of a scanned request, and returns the refusal. The request and its credit are given up first.
+    fn may_read(&self) -> bool {
+        self.port.shared.error_reserve.may_read(&self.tenant)
+    }
+
+    /// Stores the error spans of a scanned request, and returns the refusal. They are copied first, so that the request
+    /// need not stay in memory until they are committed, and they keep a part of its credit.
     pub(super) async fn store_errors_of(
         self,
         batch: Arc<SpanBatch>,
         settings: Arc<CompiledSettings>,
-        credit: Arc<Credit>,
+        mut credit: Arc<Credit>,
     ) -> PortError {
         let (port, mut refusal) = (self.port.clone(), self.refusal.clone());
         let (tenant, terms) = (self.tenant.clone(), self.terms);
@@ -82,15 +86,22 @@ impl Refused {
             refused,
         } = port.shared.error_reserve.take(&batch, terms);
         let copied = copy(&port, &batch, &new, &settings);
-        drop((batch, credit));
+        drop(batch);
         let all = known + refused + new.len() as u64;
-        let stored = match copied {
-            Some(copied) => known + commit(&port, copied, settings).await,
-            None => known,
-        };
-        if refused > 0 {
+        let taken = copied
+            .as_ref()
+            .map_or(0, |copied| copied.spans.len() as u64);
+        if known + taken < all {
             let quotas = &port.shared.quotas;
-            quotas.count_error_spans(&tenant, 0, refused);
+            quotas.count_error_spans(&tenant, 0, all - known - taken);
+        }
+        let mut stored = known;
+        if let Some(copied) = copied {
+            // After a failed commit the writer may still hold the request.
+            if let Some(credit) = Arc::get_mut(&mut credit) {
+                credit.shrink_to(copied.buffer.len() as u64);
+            }
+            stored += commit(&port, copied, settings, credit).await;
         }
         if stored > 0 {
             let told = format!("; error spans are stored all the same ({stored} of {all})");
@@ -114,6 +125,10 @@ impl RefusedRequest for Refused {
             held,
         };
         let credit = credit_for(&self.port.shared.error_reserve.pool, need, patience).await?;
+        // Requests that went first may have used up the reserve.
+        if held == 0 && !self.may_read() {
+            return None;
+        }
         self.read = Some((0, held + more));
         Some(credit)
     }
@@ -148,52 +163,39 @@ impl Drop for Refused {
     }
 }
 
-/// Copies spans into a batch with its own credit, so that the request need not stay in memory until they are committed.
-/// `None` if there are none, or there is no credit.
+/// Copies spans into a batch of their own. `None` if there are none, or there is no credit for the moment in which they
+/// are in memory twice.
 fn copy(
     port: &IngestPort,
     batch: &SpanBatch,
     spans: &[SpanHeader],
     settings: &CompiledSettings,
-) -> Option<(SpanBatch, Credit)> {
+) -> Option<SpanBatch> {
     if spans.is_empty() {
         return None;
     }
-    // The buffer of the copy grows by doubling.
-    let credit = port
-        .shared
-        .pool
-        .try_take(2 * batch.stored_bytes(spans) as u64);
-    let copied = credit.and_then(|credit| {
-        let mut copy = TraceSpans::default();
-        for span in spans {
-            copy.push(
-                &batch.context(span).of(&batch.buffer),
-                batch.bytes(span.span),
-            );
-        }
-        Some((
-            copy.scan(&batch.tenant, batch.received_at, settings)?,
-            credit,
-        ))
-    });
-    if copied.is_none() {
-        let quotas = &port.shared.quotas;
-        quotas.count_error_spans(&batch.tenant, 0, spans.len() as u64);
+    let bytes = batch.stored_bytes(spans).min(batch.buffer.len());
+    let _credit = port.shared.pool.try_take(bytes as u64)?;
+    let mut copy = TraceSpans::default();
+    copy.reserve(bytes);
+    for span in spans {
+        let context = batch.context(span).of(&batch.buffer);
+        copy.push(&context, batch.bytes(span.span));
     }
-    copied
+    copy.scan(&batch.tenant, batch.received_at, settings)
 }
 
 /// Commits error spans, also if their client goes away. Returns their number, or 0 if they are not committed soon.
 async fn commit(
     port: &IngestPort,
-    (batch, credit): (SpanBatch, Credit),
+    batch: SpanBatch,
     settings: Arc<CompiledSettings>,
+    credit: Arc<Credit>,
 ) -> u64 {
     let (sender, stored) = oneshot::channel();
     let (job_port, batch) = (port.clone(), Arc::new(batch));
     port.shared.spawn_job("error reserve", async move {
-        let committed = job_port.commit(&batch, &settings, &Arc::new(credit)).await;
+        let committed = job_port.commit(&batch, &settings, &credit).await;
         let (shared, spans) = (&job_port.shared, batch.spans.len() as u64);
         if committed.is_err() {
             return shared.quotas.count_error_spans(&batch.tenant, 0, spans);

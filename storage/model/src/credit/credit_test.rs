@@ -109,6 +109,12 @@ fn the_requests_of_a_part_wait_only_for_each_other() {
     drop(first);
     assert_eq!(queued.served(), ["a2"]);
 
+    // A request that cannot expand does not wait for its own credit.
+    let held = queued.pool.try_take(40).unwrap();
+    let _place = queued.enter("large", need("a", Purpose::Expand, 40, held.bytes()));
+    assert_eq!((queued.pool.waiting(), queued.served()), (0, vec![]));
+    drop(held);
+
     assert!(others.try_grow(100));
     let _third = queued.admit("a3", 40);
     assert_eq!((queued.pool.waiting(), queued.served()), (0, vec![]));

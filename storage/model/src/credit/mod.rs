@@ -247,11 +247,13 @@ impl CreditPool {
             if self.whole.is_some() {
                 // Whether the request fits depends on the whole pool, so each return of credit is a reason to look.
                 self.wake_below.store(u64::MAX, Ordering::SeqCst);
-                if self.used.load(Ordering::SeqCst) > 0 {
+                let will_return = self.used.load(Ordering::SeqCst) > queue.expanding_bytes();
+                let credit = self.take_within(limit, bytes);
+                if credit.is_none() && will_return {
                     return;
                 }
-                // No credit is left to return: this is the request's last try.
-                let (waiter, credit) = (queue.pop_first(), self.take_within(limit, bytes));
+                // If only those who wait hold credit, the first one gives up, and holds up the others no longer.
+                let waiter = queue.pop_first();
                 drop(queue);
                 if let Some((waiter, credit)) = waiter.zip(credit) {
                     (waiter.grant)(credit);

@@ -100,6 +100,11 @@ impl Queue {
         Some(waiter)
     }
 
+    /// The credit that the requests hold which wait to expand.
+    pub(super) fn expanding_bytes(&self) -> u64 {
+        self.expanding_bytes
+    }
+
     pub(super) fn len(&self) -> usize {
         self.store.length + self.expand.length + self.admit.length
     }
