@@ -8,17 +8,20 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{ExportOutcome, TraceLookup};
 use spandrel_model::search::{SearchFilter, TraceState};
+use spandrel_model::settings::PolicyFile;
 use spandrel_runtime::Clock;
 use spandrel_test_spans::{encoded, without_resource};
 use tokio::time::Instant;
 
 use crate::limits::apply;
 use crate::support::members::{Cluster, stop_all};
-use crate::support::{TestNode, export, pass, trace_id};
+use crate::support::{self, ERRORS_ONLY, TestNode, export, pass, trace_id};
 
 async fn start(limits: &str) -> (Cluster, [TestNode; 3]) {
     let cluster = Cluster::new();
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    let policy = support::apply::<PolicyFile>(&nodes[0].node, ERRORS_ONLY);
+    policy.await.unwrap();
     pass(10).await;
     set(&nodes[0], limits).await;
     (cluster, nodes)
@@ -31,13 +34,15 @@ async fn set(node: &TestNode, limits: &str) {
 }
 
 fn span(trace: TraceId, id: u8, is_error: bool, now: UnixNanos) -> Span {
+    // In virtual time `now` is exactly the time of receipt, which no real span has.
+    let end = now.minus(UnixNanos::PER_MILLI);
     Span {
         trace_id: trace.0.to_vec(),
         span_id: vec![id; 8],
         parent_span_id: if id == 1 { vec![] } else { vec![1; 8] },
         name: "GET /".to_owned(),
-        start_time_unix_nano: now.0,
-        end_time_unix_nano: now.0,
+        start_time_unix_nano: end.0,
+        end_time_unix_nano: end.0,
         status: is_error.then(|| Status {
             code: 2,
             ..Status::default()
