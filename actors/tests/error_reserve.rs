@@ -110,6 +110,10 @@ async fn of_many_errors_a_tenth_of_the_limit_is_stored() {
     let (refused, kept) = flood(&nodes[1..2], 5).await;
     assert!(refused > 2_200, "{refused}");
     assert!((1_100..=1_320).contains(&kept), "{kept}");
+    let (tenants, tenant) = (nodes[0].node.tenants(), TenantId::default());
+    let losses = tenants.tenant(&tenant).await.unwrap().losses;
+    let lost = losses.iter().find(|loss| loss.cause == "error_reserve");
+    assert_eq!(lost.unwrap().spans, (refused - kept) as u64);
     stop_all(nodes.map(|node| node.node)).await;
 }
 

@@ -127,7 +127,11 @@ fn sum_losses(losses: Vec<Loss>) -> Vec<LossView> {
 fn refuses_spans(limit: Limit) -> bool {
     matches!(
         limit,
-        Limit::SpansPerSecond | Limit::BytesPerSecond | Limit::TraceSpans | Limit::TraceBytes
+        Limit::SpansPerSecond
+            | Limit::BytesPerSecond
+            | Limit::ErrorReserve
+            | Limit::TraceSpans
+            | Limit::TraceBytes
     )
 }
 

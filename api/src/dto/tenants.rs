@@ -317,6 +317,10 @@ fn advice(loss: &LossRow, tenant: &str) -> String {
             "the spans are gone; find out why the trace is so large, or {}",
             raise(limit)
         ),
+        ("limit", limit @ "error_reserve") => format!(
+            "error spans among the refused ones that were not stored all the same; {}",
+            raise(limit)
+        ),
         ("limit", limit) => format!(
             "estimated, and each attempt counts: most clients try again for some seconds; {}",
             raise(limit)

@@ -58,7 +58,7 @@ async fn ask(port: SocketAddr, method: &Method, path: &str, headers: &[(&str, &s
 /// The statuses of a path for all methods, but for those that it does not take.
 async fn statuses(port: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Vec<u16> {
     let mut statuses = Vec::new();
-    for method in [Method::GET, Method::POST, Method::DELETE] {
+    for method in [Method::GET, Method::POST, Method::PUT, Method::DELETE] {
         let status = ask(port, &method, path, headers).await.status.as_u16();
         if status != 405 {
             statuses.push(status);

@@ -277,6 +277,19 @@ tests:
             exp_annotations:
               summary: 'shop is over its limit index_keys, so searches for "cart.17" are slower. `spandrel tenant keys shop` lists its keys: raise the limit, or give useless ones the rule no_index.'
 
+  - name: the error reserve is too small
+    interval: 1m
+    input_series:
+      - {series: 'spandrel_error_reserve_spans_total{tenant="shop", outcome="refused"}', values: 0+9x10}
+      - {series: 'spandrel_error_reserve_spans_total{tenant="billing", outcome="stored"}', values: 0+9x10}
+    alert_rule_test:
+      - alertname: SpandrelRefusesErrorSpans
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, tenant: shop}
+            exp_annotations:
+              summary: "The error spans in refused requests of shop exceed its reserve: raise its rate limits or error_reserve, or add nodes."
+
   - name: a certificate and a token expire
     interval: 1m
     input_series:

@@ -57,6 +57,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Requests are refused for their token ({{ $labels.reason }}), and senders drop such spans. `spandrel access show` lists those without a valid token."
+      - alert: SpandrelRefusesErrorSpans
+        expr: sum by (tenant) (rate(spandrel_error_reserve_spans_total{outcome="refused"}[5m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The error spans in refused requests of {{ $labels.tenant }} exceed its reserve: raise its rate limits or error_reserve, or add nodes."
       - alert: SpandrelTenantOverLimit
         expr: sum by (tenant) (rate(spandrel_tenant_spans_total{outcome="limit"}[5m])) > 0
         for: 15m

@@ -86,11 +86,11 @@ impl ErrorReserve {
         }
     }
 
-    /// Whether a refused request of a tenant may be read, and an error span of it stored.
+    /// Whether a refused request of a tenant may be read. It is read without room for its error spans too, to count them.
     pub fn may_read(&self, tenant: &TenantId) -> bool {
         let mut table = self.table.lock();
         let levels = Levels::of(&mut table.tenants, tenant, self.begun.elapsed());
-        levels.reading > 0.0 && levels.storing > 0.0
+        levels.reading > 0.0
     }
 
     /// Counts a refused request that was read. One that could not be scanned has no spans.
@@ -272,8 +272,8 @@ mod tests {
         assert_near(errors.new.len(), 1_000);
         assert_eq!(errors.new.len() as u64 + errors.refused, 5_000);
         assert!(errors.new.iter().all(|one| one.status == StatusCode::Error));
-        assert!(!reserve.may_read(&flood.tenant));
-        assert!(reserve.may_read(&"team".parse().unwrap()));
+        let other = reserve.take(&batch("team", 0..10), terms(1_000.0, false));
+        assert_eq!((other.new.len(), other.refused), (10, 0));
         advance(SECOND).await;
         assert_near(reserve.take(&flood, terms(1_000.0, false)).new.len(), 100);
     }

@@ -257,12 +257,18 @@ impl Quotas {
         self.table.lock().of(tenant).node_rates(limits, nodes, now)
     }
 
-    /// Counts the error spans of a refused request: those that the reserve has stored, and those that it has not.
-    pub fn count_error_spans(&self, tenant: &TenantId, stored: u64, refused: u64) {
+    /// Counts the error spans of a refused request that the reserve has stored.
+    pub fn errors_stored(&self, tenant: &TenantId, spans: u64) {
         let mut table = self.table.lock();
-        let metrics = &table.of(tenant).metrics;
-        metrics.errors_stored.increment(stored);
-        metrics.errors_refused.increment(refused);
+        table.of(tenant).metrics.errors_stored.increment(spans);
+    }
+
+    /// Records those that it has not stored. The metric of the tenant's spans has counted them with their request.
+    pub fn errors_refused(&self, tenant: &TenantId, spans: u64, now: UnixNanos) {
+        let reason = LossReason::Limit(Limit::ErrorReserve.name().to_owned());
+        let mut table = self.table.lock();
+        table.of(tenant).metrics.errors_refused.increment(spans);
+        table.losses.add(tenant, &reason, "", spans, now);
     }
 
     /// Records lost spans by service, for operators. A service without a name is unknown.

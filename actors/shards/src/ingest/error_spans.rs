@@ -56,7 +56,7 @@ impl Refused {
         })
     }
 
-    /// As [`Self::new`], for a request that is not scanned yet. Also `None` if the tenant has used up its reserve.
+    /// As [`Self::new`], for a request that is not scanned yet. Also `None` if enough was read for the tenant.
     pub(super) fn unread(
         port: &IngestPort,
         tenant: &TenantId,
@@ -93,7 +93,7 @@ impl Refused {
             .map_or(0, |copied| copied.spans.len() as u64);
         if known + taken < all {
             let quotas = &port.shared.quotas;
-            quotas.count_error_spans(&tenant, 0, all - known - taken);
+            quotas.errors_refused(&tenant, all - known - taken, port.shared.env.now());
         }
         let mut stored = known;
         if let Some(copied) = copied {
@@ -125,7 +125,7 @@ impl RefusedRequest for Refused {
             held,
         };
         let credit = credit_for(&self.port.shared.error_reserve.pool, need, patience).await?;
-        // Requests that went first may have used up the reserve.
+        // Requests that went first may have used up what is read for the tenant.
         if held == 0 && !self.may_read() {
             return None;
         }
@@ -198,10 +198,12 @@ async fn commit(
         let committed = job_port.commit(&batch, &settings, &credit).await;
         let (shared, spans) = (&job_port.shared, batch.spans.len() as u64);
         if committed.is_err() {
-            return shared.quotas.count_error_spans(&batch.tenant, 0, spans);
+            return shared
+                .quotas
+                .errors_refused(&batch.tenant, spans, shared.env.now());
         }
         shared.error_reserve.remember(&batch.tenant, &batch.spans);
-        shared.quotas.count_error_spans(&batch.tenant, spans, 0);
+        shared.quotas.errors_stored(&batch.tenant, spans);
         // The client may be gone.
         let _ = sender.send(spans);
     });

@@ -119,7 +119,7 @@ function missingReason(outline) {
   const [limit] = outline.head.cutBy ?? [];
   if (limit)
     return `The trace was cut by the limit ${limit}, which has probably rejected this span: a parent ends after its children, and is sent last.`;
-  return "Other spans name it as their parent, but it was never received. Its program may have ended before it sent the span, or does not trace to this cluster.";
+  return "Other spans name it as their parent, but it was never received. Its program may have ended before it sent the span, may not trace to this cluster, or may not have repeated a request that was refused.";
 }
 
 /**
