@@ -279,6 +279,9 @@ fn answers_lead_to_the_tenant_with_the_traces() {
     let absent = fails(&mut command(trace));
     assert!(absent.contains("in tenant `default`"), "{absent}");
 
+    let (found, _) = succeeds(&mut command("query search --tenant billing"));
+    assert!(found.contains("in tenant `billing`"), "{found}");
+
     let (token, _) = succeeds(&mut command("token create --role read --tenant billing"));
     let of_team = session(&format!("x-spandrel-token: {token}"));
     assert!(of_team.contains(r#""tenantWithTraces":null"#), "{of_team}");

@@ -52,10 +52,15 @@ async fn search(args: &SearchArgs, order: OrderChoice) -> anyhow::Result<()> {
     Ok(print(&(traces + &render_notes(&found)))?)
 }
 
-/// The line for a search that has found nothing. Only the node knows the tenant, because a token may name it.
+/// The line for a search that has found nothing. Unless the user names the tenant, only the node knows it, because a
+/// token may name it.
 async fn no_traces(client: &Client, args: &SearchArgs) -> String {
     let mut line = "no traces".to_owned();
-    if let Some(tenant) = client.session().await.ok().and_then(|known| known.tenant) {
+    let tenant = match &args.client.tenant {
+        Some(named) => Some(named.clone()),
+        None => client.session().await.ok().and_then(|known| known.tenant),
+    };
+    if let Some(tenant) = tenant {
         line += &format!(" in tenant `{}`", crate::waterfall::escape(&tenant));
     }
     if !args.include_dropped {

@@ -207,6 +207,9 @@ impl Report {
                 &rows.collect::<Vec<_>>()
             )
         );
+        if self.keys.len() > SHOWN {
+            text += "`--json` lists all keys.\n";
+        }
         text.extend(self.index.as_ref().map(|index| render_index(index, tenant)));
         text + &self.render_rules(tenant)
     }
@@ -216,9 +219,17 @@ impl Report {
         let keys = self.keys.iter().filter(|row| {
             is_unbounded(row.values, row.times) && row.index != Some(KeyState::NoIndex)
         });
-        let keys = keys.map(|row| {
-            let can_be_left_out = self.index.is_some() && !self.search_keys.contains(&row.key);
-            let action = if can_be_left_out { "no_index" } else { "drop" };
+        // A node of version 0.1 has neither `no_index` nor `index remove`.
+        let is_current = self.index.is_some();
+        let (searched, keys): (Vec<_>, Vec<_>) =
+            keys.partition(|row| is_current && self.search_keys.contains(&row.key));
+        let searched = searched.iter().map(|row| {
+            let key = escape(&row.key);
+            format!("\n`{key}` has too many values for the search index: take it out with `spandrel index remove`.\n")
+        });
+        let searched: String = searched.collect();
+        let keys = keys.iter().map(|row| {
+            let action = if is_current { "no_index" } else { "drop" };
             let key = quoted(&row.key);
             format!("- {{key: {key}, do: {action}, tenants: [{tenant}]}}")
         });
@@ -230,10 +241,10 @@ impl Report {
         });
         let rules: Vec<String> = keys.chain(names).collect();
         if rules.is_empty() {
-            return String::new();
+            return searched;
         }
         format!(
-            "\nThese have a new value nearly every time, which takes disk space. `no_index` saves that of the index, and `drop` that of the values too. If nobody searches for some of them, add their lines to the rules that `spandrel rules show` prints:\n{}\n",
+            "{searched}\nThese have a new value nearly every time, which takes disk space. `no_index` saves that of the index, and `drop` that of the values too. If nobody searches for some of them, add their lines, in place of any `allow` rule for the key, to the rules that `spandrel rules show` prints:\n{}\n",
             rules.join("\n")
         )
     }
@@ -251,7 +262,7 @@ fn render_index(index: &TenantKeysResponse, tenant: &str) -> String {
     }
     if !names.is_empty() {
         text += &format!(
-            "\nBeyond the limit `index_keys`, so searches for them are slower: {}\nIn this hour a node indexes up to {} keys and leaves about {} out. Raise the limit with `spandrel tenant set {tenant} index_keys=...`, or give useless keys the rule `no_index`.\n",
+            "\nBeyond the limit `index_keys`, so searches for them are slower: {}\nIn this hour a node indexes up to {} keys and leaves about {} out. Raise the limit with `spandrel tenant set {tenant} index_keys=...`, or give useless keys the rule `no_index`. A change shows here once more traces are stored.\n",
             names.join(", "),
             index.indexed,
             index.beyond_limit
@@ -339,5 +350,16 @@ mod tests {
         assert_eq!(rules.rules.len(), 2);
         assert_eq!(rules.no_index_rule_of("user id: 7"), Some(1));
         assert!(text.contains("slower: region\n"), "{text}");
+
+        let search_keys = vec!["user id: 7".to_owned()];
+        let text = Report {
+            search_keys,
+            ..report
+        }
+        .render("shop");
+        assert!(
+            text.contains("index remove") && !text.contains("{key:"),
+            "{text}"
+        );
     }
 }

@@ -75,6 +75,8 @@ fn fault_of(key: &str) -> Option<String> {
         "must have no control character, and no space at its ends"
     } else if key.contains('*') {
         "is a pattern: name each key in full"
+    } else if key.contains(',') {
+        "looks like a list: name each key by itself"
     } else if key.contains(KEY_SEPARATORS) {
         "cannot be indexed, because `:` and `=` end the key of a condition: name a key without a value. Searches find keys with these characters without the index"
     } else {
