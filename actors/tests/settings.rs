@@ -11,7 +11,7 @@ use spandrel_model::search::{SearchFilter, TagCondition};
 use spandrel_model::settings::{
     ClusterSetting, IndexedKeys, Kind, Retention, Scope, Update, VERSION_0_1, VERSION_0_2, invalid,
 };
-use spandrel_model::tenancy::Author;
+use spandrel_model::tenancy::{Author, LimitsFile};
 use spandrel_raft::Command;
 use spandrel_raft::state::AttributesChange;
 use spandrel_runtime::required_version;
@@ -258,6 +258,14 @@ async fn indexed_keys_need_all_nodes_and_each_replica_finds_all_traces() {
     let (tenant, keys) = (TenantId::default(), r#"["shop.note"]"#);
     let refused = apply::<IndexedKeys>(&nodes[0].node, keys).await;
     assert_eq!(refused.unwrap_err().code, "older_nodes");
+    // A dry run passed, and a real one created the tenant before it failed.
+    for dry_run in [true, false] {
+        let file = LimitsFile::parse("tenants: {shop: {index_keys: 3}}").unwrap();
+        let (tenants, author) = (nodes[0].node.tenants(), Author::default());
+        let refused = tenants.apply_limits(&author, file, dry_run).await;
+        assert_eq!(refused.unwrap_err().code, "older_nodes");
+    }
+    assert_eq!(nodes[0].node.admin().settings().tenants().len(), 1);
     cluster.network.set_version(&address(3), VERSION_0_2);
     pass(30).await;
 

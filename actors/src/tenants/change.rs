@@ -103,10 +103,7 @@ impl Changes {
         if version <= required.max(VERSION_0_1) {
             return Ok(());
         }
-        let behind = self.nodes_behind(version);
-        if !behind.is_empty() {
-            return Err(older_nodes(&behind));
-        }
+        self.check_nodes(version)?;
         let update = Update::new(&*state, &RequiredVersion(version))?;
         let difference = Difference {
             before: required.to_string(),
@@ -116,6 +113,16 @@ impl Changes {
             .action(&[update])
             .map_err(|error| unavailable(&error))?;
         self.propose(author, action, &difference).await
+    }
+
+    /// Fails as the gate would, and records nothing.
+    pub(crate) fn check_nodes(&self, version: u16) -> Result<(), PortError> {
+        let required = required_version(&self.member.settings.state());
+        let behind = self.nodes_behind(version);
+        if version <= required.max(VERSION_0_1) || behind.is_empty() {
+            return Ok(());
+        }
+        Err(older_nodes(&behind))
     }
 
     async fn propose(

@@ -267,11 +267,14 @@ impl Tenants for TenantsPort {
         }
         let missing = missing(&state, &file)?;
         let differences = differences(&updates, &missing);
+        updates.retain(|update| !update.is_in_force);
+        if let Some(version) = updates.iter().map(|update| update.link_version).max() {
+            self.changes.check_nodes(version)?;
+        }
         if dry_run {
             return Ok(differences);
         }
         self.create(author, missing).await?;
-        updates.retain(|update| !update.is_in_force);
         for some in updates.chunks(LIMITS_PER_COMMAND) {
             self.store(author, some).await?;
         }
