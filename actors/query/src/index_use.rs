@@ -11,7 +11,7 @@ use spandrel_storage::index::covers;
 /// The use of the index by one search. It is fixed at the start, because the keys may change between rounds.
 pub(super) struct IndexUse {
     /// New segments have terms for all conditions on spans.
-    is_covered: bool,
+    pub(super) is_covered: bool,
     /// The keys of the attributes that a matching span must have.
     keys: Vec<String>,
     /// These attributes, if the standard keys cover the search; otherwise none.
@@ -30,12 +30,6 @@ impl IndexUse {
             keys,
             standard_tags: tags,
         }
-    }
-
-    /// Whether live entries decide the search. Any of them may lack the values of an added key, so for those the filters
-    /// of the journal are worth asking.
-    pub(super) fn is_decided_by_entries(&self) -> bool {
-        self.is_covered && self.keys.iter().all(|key| is_standard(key))
     }
 
     /// Whether the index of a block finds the candidates. If not, a scan of its columns does.

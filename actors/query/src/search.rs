@@ -123,7 +123,7 @@ impl QueryPort {
             shards: (!whole).then(|| Arc::new(part.stored.clone())),
             request: Arc::new(request),
         };
-        if !progress.index_use.is_decided_by_entries() {
+        if !progress.index_use.is_covered {
             let (shared, shards) = (Arc::clone(&self.shared), part.stored.clone());
             let look_up = move || progress.look_up(&shared, &shards);
             progress = self.shared.block(Stage::Query, look_up).await;
