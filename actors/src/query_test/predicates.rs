@@ -107,6 +107,11 @@ fn passes(span: &Sent, test: &Test) -> bool {
         Test::Tag(tag) => tag.key == "shop.note" && tag.value == span.note,
         Test::Value(text) => texts.contains(&text.as_str()),
         Test::Exists(key) => key == "shop.note",
+        Test::Pattern(..)
+        | Test::Contains(_)
+        | Test::IsRoot
+        | Test::Field(..)
+        | Test::Computed(_) => false,
         Test::Number(condition) => {
             let note = span.note.parse::<f64>();
             note.is_ok_and(|note| match condition.comparison {

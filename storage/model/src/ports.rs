@@ -14,6 +14,7 @@ use crate::ids::{NodeId, TenantId, TraceId, UnixNanos};
 use crate::search::{
     MissingPart, NamesAnswer, NamesRequest, SearchAnswer, SearchRequest, TraceState,
 };
+use crate::series::{SeriesAnswer, SeriesRequest};
 use crate::settings::{ClusterSetting, Stored, StoredSettings, Update};
 use crate::tenancy::{Author, Limit};
 use crate::verdict::{Trigger, Verdict};
@@ -198,6 +199,14 @@ pub trait Query: Send + Sync {
     /// # Errors
     /// `OverLimit` when too many queries of the tenant run.
     async fn search(&self, request: SearchRequest) -> Result<SearchAnswer, PortError>;
+
+    /// Computes time series from spans.
+    ///
+    /// # Errors
+    /// As [`Query::search`]; `Invalid` when the result would have too many series or samples.
+    async fn series(&self, _request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
+        Err(PortError::internal("this node computes no series"))
+    }
 
     /// Lists services, operations, tags or tag values.
     ///

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 
 use crate::batch::{SpanKind, StatusCode};
 use crate::otlp::RawValue;
+use crate::query::{Expression, Field, Pattern, Value};
 use crate::search::TagCondition;
 use crate::summary::SpanClass;
 
@@ -50,6 +51,29 @@ pub enum Test {
     Exists(String),
     /// An attribute is a number in a range.
     Number(NumberCondition),
+    /// The text of an attribute, with this key or with any, matches a pattern.
+    Pattern(Option<String>, Pattern),
+    /// Its name, its status message, the name of an event or the text of an attribute contains this, in any letter case.
+    Contains(String),
+    /// It has no parent id.
+    IsRoot,
+    /// A field passes a check, with the types of TraceQL: text never equals a number.
+    Field(Field, Check),
+    /// An expression is true.
+    Computed(Expression),
+}
+
+/// A check of a field against a constant. Without a value, a field passes none.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Check {
+    /// It has a value.
+    Present,
+    /// It compares so with a value other than nil.
+    Compare(Comparison, Value),
+    /// It is text that matches.
+    Matches(Pattern),
+    /// It is text that does not match.
+    Mismatches(Pattern),
 }
 
 /// A comparison of an attribute with a number. Text that is a number counts as one, because instrumentations send
@@ -64,9 +88,13 @@ pub struct NumberCondition {
     pub number: Number,
 }
 
-/// An order between an attribute and a number.
+/// A relation between two values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {
+    /// `=`
+    Equal,
+    /// `!=`
+    NotEqual,
     /// `<`
     Less,
     /// `<=`
@@ -156,11 +184,7 @@ impl Predicate {
             Test::Operation(operation) => (*class.operation == **operation).into(),
             Test::Status(status) => (class.status == *status).into(),
             Test::Kind(kind) => (class.kind == *kind).into(),
-            Test::Duration { .. }
-            | Test::Tag(_)
-            | Test::Value(_)
-            | Test::Exists(_)
-            | Test::Number(_) => Answer::Perhaps,
+            _ => Answer::Perhaps,
         })
     }
 
@@ -181,6 +205,24 @@ impl Predicate {
             Self::All(parts) => parts.iter().all(Self::is_conjunction),
             Self::Test(_) => true,
             Self::Any(_) | Self::Not(_) => false,
+        }
+    }
+
+    /// Calls `visit` with each field that it names. Tests that look in all scopes at once name none.
+    pub fn visit_fields(&self, visit: &mut dyn FnMut(&Field)) {
+        match self {
+            Self::All(parts) | Self::Any(parts) => {
+                parts.iter().for_each(|part| part.visit_fields(visit));
+            }
+            Self::Not(part) => part.visit_fields(visit),
+            Self::Test(Test::Service(_)) => visit(&Field::service()),
+            Self::Test(Test::Operation(_)) => visit(&Field::Name),
+            Self::Test(Test::Status(_)) => visit(&Field::Status),
+            Self::Test(Test::Kind(_)) => visit(&Field::Kind),
+            Self::Test(Test::Duration { .. }) => visit(&Field::Duration),
+            Self::Test(Test::Field(field, _)) => visit(field),
+            Self::Test(Test::Computed(expression)) => expression.visit_fields(visit),
+            Self::Test(_) => {}
         }
     }
 
@@ -219,9 +261,12 @@ impl NumberCondition {
 }
 
 impl Comparison {
-    /// Whether a value whose order relative to the number is `order` is admitted.
-    fn admits(self, order: Ordering) -> bool {
+    /// Whether it holds between two values in this order.
+    #[must_use]
+    pub fn admits(self, order: Ordering) -> bool {
         match self {
+            Self::Equal => order.is_eq(),
+            Self::NotEqual => order.is_ne(),
             Self::Less => order.is_lt(),
             Self::AtMost => order.is_le(),
             Self::AtLeast => order.is_ge(),

@@ -3,6 +3,7 @@
 use crate::batch::{SpanKind, StatusCode};
 use crate::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use crate::predicate::{Predicate, Test};
+use crate::query::{Field, Value};
 
 /// A condition on one attribute, compared by the value's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -187,6 +188,56 @@ pub struct FoundTrace {
     /// Spans that meet the conditions, at most [`MAX_MATCHED_SPANS`](crate::limits::MAX_MATCHED_SPANS), ordered by
     /// start.
     pub matched_spans: Vec<SpanId>,
+}
+
+/// A set of spans that a query has left of a trace.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FoundSpanset {
+    /// Its first spans by start.
+    pub spans: Vec<FoundSpan>,
+    /// The number of all its spans.
+    pub matched: u32,
+    /// The values of `by` and of aggregates, each under its text in the query.
+    pub attributes: Vec<(String, Value)>,
+}
+
+/// A span of a result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FoundSpan {
+    /// Its id.
+    pub span_id: SpanId,
+    /// Its service.
+    pub service: String,
+    /// Its name.
+    pub name: String,
+    /// Its status.
+    pub status: StatusCode,
+    /// Its start.
+    pub start: UnixNanos,
+    /// Its duration in nanoseconds.
+    pub duration: u64,
+    /// The fields that the query names, as far as the span has them.
+    pub fields: Vec<(Field, Value)>,
+}
+
+/// The spans of one service in a trace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceCount {
+    /// The service.
+    pub service: String,
+    /// Number of its spans.
+    pub spans: u32,
+    /// Number of its spans with status error.
+    pub errors: u32,
+}
+
+/// What a result shows of the spans of a trace.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SpanDetails {
+    /// The sets that the query has left.
+    pub spansets: Vec<FoundSpanset>,
+    /// The spans of each service, sorted by service.
+    pub services: Vec<ServiceCount>,
 }
 
 /// A part of the requested data that could not be read.

@@ -142,6 +142,11 @@ fn naive_test(span: &Span, context: usize, test: &Test) -> bool {
         Test::Tag(tag) => any(&|key, text| key == tag.key && text == Some(&tag.value)),
         Test::Value(wanted) => any(&|_, text| text == Some(wanted)),
         Test::Exists(wanted) => any(&|key, _| key == wanted),
+        Test::Pattern(..)
+        | Test::Contains(_)
+        | Test::IsRoot
+        | Test::Field(..)
+        | Test::Computed(_) => false,
         Test::Number(condition) => any(&|key, text| {
             let number = text.and_then(|text| text.trim().parse::<f64>().ok());
             let limit = condition.number.get();
@@ -152,6 +157,8 @@ fn naive_test(span: &Span, context: usize, test: &Test) -> bool {
                     Comparison::AtMost => number <= limit,
                     Comparison::AtLeast => number >= limit,
                     Comparison::Greater => number > limit,
+                    Comparison::Equal => number == limit,
+                    Comparison::NotEqual => number != limit,
                 })
         }),
     }

@@ -57,6 +57,7 @@ fn encode_test(test: &Test) -> Node {
                 number: condition.number.get(),
             })
         }
+        _ => Node::Any(SpanPredicates::default()),
     }
 }
 

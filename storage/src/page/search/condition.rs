@@ -212,6 +212,7 @@ impl<'a> WantedProperty<'a> {
             Test::Number(condition) => {
                 Self::Attribute(Box::new(WantedAttribute::number(condition)))
             }
+            _ => Self::Duration { min: 1, max: 0 },
         }
     }
 }

@@ -6,7 +6,6 @@ pub(crate) mod conditions;
 #[cfg(test)]
 mod errors_test;
 pub(crate) mod rates;
-pub(crate) mod re2;
 pub(crate) mod values;
 
 use super::decide::expression::{Class, Expression};

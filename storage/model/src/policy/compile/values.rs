@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
 
-use super::re2;
 use crate::batch::StatusCode;
-use crate::limits::{MAX_POLICY_REGEXES, MAX_REGEX_BYTES, MAX_REGEX_DEPTH};
+use crate::limits::MAX_POLICY_REGEXES;
 use crate::policy::decide::leaf::ValueTest;
 use crate::policy::error::PolicyError;
 use crate::policy::yaml::fields::Item;
+use crate::re2;
 
 /// Reads a list of texts as a set.
 pub(crate) fn text_set(list: &Item<'_>) -> Result<BTreeSet<String>, PolicyError> {
@@ -47,11 +47,11 @@ pub(crate) fn patterns(
             )));
         }
         let source = item.text()?;
-        let pattern = regex(source).map_err(|error| {
-            let mut message = regex_message(&error);
+        let pattern = re2::compile(source).map_err(|error| {
+            let mut message = re2::message(&error);
             // Users copy expressions from the Collector, where braces and quotes have another meaning.
             let translated = re2::translate(source);
-            if translated != source && regex(&translated).is_ok() {
+            if translated != source && re2::compile(&translated).is_ok() {
                 message.push_str(&format!(
                     "; for its meaning in the Collector, write `{translated}`"
                 ));
@@ -63,29 +63,6 @@ pub(crate) fn patterns(
     }
     let words = format!("matches {}", quoted(&sources));
     Ok((ValueTest::Match(patterns), words))
-}
-
-fn regex(source: &str) -> Result<Regex, regex::Error> {
-    RegexBuilder::new(source)
-        .size_limit(MAX_REGEX_BYTES)
-        .dfa_size_limit(MAX_REGEX_BYTES)
-        .nest_limit(MAX_REGEX_DEPTH)
-        .build()
-}
-
-fn regex_message(error: &regex::Error) -> String {
-    match error {
-        regex::Error::CompiledTooBig(limit) => {
-            format!("the regular expression is too large: compiled, it exceeds {limit} bytes")
-        }
-        // The last line has the reason; the others show the position.
-        other => {
-            let message = other.to_string();
-            let last = message.lines().last().unwrap_or_default();
-            let reason = last.trim_start_matches("error: ");
-            format!("is not a regular expression: {reason}")
-        }
-    }
 }
 
 /// Reads status codes by their OTLP names, ignoring case and duplicates.

@@ -2,9 +2,9 @@
 
 use super::values::{Block, plain};
 use crate::limits::{MAX_POLICY_DEPTH, MAX_POLICY_NAME_BYTES, MAX_TRACE_SPANS};
-use crate::policy::compile::re2;
 use crate::policy::set::PolicySet;
 use crate::policy::yaml::tree::Node;
+use crate::re2;
 use crate::yaml::Out;
 
 /// Converts policies and collects notes about everything that could not be imported.

@@ -1,4 +1,4 @@
-//! Translates the Collector's regular expressions (Go's `regexp`, the syntax of RE2) for the `regex` crate.
+//! Translates the regular expressions of the Collector and of TraceQL (Go's `regexp`, the syntax of RE2) for the `regex` crate.
 //!
 //! Both match in linear time and agree on most of the syntax. The translation handles these differences:
 //! - a brace that does not start a repetition is text: `/users/{id}`;
@@ -7,6 +7,35 @@
 //! - in a character class, `[`, `&&`, `--` and `~~` are text.
 //!
 //! The result for a pattern that Go refuses is unspecified: no Collector runs with one.
+
+use regex::{Regex, RegexBuilder};
+
+use crate::limits::{MAX_REGEX_BYTES, MAX_REGEX_DEPTH};
+
+/// Compiles an expression of the `regex` crate within the limits.
+pub(crate) fn compile(source: &str) -> Result<Regex, regex::Error> {
+    RegexBuilder::new(source)
+        .size_limit(MAX_REGEX_BYTES)
+        .dfa_size_limit(MAX_REGEX_BYTES)
+        .nest_limit(MAX_REGEX_DEPTH)
+        .build()
+}
+
+/// Says in one line why an expression does not compile.
+pub(crate) fn message(error: &regex::Error) -> String {
+    match error {
+        regex::Error::CompiledTooBig(limit) => {
+            format!("the regular expression is too large: compiled, it exceeds {limit} bytes")
+        }
+        // The last line has the reason; the others show the position.
+        other => {
+            let message = other.to_string();
+            let last = message.lines().last().unwrap_or_default();
+            let reason = last.trim_start_matches("error: ");
+            format!("is not a regular expression: {reason}")
+        }
+    }
+}
 
 /// Returns the equivalent expression for the `regex` crate.
 pub(crate) fn translate(pattern: &str) -> String {

@@ -1,0 +1,54 @@
+//! Regular expressions of queries.
+
+use regex::Regex;
+
+use crate::re2;
+
+/// A regular expression in the syntax of RE2. It must match a whole text, and `.` matches a newline too.
+#[derive(Debug, Clone)]
+pub struct Pattern {
+    source: String,
+    regex: Regex,
+}
+
+/// Why a text is no [`Pattern`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidPattern(String);
+
+impl Pattern {
+    /// Compiles a regular expression.
+    ///
+    /// # Errors
+    /// When it is malformed, or too large in compiled form.
+    pub fn new(source: &str) -> Result<Self, InvalidPattern> {
+        let invalid = |error| InvalidPattern(re2::message(&error));
+        let translated = re2::translate(source);
+        // Alone first, because `a)|(b` is well-formed between the anchors.
+        re2::compile(&translated).map_err(invalid)?;
+        Ok(Self {
+            source: source.to_owned(),
+            regex: re2::compile(&format!("^(?s:{translated})$")).map_err(invalid)?,
+        })
+    }
+
+    /// The expression as it was written.
+    #[must_use]
+    pub fn source(&self) -> &str {
+        &self.source
+    }
+
+    /// Whether it matches the whole text.
+    #[must_use]
+    pub fn matches(&self, text: &str) -> bool {
+        self.regex.is_match(text)
+    }
+}
+
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.source == other.source
+    }
+}
+
+impl Eq for Pattern {}
