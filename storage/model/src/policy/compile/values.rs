@@ -2,8 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use regex::Regex;
-
 use crate::batch::StatusCode;
 use crate::limits::MAX_POLICY_REGEXES;
 use crate::policy::decide::leaf::ValueTest;
