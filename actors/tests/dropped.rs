@@ -7,9 +7,9 @@ use spandrel_actors::Node;
 use spandrel_actors::membership::NodeStart;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{NodeId, ShardId, TenantId, UnixNanos};
-use spandrel_model::search::{
-    FoundTrace, Receipt, SearchFilter, SearchRequest, TagCondition, TraceState,
-};
+use spandrel_model::predicate::Test;
+use spandrel_model::query::Spansets;
+use spandrel_model::search::{FoundTrace, Receipt, SearchFilter, SearchRequest, TraceState};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::Clock;
 
@@ -119,40 +119,21 @@ async fn dropped_traces_are_found_by_every_condition() {
         let without = node.search(&tenant(), SearchFilter::default()).await;
         assert_eq!(without.len(), 12);
         // and: each condition applies to them too
-        let by_service = SearchFilter {
-            services: vec!["cart".to_owned()],
-            ..SearchFilter::default()
-        };
+        let by_service = SearchFilter::of(Test::service("cart"));
         assert_eq!(found(node, &by_service).await.len(), 20);
-        let by_note = SearchFilter {
-            tags: vec![TagCondition {
-                key: "shop.note".to_owned(),
-                value: "rare".to_owned(),
-            }],
-            ..SearchFilter::default()
-        };
+        let by_note = SearchFilter::of(Test::tag("shop.note", "rare"));
         let rare = found(node, &by_note).await;
         assert_eq!(rare.len(), 8);
         assert!(rare.iter().all(|found| found.matched_spans.len() == 1));
-        let by_route = SearchFilter {
-            services: vec!["cart".to_owned()],
-            tags: vec![TagCondition {
-                key: "http.route".to_owned(),
-                value: "/items/{id}".to_owned(),
-            }],
-            ..SearchFilter::default()
-        };
+        let by_route = SearchFilter::of_span([
+            Test::service("cart"),
+            Test::tag("http.route", "/items/{id}"),
+        ]);
         assert_eq!(found(node, &by_route).await.len(), 20);
-        let by_status = SearchFilter {
-            status: Some(StatusCode::Error),
-            ..SearchFilter::default()
-        };
+        let by_status = SearchFilter::of(Test::Status(StatusCode::Error));
         assert_eq!(found(node, &by_status).await.len(), 11);
-        let too_long = SearchFilter {
-            min_duration: Some(6_000_000),
-            max_duration: Some(7_000_000),
-            ..SearchFilter::default()
-        };
+        let too_long =
+            SearchFilter::of(Spansets::default().within_duration(Some(6_000_000), Some(7_000_000)));
         assert_eq!(numbers(&found(node, &too_long).await), [52]);
         let newest = all[20].start;
         let in_range = SearchFilter {

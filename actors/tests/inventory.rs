@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use spandrel_model::ids::{Bucket, NodeId, SpanId, TenantId, UnixNanos};
-use spandrel_model::search::{SearchFilter, TagCondition};
+use spandrel_model::predicate::Test;
+use spandrel_model::search::SearchFilter;
 use spandrel_storage::block::{BlockOptions, BlockStore, Inventory, PagePlace, Wanted};
 use spandrel_storage::disk::{Disk, SimulatedDisk};
 
@@ -115,14 +116,7 @@ async fn check_repair(
 
 /// Checks that queries of the node find everything, although it cannot read its own data.
 async fn check_queries_despite_damage(node: &TestNode, tenant: &TenantId) {
-    let tag = TagCondition {
-        key: "shop.note".to_owned(),
-        value: "plain".to_owned(),
-    };
-    let by_columns = SearchFilter {
-        tags: vec![tag],
-        ..SearchFilter::default()
-    };
+    let by_columns = SearchFilter::of(Test::tag("shop.note", "plain"));
     let alone = node.node.query_local();
     let alone = alone.search(node.request(tenant, by_columns.clone()));
     assert!(!alone.await.unwrap().receipt.complete);

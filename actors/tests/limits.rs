@@ -321,10 +321,7 @@ async fn values_beyond_the_limit_are_not_indexed_and_still_found() {
                 "{tenant}, trace {trace}"
             );
             for earlier in 1..=trace {
-                let filter = SearchFilter {
-                    also: Test::Value(order(earlier, 7)).into(),
-                    ..SearchFilter::default()
-                };
+                let filter = SearchFilter::of(Test::Value(order(earlier, 7)));
                 let found = node.search(tenant, filter).await;
                 let found: Vec<_> = found.iter().map(|one| one.trace_id).collect();
                 assert_eq!(found, [trace_id(earlier)]);

@@ -4,7 +4,9 @@ use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::ports::{TraceAbsence, TraceLookup};
-use spandrel_model::search::{NamesKind, NamesRequest, SearchFilter, TagCondition, TraceState};
+use spandrel_model::predicate::Test;
+use spandrel_model::query::Spansets;
+use spandrel_model::search::{NamesKind, NamesRequest, SearchFilter, TraceState};
 use spandrel_model::settings::PolicyFile;
 use spandrel_model::tenancy::Author;
 use spandrel_model::verdict::{Trigger, Verdict};
@@ -19,10 +21,7 @@ fn tenant() -> TenantId {
 }
 
 fn with_service(service: &str) -> SearchFilter {
-    SearchFilter {
-        services: vec![service.to_owned()],
-        ..SearchFilter::default()
-    }
+    SearchFilter::of(Test::service(service))
 }
 
 async fn state_of(node: &TestNode, trace: u8) -> Option<TraceState> {
@@ -62,23 +61,18 @@ async fn a_trace_is_found_in_every_state_and_after_restarts() {
         assert_eq!(found[0].trace_id, trace_id(1));
         assert_eq!((found[0].span_count, found[0].error_count), (2, 1));
         assert_eq!(found[0].matched_spans.len(), 1);
-        let by_note = SearchFilter {
-            status: Some(StatusCode::Error),
-            tags: vec![TagCondition {
-                key: "shop.note".to_owned(),
-                value: "plain".to_owned(),
-            }],
-            ..with_service("payment")
-        };
+        let failed = || Test::Status(StatusCode::Error);
+        let by_note = SearchFilter::of_span([
+            Test::service("payment"),
+            failed(),
+            Test::tag("shop.note", "plain"),
+        ]);
         assert_eq!(
             node.search(&tenant(), by_note).await.len(),
             1,
             "an attribute without index"
         );
-        let shop_errors = SearchFilter {
-            status: Some(StatusCode::Error),
-            ..with_service("shop")
-        };
+        let shop_errors = SearchFilter::of_span([Test::service("shop"), failed()]);
         assert!(node.search(&tenant(), shop_errors).await.is_empty());
     };
     check(&node).await;
@@ -280,13 +274,7 @@ async fn a_new_policy_decides_new_traces_and_open_ones_keep_theirs() {
 }
 
 fn with_tag(key: &str, value: &str) -> SearchFilter {
-    SearchFilter {
-        tags: vec![TagCondition {
-            key: key.to_owned(),
-            value: value.to_owned(),
-        }],
-        ..SearchFilter::default()
-    }
+    SearchFilter::of(Test::tag(key, value))
 }
 
 /// Result pages end within the hits of one page of a block, between blocks, and between stores.
@@ -367,10 +355,7 @@ async fn live_traces_are_searched_by_their_spans() {
         assert_eq!(*id, trace_id(trace));
     }
     assert!(found.iter().all(|found| found.state == TraceState::Kept));
-    let other_service = SearchFilter {
-        services: vec!["payment".to_owned()],
-        ..filter.clone()
-    };
+    let other_service = SearchFilter::of(filter.query.clone().and(Test::service("payment").into()));
     assert!(node.search(&tenant(), other_service).await.is_empty());
 
     let mut request = node.request(&tenant(), filter);
@@ -407,10 +392,9 @@ async fn a_trace_with_many_operations_matches_only_its_services() {
                 .await
                 .is_empty()
         );
-        let both = SearchFilter {
-            services: vec!["shop".to_owned(), "none".to_owned()],
-            ..SearchFilter::default()
-        };
+        let both = SearchFilter::of(
+            Spansets::default().with_services(&["shop", "none"].map(str::to_owned)),
+        );
         assert!(node.search(&tenant(), both).await.is_empty());
     };
     check().await;

@@ -22,10 +22,7 @@ use crate::support::{Sent, TestClock, TestNode, apply, pass, span, start, trace_
 const DAY: u64 = 86_400;
 
 async fn find(node: &TestNode, test: Test) -> BTreeSet<TraceId> {
-    let filter = SearchFilter {
-        also: Predicate::Test(test),
-        ..SearchFilter::default()
-    };
+    let filter = SearchFilter::of(Predicate::Test(test));
     let found = node.search(&TenantId::default(), filter).await;
     found.into_iter().map(|trace| trace.trace_id).collect()
 }
@@ -281,13 +278,7 @@ async fn indexed_keys_need_all_nodes_and_each_replica_finds_all_traces() {
         let after = [span(trace, 2, 1), noted(trace + 3, 1, "rare")];
         node.send(&tenant, &after).await;
     }
-    let filter = SearchFilter {
-        tags: vec![TagCondition {
-            key: "shop.note".to_owned(),
-            value: "rare".to_owned(),
-        }],
-        ..SearchFilter::default()
-    };
+    let filter = SearchFilter::of(Test::tag("shop.note", "rare"));
     for seconds in [1, 12, 1] {
         pass(seconds).await;
         for node in &nodes {

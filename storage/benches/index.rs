@@ -12,7 +12,9 @@ use std::sync::Arc;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::predicate::Test;
 use spandrel_model::search::SearchFilter;
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::splitmix::mix;
 use spandrel_model::summary::{AttributeText, SpanClass, SummaryDecision, TraceSummary};
 use spandrel_storage::disk::RealDisk;
@@ -133,19 +135,15 @@ fn searching(criterion: &mut Criterion) {
         "index: {} bytes per trace",
         store.bytes() / (SEGMENT * SEGMENTS)
     );
-    let service = SearchFilter {
-        services: vec!["service-7".to_owned()],
-        to: UnixNanos(u64::MAX),
-        ..SearchFilter::default()
-    };
-    let error = SearchFilter {
-        status: Some(StatusCode::Error),
-        ..service.clone()
-    };
-    let long = SearchFilter {
-        min_duration: Some(UnixNanos::PER_SECOND + UnixNanos::PER_SECOND / 2),
-        ..service.clone()
-    };
+    let service = SearchFilter::of(Test::service("service-7"));
+    let error = SearchFilter::of(
+        service
+            .query
+            .clone()
+            .and(Test::Status(StatusCode::Error).into()),
+    );
+    let least = Some(UnixNanos::PER_SECOND + UnixNanos::PER_SECOND / 2);
+    let long = SearchFilter::of(service.query.clone().within_duration(least, None));
     let mut group = criterion.benchmark_group("index/search 200k traces, newest 20");
     for (name, filter) in [
         ("service", service),
@@ -154,7 +152,7 @@ fn searching(criterion: &mut Criterion) {
     ] {
         let query = IndexQuery {
             tenant: &TenantId::default(),
-            filter: &filter,
+            plan: &SearchPlan::new(&filter),
             shards: None,
             cursor: None,
             limit: 20,

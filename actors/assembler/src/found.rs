@@ -91,6 +91,7 @@ impl ResultFacts<'_> {
                 .filter(|span| seen.insert(*span))
                 .take(MAX_MATCHED_SPANS)
                 .collect(),
+            details: None,
         }
     }
 }

@@ -26,7 +26,7 @@ fn hits(shard: &TestShard) -> Vec<MemoryHit> {
         all: 10,
         meeting: 10,
     };
-    let search = search_of(any_trace(), limits);
+    let search = search_of(&any_trace(), limits);
     shard.state.search(&search, &|_| "".into()).hits
 }
 

@@ -3,7 +3,8 @@
 use spandrel_model::ids::{Lsn, TenantId, UnixNanos};
 use spandrel_model::limits::MAX_TRACE_SPANS;
 use spandrel_model::policy::{DEFAULT_POLICY, KEEP_ALL_POLICY, PolicySet};
-use spandrel_model::search::{SearchFilter, TagCondition, TraceState};
+use spandrel_model::predicate::Test;
+use spandrel_model::search::{SearchFilter, TraceState};
 use spandrel_model::verdict::{PROMOTED_POLICY, Trigger, Verdict};
 
 use super::test_shard::{
@@ -302,11 +303,12 @@ fn search_matches_conditions_on_one_span_from_memory() {
         ],
     );
     shard.commit();
-    let filter = |service: &str, status| SearchFilter {
-        services: vec![service.to_owned()],
-        status,
-        to: END_OF_TIME,
-        ..SearchFilter::default()
+    let filter = |service: &str, status: Option<_>| {
+        SearchFilter::of_span(
+            [Test::service(service)]
+                .into_iter()
+                .chain(status.map(Test::Status)),
+        )
     };
     let error = Some(spandrel_model::batch::StatusCode::Error);
     let find = |filter: &SearchFilter| -> Vec<_> {
@@ -314,7 +316,7 @@ fn search_matches_conditions_on_one_span_from_memory() {
             all: 10,
             meeting: 10,
         };
-        let search = search_of(filter.clone(), limits);
+        let search = search_of(filter, limits);
         let found = shard.state.search(&search, &|_| "".into());
         let hits = found.hits.into_iter().map(|hit| match hit {
             MemoryHit::Meets(found, _) => (found.trace_id, true, found.matched_spans.len()),
@@ -342,7 +344,7 @@ fn a_search_reports_further_hits() {
             to: spandrel_model::ids::UnixNanos(u64::MAX),
             ..filter
         };
-        let search = search_of(filter, limits);
+        let search = search_of(&filter, limits);
         let found = shard.state.search(&search, &|_| "".into());
         let meeting = found.hits.iter();
         let meeting = meeting.filter(|hit| matches!(hit, MemoryHit::Meets(..)));
@@ -352,13 +354,7 @@ fn a_search_reports_further_hits() {
     assert_eq!(search(SearchFilter::default(), limits(6, 6)), (6, 6, false));
     assert_eq!(search(SearchFilter::default(), limits(4, 6)), (4, 4, true));
     assert_eq!(search(SearchFilter::default(), limits(6, 2)), (2, 2, true));
-    let by_tag = SearchFilter {
-        tags: vec![TagCondition {
-            key: "shop.note".to_owned(),
-            value: "rare".to_owned(),
-        }],
-        ..SearchFilter::default()
-    };
+    let by_tag = SearchFilter::of(Test::tag("shop.note", "rare"));
     assert_eq!(search(by_tag, limits(5, 1)), (5, 0, true));
 }
 

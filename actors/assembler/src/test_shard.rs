@@ -12,6 +12,7 @@ use spandrel_model::otlp::scan_request;
 use spandrel_model::policy::{Limiters, PolicySet};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::search::SearchFilter;
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
 use spandrel_test_spans::{encoded, of_service, text};
@@ -249,10 +250,10 @@ impl TestShard {
 }
 
 /// A search in the default tenant, without a cursor.
-pub(crate) fn search_of(filter: SearchFilter, limits: HitLimits) -> ShardSearch {
+pub(crate) fn search_of(filter: &SearchFilter, limits: HitLimits) -> ShardSearch {
     ShardSearch {
         tenant: TenantId::default(),
-        filter: Arc::new(filter),
+        plan: Arc::new(SearchPlan::new(filter)),
         cursor: None,
         limits,
         include_dropped: false,

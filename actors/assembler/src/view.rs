@@ -9,7 +9,7 @@ use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Lsn, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::TraceExtent;
 use spandrel_model::predicate::Answer;
-use spandrel_model::search::{Cursor, FoundTrace, SearchFilter, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, TraceState};
 use spandrel_model::search_plan::{KnownTrace, SearchPlan};
 use spandrel_model::summary::{RootSpan, SummaryDecision, TraceSummary};
 use spandrel_model::verdict::VerdictRecord;
@@ -59,7 +59,7 @@ pub struct EntryView {
 #[derive(Debug, Clone, PartialEq)]
 pub enum MemoryHit {
     /// It matches, according to its entry.
-    Meets(FoundTrace, UnverifiedTrace),
+    Meets(Box<FoundTrace>, UnverifiedTrace),
     /// Its spans must be read to know.
     Unverified(UnverifiedTrace),
 }
@@ -92,7 +92,7 @@ pub struct HitLimits {
 #[derive(Debug, Clone)]
 pub struct ShardSearch {
     pub tenant: TenantId,
-    pub filter: Arc<SearchFilter>,
+    pub plan: Arc<SearchPlan>,
     /// Return only traces after this position.
     pub cursor: Option<Cursor>,
     pub limits: HitLimits,
@@ -133,11 +133,11 @@ pub struct LiveNames {
 
 /// A search plan, translated to the symbol numbers of the shard.
 struct ResolvedPlan<'a> {
-    plan: SearchPlan<'a>,
-    /// For each service of the filter, a flag per class: whether the class has that service.
+    plan: &'a SearchPlan,
+    /// For each service of the plan, a flag per class: whether the class has that service.
     services: Vec<Vec<bool>>,
-    /// For each class, whether it meets the conditions on a single span. Empty without such conditions.
-    span: Vec<Answer>,
+    /// For each condition on spans, the answer of each class.
+    spans: Vec<Vec<Answer>>,
     /// For each tag of the plan, the number of its attribute; `None` if no entry of the shard lists it.
     tags: Vec<Option<u32>>,
 }
@@ -153,8 +153,8 @@ impl KnownTrace for SearchedEntry<'_> {
         self.entry.fixed_start()
     }
 
-    fn duration(&self) -> u64 {
-        self.entry.end.since(self.entry.earliest())
+    fn extent(&self) -> (UnixNanos, UnixNanos) {
+        (self.entry.earliest(), self.entry.end)
     }
 
     fn is_truncated(&self) -> bool {
@@ -167,9 +167,9 @@ impl KnownTrace for SearchedEntry<'_> {
         set.is_some_and(|set| classes.any(|&class| set[class as usize]))
     }
 
-    fn span_answers(&self) -> impl Iterator<Item = Answer> {
+    fn span_answers(&self, index: usize) -> impl Iterator<Item = Answer> {
         let classes = self.entry.classes().iter();
-        classes.map(|&class| self.resolved.span[class as usize])
+        classes.map(move |&class| self.resolved.spans[index][class as usize])
     }
 
     fn may_have_tag(&self, index: usize) -> bool {
@@ -187,8 +187,8 @@ impl ResolvedPlan<'_> {
     /// The classes whose spans a result lists as matched: those that match the conditions on a span; without such
     /// conditions, those of the services.
     fn matched(&self) -> Vec<bool> {
-        if self.plan.span.is_some() {
-            let answers = self.span.iter();
+        if let Some(answers) = self.spans.first() {
+            let answers = answers.iter();
             return answers.map(|answer| *answer == Answer::Yes).collect();
         }
         let mut union = vec![false; self.services.first().map_or(0, Vec::len)];
@@ -319,9 +319,8 @@ impl ShardState {
         })
     }
 
-    fn resolve<'a>(&self, filter: &'a SearchFilter) -> ResolvedPlan<'a> {
-        let plan = SearchPlan::new(filter);
-        let services = filter.services.iter().map(|service| {
+    fn resolve<'a>(&self, plan: &'a SearchPlan) -> ResolvedPlan<'a> {
+        let services = plan.services.iter().map(|service| {
             let mut set = vec![false; self.classes.bound()];
             for (number, class) in self.classes.iter() {
                 set[number as usize] = *class.service == **service;
@@ -329,20 +328,20 @@ impl ShardState {
             set
         });
         let services = services.collect();
-        let mut span = Vec::new();
-        if let Some(predicate) = &plan.span {
-            span = vec![Answer::No; self.classes.bound()];
+        let spans = plan.spans.iter().map(|predicate| {
+            let mut answers = vec![Answer::No; self.classes.bound()];
             for (number, class) in self.classes.iter() {
-                span[number as usize] = predicate.of_class(class);
+                answers[number as usize] = predicate.of_class(class);
             }
-        }
+            answers
+        });
         let tags = plan.tags.iter().map(|tag| {
             let key: Arc<str> = Arc::from(tag.key.as_str());
             self.attributes.find((&key, tag.value.as_bytes()))
         });
         ResolvedPlan {
             services,
-            span,
+            spans: spans.collect(),
             tags: tags.collect(),
             plan,
         }
@@ -353,7 +352,7 @@ impl ShardState {
     pub fn search(&self, search: &ShardSearch, policy_name: PolicyName<'_>) -> MemoryHits {
         let ShardSearch {
             tenant,
-            filter,
+            plan,
             cursor,
             limits,
             ..
@@ -362,7 +361,7 @@ impl ShardState {
         let Some(number) = self.tenants.iter().position(|known| known == tenant) else {
             return found;
         };
-        let resolved = self.resolve(filter);
+        let resolved = self.resolve(plan);
         // The top of the heap is the last of the best hits: the one with the oldest start, then with the greatest id.
         let mut best: BinaryHeap<(Reverse<UnixNanos>, TraceId, u32, bool)> = BinaryHeap::new();
         for (slot, entry) in (0u32..).zip(&self.slots) {
@@ -409,7 +408,7 @@ impl ShardState {
             }
             meeting += usize::from(exact);
             found.hits.push(if exact {
-                let found = self.found(entry, &matched, policy_name);
+                let found = Box::new(self.found(entry, &matched, policy_name));
                 MemoryHit::Meets(found, unverified_trace(entry, policy_name))
             } else {
                 MemoryHit::Unverified(unverified_trace(entry, policy_name))
@@ -418,15 +417,10 @@ impl ShardState {
         found
     }
 
-    /// The only trace, in a state that was built from the spans of one trace, if it matches a filter without
-    /// conditions on spans.
-    pub fn only_found(&self, filter: &SearchFilter) -> Option<FoundTrace> {
+    /// The only trace as a result without matched spans, in a state that was built from the spans of one trace.
+    pub fn only_found(&self) -> Option<FoundTrace> {
         let entry = self.entries().next()?;
-        let resolved = self.resolve(filter);
-        if resolved.judge(entry) == Answer::No {
-            return None;
-        }
-        Some(self.found(entry, &resolved.matched(), &|_| Arc::from("")))
+        Some(self.found(entry, &[], &|_| Arc::from("")))
     }
 
     fn found(&self, entry: &Entry, matched: &[bool], policy_name: PolicyName<'_>) -> FoundTrace {

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{ShardId, TraceId, UnixNanos};
 use spandrel_model::predicate::{Answer, Predicate};
-use spandrel_model::search::{Cursor, SearchFilter, SearchRequest};
-use spandrel_model::search_plan::SearchPlan;
+use spandrel_model::search::Cursor;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Shared;
 use spandrel_storage::block::{BlockError, BlockInfo, BlockScan, FoundFragment, ScanRequest};
@@ -17,6 +16,7 @@ use spandrel_storage::page::PageCondition;
 use spandrel_storage::values::{Lookup, ValueHasher};
 use tokio::time::Instant;
 
+use super::planned::PlannedSearch;
 use super::sources::{
     Batch, Candidate, Key, Origin, Scanned, after, blocks_in_range, judge_summary, key,
 };
@@ -39,8 +39,6 @@ pub(super) struct ColumnScan {
     /// Only traces of these shards are candidates; `None`: all shards.
     shards: Option<Arc<ShardSet>>,
     candidates: Vec<Candidate>,
-    /// The conditions on traces. The scan checks those on spans.
-    trace_filter: SearchFilter,
     /// The conditions on spans.
     predicate: Predicate,
     /// The hashes that the value index looks up.
@@ -49,7 +47,7 @@ pub(super) struct ColumnScan {
 
 impl ColumnScan {
     pub(super) fn new(
-        request: &SearchRequest,
+        request: &PlannedSearch,
         shards: Option<Arc<ShardSet>>,
         blocks: &[BlockInfo],
     ) -> Self {
@@ -59,7 +57,7 @@ impl ColumnScan {
         let scanned = scanned.collect();
         let mut blocks = blocks_in_range(blocks, request);
         blocks.reverse();
-        let predicate = request.filter.predicate();
+        let predicate = request.plan.span().cloned().unwrap_or_default();
         let hasher = ValueHasher::new(&request.tenant);
         Self {
             hashes: PageCondition::new(&predicate).lookup(&hasher),
@@ -70,10 +68,6 @@ impl ColumnScan {
             seen: BTreeSet::new(),
             shards,
             candidates: Vec::new(),
-            trace_filter: SearchFilter {
-                services: request.filter.services.clone(),
-                ..request.filter.of_trace()
-            },
         }
     }
 
@@ -81,7 +75,7 @@ impl ColumnScan {
     pub(super) fn next(
         &mut self,
         shared: &Shared,
-        request: &SearchRequest,
+        request: &PlannedSearch,
         cursor: Option<Cursor>,
         limit: usize,
         deadline: Instant,
@@ -124,7 +118,7 @@ impl ColumnScan {
     fn page(
         &mut self,
         shared: &Shared,
-        request: &SearchRequest,
+        request: &PlannedSearch,
         inspected: &mut Inspected,
     ) -> Result<(), PortError> {
         if self
@@ -152,7 +146,7 @@ impl ColumnScan {
     fn open(
         &self,
         shared: &Shared,
-        request: &SearchRequest,
+        request: &PlannedSearch,
         block: &BlockInfo,
         inspected: &mut Inspected,
     ) -> Result<Option<BlockScan>, PortError> {
@@ -191,7 +185,7 @@ impl ColumnScan {
     fn add(
         &mut self,
         shared: &Shared,
-        request: &SearchRequest,
+        request: &PlannedSearch,
         found: Vec<FoundFragment>,
         inspected: &mut Inspected,
     ) -> Result<(), PortError> {
@@ -209,7 +203,6 @@ impl ColumnScan {
                 traces.push(fragments);
             }
         }
-        let plan = SearchPlan::new(&self.trace_filter);
         for summary in shared.storage.blocks.newest_summaries(&traces) {
             let summary = match summary {
                 Err(BlockError::Corrupt { .. }) => {
@@ -219,7 +212,7 @@ impl ColumnScan {
                 summary => summary.map_err(block_error)?,
             };
             let Some(summary) = summary else { continue };
-            let answer = judge_summary(&summary, &plan, &|_| true);
+            let answer = judge_summary(&summary, &request.plan, &|_| false);
             if answer != Answer::No {
                 self.candidates.push(Candidate {
                     key: key(summary.start, summary.trace_id),
@@ -227,7 +220,8 @@ impl ColumnScan {
                         shard: summary.shard,
                         fragment: summary.fragment,
                     },
-                    exact: answer == Answer::Yes,
+                    // The scan has found the span, and only an incomplete summary leaves the services in doubt.
+                    exact: !summary.truncated || request.plan.services.is_empty(),
                 });
             }
         }

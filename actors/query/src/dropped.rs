@@ -8,7 +8,7 @@ use std::sync::Arc;
 use spandrel_assembler::{MemoryHits, Sampling, UnverifiedTrace};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, Term, TraceId, UnixNanos};
-use spandrel_model::search::{Cursor, SearchRequest, TraceState};
+use spandrel_model::search::{Cursor, TraceState};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::{CERTAIN, Verdict, VerdictRecord};
 use spandrel_raft::ClusterState;
@@ -17,6 +17,7 @@ use spandrel_storage::journal::{Frame, FrameId, JournalError};
 use tokio::time::Instant;
 
 use super::live::Stop;
+use super::planned::PlannedSearch;
 use super::reader::{TraceParts, distinct_spans};
 use super::sources::{Batch, Candidate, Key, Origin, after, key};
 use super::verify::Inspected;
@@ -75,7 +76,7 @@ pub(super) struct DroppedScan {
 #[derive(Clone, Copy)]
 pub(super) struct DroppedRound<'a> {
     pub(super) shared: &'a Shared,
-    pub(super) request: &'a SearchRequest,
+    pub(super) request: &'a PlannedSearch,
     pub(super) view: &'a DroppedView,
     pub(super) cursor: Option<Cursor>,
     pub(super) limit: usize,
@@ -227,11 +228,11 @@ impl DroppedScan {
     }
 
     fn add(&mut self, round: &DroppedRound<'_>, verdict: &VerdictRecord, place: FoundDrop) {
-        let filter = &round.request.filter;
+        let plan = &round.request.plan;
         let at = key(verdict.start, verdict.trace_id);
         if verdict.verdict != Verdict::Drop
             || verdict.tenant != round.request.tenant
-            || !filter.admits(verdict.start, verdict.end.since(verdict.start))
+            || !plan.admits(verdict.start, (verdict.start, verdict.end))
             || !after(round.cursor, at)
         {
             return;

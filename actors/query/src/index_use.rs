@@ -1,7 +1,7 @@
 //! Decides how far a search can use the search index. This choice changes its speed, never its results.
 
 use spandrel_model::added_keys::is_standard;
-use spandrel_model::search::{SearchFilter, TagCondition};
+use spandrel_model::search::TagCondition;
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::Shared;
@@ -19,14 +19,14 @@ pub(super) struct IndexUse {
 }
 
 impl IndexUse {
-    pub(super) fn new(shared: &Shared, filter: &SearchFilter) -> Self {
-        let (settings, mut tags) = (shared.settings.load(), SearchPlan::new(filter).tags);
+    pub(super) fn new(shared: &Shared, plan: &SearchPlan) -> Self {
+        let (settings, mut tags) = (shared.settings.load(), plan.tags.clone());
         let keys = tags.iter().map(|tag| tag.key.clone()).collect();
-        if !covers(filter, &is_standard) {
+        if !covers(plan, &is_standard) {
             tags.clear();
         }
         Self {
-            is_covered: covers(filter, &|key| settings.is_indexed(key)),
+            is_covered: covers(plan, &|key| settings.is_indexed(key)),
             keys,
             standard_tags: tags,
         }

@@ -32,6 +32,7 @@ mod pieces;
 mod plan;
 #[cfg(test)]
 mod plan_test;
+mod planned;
 mod port;
 mod reader;
 mod readers;

@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use spandrel_model::ids::TraceId;
-use spandrel_model::search::SearchRequest;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Shared;
 use spandrel_storage::journal::{FoundFrame, FrameId, JournalError};
@@ -15,6 +14,7 @@ use spandrel_storage::page::PageCondition;
 use spandrel_storage::values::ValueHasher;
 
 use super::frame_spans::{Among, TraceMatches, match_frame};
+use super::planned::PlannedSearch;
 use super::verify::Inspected;
 use crate::limits::MAX_NEEDLE_FRAMES;
 
@@ -23,12 +23,11 @@ use crate::limits::MAX_NEEDLE_FRAMES;
 /// if one of them cannot be read.
 pub(super) fn live_traces(
     shared: &Shared,
-    request: &SearchRequest,
+    request: &PlannedSearch,
     shards: &ShardSet,
     inspected: &mut Inspected,
 ) -> Option<BTreeSet<TraceId>> {
-    let predicate = request.filter.predicate();
-    let condition = PageCondition::new(&predicate);
+    let condition = PageCondition::new(request.plan.span()?);
     let wanted = condition.lookup(&ValueHasher::new(&request.tenant));
     let wanted = wanted.into_hashes();
     if wanted.is_empty() {

@@ -25,6 +25,7 @@ use super::index_use::IndexUse;
 use super::live::{LiveScan, Stop};
 use super::needles::live_traces;
 use super::part::NodePart;
+use super::planned::PlannedSearch;
 use super::sources::{self, Batch, Candidate, Key, Origin, Scanned, Wanted, after};
 use super::verify::{Inspected, prepare, verify};
 use super::{QueryPort, storage_error};
@@ -42,7 +43,7 @@ const WALK_TIME_PERCENT: u64 = 40;
 
 /// A running search.
 struct Progress {
-    request: Arc<SearchRequest>,
+    request: Arc<PlannedSearch>,
     /// The shards whose blocks are read; `None`: all.
     shards: Option<Arc<ShardSet>>,
     /// When the scan of columns and frames ends. Candidates found by then are still verified.
@@ -94,6 +95,10 @@ impl QueryPort {
         part: &NodePart,
     ) -> Result<SearchPart, PortError> {
         let _credit = self.credit(&request.tenant)?;
+        let request = PlannedSearch::new(request);
+        if !request.plan.is_whole || request.filter.overlaps {
+            return Err(PortError::invalid("q", "this query is not supported"));
+        }
         let whole = part.stored.len() == usize::from(self.shared.storage.router.shards());
         let (started, timeout) = (Instant::now(), request.timeout_ms);
         let after_percent =
@@ -113,7 +118,7 @@ impl QueryPort {
             seen: BTreeSet::new(),
             inspected: Inspected::default(),
             unreadable_blocks: 0,
-            index_use: IndexUse::new(&self.shared, &request.filter),
+            index_use: IndexUse::new(&self.shared, &request.plan),
             columns: None,
             dropped: DroppedScan::default(),
             joined,
@@ -144,12 +149,11 @@ impl QueryPort {
     /// a candidate, and its spans are read.
     async fn live(&self, progress: &Progress, part: &NodePart) -> Result<LiveRound, PortError> {
         let request = &progress.request;
-        let filter = Arc::new(request.filter.clone());
         let answers = self
             .ask_shards(part, |depth, reply| {
                 let search = ShardSearch {
                     tenant: request.tenant.clone(),
-                    filter: Arc::clone(&filter),
+                    plan: Arc::clone(&request.plan),
                     cursor: progress.cursor,
                     limits: HitLimits {
                         all: progress.shard_candidates,
@@ -446,7 +450,7 @@ impl Progress {
         merged: Vec<Candidate>,
     ) -> Result<Option<Stop>, PortError> {
         let request = Arc::clone(&self.request);
-        let predicate = request.filter.predicate();
+        let predicate = request.plan.span().cloned().unwrap_or_default();
         let condition = PageCondition::new(&predicate);
         let (tenant, deadline) = (&request.tenant, self.scan_deadline);
         let mut live = LiveScan::new(shared, tenant, condition, deadline, &merged);
@@ -466,7 +470,7 @@ impl Progress {
         merged: &mut std::vec::IntoIter<Candidate>,
     ) -> Group {
         let room = (self.request.limit - self.found.len()).min(SEARCH_GROUP);
-        let of_spans = self.request.filter.has_span_conditions();
+        let of_spans = self.request.plan.span().is_some();
         let mut group = Group::default();
         while group.candidates.len() < room
             && let Some(candidate) = merged.next()

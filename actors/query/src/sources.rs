@@ -10,7 +10,7 @@ use spandrel_assembler::{MemoryHit, MemoryHits, UnverifiedTrace};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::predicate::Answer;
-use spandrel_model::search::{Cursor, FoundTrace, SearchRequest};
+use spandrel_model::search::{Cursor, FoundTrace};
 use spandrel_model::search_plan::{KnownTrace, SearchPlan};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::TraceSummary;
@@ -18,6 +18,7 @@ use spandrel_runtime::Shared;
 use spandrel_storage::block::{BlockError, BlockInfo};
 use spandrel_storage::index::{IndexError, IndexQuery};
 
+use super::planned::PlannedSearch;
 use super::{block_error, storage_error};
 
 /// The total order of results: newest start first, then trace id.
@@ -69,7 +70,7 @@ pub(super) fn after(cursor: Option<Cursor>, candidate: Key) -> bool {
 /// The request of one round to the stores.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted<'a> {
-    pub(super) request: &'a SearchRequest,
+    pub(super) request: &'a PlannedSearch,
     /// `None`: all shards.
     pub(super) shards: Option<&'a ShardSet>,
     pub(super) blocks: &'a [BlockInfo],
@@ -112,7 +113,7 @@ impl Batch {
         let candidates = found.hits.into_iter().map(|hit| match hit {
             MemoryHit::Meets(found, trace) => Candidate {
                 key: key(found.start, found.trace_id),
-                origin: Origin::Live(Box::new((found, trace))),
+                origin: Origin::Live(Box::new((*found, trace))),
                 exact: true,
             },
             MemoryHit::Unverified(trace) => Candidate {
@@ -133,7 +134,7 @@ impl Batch {
 /// A summary as a search sees it.
 struct SearchedSummary<'a> {
     summary: &'a TraceSummary,
-    plan: &'a SearchPlan<'a>,
+    plan: &'a SearchPlan,
     narrows_by: &'a dyn Fn(&str) -> bool,
 }
 
@@ -142,8 +143,8 @@ impl KnownTrace for SearchedSummary<'_> {
         self.summary.start
     }
 
-    fn duration(&self) -> u64 {
-        self.summary.duration_nanos()
+    fn extent(&self) -> (UnixNanos, UnixNanos) {
+        (self.summary.earliest, self.summary.end)
     }
 
     fn is_truncated(&self) -> bool {
@@ -151,13 +152,13 @@ impl KnownTrace for SearchedSummary<'_> {
     }
 
     fn has_service(&self, index: usize) -> bool {
-        let service = self.plan.filter.services.get(index);
+        let service = self.plan.services.get(index);
         let mut classes = self.summary.classes.iter();
         service.is_some_and(|service| classes.any(|class| *class.service == **service))
     }
 
-    fn span_answers(&self) -> impl Iterator<Item = Answer> {
-        let predicate = self.plan.span.as_ref();
+    fn span_answers(&self, index: usize) -> impl Iterator<Item = Answer> {
+        let predicate = self.plan.spans.get(index);
         let classes = self.summary.classes.iter();
         classes.map(move |class| predicate.map_or(Answer::Yes, |one| one.of_class(class)))
     }
@@ -172,7 +173,7 @@ impl KnownTrace for SearchedSummary<'_> {
 /// whose values may rule the trace out.
 pub(super) fn judge_summary(
     summary: &TraceSummary,
-    plan: &SearchPlan<'_>,
+    plan: &SearchPlan,
     narrows_by: &dyn Fn(&str) -> bool,
 ) -> Answer {
     plan.judge(&SearchedSummary {
@@ -238,14 +239,13 @@ pub(super) fn recent(
     // If a trace has several summaries, only the last one of its newest fragment is used, whether it meets the filter
     // or not.
     let mut newest: HashMap<TraceId, (u64, Arc<TraceSummary>), FixedState> = HashMap::default();
-    let filter = &request.filter;
-    let plan = SearchPlan::new(filter);
+    let plan = &request.plan;
     let is_scanned = |sequence: u64, summary: &TraceSummary| {
         let last = wanted.scanned.get(&summary.bucket);
         last.is_some_and(|last| sequence <= *last)
     };
     let mut offer = |sequence: u64, summary: &Arc<TraceSummary>| {
-        if !filter.admits_start(summary.start)
+        if !plan.admits_start(summary.start)
             || summary.tenant != request.tenant
             || shards.is_some_and(|shards| !shards.contains(summary.shard))
             || is_scanned(sequence, summary)
@@ -265,7 +265,7 @@ pub(super) fn recent(
         if !after(wanted.cursor, key) {
             return None;
         }
-        let answer = judge_summary(&summary, &plan, narrows_by);
+        let answer = judge_summary(&summary, plan, narrows_by);
         (answer != Answer::No).then_some(Candidate {
             key,
             origin: Origin::Recent(summary),
@@ -276,7 +276,7 @@ pub(super) fn recent(
 }
 
 /// The blocks that may hold traces of the range, those with the newest start first.
-pub(super) fn blocks_in_range(blocks: &[BlockInfo], request: &SearchRequest) -> Vec<BlockInfo> {
+pub(super) fn blocks_in_range(blocks: &[BlockInfo], request: &PlannedSearch) -> Vec<BlockInfo> {
     let filter = &request.filter;
     let in_range =
         |block: &&BlockInfo| block.max_start >= filter.from && block.min_start < filter.to;
@@ -309,7 +309,7 @@ pub(super) fn index(shared: &Shared, wanted: &Wanted<'_>) -> Result<Option<Batch
         }
         let query = IndexQuery {
             tenant: &request.tenant,
-            filter: &request.filter,
+            plan: &request.plan,
             shards,
             cursor,
             limit: limit + 1,

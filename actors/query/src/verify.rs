@@ -10,7 +10,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId, SpanId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_MATCHED_SPANS;
 use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::search::{FoundTrace, SearchRequest, TraceState};
+use spandrel_model::search::{FoundTrace, TraceState};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::CERTAIN;
@@ -18,6 +18,7 @@ use spandrel_runtime::{Shared, evaluate};
 use spandrel_storage::block::{BlockError, FragmentLocation};
 
 use super::index_use::IndexUse;
+use super::planned::PlannedSearch;
 use super::reader::{TraceParts, all_spans};
 use super::sources::{Candidate, Origin};
 use super::{block_error, stored_fragments};
@@ -90,7 +91,7 @@ impl Prepared {
 /// Reads the summaries and the matching spans of some candidates.
 pub(super) fn prepare(
     shared: &Shared,
-    request: &SearchRequest,
+    request: &PlannedSearch,
     index_use: &IndexUse,
     group: Vec<Candidate>,
     inspected: &mut Inspected,
@@ -128,7 +129,7 @@ pub(super) fn prepare(
 
 fn fragments(
     shared: &Shared,
-    request: &SearchRequest,
+    request: &PlannedSearch,
     shard: ShardId,
     candidate: &Candidate,
 ) -> Result<Vec<FragmentLocation>, PortError> {
@@ -166,17 +167,17 @@ fn read_summaries(
 /// services in the filter.
 fn read_matched(
     shared: &Shared,
-    request: &SearchRequest,
+    request: &PlannedSearch,
     prepared: &mut [Prepared],
     inspected: &mut Inspected,
 ) -> Result<(), PortError> {
-    let filter = &request.filter;
-    let predicate = if filter.has_span_conditions() {
-        filter.predicate()
-    } else if filter.services.is_empty() {
+    let plan = &request.plan;
+    let predicate = if let Some(span) = plan.span() {
+        span.clone()
+    } else if plan.services.is_empty() {
         return Ok(());
     } else {
-        let services = filter.services.iter().cloned();
+        let services = plan.services.iter().cloned();
         Predicate::Any(services.map(|one| Test::Service(one).into()).collect())
     };
     let mut wanted: Vec<&mut Prepared> = prepared
@@ -209,7 +210,7 @@ fn read_matched(
 /// The result of a candidate, or `None` if it does not meet the conditions.
 pub(super) fn verify(
     shared: &Shared,
-    request: &SearchRequest,
+    request: &PlannedSearch,
     prepared: Prepared,
     inspected: &mut Inspected,
 ) -> Result<Option<FoundTrace>, PortError> {
@@ -224,8 +225,8 @@ pub(super) fn verify(
             };
             // The index may have found an earlier fragment of a trace that has grown since.
             if !request
-                .filter
-                .admits(summary.start, summary.duration_nanos())
+                .plan
+                .admits(summary.start, (summary.earliest, summary.end))
             {
                 return Ok(None);
             }
@@ -240,7 +241,7 @@ pub(super) fn verify(
                 let standing = (TraceState::Kept, Sampling::from(&summary.decision));
                 return from_spans(shared, request, parts, standing, inspected);
             }
-            if request.filter.has_span_conditions() && prepared.matched.is_empty() {
+            if request.plan.span().is_some() && prepared.matched.is_empty() {
                 return Ok(None);
             }
             Ok(Some(found(&summary, prepared.matched)))
@@ -250,7 +251,7 @@ pub(super) fn verify(
 
 fn live(
     shared: &Shared,
-    request: &SearchRequest,
+    request: &PlannedSearch,
     trace: UnverifiedTrace,
     inspected: &mut Inspected,
 ) -> Result<Option<FoundTrace>, PortError> {
@@ -280,7 +281,7 @@ struct StoredParts {
 /// Reads all spans of a trace and evaluates the conditions on them.
 fn from_spans(
     shared: &Shared,
-    request: &SearchRequest,
+    request: &PlannedSearch,
     parts: StoredParts,
     (state, sampling): (TraceState, Sampling),
     inspected: &mut Inspected,
@@ -300,7 +301,7 @@ fn from_spans(
     inspected.bytes += spans.bytes() as u64;
     let settings = shared.settings.load();
     let batch = spans.scan(&request.tenant, shared.env.now(), &settings);
-    let found = batch.and_then(|batch| evaluate(shared, &batch, &request.filter, start, &settings));
+    let found = batch.and_then(|batch| evaluate(shared, &batch, &request.plan, start, &settings));
     Ok(found.map(|found| FoundTrace {
         state,
         policy: sampling.policy.to_string(),

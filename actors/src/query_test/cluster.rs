@@ -400,6 +400,7 @@ pub(super) fn request(filter: SearchFilter, limit: usize) -> SearchRequest {
         limit,
         cursor: None,
         include_dropped: false,
+        spans_per_set: 0,
         timeout_ms: 10_000,
     }
 }

@@ -15,7 +15,9 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_INDEXED_VALUE_BYTES, MAX_LISTED_VALUES, MAX_VALUES_OF_ADDED_KEY};
 use spandrel_model::policy::KEEP_ALL_POLICY;
+use spandrel_model::predicate::Test;
 use spandrel_model::search::{NamesKind, NamesRequest, SearchFilter, TagCondition};
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::settings::IndexedKeys;
 use spandrel_model::tenancy::Author;
 use spandrel_runtime::Clock;
@@ -193,7 +195,7 @@ impl SentSpan {
     }
 }
 
-fn random_filter(numbers: &mut Numbers) -> SearchFilter {
+fn random_tests(numbers: &mut Numbers) -> Vec<Test> {
     let count = numbers.of(&[1, 1, 2]);
     let tags = (0..count).map(|_| {
         let value = numbers.of(&VALUES);
@@ -207,26 +209,22 @@ fn random_filter(numbers: &mut Numbers) -> SearchFilter {
             },
         }
     });
-    SearchFilter {
-        tags: tags.collect(),
-        services: match numbers.below(4) {
-            0 => vec![numbers.of(&SERVICES).to_owned()],
-            _ => Vec::new(),
-        },
-        ..SearchFilter::default()
+    let mut tests: Vec<Test> = tags.map(Test::Tag).collect();
+    if numbers.below(4) == 0 {
+        tests.push(Test::service(numbers.of(&SERVICES)));
     }
+    tests
 }
 
 /// The traces with a span that meets the filter; and those of them that have each standard attribute of the filter on a
 /// span or a resource.
-fn naive(sent: &[SentSpan], filter: &SearchFilter) -> (BTreeSet<TraceId>, BTreeSet<TraceId>) {
+fn naive(sent: &[SentSpan], tests: &[Test]) -> (BTreeSet<TraceId>, BTreeSet<TraceId>) {
+    let tags = SearchPlan::new(&SearchFilter::of_span(tests.to_vec())).tags;
     let meets = |span: &&SentSpan| {
-        let has = |tag| span.attributes.iter().any(|one| one.meets(tag));
-        filter
-            .services
-            .iter()
-            .all(|service| span.service == service)
-            && filter.tags.iter().all(has)
+        tests.iter().all(|test| match test {
+            Test::Tag(tag) => span.attributes.iter().any(|one| one.meets(tag)),
+            other => *other == Test::service(span.service),
+        })
     };
     let is_listed = |trace: u8, tag: &TagCondition| {
         let spans = sent.iter().filter(|span| span.trace == trace);
@@ -238,7 +236,7 @@ fn naive(sent: &[SentSpan], filter: &SearchFilter) -> (BTreeSet<TraceId>, BTreeS
     let anywhere = sent.iter().filter(meets).map(|span| span.trace);
     let listed = anywhere
         .clone()
-        .filter(|trace| filter.tags.iter().all(|tag| is_listed(*trace, tag)));
+        .filter(|trace| tags.iter().all(|tag| is_listed(*trace, tag)));
     (anywhere.map(id).collect(), listed.map(id).collect())
 }
 
@@ -294,8 +292,9 @@ async fn export(node: &TestNode, numbers: &mut Numbers, sent: &mut Vec<SentSpan>
 async fn compare(node: &TestNode, numbers: &mut Numbers, sent: &[SentSpan], context: &str) {
     let shared = &node.node.shared;
     for _ in 0..6 {
-        let filter = random_filter(numbers);
-        let (anywhere, listed) = naive(sent, &filter);
+        let tests = random_tests(numbers);
+        let filter = SearchFilter::of_span(tests.clone());
+        let (anywhere, listed) = naive(sent, &tests);
         let found = found(node.node.query().as_ref(), filter.clone()).await;
         let keys = shared.settings.load().indexed_keys().to_vec();
         let context = format!("{context}, keys {keys:?}, {filter:?}");
@@ -318,11 +317,9 @@ async fn compare_stored(node: &TestNode, sent: &[SentSpan], context: &str) {
             vec![tag(key, value)],
             vec![tag(key, value), tag(STANDARD, "gold")],
         ] {
-            let filter = SearchFilter {
-                tags,
-                ..SearchFilter::default()
-            };
-            let (anywhere, listed) = naive(sent, &filter);
+            let tests: Vec<Test> = tags.into_iter().map(Test::Tag).collect();
+            let filter = SearchFilter::of_span(tests.clone());
+            let (anywhere, listed) = naive(sent, &tests);
             let expected = if key == STANDARD { listed } else { anywhere };
             let found = found(node.node.query().as_ref(), filter.clone()).await;
             assert_eq!(found, expected, "{context}, {filter:?}");
@@ -400,13 +397,7 @@ async fn the_index_serves_an_added_key_in_the_hours_that_have_it() {
     let search = async |from: UnixNanos| {
         let (key, value) = ("shop.note".to_owned(), "plain".to_owned());
         let tags = vec![TagCondition { key, value }];
-        let mut request = request(
-            SearchFilter {
-                tags,
-                ..SearchFilter::default()
-            },
-            7,
-        );
+        let mut request = request(SearchFilter::of_span(tags.into_iter().map(Test::Tag)), 7);
         request.filter.from = from;
         let answer = node.node.query().search(request).await.unwrap();
         (answer.traces.len(), answer.receipt.inspected_bytes > 0)

@@ -8,6 +8,7 @@ use spandrel_model::ids::TraceId;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::ports::Query;
 use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
+use spandrel_model::query::Spansets;
 use spandrel_model::search::{SearchFilter, TagCondition};
 
 use super::cluster::support::{Sent, pass, span};
@@ -180,11 +181,7 @@ async fn searches_find_what_a_naive_evaluation_finds() {
             0 => vec![numbers.of(&SERVICES).to_owned()],
             _ => Vec::new(),
         };
-        let filter = SearchFilter {
-            also: predicate.clone(),
-            services: services.clone(),
-            ..SearchFilter::default()
-        };
+        let filter = SearchFilter::of(Spansets::from(predicate.clone()).with_services(&services));
         let matches = |spans: &[Sent]| {
             // A single service is that of the matching span.
             let is_of = |span: &Sent| services.iter().all(|service| span.service == service);
@@ -218,13 +215,7 @@ async fn searches_find_what_a_naive_evaluation_finds() {
 #[tokio::test(start_paused = true)]
 async fn a_rare_value_is_found_without_reading_the_rest() {
     let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
-    let filter = SearchFilter {
-        tags: vec![TagCondition {
-            key: "shop.note".to_owned(),
-            value: "order-70001".to_owned(),
-        }],
-        ..SearchFilter::default()
-    };
+    let filter = SearchFilter::of(Test::tag("shop.note", "order-70001"));
     let mut read = Vec::new();
     for traces in [1..=10, 11..=100] {
         for trace in traces {

@@ -8,8 +8,9 @@ use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{NodeId, ShardId, UnixNanos};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::ports::{Query, TraceAbsence, TraceLookup};
+use spandrel_model::predicate::Test;
 use spandrel_model::search::{
-    FoundTrace, NamesKind, NamesRequest, SearchFilter, SearchRequest, TagCondition, TraceState,
+    FoundTrace, NamesKind, NamesRequest, SearchFilter, SearchRequest, TraceState,
 };
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::{Trigger, Verdict};
@@ -60,13 +61,7 @@ async fn a_search_pages_through_all_nodes_in_order() {
                 );
             }
             // by an attribute without index, so that columns and frames are read
-            let by_note = SearchFilter {
-                tags: vec![TagCondition {
-                    key: "shop.note".to_owned(),
-                    value: "plain".to_owned(),
-                }],
-                ..SearchFilter::default()
-            };
+            let by_note = SearchFilter::of(Test::tag("shop.note", "plain"));
             let mut noted = pages(&query, request(by_note, 7)).await;
             noted
                 .iter_mut()
@@ -84,13 +79,7 @@ async fn a_node_searches_only_the_requested_shards() {
     let cluster = TestCluster::start(KEEP_ALL_POLICY, [&[1], &[1], &[1], &[1]]).await;
     send_traces(&cluster).await;
     let local = cluster.nodes[&1].node.query_port();
-    let by_note = SearchFilter {
-        tags: vec![TagCondition {
-            key: "shop.note".to_owned(),
-            value: "plain".to_owned(),
-        }],
-        ..SearchFilter::default()
-    };
+    let by_note = SearchFilter::of(Test::tag("shop.note", "plain"));
     let shards = |numbers: &[u16]| -> ShardSet { numbers.iter().copied().map(ShardId).collect() };
     let part = NodePart {
         live: shards(&[1]),
@@ -334,13 +323,7 @@ async fn found_traces_name_their_policy_and_its_probability() {
         .collect();
     cluster.send(&sent[..50]).await;
     pass(12).await;
-    let by_note = SearchFilter {
-        tags: vec![TagCondition {
-            key: "shop.note".to_owned(),
-            value: "plain".to_owned(),
-        }],
-        ..SearchFilter::default()
-    };
+    let by_note = SearchFilter::of(Test::tag("shop.note", "plain"));
     let check = async |when: &str| {
         for (node, filter) in [(1, SearchFilter::default()), (2, by_note.clone())] {
             let mut request = request(filter, 100);
@@ -523,10 +506,7 @@ async fn repeated_spans_do_not_hide_the_whole_trace() {
         state.shard_map[0].isr = vec![NodeId(2)];
     });
 
-    let of_shipping = SearchFilter {
-        services: vec!["shipping".to_owned()],
-        ..SearchFilter::default()
-    };
+    let of_shipping = SearchFilter::of(Test::service("shipping"));
     let answer = search(&cluster.query(2), request(of_shipping, 10)).await;
     let [found] = &answer.traces[..] else {
         panic!("{answer:?}");

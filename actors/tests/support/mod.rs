@@ -262,6 +262,7 @@ impl TestNode {
             limit: 100,
             cursor: None,
             include_dropped: false,
+            spans_per_set: 0,
             timeout_ms: 10_000,
         }
     }

@@ -6,7 +6,8 @@ use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_SEARCH_LIMIT;
 use spandrel_model::otlp::{CUT_KEY, visit_placeholders};
 use spandrel_model::ports::Query;
-use spandrel_model::search::{FoundTrace, SearchFilter, SearchRequest, TagCondition};
+use spandrel_model::predicate::Test;
+use spandrel_model::search::{FoundTrace, SearchFilter, SearchRequest};
 
 use super::budget::{Budget, in_time};
 
@@ -53,21 +54,18 @@ impl CutResults {
             return results;
         };
         for limit in query.size_limits(&request.tenant) {
-            let placeholder = TagCondition {
-                key: CUT_KEY.to_owned(),
-                value: limit.name().to_owned(),
-            };
             let search = SearchRequest {
                 tenant: request.tenant.clone(),
                 filter: SearchFilter {
-                    tags: vec![placeholder],
+                    query: Test::tag(CUT_KEY, limit.name()).into(),
                     from: first,
                     to: last.plus(1),
-                    ..SearchFilter::default()
+                    overlaps: false,
                 },
                 limit: MAX_SEARCH_LIMIT,
                 cursor: None,
                 include_dropped: request.include_dropped,
+                spans_per_set: 0,
                 timeout_ms: budget.left_ms(),
             };
             let Ok(answer) = in_time(search.timeout_ms, query.search(search)).await else {

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use spandrel_model::ports::Query;
+use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::{NamesAnswer, NamesKind, NamesRequest, Receipt, SearchRequest};
+use spandrel_model::search_plan::SearchPlan;
 
 use crate::input::time::format_second;
 use crate::limits::{HINT_TIMEOUT_MS, MAX_NAMES_LIMIT};
@@ -46,16 +48,24 @@ fn deleted_drops(request: &SearchRequest, receipt: &Receipt) -> Option<String> {
 
 /// A sentence about the first name in the search that no trace in the range has.
 async fn missing_name(query: &dyn Query, request: &SearchRequest) -> Option<String> {
-    let filter = &request.filter;
-    if !filter.services.is_empty() {
+    let plan = SearchPlan::new(&request.filter);
+    let (mut wanted, mut operation) = (plan.services.clone(), None);
+    for test in plan.span().map(Predicate::required).unwrap_or_default() {
+        match test {
+            Test::Service(service) => wanted.push(service.clone()),
+            Test::Operation(name) => operation = Some(name),
+            _ => {}
+        }
+    }
+    if !wanted.is_empty() {
         let services = names(query, request, NamesKind::Services).await?;
-        let mut wanted = filter.services.iter();
+        let mut wanted = wanted.iter();
         let missing = wanted.find_map(|service| suggestion("service", service, &services));
         if missing.is_some() {
             return missing;
         }
     }
-    let ([service], Some(operation)) = (&*filter.services, &filter.operation) else {
+    let ([service], Some(operation)) = (&wanted[plan.services.len()..], operation) else {
         return None;
     };
     let service = service.clone();

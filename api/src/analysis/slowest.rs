@@ -31,10 +31,9 @@ pub(super) async fn slowest(
         limit: request.limit.clamp(SLOWEST_STEP_TRACES, MAX_SEARCH_LIMIT),
         ..request.clone()
     };
-    if let Some((Reverse(last), _)) = after {
-        let most = step.filter.max_duration;
-        step.filter.max_duration = Some(most.map_or(last, |most| most.min(last)));
-    }
+    let most = after.map(|(Reverse(last), _)| last);
+    let within = |least| request.filter.query.clone().within_duration(least, most);
+    step.filter.query = within(None);
     let mut receipt = Receipt::empty(request.filter.from, request.filter.to);
     let mut found: BTreeMap<Place, FoundTrace> = BTreeMap::new();
     loop {
@@ -54,7 +53,7 @@ pub(super) async fn slowest(
         let last = found.last_key_value().map(|(place, _)| *place);
         let last = last.filter(|_| found.len() == request.limit);
         if let Some((Reverse(least), _)) = last {
-            step.filter.min_duration = Some(least);
+            step.filter.query = within(Some(least));
         }
         let has_moved = answer.next != step.cursor;
         step.cursor = answer.next;

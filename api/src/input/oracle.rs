@@ -7,9 +7,11 @@
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_SEARCH_LIMIT;
+use spandrel_model::predicate::Test;
 use spandrel_model::search::{
     Cursor, NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchRequest,
 };
+use spandrel_model::search_plan::SearchPlan;
 
 use crate::input::cursor::PageCursor;
 use crate::input::parameters::Parameters;
@@ -113,16 +115,21 @@ fn check_search(request: &SearchRequest) {
     assert!((1..=MAX_QUERY_TIMEOUT_MS).contains(&request.timeout_ms));
     let filter = &request.filter;
     assert!(filter.from < filter.to);
-    if let (Some(min), Some(max)) = (filter.min_duration, filter.max_duration) {
+    let plan = SearchPlan::new(filter);
+    assert!(plan.is_whole);
+    if let (Some(min), Some(max)) = (plan.min_duration, plan.max_duration) {
         assert!(min <= max);
     }
-    assert!(filter.services.len() <= MAX_CONDITIONS && filter.tags.len() <= MAX_CONDITIONS);
-    for text in filter.services.iter().chain(&filter.operation) {
-        check_text(text);
+    assert!(plan.services.len() <= MAX_CONDITIONS && plan.tags.len() <= MAX_CONDITIONS);
+    plan.services.iter().for_each(|text| check_text(text));
+    let span = plan.span().cloned().unwrap_or_default();
+    assert!(span.is_conjunction() && span.required().len() <= 3 * MAX_CONDITIONS + 5);
+    for test in span.required() {
+        if let Test::Service(text) | Test::Operation(text) = test {
+            check_text(text);
+        }
     }
-    assert!(filter.also.is_empty() || filter.also.is_conjunction());
-    assert!(filter.also.required().len() <= 3 * MAX_CONDITIONS + 2);
-    for tag in &filter.tags {
+    for tag in &plan.tags {
         check_text(&tag.key);
         assert!(tag.key.len() + tag.value.len() < MAX_CONDITION_BYTES);
     }

@@ -4,6 +4,8 @@ use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_SEARCH_LIMIT, MAX_TIME_AHEAD_NANOS};
+use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::query::Spansets;
 use spandrel_model::search::{NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchRequest};
 
 use crate::input::cursor::PageCursor;
@@ -144,23 +146,22 @@ impl SearchInput {
             let message = "`minDurationMs` is greater than `maxDurationMs`";
             return Err(PortError::invalid("minDurationMs", message));
         }
-        let (tags, also) = self.span.into_conditions()?;
+        let tests = self.operation.map(Test::Operation).into_iter();
+        let tests = tests.chain(self.status.map(Test::Status));
+        let span: Predicate = tests.chain(self.span.into_conditions()?).collect();
+        let query = Spansets::from(Predicate::all_of([&span])).with_services(&self.services);
         Ok(SearchRequest {
             tenant,
             filter: SearchFilter {
-                services: self.services,
-                operation: self.operation,
-                status: self.status,
-                tags,
-                also,
-                min_duration,
-                max_duration,
+                query: query.within_duration(min_duration, max_duration),
+                overlaps: false,
                 from,
                 to,
             },
             limit: limit(self.limit, DEFAULT_SEARCH_LIMIT, MAX_SEARCH_LIMIT)?,
             cursor: cursor.map(|cursor| cursor.after),
             include_dropped: self.include_dropped,
+            spans_per_set: 0,
             timeout_ms: in_range(
                 "timeoutMs",
                 self.timeout_ms.unwrap_or(DEFAULT_QUERY_TIMEOUT_MS),

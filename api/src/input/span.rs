@@ -2,7 +2,7 @@
 
 use spandrel_model::batch::SpanKind;
 use spandrel_model::error::PortError;
-use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
+use spandrel_model::predicate::{Comparison, Number, NumberCondition, Test};
 use spandrel_model::search::TagCondition;
 
 use crate::input::parameters::Parameters;
@@ -57,16 +57,15 @@ impl SpanInput {
         })
     }
 
-    /// Checks the input. Returns the conditions on attribute texts, and all others.
-    pub(crate) fn into_conditions(self) -> Result<(Vec<TagCondition>, Predicate), PortError> {
+    /// Checks the input. Returns the tests of one span.
+    pub(crate) fn into_conditions(self) -> Result<Vec<Test>, PortError> {
         check_texts("tag", &self.tags)?;
         check_texts("value", &self.values)?;
         check_texts("exists", &self.exists)?;
-        let mut tags = Vec::new();
         let mut tests = Vec::new();
         for tag in &self.tags {
             match parse_tag(tag)? {
-                Tag::Text(tag) => tags.push(tag),
+                Tag::Text(tag) => tests.push(Test::Tag(tag)),
                 Tag::Number(condition) => tests.push(Test::Number(condition)),
             }
         }
@@ -83,7 +82,7 @@ impl SpanInput {
             }
             tests.push(Test::Duration { min, max });
         }
-        Ok((tags, tests.into_iter().collect()))
+        Ok(tests)
     }
 }
 

@@ -4,6 +4,7 @@ use spandrel_api::client::{Client, ClientError, ClientOptions, NamesParameters, 
 use spandrel_model::batch::StatusCode;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::policy::KEEP_ALL_POLICY;
+use spandrel_model::predicate::{Predicate, Test};
 use tokio::net::TcpSocket;
 
 use crate::support::{BROKEN, Fake, GONE, KEPT, Node};
@@ -37,10 +38,13 @@ async fn client_supports_every_query() {
     };
     let answer = client.search(&search).await.unwrap();
     let asked = node.fake.search.lock().clone().unwrap();
-    assert_eq!(
-        (asked.limit, asked.filter.status),
-        (7, Some(StatusCode::Ok))
-    );
+    let span = [
+        Test::service("shop"),
+        Test::Status(StatusCode::Ok),
+        Test::tag("k", "v"),
+    ];
+    assert_eq!(asked.filter.query, Predicate::from_iter(span).into());
+    assert_eq!(asked.limit, 7);
     assert_eq!(
         (answer.traces.len(), answer.receipt.inspected_spans),
         (1, u64::MAX)

@@ -6,7 +6,9 @@ use serde_json::json;
 use spandrel_api::dto::TraceResponse;
 use spandrel_model::batch::StatusCode as SpanStatus;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::NamesKind;
+use spandrel_model::search_plan::SearchPlan;
 
 use crate::support::{BROKEN, Fake, GONE, KEPT, Node, piece, send};
 
@@ -128,14 +130,16 @@ async fn search_request_and_response_match_the_contract() {
         .await;
     assert_eq!(answer.status, StatusCode::OK, "{answer:?}");
     let asked = node.fake.search.lock().clone().unwrap();
-    assert_eq!(asked.filter.services, ["a", "b"]);
-    assert_eq!(asked.filter.operation.as_deref(), Some("GET /x"));
-    assert_eq!(asked.filter.status, Some(SpanStatus::Error));
-    assert_eq!(
-        (&*asked.filter.tags[0].key, &*asked.filter.tags[0].value),
-        ("k", "v:w")
-    );
-    assert_eq!(asked.filter.min_duration, Some(1_500_000));
+    let plan = SearchPlan::new(&asked.filter);
+    assert_eq!(plan.services, ["a", "b"]);
+    let span = Predicate::from_iter([
+        Test::Operation("GET /x".to_owned()),
+        Test::Status(SpanStatus::Error),
+        Test::tag("k", "v:w"),
+        Test::tag("n", "200"),
+    ]);
+    assert_eq!(plan.span(), Some(&span));
+    assert_eq!(plan.min_duration, Some(1_500_000));
     assert_eq!(asked.filter.to.since(asked.filter.from), 1_000_000_000);
     assert_eq!(
         (asked.limit, asked.include_dropped, asked.timeout_ms),

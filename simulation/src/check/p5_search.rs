@@ -11,9 +11,7 @@ use std::sync::Arc;
 use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::Query;
 use spandrel_model::predicate::Test;
-use spandrel_model::search::{
-    FoundTrace, MissingPart, SearchFilter, SearchRequest, TagCondition, TraceState,
-};
+use spandrel_model::search::{FoundTrace, MissingPart, SearchFilter, SearchRequest, TraceState};
 
 use super::{
     Phase, Violation, may_be_unreachable, may_have_gaps, observe, retained_until, violation,
@@ -43,23 +41,12 @@ enum Wanted {
 
 impl Wanted {
     fn filter(&self) -> SearchFilter {
-        let mut filter = SearchFilter::default();
-        match self {
-            Self::Everything => {}
-            Self::Service(service) => filter.services.push((*service).to_owned()),
-            Self::Note {
-                text,
-                has_key: false,
-            } => filter.also = Test::Value(text.clone()).into(),
-            Self::Note {
-                text,
-                has_key: true,
-            } => filter.tags.push(TagCondition {
-                key: NOTE.to_owned(),
-                value: text.clone(),
-            }),
-        }
-        filter
+        SearchFilter::of_span(match self {
+            Self::Everything => None,
+            Self::Service(service) => Some(Test::service(*service)),
+            Self::Note { text, has_key } if *has_key => Some(Test::tag(NOTE, text)),
+            Self::Note { text, .. } => Some(Test::Value(text.clone())),
+        })
     }
 
     fn is_met_by(&self, trace: &Kept) -> bool {
@@ -226,6 +213,7 @@ async fn search(
         limit: SEARCH_PAGE,
         cursor: None,
         include_dropped: false,
+        spans_per_set: 0,
         timeout_ms: SEARCH_TIMEOUT_MS,
     };
     let mut found = Found::default();

@@ -79,6 +79,9 @@ pub const MAX_LISTED_VALUES: usize = 64;
 pub const MAX_INDEXED_VALUE_BYTES: usize = 256;
 /// Most matched spans that a search returns per trace.
 pub const MAX_MATCHED_SPANS: usize = 20;
+/// Filters of a query that a search checks on the classes of each trace. Further ones rule out few traces, and the spans
+/// decide anyway.
+pub const MAX_PLANNED_FILTERS: usize = 8;
 /// Most traces of one page of a search.
 pub const MAX_SEARCH_LIMIT: usize = 1_000;
 /// Most tenants of a cluster.

@@ -3,7 +3,7 @@
 use crate::batch::{SpanKind, StatusCode};
 use crate::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use crate::predicate::{Predicate, Test};
-use crate::query::{Field, Value};
+use crate::query::{Field, Spansets, Value};
 
 /// A condition on one attribute, compared by the value's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,94 +14,33 @@ pub struct TagCondition {
     pub value: String,
 }
 
-/// Conditions on traces, as `GET /v1/traces/search` takes them (docs/api.md).
-///
-/// A trace matches when each of `services` occurs somewhere in it, and, if `operation`, `status`, `tags` or `also` are
-/// given, one single span meets them all (with exactly one service: a span of that service), and its duration lies
-/// in the range, and `from <= start < to`.
+/// The traces that a search asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SearchFilter {
-    /// Services that must all occur in the trace.
-    pub services: Vec<String>,
-    /// The name of the matching span.
-    pub operation: Option<String>,
-    /// The status of the matching span.
-    pub status: Option<StatusCode>,
-    /// Attributes of the matching span.
-    pub tags: Vec<TagCondition>,
-    /// Further conditions on the matching span.
-    pub also: Predicate,
-    /// Least duration of the trace in nanoseconds, inclusive.
-    pub min_duration: Option<u64>,
-    /// Greatest duration of the trace in nanoseconds, inclusive.
-    pub max_duration: Option<u64>,
-    /// Earliest start, inclusive.
+    /// A trace matches if this leaves a set of its spans.
+    pub query: Spansets,
+    /// Start of the range, inclusive.
     pub from: UnixNanos,
-    /// Latest start, exclusive.
+    /// End of the range, exclusive.
     pub to: UnixNanos,
+    /// If false, a trace must start in the range. If true, it may also start earlier and end at `from` or later.
+    pub overlaps: bool,
 }
 
 impl SearchFilter {
-    /// Whether a trace with this start and duration can match. The start is in the range `from` inclusive to `to`
-    /// exclusive; both bounds of the duration are inclusive.
-    #[must_use]
-    pub fn admits(&self, start: UnixNanos, duration: u64) -> bool {
-        self.admits_start(start)
-            && self.min_duration.is_none_or(|least| duration >= least)
-            && self.max_duration.is_none_or(|most| duration <= most)
-    }
-
-    /// Whether a trace with this start can match.
-    #[must_use]
-    pub fn admits_start(&self, start: UnixNanos) -> bool {
-        (self.from..self.to).contains(&start)
-    }
-
-    /// True when there are conditions that one single span must meet.
-    #[must_use]
-    pub fn has_span_conditions(&self) -> bool {
-        self.operation.is_some()
-            || self.status.is_some()
-            || !self.tags.is_empty()
-            || !self.also.is_empty()
-    }
-
-    /// The conditions that one single span must meet.
-    #[must_use]
-    pub fn predicate(&self) -> Predicate {
-        let service = self.span_service().map(str::to_owned).map(Test::Service);
-        let operation = self.operation.clone().map(Test::Operation);
-        let tests = service
-            .into_iter()
-            .chain(operation)
-            .chain(self.status.map(Test::Status))
-            .chain(self.tags.iter().cloned().map(Test::Tag));
-        let mut parts: Vec<Predicate> = tests.map(Predicate::Test).collect();
-        if !self.also.is_empty() {
-            parts.push(self.also.clone());
-        }
-        Predicate::All(parts)
-    }
-
-    /// The conditions on the trace as a whole, without those on spans and services.
-    #[must_use]
-    pub fn of_trace(&self) -> Self {
+    /// The traces of all times that match a query.
+    pub fn of(query: impl Into<Spansets>) -> Self {
         Self {
-            min_duration: self.min_duration,
-            max_duration: self.max_duration,
-            from: self.from,
-            to: self.to,
-            ..Self::default()
+            query: query.into(),
+            from: UnixNanos(0),
+            to: UnixNanos(u64::MAX),
+            overlaps: false,
         }
     }
 
-    /// The service that the matching span must have, if the filter demands one.
-    #[must_use]
-    pub fn span_service(&self) -> Option<&str> {
-        match self.services.as_slice() {
-            [only] if self.has_span_conditions() => Some(only),
-            _ => None,
-        }
+    /// The traces of all times with a span that passes all these tests.
+    pub fn of_span(tests: impl IntoIterator<Item = Test>) -> Self {
+        Self::of(Predicate::from_iter(tests))
     }
 }
 
@@ -128,6 +67,8 @@ pub struct SearchRequest {
     pub cursor: Option<Cursor>,
     /// Include dropped traces that the journal still holds.
     pub include_dropped: bool,
+    /// Most spans that [`FoundTrace::details`] describes of each set; 0 for no details.
+    pub spans_per_set: usize,
     /// Milliseconds after which the search returns what it has found, with `complete: false`.
     pub timeout_ms: u64,
 }
@@ -188,6 +129,8 @@ pub struct FoundTrace {
     /// Spans that meet the conditions, at most [`MAX_MATCHED_SPANS`](crate::limits::MAX_MATCHED_SPANS), ordered by
     /// start.
     pub matched_spans: Vec<SpanId>,
+    /// Its spans, if the search asked for them. A node of version 0.1 gives none.
+    pub details: Option<SpanDetails>,
 }
 
 /// A set of spans that a query has left of a trace.
@@ -391,26 +334,6 @@ pub struct NamesAnswer {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn start_ranges_exclude_their_end_and_duration_ranges_include_it() {
-        let filter = SearchFilter {
-            from: UnixNanos(5),
-            to: UnixNanos(8),
-            min_duration: Some(10),
-            max_duration: Some(12),
-            ..SearchFilter::default()
-        };
-        let starts = (0..12).filter(|start| filter.admits(UnixNanos(*start), 11));
-        assert_eq!(starts.collect::<Vec<_>>(), [5, 6, 7]);
-        let durations = (0..20).filter(|duration| filter.admits(UnixNanos(6), *duration));
-        assert_eq!(durations.collect::<Vec<_>>(), [10, 11, 12]);
-        let open = SearchFilter {
-            to: UnixNanos(1),
-            ..SearchFilter::default()
-        };
-        assert!(open.admits(UnixNanos(0), 0) && open.admits(UnixNanos(0), u64::MAX));
-    }
 
     #[test]
     fn receipts_add_up_and_join_only_missing_ranges_that_touch() {

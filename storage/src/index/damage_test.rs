@@ -7,7 +7,9 @@ use std::sync::Arc;
 use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::predicate::Test;
 use spandrel_model::search::{Cursor, NamesKind, SearchFilter};
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::summary::{SpanClass, SummaryDecision, TraceSummary};
 
 use super::limits::MAX_SMALL_SEGMENTS;
@@ -48,14 +50,10 @@ fn open(dir: &Path) -> IndexStore {
 }
 
 fn find(store: &IndexStore, bucket: Bucket, service: &str) -> Result<Vec<(u8, u64)>, IndexError> {
-    let filter = SearchFilter {
-        services: vec![service.to_owned()],
-        to: UnixNanos(u64::MAX),
-        ..SearchFilter::default()
-    };
+    let filter = SearchFilter::of(Test::service(service));
     let query = IndexQuery {
         tenant: &TenantId::default(),
-        filter: &filter,
+        plan: &SearchPlan::new(&filter),
         shards: None,
         cursor: None,
         limit: 100,
@@ -220,7 +218,7 @@ fn an_index_of_another_block_is_not_used() {
     };
     let query = IndexQuery {
         tenant: &TenantId::default(),
-        filter: &filter,
+        plan: &SearchPlan::new(&filter),
         shards: None,
         cursor: None,
         limit: 9,
@@ -356,7 +354,7 @@ fn traces_with_equal_starts_are_paged_by_trace_id() {
     loop {
         let query = IndexQuery {
             tenant: &TenantId::default(),
-            filter: &filter,
+            plan: &SearchPlan::new(&filter),
             shards: None,
             cursor,
             limit: 70,
@@ -380,7 +378,7 @@ fn an_unbounded_limit_is_refused() {
     let filter = SearchFilter::default();
     let query = IndexQuery {
         tenant: &TenantId::default(),
-        filter: &filter,
+        plan: &SearchPlan::new(&filter),
         shards: None,
         cursor: None,
         limit: MAX_HITS + 1,

@@ -8,8 +8,9 @@ use proptest::prelude::*;
 use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::predicate::{Answer, Predicate, Test};
+use spandrel_model::predicate::Test;
 use spandrel_model::search::{Cursor, NamesKind, SearchFilter, TagCondition};
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::{AttributeText, SpanClass, SummaryDecision, TraceSummary};
 
@@ -99,7 +100,39 @@ fn summaries() -> impl Strategy<Value = TraceSummary> {
         )
 }
 
-fn filters() -> impl Strategy<Value = SearchFilter> {
+/// The conditions of a native search, which the naive evaluation reads without a plan.
+#[derive(Debug)]
+struct Conditions {
+    services: Vec<String>,
+    operation: Option<String>,
+    status: Option<StatusCode>,
+    kind: Option<SpanKind>,
+    tags: Vec<TagCondition>,
+    min_duration: Option<u64>,
+    max_duration: Option<u64>,
+    from: UnixNanos,
+    to: UnixNanos,
+}
+
+impl Conditions {
+    fn filter(&self) -> SearchFilter {
+        let tests = (self.operation.clone().map(Test::Operation).into_iter())
+            .chain(self.status.map(Test::Status))
+            .chain(self.kind.map(Test::Kind))
+            .chain(self.tags.iter().cloned().map(Test::Tag));
+        let query = SearchFilter::of_span(tests)
+            .query
+            .with_services(&self.services);
+        SearchFilter {
+            query: query.within_duration(self.min_duration, self.max_duration),
+            from: self.from,
+            to: self.to,
+            overlaps: false,
+        }
+    }
+}
+
+fn filters() -> impl Strategy<Value = Conditions> {
     let tag = (0..KEYS.len(), 0..3_usize).prop_map(|(key, value)| TagCondition {
         key: KEYS[key].to_owned(),
         value: VALUES[value].to_owned(),
@@ -115,7 +148,7 @@ fn filters() -> impl Strategy<Value = SearchFilter> {
         proptest::option::weighted(0.3, 0..6_i32),
     )
         .prop_map(
-            |(services, operation, of, tags, min, max, (from, to), kind)| SearchFilter {
+            |(services, operation, of, tags, min, max, (from, to), kind)| Conditions {
                 services: services
                     .into_iter()
                     .map(|n| SERVICES[n].to_owned())
@@ -123,9 +156,7 @@ fn filters() -> impl Strategy<Value = SearchFilter> {
                 operation: operation.map(|n| OPERATIONS[n].to_owned()),
                 status: of.map(status),
                 tags,
-                also: kind.map_or_else(Predicate::default, |kind| {
-                    Test::Kind(SpanKind::from_wire(kind)).into()
-                }),
+                kind: kind.map(SpanKind::from_wire),
                 min_duration: min,
                 max_duration: max,
                 // unlimited in half of the cases
@@ -144,7 +175,7 @@ enum Naive {
 }
 
 /// The definition of a match, evaluated on the summary itself without terms.
-fn naive(summary: &TraceSummary, filter: &SearchFilter, keys: &[String]) -> Naive {
+fn naive(summary: &TraceSummary, filter: &Conditions, keys: &[String]) -> Naive {
     let duration = summary.duration_nanos();
     let in_range = filter.from <= summary.start && summary.start < filter.to;
     let lasts = filter.min_duration.is_none_or(|least| duration >= least)
@@ -154,20 +185,23 @@ fn naive(summary: &TraceSummary, filter: &SearchFilter, keys: &[String]) -> Naiv
     }
     let of_services = |name: &String| summary.classes.iter().any(|class| *class.service == **name);
     let services = filter.services.iter().all(of_services);
-    let one = filter.span_service();
+    let one = filter
+        .services
+        .first()
+        .filter(|_| filter.services.len() == 1);
     // Only classes have the kind, and they can be looked up only by service and operation.
-    let has_kind = !filter.also.is_empty();
+    let has_kind = filter.kind.is_some();
     let kind_is_known = one.is_some() && filter.operation.is_some();
     let needs_span = filter.operation.is_some() || filter.status.is_some() || kind_is_known;
     let span = !(needs_span || one.is_some())
         || summary.classes.iter().any(|class| {
-            one.is_none_or(|service| *class.service == *service)
+            one.is_none_or(|service| *class.service == **service)
                 && filter
                     .operation
                     .as_ref()
                     .is_none_or(|name| *class.operation == **name)
                 && filter.status.is_none_or(|status| class.status == status)
-                && (!kind_is_known || filter.also.of_class(class) == Answer::Yes)
+                && (!kind_is_known || filter.kind == Some(class.kind))
         });
     let all_standard = filter.tags.iter().all(|tag| tag.key == STANDARD);
     let has = |tag: &TagCondition| {
@@ -198,7 +232,7 @@ fn naive(summary: &TraceSummary, filter: &SearchFilter, keys: &[String]) -> Naiv
 fn expected(
     batches: &[Vec<TraceSummary>],
     of: &TenantId,
-    filter: &SearchFilter,
+    filter: &Conditions,
     keys: &[String],
 ) -> Vec<(UnixNanos, TraceId, Lsn, bool)> {
     let mut newest: BTreeMap<TraceId, &TraceSummary> = BTreeMap::new();
@@ -253,7 +287,7 @@ fn search(
 ) -> Vec<(UnixNanos, TraceId, Lsn, bool)> {
     let query = IndexQuery {
         tenant,
-        filter,
+        plan: &SearchPlan::new(filter),
         shards: None,
         cursor,
         limit,
@@ -306,6 +340,7 @@ proptest! {
         for (number, filter) in filters.iter().enumerate() {
             for tenant in [tenant(number), tenant(number + 1)] {
                 let expected = expected(&batches, &tenant, filter, &keys());
+                let filter = &filter.filter();
                 // then: one large page has exactly the expected hits in order, before and after reopening
                 prop_assert_eq!(&search(&store, &tenant, filter, None, 1_000), &expected);
                 prop_assert_eq!(&search(&reopened, &tenant, filter, None, 1_000), &expected);
@@ -314,7 +349,7 @@ proptest! {
                 let shards: ShardSet = (0..8).map(ShardId).filter(of_shards).collect();
                 let query = IndexQuery {
                     tenant: &tenant,
-                    filter,
+                    plan: &SearchPlan::new(filter),
                     shards: Some(&shards),
                     cursor: None,
                     limit,
@@ -348,7 +383,7 @@ proptest! {
     #[test]
     fn queries_never_see_other_tenants(
         batches in proptest::collection::vec(proptest::collection::vec(summaries(), 0..8), 1..4),
-        filter in filters(),
+        filter in filters().prop_map(|conditions| conditions.filter()),
         prefix in "[a-p\u{0}]{0,2}",
     ) {
         // given: summaries of both tenants in one store, and only those of the second tenant in another
@@ -436,11 +471,7 @@ fn a_segment_gets_no_key_that_many_of_its_summaries_do_not_list() {
     assert!(has("env") && has(STANDARD) && !has("user"));
     store.add(BUCKET, BLOCK, 2, many, &keys()).unwrap();
     assert!(!has("env") && has(STANDARD));
-    let (key, value) = ("env".to_owned(), "prod".to_owned());
-    let filter = SearchFilter {
-        tags: vec![TagCondition { key, value }],
-        ..everything()
-    };
+    let filter = SearchFilter::of(Test::tag("env", "prod"));
     assert_eq!(search(&store, &tenant(0), &filter, None, 1_000).len(), 100);
 }
 

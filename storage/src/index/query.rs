@@ -4,7 +4,8 @@ use spandrel_model::added_keys::{is_decided_by_list, is_standard};
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::TenantId;
 use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::search::{SearchFilter, TagCondition};
+use spandrel_model::search::TagCondition;
+use spandrel_model::search_plan::SearchPlan;
 
 use super::schema::may_be_cut;
 use super::terms::TenantTerms;
@@ -98,25 +99,24 @@ impl<'a> SpanTerms<'a> {
 
 /// Whether the index has terms for all conditions of a filter on spans, given the indexed keys. A search for other
 /// conditions would have to verify nearly every trace.
-pub fn covers(filter: &SearchFilter, is_indexed: &dyn Fn(&str) -> bool) -> bool {
-    let predicate = filter.predicate();
-    let terms = SpanTerms::of(&predicate);
+pub fn covers(plan: &SearchPlan, is_indexed: &dyn Fn(&str) -> bool) -> bool {
+    let Some(terms) = plan.span().map(SpanTerms::of) else {
+        return true;
+    };
     let has_terms = |tag: &&TagCondition| is_indexed(&tag.key) && is_decided_by_list(tag);
     terms.is_complete && terms.tags.iter().all(has_terms)
 }
 
 impl Plan {
     /// `indexed_keys` are the attribute keys that are indexed for the segment's summaries, sorted.
-    pub(super) fn new(tenant: &TenantId, filter: &SearchFilter, indexed_keys: &[String]) -> Self {
+    pub(super) fn new(tenant: &TenantId, plan: &SearchPlan, indexed_keys: &[String]) -> Self {
         let terms = TenantTerms::of(tenant);
-        let predicate = filter.predicate();
-        let span = SpanTerms::of(&predicate);
+        let any_span = Predicate::default();
+        let span = SpanTerms::of(plan.span().unwrap_or(&any_span));
         // Conditions on classes are always exact, because a class describes a single span.
         let mut conditions = Vec::new();
-        if filter.span_service().is_none() {
-            let services = filter.services.iter();
-            conditions.extend(services.map(|name| Condition::Prefix(terms.service(name), None)));
-        }
+        let services = plan.services.iter();
+        conditions.extend(services.map(|name| Condition::Prefix(terms.service(name), None)));
         conditions.extend(span.condition(&terms));
         // Beside a condition on another key, a standard key also matches events, links and scopes, which its terms lack.
         let all_standard = span.tags.iter().all(|tag| is_standard(&tag.key));
@@ -137,7 +137,7 @@ impl Plan {
             }
             _ => false,
         };
-        let exact = exact && span.is_complete;
+        let exact = exact && span.is_complete && plan.is_whole;
         Self {
             conditions,
             exact,
@@ -150,76 +150,61 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
+    use spandrel_model::query::Spansets;
+    use spandrel_model::search::SearchFilter;
+
     use super::*;
 
-    fn tag(key: &str) -> TagCondition {
-        TagCondition {
-            key: key.to_owned(),
-            value: "v".to_owned(),
-        }
+    fn plan(services: &[&str], parts: &[Predicate]) -> SearchPlan {
+        let services: Vec<String> = services.iter().map(|name| (*name).to_owned()).collect();
+        let query = Spansets::from(Predicate::all_of(parts));
+        SearchPlan::new(&SearchFilter::of(query.with_services(&services)))
     }
 
-    fn exact(filter: &SearchFilter) -> bool {
-        Plan::new(
-            &TenantId::default(),
-            filter,
-            &["env", "http.route"].map(str::to_owned),
-        )
-        .exact
+    fn tag(key: &str) -> Predicate {
+        Test::tag(key, "v").into()
     }
 
     #[test]
     fn only_a_single_standard_tag_is_exact() {
-        let tags = |tags: Vec<TagCondition>| SearchFilter {
-            tags,
-            ..SearchFilter::default()
+        let exact = |services: &[&str], parts: &[Predicate]| {
+            let keys = ["env", "http.route"].map(str::to_owned);
+            Plan::new(&TenantId::default(), &plan(services, parts), &keys).exact
         };
-        assert!(exact(&tags(vec![])));
-        assert!(exact(&tags(vec![tag("http.route")])));
-        assert!(!exact(&tags(vec![tag("env")])));
-        assert!(!exact(&tags(vec![tag("other")])));
-        assert!(!exact(&tags(vec![tag("http.route"), tag("http.route")])));
+        let route = || tag("http.route");
+        assert!(exact(&[], &[]));
+        assert!(exact(&[], &[route()]));
+        assert!(!exact(&[], &[tag("env")]));
+        assert!(!exact(&[], &[tag("other")]));
+        assert!(!exact(&[], &[route(), route()]));
         // a single service must be that of the matching span; two must only occur in the trace
-        let with_services = |names: &[&str]| SearchFilter {
-            services: names.iter().map(|name| (*name).to_owned()).collect(),
-            ..tags(vec![tag("http.route")])
-        };
-        assert!(!exact(&with_services(&["a"])));
-        assert!(exact(&with_services(&["a", "b"])));
-        assert!(!exact(&SearchFilter {
-            status: Some(StatusCode::Error),
-            ..tags(vec![tag("http.route")])
-        }));
+        assert!(!exact(&["a"], &[route()]));
+        assert!(exact(&["a", "b"], &[route()]));
+        assert!(!exact(
+            &[],
+            &[Test::Status(StatusCode::Error).into(), route()]
+        ));
     }
 
     #[test]
     fn the_index_covers_classes_and_indexed_attributes() {
-        let of = |services: &[&str], operation: Option<&str>, also: Predicate| {
-            let filter = SearchFilter {
-                services: services.iter().map(|name| (*name).to_owned()).collect(),
-                operation: operation.map(str::to_owned),
-                also,
-                ..SearchFilter::default()
-            };
-            covers(&filter, &|key| key == "env")
+        let of = |services: &[&str], parts: &[Predicate]| {
+            covers(&plan(services, parts), &|key| key == "env")
         };
         let server = || Predicate::Test(Test::Kind(SpanKind::Server));
-        assert!(of(&["a"], Some("b"), server()));
-        assert!(!of(&["a"], None, server()), "only classes have the kind");
-        assert!(!of(&["a", "b"], Some("c"), server()));
-        assert!(of(&[], None, Test::Tag(tag("env")).into()));
-        assert!(!of(&[], None, Test::Tag(tag("other")).into()));
-        assert!(!of(&[], None, Test::Duration { min: 1, max: 2 }.into()));
-        assert!(!of(&["a"], None, Predicate::Not(Box::new(server()))));
+        let name = || Predicate::Test(Test::Operation("c".to_owned()));
+        assert!(of(&["a"], &[name(), server()]));
+        assert!(!of(&["a"], &[server()]), "only classes have the kind");
+        assert!(!of(&["a", "b"], &[name(), server()]));
+        assert!(of(&[], &[tag("env")]));
+        assert!(!of(&[], &[tag("other")]));
+        assert!(!of(&[], &[Test::Duration { min: 1, max: 2 }.into()]));
+        assert!(!of(&["a"], &[Predicate::Not(Box::new(server()))]));
     }
 
     #[test]
     fn a_tag_that_is_not_indexed_adds_no_condition() {
-        let filter = SearchFilter {
-            tags: vec![tag("other")],
-            ..SearchFilter::default()
-        };
-        let plan = Plan::new(&TenantId::default(), &filter, &[]);
+        let plan = Plan::new(&TenantId::default(), &plan(&[], &[tag("other")]), &[]);
         assert_eq!(plan.conditions, vec![]);
     }
 }

@@ -1,7 +1,8 @@
 //! Searches the index of a bucket, newest traces first, and stops when the page is full.
 
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::search::{Cursor, SearchFilter};
+use spandrel_model::search::Cursor;
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::shard_set::ShardSet;
 
 use super::error::{Fault, IndexError};
@@ -17,7 +18,7 @@ pub struct IndexQuery<'a> {
     /// The tenant that owns the traces.
     pub tenant: &'a TenantId,
     /// The conditions.
-    pub filter: &'a SearchFilter,
+    pub plan: &'a SearchPlan,
     /// Only traces of these shards; `None` for all shards.
     pub shards: Option<&'a ShardSet>,
     /// Only traces after this position.
@@ -94,7 +95,7 @@ impl IndexStore {
                 entry.min_start <= page.latest.0 && page.wants(UnixNanos(entry.max_start));
             if query.limit > 0 && reached {
                 let segment = self.segment(manifest.bucket, entry)?;
-                let plan = Plan::new(query.tenant, query.filter, &entry.keys);
+                let plan = Plan::new(query.tenant, query.plan, &entry.keys);
                 page.collect(&segment, entry, &plan)?;
             }
         }
@@ -121,17 +122,17 @@ struct Page<'a> {
 
 impl<'a> Page<'a> {
     fn new(query: &'a IndexQuery<'a>) -> Self {
-        let before_end = query.filter.to.minus(1);
+        let before_end = query.plan.to.minus(1);
         let after_cursor = query.cursor.map_or(before_end, |cursor| cursor.start);
         // A range that ends at the epoch contains no start.
-        let nothing = query.filter.to.0 == 0;
+        let nothing = query.plan.to.0 == 0;
         Self {
             query,
             latest: before_end.min(after_cursor),
             floor: if nothing {
                 UnixNanos(u64::MAX)
             } else {
-                query.filter.from
+                query.plan.from
             },
             hits: Vec::new(),
         }
@@ -176,17 +177,18 @@ impl<'a> Page<'a> {
 
     /// Whether a document matches by shard, time, cursor and duration.
     fn admits(&self, segment: &OpenSegment, document: u32) -> bool {
-        let filter = self.query.filter;
         let shards = self.query.shards;
         if shards.is_some_and(|shards| !shards.contains(segment.shard(document))) {
             return false;
         }
+        let start = segment.start(document);
         let after_cursor = self.query.cursor.is_none_or(|cursor| {
-            let start = segment.start(document);
             start < cursor.start
                 || (start == cursor.start && segment.trace_id(document) > cursor.trace_id)
         });
-        after_cursor && filter.admits(segment.start(document), segment.duration(document))
+        // A trace with late spans before its start ends earlier than this.
+        let end = start.plus(segment.duration(document));
+        after_cursor && self.query.plan.admits(start, (start, end))
     }
 
     /// Keeps the best hits. When the page is full, raises the floor to the worst of them.

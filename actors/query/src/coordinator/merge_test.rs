@@ -27,6 +27,7 @@ pub(super) fn trace(number: u8, start: u64, span_count: u32) -> FoundTrace {
         policy: String::new(),
         probability: 1.0,
         matched_spans: Vec::new(),
+        details: None,
     }
 }
 

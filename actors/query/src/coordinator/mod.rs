@@ -123,13 +123,11 @@ impl Query for Coordinator {
 
 impl Coordinator {
     /// The request, which also finds hashed values by their clear text.
-    fn with_hashes(&self, request: SearchRequest) -> SearchRequest {
+    fn with_hashes(&self, mut request: SearchRequest) -> SearchRequest {
         let state = self.parts.cluster.borrow().clone();
         let rules = &self.parts.local.shared.rules;
-        SearchRequest {
-            filter: rules.with_hashes(&state, &request.tenant, request.filter),
-            ..request
-        }
+        request.filter.query = rules.with_hashes(&state, &request.tenant, request.filter.query);
+        request
     }
 
     /// Waits until the tenant may run another query.

@@ -75,8 +75,11 @@ fn check_search_question(question: Question) {
     if let Ok((request, part)) = decode(question) {
         check_part(&part);
         assert!((1..=MAX_SEARCH_LIMIT).contains(&request.limit));
-        let again = decode(encode_question(&request, &part));
-        assert_eq!(again, Ok((request, part)));
+        // The fields of a question put the conditions of one span in their own order.
+        let question = encode_question(&request, &part);
+        let (again, same_part) = decode(question.clone()).unwrap();
+        assert_eq!(encode_question(&again, &same_part), question);
+        assert_eq!(same_part, part);
     }
 }
 

@@ -10,10 +10,12 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
 use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
+use spandrel_model::query::Spansets;
 use spandrel_model::search::{
     Cursor, FoundTrace, MissingPart, Name, NamesAnswer, NamesKind, NamesRequest, Receipt,
     SearchAnswer, SearchFilter, SearchRequest, TagCondition, TraceState,
 };
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::verdict::{Trigger, Verdict};
 use spandrel_runtime::wire::{QueryAnswer, QueryRequest, TracePiece, query_answer, query_request};
 
@@ -99,24 +101,22 @@ fn filters() -> impl Strategy<Value = SearchFilter> {
         tags,
     );
     let numbers = (
-        option::of(any::<u64>()),
-        option::of(any::<u64>()),
+        option::of(0..1_u64 << 63),
+        option::of(0..1_u64 << 63),
         any::<u64>(),
         any::<u64>(),
     );
     (conditions, numbers, also()).prop_map(
         |((services, operation, status, tags), (min_duration, max_duration, from, to), also)| {
+            let tags = tags.into_iter().map(|(key, value)| Test::tag(key, value));
+            let tests = operation.map(Test::Operation).into_iter();
+            let tests = tests.chain(status.map(Test::Status)).chain(tags);
+            let span = Spansets::from(Predicate::all_of([&tests.collect(), &also]));
             SearchFilter {
-                services,
-                operation,
-                status,
-                tags: tags
-                    .into_iter()
-                    .map(|(key, value)| TagCondition { key, value })
-                    .collect(),
-                also,
-                min_duration,
-                max_duration,
+                query: span
+                    .with_services(&services)
+                    .within_duration(min_duration, max_duration),
+                overlaps: false,
                 from: UnixNanos(from),
                 to: UnixNanos(to),
             }
@@ -152,6 +152,7 @@ fn found() -> impl Strategy<Value = FoundTrace> {
             policy: sampling.0,
             probability: sampling.1,
             matched_spans,
+            details: None,
         },
     )
 }
@@ -210,6 +211,15 @@ fn decisions() -> impl Strategy<Value = DecisionView> {
         )
 }
 
+/// The conditions of a filter, whatever their order.
+fn conditions(filter: &SearchFilter) -> impl PartialEq + std::fmt::Debug + use<> {
+    let plan = SearchPlan::new(filter);
+    let parts = plan.spans.iter().flat_map(Predicate::conjuncts);
+    let mut parts: Vec<String> = parts.map(|part| format!("{part:?}")).collect();
+    parts.sort();
+    (plan.services, parts, plan.min_duration, plan.max_duration)
+}
+
 /// Encodes and decodes a message.
 fn encoded_and_decoded<M: Message + Default>(message: &M) -> M {
     M::decode(message.encode_to_vec().as_slice()).unwrap()
@@ -230,6 +240,7 @@ proptest! {
             limit,
             cursor,
             include_dropped,
+            spans_per_set: 0,
             timeout_ms: 7,
         };
         let question = Some(encode_question(&request, &part));
@@ -237,12 +248,14 @@ proptest! {
         let decoded = match encoded_and_decoded(&message).question.unwrap() {
             query_request::Question::Ask(ask) => decode_ask(ask, TenantId::default(), SHARDS, 7),
             query_request::Question::Search(search) => {
-                prop_assert!(request.filter.also.is_empty(), "older nodes would ignore it");
                 decode_request(search, TenantId::default(), SHARDS, 7)
             }
             other => panic!("{other:?}"),
         };
-        prop_assert_eq!(decoded.unwrap(), (request, part));
+        let (mut decoded, same_part) = decoded.unwrap();
+        prop_assert_eq!(conditions(&decoded.filter), conditions(&request.filter));
+        decoded.filter.query = request.filter.query.clone();
+        prop_assert_eq!((decoded, same_part), (request, part));
     }
 
     #[test]
@@ -356,6 +369,7 @@ proptest! {
             limit: 3,
             cursor: None,
             include_dropped: false,
+            spans_per_set: 0,
             timeout_ms: 7,
         };
         let question = QueryRequest {
@@ -398,6 +412,7 @@ fn a_page_that_is_too_large_for_a_message_is_cut_and_marked() {
         policy: "healthy traffic".to_owned(),
         probability: 0.5,
         matched_spans: Vec::new(),
+        details: None,
     });
     let answer = SearchAnswer {
         traces: traces.collect(),

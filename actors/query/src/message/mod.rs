@@ -4,6 +4,7 @@
 mod names;
 mod predicate;
 mod refusal;
+mod released;
 mod search;
 mod trace;
 

@@ -1,4 +1,4 @@
-//! Converts conditions on spans between nodes.
+//! Converts conditions on spans to and from the messages of version 0.1.
 
 use spandrel_model::batch::SpanKind;
 use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
@@ -19,21 +19,29 @@ const COMPARISONS: [(u32, Comparison); 4] = [
 ];
 const KINDS: u32 = 6;
 
-pub(super) fn encode_predicate(predicate: &Predicate) -> SpanPredicate {
-    let all = |parts: &[Predicate]| SpanPredicates {
-        parts: parts.iter().map(encode_predicate).collect(),
-    };
-    let node = match predicate {
-        Predicate::All(parts) => Node::All(all(parts)),
-        Predicate::Any(parts) => Node::Any(all(parts)),
-        Predicate::Not(part) => Node::Not(Box::new(encode_predicate(part))),
-        Predicate::Test(test) => encode_test(test),
-    };
-    SpanPredicate { node: Some(node) }
+/// `None` if version 0.1 does not know one of its tests, or refuses its size.
+pub(super) fn encode_predicate(predicate: &Predicate) -> Option<SpanPredicate> {
+    let (nodes, depth) = predicate.size();
+    let fits = nodes <= MAX_PREDICATE_NODES && depth <= MAX_PREDICATE_DEPTH;
+    fits.then(|| encode_node(predicate))?
 }
 
-fn encode_test(test: &Test) -> Node {
-    match test {
+fn encode_node(predicate: &Predicate) -> Option<SpanPredicate> {
+    let all = |parts: &[Predicate]| {
+        let parts = parts.iter().map(encode_node).collect::<Option<_>>()?;
+        Some(SpanPredicates { parts })
+    };
+    let node = match predicate {
+        Predicate::All(parts) => Node::All(all(parts)?),
+        Predicate::Any(parts) => Node::Any(all(parts)?),
+        Predicate::Not(part) => Node::Not(Box::new(encode_node(part)?)),
+        Predicate::Test(test) => encode_test(test)?,
+    };
+    Some(SpanPredicate { node: Some(node) })
+}
+
+fn encode_test(test: &Test) -> Option<Node> {
+    Some(match test {
         Test::Service(service) => Node::Service(service.clone()),
         Test::Operation(name) => Node::Operation(name.clone()),
         Test::Status(status) => Node::Status(*status as u32),
@@ -53,12 +61,12 @@ fn encode_test(test: &Test) -> Node {
             let number = numbers.find(|(_, one)| *one == condition.comparison);
             Node::Number(wire::NumberCondition {
                 key: condition.key.clone(),
-                comparison: number.map_or(0, |(number, _)| *number),
+                comparison: number?.0,
                 number: condition.number.get(),
             })
         }
-        _ => Node::Any(SpanPredicates::default()),
-    }
+        _ => return None,
+    })
 }
 
 /// Refuses conditions that are nested too deep or have too many parts.

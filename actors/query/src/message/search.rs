@@ -6,15 +6,17 @@ use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{SpanId, TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_MATCHED_SPANS, MAX_SEARCH_LIMIT};
 use spandrel_model::predicate::Predicate;
+use spandrel_model::query::Spansets;
 use spandrel_model::search::{
-    Cursor, FoundTrace, SearchAnswer, SearchFilter, SearchRequest, TagCondition, TraceState,
+    Cursor, FoundTrace, SearchAnswer, SearchFilter, SearchRequest, TraceState,
 };
 use spandrel_runtime::wire;
 use spandrel_runtime::wire::query_request::Question;
 
 use super::super::found::{Reached, SearchPart};
 use super::super::part::NodePart;
-use super::predicate::{decode_predicate, encode_predicate};
+use super::predicate::decode_predicate;
+use super::released::{released_query, released_question};
 use super::{
     Malformed, decode_cursor, decode_damage, decode_part, decode_receipt, decode_trace_id,
     encode_cursor, encode_damage, encode_part, encode_receipt, malformed,
@@ -25,17 +27,20 @@ const LEVEL: u32 = 1;
 
 /// The question for a search. Nodes of the version before understand it unless the search has newer conditions.
 pub(crate) fn encode_question(request: &SearchRequest, part: &NodePart) -> Question {
-    let search = encode_request(request, part);
-    let also = &request.filter.also;
-    if also.is_empty() {
-        Question::Search(search)
-    } else {
-        Question::Ask(wire::Ask {
-            level: LEVEL,
-            search: Some(search),
-            also: Some(encode_predicate(also)),
-        })
-    }
+    let search = wire::SearchQuestion {
+        part: Some(encode_part(part)),
+        from: request.filter.from.0,
+        to: request.filter.to.0,
+        limit: u32::try_from(request.limit).unwrap_or(u32::MAX),
+        cursor: request.cursor.map(encode_cursor),
+        include_dropped: request.include_dropped,
+        ..wire::SearchQuestion::default()
+    };
+    released_question(&request.filter, &search).unwrap_or(Question::Ask(wire::Ask {
+        level: LEVEL + 1,
+        search: Some(search),
+        also: None,
+    }))
 }
 
 pub(crate) fn decode_ask(
@@ -48,31 +53,9 @@ pub(crate) fn decode_ask(
         return Err(malformed("level")());
     }
     let search = ask.search.ok_or_else(malformed("search"))?;
-    let (mut request, part) = decode_request(search, tenant, shards, timeout_ms)?;
-    request.filter.also = decode_predicate(ask.also.ok_or_else(malformed("also"))?)?;
-    Ok((request, part))
-}
-
-fn encode_request(request: &SearchRequest, part: &NodePart) -> wire::SearchQuestion {
-    let filter = &request.filter;
-    let tags = filter.tags.iter().map(|tag| wire::TagCondition {
-        key: tag.key.clone(),
-        value: tag.value.clone(),
-    });
-    wire::SearchQuestion {
-        part: Some(encode_part(part)),
-        services: filter.services.clone(),
-        operation: filter.operation.clone(),
-        status: filter.status.map(|status| status as u32),
-        tags: tags.collect(),
-        min_duration: filter.min_duration,
-        max_duration: filter.max_duration,
-        from: filter.from.0,
-        to: filter.to.0,
-        limit: u32::try_from(request.limit).unwrap_or(u32::MAX),
-        cursor: request.cursor.map(encode_cursor),
-        include_dropped: request.include_dropped,
-    }
+    let also = decode_predicate(ask.also.ok_or_else(malformed("also"))?)?;
+    let query = released_query(&search, &also)?;
+    decode_with(search, query, (tenant, shards, timeout_ms))
 }
 
 pub(crate) fn decode_request(
@@ -81,29 +64,30 @@ pub(crate) fn decode_request(
     shards: u16,
     timeout_ms: u64,
 ) -> Result<(SearchRequest, NodePart), Malformed> {
+    let query = released_query(&question, &Predicate::default())?;
+    decode_with(question, query, (tenant, shards, timeout_ms))
+}
+
+fn decode_with(
+    question: wire::SearchQuestion,
+    query: Spansets,
+    (tenant, shards, timeout_ms): (TenantId, u16, u64),
+) -> Result<(SearchRequest, NodePart), Malformed> {
     let part = decode_part(question.part, shards)?;
     let limit = usize::try_from(question.limit).ok();
     let limit = limit.filter(|limit| (1..=MAX_SEARCH_LIMIT).contains(limit));
-    let tags = question.tags.into_iter().map(|tag| TagCondition {
-        key: tag.key,
-        value: tag.value,
-    });
     let request = SearchRequest {
         tenant,
         filter: SearchFilter {
-            services: question.services,
-            operation: question.operation,
-            status: question.status.map(decode_status).transpose()?,
-            tags: tags.collect(),
-            also: Predicate::default(),
-            min_duration: question.min_duration,
-            max_duration: question.max_duration,
+            query,
+            overlaps: false,
             from: UnixNanos(question.from),
             to: UnixNanos(question.to),
         },
         limit: limit.ok_or_else(malformed("limit"))?,
         cursor: question.cursor.as_ref().map(decode_cursor).transpose()?,
         include_dropped: question.include_dropped,
+        spans_per_set: 0,
         timeout_ms,
     };
     Ok((request, part))
@@ -207,6 +191,7 @@ fn decode_found(found: wire::FoundTrace) -> Result<FoundTrace, Malformed> {
         policy: found.policy,
         probability: decode_probability(found.probability)?,
         matched_spans: spans.iter().copied().map(SpanId).collect(),
+        details: None,
     })
 }
 

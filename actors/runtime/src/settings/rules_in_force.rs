@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::{Edited, IndexRules, RuleEngine, RulesFile, TenantKey};
-use spandrel_model::search::SearchFilter;
+use spandrel_model::otlp::{Edited, Filters, IndexRules, RuleEngine, RulesFile, TenantKey};
 use spandrel_model::settings::{IndexedKeys, Kind, StoredSettings};
 use spandrel_raft::ClusterState;
 
@@ -78,20 +77,20 @@ impl RulesInForce {
         )
     }
 
-    /// A filter that finds values also where rules have stored their hash.
-    pub fn with_hashes(
+    /// A query that finds values also where rules have stored their hash.
+    pub fn with_hashes<Query: Filters>(
         &self,
         state: &ClusterState,
         tenant: &TenantId,
-        filter: SearchFilter,
-    ) -> SearchFilter {
+        query: Query,
+    ) -> Query {
         let compiled = self.compiled(state);
         let file = compiled.engine.file();
         if file.rules.is_empty() {
-            return filter;
+            return query;
         }
         let key = TenantKey::new(&state.tenancy.secret.0, tenant);
-        file.with_hashes(filter, tenant, &key)
+        file.with_hashes(query, tenant, &key)
     }
 
     /// The hashes that rules may have stored for a text.

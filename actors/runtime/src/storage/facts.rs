@@ -8,7 +8,8 @@ use spandrel_model::batch::{SpanBatch, SpanHeader};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_MATCHED_SPANS, UNKNOWN_SERVICE};
 use spandrel_model::otlp::RawContext;
-use spandrel_model::search::{FoundTrace, SearchFilter};
+use spandrel_model::search::FoundTrace;
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_storage::page::{ContextMatch, PageCondition};
 
 use super::arena::{SpanArena, SpanList};
@@ -95,35 +96,29 @@ pub fn single_trace_state(
 pub fn evaluate(
     shared: &Shared,
     batch: &SpanBatch,
-    filter: &SearchFilter,
+    plan: &SearchPlan,
     start: UnixNanos,
     settings: &CompiledSettings,
 ) -> Option<FoundTrace> {
-    if !filter.admits_start(start) {
-        return None;
-    }
     // The entry of a trace with many classes, keys or long texts is incomplete: only the spans name all its services.
     let has_service = |wanted: &String| {
         let mut spans = batch.spans.iter();
         spans.any(|span| service_of(batch, span) == wanted)
     };
-    if !filter.services.iter().all(has_service) {
+    if !plan.services.iter().all(has_service) {
         return None;
     }
-    let of_trace = SearchFilter {
-        from: UnixNanos(0),
-        to: UnixNanos(u64::MAX),
-        ..filter.of_trace()
-    };
     let state = single_trace_state(shared, batch, settings);
-    let mut found = state.only_found(&of_trace)?;
+    let mut found = state.only_found()?;
+    if !plan.admits(start, (found.earliest, found.earliest.plus(found.duration))) {
+        return None;
+    }
     found.start = start;
     found.earliest = found.earliest.min(start);
-    if !filter.has_span_conditions() {
+    let Some(predicate) = plan.span() else {
         return Some(found);
-    }
-    let predicate = filter.predicate();
-    let condition = PageCondition::new(&predicate);
+    };
+    let condition = PageCondition::new(predicate);
     let contexts = batch.contexts.iter();
     let contexts: Vec<ContextMatch> = contexts
         .map(|context| condition.match_context(&context.of(&batch.buffer)))

@@ -99,6 +99,7 @@ pub(super) mod test_support {
             policy: "all".to_owned(),
             probability: 1.0,
             matched_spans: Vec::new(),
+            details: None,
         }
     }
 

@@ -3,7 +3,10 @@
 use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::UnixNanos;
+use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::query::Spansets;
 use spandrel_model::search::{FoundTrace, SearchFilter};
+use spandrel_model::search_plan::SearchPlan;
 
 use super::sample::{Sample, has_failed};
 use crate::input::parameters::Parameters;
@@ -129,9 +132,12 @@ impl Condition {
     /// Expresses the condition as a search filter, as far as filters allow.
     pub(super) fn narrow(&self, filter: &SearchFilter) -> Result<Narrowed, PortError> {
         let mut filter = filter.clone();
+        let plan = SearchPlan::new(&filter);
+        let failed = Test::Status(StatusCode::Error);
+        let is_failed = |span: &Predicate| span.required().contains(&&failed);
         match self {
-            Self::Failed if filter.status == Some(StatusCode::Error) => {}
-            Self::Failed if filter.has_span_conditions() => {
+            Self::Failed if plan.spans.iter().any(is_failed) => {}
+            Self::Failed if !plan.is_whole || plan.span().is_some() => {
                 // The failed span may be another one than the span that meets these conditions.
                 return Ok(Narrowed {
                     filter,
@@ -139,21 +145,17 @@ impl Condition {
                 });
             }
             Self::Failed => {
-                filter.status = Some(StatusCode::Error);
-                // A single service would have to be the one of the failed span. Given twice, it only has to occur in
-                // the trace.
-                if let [only] = filter.services.as_slice() {
-                    filter.services = vec![only.clone(), only.clone()];
-                }
+                let services = plan.services.iter().map(|name| Test::service(name).into());
+                let query = Spansets::from(failed).in_traces_with(services);
+                filter.query = query.within_duration(plan.min_duration, plan.max_duration);
             }
             Self::Within(bounds) => {
-                let least = [filter.min_duration, bounds.min_duration];
-                let most = [filter.max_duration, bounds.max_duration];
                 filter.from = bounds.from.unwrap_or_default().max(filter.from);
                 filter.to = bounds.to.unwrap_or(filter.to).min(filter.to);
-                filter.min_duration = least.into_iter().flatten().max();
-                filter.max_duration = most.into_iter().flatten().min();
-                let has_duration = match (filter.min_duration, filter.max_duration) {
+                let query = filter.query;
+                filter.query = query.within_duration(bounds.min_duration, bounds.max_duration);
+                let plan = SearchPlan::new(&filter);
+                let has_duration = match (plan.min_duration, plan.max_duration) {
                     (Some(min), Some(max)) => min <= max,
                     _ => true,
                 };
@@ -228,11 +230,11 @@ mod tests {
             let selection = Selection::parse(text).unwrap();
             let condition = selection.condition().unwrap();
             let narrowed = condition.narrow(&SearchFilter {
-                max_duration: Some(3_000_000),
+                query: Spansets::default().within_duration(None, Some(3_000_000)),
                 ..filter()
             });
             narrowed.map(|narrowed| {
-                let filter = narrowed.filter;
+                let filter = SearchPlan::new(&narrowed.filter);
                 let times = (filter.from.0, filter.to.0);
                 (times, filter.min_duration, filter.max_duration)
             })
@@ -255,22 +257,15 @@ mod tests {
             let narrowed = Condition::Failed.narrow(&filter).unwrap();
             (narrowed.filter, narrowed.is_exact)
         };
-        let (alone, is_exact) = narrow(SearchFilter {
-            services: vec!["shop".to_owned()],
-            ..filter()
-        });
-        assert_eq!((alone.status, is_exact), (Some(StatusCode::Error), true));
-        assert_eq!(alone.span_service(), None, "any service may have failed");
-        let by_operation = SearchFilter {
-            operation: Some("GET /".to_owned()),
-            ..filter()
-        };
+        let (shop, error) = (Test::service("shop"), Test::Status(StatusCode::Error));
+        let (alone, is_exact) = narrow(SearchFilter::of(shop.clone()));
+        let plan = SearchPlan::new(&alone);
+        assert!(is_exact && plan.is_whole && plan.services == ["shop"]);
+        let of_any_service = Predicate::from(error.clone());
+        assert_eq!(plan.span(), Some(&of_any_service));
+        let by_operation = SearchFilter::of(Test::Operation("GET /".to_owned()));
         assert_eq!(narrow(by_operation.clone()), (by_operation, false));
-        let failed = SearchFilter {
-            status: Some(StatusCode::Error),
-            services: vec!["shop".to_owned()],
-            ..filter()
-        };
+        let failed = SearchFilter::of_span([shop, error]);
         assert_eq!(narrow(failed.clone()), (failed, true));
     }
 

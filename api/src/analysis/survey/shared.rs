@@ -82,6 +82,7 @@ mod tests {
             limit: 1,
             cursor: None,
             include_dropped: false,
+            spans_per_set: 0,
             timeout_ms: 1,
         }
     }

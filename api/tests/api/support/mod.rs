@@ -167,6 +167,7 @@ pub fn found() -> FoundTrace {
         policy: "errors".to_owned(),
         probability: 1.0,
         matched_spans: vec![SpanId([1; 8])],
+        details: None,
     }
 }
 

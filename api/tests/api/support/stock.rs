@@ -3,9 +3,12 @@
 use bytes::Bytes;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use parking_lot::Mutex;
-use spandrel_model::batch::StatusCode;
+use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::predicate::{Answer, Predicate};
 use spandrel_model::search::{Cursor, FoundTrace, SearchAnswer, SearchRequest, TraceState};
+use spandrel_model::search_plan::SearchPlan;
+use spandrel_model::summary::SpanClass;
 use spandrel_test_spans::{encoded, of_resource, text};
 
 use crate::support::{found, receipt};
@@ -53,21 +56,24 @@ impl Stored {
     }
 
     fn meets(&self, request: &SearchRequest) -> bool {
-        let (found, filter) = (&self.found, &request.filter);
-        let has_failed = found.error_count > 0;
-        let mut services = filter.services.iter();
+        let (found, plan) = (&self.found, SearchPlan::new(&request.filter));
+        let classes = [
+            ("api-gateway", &*found.root_operation, StatusCode::Unset),
+            ("payment-service", "PSP HTTP Call", found.status),
+        ];
+        let classes = classes.map(|(service, operation, status)| SpanClass {
+            service: service.into(),
+            operation: operation.into(),
+            kind: SpanKind::Internal,
+            status,
+        });
+        let has_span =
+            |span: &Predicate| classes.iter().any(|one| span.of_class(one) != Answer::No);
+        let mut services = plan.services.iter();
         services.all(|service| found.services.contains(service))
-            && filter.admits(found.start, found.duration)
+            && plan.admits(found.start, (found.start, found.start.plus(found.duration)))
             && (request.include_dropped || found.state != TraceState::Dropped)
-            // The operation belongs to the gateway and the error to the payment service: no span has both.
-            && match (&filter.operation, filter.status) {
-                (None, None) => true,
-                (Some(name), None) => *name == found.root_operation,
-                (None, Some(StatusCode::Error)) => {
-                    has_failed && filter.span_service().is_none_or(|name| name == "payment-service")
-                }
-                _ => false,
-            }
+            && plan.spans.iter().all(has_span)
     }
 
     /// Its spans, with one pod per version and unique ids.

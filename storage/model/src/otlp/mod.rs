@@ -27,8 +27,8 @@ mod wire;
 mod writer;
 
 pub use edits::{
-    AttributeAction, AttributeRule, Edit, EditError, Edited, IndexRule, IndexRules, InvalidRules,
-    KeyAction, Mask, Rule, RuleEngine, RulesFile, TenantKey,
+    AttributeAction, AttributeRule, Edit, EditError, Edited, Filters, IndexRule, IndexRules,
+    InvalidRules, KeyAction, Mask, Rule, RuleEngine, RulesFile, TenantKey,
 };
 pub use placeholder::{CUT_KEY, placeholder, visit_placeholders};
 pub use report::{ChangeReason, ChangedSpans, InvalidRequest, RejectReason, RejectedSpans};

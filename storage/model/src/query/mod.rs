@@ -3,6 +3,7 @@
 //! A [`Predicate`](crate::predicate::Predicate) tests one span. [`Spansets`] combine predicates within a trace, and
 //! [`Metrics`] turn the resulting spans into time series.
 
+mod build;
 mod expression;
 mod field;
 mod metrics;

@@ -38,6 +38,7 @@ pub use hash::TenantKey;
 pub use indexing::{IndexRule, IndexRules};
 pub use legacy::{AttributeAction, AttributeRule};
 pub use mask::Mask;
+pub use search::Filters;
 
 use crate::error::PortError;
 use crate::ids::TenantId;

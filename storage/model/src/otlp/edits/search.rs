@@ -7,8 +7,8 @@ use super::{Edit, KeyAction, Rule, RulesFile, TenantKey};
 use crate::ids::TenantId;
 use crate::otlp::number::{ENTRIES, TEXT};
 use crate::otlp::wire::put_bytes_field;
-use crate::predicate::{Predicate, Test};
-use crate::search::{SearchFilter, TagCondition};
+use crate::predicate::{Check, Comparison, Predicate, Test};
+use crate::query::{Field, Function, Metrics, MetricsQuery, Spansets, Value};
 
 impl RulesFile {
     /// The hashes that rules may have stored for a text: under one key, or under any.
@@ -47,71 +47,109 @@ impl RulesFile {
         forms
     }
 
-    /// A filter that also finds the hashes of the values in `filter`.
+    /// A query that also finds the hashes of the texts that `query` compares attributes with.
     #[must_use]
-    pub fn with_hashes(
+    pub fn with_hashes<Query: Filters>(
         &self,
-        mut filter: SearchFilter,
+        mut query: Query,
         tenant: &TenantId,
         key: &TenantKey,
-    ) -> SearchFilter {
-        let mut expanded = Vec::new();
-        filter.tags.retain(|tag| {
-            let test = Test::Tag(tag.clone());
-            match self.expand(&test, tenant, key) {
-                Some(either) => expanded.push(either),
-                None => return true,
-            }
-            false
-        });
-        let also = self.expand_all(filter.also, tenant, key);
-        filter.also = if expanded.is_empty() {
-            also
-        } else {
-            expanded.push(also);
-            Predicate::All(expanded)
-        };
-        filter
+    ) -> Query {
+        query.visit_filters(&mut |filter| self.expand_all(filter, tenant, key));
+        query
     }
 
-    /// The test or one of its other forms; `None` if there are none.
+    /// The test with its other forms; `None` if there are none.
     fn expand(&self, test: &Test, tenant: &TenantId, key: &TenantKey) -> Option<Predicate> {
-        let (attribute, text) = match test {
-            Test::Tag(tag) => (Some(tag.key.as_str()), &tag.value),
-            Test::Value(text) => (None, text),
-            _ => return None,
+        let forms = |attribute: Option<&str>, text: &str, other: &dyn Fn(String) -> Test| {
+            let forms = self.stored_forms(attribute, text, tenant, key);
+            let tests = [test.clone()]
+                .into_iter()
+                .chain(forms.into_iter().map(other));
+            Some(tests.map(Predicate::Test).collect::<Vec<_>>()).filter(|tests| tests.len() > 1)
         };
-        let forms = self.stored_forms(attribute, text, tenant, key);
-        if forms.is_empty() {
-            return None;
+        match test {
+            Test::Tag(tag) => {
+                let other = |form| Test::tag(&tag.key, form);
+                forms(Some(&tag.key), &tag.value, &other).map(Predicate::Any)
+            }
+            Test::Value(text) => forms(None, text, &Test::Value).map(Predicate::Any),
+            Test::Field(
+                field @ Field::Attribute(_, attribute),
+                Check::Compare(comparison, Value::Text(text)),
+            ) => {
+                let join = match comparison {
+                    Comparison::Equal => Predicate::Any,
+                    Comparison::NotEqual => Predicate::All,
+                    _ => return None,
+                };
+                let check = |form| Check::Compare(*comparison, Value::Text(form));
+                let other = |form| Test::Field(field.clone(), check(form));
+                forms(Some(attribute), text, &other).map(join)
+            }
+            _ => None,
         }
-        let other = |value| match attribute {
-            Some(attribute) => Test::Tag(TagCondition {
-                key: attribute.to_owned(),
-                value,
-            }),
-            None => Test::Value(value),
-        };
-        let others = forms.into_iter().map(|form| Predicate::Test(other(form)));
-        let tests = [Predicate::Test(test.clone())].into_iter().chain(others);
-        Some(Predicate::Any(tests.collect()))
     }
 
-    fn expand_all(&self, predicate: Predicate, tenant: &TenantId, key: &TenantKey) -> Predicate {
-        let all = |predicates: Vec<Predicate>| {
-            let predicates = predicates.into_iter();
-            predicates
-                .map(|one| self.expand_all(one, tenant, key))
-                .collect()
-        };
+    fn expand_all(&self, predicate: &mut Predicate, tenant: &TenantId, key: &TenantKey) {
         match predicate {
-            Predicate::All(predicates) => Predicate::All(all(predicates)),
-            Predicate::Any(predicates) => Predicate::Any(all(predicates)),
-            Predicate::Not(one) => Predicate::Not(Box::new(self.expand_all(*one, tenant, key))),
-            Predicate::Test(test) => self
-                .expand(&test, tenant, key)
-                .unwrap_or(Predicate::Test(test)),
+            Predicate::All(parts) | Predicate::Any(parts) => {
+                for part in parts {
+                    self.expand_all(part, tenant, key);
+                }
+            }
+            Predicate::Not(part) => self.expand_all(part, tenant, key),
+            Predicate::Test(test) => {
+                if let Some(expanded) = self.expand(test, tenant, key) {
+                    *predicate = expanded;
+                }
+            }
         }
+    }
+}
+
+/// A query with conditions on spans.
+pub trait Filters {
+    /// Calls `visit` with each of these conditions.
+    fn visit_filters(&mut self, visit: &mut dyn FnMut(&mut Predicate));
+}
+
+impl Filters for Spansets {
+    fn visit_filters(&mut self, visit: &mut dyn FnMut(&mut Predicate)) {
+        match self {
+            Self::Filter(predicate) => visit(predicate),
+            Self::Join(left, _, right) => {
+                left.visit_filters(visit);
+                right.visit_filters(visit);
+            }
+            Self::Pipeline(stages) => stages.iter_mut().for_each(|one| one.visit_filters(visit)),
+            Self::Aggregate(..) | Self::By(_) | Self::Coalesce | Self::Select(_) => {}
+        }
+    }
+}
+
+impl Filters for Metrics {
+    fn visit_filters(&mut self, visit: &mut dyn FnMut(&mut Predicate)) {
+        match self {
+            Self::Aggregation(aggregation) => {
+                aggregation.spans.visit_filters(visit);
+                if let Function::Compare(selection) = &mut aggregation.function {
+                    visit(&mut selection.predicate);
+                }
+            }
+            Self::Constant(_) => {}
+            Self::Arithmetic(left, _, right) => {
+                left.visit_filters(visit);
+                right.visit_filters(visit);
+            }
+            Self::Rank(series, ..) | Self::Filter(series, ..) => series.visit_filters(visit),
+        }
+    }
+}
+
+impl Filters for MetricsQuery {
+    fn visit_filters(&mut self, visit: &mut dyn FnMut(&mut Predicate)) {
+        self.metrics.visit_filters(visit);
     }
 }
 
@@ -157,29 +195,24 @@ mod tests {
         let file = RulesFile::parse(rules).unwrap();
         let (shop, team) = ("shop".parse().unwrap(), "team".parse().unwrap());
         let key = TenantKey::new(&[7; 32], &shop);
-        let tag = |key: &str| TagCondition {
-            key: key.to_owned(),
-            value: "ann".to_owned(),
+        let query = || {
+            let (email, secret) = (Test::tag("user.email", "ann"), Test::tag("secret", "ann"));
+            let tests = [email, secret, Test::Value("ann".to_owned())];
+            Spansets::from(Predicate::from_iter(tests))
         };
-        let filter = || SearchFilter {
-            tags: vec![tag("user.email"), tag("secret")],
-            also: Predicate::Test(Test::Value("ann".to_owned())),
-            ..SearchFilter::default()
+        let forms = |tenant| {
+            let Spansets::Filter(all) = file.with_hashes(query(), tenant, &key) else {
+                panic!("no filter");
+            };
+            let forms = all.conjuncts().into_iter().map(|part| match part {
+                Predicate::Any(any) => any.len(),
+                _ => 1,
+            });
+            forms.collect::<Vec<_>>()
         };
-        let found = file.with_hashes(filter(), &shop, &key);
-        assert_eq!(found.tags, [tag("secret")]);
-        let Predicate::All(all) = &found.also else {
-            panic!("{:?}", found.also);
-        };
-        let forms = |predicate: &Predicate| match predicate {
-            Predicate::Any(any) => any.len(),
-            other => panic!("{other:?}"),
-        };
-        assert_eq!((forms(&all[0]), forms(&all[1])), (2, 4));
-        let other = file.with_hashes(filter(), &team, &key);
-        assert_eq!(other.tags.len(), 2);
-        assert_eq!(forms(&other.also), 3);
-        let none = RulesFile::default().with_hashes(filter(), &shop, &key);
-        assert_eq!(none, filter());
+        assert_eq!(forms(&shop), [2, 1, 4]);
+        assert_eq!(forms(&team), [1, 1, 3]);
+        let none = RulesFile::default().with_hashes(query(), &shop, &key);
+        assert_eq!(none, query());
     }
 }
