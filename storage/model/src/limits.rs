@@ -137,6 +137,38 @@ pub const MAX_EXPANDING_SHARE: u64 = 2;
 /// longer than their clients do.
 pub const MAX_CREDIT_QUEUE: usize = 1_024;
 
+/// Without a step, a range is divided into about so many: a few pixels each in a chart.
+pub const DEFAULT_STEPS: u64 = 240;
+/// Most samples of one series, as in Prometheus: a week in minutes, and more than a screen has pixels.
+pub const MAX_STEPS: usize = 11_000;
+/// Most series of a query, before `topk` and filters too. No chart shows more.
+pub const MAX_SERIES: usize = 10_000;
+/// Most series times steps of a query: 8 MB of counts on each node, and about 40 MB of JSON.
+pub const MAX_SAMPLES: usize = 1_000_000;
+/// Most aggregations that arithmetic joins in one query: each is a scan of its own, with its own memory.
+pub const MAX_AGGREGATIONS: usize = 16;
+/// Memory of the label values of all series of an aggregation in bytes: 400 for each of `MAX_SERIES`.
+pub const MAX_LABEL_BYTES: usize = 4 << 20;
+/// Most buckets, of 16 bytes each, from which an aggregation computes quantiles: 200 series of 240 steps whose values
+/// spread over three orders of magnitude.
+pub const MAX_QUANTILE_BUCKETS: usize = 2_000_000;
+/// Most exemplars of an answer: ten times what Grafana asks for.
+pub const MAX_EXEMPLARS: usize = 1_000;
+/// So many series offer an exemplar for each part of the range, so that one is left after `topk` or a filter.
+pub const EXEMPLAR_CANDIDATES: usize = 16;
+/// Memory of the counts of `compare` in bytes. Beyond it, the rarest values and attributes are dropped.
+pub const MAX_COMPARE_BYTES: usize = 8 << 20;
+/// `compare` keeps at least so many values of an attribute for each side while its memory lasts: a value that every
+/// 256th span has is never dropped.
+pub const MAX_COMPARED_VALUES: usize = 256;
+/// `compare` keeps at least so many attributes for each side while its memory lasts: more than the semantic
+/// conventions give the spans of one system.
+pub const MAX_COMPARED_ATTRIBUTES: usize = 512;
+/// Longest text that `compare` tells from others, in bytes: it becomes a label.
+pub const MAX_COMPARED_VALUE_BYTES: usize = 256;
+/// Longest encoding of the sums of one aggregation in bytes. The limits above keep it shorter.
+pub const MAX_ACCUMULATOR_ENCODING_BYTES: usize = 64 << 20;
+
 /// Shortest retention in seconds: one time bucket of block files (1 h).
 pub const MIN_RETENTION_SECONDS: u64 = 3_600;
 /// Longest retention in seconds: ten years; a longer one is likely a typing error.

@@ -73,6 +73,15 @@ impl Field {
         Self::Attribute(Scope::Resource, "service.name".to_owned())
     }
 
+    /// Whether its values are durations.
+    #[must_use]
+    pub fn is_duration(&self) -> bool {
+        matches!(
+            self,
+            Self::Duration | Self::TraceDuration | Self::EventTimeSinceStart
+        )
+    }
+
     /// Whether its value depends on other spans of the trace.
     #[must_use]
     pub fn needs_trace(&self) -> bool {

@@ -77,3 +77,100 @@ pub struct Selection {
     /// If set, they also start in this range.
     pub range: Option<(UnixNanos, UnixNanos)>,
 }
+
+/// What the values of series measure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unit {
+    /// A count, a ratio, or the unknown unit of an attribute.
+    None,
+    /// Seconds.
+    Seconds,
+    /// Spans a second.
+    PerSecond,
+}
+
+impl Unit {
+    /// The word that the API uses.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "",
+            Self::Seconds => "seconds",
+            Self::PerSecond => "perSecond",
+        }
+    }
+}
+
+impl MetricsQuery {
+    /// Its aggregations, from left to right.
+    #[must_use]
+    pub fn aggregations(&self) -> Vec<&Aggregation> {
+        let mut found = Vec::new();
+        let mut open = vec![&self.metrics];
+        while let Some(metrics) = open.pop() {
+            match metrics {
+                Metrics::Aggregation(aggregation) => found.push(&**aggregation),
+                Metrics::Constant(_) => {}
+                Metrics::Arithmetic(left, _, right) => open.extend([&**right, &**left]),
+                Metrics::Rank(inner, ..) | Metrics::Filter(inner, ..) => open.push(inner),
+            }
+        }
+        found
+    }
+
+    /// The unit of its values, or of the label `__bucket` for a histogram. A factor leaves none, because it usually
+    /// converts to another: `* 1000`, `* 60`.
+    #[must_use]
+    pub fn unit(&self) -> Unit {
+        self.metrics.unit().unwrap_or(Unit::None)
+    }
+}
+
+impl Metrics {
+    /// `None` for a constant, which takes the unit of what it is added to.
+    fn unit(&self) -> Option<Unit> {
+        match self {
+            Self::Aggregation(aggregation) => Some(match &aggregation.function {
+                Function::Rate => Unit::PerSecond,
+                other if other.measured().is_some_and(Field::is_duration) => Unit::Seconds,
+                _ => Unit::None,
+            }),
+            Self::Constant(_) => None,
+            Self::Rank(inner, ..) | Self::Filter(inner, ..) => inner.unit(),
+            Self::Arithmetic(left, operator, right) => {
+                let (left, right) = (left.unit(), right.unit());
+                let unit = left.or(right)?;
+                let is_sum = matches!(operator, Arithmetic::Add | Arithmetic::Subtract);
+                let stays = is_sum && right.is_none_or(|right| right == unit);
+                Some(if stays { unit } else { Unit::None })
+            }
+        }
+    }
+}
+
+impl Aggregation {
+    /// The fields that it groups by, measures or selects by; those of `spans` are not among them.
+    #[must_use]
+    pub fn fields(&self) -> Vec<Field> {
+        let mut fields = self.by.clone();
+        fields.extend(self.function.measured().cloned());
+        if let Function::Compare(selection) = &self.function {
+            let predicate = &selection.predicate;
+            predicate.visit_fields(&mut |field| fields.push(field.clone()));
+        }
+        fields
+    }
+}
+
+impl Function {
+    /// The field whose numbers it reads.
+    #[must_use]
+    pub fn measured(&self) -> Option<&Field> {
+        match self {
+            Self::OverTime(_, field) | Self::Histogram(field) | Self::Quantiles(field, _) => {
+                Some(field)
+            }
+            Self::Rate | Self::Count | Self::Compare(_) => None,
+        }
+    }
+}

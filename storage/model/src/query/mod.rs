@@ -13,7 +13,7 @@ mod value;
 
 pub use expression::{Arithmetic, Expression};
 pub use field::{Field, Scope};
-pub use metrics::{Aggregation, Function, Metrics, MetricsQuery, Rank, Selection};
+pub use metrics::{Aggregation, Function, Metrics, MetricsQuery, Rank, Selection, Unit};
 pub use pattern::{InvalidPattern, Pattern};
 pub use spansets::{Aggregate, Join, Relation, Sides, Spansets, Statistic};
 pub use value::Value;
