@@ -12,6 +12,7 @@
 
 use std::sync::Arc;
 
+use crate::evaluate::is_other_text_of_double;
 use crate::limits::MAX_SEARCH_INDEX_KEYS;
 use crate::search::TagCondition;
 
@@ -36,11 +37,14 @@ pub fn is_standard(key: &str) -> bool {
     STANDARD_KEYS.contains(&key)
 }
 
-/// Whether the listed values of a key decide a condition on it. For an added key they do not if the text may be that of
-/// a whole array, or may continue the key: `guid:x-request-id:7` also finds the key `guid:x-request-id`.
+/// Whether the listed values of a key decide a condition on it. They do not if the text may be that of a whole array, or
+/// of a double that is listed otherwise, as `3.0` is as `3`. For an added key the text may also continue the key:
+/// `guid:x-request-id:7` finds the key `guid:x-request-id`.
 #[must_use]
 pub fn is_decided_by_list(tag: &TagCondition) -> bool {
-    is_standard(&tag.key) || !(tag.value.starts_with('[') || tag.value.contains(KEY_SEPARATORS))
+    !tag.value.starts_with('[')
+        && !is_other_text_of_double(&tag.value)
+        && (is_standard(&tag.key) || !tag.value.contains(KEY_SEPARATORS))
 }
 
 /// The keys beyond the standard ones for which all values of a trace are listed. Copies share their texts, and removing

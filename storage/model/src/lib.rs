@@ -20,6 +20,7 @@ pub mod batch;
 pub mod cluster;
 pub mod credit;
 pub mod error;
+pub mod evaluate;
 pub mod ids;
 pub mod interest;
 pub mod limits;

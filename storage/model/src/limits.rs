@@ -77,6 +77,10 @@ pub const MAX_LISTED_VALUES: usize = 64;
 /// Longest indexed value in bytes: a longer one of a standard key is cut and the summary is marked truncated; an
 /// added key is not listed for the trace.
 pub const MAX_INDEXED_VALUE_BYTES: usize = 256;
+/// Most separators in the text of an attribute condition at which its key may also end: each is one more lookup.
+pub const MAX_LONGER_KEYS: usize = 8;
+/// Most texts of a pattern such as `a|b` that are looked up one by one; a pattern with more is looked up by its key.
+pub const MAX_PATTERN_LITERALS: usize = 64;
 /// Most matched spans that a search returns per trace.
 pub const MAX_MATCHED_SPANS: usize = 20;
 /// Filters of a query that a search checks on the classes of each trace. Further ones rule out few traces, and the spans

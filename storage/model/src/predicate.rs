@@ -1,8 +1,8 @@
 //! Conditions on single spans, as a tree.
 //!
 //! Every source of spans evaluates the same tree. Live traces and summaries know the classes of their spans
-//! ([`Predicate::of_class`]), an index looks up what every match must have ([`Predicate::required`]), and pages and
-//! journal frames have the spans themselves (`PageCondition` of the storage crate).
+//! ([`Predicate::of_class`]), an index looks up what every match must have ([`Predicate::needs`]), and pages and
+//! journal frames have the spans themselves ([`Condition`](crate::evaluate::Condition)).
 
 use std::cmp::Ordering;
 
@@ -10,7 +10,6 @@ use crate::batch::{SpanKind, StatusCode};
 use crate::otlp::RawValue;
 use crate::query::{Expression, Field, Pattern, Value};
 use crate::search::TagCondition;
-use crate::summary::SpanClass;
 
 /// A condition on one span.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,7 +44,7 @@ pub enum Test {
     },
     /// An attribute has this text.
     Tag(TagCondition),
-    /// Any attribute has this text.
+    /// Any attribute, or the status message, has this text.
     Value(String),
     /// An attribute has this key.
     Exists(String),
@@ -176,18 +175,6 @@ impl Predicate {
         }
     }
 
-    /// Whether the spans of a class meet it.
-    #[must_use]
-    pub fn of_class(&self, class: &SpanClass) -> Answer {
-        self.answer(&|test| match test {
-            Test::Service(service) => (*class.service == **service).into(),
-            Test::Operation(operation) => (*class.operation == **operation).into(),
-            Test::Status(status) => (class.status == *status).into(),
-            Test::Kind(kind) => (class.kind == *kind).into(),
-            _ => Answer::Perhaps,
-        })
-    }
-
     /// The tests that every matching span passes.
     #[must_use]
     pub fn required(&self) -> Vec<&Test> {
@@ -290,7 +277,7 @@ impl Number {
 
     /// The exact order of an integer relative to this number: above 2^53, doubles do not have every integer.
     #[allow(clippy::cast_possible_truncation)] // the value is in range
-    fn order_of_int(self, int: i64) -> Ordering {
+    pub(crate) fn order_of_int(self, int: i64) -> Ordering {
         /// 2^63
         const END: f64 = 9_223_372_036_854_775_808.0;
         if self.0 >= END {
@@ -311,6 +298,7 @@ impl Number {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::summary::SpanClass;
 
     fn compares(comparison: Comparison, number: f64, value: RawValue<'_>) -> bool {
         let number = Number::new(number).unwrap();

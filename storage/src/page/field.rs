@@ -85,7 +85,7 @@ impl ValueKind {
             RawValue::Int(_) => Self::Int,
             RawValue::Double(_) => Self::Double,
             RawValue::Bool(_) => Self::Bool,
-            RawValue::List(_) | RawValue::Other(_) => Self::Other,
+            RawValue::List(_) | RawValue::Map(_) | RawValue::Other(_) => Self::Other,
         }
     }
 

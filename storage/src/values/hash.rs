@@ -135,7 +135,7 @@ impl KeyHasher {
                     true
                 });
             }
-            RawValue::Double(_) | RawValue::Bool(_) | RawValue::Other(_) => {
+            RawValue::Double(_) | RawValue::Bool(_) | RawValue::Map(_) | RawValue::Other(_) => {
                 if let Some(text) = value.text() {
                     add(self.text(text.as_bytes()));
                 }

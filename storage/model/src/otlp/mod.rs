@@ -11,6 +11,7 @@
 
 mod cut;
 mod edits;
+pub(crate) mod parts;
 mod placeholder;
 mod report;
 mod rescan;
@@ -30,6 +31,7 @@ pub use edits::{
     AttributeAction, AttributeRule, Edit, EditError, Edited, Filters, IndexRule, IndexRules,
     InvalidRules, KeyAction, Mask, Rule, RuleEngine, RulesFile, TenantKey,
 };
+pub use parts::{RawSpan, service_of};
 pub use placeholder::{CUT_KEY, placeholder, visit_placeholders};
 pub use report::{ChangeReason, ChangedSpans, InvalidRequest, RejectReason, RejectedSpans};
 pub use rescan::rescan;
@@ -47,7 +49,7 @@ pub use wire::WireFault;
 pub use writer::{RawContext, TracesDataWriter};
 
 /// Field numbers of OTLP's messages (opentelemetry-proto 1.x, `trace.proto`, `resource.proto`, `common.proto`).
-mod number {
+pub(crate) mod number {
     /// `TracesData.resource_spans` and `ExportTraceServiceRequest.resource_spans`.
     pub(super) const RESOURCE_SPANS: u32 = 1;
     /// `ResourceSpans.resource` and `ScopeSpans.scope`.
@@ -57,7 +59,7 @@ mod number {
     /// `ResourceSpans.schema_url` and `ScopeSpans.schema_url`.
     pub(super) const SCHEMA_URL: u32 = 3;
     /// `Resource.attributes`.
-    pub(super) const RESOURCE_ATTRIBUTES: u32 = 1;
+    pub(crate) const RESOURCE_ATTRIBUTES: u32 = 1;
     /// `Span.trace_id`.
     pub(super) const TRACE_ID: u32 = 1;
     /// `Span.trace_state`.
@@ -69,21 +71,29 @@ mod number {
     /// `Span.end_time_unix_nano`.
     pub(super) const SPAN_END: u32 = 8;
     /// `Span.attributes`.
-    pub(super) const SPAN_ATTRIBUTES: u32 = 9;
+    pub(crate) const SPAN_ATTRIBUTES: u32 = 9;
     /// `Span.events`.
-    pub(super) const SPAN_EVENTS: u32 = 11;
+    pub(crate) const SPAN_EVENTS: u32 = 11;
     /// `Span.Event.time_unix_nano`.
     pub(super) const EVENT_TIME: u32 = 1;
     /// `Span.Event.name`.
-    pub(super) const EVENT_NAME: u32 = 2;
+    pub(crate) const EVENT_NAME: u32 = 2;
     /// `Span.Event.attributes`.
-    pub(super) const EVENT_ATTRIBUTES: u32 = 3;
+    pub(crate) const EVENT_ATTRIBUTES: u32 = 3;
     /// `Span.links`.
-    pub(super) const SPAN_LINKS: u32 = 13;
+    pub(crate) const SPAN_LINKS: u32 = 13;
+    /// `Span.Link.trace_id`.
+    pub(crate) const LINK_TRACE_ID: u32 = 1;
+    /// `Span.Link.span_id`.
+    pub(crate) const LINK_SPAN_ID: u32 = 2;
     /// `Span.Link.attributes`.
-    pub(super) const LINK_ATTRIBUTES: u32 = 4;
+    pub(crate) const LINK_ATTRIBUTES: u32 = 4;
+    /// `InstrumentationScope.name`.
+    pub(crate) const SCOPE_NAME: u32 = 1;
+    /// `InstrumentationScope.version`.
+    pub(crate) const SCOPE_VERSION: u32 = 2;
     /// `InstrumentationScope.attributes`.
-    pub(super) const SCOPE_ATTRIBUTES: u32 = 3;
+    pub(crate) const SCOPE_ATTRIBUTES: u32 = 3;
     /// `Span.status`.
     pub(super) const SPAN_STATUS: u32 = 15;
     /// `Status.message`.

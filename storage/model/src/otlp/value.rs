@@ -5,9 +5,10 @@ use std::borrow::Cow;
 use smallvec::SmallVec;
 
 use super::number;
+use super::parts::{pairs, repeated};
 use super::wire::{Field, Reader, WireFault};
 use crate::batch::AttributeValue;
-use crate::limits::MAX_VALUE_DEPTH;
+use crate::limits::{MAX_ATTRIBUTE_KEY_BYTES, MAX_VALUE_DEPTH};
 
 /// An attribute value that borrows from the buffer.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -22,7 +23,9 @@ pub enum RawValue<'a> {
     Bool(bool),
     /// An array: the content of the field. Its elements are compared one by one.
     List(&'a [u8]),
-    /// Bytes, a map (the content of the field), text that is not UTF-8, or no value: never compared.
+    /// A map: the content of the field. Its entries are attributes with dotted keys.
+    Map(&'a [u8]),
+    /// Bytes, text that is not UTF-8, or no value: never compared.
     Other(&'a [u8]),
 }
 
@@ -51,7 +54,7 @@ impl<'a> RawValue<'a> {
             Self::Double(value) => Some(Cow::Owned(value.to_string())),
             Self::Bool(true) => Some(Cow::Borrowed("true")),
             Self::Bool(false) => Some(Cow::Borrowed("false")),
-            Self::List(_) | Self::Other(_) => None,
+            Self::List(_) | Self::Map(_) | Self::Other(_) => None,
         }
     }
 
@@ -64,7 +67,7 @@ impl<'a> RawValue<'a> {
             Self::Int(value) => Some(*value as f64),
             Self::Double(value) => Some(*value),
             Self::Text(text) => text.trim().parse().ok(),
-            Self::Bool(_) | Self::List(_) | Self::Other(_) => None,
+            Self::Bool(_) | Self::List(_) | Self::Map(_) | Self::Other(_) => None,
         }
     }
 
@@ -81,20 +84,53 @@ impl<'a> RawValue<'a> {
     /// Calls `visit` with the value, or with each element of an array and its nested arrays, until it returns false.
     /// Returns true when it never did.
     pub fn visit_single(self, visit: &mut dyn FnMut(RawValue<'a>) -> bool) -> bool {
-        let Self::List(content) = self else {
-            return visit(self);
-        };
-        let mut rest = Reader::new(content, 0);
-        while !rest.is_empty() {
-            let Ok((number, field)) = rest.field() else {
-                break;
-            };
-            let Ok(value) = field.bytes() else { continue };
-            if number == 1 && !Self::read(value.rest()).visit_single(visit) {
-                return false;
-            }
+        match self {
+            Self::List(_) => self.elements().all(|element| element.visit_single(visit)),
+            _ => visit(self),
         }
-        true
+    }
+
+    /// The elements of an array; none for any other value.
+    pub fn elements(self) -> impl Iterator<Item = RawValue<'a>> {
+        let content = match self {
+            Self::List(content) => content,
+            _ => &[],
+        };
+        repeated(content, number::ENTRIES).map(Self::read)
+    }
+
+    /// Calls `visit` with an attribute, and then with each entry of the maps in it, at any depth and through arrays.
+    /// The entry `id` of the attribute `user` has the key `user.id`; such a key is cut as any other when it is too long.
+    /// Inner maps and arrays are visited too, so that their keys are known.
+    pub fn visit_leaves(self, key: &str, visit: &mut dyn FnMut(&str, RawValue<'a>)) {
+        visit(key, self);
+        if matches!(self, Self::List(_) | Self::Map(_)) {
+            self.visit_entries(&mut Cow::Borrowed(key), visit);
+        }
+    }
+
+    /// The recursion is bounded, because reading a value checks its depth.
+    fn visit_entries(self, key: &mut Cow<'_, str>, visit: &mut dyn FnMut(&str, RawValue<'a>)) {
+        let Self::Map(content) = self else {
+            return self
+                .elements()
+                .for_each(|one| one.visit_entries(key, visit));
+        };
+        let before = key.len();
+        for entry in pairs(content, number::ENTRIES) {
+            let Ok(name) = std::str::from_utf8(entry.key) else {
+                continue;
+            };
+            let dotted = key.to_mut();
+            if let Some(room) = MAX_ATTRIBUTE_KEY_BYTES.checked_sub(before + 1) {
+                dotted.push('.');
+                dotted.push_str(&name[..name.floor_char_boundary(room)]);
+            }
+            let value = entry.value();
+            visit(dotted, value);
+            value.visit_entries(key, visit);
+            key.to_mut().truncate(before);
+        }
     }
 }
 
@@ -128,7 +164,8 @@ impl<'a> Value<'a> {
             Self::Int(value) => RawValue::Int(value),
             Self::Double(value) => RawValue::Double(value),
             Self::Array(content) => RawValue::List(content.rest()),
-            Self::Map(content) | Self::Bytes(content) => RawValue::Other(content.rest()),
+            Self::Map(content) => RawValue::Map(content.rest()),
+            Self::Bytes(content) => RawValue::Other(content.rest()),
             Self::Absent | Self::Index => RawValue::Other(&[]),
         }
     }

@@ -1,7 +1,9 @@
 //! Regular expressions of queries.
 
 use regex::Regex;
+use regex_syntax::hir::literal::{Extractor, Literal};
 
+use crate::limits::MAX_PATTERN_LITERALS;
 use crate::re2;
 
 /// A regular expression in the syntax of RE2. It must match a whole text, and `.` matches a newline too.
@@ -42,6 +44,20 @@ impl Pattern {
     #[must_use]
     pub fn matches(&self, text: &str) -> bool {
         self.regex.is_match(text)
+    }
+
+    /// A few texts among which are all that match, if the pattern is as plain as `a|b`.
+    #[must_use]
+    pub fn literals(&self) -> Option<Vec<String>> {
+        let tree = regex_syntax::parse(&re2::translate(&self.source)).ok()?;
+        let mut extractor = Extractor::new();
+        extractor.limit_total(MAX_PATTERN_LITERALS);
+        let found = extractor.extract(&tree);
+        let literals = found
+            .literals()
+            .filter(|all| !all.is_empty() && found.is_exact())?;
+        let text = |literal: &Literal| String::from_utf8(literal.as_bytes().to_vec()).ok();
+        literals.iter().map(text).collect()
     }
 }
 

@@ -70,7 +70,7 @@ impl<'a> Wanted<'a> {
                         .as_ref()
                         .is_some_and(|list| *list == list_text(value))
             }
-            RawValue::Other(_) => false,
+            RawValue::Map(_) | RawValue::Other(_) => false,
         }
     }
 

@@ -102,7 +102,9 @@ impl Cardinality {
             RawValue::Int(number) => value_hash(&number.to_le_bytes()),
             RawValue::Double(number) => value_hash(&number.to_le_bytes()),
             RawValue::Bool(truth) => value_hash(&[u8::from(truth)]),
-            RawValue::List(bytes) | RawValue::Other(bytes) => value_hash(bytes),
+            RawValue::List(bytes) | RawValue::Map(bytes) | RawValue::Other(bytes) => {
+                value_hash(bytes)
+            }
         };
         self.add(tenant, key.as_bytes(), std::iter::once(hash));
     }

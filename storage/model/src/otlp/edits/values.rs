@@ -210,7 +210,9 @@ impl<'e> ValueEditor<'e> {
                 };
                 return put_nested(out, ARRAY, |out| elements(out).map(|()| true)).map(drop);
             }
-            (_, RawValue::Other(content), HashKind::Plain) => kind.of(content, self.key),
+            (_, RawValue::Map(content) | RawValue::Other(content), HashKind::Plain) => {
+                kind.of(content, self.key)
+            }
             // The keyed hash of bytes and maps is that of the whole pair. Stored hashes must stay comparable.
             _ => {
                 let mut pair = Vec::new();

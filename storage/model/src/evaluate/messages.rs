@@ -1,0 +1,159 @@
+//! Span messages as rows.
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
+use super::column::Column;
+use super::fields::{AttributeFields, Intrinsic, Nested, context_value, value_among};
+use super::probe::{Message, Probe};
+use super::rows::{RowsError, SpanRows};
+use crate::ids::SpanId;
+use crate::otlp::parts::pairs;
+use crate::otlp::{RawContext, number};
+use crate::query::{Field, Scope, Value};
+
+/// `Span` messages with their contexts. Only what a query asks for is read.
+#[derive(Debug, Default)]
+pub struct MessageRows<'a> {
+    spans: Vec<Message<'a>>,
+    /// The distinct contexts, and the index of each row's.
+    contexts: Vec<RawContext<'a>>,
+    row_contexts: Vec<u32>,
+    /// The index of each resource and scope.
+    known: HashMap<(&'a [u8], &'a [u8]), u32, FixedState>,
+    /// These four have the first rows, and are completed when they are asked for.
+    starts: Vec<u64>,
+    ends: Vec<u64>,
+    span_ids: Vec<SpanId>,
+    parent_ids: Vec<SpanId>,
+    given: Vec<(Field, Column)>,
+}
+
+impl<'a> MessageRows<'a> {
+    /// Adds a row.
+    pub fn push(&mut self, context: &RawContext<'a>, span: &'a [u8]) {
+        // Fits: there are far fewer than 2^32 rows.
+        let next = u32::try_from(self.contexts.len()).unwrap_or(u32::MAX);
+        let last = self.row_contexts.last().copied();
+        let index = match last {
+            Some(last) if self.contexts.get(last as usize) == Some(context) => last,
+            _ => *(self.known.entry((context.resource, context.scope))).or_insert(next),
+        };
+        if index == next {
+            self.contexts.push(*context);
+        }
+        self.row_contexts.push(index);
+        self.spans.push(Message::new(span));
+    }
+
+    /// Supplies the values of a field that [needs the trace](Field::needs_trace), after the last row was added.
+    pub fn set_column(&mut self, field: Field, column: Column) {
+        self.given.retain(|(known, _)| *known != field);
+        self.given.push((field, column));
+    }
+
+    /// Whether [`Self::set_column`] has supplied a field.
+    #[must_use]
+    pub fn has_column(&self, field: &Field) -> bool {
+        self.given.iter().any(|(known, _)| known == field)
+    }
+
+    fn of_spans(&self, value: impl Fn(&Message<'a>) -> Value) -> Column {
+        self.spans.iter().map(value).collect()
+    }
+
+    /// Completes times and ids.
+    fn read_heads(&mut self) {
+        for span in self.spans.iter().skip(self.starts.len()) {
+            let head = span.head();
+            self.starts.push(head.start);
+            self.ends.push(head.end);
+            self.span_ids.push(span_id(head.span_id));
+            self.parent_ids.push(span_id(head.parent_id));
+        }
+    }
+}
+
+/// The id in a field; zero if it has another length.
+pub(super) fn span_id(bytes: &[u8]) -> SpanId {
+    SpanId(bytes.try_into().unwrap_or_default())
+}
+
+impl SpanRows for MessageRows<'_> {
+    fn len(&self) -> usize {
+        self.spans.len()
+    }
+
+    fn stored_column(&mut self, field: &Field) -> Result<Column, RowsError> {
+        if field.needs_trace() {
+            let given = self.given.iter().find(|(known, _)| known == field);
+            let given = given.filter(|(_, column)| column.indexes.len() == self.len());
+            return (given.map(|(_, column)| column.clone()))
+                .ok_or_else(|| RowsError::lacks(field));
+        }
+        if field.is_of_context() {
+            let contexts = self.contexts.iter();
+            return Ok(Column {
+                values: contexts.map(|one| context_value(field, one)).collect(),
+                indexes: self.row_contexts.clone(),
+            });
+        }
+        Ok(match (Nested::of(field), field) {
+            (Some(nested), _) => self.of_spans(|span| {
+                let messages = nested.messages(span.bytes);
+                Value::joined(messages.map(|one| nested.value(field, one, span.head().start)))
+            }),
+            (None, Field::Attribute(Scope::Span, key)) => {
+                self.of_spans(|span| value_among(key, pairs(span.bytes, number::SPAN_ATTRIBUTES)))
+            }
+            (None, _) => self.of_spans(|span| {
+                Intrinsic::of_span(field, span.head()).map_or(Value::Nil, Intrinsic::value)
+            }),
+        })
+    }
+
+    fn times(&mut self) -> Result<(&[u64], &[u64]), RowsError> {
+        self.read_heads();
+        Ok((&self.starts, &self.ends))
+    }
+
+    fn span_ids(&mut self) -> Result<&[SpanId], RowsError> {
+        self.read_heads();
+        Ok(&self.span_ids)
+    }
+
+    fn parent_ids(&mut self) -> Result<&[SpanId], RowsError> {
+        self.read_heads();
+        Ok(&self.parent_ids)
+    }
+
+    fn trace_states(&mut self) -> Result<Column, RowsError> {
+        Ok(self.of_spans(|span| match span.head().trace_state {
+            [] => Value::Nil,
+            state => Intrinsic::Text(state).value(),
+        }))
+    }
+
+    fn attribute_fields(&mut self) -> Result<Vec<Field>, RowsError> {
+        let mut fields = AttributeFields::default();
+        self.contexts.iter().for_each(|one| fields.add_context(one));
+        self.spans.iter().for_each(|one| fields.add_span(one.bytes));
+        Ok(fields.finish())
+    }
+
+    fn passing(&mut self, probe: &Probe, wanted: &[bool]) -> Result<Vec<bool>, RowsError> {
+        let mut known = vec![None; self.contexts.len()];
+        let mut passes_context = |index: u32| {
+            let found = known
+                .get_mut(index as usize)
+                .zip(self.contexts.get(index as usize));
+            found
+                .is_some_and(|(known, one)| *known.get_or_insert_with(|| probe.passes_context(one)))
+        };
+        let rows = self.spans.iter().zip(&self.row_contexts).zip(wanted);
+        let passes = rows.map(|((span, context), is_wanted)| {
+            *is_wanted && (passes_context(*context) || probe.passes_message(span))
+        });
+        Ok(passes.collect())
+    }
+}

@@ -1,0 +1,29 @@
+//! The one evaluator of queries.
+//!
+//! A source of spans implements [`SpanRows`]: [`MessageRows`] for messages, and the storage crate for pages. It supplies
+//! columns, and shows its distinct values to a [`Probe`]. All meaning is here, so every source gives the same answer.
+
+mod column;
+mod compare;
+mod condition;
+mod expression;
+mod fields;
+mod implied;
+mod messages;
+mod needles;
+mod needs;
+mod prepare;
+mod probe;
+mod rows;
+mod text;
+mod wanted;
+
+pub use column::Column;
+pub use condition::{Condition, ContextMatch};
+pub use fields::{AttributeFields, Intrinsic, Nested, attribute_value, context_value, leads_to};
+pub use messages::MessageRows;
+pub use needs::Need;
+pub use probe::{AttributeProbe, Probe};
+pub use rows::{Evidence, RowsError, SpanRows};
+
+pub(crate) use text::is_other_text_of_double;

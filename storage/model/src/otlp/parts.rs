@@ -1,0 +1,143 @@
+//! Reads single parts of stored messages in the way of a protobuf decoder: the last one of repeated scalar fields is
+//! valid. Reading stops at the first malformed field, which messages that passed the scanner do not have.
+
+use super::number;
+use super::value::{RawValue, Value, walk_key_value};
+use super::wire::{Field, Reader, low_i32};
+use crate::batch::{SpanKind, StatusCode};
+use crate::limits::UNKNOWN_SERVICE;
+
+/// The fields of a `Span` message that occur once.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RawSpan<'a> {
+    /// `trace_id`
+    pub trace_id: &'a [u8],
+    /// `span_id`
+    pub span_id: &'a [u8],
+    /// `parent_span_id`
+    pub parent_id: &'a [u8],
+    /// `trace_state`
+    pub trace_state: &'a [u8],
+    /// `name`
+    pub name: &'a [u8],
+    /// `start_time_unix_nano`
+    pub start: u64,
+    /// `end_time_unix_nano`
+    pub end: u64,
+    /// `kind`
+    pub kind: SpanKind,
+    /// `status.code`
+    pub status: StatusCode,
+    /// `status.message`
+    pub status_message: &'a [u8],
+}
+
+impl<'a> RawSpan<'a> {
+    /// Reads the fields of a message.
+    #[must_use]
+    pub fn read(span: &'a [u8]) -> Self {
+        let mut raw = Self::default();
+        for field in fields(span) {
+            match field {
+                (1, Field::Bytes(id)) => raw.trace_id = id.rest(),
+                (2, Field::Bytes(id)) => raw.span_id = id.rest(),
+                (3, Field::Bytes(state)) => raw.trace_state = state.rest(),
+                (4, Field::Bytes(id)) => raw.parent_id = id.rest(),
+                (5, Field::Bytes(name)) => raw.name = name.rest(),
+                (6, Field::Varint(kind)) => raw.kind = SpanKind::from_wire(low_i32(kind)),
+                (7, Field::Fixed64(start)) => raw.start = start,
+                (8, Field::Fixed64(end)) => raw.end = end,
+                (15, Field::Bytes(status)) => raw.merge_status(status.rest()),
+                _ => {}
+            }
+        }
+        raw
+    }
+
+    fn merge_status(&mut self, status: &'a [u8]) {
+        for field in fields(status) {
+            match field {
+                (2, Field::Bytes(message)) => self.status_message = message.rest(),
+                (3, Field::Varint(code)) => self.status = StatusCode::from_wire(low_i32(code)),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// An attribute whose text is not checked for UTF-8 until its value is asked for.
+#[derive(Clone, Copy)]
+pub(crate) struct RawPair<'a> {
+    pub(crate) key: &'a [u8],
+    value: Value<'a>,
+}
+
+impl<'a> RawPair<'a> {
+    /// Reads a `KeyValue` message.
+    #[inline]
+    pub(crate) fn read(pair: &'a [u8]) -> Option<Self> {
+        let (key, value) = walk_key_value(Reader::new(pair, 0), 0).ok()?;
+        let key = key.rest();
+        Some(Self { key, value })
+    }
+
+    pub(crate) fn value(self) -> RawValue<'a> {
+        self.value.raw()
+    }
+
+    /// The bytes of the value, if it is text.
+    pub(crate) fn text(self) -> Option<&'a [u8]> {
+        match self.value {
+            Value::Text(text) => Some(text.rest()),
+            _ => None,
+        }
+    }
+}
+
+#[inline]
+fn fields(message: &[u8]) -> impl Iterator<Item = (u32, Field<'_>)> {
+    let mut rest = Reader::new(message, 0);
+    std::iter::from_fn(move || rest.field().ok())
+}
+
+/// The string, bytes and message fields of a message, each with its number.
+#[inline]
+pub(crate) fn delimited(message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    fields(message).filter_map(|(number, field)| Some((number, field.bytes().ok()?.rest())))
+}
+
+/// The contents of a repeated field.
+#[inline]
+pub(crate) fn repeated(message: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
+    delimited(message).filter_map(move |(number, content)| (number == wanted).then_some(content))
+}
+
+/// The content of a string or bytes field; empty if it is absent.
+pub(crate) fn single(message: &[u8], wanted: u32) -> &[u8] {
+    repeated(message, wanted).last().unwrap_or_default()
+}
+
+/// The attributes in a field of a message.
+#[inline]
+pub(crate) fn pairs(message: &[u8], wanted: u32) -> impl Iterator<Item = RawPair<'_>> {
+    repeated(message, wanted).map_while(RawPair::read)
+}
+
+/// The time of an `Event` message.
+pub(crate) fn event_time(event: &[u8]) -> u64 {
+    let times = fields(event).filter(|(number, _)| *number == number::EVENT_TIME);
+    let last = times.last().and_then(|(_, time)| time.fixed64().ok());
+    last.unwrap_or(0)
+}
+
+/// The service of a resource: the first `service.name` that is text, as in the scanner; the placeholder when there is
+/// none or it is empty.
+#[must_use]
+pub fn service_of(resource: &[u8]) -> &str {
+    let attributes = pairs(resource, number::RESOURCE_ATTRIBUTES);
+    let mut names = attributes.filter(|pair| pair.key == super::SERVICE_NAME);
+    match names.find_map(|pair| std::str::from_utf8(pair.text()?).ok()) {
+        None | Some("") => UNKNOWN_SERVICE,
+        Some(known) => known,
+    }
+}
