@@ -37,6 +37,7 @@ pub mod search_plan;
 pub mod series;
 pub mod settings;
 pub mod shard_set;
+pub mod span_tree;
 pub mod splitmix;
 pub mod summary;
 pub mod tenancy;

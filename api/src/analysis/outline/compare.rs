@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use spandrel_model::ids::{SpanId, UnixNanos};
+use spandrel_model::span_tree::preorder;
 
-use super::children::preorder;
 use super::clocks::Aligned;
 use super::own_time::own_nanos;
 use super::spans::{Names, Spans};

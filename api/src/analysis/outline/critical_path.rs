@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use super::children::Children;
+use spandrel_model::span_tree::Children;
+
 use super::clocks::Aligned;
 use super::spans::Facts;
 use super::tree::{Node, Subject, Tree};

@@ -5,14 +5,12 @@
 //! chain of spans may be as long as the trace, so nothing here is recursive.
 
 mod ahead;
-mod children;
 mod clocks;
 mod columns;
 mod compare;
 mod critical_path;
 mod failures;
 mod folds;
-mod ids;
 mod own_time;
 mod rows;
 mod spans;

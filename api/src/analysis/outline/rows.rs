@@ -1,8 +1,8 @@
 //! Builds the rows of an outline from the tree and its groups.
 
 use spandrel_model::ids::{SpanId, UnixNanos};
+use spandrel_model::span_tree::preorder;
 
-use super::children::preorder;
 use super::clocks::Aligned;
 use super::critical_path::{Piece, critical_path};
 use super::failures::{failed_nodes, first_failure};

@@ -13,10 +13,6 @@ use crate::limits::MAX_OUTLINE_SPANS;
 
 /// OTLP's number of the status "error".
 const STATUS_ERROR: i32 = 2;
-/// OTLP's number of the kind "server".
-const SERVER: u8 = 2;
-/// OTLP's number of the kind "client".
-const CLIENT: u8 = 3;
 /// OTLP's number of the kind "producer".
 const PRODUCER: u8 = 4;
 /// OTLP's number of the kind "consumer".
@@ -128,14 +124,6 @@ impl Facts {
             has_links: !span.links.is_empty(),
             message,
         }
-    }
-
-    pub(super) fn is_client(&self) -> bool {
-        self.kind == CLIENT
-    }
-
-    pub(super) fn is_server(&self) -> bool {
-        self.kind == SERVER
     }
 
     /// Whether a span may wait for the end of its child. The sender of a queued message does not.

@@ -1,15 +1,17 @@
 //! Resolves parent ids. Span ids are not unique: a client span and the server span that it calls can share an id.
 //! Zipkin's libraries send such spans, and the Collector's receiver keeps the ids.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use foldhash::fast::FixedState;
+use hashbrown::hash_map::Entry;
 
-use super::spans::Facts;
-use super::tree::Subject;
+use super::{Subject, TreeSpan};
+use crate::batch::SpanKind;
+
+type HashMap<Key, Value> = hashbrown::HashMap<Key, Value, FixedState>;
 
 /// The spans of a trace by their ids.
 pub(super) struct Ids<'a> {
-    spans: &'a [Facts],
+    spans: &'a [TreeSpan],
     /// The earliest span with each id.
     first: HashMap<u64, usize>,
     /// Ids with more than one span.
@@ -27,9 +29,9 @@ struct Shared {
 
 impl<'a> Ids<'a> {
     /// `by_start` has each span once, sorted by start.
-    pub(super) fn new(spans: &'a [Facts], by_start: &[usize]) -> Self {
-        let mut first = HashMap::with_capacity(spans.len());
-        let mut shared: HashMap<u64, Shared> = HashMap::new();
+    pub(super) fn new(spans: &'a [TreeSpan], by_start: &[usize]) -> Self {
+        let mut first = HashMap::with_capacity_and_hasher(spans.len(), FixedState::default());
+        let mut shared: HashMap<u64, Shared> = HashMap::default();
         for &at in by_start {
             let id = spans[at].id;
             match first.entry(id) {
@@ -56,7 +58,10 @@ impl<'a> Ids<'a> {
     /// The parent of a span. For a server span that shares its id, this is the client span.
     pub(super) fn parent(&self, at: usize) -> Option<Subject> {
         let span = &self.spans[at];
-        let twins = self.shared.get(&span.id).filter(|_| span.is_server());
+        let twins = self
+            .shared
+            .get(&span.id)
+            .filter(|_| span.kind == SpanKind::Server);
         if let Some(client) = twins.and_then(|twins| twins.client) {
             return Some(Subject::Span(client));
         }
@@ -71,17 +76,17 @@ impl<'a> Ids<'a> {
 }
 
 impl Shared {
-    fn add(&mut self, spans: &[Facts], at: usize) {
+    fn add(&mut self, spans: &[TreeSpan], at: usize) {
         let span = &spans[at];
-        if span.is_client() {
+        if span.kind == SpanKind::Client {
             self.client.get_or_insert(at);
         }
-        if span.is_server() {
+        if span.kind == SpanKind::Server {
             self.server.get_or_insert(at);
         }
         let parent = self.by_service.entry(span.service).or_insert(at);
         // If a service calls itself, its children belong to the server span.
-        if span.is_server() && !spans[*parent].is_server() {
+        if span.kind == SpanKind::Server && spans[*parent].kind != SpanKind::Server {
             *parent = at;
         }
     }

@@ -1,7 +1,8 @@
 //! The children of each node as linked lists, which take two words per node.
 
 /// The children of each node in a given order.
-pub(super) struct Children {
+#[derive(Debug)]
+pub struct Children {
     first: Vec<Option<usize>>,
     next: Vec<Option<usize>>,
     first_top: Option<usize>,
@@ -9,7 +10,8 @@ pub(super) struct Children {
 
 impl Children {
     /// `order` has each node once. Children keep this order.
-    pub(super) fn new(parents: &[Option<usize>], order: &[usize]) -> Self {
+    #[must_use]
+    pub fn new(parents: &[Option<usize>], order: &[usize]) -> Self {
         let mut children = Self {
             first: vec![None; parents.len()],
             next: vec![None; parents.len()],
@@ -26,18 +28,21 @@ impl Children {
     }
 
     /// The first child of a node.
-    pub(super) fn first(&self, node: usize) -> Option<usize> {
+    #[must_use]
+    pub fn first(&self, node: usize) -> Option<usize> {
         self.first[node]
     }
 
     /// The next sibling.
-    pub(super) fn next(&self, node: usize) -> Option<usize> {
+    #[must_use]
+    pub fn next(&self, node: usize) -> Option<usize> {
         self.next[node]
     }
 }
 
 /// All nodes in preorder. `order` as for [`Children::new`]; `parents` must not have cycles.
-pub(super) fn preorder(parents: &[Option<usize>], order: &[usize]) -> Vec<usize> {
+#[must_use]
+pub fn preorder(parents: &[Option<usize>], order: &[usize]) -> Vec<usize> {
     let children = Children::new(parents, order);
     let mut found = Vec::with_capacity(order.len());
     let mut at = children.first_top;
