@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::limits::apply;
 use crate::support::members::{Cluster, stop_all};
-use crate::support::{self, ERRORS_ONLY, TestNode, export, pass, trace_id};
+use crate::support::{self, ERRORS_ONLY, TestNode, pass, trace_id};
 
 async fn start(limits: &str) -> (Cluster, [TestNode; 3]) {
     let cluster = Cluster::new();
@@ -55,7 +55,7 @@ async fn send(node: &TestNode, spans: Vec<Span>) -> Result<ExportOutcome, PortEr
     let bytes = Bytes::from(encoded([without_resource(spans)]));
     let (ingest, tenant) = (node.node.ingest(), TenantId::default());
     let body = (bytes.len() as u64, || bytes);
-    export(ingest.as_ref(), &tenant, body, Duration::ZERO).await
+    ingest.send(&tenant, body, Duration::ZERO).await
 }
 
 fn numbered(number: u64) -> TraceId {

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::limits::apply;
 use crate::support::members::{Cluster, join_at, stop_all};
-use crate::support::{ERRORS_ONLY, export, pass};
+use crate::support::{ERRORS_ONLY, pass};
 
 const CREDIT_BYTES: u64 = 64 << 20;
 const DISK_BYTES_PER_SECOND: u64 = 100_000_000;
@@ -124,7 +124,7 @@ async fn offer(cluster: &Cluster, nodes: &[Node], tenant: &str, rate: u64) -> Se
                 (bytes, failed) = request(now.0 + number, now);
                 bytes
             };
-            let outcome = export(port.as_ref(), &tenant, (REQUEST_BYTES, body), patience).await?;
+            let outcome = port.send(&tenant, (REQUEST_BYTES, body), patience).await?;
             assert_eq!(outcome.accepted, SPANS);
             Ok::<_, PortError>((begun.elapsed(), failed))
         });

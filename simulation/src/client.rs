@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::RngExt;
-use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::error::ErrorClass;
 use spandrel_model::ports::{Ingest, Query};
 
 use crate::check::{WaitBounds, violation, visible_once_acknowledged};
@@ -89,18 +89,6 @@ impl Client {
         }
     }
 
-    /// Lets the node read a refused request for its error spans, as the OTLP ports do.
-    async fn offer_errors(&self, request: &Request, refusal: PortError) -> PortError {
-        let Some(mut refused) = self.ingest.refused(&request.tenant, &refusal) else {
-            return refusal;
-        };
-        let bytes = request.bytes.clone();
-        match refused.credit(bytes.len() as u64, 0, Duration::ZERO).await {
-            Some(credit) => refused.store_errors(bytes, credit).await,
-            None => refusal,
-        }
-    }
-
     /// Sends a request. `Err`: it was refused, and may be sent again after this many milliseconds.
     async fn send(&self, request: &Request) -> Result<(), u64> {
         let world = &self.world;
@@ -122,15 +110,8 @@ impl Client {
             tally.bytes += bytes;
         }
         let patience = Duration::from_millis(CREDIT_WAIT_MS);
-        let admitted = self.ingest.admit(&request.tenant, bytes, patience);
-        let result = match admitted.await {
-            Ok(credit) => {
-                self.ingest
-                    .export(&request.tenant, request.bytes.clone(), credit)
-                    .await
-            }
-            Err(refusal) => Err(self.offer_errors(request, refusal).await),
-        };
+        let body = (bytes, || request.bytes.clone());
+        let result = self.ingest.send(&request.tenant, body, patience).await;
         {
             let mut tally = self.tally.lock();
             tally.under_way -= 1;

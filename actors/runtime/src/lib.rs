@@ -38,6 +38,7 @@ pub use settings::samplers::Samplers;
 pub use shared::Shared;
 pub use status::copy_progress::CopyProgress;
 pub use status::gauges::{Gauges, Waiting};
+pub use status::label::label_value;
 pub use status::stage::{Stage, seconds};
 pub use status::start_phase::StartPhase;
 pub use status::top_attributes::{CountedAttributes, TopAttributes};

@@ -86,6 +86,7 @@ pub(crate) fn decided(
             .increment(spans);
     }
     for ((_, _, verdict), (policy, count)) in by_policy {
+        let policy = spandrel_runtime::label_value(&policy);
         counter!("spandrel_policy_decisions_total", "policy" => policy, "verdict" => verdict)
             .increment(count);
     }

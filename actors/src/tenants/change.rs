@@ -100,7 +100,7 @@ impl Changes {
     pub(crate) async fn require(&self, author: &Author, version: u16) -> Result<(), PortError> {
         let state = self.member.settings.state();
         let required = required_version(&state);
-        if version <= required.max(VERSION_0_1) {
+        if self.is_required(version) {
             return Ok(());
         }
         self.check_nodes(version)?;
@@ -117,12 +117,16 @@ impl Changes {
 
     /// Fails as the gate would, and records nothing.
     pub(crate) fn check_nodes(&self, version: u16) -> Result<(), PortError> {
-        let required = required_version(&self.member.settings.state());
         let behind = self.nodes_behind(version);
-        if version <= required.max(VERSION_0_1) || behind.is_empty() {
+        if self.is_required(version) || behind.is_empty() {
             return Ok(());
         }
         Err(older_nodes(&behind))
+    }
+
+    /// Whether every member must speak this link version already.
+    fn is_required(&self, version: u16) -> bool {
+        version <= required_version(&self.member.settings.state()).max(VERSION_0_1)
     }
 
     async fn propose(

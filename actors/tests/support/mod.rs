@@ -27,7 +27,7 @@ use spandrel_actors::{Node, NodeOptions};
 use spandrel_link::NoLinks;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{SpanId, TenantId, TraceId, UnixNanos};
-use spandrel_model::ports::{ExportOutcome, Ingest, Query, TraceAnswer, TraceLookup};
+use spandrel_model::ports::{ExportOutcome, Query, TraceAnswer, TraceLookup};
 use spandrel_model::search::{FoundTrace, SearchFilter, SearchRequest};
 use spandrel_model::settings::{ClusterSetting, Stored};
 use spandrel_model::tenancy::Author;
@@ -223,7 +223,9 @@ impl TestNode {
         let bytes = Bytes::from(encoded(resource_spans));
         let length = bytes.len() as u64;
         let ingest = self.node.ingest();
-        export(ingest.as_ref(), tenant, (length, || bytes), Duration::ZERO).await
+        ingest
+            .send(tenant, (length, || bytes), Duration::ZERO)
+            .await
     }
 
     pub async fn find(&self, tenant: &TenantId, trace: u8) -> Option<TraceAnswer> {
@@ -281,26 +283,6 @@ impl TestNode {
     pub async fn flush(&self) {
         self.node.admin().flush().await.unwrap();
     }
-}
-
-/// Sends a request as the OTLP ports do: its body, which has at most `length` bytes, is read only with credit.
-pub async fn export(
-    ingest: &dyn Ingest,
-    tenant: &TenantId,
-    (length, body): (u64, impl FnOnce() -> Bytes),
-    patience: Duration,
-) -> Result<ExportOutcome, PortError> {
-    let refusal = match ingest.admit(tenant, length, patience).await {
-        Ok(credit) => return ingest.export(tenant, body(), credit).await,
-        Err(refusal) => refusal,
-    };
-    let Some(mut refused) = ingest.refused(tenant, &refusal) else {
-        return Err(refusal);
-    };
-    Err(match refused.credit(length, 0, patience).await {
-        Some(credit) => refused.store_errors(body(), credit).await,
-        None => refusal,
-    })
 }
 
 /// Lets virtual time pass, with everything that is due.

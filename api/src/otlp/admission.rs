@@ -25,6 +25,8 @@ pub(super) struct Admission<'a> {
     until: Instant,
     /// The most time for reading a refused request.
     refused_read: Duration,
+    /// When a refusal is sent at the latest, so that the client gets it and not the end of its deadline.
+    refused_by: Instant,
     refused: Option<(PortError, Box<dyn RefusedRequest>)>,
 }
 
@@ -37,6 +39,7 @@ impl<'a> Admission<'a> {
             tenant,
             until: Instant::now() + at_most(deadline / 2, MAX_CREDIT_WAIT_MS),
             refused_read: at_most(deadline / 4, MAX_REFUSED_READ_MS),
+            refused_by: Instant::now() + deadline / 8 * 7,
             refused: None,
         }
     }
@@ -88,8 +91,10 @@ impl<'a> Admission<'a> {
                 Ok(self.ingest.export(&self.tenant, request, credit).await?)
             }
             (None, Err(error)) => Err(error),
-            (Some((_, refused)), Ok((request, credit))) => {
-                Err(refused.store_errors(request, credit).await.into())
+            (Some((refusal, refused)), Ok((request, credit))) => {
+                let stored = refused.store_errors(request, credit);
+                let told = tokio::time::timeout_at(self.refused_by, stored).await;
+                Err(told.unwrap_or(refusal).into())
             }
             (Some((refusal, _)), Err(_)) => Err(refusal.into()),
         }

@@ -135,3 +135,18 @@ async fn a_refused_export_is_read_for_its_errors_and_stays_refused() {
         assert_eq!(node.fake.reserve.as_ref().unwrap().used(), 0);
     }
 }
+
+#[tokio::test]
+async fn a_refusal_arrives_although_error_spans_are_not_committed_in_time() {
+    let fake = Fake {
+        reserve: Some(CreditPool::new(POOL_BYTES / 20)),
+        reserve_hangs: true,
+        pool: CreditPool::new(1_400),
+        ..Fake::default()
+    };
+    let _others = fake.pool.try_take(1_300).unwrap();
+    let node = Node::start(fake).await;
+    let refused = export_by_grpc(&node, "2S").await.unwrap_err();
+    assert_eq!(refused.message(), "no credit is left");
+    assert_eq!(node.fake.refused.lock().len(), 1);
+}

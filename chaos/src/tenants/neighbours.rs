@@ -58,7 +58,7 @@ pub struct NeighboursReport {
     pub kept_errors: usize,
     /// The traces with an error in the refused requests.
     pub refused_errors: usize,
-    /// Those of them that are found all the same.
+    /// The refused traces with an error that are found all the same.
     pub refused_errors_found: usize,
 }
 

@@ -82,6 +82,32 @@ pub trait Ingest: Send + Sync {
     fn refused(&self, tenant: &TenantId, refusal: &PortError) -> Option<Box<dyn RefusedRequest>>;
 }
 
+impl dyn Ingest {
+    /// Admits and stores a request of `length` bytes that needs no reading, as a sender in the same process has it. Like
+    /// the OTLP ports, it offers a refused request for its error spans.
+    ///
+    /// # Errors
+    /// As [`Ingest::admit`] and [`Ingest::export`].
+    pub async fn send(
+        &self,
+        tenant: &TenantId,
+        (length, body): (u64, impl FnOnce() -> Bytes),
+        patience: Duration,
+    ) -> Result<ExportOutcome, PortError> {
+        let refusal = match self.admit(tenant, length, patience).await {
+            Ok(credit) => return self.export(tenant, body(), credit).await,
+            Err(refusal) => refusal,
+        };
+        let Some(mut refused) = self.refused(tenant, &refusal) else {
+            return Err(refusal);
+        };
+        Err(match refused.credit(length, 0, patience).await {
+            Some(credit) => refused.store_errors(body(), credit).await,
+            None => refusal,
+        })
+    }
+}
+
 /// A request that stays refused, and is read for its error spans alone.
 #[async_trait]
 pub trait RefusedRequest: Send {

@@ -23,7 +23,7 @@ pub struct BlockKeys {
 #[derive(Debug, Default)]
 pub struct KeyChooser {
     keys: Arc<BlockKeys>,
-    /// Those of the hour before.
+    /// The keys of the hour before.
     earlier: Option<Arc<BlockKeys>>,
     /// The tenants that the run must list, with their crowded pages.
     listed: BTreeMap<ValueHasher, Vec<u64>>,

@@ -44,7 +44,7 @@ pub struct ReserveTerms {
 /// The error spans of a refused request.
 #[derive(Debug, Default, PartialEq)]
 pub struct ErrorSpans {
-    /// Those to store now.
+    /// The spans to store now.
     pub new: Vec<SpanHeader>,
     /// The number of those that were stored at an earlier attempt.
     pub known: u64,

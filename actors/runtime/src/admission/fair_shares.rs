@@ -108,10 +108,7 @@ impl FairShares {
     /// Whether tenants of low priority must be refused for the sake of others, while this part of the credit is used.
     /// `decides_early` is whether this node or a follower lacks memory for open traces.
     pub fn refuses_low_priority(&self, used_percent: u64, decides_early: bool) -> bool {
-        let is_full = decides_early || used_percent >= LOW_PRIORITY_CREDIT_PERCENT;
-        if !is_full && !self.has_backlog() {
-            return false;
-        }
+        let is_full = is_full(used_percent, decides_early);
         let tenants = self.tenants.lock();
         let others = tenants.values().filter(|load| load.comes_first);
         let backlogs = others.map(|load| load.waiting_bytes.load(Ordering::Relaxed));
@@ -120,6 +117,11 @@ impl FairShares {
                 || backlog > 0 && used_percent >= LOW_PRIORITY_BACKLOG_PERCENT
                 || backlog >= self.most_waiting_bytes / LOW_PRIORITY_BACKLOG_SHARE
         })
+    }
+
+    /// Whether priorities can matter now. It takes no lock.
+    pub fn is_under_load(&self, used_percent: u64, decides_early: bool) -> bool {
+        is_full(used_percent, decides_early) || self.has_backlog()
     }
 
     /// Whether any request waits for its window.
@@ -197,6 +199,10 @@ impl Drop for Counted<'_> {
     fn drop(&mut self) {
         self.sum.fetch_sub(self.amount, Ordering::Relaxed);
     }
+}
+
+fn is_full(used_percent: u64, decides_early: bool) -> bool {
+    decides_early || used_percent >= LOW_PRIORITY_CREDIT_PERCENT
 }
 
 #[cfg(test)]

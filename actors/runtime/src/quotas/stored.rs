@@ -111,8 +111,7 @@ impl StoredBytes {
             let seen = keys.seen(&tenant).into_iter();
             let beyond = seen.filter(|key| key.state == KeyState::BeyondLimit);
             for key in beyond.take(NAMED_KEYS_BEYOND_LIMIT) {
-                // The exporter takes a backslash for the start of an escape sequence.
-                let name = key.name.replace('\\', r"\\");
+                let name = crate::label_value(&key.name);
                 gauge!(NAME, "tenant" => tenant.to_string(), "key" => name).set(key.pages as f64);
             }
         }

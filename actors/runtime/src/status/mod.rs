@@ -2,6 +2,7 @@
 
 pub(crate) mod copy_progress;
 pub(crate) mod gauges;
+pub(crate) mod label;
 pub(crate) mod stage;
 pub(crate) mod start_phase;
 pub(crate) mod top_attributes;

@@ -44,8 +44,7 @@ impl TopAttributes {
         let indexed = counted.indexed.iter().map(|one| (one, "true"));
         let not_indexed = counted.not_indexed.iter().map(|one| (one, "false"));
         for (one, indexed) in indexed.chain(not_indexed) {
-            // The exporter takes a backslash for the start of an escape sequence, and would merge different keys.
-            let (tenant, key) = (one.tenant.to_string(), one.key.replace('\\', r"\\"));
+            let (tenant, key) = (one.tenant.to_string(), crate::label_value(&one.key));
             gauge!("spandrel_attribute_values", "tenant" => tenant, "key" => key, "indexed" => indexed)
                 .set(one.values as f64);
         }

@@ -30,7 +30,8 @@ impl IngestPort {
         let (pool, shares) = (&self.shared.pool, &self.shared.fair_shares);
         let used_percent = pool.used().saturating_mul(100) / pool.capacity().max(1);
         let decides_early = self.shared.pressure.level() >= 2;
-        if self.shared.has_low_priority(tenant)
+        if shares.is_under_load(used_percent, decides_early)
+            && self.shared.has_low_priority(tenant)
             && shares.refuses_low_priority(used_percent, decides_early)
         {
             meters::refused(LOW_PRIORITY, 0);

@@ -61,6 +61,8 @@ pub struct Fake {
     pub export_hangs: bool,
     /// If set, refused requests are read with credit of this pool.
     pub reserve: Option<Arc<CreditPool>>,
+    /// Error spans are never committed.
+    pub reserve_hangs: bool,
     pub refused: Arc<Mutex<Vec<Bytes>>>,
     /// If set, exports wait for a permit.
     pub gate: Option<Arc<Semaphore>>,
@@ -90,6 +92,7 @@ impl Default for Fake {
             export_reply: Mutex::new(Ok(ExportOutcome::default())),
             export_hangs: false,
             reserve: None,
+            reserve_hangs: false,
             refused: Arc::default(),
             gate: None,
             pieces: vec![piece("first"), piece("<second>")],
@@ -235,6 +238,7 @@ impl Ingest for Fake {
             pool: self.reserve.clone()?,
             read: Arc::clone(&self.refused),
             refusal: refusal.clone(),
+            hangs: self.reserve_hangs,
         }))
     }
 }
@@ -243,6 +247,7 @@ struct FakeRefused {
     pool: Arc<CreditPool>,
     read: Arc<Mutex<Vec<Bytes>>>,
     refusal: PortError,
+    hangs: bool,
 }
 
 #[async_trait]
@@ -254,6 +259,9 @@ impl RefusedRequest for FakeRefused {
     async fn store_errors(self: Box<Self>, request: Bytes, credit: Credit) -> PortError {
         assert!(credit.bytes() >= request.len() as u64);
         self.read.lock().push(request);
+        if self.hangs {
+            std::future::pending::<()>().await;
+        }
         self.refusal
     }
 }

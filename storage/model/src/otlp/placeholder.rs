@@ -46,7 +46,7 @@ pub fn placeholder(batch: &SpanBatch, span: &SpanHeader, limit: Limit) -> Vec<u8
 
 /// Calls `visit` with the limit of each placeholder in a `TracesData`. Malformed messages have none.
 pub fn visit_placeholders(traces: &[u8], visit: &mut dyn FnMut(Limit)) {
-    // Those who render the spans report malformed ones.
+    // The code that renders the spans reports malformed ones.
     let _ = visit_spans(traces, &mut |_, span| {
         let _ = visit_attributes(span, &mut |key, value| {
             if let (CUT_KEY, RawValue::Text(name)) = (key, value)

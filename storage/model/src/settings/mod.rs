@@ -55,6 +55,14 @@ pub trait ClusterSetting: Sized + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Checks it as the successor of a stored value, whose unchanged parts a setting may accept as they are.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    fn check_after(&self, _stored: &Self, cluster: &dyn StoredSettings) -> Result<(), PortError> {
+        self.check(cluster)
+    }
+
     /// The value for the record of changes, which keeps the lines that differ. It must contain no secret.
     fn describe(&self) -> String {
         self.print()

@@ -55,11 +55,13 @@ impl Update {
         name: &str,
         value: Option<&S>,
     ) -> Result<Self, PortError> {
-        if let Some(value) = value {
-            value.check(cluster)?;
-        }
         let replaced = cluster.stored(S::KIND, name).unwrap_or_default();
         let (before, text) = (S::named(cluster, name), value.map(S::print));
+        match (value, &before) {
+            (Some(value), Some(before)) => value.check_after(before, cluster)?,
+            (Some(value), None) => value.check(cluster)?,
+            (None, _) => {}
+        }
         Ok(Self {
             kind: S::KIND,
             name: name.to_owned(),

@@ -112,6 +112,13 @@ impl ClusterSetting for OwnLimits {
         }
     }
 
+    fn check_after(&self, stored: &Self, cluster: &dyn StoredSettings) -> Result<(), PortError> {
+        if self.limits.get(&Limit::Retention) == stored.limits.get(&Limit::Retention) {
+            return Ok(());
+        }
+        self.check(cluster)
+    }
+
     /// The fields as people read them, one a line.
     fn describe(&self) -> String {
         let tier = self.tier.iter().map(|tier| format!("tier: {tier}"));
@@ -155,6 +162,10 @@ impl ClusterSetting for Tier {
 
     fn check(&self, cluster: &dyn StoredSettings) -> Result<(), PortError> {
         self.0.check(cluster)
+    }
+
+    fn check_after(&self, stored: &Self, cluster: &dyn StoredSettings) -> Result<(), PortError> {
+        self.0.check_after(&stored.0, cluster)
     }
 
     fn describe(&self) -> String {

@@ -87,7 +87,7 @@ pub struct SamplingView {
     pub goals: SamplingGoals,
     /// The probability that this node tells each service with a target, by tenant and name.
     pub probabilities: BTreeMap<(TenantId, String), f64>,
-    /// Those that are answered without a token.
+    /// The samplers that are answered without a token.
     pub allowed: AllowedSamplers,
 }
 
