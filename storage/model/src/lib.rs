@@ -42,6 +42,7 @@ pub mod splitmix;
 pub mod summary;
 pub mod tenancy;
 pub mod text_file;
+pub mod traceql;
 mod tracestate;
 pub mod varint;
 pub mod verdict;

@@ -88,6 +88,34 @@ pub const MAX_MATCHED_SPANS: usize = 20;
 pub const MAX_PLANNED_FILTERS: usize = 8;
 /// Most traces of one page of a search.
 pub const MAX_SEARCH_LIMIT: usize = 1_000;
+/// Longest TraceQL query in bytes: it fits into the address of a request.
+pub const MAX_QUERY_BYTES: usize = 8 << 10;
+/// Deepest nesting of parentheses and operators in a query: parser, printer and evaluator recurse this deep. A chain of
+/// `&&` or of `||` in a filter is one level.
+pub const MAX_QUERY_DEPTH: usize = 32;
+/// Most conditions and arithmetic operators in all filters of a query: each is evaluated on every span.
+pub const MAX_QUERY_CONDITIONS: usize = 512;
+/// Most filters, stages and operations on series in a query: each is a pass over a trace or over all samples, and a
+/// chain of them is as deep as it is long.
+pub const MAX_QUERY_STAGES: usize = 128;
+/// Most regular expressions of a query: each may take twice `MAX_REGEX_BYTES`, 16 MiB in total at worst.
+pub const MAX_QUERY_PATTERNS: usize = 32;
+/// Depth, conditions, stages and regular expressions of a query from another node may be this many times the limits
+/// above: it also has the native conditions and the hashed values, and the printer adds parentheses.
+pub const PEER_QUERY_FACTOR: usize = 5;
+/// Longest query from another node in bytes: all native conditions at their greatest length, in several readings, with
+/// every character escaped.
+pub const MAX_PEER_QUERY_BYTES: usize = 8 << 20;
+/// Most fields of one `by`: each is a part of the key of every series.
+pub const MAX_BY_FIELDS: usize = 8;
+/// Most fields of all `select` stages of a query: each is returned with every span.
+pub const MAX_SELECTED_FIELDS: usize = 64;
+/// Most quantiles of `quantile_over_time`: each multiplies the number of series.
+pub const MAX_QUANTILES: usize = 16;
+/// Most metrics functions in a query: each is a scan of the spans.
+pub const MAX_QUERY_AGGREGATIONS: usize = 8;
+/// Greatest count of `topk`, `bottomk` and `compare`: no chart shows more.
+pub const MAX_TOP_SERIES: usize = 1_000;
 /// Most tenants of a cluster.
 pub const MAX_TENANTS: usize = 10_000;
 /// Largest policy file, and largest Collector file to import, in bytes: it is replicated whole with the settings.

@@ -76,7 +76,7 @@ fn negated(value: &Value) -> Value {
 }
 
 /// Integers and durations give one of them where the result fits; anything else is computed with doubles.
-fn computed(left: &Value, operator: Arithmetic, right: &Value) -> Value {
+pub(crate) fn computed(left: &Value, operator: Arithmetic, right: &Value) -> Value {
     let exact = match (left, operator, right) {
         (Value::Int(a), _, Value::Int(b)) => of_integers(*a, operator, *b).map(Value::Int),
         // These results are no durations, and a share of a duration must not be rounded to 0.

@@ -26,4 +26,5 @@ pub use needs::Need;
 pub use probe::{AttributeProbe, Probe};
 pub use rows::{Evidence, RowsError, SpanRows};
 
+pub(crate) use expression::computed;
 pub(crate) use text::is_other_text_of_double;
