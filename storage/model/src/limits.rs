@@ -86,6 +86,12 @@ pub const MAX_MATCHED_SPANS: usize = 20;
 /// Filters of a query that a search checks on the classes of each trace. Further ones rule out few traces, and the spans
 /// decide anyway.
 pub const MAX_PLANNED_FILTERS: usize = 8;
+/// Most sets of spans that a result shows of one trace: `by` can make one for each span.
+pub const MAX_RESULT_SPANSETS: usize = 100;
+/// Most spans that a result shows of one trace, in all its sets together: ten times what Grafana asks for at most.
+pub const MAX_RESULT_SPANS: usize = 1_000;
+/// Bytes of the values that a result shows of one trace: a value of a resource may be repeated for each span.
+pub const MAX_RESULT_VALUE_BYTES: usize = 512 << 10;
 /// Most traces of one page of a search.
 pub const MAX_SEARCH_LIMIT: usize = 1_000;
 /// Longest TraceQL query in bytes: it fits into the address of a request.

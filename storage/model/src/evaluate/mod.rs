@@ -16,6 +16,7 @@ mod prepare;
 mod probe;
 mod rows;
 mod text;
+mod trace;
 mod wanted;
 
 pub use column::Column;
@@ -25,6 +26,7 @@ pub use messages::MessageRows;
 pub use needs::Need;
 pub use probe::{AttributeProbe, Probe};
 pub use rows::{Evidence, RowsError, SpanRows};
+pub use trace::{Spanset, TraceQuery, add_trace_columns};
 
 pub(crate) use expression::computed;
 pub(crate) use text::is_other_text_of_double;

@@ -1,0 +1,101 @@
+//! The places of a trace's spans in their tree, as nested sets.
+
+use crate::batch::SpanKind;
+use crate::evaluate::{RowsError, SpanRows};
+use crate::query::{Field, Value};
+use crate::span_tree::{Subject, TreeNode, TreeSpan, span_tree};
+
+/// The place of a span.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Place {
+    /// Its descendants have numbers between `left` and `right`. The first span has 1.
+    pub(super) left: usize,
+    pub(super) right: usize,
+    /// The row of its parent, if the trace has that span.
+    pub(super) parent: Option<usize>,
+    /// Spans with the same number are siblings, also under a missing parent. `None` for a root.
+    pub(super) family: Option<usize>,
+    pub(super) children: usize,
+    pub(super) has_parent_id: bool,
+}
+
+/// The place of each row. A span whose parent is missing is the root of its part.
+#[derive(Debug)]
+pub(super) struct Forest(pub(super) Vec<Place>);
+
+impl Forest {
+    /// The forest in `slot`, which is built on first use.
+    pub(super) fn in_slot<'f>(
+        slot: &'f mut Option<Self>,
+        rows: &mut dyn SpanRows,
+    ) -> Result<&'f Self, RowsError> {
+        Ok(match slot {
+            Some(forest) => forest,
+            None => slot.insert(Self::new(&tree_spans(rows)?)),
+        })
+    }
+
+    fn new(spans: &[TreeSpan]) -> Self {
+        let nodes = span_tree(spans);
+        let row_of = |node: &TreeNode| match node.subject {
+            Subject::Span(row) => Some(row),
+            Subject::Missing(_) => None,
+        };
+        let mut places = vec![Place::default(); spans.len()];
+        // The ancestors of the next span, which have no right number yet.
+        let mut open: Vec<usize> = Vec::new();
+        let mut number = 0;
+        let mut next = || {
+            number += 1;
+            number
+        };
+        for node in &nodes {
+            let Some(row) = row_of(node) else { continue };
+            let parent = node.parent.and_then(|parent| row_of(&nodes[parent]));
+            while let Some(finished) = open.pop_if(|last| Some(*last) != parent) {
+                places[finished].right = next();
+            }
+            places[row] = Place {
+                left: next(),
+                parent,
+                family: node.parent,
+                has_parent_id: spans[row].parent_id != 0,
+                ..Place::default()
+            };
+            if let Some(parent) = parent {
+                places[parent].children += 1;
+            }
+            open.push(row);
+        }
+        while let Some(finished) = open.pop() {
+            places[finished].right = next();
+        }
+        Self(places)
+    }
+
+    pub(super) fn place(&self, row: u32) -> Place {
+        self.0.get(row as usize).copied().unwrap_or_default()
+    }
+}
+
+fn tree_spans(rows: &mut dyn SpanRows) -> Result<Vec<TreeSpan>, RowsError> {
+    let (services, kinds) = (rows.column(&Field::service())?, rows.column(&Field::Kind)?);
+    // Values of a column may repeat, so its indexes do not identify a service.
+    let mut distinct: Vec<&Value> = services.values.iter().collect();
+    distinct.sort_unstable();
+    distinct.dedup();
+    let (ids, parents) = (rows.span_ids()?.to_vec(), rows.parent_ids()?.to_vec());
+    let (starts, _) = rows.times()?;
+    let spans = ids.iter().zip(&parents).zip(starts).enumerate();
+    let spans = spans.map(|(row, ((id, parent), start))| TreeSpan {
+        id: u64::from_be_bytes(id.0),
+        parent_id: u64::from_be_bytes(parent.0),
+        start: *start,
+        service: distinct.partition_point(|service| *service < services.value(row)),
+        kind: match kinds.value(row) {
+            Value::Kind(kind) => *kind,
+            _ => SpanKind::Unspecified,
+        },
+    });
+    Ok(spans.collect())
+}
