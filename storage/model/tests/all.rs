@@ -1,5 +1,5 @@
-//! Compares the OTLP scanner with an oracle that decodes every message, and parses damaged policy files. All tests are
-//! one program, to link once.
+//! Compares the OTLP scanner with an oracle that decodes every message, and time series with a naive computation, and
+//! parses damaged policy files. All tests are one program, to link once.
 
 // Clippy's exception for tests covers only functions marked as tests, not their helpers.
 #![allow(clippy::panic, clippy::unwrap_used)]
@@ -12,3 +12,8 @@ mod scanner_oracle;
 mod scanner_rejections;
 mod scanner_round_trip;
 mod scanner_times;
+mod series_compare;
+mod series_encoding;
+mod series_naive;
+mod series_results;
+mod series_support;

@@ -15,6 +15,7 @@ mod needs;
 mod prepare;
 mod probe;
 mod rows;
+mod series;
 mod text;
 mod trace;
 mod wanted;
@@ -26,6 +27,7 @@ pub use messages::MessageRows;
 pub use needs::Need;
 pub use probe::{AttributeProbe, Probe};
 pub use rows::{Evidence, RowsError, SpanRows};
+pub use series::{Accumulator, SeriesError, check_series, finish, upstream_weights};
 pub use trace::{Spanset, TraceQuery, add_trace_columns};
 
 pub(crate) use expression::computed;
