@@ -76,6 +76,11 @@ fn skip_blanks(mut text: &str) -> &str {
     }
 }
 
+/// Whether blanks and comments end within a comment.
+pub(super) fn ends_in_comment(blanks: &str) -> bool {
+    skip_blanks(&format!("{blanks}x")) != "x"
+}
+
 /// The token that `text` begins with, and its length.
 fn read(text: &str) -> (Kind, usize) {
     let Some(first) = text.chars().next() else {

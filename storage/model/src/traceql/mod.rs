@@ -5,6 +5,7 @@
 //! the same tree, so the text is also the form in which nodes exchange queries.
 
 mod advice;
+mod complete;
 mod error;
 mod filter;
 mod lexer;
@@ -12,6 +13,7 @@ mod literal;
 mod lower;
 mod metrics;
 mod parser;
+mod place;
 mod print;
 mod print_filter;
 mod stages;
@@ -19,6 +21,7 @@ mod term;
 mod unfinished;
 mod words;
 
+pub use complete::{Completion, Wanted, Word, WordKind, complete};
 pub use error::QueryError;
 pub use literal::quoted;
 pub use unfinished::parse_unfinished;

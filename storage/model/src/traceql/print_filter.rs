@@ -220,7 +220,7 @@ fn pattern_text(pattern: &Pattern) -> String {
 }
 
 /// The name of an attribute in a scope, or in all at once.
-fn attribute(scope: Option<Scope>, key: &str) -> String {
+pub(super) fn attribute(scope: Option<Scope>, key: &str) -> String {
     let prefix = spelling(SCOPES, &scope);
     let is_number = scope == Some(Scope::Unscoped) && key.starts_with(|c: char| c.is_ascii_digit());
     if key.is_empty()

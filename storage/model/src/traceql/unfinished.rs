@@ -1,6 +1,6 @@
 //! Reads what is complete of a filter that is still being typed.
 //!
-//! A condition that is left out counts as true, so the result admits every span that the finished filter will.
+//! A condition that is left out counts as true, so the result admits every span, however that condition is finished.
 
 use super::lexer::Kind;
 use super::lower::{all, any, truth};
