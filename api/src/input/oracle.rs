@@ -157,10 +157,12 @@ fn check_names(request: &NamesRequest) {
     assert!(request.from < request.to);
     assert!(request.prefix.len() <= MAX_CONDITION_BYTES);
     match &request.kind {
-        NamesKind::Operations { service: text } | NamesKind::TagValues { key: text } => {
+        NamesKind::Operations { service: text }
+        | NamesKind::TagValues { key: text }
+        | NamesKind::ScopedValues { key: text, .. } => {
             check_text(text);
         }
-        NamesKind::Services | NamesKind::Tags => {}
+        NamesKind::Services | NamesKind::Tags | NamesKind::ScopedTags { .. } => {}
     }
 }
 

@@ -220,8 +220,10 @@ impl NamesInput {
     ) -> Result<NamesRequest, PortError> {
         match &kind {
             NamesKind::Operations { service } => check_text("service", service)?,
-            NamesKind::TagValues { key } => check_text("key", key)?,
-            NamesKind::Services | NamesKind::Tags => {}
+            NamesKind::TagValues { key } | NamesKind::ScopedValues { key, .. } => {
+                check_text("key", key)?
+            }
+            NamesKind::Services | NamesKind::Tags | NamesKind::ScopedTags { .. } => {}
         }
         if self.prefix.len() > MAX_CONDITION_BYTES {
             return Err(too_long("prefix"));

@@ -3,7 +3,7 @@
 use crate::batch::{SpanKind, StatusCode};
 use crate::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use crate::predicate::{Predicate, Test};
-use crate::query::{Field, Spansets, Value};
+use crate::query::{Field, Scope, Spansets, Value};
 
 /// A condition on one attribute, compared by the value's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -300,13 +300,51 @@ pub enum NamesKind {
         /// The service.
         service: String,
     },
-    /// Attribute keys.
+    /// Attribute keys, each once: with the scope `span` if a span, an event or a link has it, else with `resource`.
     Tags,
-    /// Values of an attribute.
+    /// Values of an attribute, each once.
     TagValues {
         /// The key.
         key: String,
     },
+    /// Attribute keys, once for each scope in which they occur.
+    ScopedTags {
+        /// Only those of this scope, unless it is [`Scope::Unscoped`].
+        scope: Scope,
+    },
+    /// Values of an attribute, once for each type that they have.
+    ScopedValues {
+        /// Only those of this scope, unless it is [`Scope::Unscoped`].
+        scope: Scope,
+        /// The key.
+        key: String,
+    },
+}
+
+impl Scope {
+    /// The scopes in which attributes occur, each with its name in TraceQL.
+    pub const NAMED: [(Self, &'static str); 5] = [
+        (Self::Span, "span"),
+        (Self::Resource, "resource"),
+        (Self::Event, "event"),
+        (Self::Link, "link"),
+        (Self::Instrumentation, "instrumentation"),
+    ];
+
+    /// Whether a request for this scope lists the attributes of `other`.
+    #[must_use]
+    pub fn includes(self, other: Self) -> bool {
+        self == Self::Unscoped || self == other
+    }
+}
+
+impl Name {
+    /// The scope of a key.
+    #[must_use]
+    pub fn tag_scope(&self) -> Option<Scope> {
+        let mut named = Scope::NAMED.into_iter();
+        named.find_map(|(scope, word)| (Some(word) == self.scope).then_some(scope))
+    }
 }
 
 /// One name of an answer. Which of the details are set depends on [`NamesKind`].
@@ -316,7 +354,7 @@ pub struct Name {
     pub name: String,
     /// For an operation: the kind of its spans.
     pub kind: Option<SpanKind>,
-    /// For a tag: `resource` or `span`; for a tag value: its type (`string`, `int`, `double`, `bool`).
+    /// For a tag: the name of its scope; for a tag value: its type (`string`, `int`, `double`, `bool`).
     pub scope: Option<&'static str>,
     /// For a tag: whether it is indexed.
     pub indexed: Option<bool>,

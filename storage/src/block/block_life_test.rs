@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use spandrel_model::ids::{Bucket, NodeId, ShardId, UnixNanos};
 use spandrel_model::predicate::Predicate;
+use spandrel_model::query::Scope;
 use spandrel_model::summary::TraceSummary;
 
 use super::block_test::*;
@@ -150,32 +151,32 @@ fn keys_and_values_come_from_pages_and_resources() {
     let disk = SimulatedDisk::new(1);
     let store = open(&disk, 1);
     store.commit(&write(5, "a", 0..10)).unwrap();
-    let keys = store.attribute_keys(Bucket(5), &tenant("a")).unwrap();
-    let expected = [
-        ("k", AttributeScope::Resource),
-        ("l", AttributeScope::Resource),
-        ("n", AttributeScope::Span),
-        ("service.name", AttributeScope::Resource),
-    ];
-    assert_eq!(
-        keys,
-        expected.map(|(key, scope)| (key.to_owned(), scope)).into()
-    );
-    let values = |key, limit| {
-        store
-            .attribute_values(Bucket(5), &tenant("a"), key, limit)
-            .unwrap()
+    let keys = |name, scope| {
+        let keys = store.attribute_keys(Bucket(5), &tenant(name), scope);
+        keys.unwrap()
     };
-    assert_eq!(values("n", 100).len(), 10);
-    assert!(values("n", 100).contains(&("7".to_owned(), ValueKind::Int)));
-    assert_eq!(values("n", 4).len(), 4);
-    assert_eq!(values("k", 4), [("b".to_owned(), ValueKind::Text)].into());
-    assert!(
-        store
-            .attribute_keys(Bucket(5), &tenant("b"))
-            .unwrap()
-            .is_empty()
-    );
+    let expected = [
+        ("k", Scope::Resource),
+        ("l", Scope::Resource),
+        ("n", Scope::Span),
+        ("service.name", Scope::Resource),
+    ];
+    let expected = expected.map(|(key, scope)| (key.to_owned(), scope));
+    assert_eq!(keys("a", Scope::Unscoped), expected.into());
+    assert_eq!(keys("a", Scope::Span), [("n".into(), Scope::Span)].into());
+    assert!(keys("b", Scope::Unscoped).is_empty());
+    let values = |attribute, prefix, limit| {
+        let values = store.attribute_values(Bucket(5), &tenant("a"), attribute, prefix, limit);
+        values.unwrap()
+    };
+    assert_eq!(values((Scope::Unscoped, "n"), "", 100).len(), 10);
+    assert_eq!(values((Scope::Span, "n"), "", 4).len(), 4);
+    let seven = [("7".to_owned(), ValueKind::Int)];
+    assert_eq!(values((Scope::Span, "n"), "7", 1), seven.into());
+    let of_resource = [("b".to_owned(), ValueKind::Text)];
+    assert_eq!(values((Scope::Unscoped, "k"), "", 4), of_resource.into());
+    assert!(values((Scope::Span, "k"), "", 4).is_empty());
+    assert!(values((Scope::Resource, "n"), "", 4).is_empty());
 }
 
 /// A block file was damaged. New traces of its bucket waited for their page for ever, joining replicas waited for
@@ -453,7 +454,7 @@ fn a_flipped_byte_causes_no_panic() {
                 drop(store.visit(&location, &mut |_, _, _| {}));
             }
             drop(store.summary_of(&tenant, shard, trace(number)));
-            drop(store.attribute_keys(Bucket(5), &tenant));
+            drop(store.attribute_keys(Bucket(5), &tenant, Scope::Unscoped));
         }
         drop(store.summaries(Bucket(5), 0, 100));
         drop(store.export(Bucket(5), &|_| true, NodeId(5), PagePlace::default()));

@@ -436,12 +436,12 @@ proptest! {
                     let of = classes.filter(|c| *c.service == **service);
                     of.map(|c| (c.operation.to_string(), Some(c.kind))).collect()
                 }
-                NamesKind::Tags => {
+                NamesKind::Tags | NamesKind::ScopedTags { .. } => {
                     let attributes = mine().flat_map(|s| &s.attributes);
                     let indexed = attributes.filter(|a| *a.key != *"user");
                     indexed.map(|a| (a.key.to_string(), None)).collect()
                 }
-                NamesKind::TagValues { key } => {
+                NamesKind::TagValues { key } | NamesKind::ScopedValues { key, .. } => {
                     let attributes = mine().flat_map(|s| &s.attributes);
                     let of = attributes.filter(|a| *a.key == **key);
                     of.map(|a| (a.value.to_string(), None)).collect()

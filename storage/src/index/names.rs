@@ -14,7 +14,7 @@ use super::terms::{TenantTerms, after_text, push_escaped, split_text};
 
 impl IndexStore {
     /// The first `limit` names with the given prefix, sorted and distinct. An operation is listed once for each of
-    /// its span kinds. Scope and type of tags and values are not set.
+    /// its span kinds. Terms have no scope and no type, so these are neither set nor selected.
     ///
     /// # Errors
     /// As [`IndexStore::search`]; the limit is at most [`MAX_INDEX_NAMES`].
@@ -60,13 +60,17 @@ impl<'a> Listing<'a> {
         let base = match kind {
             NamesKind::Services => terms.services(),
             NamesKind::Operations { service } => terms.classes(service),
-            NamesKind::Tags => terms.attributes(),
-            NamesKind::TagValues { key } => terms.attribute_values(key),
+            NamesKind::Tags | NamesKind::ScopedTags { .. } => terms.attributes(),
+            NamesKind::TagValues { key } | NamesKind::ScopedValues { key, .. } => {
+                terms.attribute_values(key)
+            }
         };
         let mut first = base.clone();
         match kind {
             // Values are not escaped in terms.
-            NamesKind::TagValues { .. } => first.extend_from_slice(prefix.as_bytes()),
+            NamesKind::TagValues { .. } | NamesKind::ScopedValues { .. } => {
+                first.extend_from_slice(prefix.as_bytes())
+            }
             _ => push_escaped(&mut first, prefix),
         }
         Self { kind, base, first }
@@ -111,7 +115,7 @@ impl<'a> Listing<'a> {
             scope: None,
             indexed: None,
         };
-        if let NamesKind::TagValues { .. } = self.kind {
+        if let NamesKind::TagValues { .. } | NamesKind::ScopedValues { .. } = self.kind {
             let mut next = rest.to_vec();
             next.push(0);
             let value = std::str::from_utf8(rest).ok()?;
@@ -130,7 +134,7 @@ impl<'a> Listing<'a> {
                 name.kind = Some(SpanKind::from_wire(i32::from(kind)));
                 Some((name, next))
             }
-            NamesKind::Tags => {
+            NamesKind::Tags | NamesKind::ScopedTags { .. } => {
                 let mut name = named(text);
                 name.indexed = Some(true);
                 Some((name, after_text(ended)))

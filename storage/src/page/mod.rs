@@ -29,6 +29,7 @@ pub(crate) mod testing;
 pub use context::{ContextHash, StoredContext, read_context};
 pub use error::{CorruptPage, PageError, PageFull};
 pub use field::ValueKind;
+pub use read::names::visit_texts;
 pub use read::reader::{AttributeColumnView, PageBytes, PagePart, PageReader, Unpacked};
 pub use read::rebuild::RebuiltSpan;
 pub use search::condition::{ContextMatch, PageCondition};

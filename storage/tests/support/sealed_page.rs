@@ -93,9 +93,12 @@ pub fn read_all(page: &Bytes) -> Result<usize, PageError> {
     let every: Vec<u32> = (0..reader.span_count()).collect();
     // Each part is read, even if another one is corrupt.
     let ids = reader.span_ids(&every);
-    let keys = reader.attribute_keys(true);
+    let mut keys = Vec::new();
+    let listed = reader.attribute_keys(true, &mut |_, key| keys.push(key.to_owned()));
+    let keys = listed.map(|()| keys);
     for key in keys.iter().flatten() {
-        let _ = reader.attribute_texts(key, true, &mut |_, _| true);
+        let attribute = (spandrel_model::query::Scope::Unscoped, key.as_str());
+        let _ = reader.attribute_texts(attribute, true, &mut |_, _| true);
     }
     let key = keys.iter().flatten().next().cloned().unwrap_or_default();
     let tag = TagCondition {

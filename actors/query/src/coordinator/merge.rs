@@ -3,9 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::search::{Cursor, FoundTrace, Name, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, TraceState};
 
 use super::super::found::Reached;
 use super::super::sources::{Key, after, key};
@@ -101,30 +100,4 @@ fn newness(version: &Version) -> (bool, u32, bool, Reverse<UnixNanos>) {
         version.is_live,
         Reverse(found.start),
     )
-}
-
-/// Merges names without duplicates. Also returns whether some may be missing because a node could not send all of its
-/// names.
-pub(super) fn merge_names(answers: Vec<(Vec<Name>, bool)>, limit: usize) -> (Vec<Name>, bool) {
-    let last = |(names, cut): &(Vec<Name>, bool)| {
-        let last = names.last().filter(|_| *cut)?;
-        Some((last.name.clone(), last.kind))
-    };
-    let bound = answers.iter().filter_map(last).min();
-    let mut merged: BTreeMap<(String, Option<SpanKind>), Name> = BTreeMap::new();
-    for name in answers.into_iter().flat_map(|(names, _)| names) {
-        let known = merged.entry((name.name.clone(), name.kind));
-        let known = known.or_insert_with(|| name.clone());
-        // A node without pages reports all values as strings.
-        if known.scope.is_none() || known.scope == Some("string") {
-            known.scope = name.scope.or(known.scope);
-        }
-        known.indexed = known.indexed.max(name.indexed);
-    }
-    if let Some(bound) = &bound {
-        merged.retain(|place, _| place <= bound);
-    }
-    let is_full = merged.len() >= limit;
-    let names = merged.into_values().take(limit).collect();
-    (names, bound.is_some() && !is_full)
 }

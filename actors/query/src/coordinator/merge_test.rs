@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::search::{Cursor, FoundTrace, Name, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, TraceState};
 
 use super::super::found::Reached;
-use super::merge::{Found, Page, Version, merge_names, merge_page};
+use super::merge::{Found, Page, Version, merge_page};
 
 pub(super) fn trace(number: u8, start: u64, span_count: u32) -> FoundTrace {
     FoundTrace {
@@ -185,38 +185,4 @@ fn a_trace_that_one_node_has_kept_was_not_dropped() {
     let page = merge_page(answers, None, 9, &BTreeSet::new());
     assert_eq!(page.traces.len(), 1);
     assert_eq!(page.traces[0].state, TraceState::Kept);
-}
-
-fn name(name: &str, scope: Option<&'static str>) -> Name {
-    Name {
-        name: name.to_owned(),
-        kind: None,
-        scope,
-        indexed: None,
-    }
-}
-
-#[test]
-fn names_are_sorted_and_distinct_and_end_at_the_last_one_of_a_cut_answer() {
-    let names = |given: &[&str]| {
-        given
-            .iter()
-            .map(|text| name(text, None))
-            .collect::<Vec<_>>()
-    };
-    let (merged, is_cut) = merge_names(
-        vec![(names(&["b", "d"]), false), (names(&["a", "b"]), false)],
-        3,
-    );
-    assert_eq!((merged, is_cut), (names(&["a", "b", "d"]), false));
-    let (merged, is_cut) = merge_names(
-        vec![(names(&["b", "d"]), false), (names(&["a", "c"]), true)],
-        9,
-    );
-    assert_eq!((merged, is_cut), (names(&["a", "b", "c"]), true));
-    let typed = vec![
-        (vec![name("200", Some("string"))], false),
-        (vec![name("200", Some("int"))], false),
-    ];
-    assert_eq!(merge_names(typed, 9).0, [name("200", Some("int"))]);
 }

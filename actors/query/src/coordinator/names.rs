@@ -13,12 +13,12 @@ use spandrel_runtime::wire::query_request;
 use super::super::found::NamesPart;
 use super::super::message::malformed;
 use super::super::part::NodePart;
-use super::merge::merge_names;
 use super::peer::{PeerError, invalid_answer};
 use super::scatter::{Question, scatter};
 use super::{Coordinator, add_missing_part, lookup_deadline};
 use crate::limits::BULK_RESULTS;
 use crate::message::{decode_names, encode_names_request};
+use crate::names::merge_names;
 
 struct NamesQuery<'a> {
     coordinator: &'a Coordinator,
@@ -51,7 +51,7 @@ impl Coordinator {
             answers.push((answer.names, cut));
             receipt.add(answer.receipt);
         }
-        let (names, is_cut) = merge_names(answers, request.limit);
+        let (names, is_cut) = merge_names(answers, &request.kind, request.limit);
         if is_cut {
             receipt.missing.push(MissingPart {
                 node: self.parts.node,

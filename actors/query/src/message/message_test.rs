@@ -281,14 +281,16 @@ proptest! {
 
     #[test]
     fn names_are_decoded_as_they_were_encoded(
-        names in vec((".{0,9}", option::of(0..6), option::of(0usize..6), option::of(any::<bool>())), 0..5),
+        names in vec((".{0,9}", option::of(0..6), option::of(0usize..9), option::of(any::<bool>())), 0..5),
         receipt in receipts(),
         part in parts(),
         of in ".{0,9}",
-        kind in 0..4,
+        kind in 0..7,
+        asked in 0usize..5,
         damage in missing(),
     ) {
-        let scopes = ["resource", "span", "string", "int", "double", "bool"];
+        let scopes = ["resource", "span", "string", "int", "double", "bool", "event", "link", "instrumentation"];
+        let scope = spandrel_model::query::Scope::NAMED[asked].0;
         let names = names.into_iter().map(|(name, kind, scope, indexed)| Name {
             name,
             kind: kind.map(SpanKind::from_wire),
@@ -301,6 +303,9 @@ proptest! {
                 0 => NamesKind::Services,
                 1 => NamesKind::Operations { service: of.clone() },
                 2 => NamesKind::Tags,
+                3 => NamesKind::ScopedTags { scope },
+                4 => NamesKind::ScopedTags { scope: spandrel_model::query::Scope::Unscoped },
+                5 => NamesKind::ScopedValues { scope, key: of.clone() },
                 _ => NamesKind::TagValues { key: of.clone() },
             },
             from: receipt.from,

@@ -4,6 +4,7 @@ use prost::Message;
 use spandrel_link::limits::MAX_ANSWER_BYTES;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::query::Scope;
 use spandrel_model::search::{Name, NamesAnswer, NamesKind, NamesRequest};
 use spandrel_runtime::wire;
 
@@ -16,22 +17,37 @@ use super::{
 use crate::limits::MAX_PEER_NAMES;
 
 /// The scopes of tags and values, with their numbers on the wire.
-const SCOPES: [(u32, &str); 6] = [
+const SCOPES: [(u32, &str); 9] = [
     (1, "resource"),
     (2, "span"),
     (3, "string"),
     (4, "int"),
     (5, "double"),
     (6, "bool"),
+    (7, "event"),
+    (8, "link"),
+    (9, "instrumentation"),
+];
+/// The scopes that a question can select, with their numbers on the wire.
+const ASKED_SCOPES: [(u32, Scope); 6] = [
+    (1, Scope::Unscoped),
+    (2, Scope::Span),
+    (3, Scope::Resource),
+    (4, Scope::Event),
+    (5, Scope::Link),
+    (6, Scope::Instrumentation),
 ];
 
 pub(crate) fn encode_names_request(request: &NamesRequest, part: &NodePart) -> wire::NamesQuestion {
-    let (kind, of) = match &request.kind {
-        NamesKind::Services => (1, ""),
-        NamesKind::Operations { service } => (2, service.as_str()),
-        NamesKind::Tags => (3, ""),
-        NamesKind::TagValues { key } => (4, key.as_str()),
+    let (kind, of, scope) = match &request.kind {
+        NamesKind::Services => (1, "", None),
+        NamesKind::Operations { service } => (2, service.as_str(), None),
+        NamesKind::Tags => (3, "", None),
+        NamesKind::TagValues { key } => (4, key.as_str(), None),
+        NamesKind::ScopedTags { scope } => (3, "", Some(*scope)),
+        NamesKind::ScopedValues { scope, key } => (4, key.as_str(), Some(*scope)),
     };
+    let scope = ASKED_SCOPES.iter().find(|(_, one)| Some(*one) == scope);
     wire::NamesQuestion {
         part: Some(encode_part(part)),
         kind,
@@ -40,6 +56,7 @@ pub(crate) fn encode_names_request(request: &NamesRequest, part: &NodePart) -> w
         to: request.to.0,
         limit: u32::try_from(request.limit).unwrap_or(u32::MAX),
         prefix: request.prefix.clone(),
+        scope: scope.map_or(0, |(number, _)| *number),
     }
 }
 
@@ -51,15 +68,23 @@ pub(crate) fn decode_names_request(
     let part = decode_part(question.part, shards)?;
     let limit = usize::try_from(question.limit).ok();
     let limit = limit.filter(|limit| *limit <= MAX_PEER_NAMES);
+    let scope = match question.scope {
+        0 => None,
+        number => {
+            let known = ASKED_SCOPES.iter().find(|(scope, _)| *scope == number);
+            Some(known.ok_or_else(malformed("scope"))?.1)
+        }
+    };
+    let of = question.of;
     let request = NamesRequest {
         tenant,
-        kind: match question.kind {
-            1 => NamesKind::Services,
-            2 => NamesKind::Operations {
-                service: question.of,
-            },
-            3 => NamesKind::Tags,
-            4 => NamesKind::TagValues { key: question.of },
+        kind: match (question.kind, scope) {
+            (1, None) => NamesKind::Services,
+            (2, None) => NamesKind::Operations { service: of },
+            (3, None) => NamesKind::Tags,
+            (4, None) => NamesKind::TagValues { key: of },
+            (3, Some(scope)) => NamesKind::ScopedTags { scope },
+            (4, Some(scope)) => NamesKind::ScopedValues { scope, key: of },
             _ => return Err(malformed("kind")()),
         },
         from: UnixNanos(question.from),

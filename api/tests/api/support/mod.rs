@@ -380,8 +380,10 @@ impl Query for Fake {
         let details = match &request.kind {
             NamesKind::Services => (None, None, None),
             NamesKind::Operations { .. } => (Some(SpanKind::Server), None, None),
-            NamesKind::Tags => (None, Some("span"), Some(true)),
-            NamesKind::TagValues { .. } => (None, Some("int"), None),
+            NamesKind::Tags | NamesKind::ScopedTags { .. } => (None, Some("span"), Some(true)),
+            NamesKind::TagValues { .. } | NamesKind::ScopedValues { .. } => {
+                (None, Some("int"), None)
+            }
         };
         *self.names.lock() = Some(request);
         Ok(NamesAnswer {

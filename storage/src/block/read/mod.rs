@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 
 use redb::{AccessGuard, ReadableTableMetadata, StorageError};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
-use spandrel_model::otlp::visit_context_attributes;
+use spandrel_model::otlp::{RawValue, visit_context_scopes};
+use spandrel_model::query::Scope;
 
 use super::error::{BlockError, KeyOrder, check_place, corrupt, panic_as_damage};
 use super::file::{Residency, View};
@@ -28,6 +29,7 @@ use super::schema::{
 use super::store::BlockStore;
 use crate::page::{
     ContextHash, FragmentHead, PageError, PageReader, PlacedFragment, ValueKind, read_context,
+    visit_texts,
 };
 use stored_page::StoredPage;
 
@@ -67,15 +69,6 @@ impl FragmentLocation {
             rows: self.rows,
         }
     }
-}
-
-/// The place in which an attribute key occurs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum AttributeScope {
-    /// On resources and scopes.
-    Resource,
-    /// On spans, their events and links.
-    Span,
 }
 
 impl BlockStore {
@@ -162,8 +155,7 @@ impl BlockStore {
         })
     }
 
-    /// The attribute keys on a tenant's spans and resources in a block, from the directories of its pages. Corrupt
-    /// pages are skipped.
+    /// The attribute keys of a tenant in a block, with their scopes. Corrupt pages are skipped.
     ///
     /// # Errors
     /// When the block cannot be read.
@@ -171,27 +163,33 @@ impl BlockStore {
         &self,
         bucket: Bucket,
         tenant: &TenantId,
-    ) -> Result<BTreeSet<(String, AttributeScope)>, BlockError> {
+        wanted: Scope,
+    ) -> Result<BTreeSet<(String, Scope)>, BlockError> {
         panic_as_damage(|| {
             let view = self.view(bucket)?;
             let mut keys = BTreeSet::new();
             let Some(tenant) = view.tenant(tenant)? else {
                 return Ok(keys);
             };
-            self.visit_resources(&view, tenant, &mut |key, _, _| {
-                keys.insert((key.to_owned(), AttributeScope::Resource));
+            let mut add = |scope, key: &str| {
+                if wanted.includes(scope) {
+                    keys.insert((key.to_owned(), scope));
+                }
+            };
+            self.visit_resources(&view, tenant, &mut |scope, key, value| {
+                value.visit_leaves(key, &mut |key, _| add(scope, key));
             })?;
-            visit_pages(&view, (bucket, tenant), &mut |reader, with_nested| {
-                let found = reader.attribute_keys(with_nested)?;
-                keys.extend(found.into_iter().map(|key| (key, AttributeScope::Span)));
-                Ok(true)
-            })?;
+            if is_in_pages(wanted) {
+                visit_pages(&view, (bucket, tenant), &mut |reader, with_nested| {
+                    reader.attribute_keys(with_nested, &mut add).map(|()| true)
+                })?;
+            }
             Ok(keys)
         })
     }
 
-    /// Values of an attribute key on a tenant's spans and resources in a block, as text with their type; newest pages
-    /// first. Returns at least some of them and at most `limit`. Corrupt pages are skipped.
+    /// Values of a tenant's attribute in a block that begin with `prefix`, as text with their type; newest pages first.
+    /// Returns at least some of them and at most `limit`. Corrupt pages are skipped.
     ///
     /// # Errors
     /// When the block cannot be read.
@@ -199,7 +197,8 @@ impl BlockStore {
         &self,
         bucket: Bucket,
         tenant: &TenantId,
-        key: &str,
+        (wanted_scope, wanted): (Scope, &str),
+        prefix: &str,
         limit: usize,
     ) -> Result<BTreeSet<(String, ValueKind)>, BlockError> {
         panic_as_damage(|| {
@@ -209,19 +208,23 @@ impl BlockStore {
                 return Ok(values);
             };
             let mut add = |kind: ValueKind, text: &str| {
-                if values.len() < limit {
+                if values.len() < limit && text.starts_with(prefix) {
                     values.insert((text.to_owned(), kind));
                 }
                 values.len() < limit
             };
-            self.visit_resources(&view, tenant, &mut |found, kind, text| {
-                if found == key {
-                    add(kind, text);
+            self.visit_resources(&view, tenant, &mut |scope, key, value| {
+                if wanted_scope.includes(scope) {
+                    visit_texts(wanted, key, value, &mut |kind, text| {
+                        add(kind, text);
+                    });
                 }
             })?;
-            visit_pages(&view, (bucket, tenant), &mut |reader, with_nested| {
-                reader.attribute_texts(key, with_nested, &mut add)
-            })?;
+            if is_in_pages(wanted_scope) {
+                visit_pages(&view, (bucket, tenant), &mut |reader, with_nested| {
+                    reader.attribute_texts((wanted_scope, wanted), with_nested, &mut add)
+                })?;
+            }
             Ok(values)
         })
     }
@@ -230,7 +233,7 @@ impl BlockStore {
         &self,
         view: &View,
         tenant: u16,
-        visit: &mut dyn FnMut(&str, ValueKind, &str),
+        visit: &mut dyn FnMut(Scope, &str, RawValue<'_>),
     ) -> Result<(), BlockError> {
         let first = resource_key(tenant, ContextHash([0; 16]));
         let last = resource_key(tenant, ContextHash([u8::MAX; 16]));
@@ -242,15 +245,15 @@ impl BlockStore {
             let Some(context) = read_context(stored.value()) else {
                 continue;
             };
-            // The rest of a malformed resource cannot be interpreted.
-            let _ = visit_context_attributes(&context, &mut |key, value| {
-                if let Some(text) = value.text() {
-                    visit(key, ValueKind::of(&value), &text);
-                }
-            });
+            visit_context_scopes(&context, visit);
         }
         Ok(())
     }
+}
+
+/// Whether pages hold attributes of a scope. The others are in the table of resources.
+fn is_in_pages(scope: Scope) -> bool {
+    !matches!(scope, Scope::Resource | Scope::Instrumentation)
 }
 
 pub(crate) fn tenant_of(view: &View, tenant: &TenantId) -> Result<u16, BlockError> {

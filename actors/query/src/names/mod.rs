@@ -1,6 +1,7 @@
 //! Lists services, operations, tags and values, from live traces, recent summaries, the index and pages.
 
-use std::collections::BTreeMap;
+mod set;
+
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
@@ -10,16 +11,20 @@ use spandrel_model::added_keys::is_standard;
 use spandrel_model::amount::counted;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::error::PortError;
-use spandrel_model::otlp::{RawValue, visit_all_attributes, visit_context_attributes};
+use spandrel_model::limits::MAX_INDEXED_VALUE_BYTES;
+use spandrel_model::otlp::{RawValue, span_start, visit_context_scopes, visit_span_scopes};
+use spandrel_model::query::Scope;
 use spandrel_model::search::{MissingPart, Name, NamesAnswer, NamesKind, NamesRequest, Receipt};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::{AssemblerMessage, Shared, Stage};
-use spandrel_storage::block::{AttributeScope, BlockInfo};
+use spandrel_storage::block::BlockInfo;
 use spandrel_storage::index::IndexError;
 use spandrel_storage::journal::Frame;
-use spandrel_storage::page::ValueKind;
+use spandrel_storage::page::{ValueKind, visit_texts};
 
+use self::set::NameSet;
+pub(crate) use self::set::merge_names;
 use super::found::NamesPart;
 use super::needles::oldest_needed;
 use super::part::NodePart;
@@ -27,11 +32,13 @@ use super::sources::visit_unindexed;
 use super::{QueryPort, storage_error};
 use crate::limits::{MAX_NAME_FRAME_BYTES, MAX_NAME_FRAMES};
 
-/// The names found so far, with details from the first source that had them.
+/// The names found so far.
 struct Names<'a> {
     request: &'a NamesRequest,
     settings: Arc<CompiledSettings>,
-    names: BTreeMap<(String, Option<SpanKind>), Name>,
+    names: NameSet<'a>,
+    /// A summary or the index listed a value that may be cut. Only the pages have it whole.
+    has_met_cut_value: bool,
 }
 
 impl QueryPort {
@@ -55,7 +62,8 @@ impl QueryPort {
             let mut names = Names {
                 request: &request,
                 settings: shared.settings.load(),
-                names: BTreeMap::new(),
+                names: NameSet::new(&request.kind, request.limit),
+                has_met_cut_value: false,
             };
             live.iter().for_each(|live| names.live(live));
             names.journal(&shared, &shards);
@@ -71,7 +79,7 @@ impl QueryPort {
                 ),
             });
             let answer = NamesAnswer {
-                names: names.names.into_values().take(request.limit).collect(),
+                names: names.names.into_names(),
                 receipt: Receipt {
                     complete: true,
                     from: request.from,
@@ -91,63 +99,66 @@ impl QueryPort {
 }
 
 impl Names<'_> {
-    fn add(&mut self, name: &str, kind: Option<SpanKind>) {
+    fn add(&mut self, name: &str, kind: Option<SpanKind>, scope: Option<&'static str>) {
         if !name.starts_with(&self.request.prefix) {
             return;
         }
-        let is_tag = matches!(self.request.kind, NamesKind::Tags);
-        let is_value = matches!(self.request.kind, NamesKind::TagValues { .. });
-        self.names
-            .entry((name.to_owned(), kind))
-            .or_insert_with(|| Name {
-                name: name.to_owned(),
-                kind,
-                scope: is_value.then_some("string"),
-                indexed: is_tag.then(|| self.settings.is_indexed(name)),
-            });
+        let is_tag = matches!(wanted(self.request), Some((_, None)));
+        self.names.insert(Name {
+            name: name.to_owned(),
+            kind,
+            scope,
+            indexed: is_tag.then(|| self.settings.is_indexed(name)),
+        });
     }
 
     fn operation(&mut self, service: &str, operation: &str, kind: SpanKind) {
         match &self.request.kind {
-            NamesKind::Services => self.add(service, None),
+            NamesKind::Services => self.add(service, None, None),
             NamesKind::Operations { service: wanted } if wanted == service => {
-                self.add(operation, Some(kind));
+                self.add(operation, Some(kind), None);
             }
             _ => {}
         }
     }
 
+    /// Adds an attribute that an entry or a summary lists. These know neither its scope nor its type.
     fn attribute(&mut self, key: &str, value: &str) {
         match &self.request.kind {
-            NamesKind::Tags => self.add(key, None),
-            NamesKind::TagValues { key: wanted } if wanted == key => {
-                self.add(value, None);
-            }
+            NamesKind::Tags => self.add(key, None, None),
+            NamesKind::TagValues { key: wanted } if wanted == key => self.listed_value(value),
             _ => {}
         }
     }
 
-    /// Adds a key from the pages, with its scope, which the index does not have.
-    fn tag(&mut self, key: &str, scope: AttributeScope) {
-        self.add(key, None);
-        if let Some(name) = self.names.get_mut(&(key.to_owned(), None)) {
-            name.scope = Some(match scope {
-                AttributeScope::Resource => "resource",
-                AttributeScope::Span => "span",
-            });
+    /// Adds a value of an entry, a summary or the index, unless it may be the beginning of a longer one: a search for
+    /// that beginning would find nothing. Values are cut between characters, which have up to four bytes.
+    fn listed_value(&mut self, text: &str) {
+        if text.len() + 4 > MAX_INDEXED_VALUE_BYTES {
+            self.has_met_cut_value = true;
+        } else {
+            self.value(text, ValueKind::Text);
         }
+    }
+
+    fn tag(&mut self, key: &str, scope: Scope) {
+        let shown = match (&self.request.kind, scope) {
+            (NamesKind::Tags, Scope::Event | Scope::Link) => Scope::Span,
+            (NamesKind::Tags, Scope::Instrumentation) => Scope::Resource,
+            _ => scope,
+        };
+        let named = Scope::NAMED.into_iter().find(|(one, _)| *one == shown);
+        self.add(key, None, named.map(|(_, word)| word));
     }
 
     fn value(&mut self, text: &str, kind: ValueKind) {
-        self.add(text, None);
-        if let Some(name) = self.names.get_mut(&(text.to_owned(), None)) {
-            name.scope = Some(match kind {
-                ValueKind::Int => "int",
-                ValueKind::Double => "double",
-                ValueKind::Bool => "bool",
-                ValueKind::Text | ValueKind::Other => "string",
-            });
-        }
+        let word = match kind {
+            ValueKind::Int => "int",
+            ValueKind::Double => "double",
+            ValueKind::Bool => "bool",
+            ValueKind::Text | ValueKind::Other => "string",
+        };
+        self.add(text, None, Some(word));
     }
 
     fn live(&mut self, live: &LiveNames) {
@@ -161,10 +172,9 @@ impl Names<'_> {
 
     /// Adds the attributes of the newest spans that are not stored yet: their entries know only indexed ones.
     fn journal(&mut self, shared: &Shared, shards: &ShardSet) {
-        let request = self.request;
-        if !matches!(request.kind, NamesKind::Tags | NamesKind::TagValues { .. }) {
+        let Some(wanted) = wanted(self.request) else {
             return;
-        }
+        };
         // Names are a help for people: what cannot be read here is left out.
         let Ok(Some(oldest)) = oldest_needed(shared, shards) else {
             return;
@@ -176,7 +186,7 @@ impl Names<'_> {
             let Ok(frame) = shared.storage.journal.frame(found.id) else {
                 continue;
             };
-            self.frame(&frame);
+            self.frame(&frame, wanted);
             bytes += frame.raw_bytes();
             if bytes >= MAX_NAME_FRAME_BYTES {
                 break;
@@ -185,36 +195,33 @@ impl Names<'_> {
     }
 
     /// Adds the attributes in a frame of the journal, those of each context once.
-    fn frame(&mut self, frame: &Frame) {
+    fn frame(&mut self, frame: &Frame, (wanted_scope, wanted_key): (Scope, Option<&str>)) {
         let request = self.request;
-        let mut contexts: HashSet<u32, FixedState> = HashSet::default();
-        let records = (0..frame.records().len()).filter(|number| {
-            let received = frame.received_at(*number).unwrap_or_default();
-            let in_range = (request.from..request.to).contains(&received);
-            in_range && frame.tenant(*number) == Some(&request.tenant)
-        });
-        for span in records.flat_map(|number| frame.spans(number)) {
-            let mut add = |scope, key: &str, value: RawValue<'_>| match &request.kind {
-                NamesKind::TagValues { key: wanted } if wanted == key => {
-                    value.visit_single(&mut |single| {
-                        if let Some(text) = single.text() {
-                            self.value(&text, ValueKind::of(&single));
-                        }
-                        true
-                    });
-                }
-                NamesKind::Tags => self.tag(key, scope),
-                _ => {}
-            };
-            // The scanner has accepted these messages.
-            if contexts.insert(span.context_number) {
-                let _ = visit_context_attributes(&span.context, &mut |key, value| {
-                    add(AttributeScope::Resource, key, value);
-                });
+        let range = request.from..request.to;
+        let mut add = |scope, key: &str, value: RawValue<'_>| match wanted_key {
+            _ if !wanted_scope.includes(scope) => {}
+            Some(wanted) => {
+                visit_texts(wanted, key, value, &mut |kind, text| self.value(text, kind))
             }
-            let _ = visit_all_attributes(span.bytes, &mut |key, value| {
-                add(AttributeScope::Span, key, value);
-            });
+            None => value.visit_leaves(key, &mut |key, _| self.tag(key, scope)),
+        };
+        let mut contexts: HashSet<u32, FixedState> = HashSet::default();
+        for number in 0..frame.records().len() {
+            if frame.tenant(number) != Some(&request.tenant) {
+                continue;
+            }
+            let received = frame.received_at(number).unwrap_or_default();
+            for span in frame.spans(number) {
+                let starts_in_range =
+                    || span_start(span.bytes).is_some_and(|at| range.contains(&at));
+                if !range.contains(&received) && !starts_in_range() {
+                    continue;
+                }
+                if contexts.insert(span.context_number) {
+                    visit_context_scopes(&span.context, &mut add);
+                }
+                visit_span_scopes(span.bytes, &mut add);
+            }
         }
     }
 
@@ -243,60 +250,84 @@ impl Names<'_> {
             let in_range = block.max_start >= request.from && block.min_start < request.to;
             in_range && block.bucket >= oldest
         });
+        if let NamesKind::ScopedTags { .. } | NamesKind::ScopedValues { .. } = request.kind {
+            for block in &blocks {
+                self.page_attributes(shared, block)?;
+            }
+            return Ok(0);
+        }
         let mut unreadable =
             visit_unindexed(shared, &blocks, &mut |_, summary| self.summary(summary))?;
         for block in blocks {
-            let (tenant, limit) = (&request.tenant, request.limit);
-            let index = &shared.storage.index;
-            let known = index.names(block.bucket, tenant, &request.kind, &request.prefix, limit);
-            match known {
-                // The lookup has deleted the damaged index: the names come from the block's summaries.
-                Err(IndexError::Corrupt { .. }) => {
-                    let block = std::slice::from_ref(&block);
-                    unreadable +=
-                        visit_unindexed(shared, block, &mut |_, summary| self.summary(summary))?;
-                }
-                known => known
-                    .map_err(storage_error)?
-                    .iter()
-                    .for_each(|name| self.add(&name.name, name.kind)),
+            unreadable += self.indexed(shared, &block)?;
+            if !self.has_all_values(shared, &block) {
+                self.page_attributes(shared, &block)?;
             }
-            self.page_attributes(shared, &block)?;
         }
         Ok(unreadable)
     }
 
-    /// Adds keys, and values that the index may lack, from the dictionaries of the pages.
+    /// Adds the names in the index of a block. Returns 1 if neither the index nor the summaries can be read.
+    fn indexed(&mut self, shared: &Shared, block: &BlockInfo) -> Result<u64, PortError> {
+        let request = self.request;
+        let (index, tenant, limit) = (&shared.storage.index, &request.tenant, request.limit);
+        let known = index.names(block.bucket, tenant, &request.kind, &request.prefix, limit);
+        if let Err(IndexError::Corrupt { .. }) = known {
+            // The lookup has deleted the damaged index: the names come from the block's summaries.
+            let block = std::slice::from_ref(block);
+            return visit_unindexed(shared, block, &mut |_, summary| self.summary(summary));
+        }
+        for name in known.map_err(storage_error)? {
+            match request.kind {
+                NamesKind::TagValues { .. } => self.listed_value(&name.name),
+                _ => self.add(&name.name, name.kind, None),
+            }
+        }
+        Ok(0)
+    }
+
+    /// Whether values are asked for, and the index of a block had them all. Any summary may have left out an added key.
+    fn has_all_values(&self, shared: &Shared, block: &BlockInfo) -> bool {
+        let NamesKind::TagValues { key } = &self.request.kind else {
+            return false;
+        };
+        let (index, keys) = (&shared.storage.index, std::slice::from_ref(key));
+        is_standard(key)
+            && !self.has_met_cut_value
+            && index.has_keys(block.bucket, block.block_id.into(), keys)
+    }
+
+    /// Adds keys or values from the resources of a block and the dictionaries of its pages.
     fn page_attributes(&mut self, shared: &Shared, block: &BlockInfo) -> Result<(), PortError> {
         let (request, bucket) = (self.request, block.bucket);
-        // Any summary may have left out an added key.
-        let has_all_values = |key: &String| {
-            let (index, keys) = (&shared.storage.index, std::slice::from_ref(key));
-            is_standard(key) && index.has_keys(bucket, block.block_id.into(), keys)
-        };
-        match &request.kind {
-            NamesKind::Tags => {
-                let keys = shared
-                    .storage
-                    .blocks
-                    .attribute_keys(bucket, &request.tenant);
+        let (blocks, tenant) = (&shared.storage.blocks, &request.tenant);
+        match wanted(request) {
+            Some((scope, None)) => {
+                let keys = blocks.attribute_keys(bucket, tenant, scope);
                 for (key, scope) in keys.map_err(storage_error)? {
                     self.tag(&key, scope);
                 }
             }
-            NamesKind::TagValues { key } if !has_all_values(key) => {
-                let values = shared.storage.blocks.attribute_values(
-                    bucket,
-                    &request.tenant,
-                    key,
-                    request.limit,
-                );
+            Some((scope, Some(key))) => {
+                let (prefix, limit) = (&request.prefix, request.limit);
+                let values = blocks.attribute_values(bucket, tenant, (scope, key), prefix, limit);
                 for (value, kind) in values.map_err(storage_error)? {
                     self.value(&value, kind);
                 }
             }
-            _ => {}
+            None => {}
         }
         Ok(())
+    }
+}
+
+/// The scope of a request for attributes, and the key if it asks for values.
+fn wanted(request: &NamesRequest) -> Option<(Scope, Option<&str>)> {
+    match &request.kind {
+        NamesKind::Services | NamesKind::Operations { .. } => None,
+        NamesKind::Tags => Some((Scope::Unscoped, None)),
+        NamesKind::TagValues { key } => Some((Scope::Unscoped, Some(key))),
+        NamesKind::ScopedTags { scope } => Some((*scope, None)),
+        NamesKind::ScopedValues { scope, key } => Some((*scope, Some(key))),
     }
 }
