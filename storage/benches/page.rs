@@ -11,13 +11,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use spandrel_model::evaluate::{Condition, SpanRows};
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
 use spandrel_model::otlp::{RawContext, TracesDataWriter};
-use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
+use spandrel_model::query::{Field, Scope};
 use spandrel_model::search::TagCondition;
 use spandrel_storage::block::{BlockOptions, BlockStore, BlockWrite};
 use spandrel_storage::disk::RealDisk;
-use spandrel_storage::page::{EncodedPage, PageBuilder, PageCondition, PageReader, read_context};
+use spandrel_storage::page::{Contexts, EncodedPage, PageBuilder, PageReader, PageRows};
 use support::{SPANS_PER_TRACE, encode, resources, traces};
 
 mod support;
@@ -27,6 +29,20 @@ fn condition(key: &str, value: &str) -> Predicate {
         key: key.to_owned(),
         value: value.to_owned(),
     }))
+}
+
+/// The same in TraceQL, as `span.key = "value"` or `.key = "value"`.
+fn typed(scope: Scope, key: &str, value: &str) -> Predicate {
+    let check = Check::Compare(Comparison::Equal, value.into());
+    Test::Field(Field::Attribute(scope, key.to_owned()), check).into()
+}
+
+fn contexts_of(page: &EncodedPage) -> Contexts {
+    let stored = page.contexts.clone();
+    Contexts::new(move |hash| {
+        let known = stored.iter().find(|context| context.hash == hash);
+        Ok(known.unwrap().bytes.clone())
+    })
 }
 
 fn pages(criterion: &mut Criterion) {
@@ -55,35 +71,43 @@ fn pages(criterion: &mut Criterion) {
             ("scan, some match", condition("tenant.plan", "pro")),
             ("scan, none match", condition("tenant.plan", "none")),
             ("scan, unique values", condition("url.path", "none")),
+            ("scan, scoped", typed(Scope::Span, "tenant.plan", "pro")),
+            (
+                "scan, unscoped",
+                typed(Scope::Unscoped, "tenant.plan", "pro"),
+            ),
         ] {
             group.bench_function(name, |bencher| {
+                // A scan prepares its condition and reads each context once for all pages of a block.
+                let (condition, mut contexts) = (Condition::new(&condition), contexts_of(&page));
                 bencher.iter(|| {
-                    let condition = PageCondition::new(&condition);
                     let mut reader = PageReader::open(&page.bytes).unwrap();
-                    let mut resource = |hash| {
-                        let known = page.contexts.iter().find(|context| context.hash == hash);
-                        let context = read_context(&known.unwrap().bytes).unwrap();
-                        Ok(condition.match_context(&context))
-                    };
-                    black_box(
-                        reader
-                            .matching_rows(&condition, &mut resource)
-                            .unwrap()
-                            .len(),
-                    )
+                    let mut rows = PageRows::new(&mut reader, &mut contexts);
+                    black_box(rows.matching(&condition).unwrap().len())
                 });
             });
         }
-        let some = condition("tenant.plan", "pro");
-        let some = PageCondition::new(&some);
-        let unknown = some.match_context(&RawContext::default());
+        let mut contexts = contexts_of(&page);
+        let some = Condition::new(&condition("tenant.plan", "pro"));
         group.bench_function("scan again, some match", |bencher| {
             let mut reader = PageReader::open(&page.bytes).unwrap();
-            bencher.iter(|| {
-                let mut resource = |_| Ok(unknown.clone());
-                black_box(reader.matching_rows(&some, &mut resource).unwrap().len())
-            });
+            let mut rows = PageRows::new(&mut reader, &mut contexts);
+            bencher.iter(|| black_box(rows.matching(&some).unwrap().len()));
         });
+        for (name, field) in [
+            ("column of services", Field::service()),
+            ("column of names", Field::Name),
+            ("column of statuses", Field::Status),
+        ] {
+            group.bench_function(name, |bencher| {
+                bencher.iter(|| {
+                    let mut reader = PageReader::open(&page.bytes).unwrap();
+                    PageRows::new(&mut reader, &mut contexts)
+                        .column(&field)
+                        .unwrap()
+                });
+            });
+        }
         group.finish();
         criterion.bench_function(&format!("page of {size}/read one trace"), |bencher| {
             let fragment = page.fragments[page.fragments.len() / 2];

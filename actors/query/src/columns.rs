@@ -12,7 +12,6 @@ use spandrel_model::search::Cursor;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Shared;
 use spandrel_storage::block::{BlockError, BlockInfo, BlockScan, FoundFragment, ScanRequest};
-use spandrel_storage::page::PageCondition;
 use spandrel_storage::values::{Lookup, ValueHasher};
 use tokio::time::Instant;
 
@@ -60,7 +59,7 @@ impl ColumnScan {
         let predicate = request.plan.span().cloned().unwrap_or_default();
         let hasher = ValueHasher::new(&request.tenant);
         Self {
-            hashes: PageCondition::new(&predicate).lookup(&hasher),
+            hashes: Lookup::of(&predicate, &hasher),
             predicate,
             scanned,
             blocks,

@@ -2,9 +2,9 @@
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use spandrel_model::evaluate::{Condition, ContextMatch};
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_storage::journal::Frame;
-use spandrel_storage::page::{ContextMatch, PageCondition};
 
 use super::verify::Inspected;
 
@@ -14,12 +14,12 @@ pub(super) type TraceMatches = HashMap<TraceId, bool, FixedState>;
 /// Evaluates the condition on the spans of the frame, once for each trace that meets it.
 pub(super) fn match_frame(
     frame: &Frame,
-    (tenant, condition): (&TenantId, &PageCondition<'_>),
+    (tenant, condition): (&TenantId, &Condition),
     traces: &mut TraceMatches,
     among: Among,
     inspected: &mut Inspected,
 ) {
-    let mut contexts: HashMap<u32, ContextMatch, FixedState> = HashMap::default();
+    let mut contexts: HashMap<u32, ContextMatch<'_>, FixedState> = HashMap::default();
     for number in 0..frame.records().len() {
         if frame.tenant(number) != Some(tenant) {
             continue;
@@ -34,7 +34,8 @@ pub(super) fn match_frame(
             let context = contexts
                 .entry(span.context_number)
                 .or_insert_with(|| condition.match_context(&span.context));
-            if condition.match_span(span.bytes, context) {
+            // Only a condition that needs the whole trace fails, and a single span cannot rule that out.
+            if condition.match_span(span.bytes, context).unwrap_or(true) {
                 traces.insert(span.trace_id, true);
             }
         }

@@ -10,7 +10,7 @@
 //! | `message` | the protobuf messages between coordinator and server |
 //!
 //! Conditions on traces are evaluated by `spandrel_model::search_plan` on live entries and summaries, and those on spans
-//! by `spandrel_storage::page::PageCondition` on frames and pages.
+//! by `spandrel_model::evaluate::Condition` on frames and pages.
 
 #![allow(missing_docs)] // a crate of the node alone: most names say what a comment would repeat
 

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use spandrel_assembler::UnverifiedTrace;
+use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::{Lsn, ShardId, TenantId};
 use spandrel_runtime::Shared;
 use spandrel_storage::journal::{Frame, FrameId};
-use spandrel_storage::page::PageCondition;
 use tokio::time::Instant;
 
 use super::frame_spans::{Among, TraceMatches, match_frame};
@@ -30,7 +30,7 @@ pub(super) enum Stop {
 pub(super) struct LiveScan<'a> {
     shared: &'a Shared,
     tenant: &'a TenantId,
-    condition: PageCondition<'a>,
+    condition: Condition,
     deadline: Instant,
     /// The candidates, and whether a span that meets the conditions was found.
     traces: TraceMatches,
@@ -43,7 +43,7 @@ impl<'a> LiveScan<'a> {
     pub(super) fn new(
         shared: &'a Shared,
         tenant: &'a TenantId,
-        condition: PageCondition<'a>,
+        condition: Condition,
         deadline: Instant,
         candidates: &[Candidate],
     ) -> Self {

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeSet;
 
+use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::TraceId;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Shared;
 use spandrel_storage::journal::{FoundFrame, FrameId, JournalError};
-use spandrel_storage::page::PageCondition;
-use spandrel_storage::values::ValueHasher;
+use spandrel_storage::values::{Lookup, ValueHasher};
 
 use super::frame_spans::{Among, TraceMatches, match_frame};
 use super::planned::PlannedSearch;
@@ -27,12 +27,13 @@ pub(super) fn live_traces(
     shards: &ShardSet,
     inspected: &mut Inspected,
 ) -> Option<BTreeSet<TraceId>> {
-    let condition = PageCondition::new(request.plan.span()?);
-    let wanted = condition.lookup(&ValueHasher::new(&request.tenant));
+    let predicate = request.plan.span()?;
+    let wanted = Lookup::of(predicate, &ValueHasher::new(&request.tenant));
     let wanted = wanted.into_hashes();
     if wanted.is_empty() {
         return None;
     }
+    let condition = Condition::new(predicate);
     let journal = &shared.storage.journal;
     let oldest = if request.include_dropped {
         Some(FrameId(0))

@@ -8,6 +8,7 @@ use std::time::Duration;
 use spandrel_assembler::{HitLimits, ShardSearch, UnverifiedTrace};
 use spandrel_model::amount::counted;
 use spandrel_model::error::PortError;
+use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::search::{
     Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchRequest,
@@ -15,7 +16,6 @@ use spandrel_model::search::{
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::{AssemblerMessage, Shared, Stage};
 use spandrel_storage::block::BlockInfo;
-use spandrel_storage::page::PageCondition;
 use tokio::time::Instant;
 
 use super::columns::ColumnScan;
@@ -451,7 +451,7 @@ impl Progress {
     ) -> Result<Option<Stop>, PortError> {
         let request = Arc::clone(&self.request);
         let predicate = request.plan.span().cloned().unwrap_or_default();
-        let condition = PageCondition::new(&predicate);
+        let condition = Condition::new(&predicate);
         let (tenant, deadline) = (&request.tenant, self.scan_deadline);
         let mut live = LiveScan::new(shared, tenant, condition, deadline, &merged);
         let mut merged = merged.into_iter();

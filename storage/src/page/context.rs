@@ -1,8 +1,7 @@
 //! Resources and scopes, which a block stores once under the hash of their content.
 
 use bytes::Bytes;
-use spandrel_model::limits::UNKNOWN_SERVICE;
-use spandrel_model::otlp::{RawContext, RawValue, visit_resource_attributes};
+use spandrel_model::otlp::RawContext;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::wire::{Wire, put_bytes};
@@ -47,20 +46,4 @@ pub fn read_context(stored: &[u8]) -> Option<RawContext<'_>> {
         scope_schema_url: wire.minimal_bytes()?,
     };
     wire.is_empty().then_some(context)
-}
-
-/// The service of a resource: the first `service.name` that is text, as in the scanner; the placeholder when there is
-/// none or it is empty.
-pub(crate) fn service_of(resource: &[u8]) -> &str {
-    let mut service = None;
-    // The rest of a malformed resource cannot be interpreted.
-    let _ = visit_resource_attributes(resource, &mut |key, value| {
-        if let ("service.name", RawValue::Text(text)) = (key, value) {
-            service.get_or_insert(text);
-        }
-    });
-    match service {
-        None | Some("") => UNKNOWN_SERVICE,
-        Some(known) => known,
-    }
 }

@@ -1,5 +1,7 @@
 //! The errors of pages.
 
+use spandrel_model::evaluate::RowsError;
+
 /// The bytes of a page are damaged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("page is corrupt: {part}")]
@@ -30,6 +32,20 @@ pub enum PageError {
     /// The bytes could not be read.
     #[error("page could not be read: {0}")]
     Source(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl From<PageError> for RowsError {
+    fn from(error: PageError) -> Self {
+        Self::new(error)
+    }
+}
+
+impl From<RowsError> for PageError {
+    /// An error of a page comes back as it was, so that damage is still recognised.
+    fn from(error: RowsError) -> Self {
+        let own = error.into_inner().downcast::<Self>();
+        own.map_or_else(Self::Source, |own| *own)
+    }
 }
 
 pub(crate) fn corrupt(part: &'static str) -> PageError {

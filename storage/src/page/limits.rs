@@ -30,3 +30,6 @@ pub const LINEAR_PARENT_SEARCH_SPANS: usize = 32;
 pub const CARDINALITY_KEYS: usize = 1_024;
 /// Registers of a HyperLogLog sketch, one byte each; a power of two. The standard error is 1.04 / sqrt(1,024), 3.3 %.
 pub const CARDINALITY_REGISTERS: usize = 1_024;
+/// Memory in bytes in which a scan keeps resources and scopes, and as much again for their values: some thousands of
+/// them. Any others are read again when they are needed.
+pub const MAX_CACHED_CONTEXT_BYTES: usize = 2 << 20;

@@ -32,7 +32,8 @@ pub use field::ValueKind;
 pub use read::names::visit_texts;
 pub use read::reader::{AttributeColumnView, PageBytes, PagePart, PageReader, Unpacked};
 pub use read::rebuild::RebuiltSpan;
-pub use search::condition::{ContextMatch, PageCondition};
+pub use search::contexts::Contexts;
+pub use search::rows::PageRows;
 pub use write::builder::{EncodedPage, FragmentHead, PageBuilder, PageSpan, PlacedFragment};
 pub use write::cardinality::{Cardinality, KeyValues};
 

@@ -6,6 +6,7 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use proptest::prelude::*;
 use prost::Message;
 use spandrel_model::batch::{SpanKind, StatusCode};
+use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::visit_context_attributes;
 use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
@@ -211,14 +212,14 @@ fn predicates() -> impl Strategy<Value = Predicate> {
 }
 
 fn matching_rows(page: &EncodedPage, condition: &Predicate) -> Vec<u32> {
-    let condition = PageCondition::new(condition);
-    let mut resource = |hash: ContextHash| {
-        let stored = page.contexts.iter().find(|known| known.hash == hash);
-        let context = read_context(&stored.unwrap().bytes).unwrap();
-        Ok(condition.match_context(&context))
-    };
+    let stored = page.contexts.clone();
+    let mut contexts = Contexts::new(move |hash| {
+        let known = stored.iter().find(|known| known.hash == hash);
+        Ok(known.unwrap().bytes.clone())
+    });
     let mut reader = PageReader::open(&page.bytes).unwrap();
-    reader.matching_rows(&condition, &mut resource).unwrap()
+    let mut rows = PageRows::new(&mut reader, &mut contexts);
+    rows.matching(&Condition::new(condition)).unwrap()
 }
 
 /// The value hashes of a page with its contexts, and the filter of a frame with the same spans.
@@ -283,19 +284,19 @@ proptest! {
                 .collect();
             prop_assert_eq!(matching_rows(&page, condition), &expected[..], "{:?}", condition);
             // and: the messages of the spans give the same matches
-            let prepared = PageCondition::new(condition);
+            let prepared = Condition::new(condition);
             let contexts = contexts();
             let contexts = contexts.iter().map(|context| prepared.match_context(&context.raw()));
-            let contexts: Vec<ContextMatch> = contexts.collect();
+            let contexts: Vec<_> = contexts.collect();
             let spans = fragments.iter().flat_map(|fragment| &fragment.spans);
             let matching = (0u32..).zip(spans).filter(|(_, (context, span))| {
-                prepared.match_span(span, &contexts[*context])
+                prepared.match_span(span, &contexts[*context]).unwrap()
             });
             let matching: Vec<u32> = matching.map(|(row, _)| row).collect();
             prop_assert_eq!(&matching, &expected, "{:?}", condition);
             // and: the value index finds the page, and a frame with the same spans
             let hasher = ValueHasher::new(&TenantId::default());
-            let wanted = prepared.lookup(&hasher).into_hashes();
+            let wanted = crate::values::Lookup::of(condition, &hasher).into_hashes();
             let (in_page, in_frame) = hashes(&page, &fragments, &hasher);
             let is_in_page = |list: &Vec<u64>| list.iter().any(|hash| in_page.contains(hash));
             prop_assert!(expected.is_empty() || wanted.iter().all(is_in_page), "{:?}", condition);

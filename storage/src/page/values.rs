@@ -285,6 +285,15 @@ impl Values {
         self.entry(index)
     }
 
+    /// The index of the entry of each of its `count` values.
+    pub(crate) fn into_indexes(self, count: usize) -> Vec<u32> {
+        match self.indexes {
+            Indexes::Plain => (0..).take(count).collect(),
+            Indexes::Constant => vec![0; count],
+            Indexes::Dictionary(indexes) => indexes,
+        }
+    }
+
     /// Evaluates `condition` once for each entry; `None` when no entry satisfies it.
     pub(crate) fn satisfying(&self, condition: &dyn Fn(&[u8]) -> bool) -> Option<Satisfying<'_>> {
         let entries: Vec<bool> = (0..self.entries())

@@ -17,6 +17,7 @@ mod hash;
 pub mod limits;
 mod lookup;
 mod merge;
+mod needs;
 mod omissions;
 mod page_values;
 mod run;
@@ -40,5 +41,4 @@ pub use run_writer::{HashedPages, PageHashes};
 pub use store::{FoundPages, ValueCoverage, ValueIndex};
 pub use tenant_keys::{IndexPolicy, KeyCounts, SeenKey};
 
-pub(crate) use lookup::WantedHashes;
 pub(crate) use page_values::PageValues;

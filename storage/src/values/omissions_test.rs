@@ -23,7 +23,7 @@ use super::{IndexPolicy, ValueHasher, ValueIndex};
 use crate::block::block_test::{open, summary, tenant, trace};
 use crate::block::{BlockStore, BlockWrite};
 use crate::disk::{Disk, SimulatedDisk};
-use crate::page::{FragmentHead, PageBuilder, PageCondition, PageSpan};
+use crate::page::{FragmentHead, PageBuilder, PageSpan};
 
 const DIR: &str = "/data/values";
 const SPAN: usize = 0;
@@ -122,7 +122,7 @@ impl Node {
     /// The pages that a search reads.
     fn find(&self, predicate: impl Into<Predicate>) -> Vec<u64> {
         let predicate = predicate.into();
-        let lookup = PageCondition::new(&predicate).lookup(&ValueHasher::new(&tenant("a")));
+        let lookup = super::Lookup::of(&predicate, &ValueHasher::new(&tenant("a")));
         let found = self.index.pages(self.bucket, self.block_id(), &lookup);
         let pages = self.store.pages(self.bucket).unwrap().into_iter();
         pages.filter(|page| found.contains(*page)).collect()
@@ -391,7 +391,7 @@ fn the_golden_run_with_omissions_can_be_read() {
     let run = Run::in_memory(golden.to_vec(), description);
     let found = |test: Test| {
         let predicate = test.into();
-        let lookup = PageCondition::new(&predicate).lookup(&ValueHasher::new(&tenant("a")));
+        let lookup = super::Lookup::of(&predicate, &ValueHasher::new(&tenant("a")));
         run.find(&lookup).unwrap()
     };
     assert_eq!(found(tag("order.id", "order-2-0")), [3]);

@@ -6,11 +6,12 @@
 
 use bytes::Bytes;
 use spandrel_model::batch::{SpanKind, StatusCode};
-use spandrel_model::otlp::RawContext;
+use spandrel_model::evaluate::{Condition, SpanRows};
 use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::query::Field;
 use spandrel_model::search::TagCondition;
 use spandrel_model::varint::{self, put_varint};
-use spandrel_storage::page::{PageCondition, PageError, PageReader};
+use spandrel_storage::page::{Contexts, PageError, PageReader, PageRows};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 /// Size of the prefix before the head.
@@ -108,6 +109,8 @@ pub fn read_all(page: &Bytes) -> Result<usize, PageError> {
     let filter = Predicate::Any(vec![
         Predicate::Test(Test::Duration { min: 1, max: 9 }),
         Predicate::Test(Test::Kind(SpanKind::Server)),
+        Predicate::Test(Test::IsRoot),
+        Predicate::Test(Test::Contains("1".to_owned())),
         [
             Test::Operation("a".to_owned()),
             Test::Status(StatusCode::Error),
@@ -116,9 +119,10 @@ pub fn read_all(page: &Bytes) -> Result<usize, PageError> {
         .into_iter()
         .collect(),
     ]);
-    let condition = PageCondition::new(&filter);
-    let resource = condition.match_context(&RawContext::default());
-    let _ = reader.matching_rows(&condition, &mut |_| Ok(resource.clone()));
+    let mut contexts = Contexts::new(|_| Ok(Bytes::new()));
+    let mut rows = PageRows::new(&mut reader, &mut contexts);
+    let _ = rows.matching(&Condition::new(&filter));
+    read_columns(&mut rows);
     let mut spans = 0;
     for fragment in reader.fragments()? {
         reader.contexts_of(&fragment)?;
@@ -127,6 +131,32 @@ pub fn read_all(page: &Bytes) -> Result<usize, PageError> {
     assert_eq!(spans, every.len());
     assert_eq!(ids?.len(), every.len());
     Ok(spans)
+}
+
+/// Reads columns of each kind. Any that can be read has a value for each row.
+fn read_columns(rows: &mut PageRows<'_, '_>) {
+    let attributes = rows.attribute_fields().unwrap_or_default();
+    let intrinsics = [
+        Field::Name,
+        Field::Status,
+        Field::StatusMessage,
+        Field::Duration,
+        Field::SpanId,
+        Field::ParentId,
+        Field::TraceId,
+        Field::EventTimeSinceStart,
+        Field::LinkTraceId,
+    ];
+    let (len, states) = (rows.len(), rows.trace_states());
+    let fields = attributes.iter().take(8).chain(&intrinsics);
+    for column in fields
+        .map(|field| rows.column(field))
+        .chain([states])
+        .flatten()
+    {
+        let has_entry = |index: &u32| (*index as usize) < column.values.len();
+        assert!(column.indexes.len() == len && column.indexes.iter().all(has_entry));
+    }
 }
 
 fn take<'a>(rest: &mut &'a [u8], len: usize) -> &'a [u8] {

@@ -5,12 +5,12 @@ use spandrel_assembler::{
     CompiledSettings, Effects, PriorVerdict, ShardOptions, ShardState, Step, VerdictHistory,
 };
 use spandrel_model::batch::{SpanBatch, SpanHeader};
+use spandrel_model::evaluate::{Condition, ContextMatch};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_MATCHED_SPANS, UNKNOWN_SERVICE};
 use spandrel_model::otlp::RawContext;
 use spandrel_model::search::FoundTrace;
 use spandrel_model::search_plan::SearchPlan;
-use spandrel_storage::page::{ContextMatch, PageCondition};
 
 use super::arena::{SpanArena, SpanList};
 use crate::shared::Shared;
@@ -118,14 +118,15 @@ pub fn evaluate(
     let Some(predicate) = plan.span() else {
         return Some(found);
     };
-    let condition = PageCondition::new(predicate);
+    let condition = Condition::new(predicate);
     let contexts = batch.contexts.iter();
-    let contexts: Vec<ContextMatch> = contexts
+    let contexts: Vec<ContextMatch<'_>> = contexts
         .map(|context| condition.match_context(&context.of(&batch.buffer)))
         .collect();
     let matched = batch.spans.iter().filter(|span| {
         let context = contexts.get(span.context as usize);
-        context.is_some_and(|context| condition.match_span(batch.bytes(span.span), context))
+        let meets = context.map(|context| condition.match_span(batch.bytes(span.span), context));
+        matches!(meets, Some(Ok(true)))
     });
     found.matched_spans = matched
         .take(MAX_MATCHED_SPANS)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use redb::ReadOnlyTable;
+use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::SpanId;
 use spandrel_model::predicate::Predicate;
 
@@ -13,40 +14,17 @@ use crate::block::error::{BlockError, panic_as_damage};
 use crate::block::file::View;
 use crate::block::schema::RESOURCES;
 use crate::block::store::BlockStore;
-use crate::page::{ContextHash, ContextMatch, PageCondition, PageError, PageReader, read_context};
+use crate::page::{Contexts, PageError, PageReader, PageRows};
 
-/// Caches whether the resources of a tenant in a block meet a condition.
-pub(crate) struct ResourceMatches {
-    resources: ReadOnlyTable<&'static [u8; 18], &'static [u8]>,
-    tenant: u16,
-    known: BTreeMap<ContextHash, ContextMatch>,
-}
-
-impl ResourceMatches {
-    pub(crate) fn new(view: &View, tenant: u16) -> Result<Self, BlockError> {
-        Ok(Self {
-            resources: view.table(RESOURCES)?,
-            tenant,
-            known: BTreeMap::new(),
-        })
-    }
-
-    /// The result for the resource with a hash; the condition must be the same in every call.
-    pub(crate) fn of(
-        &mut self,
-        condition: &PageCondition<'_>,
-        hash: ContextHash,
-    ) -> Result<ContextMatch, PageError> {
-        if let Some(known) = self.known.get(&hash) {
-            return Ok(known.clone());
-        }
-        let stored = read_resource(&self.resources, self.tenant, hash);
-        let stored = stored.map_err(|error| PageError::Source(Box::new(error)))?;
-        let context = read_context(&stored).unwrap_or_default();
-        let matched = condition.match_context(&context);
-        self.known.insert(hash, matched.clone());
-        Ok(matched)
-    }
+/// The resources and scopes of a tenant in a block.
+pub(crate) fn block_contexts(view: &View, tenant: u16) -> Result<Contexts, BlockError> {
+    let resources: ReadOnlyTable<_, _> = view.table(RESOURCES)?;
+    Ok(Contexts::new(move |hash| {
+        let stored = read_resource(&resources, tenant, hash);
+        Ok(stored
+            .map_err(|error| PageError::Source(Box::new(error)))?
+            .into())
+    }))
 }
 
 impl BlockStore {
@@ -62,7 +40,7 @@ impl BlockStore {
         limit: usize,
     ) -> Result<Vec<Option<Vec<SpanId>>>, BlockError> {
         panic_as_damage(|| {
-            let condition = PageCondition::new(condition);
+            let condition = Condition::new(condition);
             let mut order: Vec<(usize, &FragmentLocation)> = locations.iter().enumerate().collect();
             order.sort_by_key(|(_, location)| (location.bucket, &location.tenant));
             let mut found: Vec<Option<Vec<SpanId>>> = vec![None; locations.len()];
@@ -84,7 +62,7 @@ impl BlockStore {
     fn matching_in_block(
         &self,
         block: &[(usize, &FragmentLocation)],
-        condition: &PageCondition<'_>,
+        condition: &Condition,
         limit: usize,
         found: &mut [Option<Vec<SpanId>>],
     ) -> Result<(), BlockError> {
@@ -98,7 +76,7 @@ impl BlockStore {
             block_id: file.meta().block_id,
         };
         let tenant = tenant_of(&view, &first.tenant)?;
-        let mut resources = ResourceMatches::new(&view, tenant)?;
+        let mut contexts = block_contexts(&view, tenant)?;
         let mut pages: BTreeMap<u64, Vec<(usize, Range<u32>)>> = BTreeMap::new();
         for (index, location) in block {
             let place = match current_location(&view, tenant, location) {
@@ -118,7 +96,7 @@ impl BlockStore {
             };
             let page_error = page_error(first.bucket, page);
             let matched = PageReader::open(&source)
-                .and_then(|mut reader| in_page(&mut reader, condition, &mut resources, &fragments));
+                .and_then(|mut reader| in_page(&mut reader, condition, &mut contexts, &fragments));
             match matched.map_err(page_error) {
                 Ok(matched) => {
                     for ((index, _), mut spans) in fragments.into_iter().zip(matched) {
@@ -141,14 +119,12 @@ impl BlockStore {
 /// The matching spans of each fragment on a page.
 fn in_page(
     reader: &mut PageReader<'_>,
-    condition: &PageCondition<'_>,
-    resources: &mut ResourceMatches,
+    condition: &Condition,
+    contexts: &mut Contexts,
     fragments: &[(usize, Range<u32>)],
 ) -> Result<Vec<Vec<SpanId>>, PageError> {
     let within: Vec<Range<u32>> = fragments.iter().map(|(_, rows)| rows.clone()).collect();
-    let rows = reader.matching_rows_within(condition, &within, &mut |hash| {
-        resources.of(condition, hash)
-    })?;
+    let rows = PageRows::new(reader, contexts).matching_within(condition, &within)?;
     if rows.is_empty() {
         return Ok(vec![Vec::new(); fragments.len()]);
     }

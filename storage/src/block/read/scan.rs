@@ -1,10 +1,11 @@
 //! Searches the columns of a block, page by page.
 
 use redb::{ReadOnlyTable, ReadableTable};
+use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::predicate::Predicate;
 
-use super::matching::ResourceMatches;
+use super::matching::block_contexts;
 use super::stored_page;
 use super::stored_page::page_error;
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
@@ -12,7 +13,7 @@ use crate::block::file::View;
 use crate::block::open_files::Purpose;
 use crate::block::schema::PAGES;
 use crate::block::store::BlockStore;
-use crate::page::{PageBytes, PageCondition, PageError, PageReader, PlacedFragment};
+use crate::page::{Contexts, PageBytes, PageError, PageReader, PageRows, PlacedFragment};
 use crate::values::FoundPages;
 
 /// The parameters of a scan.
@@ -61,11 +62,11 @@ pub struct ScannedPage {
 /// A scan in progress. It sees the block as it was when the scan began, and keeps a read transaction open.
 pub struct BlockScan {
     bucket: Bucket,
-    condition: Predicate,
+    condition: Condition,
     tenant: u16,
     /// Latest start, number and span count of the remaining pages; the last one is next.
     pages: Vec<(u64, u64, u32)>,
-    resources: ResourceMatches,
+    contexts: Contexts,
     view: View,
 }
 
@@ -113,10 +114,10 @@ impl BlockStore {
             pages.sort_unstable();
             Ok(Some(BlockScan {
                 bucket: request.bucket,
-                condition: request.condition.clone(),
+                condition: Condition::new(request.condition),
                 tenant,
                 pages,
-                resources: ResourceMatches::new(&view, tenant)?,
+                contexts: block_contexts(&view, tenant)?,
                 view,
             }))
         })
@@ -145,8 +146,12 @@ impl BlockScan {
                 ..ScannedPage::default()
             };
             let source = stored_page(&self.view, self.tenant, page)?;
-            let condition = PageCondition::new(&self.condition);
-            let found = find(&source, &condition, &mut self.resources, &mut scanned.bytes);
+            let found = find(
+                &source,
+                &self.condition,
+                &mut self.contexts,
+                &mut scanned.bytes,
+            );
             match found {
                 Ok(found) => scanned.found = found,
                 Err(PageError::Corrupt(error)) => {
@@ -162,12 +167,12 @@ impl BlockScan {
 
 fn find(
     source: &dyn PageBytes,
-    condition: &PageCondition<'_>,
-    resources: &mut ResourceMatches,
+    condition: &Condition,
+    contexts: &mut Contexts,
     bytes: &mut u64,
 ) -> Result<Vec<FoundFragment>, PageError> {
     let mut reader = PageReader::open(source)?;
-    let rows = reader.matching_rows(condition, &mut |hash| resources.of(condition, hash))?;
+    let rows = PageRows::new(&mut reader, contexts).matching(condition)?;
     let mut found = Vec::new();
     if !rows.is_empty() {
         let ids = reader.span_ids(&rows)?;

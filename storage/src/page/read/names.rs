@@ -7,8 +7,8 @@ use super::reader::PageReader;
 use crate::page::error::PageError;
 use crate::page::field::{self, Step, ValueKind};
 use crate::page::search::compare::stored_value;
-use crate::page::search::evaluate::Presence;
 use crate::page::search::nested::visit_nested;
+use crate::page::search::presence::Presence;
 
 /// A function that is called with the scope, key and value of attributes.
 type Visit<'v> = &'v mut dyn FnMut(Scope, &str, RawValue<'_>);

@@ -92,6 +92,8 @@ pub struct PageReader<'a> {
     groups: Vec<Option<Bytes>>,
     fetched_bytes: usize,
     rows: Option<Rows>,
+    /// The starts, until `times` has them.
+    row_starts: Option<Vec<u64>>,
     times: Option<Times>,
 }
 
@@ -135,6 +137,7 @@ impl<'a> PageReader<'a> {
             head,
             fetched_bytes,
             rows: None,
+            row_starts: None,
             times: None,
         })
     }
@@ -328,13 +331,23 @@ impl<'a> PageReader<'a> {
         indexes.ok_or_else(|| corrupt("indexes of rows"))
     }
 
+    /// Starts of the rows.
+    pub(crate) fn row_starts(&mut self) -> Result<&[u64], PageError> {
+        if self.times.is_none() && self.row_starts.is_none() {
+            let (fragments, column) = (self.fragments()?, self.column(field::START)?);
+            self.row_starts = parse_starts(&column, &fragments, self.head.counts.min_start);
+        }
+        let of_times = self.times.as_ref().map(|times| times.starts.as_slice());
+        (of_times.or(self.row_starts.as_deref())).ok_or_else(|| corrupt("times"))
+    }
+
     /// Starts and ends of the rows.
     pub(crate) fn times(&mut self) -> Result<&Times, PageError> {
         if self.times.is_none() {
-            let fragments = self.fragments()?;
-            let (starts, durations) = (self.column(field::START)?, self.column(field::END)?);
-            let times = parse_times(&starts, &durations, &fragments, self.head.counts.min_start);
-            self.times = Some(times.ok_or_else(|| corrupt("times"))?);
+            let durations = self.column(field::END)?;
+            let ends = parse_ends(&durations, self.row_starts()?);
+            let times = self.row_starts.take().zip(ends);
+            self.times = times.map(|(starts, ends)| Times { starts, ends });
         }
         self.times.as_ref().ok_or_else(|| corrupt("times"))
     }
@@ -366,24 +379,24 @@ fn parse_fragments(column: &[u8], count: u32, spans: u32) -> Option<Vec<PlacedFr
     (wire.is_empty() && row == spans).then_some(fragments)
 }
 
-fn parse_times(
-    starts: &[u8],
-    durations: &[u8],
-    fragments: &[PlacedFragment],
-    min_start: u64,
-) -> Option<Times> {
-    let (mut start_wire, mut duration_wire) = (Wire::new(starts), Wire::new(durations));
-    let mut times = Times {
-        starts: Vec::new(),
-        ends: Vec::new(),
-    };
+fn parse_starts(column: &[u8], fragments: &[PlacedFragment], min_start: u64) -> Option<Vec<u64>> {
+    let mut wire = Wire::new(column);
+    let mut starts = Vec::with_capacity(fragments.iter().map(|one| one.rows as usize).sum());
     for fragment in fragments {
         let mut start = min_start;
         for _ in 0..fragment.rows {
-            start = start_wire.undelta(start)?;
-            times.starts.push(start);
-            times.ends.push(duration_wire.undelta(start)?);
+            start = wire.undelta(start)?;
+            starts.push(start);
         }
     }
-    (start_wire.is_empty() && duration_wire.is_empty()).then_some(times)
+    wire.is_empty().then_some(starts)
+}
+
+fn parse_ends(durations: &[u8], starts: &[u64]) -> Option<Vec<u64>> {
+    let mut wire = Wire::new(durations);
+    let mut ends = Vec::with_capacity(starts.len());
+    for start in starts {
+        ends.push(wire.undelta(*start)?);
+    }
+    wire.is_empty().then_some(ends)
 }

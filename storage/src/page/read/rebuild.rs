@@ -9,6 +9,7 @@ use super::reader::PageReader;
 use crate::page::context::ContextHash;
 use crate::page::error::{PageError, corrupt};
 use crate::page::field::{self, FIRST_ATTRIBUTE, Step, ValueKind};
+use crate::page::search::presence::Presence;
 use crate::page::values::Values;
 use crate::page::write::builder::PlacedFragment;
 use crate::page::write::encoder::value_column;
@@ -56,6 +57,19 @@ struct Rebuilder {
 enum Parent {
     Distance(i64),
     Id([u8; 8]),
+}
+
+impl Parent {
+    /// The id of the parent of the span in `row`, given the ids of all rows.
+    fn id(self, row: usize, ids: &[[u8; 8]]) -> Option<[u8; 8]> {
+        match self {
+            Self::Id(id) => Some(id),
+            Self::Distance(distance) => {
+                let distance = isize::try_from(distance).ok()?;
+                ids.get(row.checked_add_signed(distance)?).copied()
+            }
+        }
+    }
 }
 
 const NO_CURSOR: u16 = u16::MAX;
@@ -225,6 +239,23 @@ impl PageReader<'_> {
         Ok(())
     }
 
+    /// The parent id of each row; zero for a span without one, and for one that is stored as raw bytes.
+    pub(crate) fn parent_ids(&mut self) -> Result<Vec<SpanId>, PageError> {
+        let page = self.rows()?;
+        let rows = Presence::of(page, field::PARENT).numbers(page);
+        let mut found = vec![SpanId([0; 8]); page.row_shapes.len()];
+        if rows.is_empty() {
+            return Ok(found);
+        }
+        let (parents, ids) = (self.parents(0, rows.len())?, self.column(field::SPAN_ID)?);
+        for (row, parent) in rows.into_iter().zip(parents) {
+            let id = parent.id(row, ids.as_chunks().0).zip(found.get_mut(row));
+            let (id, slot) = id.ok_or_else(|| corrupt("parents"))?;
+            *slot = SpanId(id);
+        }
+        Ok(found)
+    }
+
     fn parents(&mut self, skipped: usize, wanted: usize) -> Result<Vec<Parent>, PageError> {
         let (codes, ids) = (self.column(field::PARENT)?, self.column(field::PARENT_IDS)?);
         parse_parents(&codes, &ids, skipped, wanted).ok_or_else(|| corrupt("parents"))
@@ -330,13 +361,7 @@ impl Rebuilder {
     fn parent(&mut self, row: usize, ids: &[[u8; 8]]) -> Option<[u8; 8]> {
         let parent = *self.parents.get(self.next_parent)?;
         self.next_parent += 1;
-        match parent {
-            Parent::Id(id) => Some(id),
-            Parent::Distance(distance) => {
-                let distance = isize::try_from(distance).ok()?;
-                ids.get(row.checked_add_signed(distance)?).copied()
-            }
-        }
+        parent.id(row, ids)
     }
 
     fn write_status(&mut self, step: Step, out: &mut Vec<u8>) -> Option<()> {

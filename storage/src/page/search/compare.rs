@@ -1,10 +1,20 @@
-//! Compares values by their text, and reads spans that are stored as raw bytes in the way of a protobuf decoder.
+//! Decodes the entries of columns into the values that conditions compare.
 
 use spandrel_model::batch::{SpanKind, StatusCode};
+use spandrel_model::evaluate::Intrinsic;
 use spandrel_model::otlp::RawValue;
+use spandrel_model::query::Field;
 
-use crate::page::field::ValueKind;
-use crate::wire::{Field, Wire};
+use crate::page::field::{self, Step, ValueKind};
+use crate::wire::Wire;
+
+/// The intrinsics that have a column of values.
+pub(super) const INTRINSICS: [(Field, Step); 4] = [
+    (Field::Name, field::NAME),
+    (Field::Kind, field::KIND),
+    (Field::Status, field::STATUS_CODE),
+    (Field::StatusMessage, field::STATUS_MESSAGE),
+];
 
 /// Decodes a value from a column; `None` when it is malformed.
 pub(crate) fn stored_value(kind: ValueKind, stored: &[u8]) -> Option<RawValue<'_>> {
@@ -17,151 +27,24 @@ pub(crate) fn stored_value(kind: ValueKind, stored: &[u8]) -> Option<RawValue<'_
     })
 }
 
-/// The text that a search compares values with, parsed once.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Wanted<'a> {
-    text: &'a str,
-    int: Option<i64>,
-    double: Option<f64>,
-    boolean: Option<bool>,
-    /// The normalised text, if it has the form of a list.
-    list: Option<String>,
-}
-
-impl<'a> Wanted<'a> {
-    pub(crate) fn new(text: &'a str) -> Self {
-        // A value matches only by its canonical text: `0200` does not match the integer 200.
-        let int = text.parse::<i64>().ok();
-        let double = text.parse::<f64>().ok();
-        Self {
-            text,
-            int: int.filter(|value| value.to_string() == text),
-            double: double.filter(|value| value.to_string() == text),
-            boolean: text.parse().ok(),
-            list: (text.starts_with('[') && text.ends_with(']')).then(|| normalised(text)),
-        }
-    }
-
-    /// The text as given.
-    pub(crate) fn text(&self) -> &'a str {
-        self.text
-    }
-
-    /// True when only a text value can match.
-    pub(crate) fn is_text(&self) -> bool {
-        self.int.is_none() && self.double.is_none() && self.boolean.is_none() && self.list.is_none()
-    }
-
-    /// True when the text of the value matches, or that of one element of a list; a list also matches by its whole
-    /// text, as it is displayed.
-    pub(crate) fn is(&self, value: RawValue<'_>) -> bool {
-        match value {
-            RawValue::Text(text) => self.text == text,
-            RawValue::Int(value) => self.int == Some(value),
-            // Each double has its own text, except that all NaNs have the text `NaN`.
-            RawValue::Double(value) => self.double.is_some_and(|wanted| {
-                wanted.to_bits() == value.to_bits() || (wanted.is_nan() && value.is_nan())
-            }),
-            RawValue::Bool(value) => self.boolean == Some(value),
-            RawValue::List(_) => {
-                !value.visit_single(&mut |single| !self.is(single))
-                    || self
-                        .list
-                        .as_ref()
-                        .is_some_and(|list| *list == list_text(value))
-            }
-            RawValue::Map(_) | RawValue::Other(_) => false,
-        }
-    }
-
-    /// True when a value matches, given its encoding in a column.
-    pub(crate) fn is_stored(&self, kind: ValueKind, stored: &[u8]) -> bool {
-        match kind {
-            // Comparing bytes is enough: a value that equals the wanted text is UTF-8.
-            ValueKind::Text => self.text.as_bytes() == stored,
-            _ => stored_value(kind, stored).is_some_and(|value| self.is(value)),
-        }
-    }
-
-    /// True when a value of this kind can match.
-    pub(crate) fn can_be(&self, kind: ValueKind) -> bool {
-        match kind {
-            // A list may contain any of them.
-            ValueKind::Text | ValueKind::Other => true,
-            ValueKind::Int => self.int.is_some(),
-            ValueKind::Double => self.double.is_some(),
-            ValueKind::Bool => self.boolean.is_some(),
-        }
+/// Some value of a kind.
+pub(super) fn sample(kind: ValueKind) -> RawValue<'static> {
+    match kind {
+        ValueKind::Text => RawValue::Text(""),
+        ValueKind::Int => RawValue::Int(0),
+        ValueKind::Double => RawValue::Double(0.0),
+        ValueKind::Bool => RawValue::Bool(false),
+        ValueKind::Other => RawValue::List(&[]),
     }
 }
 
-/// The text of a list without quotes, escapes and spaces, in which displayed forms differ.
-fn normalised(text: &str) -> String {
-    text.replace(['"', '\\', ' '], "")
-}
-
-fn list_text(list: RawValue<'_>) -> String {
-    let mut texts = Vec::new();
-    list.visit_single(&mut |single| {
-        texts.extend(single.text());
-        true
-    });
-    normalised(&format!("[{}]", texts.join(",")))
-}
-
-/// The fields of a raw span that conditions and columns need. The last one of repeated scalar fields is valid.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct RawSpan<'a> {
-    pub(crate) span_id: &'a [u8],
-    pub(crate) name: &'a [u8],
-    pub(crate) start: u64,
-    pub(crate) end: u64,
-    pub(crate) kind: SpanKind,
-    pub(crate) status: StatusCode,
-}
-
-impl<'a> RawSpan<'a> {
-    /// Reads the available fields; stops at the first malformed one.
-    pub(crate) fn read(span: &'a [u8]) -> Self {
-        let mut raw = Self::default();
-        let mut wire = Wire::new(span);
-        while let Some((number, field)) = wire.field() {
-            match (number, field) {
-                (2, Field::Bytes(id)) => raw.span_id = id,
-                (5, Field::Bytes(name)) => raw.name = name,
-                (6, Field::Varint(kind)) => raw.kind = kind_from_varint(kind),
-                (7, Field::Fixed64(start)) => raw.start = start,
-                (8, Field::Fixed64(end)) => raw.end = end,
-                (15, Field::Bytes(status)) => raw.status = status_code(status, raw.status),
-                _ => {}
-            }
-        }
-        raw
+/// Decodes an entry of one of the [`INTRINSICS`]. No bytes give the value of a span without the field.
+pub(super) fn stored_intrinsic(step: Step, stored: &[u8]) -> Intrinsic<'_> {
+    #[allow(clippy::cast_possible_truncation)] // protobuf truncates enums to 32 bits
+    let number = || (Wire::new(stored).varint().unwrap_or(0) as u32).cast_signed();
+    match step {
+        field::KIND => Intrinsic::Kind(SpanKind::from_wire(number())),
+        field::STATUS_CODE => Intrinsic::Status(StatusCode::from_wire(number())),
+        _ => Intrinsic::Text(stored),
     }
-}
-
-fn status_code(status: &[u8], before: StatusCode) -> StatusCode {
-    let mut code = before;
-    let mut wire = Wire::new(status);
-    while let Some((number, field)) = wire.field() {
-        if let (3, Field::Varint(number)) = (number, field) {
-            code = status_from_varint(number);
-        }
-    }
-    code
-}
-
-/// The status for an encoded code.
-pub(crate) fn status_from_varint(number: u64) -> StatusCode {
-    StatusCode::from_wire(enum_from_varint(number))
-}
-
-/// The kind for an encoded number.
-pub(crate) fn kind_from_varint(number: u64) -> SpanKind {
-    SpanKind::from_wire(enum_from_varint(number))
-}
-
-#[allow(clippy::cast_possible_truncation)] // protobuf truncates enums to 32 bits
-fn enum_from_varint(number: u64) -> i32 {
-    (number as u32).cast_signed()
 }

@@ -1,8 +1,9 @@
-//! Evaluates conditions on the columns of a page and on the messages of spans.
+//! A page as a source of the evaluator: it supplies columns, and shows the entries of its dictionaries to probes.
 
-pub(crate) mod attribute;
+pub(crate) mod columns;
 pub(crate) mod compare;
-pub(crate) mod condition;
-pub(crate) mod evaluate;
+pub(crate) mod contexts;
 pub(crate) mod nested;
-pub(crate) mod tag;
+pub(crate) mod presence;
+pub(crate) mod probes;
+pub(crate) mod rows;

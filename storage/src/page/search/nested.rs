@@ -1,11 +1,12 @@
-//! Searches the attributes of events and links. Their columns hold whole messages, of which a row may have several.
+//! The columns of events and links. They hold whole messages, of which a row may have several.
 
+use spandrel_model::evaluate::Nested;
 use spandrel_model::otlp::{RawValue, visit_event_attributes, visit_link_attributes};
 
-use super::attribute::WantedAttribute;
 use crate::page::error::PageError;
 use crate::page::field::{self, Step};
 use crate::page::read::reader::PageReader;
+use crate::page::values::Values;
 
 /// Calls `visit` with each attribute of an event or a link, as the column of `step` stores it.
 pub(crate) fn visit_nested<'a>(
@@ -20,14 +21,12 @@ pub(crate) fn visit_nested<'a>(
     };
 }
 
-fn has_attribute(step: Step, message: &[u8], wanted: &WantedAttribute<'_>) -> bool {
-    let mut has = false;
-    if wanted.may_be_in(message) {
-        visit_nested(step, message, &mut |key, value| {
-            has = has || wanted.admits(key, value);
-        });
+/// The messages that the column of events or links holds.
+pub(super) fn nested_of(step: Step) -> Nested {
+    match step {
+        field::LINK => Nested::Link,
+        _ => Nested::Event,
     }
-    has
 }
 
 impl PageReader<'_> {
@@ -38,43 +37,15 @@ impl PageReader<'_> {
         present.into_iter().flatten()
     }
 
-    /// Whether an event or link of the page has the attribute; reads no rows.
-    pub(crate) fn has_nested(&mut self, wanted: &WantedAttribute<'_>) -> Result<bool, PageError> {
-        for step in self.nested_columns() {
-            if self.has_entry(step, &|message| has_attribute(step, message, wanted))? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// Marks the rows with an event or link that has the attribute.
-    pub(crate) fn mark_nested(
+    /// The messages in one of the [`Self::nested_columns`], and how many of them each row has.
+    pub(super) fn nested_messages(
         &mut self,
-        wanted: &WantedAttribute<'_>,
-        matching: &mut [bool],
-    ) -> Result<(), PageError> {
-        for step in self.nested_columns() {
-            let rows = self.rows()?;
-            let in_shape = rows.shapes.counts(step);
-            let counts = rows.row_shapes.iter();
-            let counts: Vec<usize> = counts
-                .map(|&shape| in_shape.get(shape as usize).copied().unwrap_or(0))
-                .collect();
-            let mut has = vec![false; counts.iter().sum()];
-            let values = self.values(step, has.len())?;
-            if let Some(satisfying) =
-                values.satisfying(&|message| has_attribute(step, message, wanted))
-            {
-                satisfying.mark(has.iter_mut());
-                let mut rest = has.as_slice();
-                for (row, count) in matching.iter_mut().zip(counts) {
-                    let (of_row, behind) = rest.split_at(count.min(rest.len()));
-                    *row |= of_row.contains(&true);
-                    rest = behind;
-                }
-            }
-        }
-        Ok(())
+        step: Step,
+    ) -> Result<(Values, Vec<usize>), PageError> {
+        let rows = self.rows()?;
+        let in_shape = rows.shapes.counts(step);
+        let count = |&shape: &u32| in_shape.get(shape as usize).copied().unwrap_or(0);
+        let counts: Vec<usize> = rows.row_shapes.iter().map(count).collect();
+        Ok((self.values(step, counts.iter().sum())?, counts))
     }
 }

@@ -5,7 +5,7 @@ use std::hash::BuildHasher;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::visit_all_attributes;
+use spandrel_model::otlp::{RawSpan, visit_all_attributes};
 use spandrel_model::varint::{delta, put_varint, zigzag};
 
 use super::builder::PlacedFragment;
@@ -16,7 +16,6 @@ use crate::page::context::ContextHash;
 use crate::page::field::{self, FIRST_ATTRIBUTE, Step, VALUE_COLUMNS, ValueKind};
 use crate::page::layout::{Counts, GroupWriter};
 use crate::page::limits::{LINEAR_PARENT_SEARCH_SPANS, MAX_SHAPE_FIELDS};
-use crate::page::search::compare::RawSpan;
 use crate::page::search::nested::visit_nested;
 use crate::page::shapes::ShapesBuilder;
 use crate::page::values::{ValuesBuilder, index_mode, write_indexes};

@@ -1,0 +1,203 @@
+//! Reads the values of a field from a page: the dictionary once, and then one pass over the indexes.
+
+use std::sync::Arc;
+
+use spandrel_model::evaluate::{
+    AttributeFields, Column, Intrinsic, MessageRows, Nested, RowsError, SpanRows, attribute_value,
+    leads_to,
+};
+use spandrel_model::query::{Field, Scope, Value};
+
+use super::compare::{INTRINSICS, sample, stored_intrinsic, stored_value};
+use super::nested::nested_of;
+use super::presence::Presence;
+use super::rows::PageRows;
+use crate::page::error::PageError;
+use crate::page::field::{self, FIRST_ATTRIBUTE, Step, ValueKind};
+
+impl PageRows<'_, '_> {
+    pub(super) fn read_column(&mut self, field: &Field) -> Result<Column, PageError> {
+        if field.is_of_context() {
+            return Ok(Column {
+                values: self.with_contexts(|contexts, hashes| contexts.values(field, hashes))?,
+                indexes: self.reader.rows()?.row_contexts.clone(),
+            });
+        }
+        let intrinsic = INTRINSICS.into_iter().find(|(known, _)| known == field);
+        let column = match (field, Nested::of(field), intrinsic) {
+            (_, Some(nested), _) => self.of_nested(nested, field)?,
+            (_, _, Some((_, step))) => {
+                let value = |stored: &[u8]| stored_intrinsic(step, stored).value();
+                self.of_step(step, value(&[]), value)?
+            }
+            (Field::Attribute(_, key), ..) => self.of_attribute(key)?,
+            (Field::TraceId, ..) => self.trace_ids()?,
+            _ => Column::constant(Value::Nil, self.len()),
+        };
+        self.with_raw_rows(column, |messages| messages.column(field))
+    }
+
+    pub(super) fn read_trace_states(&mut self) -> Result<Column, PageError> {
+        let column = self.of_step(field::TRACE_STATE, Value::Nil, |state| match state {
+            [] => Value::Nil,
+            state => Intrinsic::Text(state).value(),
+        })?;
+        self.with_raw_rows(column, |messages| messages.trace_states())
+    }
+
+    pub(super) fn read_attribute_fields(&mut self) -> Result<Vec<Field>, PageError> {
+        let mut fields = AttributeFields::default();
+        self.with_contexts(|contexts, hashes| {
+            let mut hashes = hashes.iter().flatten();
+            hashes.try_for_each(|hash| contexts.visit(*hash, |one| fields.add_context(one)))
+        })?;
+        let head = Arc::clone(&self.reader.head);
+        for (column, step) in head.attributes.iter().zip(FIRST_ATTRIBUTE..) {
+            if column.kind != ValueKind::Other {
+                fields.add(Scope::Span, &column.key, sample(column.kind));
+                continue;
+            }
+            self.reader.visit_entries(step, &mut |stored| {
+                if let Some(value) = stored_value(column.kind, stored) {
+                    fields.add(Scope::Span, &column.key, value);
+                }
+            })?;
+        }
+        for step in self.reader.nested_columns() {
+            let nested = nested_of(step);
+            (self.reader).visit_entries(step, &mut |message| fields.add_nested(nested, message))?;
+        }
+        if self.has_column(field::RAW) {
+            (self.reader).visit_entries(field::RAW, &mut |span| fields.add_span(span))?;
+        }
+        Ok(fields.finish())
+    }
+
+    /// The column of a step that a span has at most once.
+    fn of_step(
+        &mut self,
+        step: Step,
+        absent: Value,
+        value: impl Fn(&[u8]) -> Value,
+    ) -> Result<Column, PageError> {
+        if !self.has_column(step) {
+            return Ok(Column::constant(absent, self.len()));
+        }
+        let presence = Presence::of(self.reader.rows()?, step);
+        let stored = self.reader.values(step, presence.values)?;
+        let entries = (0..stored.entries()).map(|index| stored.entry(index).unwrap_or_default());
+        let mut column = Column {
+            values: entries.map(value).collect(),
+            indexes: Vec::new(),
+        };
+        let absent = if presence.values < self.len() {
+            column.add_entry(absent)
+        } else {
+            0
+        };
+        column.indexes = presence.indexes(self.reader.rows()?, stored, absent);
+        Ok(column)
+    }
+
+    /// A key has one column for each type of its values, and may lead into the maps of others.
+    fn of_attribute(&mut self, key: &str) -> Result<Column, PageError> {
+        let head = Arc::clone(&self.reader.head);
+        let mut columns = Vec::new();
+        for (column, step) in head.attributes.iter().zip(FIRST_ATTRIBUTE..) {
+            let has_entries = column.kind == ValueKind::Other && leads_to(&column.key, key);
+            if has_entries || *column.key == *key.as_bytes() {
+                let value = |stored: &[u8]| {
+                    let value = stored_value(column.kind, stored);
+                    value.map_or(Value::Nil, |one| attribute_value(key, &column.key, one))
+                };
+                columns.push((step, self.of_step(step, Value::Nil, value)?));
+            }
+        }
+        if columns.len() > 1 {
+            return self.joined(columns);
+        }
+        let only = columns.pop().map(|(_, column)| column);
+        Ok(only.unwrap_or_else(|| Column::constant(Value::Nil, self.len())))
+    }
+
+    /// One column from several. A span with a value in more than one has them in the order of its attributes.
+    fn joined(&mut self, columns: Vec<(Step, Column)>) -> Result<Column, PageError> {
+        let mut joined = Column::constant(Value::Nil, 0);
+        let mut parts = Vec::new();
+        for (step, column) in columns {
+            let offset = u32::try_from(joined.values.len()).unwrap_or(u32::MAX);
+            joined.values.extend(column.values);
+            parts.push((step, offset, column.indexes));
+        }
+        let page = self.reader.rows()?;
+        let parts_of = |shape| {
+            let steps = page.shapes.steps(shape).iter();
+            let found = steps.filter_map(|step| parts.iter().find(|(known, ..)| known == step));
+            found.collect::<Vec<_>>()
+        };
+        let by_shape: Vec<_> = (0u32..).take(page.shapes.len()).map(parts_of).collect();
+        for (row, &shape) in page.row_shapes.iter().enumerate() {
+            let parts = by_shape.get(shape as usize).map_or(&[][..], Vec::as_slice);
+            let mut indexes = parts
+                .iter()
+                .filter_map(|(_, offset, indexes)| Some(offset.saturating_add(*indexes.get(row)?)));
+            let index = match parts.len() {
+                0 | 1 => indexes.next().unwrap_or(0),
+                _ => {
+                    let value = Value::joined(indexes.map(|index| joined.entry(index).clone()));
+                    joined.add_entry(value)
+                }
+            };
+            joined.indexes.push(index);
+        }
+        Ok(joined)
+    }
+
+    /// Events and links hardly ever repeat, so each is read for its row.
+    fn of_nested(&mut self, nested: Nested, field: &Field) -> Result<Column, PageError> {
+        let mut steps = self.reader.nested_columns();
+        let Some(step) = steps.find(|step| nested_of(*step) == nested) else {
+            return Ok(Column::constant(Value::Nil, self.len()));
+        };
+        let (messages, counts) = self.reader.nested_messages(step)?;
+        let starts = match field {
+            Field::EventTimeSinceStart => self.reader.row_starts()?,
+            _ => &[],
+        };
+        let mut messages = (0..).map(|number| messages.value(number).unwrap_or_default());
+        let of_row = |(row, count)| {
+            let start = starts.get(row).copied().unwrap_or(0);
+            let messages = messages.by_ref().take(count);
+            Value::joined(messages.map(|message| nested.value(field, message, start)))
+        };
+        Ok(counts.into_iter().enumerate().map(of_row).collect())
+    }
+
+    fn trace_ids(&mut self) -> Result<Column, PageError> {
+        let mut column = Column::default();
+        for fragment in self.reader.fragments()? {
+            let index = column.add_entry(Intrinsic::TraceId(&fragment.head.trace_id.0).value());
+            (column.indexes).extend(std::iter::repeat_n(index, fragment.rows as usize));
+        }
+        Ok(column)
+    }
+
+    /// Gives the spans that are stored as raw bytes the values that their messages have.
+    fn with_raw_rows(
+        &mut self,
+        mut column: Column,
+        read: impl FnOnce(&mut MessageRows<'_>) -> Result<Column, RowsError>,
+    ) -> Result<Column, PageError> {
+        if let Some(raw) = self.raw_rows()? {
+            let of_raw = read(&mut raw.messages())?;
+            let offset = u32::try_from(column.values.len()).unwrap_or(u32::MAX);
+            column.values.extend(of_raw.values);
+            for (row, index) in raw.rows.iter().zip(of_raw.indexes) {
+                if let Some(slot) = column.indexes.get_mut(*row) {
+                    *slot = offset.saturating_add(index);
+                }
+            }
+        }
+        Ok(column)
+    }
+}

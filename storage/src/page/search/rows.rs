@@ -1,0 +1,213 @@
+//! The spans of a page as rows.
+
+use std::ops::Range;
+
+use spandrel_model::evaluate::{
+    Column, Condition, Evidence, MessageRows, Probe, RowsError, SpanRows,
+};
+use spandrel_model::ids::SpanId;
+use spandrel_model::otlp::RawContext;
+use spandrel_model::query::Field;
+
+use super::contexts::Contexts;
+use super::presence::Presence;
+use crate::page::context::ContextHash;
+use crate::page::error::{PageError, corrupt};
+use crate::page::field;
+use crate::page::read::reader::PageReader;
+use crate::page::values::Values;
+
+/// A page as [`SpanRows`]. It reads only the columns that are asked for, and lacks the fields that need the trace.
+#[derive(Debug)]
+pub struct PageRows<'r, 'a> {
+    pub(super) reader: &'r mut PageReader<'a>,
+    pub(super) contexts: &'r mut Contexts,
+    /// The contexts of the page, once read; `None` for those that the wanted rows do not have.
+    hashes: Option<Vec<Option<ContextHash>>>,
+    span_ids: Option<Vec<SpanId>>,
+    parent_ids: Option<Vec<SpanId>>,
+}
+
+/// The spans that are stored as raw bytes. Of the columns they have only contexts, times and span ids.
+pub(super) struct RawRows {
+    pub(super) rows: Vec<usize>,
+    spans: Values,
+}
+
+impl RawRows {
+    /// The message of each of the rows.
+    pub(super) fn spans(&self) -> impl Iterator<Item = &[u8]> {
+        (0..self.rows.len()).map(|number| self.spans.value(number).unwrap_or_default())
+    }
+
+    /// The spans without their contexts.
+    pub(super) fn messages(&self) -> MessageRows<'_> {
+        let mut messages = MessageRows::default();
+        self.spans()
+            .for_each(|span| messages.push(&RawContext::default(), span));
+        messages
+    }
+}
+
+impl<'r, 'a> PageRows<'r, 'a> {
+    /// The rows of a page whose contexts `contexts` can read.
+    pub fn new(reader: &'r mut PageReader<'a>, contexts: &'r mut Contexts) -> Self {
+        Self {
+            reader,
+            contexts,
+            hashes: None,
+            span_ids: None,
+            parent_ids: None,
+        }
+    }
+
+    /// The reader, for the fragments and for whole spans.
+    pub fn reader(&mut self) -> &mut PageReader<'a> {
+        self.reader
+    }
+
+    /// The rows whose spans meet a condition, ascending.
+    ///
+    /// # Errors
+    /// When required columns or contexts are corrupt or cannot be read, or when the condition needs the trace.
+    pub fn matching(&mut self, condition: &Condition) -> Result<Vec<u32>, PageError> {
+        Ok(numbers(&condition.rows(self)?))
+    }
+
+    /// Like [`Self::matching`], for some rows only; evaluates only their contexts.
+    ///
+    /// # Errors
+    /// As [`Self::matching`].
+    pub fn matching_within(
+        &mut self,
+        condition: &Condition,
+        within: &[Range<u32>],
+    ) -> Result<Vec<u32>, PageError> {
+        let mut wanted = vec![false; self.len()];
+        let page = self.reader.rows()?;
+        let mut hashes = vec![None; page.contexts.len()];
+        for range in within {
+            let range = range.start as usize..range.end as usize;
+            let rows = wanted.get_mut(range.clone());
+            rows.ok_or_else(|| corrupt("rows"))?.fill(true);
+            for &number in page.row_contexts.get(range).unwrap_or_default() {
+                if let Some(hash) = hashes.get_mut(number as usize) {
+                    *hash = page.contexts.get(number as usize).copied();
+                }
+            }
+        }
+        self.hashes = Some(hashes);
+        let rows = condition.rows_among(self, wanted);
+        self.hashes = None;
+        Ok(numbers(&rows?))
+    }
+
+    /// Calls `function` with the cache and the contexts of the page; reads no rows.
+    pub(super) fn with_contexts<T>(
+        &mut self,
+        function: impl FnOnce(&mut Contexts, &[Option<ContextHash>]) -> Result<T, PageError>,
+    ) -> Result<T, PageError> {
+        if self.hashes.is_none() {
+            let hashes = self.reader.context_hashes()?;
+            self.hashes = Some(hashes.into_iter().map(Some).collect());
+        }
+        function(self.contexts, self.hashes.as_deref().unwrap_or_default())
+    }
+
+    pub(super) fn has_column(&self, step: field::Step) -> bool {
+        self.reader.head.place(step).is_some()
+    }
+
+    /// `None` if no span is stored as raw bytes.
+    pub(super) fn raw_rows(&mut self) -> Result<Option<RawRows>, PageError> {
+        if !self.has_column(field::RAW) {
+            return Ok(None);
+        }
+        let page = self.reader.rows()?;
+        let rows = Presence::of(page, field::RAW).numbers(page);
+        let spans = self.reader.values(field::RAW, rows.len())?;
+        Ok(Some(RawRows { rows, spans }))
+    }
+
+    fn read_parent_ids(&mut self) -> Result<Vec<SpanId>, PageError> {
+        let mut ids = self.reader.parent_ids()?;
+        if let Some(raw) = self.raw_rows()? {
+            for (row, parent) in raw.rows.iter().zip(raw.messages().parent_ids()?) {
+                if let Some(id) = ids.get_mut(*row) {
+                    *id = *parent;
+                }
+            }
+        }
+        Ok(ids)
+    }
+}
+
+fn numbers(rows: &[bool]) -> Vec<u32> {
+    if !rows.contains(&true) {
+        return Vec::new();
+    }
+    let numbered = rows.iter().zip(0u32..);
+    numbered
+        .filter_map(|(&holds, row)| holds.then_some(row))
+        .collect()
+}
+
+impl SpanRows for PageRows<'_, '_> {
+    fn len(&self) -> usize {
+        self.reader.span_count() as usize
+    }
+
+    fn stored_column(&mut self, field: &Field) -> Result<Column, RowsError> {
+        if field.needs_trace() {
+            return Err(RowsError::lacks(field));
+        }
+        Ok(self.read_column(field)?)
+    }
+
+    fn times(&mut self) -> Result<(&[u64], &[u64]), RowsError> {
+        let times = self.reader.times()?;
+        Ok((&times.starts, &times.ends))
+    }
+
+    fn start_range(&self) -> Option<(u64, u64)> {
+        let (earliest, latest) = self.reader.starts();
+        Some((earliest.0, latest.0))
+    }
+
+    fn starts(&mut self) -> Result<&[u64], RowsError> {
+        Ok(self.reader.row_starts()?)
+    }
+
+    fn span_ids(&mut self) -> Result<&[SpanId], RowsError> {
+        if self.span_ids.is_none() {
+            let column = self.reader.column(field::SPAN_ID)?;
+            let ids = column.as_chunks::<8>().0.get(..self.len());
+            let ids = ids.ok_or_else(|| corrupt("span ids"))?;
+            self.span_ids = Some(ids.iter().map(|id| SpanId(*id)).collect());
+        }
+        Ok(self.span_ids.as_deref().unwrap_or_default())
+    }
+
+    fn parent_ids(&mut self) -> Result<&[SpanId], RowsError> {
+        if self.parent_ids.is_none() {
+            self.parent_ids = Some(self.read_parent_ids()?);
+        }
+        Ok(self.parent_ids.as_deref().unwrap_or_default())
+    }
+
+    fn trace_states(&mut self) -> Result<Column, RowsError> {
+        Ok(self.read_trace_states()?)
+    }
+
+    fn attribute_fields(&mut self) -> Result<Vec<Field>, RowsError> {
+        Ok(self.read_attribute_fields()?)
+    }
+
+    fn may_pass(&mut self, probe: &Probe, evidence: Evidence) -> Result<bool, RowsError> {
+        Ok(self.may_have(probe, evidence)?)
+    }
+
+    fn passing(&mut self, probe: &Probe, wanted: &[bool]) -> Result<Vec<bool>, RowsError> {
+        Ok(self.rows_passing(probe, wanted)?)
+    }
+}
