@@ -92,6 +92,27 @@ pub const MAX_CONDITIONS: usize = 32;
 /// Longest text of one condition in bytes.
 pub const MAX_CONDITION_BYTES: usize = 4_096;
 
+/// Milliseconds that a query through Tempo's API may take. Grafana gives up after 30 s, and would show no partial answer.
+pub const TEMPO_TIMEOUT_MS: u64 = 25_000;
+/// Most traces of a search through Tempo's API, which has no cursor: ten times what Traces Drilldown asks for at most.
+pub const MAX_TEMPO_TRACES: usize = 10_000;
+/// Traces that such a search asks the cluster for at once: Drilldown's lists take one round, and a stream of more begins
+/// early.
+pub const TEMPO_PAGE_TRACES: usize = 200;
+/// Spans that such a search shows of each set by default, as in Tempo.
+pub const DEFAULT_TEMPO_SPANS_PER_SET: usize = 3;
+/// Exemplars of a query through Tempo's API by default, as in Tempo. Drilldown relies on the default.
+pub const DEFAULT_TEMPO_EXEMPLARS: usize = 100;
+/// Most bytes of the traces that a search by HTTP collects in memory, counted as protobuf: 400 traces with ten stack
+/// traces each. A stream holds only one page.
+pub const MAX_TEMPO_ANSWER_BYTES: usize = 32 << 20;
+/// Largest message of Tempo's streams in bytes: the most that gRPC clients accept by default.
+pub const MAX_TEMPO_MESSAGE_BYTES: usize = 4 << 20;
+/// Spans of each of the newest traces whose values are listed, if a field has too many to list all.
+pub const SPANS_OF_LISTED_VALUES: usize = 10;
+/// Most reasons for missing data in one message, which Grafana shows in a line.
+pub const MAX_NAMED_REASONS: usize = 3;
+
 /// Default number of columns of a distribution: one per minute of an hour.
 pub const DEFAULT_COLUMNS: u32 = 60;
 /// Most columns of a distribution: each may need its own search.

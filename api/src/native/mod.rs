@@ -259,7 +259,7 @@ async fn observe(request: Request, next: Next) -> Response {
         Some(rest) if rest.starts_with("traces/") => "trace",
         Some(rest) if rest.starts_with("services") || rest.starts_with("tags") => "names",
         Some(_) => "admin",
-        None if path.starts_with("/api/") => "tempo",
+        None if path.starts_with("/api/") || path.starts_with("/tempopb.") => "tempo",
         None if path.starts_with("/spandrel.v1.") => "query_grpc",
         None => "other",
     };

@@ -1,144 +1,78 @@
-//! The part of Tempo's API that a Grafana data source needs to be saved and to show a trace by its id.
+//! Tempo's query API, which Grafana's data source and Traces Drilldown use, by HTTP and as gRPC streams.
+//!
+//! `http` and `grpc` only read requests and send responses. Both pass the same questions to `search`, `metrics`, `tags`
+//! and `values`, which answer with the messages of `proto/tempopb`; the JSON is derived from these.
+
+mod attributes;
+mod coverage;
+mod grpc;
+mod http;
+mod legacy;
+mod listing;
+mod messages;
+mod metrics;
+mod question;
+mod search;
+mod shown;
+mod tags;
+mod traces;
+mod values;
 
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::extract::{Path, State};
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::Json;
+use axum::http::header::RETRY_AFTER;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use prost::Message;
-use serde_json::json;
-use spandrel_model::ports::TraceAnswer;
+use axum::routing::{get, post};
+use serde_json::{Value, json};
 use spandrel_model::tenancy::Right;
 
-use crate::analysis::read::lookup;
-use crate::input::trace_id::parse_id;
 use crate::server::access::Routes;
 use crate::server::error::ApiError;
-use crate::server::pieces::{Pieces, Rendering, wants_protobuf};
 use crate::server::ports::Ports;
-use crate::server::tenant;
-use crate::wire::otlp_json::Mapping;
 
-/// The fields after `trace` in `tempopb.TraceByIDResponse`.
-#[derive(Clone, PartialEq, Message)]
-struct TraceByIdEnd {
-    /// 0 is COMPLETE, 1 is PARTIAL.
-    #[prost(int32, tag = "3")]
-    status: i32,
-    #[prost(string, tag = "4")]
-    message: String,
-}
-
-/// The routes. They ignore unknown parameters, as Tempo does: Grafana sends `start`, `end` and more.
+/// The routes. They ignore unknown parameters, as Tempo does: Grafana sends more than it needs to.
 pub(crate) fn routes() -> Routes<Arc<Ports>> {
     const READ: Right = Right::Read;
     Routes::new()
         .add(READ, "/api/echo", get(async || "echo"))
         .add(READ, "/api/status/buildinfo", get(build_info))
-        .add(READ, "/api/v2/traces/{trace_id}", get(trace_v2))
-        .add(READ, "/api/traces/{trace_id}", get(trace_v1))
+        .add(READ, "/api/v2/traces/{trace_id}", get(traces::trace_v2))
+        .add(READ, "/api/traces/{trace_id}", get(traces::trace_v1))
+        .add(READ, "/api/search", get(self::http::search))
+        .add(READ, "/api/metrics/query_range", get(self::http::range))
+        .add(READ, "/api/metrics/query", get(self::http::instant))
+        .add(READ, "/api/search/tags", get(self::http::tags_v1))
+        .add(READ, "/api/v2/search/tags", get(self::http::tags_v2))
+        // The path is `TAG/values`, and a tag may contain slashes.
+        .add(READ, "/api/search/tag/{*path}", get(self::http::values_v1))
+        .add(
+            READ,
+            "/api/v2/search/tag/{*path}",
+            get(self::http::values_v2),
+        )
+        .add(READ, "/tempopb.StreamingQuerier/{rpc}", post(grpc::call))
 }
 
-async fn build_info() -> Response {
-    let body = json!({
+async fn build_info() -> Json<Value> {
+    Json(json!({
         "version": env!("CARGO_PKG_VERSION"), "revision": "", "branch": "", "buildDate": "", "buildUser": "",
         "goVersion": "",
-    });
-    let content_type = HeaderValue::from_static("application/json");
-    ([(CONTENT_TYPE, content_type)], body.to_string()).into_response()
+    }))
 }
 
-async fn trace_v2(
-    State(ports): State<Arc<Ports>>,
-    Path(trace_id): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, PlainError> {
-    let answer = find(&ports, &trace_id, &headers).await?;
-    let complete = answer.complete;
-    if wants_protobuf(&headers) {
-        let end = move |cut_by: &[String]| {
-            let lacks = what_lacks(complete, cut_by);
-            let end = TraceByIdEnd {
-                status: i32::from(lacks.is_some()),
-                message: lacks.unwrap_or_default(),
-            };
-            end.encode_to_vec()
-        };
-        return send(answer, Rendering::field(end), "application/protobuf").await;
-    }
-    let end = move |cut_by: &[String]| {
-        let (status, message) = match what_lacks(complete, cut_by) {
-            Some(lacks) => ("PARTIAL", json!(lacks)),
-            None => ("COMPLETE", json!("")),
-        };
-        format!("]}},\"status\":\"{status}\",\"message\":{message}}}").into_bytes()
-    };
-    let start = "{\"trace\":{\"resourceSpans\":[";
-    let rendering = Rendering::json(Mapping::Protobuf, start, end);
-    send(answer, rendering, "application/json").await
-}
-
-/// The message of a partial trace; `None` for a whole one.
-fn what_lacks(complete: bool, cut_by: &[String]) -> Option<String> {
-    let unanswered = "some nodes that may hold spans of this trace did not answer";
-    let cuts = cut_by
-        .iter()
-        .map(|limit| format!("spans were rejected because the trace reached the limit {limit}"));
-    let unanswered = (!complete).then(|| unanswered.to_owned());
-    let reasons: Vec<String> = unanswered.into_iter().chain(cuts).collect();
-    (!reasons.is_empty()).then(|| reasons.join("; "))
-}
-
-async fn trace_v1(
-    State(ports): State<Arc<Ports>>,
-    Path(trace_id): Path<String>,
-    headers: HeaderMap,
-) -> Result<Response, PlainError> {
-    let answer = find(&ports, &trace_id, &headers).await?;
-    if wants_protobuf(&headers) {
-        return send(answer, Rendering::raw(), "application/protobuf").await;
-    }
-    send(
-        answer,
-        Rendering::json(Mapping::Protobuf, "{\"batches\":[", |_| b"]}".to_vec()),
-        "application/json",
-    )
-    .await
-}
-
-async fn find(ports: &Ports, trace_id: &str, headers: &HeaderMap) -> Result<TraceAnswer, ApiError> {
-    let tenant = tenant::from_headers(ports.ingest.as_ref(), headers)?;
-    Ok(lookup(ports.query.as_ref(), &tenant, parse_id(trace_id)?).await?)
-}
-
-async fn send(
-    answer: TraceAnswer,
-    rendering: Rendering,
-    content_type: &'static str,
-) -> Result<Response, PlainError> {
-    let pieces = Pieces::open(answer.reader, rendering).await?;
-    let body = Body::from_stream(pieces.into_stream());
-    Ok(([(CONTENT_TYPE, content_type)], body).into_response())
-}
-
-/// An error as Tempo reports it, in plain text.
+/// An error in plain text, which Grafana shows as it is.
 struct PlainError(ApiError);
 
-impl From<ApiError> for PlainError {
-    fn from(error: ApiError) -> Self {
-        Self(error)
+impl<E: Into<ApiError>> From<E> for PlainError {
+    fn from(error: E) -> Self {
+        Self(error.into())
     }
 }
 
 impl IntoResponse for PlainError {
     fn into_response(self) -> Response {
-        let text = match self.0.status {
-            StatusCode::NOT_FOUND => "trace not found".to_owned(),
-            _ => self.0.detail.message,
-        };
-        (self.0.status, text).into_response()
+        let retry_after = self.0.retry_after().map(|after| [(RETRY_AFTER, after)]);
+        (self.0.status, retry_after, self.0.detail.message).into_response()
     }
 }

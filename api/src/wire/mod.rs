@@ -4,3 +4,4 @@ pub(crate) mod convert;
 pub(crate) mod grpc;
 pub(crate) mod otlp_json;
 pub(crate) mod proto;
+mod tempo_json;

@@ -115,3 +115,15 @@ async fn a_trace_without_readable_spans_is_present_but_empty() {
     let v2 = node.get(&format!("/api/v2/traces/{KEPT}")).await.json();
     assert_eq!(v2["trace"], json!({"resourceSpans": []}));
 }
+
+/// The fake's receipt names a node that is down, and its cursor never moves.
+#[tokio::test]
+async fn a_partial_search_ends_with_unfinished_jobs() {
+    let node = Node::start(Fake::default()).await;
+    for (limit, rounds) in [(1, 1), (20, 2)] {
+        let answer = node.get(&format!("/api/search?limit={limit}")).await.json();
+        assert_eq!(answer["traces"][0]["traceID"], KEPT);
+        assert_eq!(answer["metrics"]["completedJobs"], rounds);
+        assert_eq!(answer["metrics"]["totalJobs"], rounds + 1);
+    }
+}

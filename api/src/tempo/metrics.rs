@@ -1,0 +1,210 @@
+//! Answers queries for time series, over a range in steps or as one value.
+
+use spandrel_model::error::PortError;
+use spandrel_model::ids::UnixNanos;
+use spandrel_model::limits::MAX_EXEMPLARS;
+use spandrel_model::query::{MetricsQuery, Statement, Value};
+use spandrel_model::series::{self, Series, SeriesAnswer, SeriesRequest, Steps};
+
+use super::attributes::{attribute, attributes};
+use super::coverage::Coverage;
+use super::question::{Range, Source, count, statement};
+use crate::analysis::budget::in_time;
+use crate::limits::DEFAULT_TEMPO_EXEMPLARS;
+use crate::wire::proto::tempo::{
+    Exemplar, InstantSeries, PartialStatus, QueryInstantResponse, QueryRangeResponse, Sample,
+    SearchMetrics, TimeSeries,
+};
+
+/// Samples have their time in milliseconds.
+const NANOS_PER_MS: u64 = 1_000_000;
+
+/// `step` is in nanoseconds. 0 means the default, also for `exemplars`.
+pub(super) async fn range(
+    source: &Source,
+    q: &str,
+    range: Range,
+    step: u64,
+    exemplars: u32,
+) -> Result<QueryRangeResponse, PortError> {
+    let query = metrics_query(q)?;
+    if (1..NANOS_PER_MS).contains(&step) {
+        return Err(PortError::invalid("step", "`step` must be at least 1ms"));
+    }
+    let steps = Steps::range(range.start, range.end, Some(step).filter(|step| *step > 0))?;
+    let exemplars = count(
+        "exemplars",
+        exemplars,
+        DEFAULT_TEMPO_EXEMPLARS,
+        MAX_EXEMPLARS,
+    )?;
+    let (series, end) = split(compute(source, query, steps, exemplars).await?)?;
+    Ok(QueryRangeResponse {
+        series: series.iter().map(time_series).collect(),
+        metrics: Some(end.metrics),
+        status: end.status.into(),
+        message: end.message,
+    })
+}
+
+pub(super) async fn instant(
+    source: &Source,
+    q: &str,
+    range: Range,
+) -> Result<QueryInstantResponse, PortError> {
+    let steps = Steps::instant(range.start, range.end);
+    let (series, end) = split(compute(source, metrics_query(q)?, steps, 0).await?)?;
+    let instant = |series: &Series| {
+        Some(InstantSeries {
+            labels: attributes(&series.labels),
+            value: series.samples.first()?.1,
+        })
+    };
+    Ok(QueryInstantResponse {
+        series: series.iter().filter_map(instant).collect(),
+        metrics: Some(end.metrics),
+        status: end.status.into(),
+        message: end.message,
+    })
+}
+
+fn metrics_query(q: &str) -> Result<MetricsQuery, PortError> {
+    let message = if q.trim().is_empty() {
+        "`q` must be given, such as {} | rate()"
+    } else if let Statement::Metrics(query) = statement(q)? {
+        return Ok(query);
+    } else {
+        "this query finds traces, not metrics: add a function such as `| rate()`, or send it to /api/search"
+    };
+    Err(PortError::invalid("q", message))
+}
+
+pub(super) async fn compute(
+    source: &Source,
+    query: MetricsQuery,
+    steps: Steps,
+    exemplars: usize,
+) -> Result<SeriesAnswer, PortError> {
+    let timeout_ms = source.budget.left_ms();
+    let request = SeriesRequest {
+        tenant: source.tenant.clone(),
+        query,
+        steps,
+        exemplars,
+        timeout_ms,
+    };
+    in_time(timeout_ms, source.query.series(request)).await
+}
+
+/// The fields of a response after its series.
+struct End {
+    metrics: SearchMetrics,
+    status: PartialStatus,
+    message: String,
+}
+
+fn split(answer: SeriesAnswer) -> Result<(Vec<Series>, End), PortError> {
+    let mut coverage = Coverage::new();
+    coverage.add(answer.receipt);
+    // Counts are 0 where nothing was read, too.
+    let mut samples = answer.series.iter().flat_map(|series| &series.samples);
+    coverage.check(samples.all(|(_, value)| *value == 0.0))?;
+    let lack = coverage.lack();
+    let status = match lack {
+        Some(_) => PartialStatus::Partial,
+        None => PartialStatus::Complete,
+    };
+    let estimate = answer
+        .is_estimate
+        .then(|| "the values are estimates".to_owned());
+    let sentences: Vec<String> = lack
+        .into_iter()
+        .chain(estimate)
+        .chain(answer.notes)
+        .collect();
+    let end = End {
+        metrics: coverage.search_metrics(0),
+        status,
+        message: sentences.join("; "),
+    };
+    Ok((answer.series, end))
+}
+
+fn time_series(series: &Series) -> TimeSeries {
+    let sample = |(time, value): &(UnixNanos, f64)| Sample {
+        timestamp_ms: unix_ms(*time),
+        value: *value,
+    };
+    let exemplar = |exemplar: &series::Exemplar| Exemplar {
+        labels: vec![
+            attribute("trace:id", &Value::Text(exemplar.trace_id.to_string())),
+            attribute("span:id", &Value::Text(exemplar.span_id.to_string())),
+        ],
+        value: exemplar.value,
+        timestamp_ms: unix_ms(exemplar.time),
+    };
+    TimeSeries {
+        labels: attributes(&series.labels),
+        samples: series.samples.iter().map(sample).collect(),
+        exemplars: series.exemplars.iter().map(exemplar).collect(),
+    }
+}
+
+fn unix_ms(time: UnixNanos) -> i64 {
+    (time.0 / NANOS_PER_MS).cast_signed()
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::error::ErrorClass;
+    use spandrel_model::ids::NodeId;
+    use spandrel_model::search::{MissingPart, Receipt};
+
+    use super::*;
+
+    fn answer(value: f64, missing: Option<&str>) -> SeriesAnswer {
+        let part = |reason: &str| MissingPart {
+            node: NodeId(2),
+            shards: Vec::new(),
+            from: UnixNanos(0),
+            to: UnixNanos(9),
+            reason: reason.to_owned(),
+        };
+        SeriesAnswer {
+            series: vec![Series {
+                samples: vec![(UnixNanos(9), value)],
+                ..Series::default()
+            }],
+            is_estimate: true,
+            notes: vec!["a note".to_owned()],
+            receipt: Receipt {
+                complete: missing.is_none(),
+                missing: missing.map(part).into_iter().collect(),
+                ..Receipt::default()
+            },
+        }
+    }
+
+    #[test]
+    fn estimates_and_missing_data_are_named_and_partial_zeros_are_refused() {
+        let jobs = |end: &End| (end.metrics.completed_jobs, end.metrics.total_jobs);
+        let (_, whole) = split(answer(0.0, None)).unwrap();
+        assert_eq!(
+            (whole.status, jobs(&whole)),
+            (PartialStatus::Complete, (1, 1))
+        );
+        assert_eq!(whole.message, "the values are estimates; a note");
+        let (_, partial) = split(answer(3.0, Some("it is down"))).unwrap();
+        assert_eq!(
+            (partial.status, jobs(&partial)),
+            (PartialStatus::Partial, (1, 2))
+        );
+        assert!(
+            partial
+                .message
+                .starts_with("some data was not read (node 2: it is down); ")
+        );
+        let refused = split(answer(0.0, Some("it is down"))).err().unwrap();
+        assert_eq!(refused.class, ErrorClass::Unavailable);
+    }
+}
