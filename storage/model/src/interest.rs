@@ -142,6 +142,16 @@ impl Interests {
         self.further.get(&number).copied()
     }
 
+    /// The numbers for [`Listing::LeftOut`] of the added keys that may name an entry of a map with this key.
+    pub(crate) fn left_out_within(&self, map: &[u8]) -> impl Iterator<Item = u16> {
+        let is_within = move |key: &&Arc<str>| {
+            let rest = key.as_bytes().strip_prefix(map);
+            rest.is_some_and(|rest| rest.starts_with(b"."))
+        };
+        let within = self.added.iter().filter(is_within);
+        within.filter_map(|key| Some(self.further(self.number(key)?)?.left_out))
+    }
+
     /// A hash of the keys and their order. Nodes with the same fingerprint give each key the same number.
     #[must_use]
     pub fn fingerprint(&self) -> u64 {

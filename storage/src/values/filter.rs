@@ -5,12 +5,12 @@ use spandrel_model::otlp::{RawContext, visit_attribute};
 use super::hash::ValueHasher;
 use super::limits::{FILTER_BITS, MAX_FILTER_HASHES};
 use crate::bloom::Filter;
-use crate::page::split_attribute;
+use crate::page::{ValueKind, split_attribute};
 use crate::wire::{BYTES, Field, Wire};
 
 /// Names the hashes of a filter that is sent to other nodes. Increase it when they change, or when more attributes have
 /// one.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 
 /// Places in the table of attributes that were seen lately: 16 KiB, which stay in the processor's fastest cache.
 const RECENT: usize = 2_048;
@@ -57,7 +57,7 @@ impl FrameHashes {
         self.add_message(hasher, Message::Span, span);
     }
 
-    /// Adds the attributes of a message. Those before a fault are still valid.
+    /// Adds the attributes of a message, its status message and its links. The parts before a fault are still valid.
     fn add_message(&mut self, hasher: &ValueHasher, message: Message, mut rest: &[u8]) {
         while let Some((number, content, behind)) = next_field(rest) {
             rest = behind;
@@ -67,6 +67,13 @@ impl FrameHashes {
                 }
                 Part::Event => self.add_message(hasher, Message::Event, content),
                 Part::Link => self.add_message(hasher, Message::Link, content),
+                Part::Status => self.add_message(hasher, Message::Status, content),
+                Part::StatusMessage => {
+                    if let Some(hash) = hasher.without_key(content) {
+                        self.add(hash);
+                    }
+                }
+                Part::LinkedTrace => self.add(hasher.link(content)),
                 Part::Attribute | Part::Other => {}
             }
         }
@@ -74,12 +81,12 @@ impl FrameHashes {
 
     fn add_attribute(&mut self, hasher: &ValueHasher, pair: &[u8]) {
         match split_attribute(pair) {
-            Some((key, kind, stored)) => {
+            Some((key, kind, stored)) if kind != ValueKind::Other => {
                 let key = hasher.key(key);
                 self.add(key.hash);
                 key.stored(kind, stored, &mut |hash| self.collect(hash));
             }
-            None => {
+            _ => {
                 let _ = visit_attribute(pair, &mut |key, value| {
                     hasher.attribute(key, value, &mut |hash| self.add(hash));
                 });
@@ -134,7 +141,7 @@ impl FrameHashes {
     }
 }
 
-/// A message with attributes.
+/// A message with something to hash.
 #[derive(Debug, Clone, Copy)]
 enum Message {
     Resource,
@@ -142,6 +149,7 @@ enum Message {
     Span,
     Event,
     Link,
+    Status,
 }
 
 /// The content of a field.
@@ -150,6 +158,10 @@ enum Part {
     Attribute,
     Event,
     Link,
+    Status,
+    StatusMessage,
+    /// The trace id of a link.
+    LinkedTrace,
     Other,
 }
 
@@ -163,6 +175,9 @@ impl Message {
             | (Self::Span, 9) => Part::Attribute,
             (Self::Span, 11) => Part::Event,
             (Self::Span, 13) => Part::Link,
+            (Self::Span, 15) => Part::Status,
+            (Self::Status, 2) => Part::StatusMessage,
+            (Self::Link, 1) => Part::LinkedTrace,
             _ => Part::Other,
         }
     }

@@ -12,12 +12,15 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::limits::SHORT_TEXT_BYTES;
 use crate::page::{ValueKind, stored_value};
 
+/// The key whose hash is the seed for the trace ids of links.
+const LINK_KEY: &str = "spandrel.link";
 /// Digits of the longest 64-bit integer, and its sign.
 const MAX_INTEGER_BYTES: usize = 20;
 
 /// Hashes the attributes of one tenant's spans and resources.
 ///
-/// A value counts by its text ([`RawValue::text`]): 200, 200.0 and `200` have the same hash. Arrays count by element.
+/// A value counts by its text ([`RawValue::text`]): 200, 200.0 and `200` have the same hash. Arrays count by element,
+/// and the entries of a map are attributes with dotted keys.
 /// Each key has a hash too, so that a search can find a rare key, whatever its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ValueHasher {
@@ -43,9 +46,20 @@ impl ValueHasher {
         }
         match key {
             Some(key) => Some(self.key(key.as_bytes()).text(text.as_bytes())),
-            None if text.len() < SHORT_TEXT_BYTES => None,
-            None => Some(xxh3_64_with_seed(text.as_bytes(), self.tenant)),
+            None => self.without_key(text.as_bytes()),
         }
+    }
+
+    /// The hash of a text under any key, and of a status message; a short text has none.
+    #[inline]
+    pub(crate) fn without_key(&self, text: &[u8]) -> Option<u64> {
+        (text.len() >= SHORT_TEXT_BYTES).then(|| xxh3_64_with_seed(text, self.tenant))
+    }
+
+    /// The hash of a link to the trace with this id.
+    #[must_use]
+    pub fn link(&self, trace_id: &[u8]) -> u64 {
+        xxh3_64_with_seed(trace_id, self.wanted_key(LINK_KEY))
     }
 
     /// The hash of a key: each span and resource with the attribute has it.
@@ -54,11 +68,14 @@ impl ValueHasher {
         self.key(key.as_bytes()).hash
     }
 
-    /// Calls `add` with the hashes of an attribute: that of its key, and those of its values.
+    /// Calls `add` with the hashes of an attribute: that of its key, those of its values, and those of the entries of
+    /// its maps.
     pub fn attribute(&self, key: &str, value: RawValue<'_>, add: &mut dyn FnMut(u64)) {
-        let key = self.key(key.as_bytes());
-        add(key.hash);
-        key.value(value, add);
+        value.visit_leaves(key, &mut |key, value| {
+            let key = self.key(key.as_bytes());
+            add(key.hash);
+            key.value(value, add);
+        });
     }
 
     /// The hash that a page has in place of a key that it leaves out, by the hash of that key.
@@ -121,7 +138,8 @@ impl KeyHasher {
         }
     }
 
-    /// Calls `add` with the hash of the value, or of each element of an array. Maps and bytes have none.
+    /// Calls `add` with the hash of the value, or of each element of an array. Bytes have none, and neither
+    /// has a map: its entries have keys of their own.
     pub(crate) fn value(&self, value: RawValue<'_>, add: &mut dyn FnMut(u64)) {
         match value {
             RawValue::Text(text) => add(self.text(text.as_bytes())),

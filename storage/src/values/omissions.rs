@@ -39,10 +39,6 @@ pub(super) struct IndexedKey {
 }
 
 impl Omissions {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// The omissions of consecutive runs as one, for the pages that `keep` accepts.
     pub(super) fn merged<'a>(
         runs: impl Iterator<Item = &'a Self>,

@@ -23,6 +23,8 @@ pub(crate) struct PageValues<'r> {
     hashes: Vec<u64>,
     /// Divides `hashes`: the place of a key, and the number of the next hashes that are of its values.
     parts: Vec<(usize, usize)>,
+    /// The hashes of status messages and links, which have no key that could be left out.
+    keyless: Vec<u64>,
 }
 
 /// A key of a page.
@@ -45,12 +47,14 @@ impl<'r> PageValues<'r> {
             names: Vec::new(),
             hashes: Vec::new(),
             parts: Vec::new(),
+            keyless: Vec::new(),
         }
     }
 
     /// True when the page has too many keys or values to be indexed.
     pub(crate) fn is_full(&self) -> bool {
-        self.hashes.len() >= MAX_PAGE_HASHES || self.keys.len() >= MAX_PAGE_KEYS
+        self.hashes.len() + self.keyless.len() >= MAX_PAGE_HASHES
+            || self.keys.len() >= MAX_PAGE_KEYS
     }
 
     /// Counts a key. Unless a rule leaves it out, `hash` appends the hashes of its values.
@@ -69,7 +73,30 @@ impl<'r> PageValues<'r> {
         Ok(())
     }
 
+    /// Adds an attribute, and the entries of its maps as attributes of their own.
     pub(crate) fn add_attribute(&mut self, name: &str, value: RawValue<'_>) {
+        value.visit_leaves(name, &mut |name, value| self.add_single(name, value));
+    }
+
+    /// Adds only the entries of an attribute's maps.
+    pub(crate) fn add_entries(&mut self, name: &str, value: RawValue<'_>) {
+        let mut is_entry = false;
+        value.visit_leaves(name, &mut |name, value| {
+            if std::mem::replace(&mut is_entry, true) {
+                self.add_single(name, value);
+            }
+        });
+    }
+
+    pub(crate) fn add_status_message(&mut self, message: &[u8]) {
+        self.keyless.extend(self.hasher.without_key(message));
+    }
+
+    pub(crate) fn add_link(&mut self, trace_id: &[u8]) {
+        self.keyless.push(self.hasher.link(trace_id));
+    }
+
+    fn add_single(&mut self, name: &str, value: RawValue<'_>) {
         let Ok(()) = self.add(name.as_bytes(), 1, |key, hashes| {
             key.value(value, &mut |hash| hashes.push(hash));
             Ok::<(), std::convert::Infallible>(())
@@ -119,6 +146,7 @@ impl<'r> PageValues<'r> {
         } else {
             std::mem::take(&mut self.hashes)
         };
+        hashes.extend(&self.keyless);
         let indexed = self.keys.iter().filter(|key| is_indexed(key));
         hashes.extend(indexed.map(|key| key.hash));
         hashes.extend(self.left_out().next().map(|_| self.hasher.any_marker()));

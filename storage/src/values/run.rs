@@ -20,10 +20,8 @@ use super::omissions::Omissions;
 use crate::wire::Wire;
 
 const MAGIC: [u8; 8] = *b"SPDRLVAL";
-/// Version 1 lacks the attributes of events, links and scopes.
-const VERSION: u8 = 2;
-/// The version of a run with [`Omissions`]. A program that does not know them must not use the run.
-const VERSION_WITH_OMISSIONS: u8 = 3;
+/// Earlier versions lack the values inside maps, status messages and links, so their runs are built again.
+const VERSION: u8 = 4;
 /// Bytes behind the description: its length and its checksum.
 const TAIL_BYTES: u64 = 12;
 /// Bytes of a group's position.
@@ -138,11 +136,7 @@ impl Description {
     /// The bytes at the end of a run.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
-        out.push(if self.omissions.is_empty() {
-            VERSION
-        } else {
-            VERSION_WITH_OMISSIONS
-        });
+        out.push(VERSION);
         let (
             Coverage {
                 bucket,
@@ -178,9 +172,7 @@ impl Description {
             put_varint(&mut out, page - before);
             before = *page;
         }
-        if !self.omissions.is_empty() {
-            self.omissions.encode(&mut out);
-        }
+        self.omissions.encode(&mut out);
         let checksum = xxh3_64(&out);
         // Fits: the number of pages is limited.
         let length = u32::try_from(out.len()).unwrap_or(u32::MAX);
@@ -206,7 +198,7 @@ impl Description {
         }
         if let [magic @ .., version] = described.get(..=MAGIC.len()).unwrap_or_default()
             && *magic == MAGIC
-            && ![VERSION, VERSION_WITH_OMISSIONS].contains(version)
+            && *version != VERSION
         {
             return Err(RunError::Damaged(
                 "another version has written it; it is built again",
@@ -226,7 +218,7 @@ impl Description {
         if wire.array() != Some(MAGIC) {
             return None;
         }
-        let version = wire.byte()?;
+        wire.byte().filter(|version| *version == VERSION)?;
         let block_id = wire.u64()?;
         let bucket = Bucket(u32::try_from(wire.minimal_varint()?).ok()?);
         let coverage = Coverage {
@@ -260,11 +252,7 @@ impl Description {
             page = page.checked_add(wire.minimal_varint()?)?;
             unreadable.push(page);
         }
-        let omissions = match version {
-            VERSION => Omissions::default(),
-            VERSION_WITH_OMISSIONS => Omissions::decode(&mut wire)?,
-            _ => return None,
-        };
+        let omissions = Omissions::decode(&mut wire)?;
         (wire.is_empty() && layout.is_valid()).then_some(Self {
             coverage,
             number,

@@ -268,6 +268,7 @@ impl Walker<'_> {
         found: &Found<'_>,
         attributes: &mut Vec<Attribute>,
     ) -> Result<(), RejectReason> {
+        self.report_maps(found, attributes);
         let Some(key) = self.number(found) else {
             return Ok(());
         };
@@ -282,6 +283,18 @@ impl Walker<'_> {
                 attributes.extend(value.map(|value| Attribute { key, value }));
                 Ok(())
             }
+        }
+    }
+
+    /// Reports as left out the added keys that a search may find inside a map, or inside the maps of an array.
+    #[inline(always)]
+    fn report_maps(&self, found: &Found<'_>, attributes: &mut Vec<Attribute>) {
+        if matches!(found.value, Value::Map(_) | Value::Array(_)) {
+            let (keys, value) = (
+                self.interests.left_out_within(found.key.rest()),
+                AttributeValue::Bool(true),
+            );
+            attributes.extend(keys.map(|key| Attribute { key, value }));
         }
     }
 
@@ -316,6 +329,7 @@ impl Walker<'_> {
         found: &Found<'_>,
         attributes: &mut Vec<Attribute>,
     ) -> Result<(), WireFault> {
+        self.report_maps(found, attributes);
         let own = self.number(found);
         let Some(further) = own.and_then(|own| self.interests.further(own)) else {
             return Ok(());

@@ -2,18 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use spandrel_model::otlp::visit_all_attributes;
+use spandrel_model::otlp::{RawSpan, RawValue, visit_all_attributes};
 
 use super::reader::PageReader;
 use crate::page::error::{PageError, corrupt};
-use crate::page::field::{self, Step};
+use crate::page::field::{self, Step, ValueKind};
 use crate::page::search::nested::visit_nested;
 use crate::page::values::any_entry;
 use crate::values::PageValues;
+use crate::wire::{Field, Wire};
+
+/// `Span.links`.
+const SPAN_LINKS: u64 = 13;
+/// `Span.Link.trace_id`.
+const LINK_TRACE_ID: u64 = 1;
 
 impl PageReader<'_> {
-    /// Adds all attributes of the spans, their events and links, most of them once. It reads the values of the columns
-    /// that no rule leaves out. `spans` is the result of [`Self::spans_by_column`], or empty.
+    /// Adds all attributes of the spans, their events and links, most of them once, and their status messages and the
+    /// targets of their links. It reads the columns that no rule leaves out, and those that may have maps.
+    /// `spans` is the result of [`Self::spans_by_column`], or empty.
     ///
     /// # Errors
     /// When the bytes are corrupt or cannot be read.
@@ -33,6 +40,19 @@ impl PageReader<'_> {
                     key.stored(kind, stored, &mut |hash| hashes.push(hash));
                 })
             })?;
+            if let (ValueKind::Other, Ok(name)) = (kind, std::str::from_utf8(&name)) {
+                self.visit_entries(step, &mut |stored| {
+                    values.add_entries(name, RawValue::read(stored))
+                })?;
+            }
+        }
+        if self.head.place(field::STATUS_MESSAGE).is_some() {
+            self.visit_entries(field::STATUS_MESSAGE, &mut |message| {
+                values.add_status_message(message)
+            })?;
+        }
+        if self.head.place(field::LINK).is_some() {
+            self.visit_entries(field::LINK, &mut |link| add_link(values, link))?;
         }
         for step in self.nested_columns() {
             self.visit_entries(step, &mut |message| {
@@ -46,6 +66,8 @@ impl PageReader<'_> {
                 // Attributes before an error are still valid.
                 let _ =
                     visit_all_attributes(span, &mut |key, value| values.add_attribute(key, value));
+                values.add_status_message(RawSpan::read(span).status_message);
+                contents(span, SPAN_LINKS).for_each(|link| add_link(values, link));
             })?;
         }
         Ok(())
@@ -80,4 +102,17 @@ impl PageReader<'_> {
         });
         visited.map(drop).ok_or_else(|| corrupt("values column"))
     }
+}
+
+fn add_link(values: &mut PageValues<'_>, link: &[u8]) {
+    contents(link, LINK_TRACE_ID).for_each(|trace_id| values.add_link(trace_id));
+}
+
+/// The contents of each occurrence of a field.
+fn contents(message: &[u8], wanted: u64) -> impl Iterator<Item = &[u8]> {
+    let mut wire = Wire::new(message);
+    std::iter::from_fn(move || wire.field()).filter_map(move |field| match field {
+        (number, Field::Bytes(content)) if number == wanted => Some(content),
+        _ => None,
+    })
 }
