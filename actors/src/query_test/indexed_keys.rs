@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::common::v1::{
-    AnyValue, ArrayValue, InstrumentationScope, KeyValue,
+    AnyValue, ArrayValue, InstrumentationScope, KeyValue, KeyValueList,
 };
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
@@ -56,6 +56,8 @@ enum Form {
     Long,
     /// The key with the suffix `:more`.
     LongerKey,
+    /// An entry of a map, which has the first part of the key.
+    InMap,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -88,7 +90,9 @@ fn list(values: impl IntoIterator<Item = Value>) -> Value {
 
 impl Attribute {
     fn random(numbers: &mut Numbers) -> Self {
-        use Form::{AfterManyOthers, AtEndOfLongList, InList, InNestedList, Long, LongerKey};
+        use Form::{
+            AfterManyOthers, AtEndOfLongList, InList, InMap, InNestedList, Long, LongerKey,
+        };
         let key = numbers.of(&KEYS);
         let unusual = [
             InList,
@@ -97,6 +101,7 @@ impl Attribute {
             AfterManyOthers,
             Long,
             LongerKey,
+            InMap,
         ];
         let is_unusual = key != STANDARD && numbers.below(3) == 0;
         Self {
@@ -140,6 +145,11 @@ impl Attribute {
             ),
             Form::Long => Value::StringValue(long(self.value)),
             Form::LongerKey => return pair(&format!("{}:more", self.key), value),
+            Form::InMap => {
+                let (map, entry) = self.key.split_once('.').unwrap();
+                let values = vec![pair(entry, value)];
+                return pair(map, Value::KvlistValue(KeyValueList { values }));
+            }
         };
         pair(self.key, value)
     }
@@ -151,7 +161,7 @@ impl Attribute {
                 Form::Long => tag.value == long(self.value),
                 Form::LongerKey => tag.value == format!("more:{}", self.value),
                 Form::InList | Form::InNestedList => tag.value == self.value || is_whole_list,
-                Form::Single | Form::AtEndOfLongList | Form::AfterManyOthers => {
+                Form::Single | Form::InMap | Form::AtEndOfLongList | Form::AfterManyOthers => {
                     tag.value == self.value
                 }
             }

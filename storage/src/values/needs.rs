@@ -29,7 +29,12 @@ fn hashes(need: &Need, hasher: &ValueHasher) -> Option<WantedHashes> {
     let (hash, key) = match need {
         Need::Text { key, text } => (hasher.wanted(key.as_deref(), text)?, key.as_ref()),
         Need::Key(key) => (hasher.wanted_key(key), Some(key)),
-        Need::Link(_) => return None,
+        Need::Link(trace_id) => {
+            return Some(WantedHashes {
+                hashes: vec![hasher.link(&trace_id.0)],
+                keys: Some(Vec::new()),
+            });
+        }
     };
     Some(WantedHashes {
         hashes: vec![hash],

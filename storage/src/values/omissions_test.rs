@@ -3,26 +3,28 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
+use opentelemetry_proto::tonic::common::v1::any_value::Value::KvlistValue;
+use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue, KeyValueList};
 use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
+use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use prost::Message;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, UnixNanos};
 use spandrel_model::otlp::{IndexRules, RawContext, RulesFile};
-use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
+use spandrel_model::query::{Field, Value};
 use spandrel_model::search::TagCondition;
 use spandrel_model::tenancy::KeyState;
-use spandrel_test_spans::text;
+use spandrel_test_spans::{pair, text};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::limits::{MAX_MARKED_KEYS, MAX_REMEMBERED_KEYS};
 use super::run::{Description, OpenRun};
 use super::run_file::Run;
-use super::{IndexPolicy, ValueHasher, ValueIndex};
+use super::{IndexPolicy, Lookup, ValueHasher, ValueIndex};
 use crate::block::block_test::{open, summary, tenant, trace};
 use crate::block::{BlockStore, BlockWrite};
-use crate::disk::{Disk, SimulatedDisk};
+use crate::disk::SimulatedDisk;
 use crate::page::{FragmentHead, PageBuilder, PageSpan};
 
 const DIR: &str = "/data/values";
@@ -31,6 +33,12 @@ const EVENT: usize = 1;
 const LINK: usize = 2;
 const RESOURCE: usize = 3;
 const SCOPE: usize = 4;
+/// An entry of the span's map `user`.
+const MAP: usize = 5;
+/// The status message.
+const STATUS: usize = 6;
+/// The trace id of the link.
+const TARGET: usize = 7;
 
 /// The place of an attribute, its key and its value.
 type Attribute = (usize, String, String);
@@ -145,15 +153,19 @@ fn messages(number: u64, attributes: &[Attribute]) -> [Vec<u8>; 3] {
         let there = attributes.iter().filter(|one| one.0 == place);
         there.map(|(_, key, value)| text(key, value)).collect()
     };
+    let value_at = |place: usize| Some(attributes.iter().find(|one| one.0 == place)?.2.clone());
+    let map = value_at(MAP).map(|_| pair("user", KvlistValue(KeyValueList { values: at(MAP) })));
     let span = Span {
+        status: value_at(STATUS).map(|message| Status { message, code: 2 }),
         trace_id: trace(number).0.to_vec(),
         span_id: vec![1; 8],
-        attributes: at(SPAN),
+        attributes: at(SPAN).into_iter().chain(map).collect(),
         events: vec![Event {
             attributes: at(EVENT),
             ..Event::default()
         }],
         links: vec![Link {
+            trace_id: value_at(TARGET).unwrap_or_default().into_bytes(),
             attributes: at(LINK),
             ..Link::default()
         }],
@@ -306,22 +318,11 @@ fn a_rule_shrinks_the_index_and_other_keys_keep_pruning() {
         // Counted first, because a finished run has shorter hashes, of which a few are equal.
         let entries = node.entries();
         node.finish();
-        let run = node.disk.read(&run_path(&node)).unwrap();
-        (entries, node.index.bytes(), version(&run))
+        (entries, node.index.bytes())
     });
-    let [(entries, bytes, old), (fewer, smaller, new)] = sizes;
+    let [(entries, bytes), (fewer, smaller)] = sizes;
     assert_eq!((entries, fewer), (4 * 201 + 3 * 2_001, 4 * 201 + 3 * 2));
     assert!(smaller * 5 < bytes, "{smaller} and {bytes} bytes");
-    assert_eq!((old, new), (2, 3));
-}
-
-fn run_path(node: &Node) -> std::path::PathBuf {
-    node.disk.list(Path::new(DIR)).unwrap().remove(0)
-}
-
-fn version(run: &[u8]) -> u8 {
-    let magic = memchr::memmem::rfind(run, b"SPDRLVAL").unwrap();
-    run[magic + 8]
 }
 
 #[test]
@@ -383,19 +384,53 @@ fn common_keys_have_their_places_before_a_flood_at_the_start_of_an_hour() {
     }
 }
 
+/// Three pages: the first leaves nothing out, the second is crowded, and the third leaves `junk.2.0` out. The first also
+/// has a map, a status message and a link.
+fn golden_node() -> Node {
+    let mut node = Node::new(3);
+    let mut first = flood(0, 1);
+    let more = [
+        (MAP, "id", "user-7"),
+        (STATUS, "", "no such table"),
+        (TARGET, "", "sixteen bytes id"),
+    ];
+    first[0].extend(more.map(|(place, key, value)| (place, key.to_owned(), value.to_owned())));
+    for spans in [first, flood(1, MAX_MARKED_KEYS + 1), flood(2, 1)] {
+        node.write(&spans);
+    }
+    node.catch_up(&policy(
+        "[{key: 'junk.1.*', do: no_index}, {key: 'junk.2.*', do: no_index}]",
+        None,
+    ));
+    node
+}
+
 #[test]
-fn the_golden_run_with_omissions_can_be_read() {
-    // The first three pages of a flood: page 1 leaves nothing out, page 2 is crowded, and page 3 leaves `junk.2.0` out.
-    let golden = include_bytes!("../../tests/golden/values-3.bin");
+fn a_new_run_and_the_golden_run_find_the_same() {
+    let node = golden_node();
+    node.finish();
+    let golden = include_bytes!("../../tests/golden/values-4.bin");
     let description = Description::read(&OpenRun::Memory(golden)).unwrap();
-    let run = Run::in_memory(golden.to_vec(), description);
-    let found = |test: Test| {
-        let predicate = test.into();
-        let lookup = super::Lookup::of(&predicate, &ValueHasher::new(&tenant("a")));
-        run.find(&lookup).unwrap()
+    let golden = Run::in_memory(golden.to_vec(), description);
+    let link = |id: &[u8]| {
+        let id = Value::Text(id.iter().map(|byte| format!("{byte:02x}")).collect());
+        Test::Field(Field::LinkTraceId, Check::Compare(Comparison::Equal, id))
     };
-    assert_eq!(found(tag("order.id", "order-2-0")), [3]);
-    assert_eq!(found(tag("junk.0.0", "x")), [1]);
-    assert_eq!(found(tag("junk.2.0", "x")), [2, 3]);
-    assert_eq!(found(Test::Value("order-0-0".to_owned())), [1, 2, 3]);
+    let cases: [(Test, &[u64]); 10] = [
+        (tag("order.id", "order-2-0"), &[3]),
+        (tag("junk.0.0", "x"), &[1]),
+        (tag("junk.2.0", "x"), &[2, 3]),
+        (tag("user.id", "user-7"), &[1]),
+        (tag("user.id", "user-8"), &[]),
+        (Test::Exists("user.id".to_owned()), &[1]),
+        (Test::Value("no such table".to_owned()), &[1, 2, 3]),
+        (Test::Value("no such column".to_owned()), &[2, 3]),
+        (link(b"sixteen bytes id"), &[1, 2]),
+        (link(b"another trace id"), &[2]),
+    ];
+    for (test, pages) in cases {
+        let lookup = Lookup::of(&test.clone().into(), &ValueHasher::new(&tenant("a")));
+        assert_eq!(node.find(test.clone()), pages, "{test:?}");
+        assert_eq!(golden.find(&lookup).unwrap(), pages, "{test:?}");
+    }
 }

@@ -221,16 +221,3 @@ fn a_run_is_merged_with_a_much_larger_one() {
         assert_eq!(find(&merged, &[hash]), BTreeSet::from([1]));
     }
 }
-
-#[test]
-fn the_golden_run_can_be_read() {
-    // Page 3 has the hashes of 0 to 19, page 4 could not be read, page 9 has those of 10 to 29.
-    let stored = include_bytes!("../../tests/golden/values-2.bin").to_vec();
-    let description = Description::read(&OpenRun::Memory(&stored)).unwrap();
-    assert_eq!(description.coverage, coverage(2, 9));
-    assert_eq!(description.unreadable, [4]);
-    let run = (stored, description);
-    assert_eq!(find(&run, &[hash(5)]), BTreeSet::from([3]));
-    assert_eq!(find(&run, &[hash(15)]), BTreeSet::from([3, 9]));
-    assert_eq!(find(&run, &[hash(30)]), BTreeSet::new());
-}

@@ -231,15 +231,21 @@ fn pages_are_not_added_behind_a_gap() {
 
 #[test]
 fn a_run_of_an_older_version_is_built_again() {
-    let disk = SimulatedDisk::new(5);
-    disk.create_dir_all(Path::new(DIR)).unwrap();
-    let path = Path::new(DIR).join("0000000001-0000000000000001.run");
-    let old = include_bytes!("../../tests/golden/values-1.bin");
-    disk.write_atomically(&path, old).unwrap();
-    let index = open(&disk);
-    assert_eq!(files(&disk), 0);
-    fill(&index, 1, 2, 40);
-    assert_eq!(check(&index, 1, 2, &|_| true), 40);
+    let older: [&[u8]; 3] = [
+        include_bytes!("../../tests/golden/values-1.bin"),
+        include_bytes!("../../tests/golden/values-2.bin"),
+        include_bytes!("../../tests/golden/values-3.bin"),
+    ];
+    for old in older {
+        let disk = SimulatedDisk::new(5);
+        disk.create_dir_all(Path::new(DIR)).unwrap();
+        let path = Path::new(DIR).join("0000000001-0000000000000001.run");
+        disk.write_atomically(&path, old).unwrap();
+        let index = open(&disk);
+        assert_eq!(files(&disk), 0);
+        fill(&index, 1, 2, 40);
+        assert_eq!(check(&index, 1, 2, &|_| true), 40);
+    }
 }
 
 #[test]
