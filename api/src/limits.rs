@@ -77,8 +77,28 @@ pub const DEFAULT_SEARCH_LIMIT: usize = 20;
 pub const DEFAULT_NAMES_LIMIT: usize = 1_000;
 /// Most names in a response.
 pub const MAX_NAMES_LIMIT: usize = 10_000;
-/// Time limit for finding hints after a search without results, in milliseconds.
+/// Time limit for finding hints after a search that has not filled its page, in milliseconds.
 pub const HINT_TIMEOUT_MS: u64 = 1_000;
+/// Most keys or tests of a query that one kind of hint checks. Each takes a question to every node.
+pub const MAX_HINT_PROBES: usize = 8;
+/// Most conditions that a hint tries on different spans. Each becomes a filter of its own.
+pub const MAX_SPANS_APART: usize = 8;
+/// Values from which a key gets no hint about similar ones: it then holds ids or free text.
+pub const MAX_HINTED_VALUES: usize = 200;
+/// Time limit for deciding what typed words mean, in milliseconds. The value index answers much sooner.
+pub const READING_TIMEOUT_MS: u64 = 2_000;
+/// Nanoseconds in which a typed word must have been a service to be read as one: the longest range of the search page.
+pub const SERVICE_LOOKBACK_NANOS: u64 = 7 * 24 * 3_600 * 1_000_000_000;
+/// Time limit for the keys or values of a completion, in milliseconds. Later ones come after the next key stroke.
+pub const COMPLETION_TIMEOUT_MS: u64 = 1_000;
+/// Most keys or values of a completion. People type on instead of reading a longer list.
+pub const MAX_COMPLETED_NAMES: usize = 100;
+/// Spans that a result shows of each set by default, as in Tempo.
+pub const DEFAULT_SHOWN_SPANS: usize = 3;
+/// Most spans that a result shows of each set. The page of the trace has them all.
+pub const MAX_SHOWN_SPANS: usize = 100;
+/// Exemplars of a native answer with series by default: about one for every second step.
+pub const DEFAULT_SERIES_EXEMPLARS: usize = 100;
 /// Nanoseconds that a search looks back by default: an hour.
 pub const DEFAULT_LOOKBACK_NANOS: u64 = 3_600 * 1_000_000_000;
 /// Longest query string in bytes.
@@ -87,7 +107,7 @@ pub const MAX_QUERY_STRING_BYTES: usize = 16 << 10;
 pub const MAX_PARAMETERS: usize = 128;
 /// Traces that one step of a search for the slowest ones reads at least: each step costs a question to every node.
 pub const SLOWEST_STEP_TRACES: usize = 100;
-/// Most services, most tags, most values and most keys of a search.
+/// Most values of a parameter that may be repeated, and most conditions of a typed text.
 pub const MAX_CONDITIONS: usize = 32;
 /// Longest text of one condition in bytes.
 pub const MAX_CONDITION_BYTES: usize = 4_096;
@@ -233,6 +253,6 @@ pub const MAX_WHOLE_SPANS: usize = 100;
 /// Most spans that a text search in a trace returns.
 pub const MAX_FOUND_SPANS: usize = 10_000;
 /// The conditions that a search understands, as `SearchEnd.level` names them. Add 1 with each new kind of condition.
-pub(crate) const SEARCH_LEVEL: u32 = 1;
+pub(crate) const SEARCH_LEVEL: u32 = 2;
 /// Most bytes of an unknown path for which a browser gets a page. Every address in that page grows with the path's depth.
 pub const MAX_UNKNOWN_PAGE_PATH_BYTES: usize = 1_024;

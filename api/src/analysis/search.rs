@@ -8,18 +8,19 @@ use spandrel_model::search::{
 
 use super::budget::{Budget, in_time};
 use super::cuts::CutResults;
-use super::hints;
+use super::hints::{self, Found, Hints};
 use super::slowest::slowest;
+use super::survey::Selection;
 use crate::input::query::{SearchOrder, next_cursor};
 use crate::input::time::now;
 use crate::limits::DEFAULT_QUERY_TIMEOUT_MS;
 
-/// A page of results with its hints.
+/// A page of results.
 pub(crate) struct ResultPage {
     /// The traces, each with the names of the limits that have cut it.
     pub(crate) traces: Vec<(FoundTrace, Vec<String>)>,
     pub(crate) next_cursor: Option<String>,
-    pub(crate) hints: Vec<String>,
+    pub(crate) hints: Hints,
     pub(crate) receipt: Receipt,
 }
 
@@ -41,7 +42,7 @@ impl ResultPage {
         Ok(Self::explain(query, request, answer, next_cursor, budget).await)
     }
 
-    /// Marks the cut traces of an answer, and adds the hints.
+    /// Marks the cut traces of an answer, and says what it cannot show.
     pub(crate) async fn explain(
         query: &dyn Query,
         request: &SearchRequest,
@@ -49,10 +50,10 @@ impl ResultPage {
         next_cursor: Option<String>,
         budget: Budget,
     ) -> Self {
-        let has_found = !answer.traces.is_empty();
         let cuts = CutResults::find(query, request, &answer.traces, budget).await;
-        let mut hints = hints::for_search(query, request, &answer.receipt, has_found).await;
-        hints.extend(cuts.hint());
+        let mut hints = Hints::default();
+        let drops = hints::deleted_drops(request, &answer.receipt);
+        hints.sentences.extend(drops.into_iter().chain(cuts.hint()));
         let marked = |trace| {
             let cut_by = cuts.of(&trace);
             (trace, cut_by)
@@ -63,6 +64,27 @@ impl ResultPage {
             hints,
             receipt: up_to_now(answer.receipt),
         }
+    }
+
+    /// Looks for the reasons why a first page is not full. `selection` is the one that the page was searched with.
+    pub(crate) async fn add_hints(
+        &mut self,
+        query: &dyn Query,
+        request: &SearchRequest,
+        selection: Option<Selection>,
+        budget: Budget,
+    ) {
+        let count = self.traces.len();
+        if request.cursor.is_some() || count >= request.limit {
+            return;
+        }
+        let is_complete = self.receipt.complete && self.next_cursor.is_none();
+        let found = match selection {
+            None | Some(Selection::All) => Found::Traces { count, is_complete },
+            Some(_) => Found::Selected,
+        };
+        self.hints
+            .extend(hints::for_search(query, request, found, budget).await);
     }
 }
 

@@ -10,7 +10,7 @@ use spandrel_model::otlp::RulesFile;
 use spandrel_model::settings::{FileSetting, IndexedKeys, PolicyFile};
 use tower::ServiceExt;
 
-use super::{Client, ClientError, TOKEN_KEY};
+use super::{Client, ClientError, TENANT_KEY, TOKEN_KEY};
 use crate::dto::{
     ApplyPolicyRequest, ApplySettingRequest, CreateTenantRequest, DoneResponse, ErrorBody,
     IndexedKeysResponse, PolicyResponse, RulesResponse, SetIndexedKeysRequest, SetRetentionRequest,
@@ -151,6 +151,18 @@ impl Client {
         self.call::<(), _>(Method::GET, path, None).await
     }
 
+    /// As [`Self::get`], for the tenant of this client.
+    pub(super) async fn get_of_tenant<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<T, ClientError> {
+        let mut request = Request::builder().uri(path);
+        if let Some(tenant) = &self.tenant {
+            request = request.header(TENANT_KEY, tenant.as_encoded_bytes());
+        }
+        self.send(request, Vec::new()).await
+    }
+
     pub(super) async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -182,6 +194,14 @@ impl Client {
             .method(method)
             .uri(path)
             .header(CONTENT_TYPE, "application/json");
+        self.send(request, body).await
+    }
+
+    async fn send<T: DeserializeOwned>(
+        &self,
+        request: http::request::Builder,
+        body: Vec<u8>,
+    ) -> Result<T, ClientError> {
         let request = match &self.token {
             Some(token) => request.header(TOKEN_KEY, token.as_encoded_bytes()),
             None => request,

@@ -52,7 +52,7 @@ pub enum ClientError {
         /// The fault in the response.
         message: String,
     },
-    /// The node ignored some conditions of a search, so its answer is wrong.
+    /// The node ignored some conditions of a search, so its answer is wrong, or it does not know TraceQL.
     #[error(
         "{addr} runs an older version that ignores some of these conditions; upgrade it or ask another node"
     )]
@@ -178,6 +178,8 @@ fn detail_of(status: &tonic::Status) -> ErrorDetail {
         detail.code = info.reason;
         let mut take = |key: &str| info.metadata.remove(key);
         detail.field = take("field");
+        detail.from = take("from").and_then(|text| text.parse().ok());
+        detail.to = take("to").and_then(|text| text.parse().ok());
         detail.limit = take("limit");
         detail.tenant = take("tenant");
         detail.reason = take("reason");

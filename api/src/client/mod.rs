@@ -12,6 +12,7 @@ mod http1;
 mod options;
 mod query;
 mod raw_codec;
+mod series;
 mod tenants;
 mod transport;
 
@@ -21,7 +22,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 
-use crate::limits::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use crate::limits::{CONNECTION_WINDOW_BYTES, MAX_QUERY_TIMEOUT_MS, STREAM_WINDOW_BYTES};
 
 use error::innermost;
 use transport::Transport;
@@ -29,7 +30,8 @@ use transport::Transport;
 pub use error::ClientError;
 pub use export::ExportReply;
 pub use options::{
-    ClientOptions, Credentials, NamesParameters, SearchOptions, SearchParameters, address_flag,
+    ClientOptions, Credentials, NamesParameters, SearchOptions, SearchParameters, SeriesParameters,
+    address_flag,
 };
 pub use query::TraceReply;
 
@@ -160,6 +162,11 @@ impl Client {
         u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// The time limit that a node gets: shorter than the client's own, so that a partial result still arrives.
+    fn query_timeout_ms(&self) -> u64 {
+        (self.timeout_ms().saturating_mul(9) / 10).clamp(1, MAX_QUERY_TIMEOUT_MS)
+    }
+
     fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         request.set_timeout(self.timeout);
@@ -188,6 +195,12 @@ impl Client {
 
     fn failure(&self, status: &tonic::Status) -> ClientError {
         ClientError::from_status(&self.addr, self.timeout_ms(), status)
+    }
+
+    fn outdated(&self) -> ClientError {
+        ClientError::Outdated {
+            addr: self.addr.clone(),
+        }
     }
 
     fn protocol(&self, error: &dyn std::fmt::Display) -> ClientError {

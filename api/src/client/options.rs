@@ -1,6 +1,7 @@
 //! The options of a client.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::UnixNanos;
@@ -65,7 +66,7 @@ pub struct SearchParameters {
     pub operation: Option<String>,
     /// The span's status.
     pub status: Option<StatusCode>,
-    /// `key=value` each, or a comparison such as `key>=500`.
+    /// `key=value`, `key!=value`, `key=~pattern` or a comparison such as `key>=500` each. `*` in a value is a wildcard.
     pub tags: Vec<String>,
     /// Least duration of the trace in milliseconds, inclusive.
     pub min_duration_ms: Option<f64>,
@@ -83,7 +84,7 @@ pub struct SearchParameters {
     pub include_dropped: bool,
 }
 
-/// Conditions on the matching span that [`SearchParameters`] does not have, and the order of the results.
+/// Conditions that [`SearchParameters`] does not have, and the order and the details of the results.
 #[derive(Debug, Clone, PartialEq, Default)]
 #[non_exhaustive]
 pub struct SearchOptions {
@@ -99,6 +100,30 @@ pub struct SearchOptions {
     pub max_span_duration_ms: Option<f64>,
     /// Return the slowest traces instead of the newest.
     pub slowest_first: bool,
+    /// TraceQL, which the other conditions join by "and".
+    pub query: Option<String>,
+    /// Texts that must each be a part of the span's name, status message, events or attributes, in any letter case.
+    pub contains: Vec<String>,
+    /// Most spans that a result shows of each set, 0 to 100; `None` is 3 with a query, and otherwise 0.
+    pub spans_per_set: Option<u32>,
+    /// Spare the node the further searches that explain a small result.
+    pub without_hints: bool,
+}
+
+/// The times of a query for series. The default is the last hour in 240 steps.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct SeriesParameters {
+    /// Start of the range; `None` is an hour before `to`.
+    pub from: Option<UnixNanos>,
+    /// Its end; `None` is now.
+    pub to: Option<UnixNanos>,
+    /// Time between two samples; `None` is a 240th of the range, at least a second.
+    pub step: Option<Duration>,
+    /// One sample for the whole range.
+    pub instant: bool,
+    /// Most exemplars of the whole answer; `None` is 100.
+    pub exemplars: Option<u32>,
 }
 
 /// The range and prefix of the names to list. The default lists those of the last hour.

@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use spandrel_model::batch::StatusCode;
+use spandrel_model::predicate::{Predicate, Test};
 
 use super::transport::Transport;
 use super::{Client, ClientError, NamesParameters, SearchOptions, SearchParameters};
@@ -13,11 +14,12 @@ use crate::dto::{
     Decision, OperationsResponse, SearchResponse, ServicesResponse, TagValuesResponse,
     TagsResponse, TraceHead,
 };
-use crate::input::span::is_comparison;
+use crate::input::tag::{literal, read_tag};
 use crate::input::trace_id::{TRACE_ID_RULE, parse_trace_id};
 use crate::limits::{MAX_CLIENT_ANSWER_BYTES, MAX_CLIENT_TRACE_BYTES, SEARCH_LEVEL};
 use crate::wire::proto::query_service_client::QueryServiceClient;
 use crate::wire::proto::{self, get_trace_response, search_traces_response};
+use crate::wire::query::converted;
 
 /// A trace with its spans.
 #[derive(Debug, Clone, PartialEq)]
@@ -49,12 +51,28 @@ impl TraceReply {
 
 /// The level of conditions that a node must understand to answer the search.
 fn needed_level(search: &SearchParameters, options: &SearchOptions) -> u32 {
-    let has_comparison = search.tags.iter().any(|tag| is_comparison(tag));
-    if has_comparison || *options != SearchOptions::default() {
+    let is_comparison = |tag: &String| matches!(literal(tag), Some(Test::Number(_)));
+    let of_level_one = SearchOptions {
+        query: None,
+        contains: Vec::new(),
+        spans_per_set: None,
+        without_hints: false,
+        ..options.clone()
+    };
+    if options.query.is_some() || !options.contains.is_empty() || options.spans_per_set > Some(0) {
         SEARCH_LEVEL
     } else {
-        0
+        u32::from(search.tags.iter().any(is_comparison) || of_level_one != SearchOptions::default())
     }
+}
+
+/// Hints for the tags that an older node has read only literally. They are no error, because a program may mean them so.
+fn literal_readings(tags: &[String]) -> impl Iterator<Item = String> {
+    let means_more = |tag: &&String| read_tag(tag).ok() != literal(tag).map(Predicate::Test);
+    let tags = tags.iter().filter(means_more);
+    tags.map(|tag| {
+        format!("this node runs an older version, which reads `{tag}` only literally; upgrade it")
+    })
 }
 
 impl Client {
@@ -148,8 +166,7 @@ impl Client {
             limit: search.limit.unwrap_or(0),
             cursor: search.cursor.clone().unwrap_or_default(),
             include_dropped: search.include_dropped,
-            // Shorter than the client's own limit, so that a partial result still arrives.
-            timeout_ms: (self.timeout_ms() * 9 / 10).clamp(1, crate::limits::MAX_QUERY_TIMEOUT_MS),
+            timeout_ms: self.query_timeout_ms(),
             tenant: String::new(),
             values: options.values.clone(),
             existing_keys: options.existing_keys.clone(),
@@ -157,6 +174,11 @@ impl Client {
             min_span_duration_ms: options.min_span_duration_ms,
             max_span_duration_ms: options.max_span_duration_ms,
             order: order.into(),
+            q: options.query.clone().unwrap_or_default(),
+            text: String::new(),
+            contains: options.contains.clone(),
+            spans_per_set: options.spans_per_set,
+            without_hints: options.without_hints,
         };
         let call = async {
             let mut stream = self
@@ -177,17 +199,20 @@ impl Client {
                     None => {}
                 }
             }
-            let end = end.ok_or_else(|| self.protocol(&"the answer has no receipt"))?;
+            let mut end = end.ok_or_else(|| self.protocol(&"the answer has no receipt"))?;
             if end.level < needed_level(search, options) {
-                return Err(ClientError::Outdated {
-                    addr: self.addr().to_owned(),
-                });
+                return Err(self.outdated());
+            }
+            if end.level < SEARCH_LEVEL {
+                end.hints.extend(literal_readings(&search.tags));
             }
             Ok(SearchResponse {
                 traces,
                 next_cursor: Some(end.next_cursor).filter(|cursor| !cursor.is_empty()),
                 receipt: end.receipt.unwrap_or_default().into(),
+                query: end.query,
                 hints: end.hints,
+                suggestions: converted(end.suggestions),
             })
         };
         self.in_time(call).await
@@ -274,7 +299,7 @@ impl Client {
             .into())
     }
 
-    fn queries(&self) -> QueryServiceClient<Transport> {
+    pub(super) fn queries(&self) -> QueryServiceClient<Transport> {
         QueryServiceClient::new(self.transport.clone())
             .max_decoding_message_size(MAX_CLIENT_ANSWER_BYTES)
     }
@@ -327,5 +352,22 @@ mod tests {
         assert_eq!(needed_level(&search("http.route=/"), &none), 0);
         assert_eq!(needed_level(&search("http.route=/"), &with_value), 1);
         assert_eq!(needed_level(&search("http.status_code>=500"), &none), 1);
+        let level = |change: fn(&mut SearchOptions)| {
+            let mut options = SearchOptions::default();
+            change(&mut options);
+            needed_level(&search("a=b"), &options)
+        };
+        assert_eq!(level(|options| options.query = Some("{}".to_owned())), 2);
+        assert_eq!(level(|options| options.contains.push("a".to_owned())), 2);
+        assert_eq!(level(|options| options.spans_per_set = Some(1)), 2);
+        assert_eq!(level(|options| options.without_hints = true), 0);
+    }
+
+    #[test]
+    fn tags_that_an_older_node_reads_otherwise_get_a_hint() {
+        let tags = ["a=b", "a:b=c", "a>=5", "a!=b", "error=true"].map(str::to_owned);
+        let hints: Vec<String> = literal_readings(&tags).collect();
+        assert_eq!(hints.len(), 2, "{hints:?}");
+        assert!(hints[0].contains("`a!=b`") && hints[1].contains("`error=true`"));
     }
 }

@@ -5,6 +5,7 @@ mod cluster;
 mod compare;
 mod index;
 mod outline;
+mod query;
 mod session;
 mod survey;
 mod tenants;
@@ -26,6 +27,10 @@ pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceCompar
 pub use self::index::{IndexedKeysResponse, SetIndexedKeysRequest};
 pub use self::outline::{
     FirstErrorRow, FoldColumns, FoundSpans, RowColumns, RowFlag, SegmentColumns, TraceOutline,
+};
+pub use self::query::{
+    CompletionItem, Completions, Exemplar, MatchedSpan, NamedValues, QueryFault, Reading, Sample,
+    Series, SeriesResponse, SpanSet, Suggestion,
 };
 pub use self::session::SessionResponse;
 pub use self::survey::{
@@ -69,6 +74,12 @@ pub struct ErrorDetail {
     pub message: String,
     /// The request's field at fault.
     pub field: Option<String>,
+    /// Start of the faulty part of a query or a typed text, in UTF-16 code units.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<usize>,
+    /// Its end, exclusive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<usize>,
     /// The limit that was exceeded, with its unit.
     pub limit: Option<String>,
     /// The tenant concerned.
@@ -252,6 +263,9 @@ pub struct FoundTrace {
     pub failed_in: Option<Option<FailedSpan>>,
     /// Spans that meet the conditions, 16 hexadecimal digits each.
     pub matched_spans: Vec<String>,
+    /// With `q`, `text` or `spss`: the sets of spans that the query has left. A node of version 0.1 gives none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub span_sets: Vec<SpanSet>,
     /// The limits in force that have cut it, such as `trace_spans`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut_by: Vec<String>,
@@ -289,10 +303,15 @@ pub struct SearchResponse {
     pub next_cursor: Option<String>,
     /// The times and nodes that the response covers.
     pub receipt: Receipt,
-    /// Human-readable reasons for a small result: a service that does not exist, with similar names; dropped traces
-    /// that are deleted already.
+    /// All conditions as TraceQL; empty from a node of version 0.1.
+    #[serde(default)]
+    pub query: String,
+    /// Human-readable reasons for a small result, such as a service that does not exist.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
+    /// The queries that hints propose.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suggestions: Vec<Suggestion>,
 }
 
 /// `GET /v1/services`.

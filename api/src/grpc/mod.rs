@@ -1,5 +1,7 @@
 //! gRPC `spandrel.v1.QueryService`, with the same calls as the HTTP API.
 
+mod input;
+
 use std::future::ready;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,8 +10,7 @@ use axum::extract::State;
 use axum::routing::post;
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt};
-use spandrel_model::batch::{SpanKind, StatusCode};
-use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::ids::TenantId;
 use spandrel_model::search::{NamesAnswer, NamesKind};
 use spandrel_model::tenancy::Right;
 use tonic::codegen::Service as _;
@@ -19,8 +20,9 @@ use crate::analysis::budget::{Budget, in_time};
 use crate::analysis::cuts::Cuts;
 use crate::analysis::read::lookup;
 use crate::analysis::search::{ResultPage, names};
-use crate::input::query::{NamesInput, SearchInput, SearchOrder};
-use crate::input::span::SpanInput;
+use crate::analysis::series::ExplainedSeries;
+use crate::analysis::words::resolve_search;
+use crate::input::query::NamesInput;
 use crate::input::time::now;
 use crate::input::trace_id::parse_id;
 use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, MAX_QUERY_MESSAGE_BYTES, SEARCH_LEVEL};
@@ -31,7 +33,8 @@ use crate::server::ports::Ports;
 use crate::server::tenant;
 use crate::wire::convert::state_to_proto;
 use crate::wire::proto::query_service_server::{QueryService, QueryServiceServer};
-use crate::wire::proto::{self, get_trace_response, search_traces_response};
+use crate::wire::proto::{self, get_trace_response, query_series_response, search_traces_response};
+use crate::wire::query::converted;
 
 type Reply<T> = Result<Response<T>, Status>;
 type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -70,10 +73,8 @@ impl Queries {
         let filter = filter.cloned().unwrap_or_default();
         let tenant = self.tenant(request, &filter.tenant)?;
         let input = NamesInput {
-            last: None,
-            from: given_instant(filter.from_unix_nano),
-            to: given_instant(filter.to_unix_nano),
-            limit: given(filter.limit.into()),
+            range: input::range(filter.from_unix_nano, filter.to_unix_nano),
+            limit: input::given(filter.limit.into()),
             prefix: filter.prefix,
         };
         let request = input.into_request(tenant, kind, now())?;
@@ -116,46 +117,20 @@ impl Queries {
         request: Request<proto::SearchTracesRequest>,
     ) -> Result<ReplyStream<proto::SearchTracesResponse>, ApiError> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
-        let message = request.into_inner();
-        let text = |text: String| Some(text).filter(|text| !text.is_empty());
-        let kind = SpanKind::from_wire(message.kind);
-        let order = match message.order() {
-            proto::SearchOrder::Newest => SearchOrder::Newest,
-            proto::SearchOrder::Slowest => SearchOrder::Slowest,
-        };
-        let input = SearchInput {
-            status: match message.status() {
-                proto::SpanStatus::Unspecified => None,
-                proto::SpanStatus::Unset => Some(StatusCode::Unset),
-                proto::SpanStatus::Ok => Some(StatusCode::Ok),
-                proto::SpanStatus::Error => Some(StatusCode::Error),
-            },
-            services: message.services,
-            operation: text(message.operation),
-            span: SpanInput {
-                tags: message.tags,
-                values: message.values,
-                exists: message.existing_keys,
-                kind: Some(kind).filter(|kind| *kind != SpanKind::Unspecified),
-                min_duration_ms: message.min_span_duration_ms,
-                max_duration_ms: message.max_span_duration_ms,
-            },
-            min_duration_ms: message.min_duration_ms,
-            max_duration_ms: message.max_duration_ms,
-            last: None,
-            from: given_instant(message.from_unix_nano),
-            to: given_instant(message.to_unix_nano),
-            limit: given(message.limit.into()),
-            cursor: text(message.cursor),
-            order,
-            include_dropped: message.include_dropped,
-            timeout_ms: given(message.timeout_ms),
-        };
+        let query = self.ports.query.as_ref();
+        let mut input = input::search(request.into_inner())?;
+        resolve_search(query, &tenant, &mut input).await?;
+        let (order, without_hints) = (input.order, input.without_hints);
         let search = input.into_newest_request(tenant, now())?;
         let budget = Budget::new(search.timeout_ms);
-        let page = ResultPage::search(self.ports.query.as_ref(), &search, order, budget).await?;
+        let mut page = ResultPage::search(query, &search, order, budget).await?;
+        if !without_hints {
+            page.add_hints(query, &search, None, budget).await;
+        }
         let end = proto::SearchEnd {
-            hints: page.hints,
+            query: search.filter.query.to_string(),
+            hints: page.hints.sentences,
+            suggestions: converted(page.hints.suggestions),
             next_cursor: page.next_cursor.unwrap_or_default(),
             receipt: Some(page.receipt.into()),
             level: SEARCH_LEVEL,
@@ -171,6 +146,30 @@ impl Queries {
             .map(|part| Ok(proto::SearchTracesResponse { part: Some(part) }));
         Ok(Box::pin(stream::iter(parts.collect::<Vec<_>>())))
     }
+
+    async fn open_series(
+        &self,
+        request: Request<proto::QuerySeriesRequest>,
+    ) -> Result<ReplyStream<proto::QuerySeriesResponse>, ApiError> {
+        let tenant = self.tenant(&request, &request.get_ref().tenant)?;
+        let input = input::series(request.into_inner())?;
+        let found = ExplainedSeries::compute(self.ports.query.as_ref(), tenant, input).await?;
+        let end = proto::SeriesEnd {
+            step_nanos: found.step,
+            unit: found.unit.to_owned(),
+            is_estimate: found.answer.is_estimate,
+            query: found.query,
+            hints: found.hints.sentences,
+            suggestions: converted(found.hints.suggestions),
+            receipt: Some(found.answer.receipt.into()),
+        };
+        let series = found.answer.series.into_iter();
+        let parts = series
+            .map(|series| query_series_response::Part::Series(series.into()))
+            .chain([query_series_response::Part::End(end)])
+            .map(|part| proto::QuerySeriesResponse { part: Some(part) });
+        Ok(Box::pin(stream::iter(parts.map(Ok))))
+    }
 }
 
 /// The message with a piece of a trace.
@@ -183,15 +182,6 @@ fn spans_message(piece: Bytes) -> proto::GetTraceResponse {
     }
 }
 
-/// In proto3 a field with the value 0 counts as absent.
-fn given(value: u64) -> Option<u64> {
-    Some(value).filter(|value| *value != 0)
-}
-
-fn given_instant(nanos: u64) -> Option<UnixNanos> {
-    given(nanos).map(UnixNanos)
-}
-
 fn reply<T>(result: Result<T, ApiError>) -> Reply<T> {
     result
         .map(Response::new)
@@ -202,6 +192,7 @@ fn reply<T>(result: Result<T, ApiError>) -> Reply<T> {
 impl QueryService for Queries {
     type GetTraceStream = ReplyStream<proto::GetTraceResponse>;
     type SearchTracesStream = ReplyStream<proto::SearchTracesResponse>;
+    type QuerySeriesStream = ReplyStream<proto::QuerySeriesResponse>;
 
     async fn get_trace(
         &self,
@@ -215,6 +206,13 @@ impl QueryService for Queries {
         request: Request<proto::SearchTracesRequest>,
     ) -> Reply<Self::SearchTracesStream> {
         reply(self.open_search(request).await)
+    }
+
+    async fn query_series(
+        &self,
+        request: Request<proto::QuerySeriesRequest>,
+    ) -> Reply<Self::QuerySeriesStream> {
+        reply(self.open_series(request).await)
     }
 
     async fn list_services(

@@ -1,10 +1,14 @@
 //! Parses and checks the text that people type: ids, times, conditions and cursors.
 
+pub(crate) mod conditions;
 pub(crate) mod cursor;
+pub(crate) mod error;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod oracle;
 pub(crate) mod parameters;
 pub(crate) mod query;
-pub(crate) mod span;
+mod search_text;
+pub(crate) mod series;
+pub(crate) mod tag;
 pub mod time;
 pub mod trace_id;

@@ -6,21 +6,25 @@
 
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
-use spandrel_model::limits::MAX_SEARCH_LIMIT;
-use spandrel_model::predicate::Test;
+use spandrel_model::limits::{MAX_EXEMPLARS, MAX_SEARCH_LIMIT};
+use spandrel_model::query::Statement;
 use spandrel_model::search::{
     Cursor, NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchRequest,
 };
-use spandrel_model::search_plan::SearchPlan;
+use spandrel_model::series::SeriesRequest;
+use spandrel_model::traceql;
 
+use crate::input::conditions::Conditions;
 use crate::input::cursor::PageCursor;
+use crate::input::error::InputError;
 use crate::input::parameters::Parameters;
 use crate::input::query::{NamesInput, SearchInput, SearchOrder, next_cursor};
+use crate::input::series::SeriesInput;
 use crate::input::time::{format_instant, parse_time};
 use crate::input::trace_id::parse_trace_id;
 use crate::limits::{
-    MAX_CONDITION_BYTES, MAX_CONDITIONS, MAX_NAMES_LIMIT, MAX_QUERY_STRING_BYTES,
-    MAX_QUERY_TIMEOUT_MS,
+    MAX_CONDITION_BYTES, MAX_NAMES_LIMIT, MAX_QUERY_STRING_BYTES, MAX_QUERY_TIMEOUT_MS,
+    MAX_SHOWN_SPANS,
 };
 
 const NOW: UnixNanos = UnixNanos(1_700_000_000 * UnixNanos::PER_SECOND);
@@ -33,11 +37,15 @@ pub fn check_query_parameters(text: &str) {
     check_value(text);
 }
 
-/// Checks a query string as a search and as every kind of name listing.
+/// Checks a query string as a search, as a query for series and as every kind of name listing.
 pub(crate) fn check_query(query: &str) {
     if let Some(search) = accepted(search(query)) {
         check_search(&search);
         check_continued(&search);
+    }
+    if let Some(series) = accepted(series(query)) {
+        assert!(series.steps.is_valid() && series.exemplars <= MAX_EXEMPLARS);
+        check_printed(&Statement::Metrics(series.query));
     }
     let service = query.to_owned();
     let kinds = [
@@ -58,7 +66,8 @@ pub(crate) fn check_query(query: &str) {
     }
 }
 
-/// Checks any text as a value: it survives the encoding, and as a cursor, a time and a trace id it has one meaning.
+/// Checks any text as a value: it survives the encoding, and as a condition, a cursor, a time and a trace id it
+/// has one meaning.
 pub(crate) fn check_value(text: &str) {
     let encoded: String = text.bytes().map(|byte| format!("%{byte:02x}")).collect();
     let query = format!("a={encoded}");
@@ -66,6 +75,20 @@ pub(crate) fn check_value(text: &str) {
         let mut parameters = Parameters::parse(Some(&query)).unwrap();
         assert_eq!(parameters.one("a").unwrap().as_deref(), Some(text));
         parameters.finish().unwrap();
+    }
+    for name in ["tag", "text", "q"] {
+        let mut parameters = Parameters::default();
+        parameters.add(name, [text]);
+        let conditions = Conditions::from_parameters(&mut parameters);
+        if let Err(InputError {
+            place: Some(place), ..
+        }) = &conditions
+        {
+            assert!(place.start <= place.end && place.end <= text.encode_utf16().count());
+        }
+        if let Some(query) = accepted(conditions).and_then(|all| accepted(all.into_statement())) {
+            check_printed(&query);
+        }
     }
     if let Some(cursor) = accepted(PageCursor::decode(text)) {
         assert_eq!(cursor.encode(), text);
@@ -81,8 +104,8 @@ pub(crate) fn check_value(text: &str) {
 }
 
 /// The value of a success. An error must name its field and have a short message.
-fn accepted<T>(result: Result<T, PortError>) -> Option<T> {
-    match result {
+fn accepted<T>(result: Result<T, impl Into<InputError>>) -> Option<T> {
+    match result.map_err(|error| error.into().error) {
         Ok(value) => Some(value),
         Err(error) => {
             assert_eq!(error.class, ErrorClass::Invalid, "{error:?}");
@@ -98,10 +121,16 @@ fn accepted<T>(result: Result<T, PortError>) -> Option<T> {
 }
 
 /// Unknown parameters are ignored here, so that the others are checked all the same.
-fn search(query: &str) -> Result<SearchRequest, PortError> {
+fn search(query: &str) -> Result<SearchRequest, InputError> {
     let mut parameters = Parameters::parse(Some(query))?;
     let input = SearchInput::from_parameters(&mut parameters)?;
-    input.into_request(TenantId::default(), NOW)
+    Ok(input.into_request(TenantId::default(), NOW)?)
+}
+
+fn series(query: &str) -> Result<SeriesRequest, InputError> {
+    let mut parameters = Parameters::parse(Some(query))?;
+    let input = SeriesInput::from_parameters(&mut parameters)?;
+    Ok(input.into_request(TenantId::default(), NOW)?)
 }
 
 fn names(query: &str, kind: NamesKind) -> Result<NamesRequest, PortError> {
@@ -115,24 +144,15 @@ fn check_search(request: &SearchRequest) {
     assert!((1..=MAX_QUERY_TIMEOUT_MS).contains(&request.timeout_ms));
     let filter = &request.filter;
     assert!(filter.from < filter.to);
-    let plan = SearchPlan::new(filter);
-    assert!(plan.is_whole);
-    if let (Some(min), Some(max)) = (plan.min_duration, plan.max_duration) {
-        assert!(min <= max);
-    }
-    assert!(plan.services.len() <= MAX_CONDITIONS && plan.tags.len() <= MAX_CONDITIONS);
-    plan.services.iter().for_each(|text| check_text(text));
-    let span = plan.span().cloned().unwrap_or_default();
-    assert!(span.is_conjunction() && span.required().len() <= 3 * MAX_CONDITIONS + 5);
-    for test in span.required() {
-        if let Test::Service(text) | Test::Operation(text) = test {
-            check_text(text);
-        }
-    }
-    for tag in &plan.tags {
-        check_text(&tag.key);
-        assert!(tag.key.len() + tag.value.len() < MAX_CONDITION_BYTES);
-    }
+    assert!(request.spans_per_set <= MAX_SHOWN_SPANS);
+    check_printed(&Statement::Search(filter.query.clone()));
+}
+
+/// Other nodes get a query as its text, so each one must parse, and mean the same.
+fn check_printed(query: &Statement) {
+    let text = query.to_string();
+    let parsed = traceql::parse_from_peer(&text).map(|parsed| parsed.to_string());
+    assert_eq!(parsed, Ok(text));
 }
 
 /// The next page has the same range and continues after this one.

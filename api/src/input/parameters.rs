@@ -34,6 +34,14 @@ impl Parameters {
         Ok(Self(pairs))
     }
 
+    /// Adds the values of a parameter, for a protocol without query strings.
+    pub(crate) fn add(&mut self, name: &str, values: impl IntoIterator<Item: ToString>) {
+        let pairs = values
+            .into_iter()
+            .map(|value| (name.to_owned(), value.to_string()));
+        self.0.extend(pairs);
+    }
+
     /// Each value of a parameter that may be repeated.
     pub(crate) fn many(&mut self, name: &str) -> Vec<String> {
         let (taken, rest) = std::mem::take(&mut self.0)
@@ -51,6 +59,14 @@ impl Parameters {
             return Err(PortError::invalid(name, message));
         }
         Ok(values.pop())
+    }
+
+    /// `true` or `false`.
+    pub(crate) fn flag(&mut self, name: &str) -> Result<Option<bool>, PortError> {
+        let wrong = |_| PortError::invalid(name, format!("`{name}` must be true or false"));
+        self.one(name)?
+            .map(|text| text.parse().map_err(wrong))
+            .transpose()
     }
 
     /// A number.
@@ -173,6 +189,13 @@ mod tests {
 
         #[test]
         fn encoded_values_round_trip(text in "\\PC{0,100}") {
+            check_value(&text);
+        }
+
+        #[test]
+        fn typed_conditions_give_queries_or_errors(
+            text in "([a-b.é ,*\"'(]|=|!=|=~|>|5|:| or |&&|span[.]|status|duration|service|value){0,12}",
+        ) {
             check_value(&text);
         }
     }

@@ -1,20 +1,19 @@
 //! Unchecked input of searches and name listings, by HTTP or gRPC, and its conversion to requests of the port.
 
-use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_SEARCH_LIMIT, MAX_TIME_AHEAD_NANOS};
-use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::query::Spansets;
 use spandrel_model::search::{NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchRequest};
 
+use crate::input::conditions::Conditions;
 use crate::input::cursor::PageCursor;
+use crate::input::error::InputError;
 use crate::input::parameters::Parameters;
-use crate::input::span::SpanInput;
-use crate::input::time::{format_instant, ms_to_nanos};
+use crate::input::time::format_instant;
 use crate::limits::{
     DEFAULT_LOOKBACK_NANOS, DEFAULT_NAMES_LIMIT, DEFAULT_QUERY_TIMEOUT_MS, DEFAULT_SEARCH_LIMIT,
-    MAX_CONDITION_BYTES, MAX_CONDITIONS, MAX_NAMES_LIMIT, MAX_QUERY_TIMEOUT_MS,
+    DEFAULT_SHOWN_SPANS, MAX_CONDITION_BYTES, MAX_NAMES_LIMIT, MAX_QUERY_TIMEOUT_MS,
+    MAX_SHOWN_SPANS,
 };
 
 /// The order of results.
@@ -41,79 +40,108 @@ impl SearchOrder {
     }
 }
 
-/// The unchecked input of a search.
-#[derive(Debug, Default)]
-pub(crate) struct SearchInput {
-    pub(crate) services: Vec<String>,
-    pub(crate) operation: Option<String>,
-    pub(crate) status: Option<StatusCode>,
-    pub(crate) span: SpanInput,
-    pub(crate) min_duration_ms: Option<f64>,
-    pub(crate) max_duration_ms: Option<f64>,
-    /// Length of the range in nanoseconds, used when `from` is absent.
+/// An unchecked range of time.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RangeInput {
+    /// Its length in nanoseconds, used when `from` is absent.
     pub(crate) last: Option<u64>,
     pub(crate) from: Option<UnixNanos>,
     pub(crate) to: Option<UnixNanos>,
+}
+
+impl RangeInput {
+    /// From the parameters `last`, `from` and `to`.
+    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
+        Ok(Self {
+            last: parameters.period("last")?,
+            from: parameters.instant("from")?,
+            to: parameters.instant("to")?,
+        })
+    }
+
+    /// The start and the exclusive end. Without an end, the range ends now.
+    pub(crate) fn until(self, now: UnixNanos) -> Result<(UnixNanos, UnixNanos), PortError> {
+        let to = self.to.unwrap_or(now.plus(1));
+        let length = self.last.unwrap_or(DEFAULT_LOOKBACK_NANOS);
+        let from = self.from.unwrap_or(to.minus(length));
+        if from >= to {
+            let [from, to] = [from, to].map(format_instant);
+            let message = format!("`from` must be before `to`, got {from} and {to}");
+            return Err(PortError::invalid("from", message));
+        }
+        Ok((from, to))
+    }
+
+    /// As [`Self::until`], but without an end the range extends into the future, because clients' clocks may be ahead.
+    pub(crate) fn with_future(self, now: UnixNanos) -> Result<(UnixNanos, UnixNanos), PortError> {
+        let (from, to) = self.until(now)?;
+        Ok((from, self.to.unwrap_or(to.plus(MAX_TIME_AHEAD_NANOS))))
+    }
+}
+
+/// The unchecked input of a search.
+#[derive(Debug, Default)]
+pub(crate) struct SearchInput {
+    pub(crate) conditions: Conditions,
+    pub(crate) range: RangeInput,
     pub(crate) limit: Option<u64>,
     pub(crate) cursor: Option<String>,
     pub(crate) order: SearchOrder,
     pub(crate) include_dropped: bool,
+    pub(crate) spans_per_set: Option<u64>,
+    /// Ask no further questions to explain a small result.
+    pub(crate) without_hints: bool,
     pub(crate) timeout_ms: Option<u64>,
 }
 
 impl SearchInput {
     /// From the parameters of `GET /v1/traces/search`.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
-        let status = match parameters.one("status")?.as_deref() {
-            None => None,
-            Some("error") => Some(StatusCode::Error),
-            Some("ok") => Some(StatusCode::Ok),
-            Some("unset") => Some(StatusCode::Unset),
-            Some(_) => {
-                let message = "`status` must be one of error, ok and unset";
-                return Err(PortError::invalid("status", message));
-            }
-        };
-        let include_dropped = match parameters.one("include")?.as_deref() {
-            None => false,
-            Some("dropped") => true,
-            Some(_) => {
-                return Err(PortError::invalid(
-                    "include",
-                    "`include` can only be dropped",
-                ));
-            }
-        };
+    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, InputError> {
+        let include = parameters.one("include")?;
+        if include.as_ref().is_some_and(|what| what != "dropped") {
+            return Err(PortError::invalid("include", "`include` can only be dropped").into());
+        }
         Ok(Self {
-            services: parameters.many("service"),
-            operation: parameters.one("operation")?,
-            status,
-            span: SpanInput::from_parameters(parameters)?,
-            min_duration_ms: parameters.number("minDurationMs")?,
-            max_duration_ms: parameters.number("maxDurationMs")?,
-            last: parameters.period("last")?,
-            from: parameters.instant("from")?,
-            to: parameters.instant("to")?,
+            conditions: Conditions::from_parameters(parameters)?,
+            range: RangeInput::from_parameters(parameters)?,
             limit: parameters.number("limit")?,
             cursor: parameters.one("cursor")?,
             order: SearchOrder::from_parameters(parameters)?,
-            include_dropped,
+            include_dropped: include.is_some(),
+            spans_per_set: parameters.number("spss")?,
+            without_hints: parameters.flag("hints")? == Some(false),
             timeout_ms: parameters.number("timeoutMs")?,
         })
     }
 
-    /// Checks the input of a search for the newest traces. Without an end, the range extends into the future, because
-    /// clients' clocks may be ahead.
+    /// The range, which a later page has from its cursor.
+    pub(crate) fn paged_range(&self) -> Result<RangeInput, PortError> {
+        let cursor = self.page_cursor()?;
+        Ok(RangeInput {
+            last: self.range.last,
+            from: self.range.from.or(cursor.map(|cursor| cursor.from)),
+            to: self.range.to.or(cursor.map(|cursor| cursor.to)),
+        })
+    }
+
+    pub(crate) fn page_cursor(&self) -> Result<Option<PageCursor>, PortError> {
+        let cursor = self.cursor.as_deref().map(PageCursor::decode).transpose()?;
+        if cursor.is_some_and(|cursor| cursor.order != self.order) {
+            let message = "the cursor is of a search with another `order`";
+            return Err(PortError::invalid("cursor", message));
+        }
+        Ok(cursor)
+    }
+
+    /// Checks the input of a search for the newest traces, whose range may extend into the future.
     pub(crate) fn into_newest_request(
         self,
         tenant: TenantId,
         now: UnixNanos,
     ) -> Result<SearchRequest, PortError> {
-        let has_end = self.to.is_some() || self.cursor.is_some();
+        let (_, to) = self.paged_range()?.with_future(now)?;
         let mut request = self.into_request(tenant, now)?;
-        if !has_end {
-            request.filter.to = request.filter.to.plus(MAX_TIME_AHEAD_NANOS);
-        }
+        request.filter.to = to;
         Ok(request)
     }
 
@@ -123,50 +151,25 @@ impl SearchInput {
         tenant: TenantId,
         now: UnixNanos,
     ) -> Result<SearchRequest, PortError> {
-        check_texts("service", &self.services)?;
-        self.operation
-            .iter()
-            .try_for_each(|text| check_text("operation", text))?;
-        let cursor = self.cursor.as_deref().map(PageCursor::decode).transpose()?;
-        if cursor.is_some_and(|cursor| cursor.order != self.order) {
-            let message = "the cursor is of a search with another `order`";
-            return Err(PortError::invalid("cursor", message));
-        }
-        let (from, to) = range(
-            self.from.or(cursor.map(|cursor| cursor.from)),
-            self.to.or(cursor.map(|cursor| cursor.to)),
-            self.last,
-            now,
-        )?;
-        let min_duration = duration("minDurationMs", self.min_duration_ms)?;
-        let max_duration = duration("maxDurationMs", self.max_duration_ms)?;
-        if let (Some(min), Some(max)) = (min_duration, max_duration)
-            && min > max
-        {
-            let message = "`minDurationMs` is greater than `maxDurationMs`";
-            return Err(PortError::invalid("minDurationMs", message));
-        }
-        let tests = self.operation.map(Test::Operation).into_iter();
-        let tests = tests.chain(self.status.map(Test::Status));
-        let span: Predicate = tests.chain(self.span.into_conditions()?).collect();
-        let query = Spansets::from(Predicate::all_of([&span])).with_services(&self.services);
+        let (cursor, (from, to)) = (self.page_cursor()?, self.paged_range()?.until(now)?);
+        let spans_per_set = match self.spans_per_set {
+            Some(given) => at_most("spss", given, MAX_SHOWN_SPANS)?,
+            None if self.conditions.has_query => DEFAULT_SHOWN_SPANS,
+            None => 0,
+        };
         Ok(SearchRequest {
             tenant,
             filter: SearchFilter {
-                query: query.within_duration(min_duration, max_duration),
-                overlaps: false,
+                query: self.conditions.into_search()?,
                 from,
                 to,
+                overlaps: false,
             },
             limit: limit(self.limit, DEFAULT_SEARCH_LIMIT, MAX_SEARCH_LIMIT)?,
             cursor: cursor.map(|cursor| cursor.after),
             include_dropped: self.include_dropped,
-            spans_per_set: 0,
-            timeout_ms: in_range(
-                "timeoutMs",
-                self.timeout_ms.unwrap_or(DEFAULT_QUERY_TIMEOUT_MS),
-                MAX_QUERY_TIMEOUT_MS,
-            )?,
+            spans_per_set,
+            timeout_ms: timeout_ms(self.timeout_ms)?,
         })
     }
 }
@@ -192,9 +195,7 @@ pub(crate) fn next_cursor(
 /// The unchecked input of a name listing.
 #[derive(Debug, Default)]
 pub(crate) struct NamesInput {
-    pub(crate) last: Option<u64>,
-    pub(crate) from: Option<UnixNanos>,
-    pub(crate) to: Option<UnixNanos>,
+    pub(crate) range: RangeInput,
     pub(crate) limit: Option<u64>,
     pub(crate) prefix: String,
 }
@@ -203,9 +204,7 @@ impl NamesInput {
     /// From the parameters that all name listings share.
     pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
         Ok(Self {
-            last: parameters.period("last")?,
-            from: parameters.instant("from")?,
-            to: parameters.instant("to")?,
+            range: RangeInput::from_parameters(parameters)?,
             limit: parameters.number("limit")?,
             prefix: parameters.one("prefix")?.unwrap_or_default(),
         })
@@ -228,11 +227,7 @@ impl NamesInput {
         if self.prefix.len() > MAX_CONDITION_BYTES {
             return Err(too_long("prefix"));
         }
-        let (from, mut to) = range(self.from, self.to, self.last, now)?;
-        if self.to.is_none() {
-            // Clients' clocks may be ahead.
-            to = to.plus(MAX_TIME_AHEAD_NANOS);
-        }
+        let (from, to) = self.range.with_future(now)?;
         Ok(NamesRequest {
             tenant,
             kind,
@@ -242,23 +237,6 @@ impl NamesInput {
             prefix: self.prefix,
         })
     }
-}
-
-fn range(
-    from: Option<UnixNanos>,
-    to: Option<UnixNanos>,
-    last: Option<u64>,
-    now: UnixNanos,
-) -> Result<(UnixNanos, UnixNanos), PortError> {
-    // One nanosecond more than now, because the end is exclusive.
-    let to = to.unwrap_or(now.plus(1));
-    let from = from.unwrap_or(to.minus(last.unwrap_or(DEFAULT_LOOKBACK_NANOS)));
-    if from >= to {
-        let [from, to] = [from, to].map(format_instant);
-        let message = format!("`from` must be before `to`, got {from} and {to}");
-        return Err(PortError::invalid("from", message));
-    }
-    Ok((from, to))
 }
 
 fn limit(given: Option<u64>, default: usize, most: usize) -> Result<usize, PortError> {
@@ -274,21 +252,22 @@ fn in_range(field: &str, value: u64, most: u64) -> Result<u64, PortError> {
     Err(PortError::invalid(field, message).with_limit(most.to_string()))
 }
 
-pub(crate) fn duration(field: &str, ms: Option<f64>) -> Result<Option<u64>, PortError> {
-    let wrong = || PortError::invalid(field, format!("`{field}` must be milliseconds from 0 on"));
-    ms.map(|ms| ms_to_nanos(ms).ok_or_else(wrong)).transpose()
+/// Checks a count that may be 0.
+pub(super) fn at_most(field: &str, value: u64, most: usize) -> Result<usize, PortError> {
+    let wrong = || {
+        let message = format!("`{field}` must be 0 to {most}, got {value}");
+        PortError::invalid(field, message).with_limit(most.to_string())
+    };
+    let value = usize::try_from(value).ok();
+    value.filter(|value| *value <= most).ok_or_else(wrong)
 }
 
-/// Checks the texts of a condition that may be repeated.
-pub(crate) fn check_texts(field: &str, texts: &[String]) -> Result<(), PortError> {
-    if texts.len() > MAX_CONDITIONS {
-        let message = format!("at most {MAX_CONDITIONS} of `{field}` are taken");
-        return Err(PortError::invalid(field, message));
-    }
-    texts.iter().try_for_each(|text| check_text(field, text))
+pub(super) fn timeout_ms(given: Option<u64>) -> Result<u64, PortError> {
+    let timeout_ms = given.unwrap_or(DEFAULT_QUERY_TIMEOUT_MS);
+    in_range("timeoutMs", timeout_ms, MAX_QUERY_TIMEOUT_MS)
 }
 
-fn check_text(field: &str, text: &str) -> Result<(), PortError> {
+pub(super) fn check_text(field: &str, text: &str) -> Result<(), PortError> {
     match text.len() {
         0 => Err(PortError::invalid(
             field,
@@ -320,6 +299,11 @@ mod tests {
             "tag",
             "value",
             "exists",
+            "contains",
+            "q",
+            "text",
+            "spss",
+            "step",
             "kind",
             "order",
             "minSpanDurationMs",
@@ -343,6 +327,12 @@ mod tests {
                 "a=b",
                 "a%3E%3D5",
                 "server",
+                "a!%3D*b",
+                "a%3D~(",
+                "error%3Dtrue",
+                "a+%3D+'b'+or+duration>1s",
+                "{.a%3D1}>>{}",
+                "{}|rate()",
                 "slowest",
                 "a",
                 "%3D",

@@ -9,6 +9,7 @@ mod login;
 mod names;
 mod outline;
 mod pages;
+mod query;
 mod search;
 mod session;
 mod settings;
@@ -112,6 +113,9 @@ fn traces() -> Routes<Native> {
         .add(READ, "/v1/traces/{trace_id}/outline", get(outline::outline))
         .add(READ, "/v1/traces/{trace_id}/spans", get(spans::spans))
         .add(READ, "/v1/traces/{trace_id}/find", get(find::find))
+        .add(READ, "/v1/query/read", get(query::read))
+        .add(READ, "/v1/query/complete", get(query::complete))
+        .add(READ, "/v1/query/series", get(query::series))
         .add(READ, "/v1/services", get(names::services))
         .add(
             READ,
@@ -258,6 +262,8 @@ async fn observe(request: Request, next: Next) -> Response {
         Some("traces/distribution" | "traces/differences" | "sampling/outcomes") => "survey",
         Some(rest) if rest.starts_with("traces/") => "trace",
         Some(rest) if rest.starts_with("services") || rest.starts_with("tags") => "names",
+        Some("query/series") => "series",
+        Some("query/read" | "query/complete") => "names",
         Some(_) => "admin",
         None if path.starts_with("/api/") || path.starts_with("/tempopb.") => "tempo",
         None if path.starts_with("/spandrel.v1.") => "query_grpc",

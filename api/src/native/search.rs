@@ -2,12 +2,14 @@
 
 use axum::extract::State;
 use axum::response::Response;
+use spandrel_model::ids::TenantId;
 
 use super::survey::surveyor;
 use super::{Native, Question, json_response};
 use crate::analysis::budget::Budget;
 use crate::analysis::search::ResultPage;
 use crate::analysis::survey::{Selection, Surveyor, add_failures, search_selected};
+use crate::analysis::words::resolve_search;
 use crate::dto::{FoundTrace, SearchResponse};
 use crate::input::cursor::PageCursor;
 use crate::input::parameters::Parameters;
@@ -21,11 +23,10 @@ pub(super) async fn search(
     Question(tenant, mut parameters): Question,
 ) -> Result<Response, ApiError> {
     let selection = Selection::from_parameters(&mut parameters)?;
-    let wants_failures = flag(&mut parameters, "failures")?;
-    let shares = flag(&mut parameters, "shared")?;
-    let input = SearchInput::from_parameters(&mut parameters)?;
-    parameters.finish()?;
-    let (cursor, order) = (input.cursor.clone(), input.order);
+    let wants_failures = parameters.flag("failures")?.unwrap_or(false);
+    let shares = parameters.flag("shared")?.unwrap_or(false);
+    let input = search_input(&native, &tenant, parameters).await?;
+    let (cursor, order, without_hints) = (input.page_cursor()?, input.order, input.without_hints);
     if selection.is_some() && order == SearchOrder::Slowest {
         let message = "`order=slowest` and `selected` exclude each other";
         return Err(ApiError::invalid("order", message));
@@ -37,11 +38,9 @@ pub(super) async fn search(
     };
     let budget = Budget::new(request.timeout_ms);
     let query = native.ports.query.as_ref();
-    let page = match selection {
+    let mut page = match selection {
         None => ResultPage::search(query, &request, order, budget).await?,
         Some(selection) => {
-            // The cursor was parsed above, so this cannot fail.
-            let cursor = cursor.and_then(|text| PageCursor::decode(&text).ok());
             let surveyor = Surveyor {
                 shared: shares.then_some(&native.samples),
                 ..surveyor(&native, &request, DEFAULT_COLUMNS)
@@ -49,6 +48,9 @@ pub(super) async fn search(
             selected(&surveyor, selection, cursor, budget).await?
         }
     };
+    if !without_hints {
+        page.add_hints(query, &request, selection, budget).await;
+    }
     let found = |(trace, cut_by)| FoundTrace {
         cut_by,
         ..FoundTrace::from(trace)
@@ -56,7 +58,9 @@ pub(super) async fn search(
     let mut response = SearchResponse {
         traces: page.traces.into_iter().map(found).collect(),
         next_cursor: page.next_cursor,
-        hints: page.hints,
+        query: request.filter.query.to_string(),
+        hints: page.hints.sentences,
+        suggestions: page.hints.suggestions,
         receipt: page.receipt.into(),
     };
     if wants_failures {
@@ -86,14 +90,14 @@ async fn selected(
     Ok(ResultPage::explain(query, request, page.answer, next_cursor, budget).await)
 }
 
-/// A boolean parameter; false by default.
-pub(super) fn flag(parameters: &mut Parameters, name: &str) -> Result<bool, ApiError> {
-    match parameters.one(name)?.as_deref() {
-        None | Some("false") => Ok(false),
-        Some("true") => Ok(true),
-        Some(_) => {
-            let message = format!("`{name}` must be true or false");
-            Err(ApiError::invalid(name, message))
-        }
-    }
+/// The input of a search from the remaining parameters, with its words resolved.
+pub(super) async fn search_input(
+    native: &Native,
+    tenant: &TenantId,
+    mut parameters: Parameters,
+) -> Result<SearchInput, ApiError> {
+    let mut input = SearchInput::from_parameters(&mut parameters)?;
+    parameters.finish()?;
+    resolve_search(native.ports.query.as_ref(), tenant, &mut input).await?;
+    Ok(input)
 }

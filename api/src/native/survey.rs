@@ -5,12 +5,12 @@ use axum::extract::State;
 use axum::response::Response;
 use spandrel_model::search::SearchRequest;
 
-use super::search::flag;
+use super::search::search_input;
 use super::{Native, Question, json_response};
 use crate::analysis::budget::Budget;
 use crate::analysis::survey::{self, Columns, Selection, Surveyor};
 use crate::input::parameters::Parameters;
-use crate::input::query::SearchInput;
+use crate::input::query::{RangeInput, SearchInput};
 use crate::input::time::now;
 use crate::limits::{DEFAULT_COLUMNS, MAX_COLUMNS};
 use crate::server::error::ApiError;
@@ -20,9 +20,8 @@ pub(super) async fn distribution(
     Question(tenant, mut parameters): Question,
 ) -> Result<Response, ApiError> {
     let count = columns_of(&mut parameters)?;
-    let shares = flag(&mut parameters, "shared")?;
-    let input = SearchInput::from_parameters(&mut parameters)?;
-    parameters.finish()?;
+    let shares = parameters.flag("shared")?.unwrap_or(false);
+    let input = search_input(&native, &tenant, parameters).await?;
     let request = input.into_request(tenant, now())?;
     let surveyor = Surveyor {
         shared: shares.then_some(&native.samples),
@@ -39,9 +38,8 @@ pub(super) async fn differences(
     Question(tenant, mut parameters): Question,
 ) -> Result<Response, ApiError> {
     let selection = Selection::from_parameters(&mut parameters)?.unwrap_or(Selection::Failed);
-    let shares = flag(&mut parameters, "shared")?;
-    let input = SearchInput::from_parameters(&mut parameters)?;
-    parameters.finish()?;
+    let shares = parameters.flag("shared")?.unwrap_or(false);
+    let input = search_input(&native, &tenant, parameters).await?;
     let request = input.into_request(tenant, now())?;
     let surveyor = Surveyor {
         shared: shares.then_some(&native.samples),
@@ -57,8 +55,11 @@ pub(super) async fn outcomes(
     Question(tenant, mut parameters): Question,
 ) -> Result<Response, ApiError> {
     let input = SearchInput {
-        from: parameters.instant("from")?,
-        to: parameters.instant("to")?,
+        range: RangeInput {
+            last: None,
+            from: parameters.instant("from")?,
+            to: parameters.instant("to")?,
+        },
         timeout_ms: parameters.number("timeoutMs")?,
         ..SearchInput::default()
     };

@@ -16,6 +16,7 @@ use tonic_types::{ErrorInfo, RetryInfo, pb};
 
 use crate::analysis::read::LookupError;
 use crate::dto::{ErrorBody, ErrorDetail};
+use crate::input::error::InputError;
 use crate::input::time::{Instant, format_instant, format_second};
 use crate::limits::DEFAULT_RETRY_MS;
 use crate::wire::grpc::is_grpc;
@@ -48,6 +49,14 @@ impl From<PortError> for ApiError {
                 ..ErrorDetail::default()
             }),
         }
+    }
+}
+
+impl From<InputError> for ApiError {
+    fn from(InputError { error, place }: InputError) -> Self {
+        let mut error = Self::from(*error);
+        (error.detail.from, error.detail.to) = place.map(|place| (place.start, place.end)).unzip();
+        error
     }
 }
 
@@ -154,16 +163,19 @@ impl ApiError {
         let decision = detail.decision.as_ref();
         let decision = decision.and_then(|decision| serde_json::to_string(decision).ok());
         let since = detail.retained_since.map(|at| format_instant(at.0));
+        let [from, to] = [detail.from, detail.to].map(|at| at.map(|at| at.to_string()));
         let mut bytes =
             pb::ErrorInfo::from(ErrorInfo::new(&detail.code, "spandrel", [])).encode_to_vec();
         // A hash map has no fixed order, so each entry is appended as a message of its own. Readers merge them.
         for (key, value) in [
             ("decision", &decision),
             ("field", &detail.field),
+            ("from", &from),
             ("limit", &detail.limit),
             ("reason", &detail.reason),
             ("retainedSince", &since),
             ("tenant", &detail.tenant),
+            ("to", &to),
         ] {
             if let Some(value) = value {
                 let entry = ErrorInfo::new("", "", [(key.to_owned(), value.clone())]);

@@ -9,6 +9,7 @@ use spandrel_model::verdict::Verdict;
 use crate::dto;
 use crate::input::time::{Instant, nanos_to_ms};
 use crate::wire::proto;
+use crate::wire::query::converted;
 
 /// Converts a type of the ports to JSON by way of its gRPC message, so that both protocols say the same.
 macro_rules! json_by_message {
@@ -168,6 +169,7 @@ impl From<FoundTrace> for proto::FoundTrace {
             policy: trace.policy,
             probability: Some(trace.probability),
             cut_by: Vec::new(),
+            span_sets: converted(trace.details.unwrap_or_default().spansets),
             matched_spans: trace
                 .matched_spans
                 .iter()
@@ -180,12 +182,7 @@ impl From<FoundTrace> for proto::FoundTrace {
 impl From<proto::FoundTrace> for dto::FoundTrace {
     fn from(trace: proto::FoundTrace) -> Self {
         Self {
-            status: match trace.status() {
-                proto::SpanStatus::Ok => "ok",
-                proto::SpanStatus::Error => "error",
-                proto::SpanStatus::Unspecified | proto::SpanStatus::Unset => "unset",
-            }
-            .to_owned(),
+            status: status_word(trace.status()).to_owned(),
             state: state_word(trace.state()).to_owned(),
             trace_id: trace.trace_id,
             root_service: trace.root_service,
@@ -199,6 +196,7 @@ impl From<proto::FoundTrace> for dto::FoundTrace {
             policy: trace.policy,
             probability: trace.probability.unwrap_or(1.0),
             cut_by: trace.cut_by,
+            span_sets: converted(trace.span_sets),
             failed_in: None,
         }
     }
@@ -325,7 +323,15 @@ fn state_word(state: proto::TraceState) -> &'static str {
     }
 }
 
-fn status_to_proto(status: StatusCode) -> proto::SpanStatus {
+pub(crate) fn status_word(status: proto::SpanStatus) -> &'static str {
+    match status {
+        proto::SpanStatus::Ok => "ok",
+        proto::SpanStatus::Error => "error",
+        proto::SpanStatus::Unspecified | proto::SpanStatus::Unset => "unset",
+    }
+}
+
+pub(crate) fn status_to_proto(status: StatusCode) -> proto::SpanStatus {
     match status {
         StatusCode::Unset => proto::SpanStatus::Unset,
         StatusCode::Ok => proto::SpanStatus::Ok,
@@ -333,6 +339,6 @@ fn status_to_proto(status: StatusCode) -> proto::SpanStatus {
     }
 }
 
-fn instant(nanos: u64) -> Instant {
+pub(super) fn instant(nanos: u64) -> Instant {
     Instant(UnixNanos(nanos))
 }

@@ -4,4 +4,5 @@ pub(crate) mod convert;
 pub(crate) mod grpc;
 pub(crate) mod otlp_json;
 pub(crate) mod proto;
+pub(crate) mod query;
 mod tempo_json;

@@ -4,6 +4,7 @@ use spandrel_api::client::SearchParameters;
 use spandrel_model::ids::UnixNanos;
 
 use crate::client::client;
+use crate::queries::{SEARCH, SERIES, ask, count, shop};
 use crate::support::stock::Stock;
 use crate::support::{Fake, Node};
 
@@ -49,4 +50,168 @@ async fn deleted_drops_are_mentioned() {
     let absent = node.get("/v1/traces/1234567890abcdef").await;
     let since = "dropped ones are known since 2020-09-13T12:26:40Z";
     assert!(absent.text().contains(since), "{absent:?}");
+}
+
+/// The only hint of a search, and the number of traces that its suggestion finds.
+async fn advice(node: &Node, parameters: &[(&str, &str)]) -> (String, Option<usize>) {
+    let answer = ask(node, SEARCH, parameters).await;
+    assert_eq!(
+        answer["hints"].as_array().map(Vec::len),
+        Some(1),
+        "{answer}"
+    );
+    let (hint, suggestion) = (
+        answer["hints"][0].as_str().unwrap(),
+        &answer["suggestions"][0],
+    );
+    let Some(query) = suggestion["query"].as_str() else {
+        return (hint.to_owned(), None);
+    };
+    assert_eq!(suggestion["hint"], hint);
+    (
+        hint.to_owned(),
+        Some(count(&ask(node, SEARCH, &[("q", query)]).await)),
+    )
+}
+
+/// `--tag shop.country=CH --status error` found 4 of 13 failed traces, and called its answer complete.
+#[tokio::test]
+async fn conditions_on_different_spans_are_suggested() {
+    let node = shop().await;
+    let hint = "the conditions must hold on one span; on different spans they find 2 traces: \
+                { status = error } && { any.shop.country = \"CH\" }";
+    let native = [("tag", "shop.country=CH"), ("status", "error")];
+    let q = ("q", r#"{ status = error && any.shop.country = "CH" }"#);
+    for parameters in [&native[..], &[q], &[q, ("selected", "failed")]] {
+        assert_eq!(advice(&node, parameters).await, (hint.to_owned(), Some(2)));
+    }
+    let nothing_more = ask(&node, SEARCH, &[("text", "shop.country=CH items=1")]).await;
+    assert_eq!(nothing_more.get("hints"), None);
+}
+
+#[tokio::test]
+async fn a_full_page_costs_no_further_search() {
+    let node = shop().await;
+    let searches = &node.fake.shop.as_ref().unwrap().searches;
+    for more in [("limit", "1"), ("hints", "false")] {
+        let answer = ask(
+            &node,
+            SEARCH,
+            &[("text", "shop.country=CH status=error"), more],
+        )
+        .await;
+        let asked = std::mem::take(&mut *searches.lock());
+        assert_eq!((asked.len(), answer.get("hints")), (1, None));
+    }
+}
+
+#[tokio::test]
+async fn an_empty_result_names_its_cause() {
+    let node = shop().await;
+    let near = "no attribute `shop.contry`; did you mean shop.country?";
+    for (parameter, expected, found) in [
+        (("tag", "shop.contry=CH"), near, Some(3)),
+        (("tag", "shop.contry != DE"), near, Some(3)),
+        (
+            ("q", "{} > {} && { span.shop.contry != nil }"),
+            near,
+            Some(3),
+        ),
+        (("exists", "zone"), "no attribute `zone` in this time", None),
+        (
+            ("q", r#"{ span.cloud.region = "south" }"#),
+            "no `span.cloud.region`; did you mean resource.cloud.region?",
+            Some(3),
+        ),
+        (
+            ("text", "paymnt"),
+            "no service `paymnt`; did you mean payment?",
+            Some(3),
+        ),
+        (
+            ("tag", "shop.country=ch"),
+            "no `shop.country` with the value `ch`; did you mean CH?",
+            Some(3),
+        ),
+        (
+            ("value", "ord-"),
+            "a value must match a whole text; this query looks for a part: ",
+            Some(3),
+        ),
+        (
+            ("q", r#"{ name =~ "check" }"#),
+            "a pattern must match a whole text; ",
+            Some(3),
+        ),
+        (
+            ("tag", "order.id=~ord-(1"),
+            "`~ord-(1` was searched as it is, ",
+            None,
+        ),
+    ] {
+        let (hint, suggested) = advice(&node, &[parameter]).await;
+        assert!(hint.starts_with(expected), "{parameter:?}: {hint}");
+        assert_eq!(suggested, found, "{parameter:?}");
+    }
+    // The status has answered this, so the missing attribute `span.kind` is no cause.
+    assert_eq!(
+        ask(&node, SEARCH, &[("tag", "span.kind=consumer")])
+            .await
+            .get("hints"),
+        None
+    );
+}
+
+#[tokio::test]
+async fn a_comparison_with_another_type_gets_the_query_that_works() {
+    let node = shop().await;
+    let as_text =
+        "`span.psp.code` is stored as text but compared with a number; this query matches both: ";
+    let as_number =
+        "`.items` is stored as a number but compared with text; this query matches both: ";
+    for (q, expected, found) in [
+        ("{ span.psp.code = 503 }", as_text, 3),
+        (
+            "{ span.psp.code >= 500 && span.psp.code < 600 }",
+            as_text,
+            3,
+        ),
+        (r#"{ .items = "2" }"#, as_number, 1),
+        (r#"{ .items =~ "[12]" }"#, as_number, 2),
+    ] {
+        let (hint, suggested) = advice(&node, &[("q", q)]).await;
+        assert!(hint.starts_with(expected), "{q}: {hint}");
+        assert_eq!(suggested, Some(found), "{q}");
+    }
+    assert_eq!(
+        ask(&node, SEARCH, &[("q", "{ .items > 7 }")])
+            .await
+            .get("hints"),
+        None
+    );
+}
+
+#[tokio::test]
+async fn series_that_count_nothing_get_hints() {
+    let node = shop().await;
+    for (q, better) in [
+        (
+            "{ .psp.code > 499 } | rate()",
+            "{ any.psp.code > 499 } | rate()",
+        ),
+        ("{ span.itms > 1 } | rate()", "{ span.items > 1 } | rate()"),
+    ] {
+        let answer = ask(&node, SERIES, &[("q", q)]).await;
+        assert_eq!(answer["suggestions"][0]["query"], better, "{answer}");
+    }
+    let answer = ask(
+        &node,
+        SERIES,
+        &[("q", "{ false } | sum_over_time(span.itms)")],
+    )
+    .await;
+    assert_eq!(
+        answer["hints"][1],
+        "no attribute `itms`; did you mean items?"
+    );
 }

@@ -18,6 +18,7 @@ mod otlp_http;
 mod pages;
 mod proxied;
 mod proxied_client;
+mod queries;
 mod sampling;
 mod starting;
 mod support;

@@ -23,7 +23,7 @@ pub(crate) struct Surveyor<'a> {
     pub(crate) query: &'a dyn Query,
     /// Names this node in the receipt of a range that was not read in time.
     pub(crate) admin: &'a dyn Admin,
-    /// The search. Its limit and cursor are ignored.
+    /// The search. Its limit, cursor and spans per set are ignored.
     pub(crate) request: &'a SearchRequest,
     pub(crate) columns: Columns,
     /// Samples of other queries; `None` to always read a new one.
@@ -93,6 +93,7 @@ impl Surveyor<'_> {
             filter: filter.clone(),
             limit: MAX_SEARCH_LIMIT,
             cursor: None,
+            spans_per_set: 0,
             timeout_ms: budget.left_ms(),
             ..self.request.clone()
         };

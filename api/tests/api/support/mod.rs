@@ -4,6 +4,7 @@ pub mod fake_access;
 mod fake_settings;
 pub mod http_client;
 mod node;
+pub mod shop;
 pub mod stock;
 
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use spandrel_model::search::{
     Cursor, FoundTrace, MissingPart, Name, NamesAnswer, NamesKind, NamesRequest, Receipt,
     SearchAnswer, SearchRequest, TraceState,
 };
+use spandrel_model::series::{SeriesAnswer, SeriesRequest};
 use spandrel_model::settings::{ClusterSetting, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::{AccessMode, AccessRules, Author};
 use spandrel_model::verdict::{Trigger, Verdict};
@@ -37,6 +39,7 @@ use crate::support::fake_access::FakeAccess;
 use crate::support::fake_settings::FakeSettings;
 pub use crate::support::http_client::{Answer, send};
 pub use crate::support::node::Node;
+use crate::support::shop::Shop;
 use crate::support::stock::Stock;
 
 /// The id of a trace that the fake has.
@@ -76,6 +79,9 @@ pub struct Fake {
     pub not_ready: Option<String>,
     /// If set, it answers searches and lookups.
     pub stock: Option<Stock>,
+    /// If set, it answers searches, series and names.
+    pub shop: Option<Shop>,
+    pub names_fail: bool,
     /// Dropped traces from before this instant are deleted.
     pub dropped_since: UnixNanos,
     pub access: Arc<FakeAccess>,
@@ -103,6 +109,8 @@ impl Default for Fake {
             names: Mutex::default(),
             not_ready: None,
             stock: None,
+            shop: None,
+            names_fail: false,
             dropped_since: UnixNanos(0),
             access: Arc::default(),
             authors: Mutex::default(),
@@ -362,6 +370,9 @@ impl Query for Fake {
         if let Some(stock) = &self.stock {
             return Ok(stock.search(request));
         }
+        if let Some(shop) = &self.shop {
+            return Ok(shop.search(&request));
+        }
         let trace = found();
         Ok(SearchAnswer {
             next: Some(Cursor {
@@ -376,7 +387,18 @@ impl Query for Fake {
         })
     }
 
+    async fn series(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
+        let shop = self.shop.as_ref();
+        Ok(shop.map(|shop| shop.series(&request)).unwrap_or_default())
+    }
+
     async fn names(&self, request: NamesRequest) -> Result<NamesAnswer, PortError> {
+        if self.names_fail {
+            return Err(PortError::unavailable("pressure", "no credit is left", 1));
+        }
+        if let Some(shop) = &self.shop {
+            return Ok(shop.names(&request));
+        }
         let details = match &request.kind {
             NamesKind::Services => (None, None, None),
             NamesKind::Operations { .. } => (Some(SpanKind::Server), None, None),

@@ -1,0 +1,172 @@
+//! Explains a small result: names that do not exist, types that differ, and conditions that hold on different spans.
+//!
+//! Hints are made from the query tree, so they serve native parameters and TraceQL alike. They ask further questions
+//! within [`HINT_TIMEOUT_MS`], and none for a search that has filled its page.
+
+mod apart;
+mod keys;
+mod names;
+mod parts;
+mod similar;
+mod tree;
+pub(crate) mod types;
+
+use spandrel_model::ports::Query;
+use spandrel_model::query::{Statement, Value};
+use spandrel_model::search::{Receipt, SearchRequest};
+use spandrel_model::series::{SeriesAnswer, SeriesRequest};
+
+use super::budget::Budget;
+use super::probe::Probe;
+use crate::dto::Suggestion;
+use crate::input::time::format_second;
+use crate::limits::HINT_TIMEOUT_MS;
+
+/// A human-readable sentence without a full stop, and the query that it proposes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Hint {
+    sentence: String,
+    query: Option<String>,
+}
+
+impl Hint {
+    fn new(sentence: String, query: Option<Statement>) -> Self {
+        let query = query.map(|query| query.to_string());
+        Self { sentence, query }
+    }
+
+    /// A hint that ends with its query, for clients that show no suggestions.
+    fn ending_with(sentence: &str, query: Statement) -> Self {
+        Self::new(format!("{sentence}: {query}"), Some(query))
+    }
+}
+
+/// The hints of an answer.
+#[derive(Debug, Default)]
+pub(crate) struct Hints {
+    pub(crate) sentences: Vec<String>,
+    pub(crate) suggestions: Vec<Suggestion>,
+}
+
+impl Extend<Hint> for Hints {
+    fn extend<I: IntoIterator<Item = Hint>>(&mut self, hints: I) {
+        for Hint { sentence, query } in hints {
+            self.suggestions.extend(query.map(|query| Suggestion {
+                hint: sentence.clone(),
+                query,
+            }));
+            self.sentences.push(sentence);
+        }
+    }
+}
+
+/// What the first page of a search has found, if it is not full.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Found {
+    /// This many traces; there may be more if the receipt is not complete.
+    Traces { count: usize, is_complete: bool },
+    /// Only a selection of the traces, which says nothing about the conditions.
+    Selected,
+}
+
+/// The hints for a search that has not filled its first page.
+pub(super) async fn for_search(
+    query: &dyn Query,
+    request: &SearchRequest,
+    found: Found,
+    budget: Budget,
+) -> Vec<Hint> {
+    let search = &request.filter.query;
+    if search.is_everything() {
+        return Vec::new();
+    }
+    let range = (request.filter.from, request.filter.to);
+    let probe = Probe {
+        include_dropped: request.include_dropped,
+        ..Probe::new(query, &request.tenant, range, for_hints(budget))
+    };
+    let (count, is_complete) = match found {
+        Found::Traces { count, is_complete } => (count, is_complete),
+        Found::Selected => match probe.search(search.clone(), request.limit).await {
+            Some(all) if all.traces.len() < request.limit => {
+                (all.traces.len(), all.receipt.complete)
+            }
+            _ => return Vec::new(),
+        },
+    };
+    let statement = Statement::Search(search.clone());
+    if count == 0
+        && let Some(hint) = missing_name(probe.share(50), &statement).await
+    {
+        return vec![hint];
+    }
+    let mut hints = types::for_query(probe.share(50), &statement).await;
+    if is_complete {
+        hints.extend(apart::hint(probe, search, count, request.limit).await);
+    }
+    if count == 0 && hints.is_empty() {
+        hints.extend(other_text(probe, &statement).await);
+    }
+    hints
+}
+
+/// The hints for series that count nothing, or whose labels are all missing.
+pub(super) async fn for_series(
+    query: &dyn Query,
+    request: &SeriesRequest,
+    answer: &SeriesAnswer,
+    budget: Budget,
+) -> Vec<Hint> {
+    let mut samples = answer.series.iter().flat_map(|series| &series.samples);
+    let is_blank = samples.all(|(_, value)| *value == 0.0 || value.is_nan());
+    let is_nil = |(_, value): &(String, Value)| *value == Value::Nil || *value == "nil".into();
+    let is_ungrouped = matches!(&*answer.series, [only] if only.labels.iter().any(is_nil));
+    if !is_blank && !is_ungrouped {
+        return Vec::new();
+    }
+    let (from, last) = request.steps.covered();
+    let probe = Probe::new(
+        query,
+        &request.tenant,
+        (from, last.plus(1)),
+        for_hints(budget),
+    );
+    let statement = Statement::Metrics(request.query.clone());
+    if let Some(hint) = missing_name(probe.share(50), &statement).await {
+        return vec![hint];
+    }
+    let mut hints = types::for_query(probe, &statement).await;
+    if is_blank && hints.is_empty() {
+        hints.extend(other_text(probe, &statement).await);
+    }
+    hints
+}
+
+/// The part of the time of a query that its hints may take.
+fn for_hints(budget: Budget) -> Budget {
+    Budget::new(HINT_TIMEOUT_MS.min(budget.left_ms()))
+}
+
+/// A hint about the first service, operation or key of a query that no trace in the range has.
+async fn missing_name(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
+    match names::service_or_operation(probe, query).await {
+        None => keys::hint(probe, query).await,
+        hint => hint,
+    }
+}
+
+/// A hint about a text of the query that may have been meant otherwise.
+async fn other_text(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
+    let similar = names::similar_value(probe, query).await;
+    similar.or_else(|| parts::hint(query))
+}
+
+/// Says since when dropped traces are known. The receipt is complete all the same, because it covers existing data.
+pub(super) fn deleted_drops(request: &SearchRequest, receipt: &Receipt) -> Option<String> {
+    let since = receipt.dropped_since;
+    let is_asked_for = request.include_dropped && request.filter.from < since;
+    is_asked_for.then(|| {
+        let since = format_second(since);
+        format!("dropped traces are known since {since}; older ones are forgotten")
+    })
+}

@@ -1,0 +1,49 @@
+//! Queries for time series as the native protocols answer them.
+
+use spandrel_model::error::PortError;
+use spandrel_model::ids::TenantId;
+use spandrel_model::ports::Query;
+use spandrel_model::query::Statement;
+use spandrel_model::series::SeriesAnswer;
+
+use super::budget::{Budget, in_time};
+use super::hints::{self, Hints};
+use super::words::resolve_series;
+use crate::input::series::SeriesInput;
+use crate::input::time::now;
+
+/// Series with their explanation.
+pub(crate) struct ExplainedSeries {
+    /// Its notes are among the hints.
+    pub(crate) answer: SeriesAnswer,
+    /// Nanoseconds between two samples.
+    pub(crate) step: u64,
+    pub(crate) unit: &'static str,
+    /// All conditions as TraceQL.
+    pub(crate) query: String,
+    pub(crate) hints: Hints,
+}
+
+impl ExplainedSeries {
+    /// Checks the input and computes the series.
+    pub(crate) async fn compute(
+        query: &dyn Query,
+        tenant: TenantId,
+        mut input: SeriesInput,
+    ) -> Result<Self, PortError> {
+        resolve_series(query, &tenant, &mut input).await?;
+        let request = input.into_request(tenant, now())?;
+        let budget = Budget::new(request.timeout_ms);
+        let mut answer = in_time(request.timeout_ms, query.series(request.clone())).await?;
+        let mut hints = Hints::default();
+        hints.sentences.append(&mut answer.notes);
+        hints.extend(hints::for_series(query, &request, &answer, budget).await);
+        Ok(Self {
+            answer,
+            step: request.steps.step,
+            unit: request.query.unit().as_str(),
+            query: Statement::Metrics(request.query).to_string(),
+            hints,
+        })
+    }
+}

@@ -1,0 +1,313 @@
+//! The conditions of a search as one list, which compiles to the query tree. HTTP, gRPC and typed text fill the same list.
+
+use spandrel_model::batch::SpanKind;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::TraceId;
+use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
+use spandrel_model::query::{Field, Join, Metrics, MetricsQuery, Spansets, Statement, Value};
+use spandrel_model::traceql;
+
+use crate::input::error::InputError;
+use crate::input::parameters::Parameters;
+use crate::input::query::check_text;
+use crate::input::search_text::read_text;
+use crate::input::tag::{KINDS, STATUSES, read_tag};
+use crate::input::time::ms_to_nanos;
+use crate::limits::MAX_CONDITIONS;
+
+/// One checked condition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Condition {
+    /// A service occurs in the trace. If it is the only one, the matching span belongs to it.
+    Service(String),
+    /// The matching span meets this.
+    Span(Predicate),
+    /// A bound of a duration, in nanoseconds.
+    Duration(Bound, u64),
+    /// The trace has this id.
+    Trace(TraceId),
+    /// Typed words, which the matching span contains. `analysis/words.rs` replaces those that name a service or a value.
+    Words(String),
+    /// TraceQL.
+    Query(Statement),
+}
+
+/// An inclusive bound of the duration of the matching span or of the trace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Bound {
+    SpanMin,
+    SpanMax,
+    TraceMin,
+    TraceMax,
+}
+
+/// A parameter that is a condition.
+pub(super) struct Parameter {
+    pub(super) name: &'static str,
+    is_repeatable: bool,
+    read: Reader,
+}
+
+/// Checks a value, given the name of its parameter.
+type Reader = fn(&str, &str) -> Result<Condition, PortError>;
+
+/// The native conditions, in the order in which a query shows them.
+pub(super) const PARAMETERS: [Parameter; 12] = [
+    repeatable("service", |_, text| Ok(Condition::Service(text.to_owned()))),
+    single("operation", |_, text| {
+        Ok(Test::Operation(text.to_owned()).into())
+    }),
+    single("status", status),
+    repeatable("tag", |_, text| read_tag(text).map(Condition::Span)),
+    repeatable("value", |_, text| Ok(Test::Value(text.to_owned()).into())),
+    repeatable("exists", |_, text| Ok(Test::Exists(text.to_owned()).into())),
+    repeatable("contains", |_, text| {
+        Ok(Test::Contains(text.to_owned()).into())
+    }),
+    single("kind", kind),
+    single("minSpanDurationMs", |name, text| {
+        duration(Bound::SpanMin, name, text)
+    }),
+    single("maxSpanDurationMs", |name, text| {
+        duration(Bound::SpanMax, name, text)
+    }),
+    single("minDurationMs", |name, text| {
+        duration(Bound::TraceMin, name, text)
+    }),
+    single("maxDurationMs", |name, text| {
+        duration(Bound::TraceMax, name, text)
+    }),
+];
+
+const fn single(name: &'static str, read: Reader) -> Parameter {
+    Parameter {
+        name,
+        is_repeatable: false,
+        read,
+    }
+}
+
+const fn repeatable(name: &'static str, read: Reader) -> Parameter {
+    Parameter {
+        name,
+        is_repeatable: true,
+        read,
+    }
+}
+
+impl Parameter {
+    /// Checks one value.
+    pub(super) fn condition(&self, text: &str) -> Result<Condition, PortError> {
+        check_text(self.name, text)?;
+        (self.read)(self.name, text)
+    }
+
+    fn take(&self, parameters: &mut Parameters) -> Result<Vec<Condition>, PortError> {
+        let name = self.name;
+        let texts = if self.is_repeatable {
+            parameters.many(name)
+        } else {
+            Vec::from_iter(parameters.one(name)?)
+        };
+        if texts.len() > MAX_CONDITIONS {
+            let message = format!("at most {MAX_CONDITIONS} of `{name}` are taken");
+            return Err(PortError::invalid(name, message));
+        }
+        texts.iter().map(|text| self.condition(text)).collect()
+    }
+}
+
+fn status(name: &str, text: &str) -> Result<Condition, PortError> {
+    let status = STATUSES.into_iter().find(|one| one.as_str() == text);
+    let wrong = || PortError::invalid(name, "`status` must be one of error, ok and unset");
+    Ok(Test::Status(status.ok_or_else(wrong)?).into())
+}
+
+fn kind(name: &str, text: &str) -> Result<Condition, PortError> {
+    let kind = KINDS.into_iter().find(|one| one.as_str() == text);
+    let wrong = || {
+        let names = KINDS.map(SpanKind::as_str).join(", ");
+        PortError::invalid(name, format!("`kind` must be one of {names}"))
+    };
+    Ok(Test::Kind(kind.ok_or_else(wrong)?).into())
+}
+
+fn duration(bound: Bound, name: &str, text: &str) -> Result<Condition, PortError> {
+    let nanos = text.parse().ok().and_then(ms_to_nanos);
+    let wrong = || PortError::invalid(name, format!("`{name}` must be milliseconds from 0 on"));
+    Ok(Condition::Duration(bound, nanos.ok_or_else(wrong)?))
+}
+
+impl From<Test> for Condition {
+    fn from(test: Test) -> Self {
+        Self::Span(test.into())
+    }
+}
+
+/// Conditions that must all hold.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Conditions {
+    pub(crate) list: Vec<Condition>,
+    /// Whether `q` or `text` was given. Then a search shows the matching spans by default.
+    pub(crate) has_query: bool,
+}
+
+impl Conditions {
+    /// Takes `q`, `text` and the native conditions. A blank `q` or `text` is no condition, as an empty box is none.
+    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, InputError> {
+        let (query, text) = (parameters.one("q")?, parameters.one("text")?);
+        let mut conditions = Self {
+            list: Vec::new(),
+            has_query: query.is_some() || text.is_some(),
+        };
+        if let Some(query) = query.filter(|query| !query.trim().is_empty()) {
+            let parsed = traceql::parse(&query);
+            let parsed = parsed.map_err(|error| InputError::in_query("q", &query, &error))?;
+            conditions.list.push(Condition::Query(parsed));
+        }
+        for parameter in &PARAMETERS {
+            conditions.list.extend(parameter.take(parameters)?);
+        }
+        conditions
+            .list
+            .extend(read_text(&text.unwrap_or_default())?);
+        Ok(conditions)
+    }
+
+    /// The query for traces.
+    pub(crate) fn into_search(self) -> Result<Spansets, PortError> {
+        match self.into_statement()? {
+            Statement::Search(search) => Ok(search),
+            Statement::Metrics(_) => Err(PortError::invalid(
+                "q",
+                "this query computes series and finds no traces: leave out its function, or send it to \
+                 /v1/query/series or `spandrel query`",
+            )),
+        }
+    }
+
+    /// The query for series.
+    pub(crate) fn into_metrics(self) -> Result<MetricsQuery, PortError> {
+        match self.into_statement()? {
+            Statement::Metrics(metrics) => Ok(metrics),
+            Statement::Search(_) => Err(PortError::invalid(
+                "q",
+                "this query computes no series: add a function, as in `{ status = error } | rate()`",
+            )),
+        }
+    }
+
+    /// The query. Beside a query for series, the other conditions narrow the spans that it counts.
+    pub(crate) fn into_statement(self) -> Result<Statement, PortError> {
+        let mut parts = Parts::default();
+        let (mut search, mut metrics) = (Spansets::default(), None);
+        for condition in self.list {
+            match condition {
+                Condition::Service(service) => parts.services.push(service),
+                Condition::Span(predicate) => parts.on_span.push(predicate),
+                Condition::Duration(bound, nanos) => parts.bound(bound, nanos),
+                Condition::Trace(id) => {
+                    let check = Check::Compare(Comparison::Equal, Value::Text(id.to_string()));
+                    parts
+                        .on_span
+                        .push(Test::Field(Field::TraceId, check).into());
+                }
+                Condition::Words(words) => parts.on_span.push(Test::Contains(words).into()),
+                Condition::Query(Statement::Search(more)) => search = search.and(more),
+                Condition::Query(Statement::Metrics(query)) => {
+                    if metrics.replace(query).is_some() {
+                        let message = "`q` and `text` both compute series: give one of them";
+                        return Err(PortError::invalid("text", message));
+                    }
+                }
+            }
+        }
+        parts.finish()?;
+        let Some(mut metrics) = metrics else {
+            return Ok(Statement::Search(parts.narrow(search)));
+        };
+        visit_spans(&mut metrics.metrics, &mut |spans| {
+            *spans = parts.narrow(std::mem::take(spans).and(search.clone()));
+        });
+        Ok(Statement::Metrics(metrics))
+    }
+}
+
+/// The native conditions, sorted by how they join a query.
+#[derive(Default)]
+struct Parts {
+    services: Vec<String>,
+    on_span: Vec<Predicate>,
+    span_duration: (Option<u64>, Option<u64>),
+    trace_duration: (Option<u64>, Option<u64>),
+}
+
+impl Parts {
+    fn bound(&mut self, bound: Bound, nanos: u64) {
+        let (known, stricter): (_, fn(u64, u64) -> u64) = match bound {
+            Bound::SpanMin => (&mut self.span_duration.0, u64::max),
+            Bound::SpanMax => (&mut self.span_duration.1, u64::min),
+            Bound::TraceMin => (&mut self.trace_duration.0, u64::max),
+            Bound::TraceMax => (&mut self.trace_duration.1, u64::min),
+        };
+        *known = Some(known.map_or(nanos, |known| stricter(known, nanos)));
+    }
+
+    /// Refuses bounds that admit nothing, and turns those of the span into its last test.
+    fn finish(&mut self) -> Result<(), PortError> {
+        for (bounds, least, most) in [
+            (self.trace_duration, "minDurationMs", "maxDurationMs"),
+            (self.span_duration, "minSpanDurationMs", "maxSpanDurationMs"),
+        ] {
+            if matches!(bounds, (Some(min), Some(max)) if min > max) {
+                let message = format!("`{least}` is greater than `{most}`");
+                return Err(PortError::invalid(least, message));
+            }
+        }
+        if self.span_duration != (None, None) {
+            let (min, max) = self.span_duration;
+            let (min, max) = (min.unwrap_or(0), max.unwrap_or(u64::MAX));
+            self.on_span.push(Test::Duration { min, max }.into());
+        }
+        Ok(())
+    }
+
+    /// The query with these conditions.
+    fn narrow(&self, query: Spansets) -> Spansets {
+        let own = Spansets::from(Predicate::all_of(&self.on_span));
+        let services = self.services.as_slice();
+        let narrowed = match services {
+            // No span belongs to two services.
+            [service] if names_other_service(&query, service) => {
+                let own = Box::new(own.with_services(services));
+                Spansets::Join(Box::new(query), Join::And, own)
+            }
+            [_] => query.and(own.with_services(services)),
+            _ => query.and(own).with_services(services),
+        };
+        let (min, max) = self.trace_duration;
+        narrowed.within_duration(min, max)
+    }
+}
+
+fn names_other_service(query: &Spansets, service: &str) -> bool {
+    let is_other = |part: &Predicate| matches!(part, Predicate::Test(Test::Service(named)) if named != service);
+    matches!(query, Spansets::Filter(filter) if filter.conjuncts().into_iter().any(is_other))
+}
+
+/// Calls `visit` with the spans of each aggregation. The parser bounds the depth.
+pub(crate) fn visit_spans(metrics: &mut Metrics, visit: &mut dyn FnMut(&mut Spansets)) {
+    match metrics {
+        Metrics::Aggregation(aggregation) => visit(&mut aggregation.spans),
+        Metrics::Constant(_) => {}
+        Metrics::Arithmetic(left, _, right) => {
+            visit_spans(left, visit);
+            visit_spans(right, visit);
+        }
+        Metrics::Rank(inner, ..) | Metrics::Filter(inner, ..) => visit_spans(inner, visit),
+    }
+}
+
+#[cfg(test)]
+#[path = "conditions_test.rs"]
+mod tests;
