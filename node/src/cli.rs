@@ -17,8 +17,8 @@ pub use node::{
     AuthorityCommand, ClusterCommand, ConfigCommand, JoinArgs, NodeArgs, NodeCommand, RecoverArgs,
 };
 pub use query::{
-    KindChoice, NamesArgs, OrderChoice, QueryCommand, RangeArgs, SearchArgs, StatusChoice,
-    TraceArgs,
+    KindChoice, NamesArgs, OrderChoice, QueryArgs, QueryCommand, RangeArgs, SearchArgs,
+    StatusChoice, TraceArgs,
 };
 
 use crate::commands::{Command, TenantSource};

@@ -10,23 +10,24 @@ use spandrel_api::client::{Client, ClientOptions, Credentials};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_spandrel");
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/deploy");
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A minute at least, for a debug build on a busy machine.
-const MOST_POLLS: usize = 600;
-const FOUNDS: [(&str, &str); 2] = [("SPANDREL_FOUND", "true"), ("SPANDREL_ORDINAL", "0")];
+pub(crate) const MOST_POLLS: usize = 600;
+pub(crate) const FOUNDS: [(&str, &str); 2] =
+    [("SPANDREL_FOUND", "true"), ("SPANDREL_ORDINAL", "0")];
 
 /// A node that the entry script has started. Dropping it kills it.
-struct Node {
+pub(crate) struct Node {
     process: Child,
     output: BufReader<ChildStdout>,
     data_dir: PathBuf,
     http: String,
-    otlp: [String; 2],
+    pub(crate) otlp: [String; 2],
     link: String,
 }
 
 impl Node {
-    fn start(home: &Path, directory: &str, variables: &[(&str, &str)]) -> Self {
+    pub(crate) fn start(home: &Path, directory: &str, variables: &[(&str, &str)]) -> Self {
         let free = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [http, grpc, otlp_http, link] = free.map(|free| free.local_addr().unwrap().to_string());
         let data_dir = home.join(directory);
@@ -57,7 +58,7 @@ impl Node {
     }
 
     /// A command for this node, of the user with this home directory.
-    fn command(&self, home: &Path, line: &str) -> Command {
+    pub(crate) fn command(&self, home: &Path, line: &str) -> Command {
         let mut command = Command::new(PROGRAM);
         command.args(line.split(' ')).current_dir("/");
         command.env("HOME", home).env("SPANDREL_ADDR", &self.http);
@@ -74,7 +75,7 @@ impl Drop for Node {
 }
 
 /// The standard output and the standard error of a command that succeeds.
-fn succeeds(command: &mut Command) -> (String, String) {
+pub(crate) fn succeeds(command: &mut Command) -> (String, String) {
     let output = command.output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     let (printed, told) = (text(output.stdout), text(output.stderr));
@@ -83,7 +84,7 @@ fn succeeds(command: &mut Command) -> (String, String) {
 }
 
 /// The message of a command that fails.
-fn fails(command: &mut Command) -> String {
+pub(crate) fn fails(command: &mut Command) -> String {
     let output = command.output().unwrap();
     assert!(!output.status.success(), "{command:?}");
     String::from_utf8(output.stderr).unwrap()

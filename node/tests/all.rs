@@ -11,4 +11,5 @@ mod browser;
 mod deploy;
 mod documents;
 mod policies;
+mod searching;
 mod spellings;

@@ -108,9 +108,11 @@ fn visible(command: &Command) -> impl Iterator<Item = &Command> {
 /// The list entry of a command, or those of its subcommands.
 fn entries(parents: &str, command: &Command, shared: &[SharedOptions]) -> String {
     let name = format!("{parents} {}", command.get_name());
-    if command.has_subcommands() {
-        let entries = visible(command).map(|one| entries(&name, one, shared));
-        return entries.collect();
+    let below: String = visible(command)
+        .map(|one| entries(&name, one, shared))
+        .collect();
+    if command.has_subcommands() && command.get_positionals().next().is_none() {
+        return below;
     }
     let about = command.get_about().expect("a command has a help text");
     let (links, lines) = without_shared(argument_lines(command), shared);
@@ -121,7 +123,7 @@ fn entries(parents: &str, command: &Command, shared: &[SharedOptions]) -> String
     for line in lines {
         entry += &format!("  - {line}\n");
     }
-    entry
+    entry + &below
 }
 
 /// A sentence for each group of arguments of which one must be given.
@@ -177,6 +179,9 @@ fn needs_value(argument: &Arg) -> bool {
 
 fn argument_line(argument: &Arg) -> String {
     let mut line = format!("`{}`", spelling(argument));
+    if let Some(short) = argument.get_short() {
+        line += &format!(", `-{short}`");
+    }
     if let Some(variable) = argument.get_env() {
         line += &format!(", `{}`", variable.display());
     }

@@ -7,7 +7,39 @@ use spandrel_model::amount::parse_period;
 
 use super::ClientArgs;
 
-/// `spandrel query`.
+/// Spans of a trace that are drawn by default.
+const DRAWN_SPANS: usize = 500;
+
+/// `spandrel query`: a subcommand, or a text with its options.
+#[derive(Debug, Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    arg_required_else_help = true
+)]
+pub struct QueryArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: Option<QueryCommand>,
+    /// TraceQL such as '{ status = error }' or '{} | rate()', conditions such as 'region=south', a trace id, a service,
+    /// an order id, or words of a message
+    #[arg(required_unless_present = "query")]
+    pub text: Vec<String>,
+    /// Further conditions.
+    #[command(flatten)]
+    pub search: SearchArgs,
+    /// Which traces come first
+    #[arg(long, value_enum, default_value = "newest")]
+    pub order: OrderChoice,
+    /// Time between two samples of a series, such as 1m [default: a 240th of the range]
+    #[arg(long, value_parser = parse_period)]
+    pub step: Option<Duration>,
+    /// Compute one value for each series, over the whole range
+    #[arg(long, conflicts_with = "step")]
+    pub instant: bool,
+}
+
+/// The subcommands of `spandrel query`.
 #[derive(Debug, Subcommand)]
 pub enum QueryCommand {
     /// Find traces
@@ -61,6 +93,9 @@ pub enum QueryCommand {
 /// Conditions of a search.
 #[derive(Debug, Clone, Args)]
 pub struct SearchArgs {
+    /// TraceQL, such as '{ status = error }'; the other conditions join it by "and"
+    #[arg(short, long, value_name = "TRACEQL")]
+    pub query: Option<String>,
     /// A service that occurs in the trace; repeatable
     #[arg(long)]
     pub service: Vec<String>,
@@ -70,7 +105,8 @@ pub struct SearchArgs {
     /// Status of a span
     #[arg(long)]
     pub status: Option<StatusChoice>,
-    /// Attribute of a span, as key=value or "key>=500"; repeatable
+    /// Attribute of a span, as key=value, 'key!=value', 'key=~pattern' or 'key>=500'; `*` in a value is a wildcard;
+    /// repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     pub tag: Vec<String>,
     /// Value of any attribute, such as an order id; repeatable
@@ -79,6 +115,9 @@ pub struct SearchArgs {
     /// Key of an attribute that a span has; repeatable
     #[arg(long, value_name = "KEY")]
     pub exists: Vec<String>,
+    /// Part of any name, value or message of a span, in any letter case; repeatable
+    #[arg(long, value_name = "TEXT")]
+    pub contains: Vec<String>,
     /// Kind of a span
     #[arg(long)]
     pub kind: Option<KindChoice>,
@@ -100,6 +139,9 @@ pub struct SearchArgs {
     /// Maximum number of traces, 1 to 1000
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub limit: u32,
+    /// Maximum number of matching spans to show of each set, 0 to 100 [default: 3 with a query, otherwise 0]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(0..=100))]
+    pub spans: Option<u32>,
     /// Continue an earlier search at the cursor that it printed
     #[arg(long)]
     pub cursor: Option<String>,
@@ -190,7 +232,7 @@ pub struct TraceArgs {
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub events: bool,
     /// Maximum number of spans to draw
-    #[arg(long, default_value_t = 500)]
+    #[arg(long, default_value_t = DRAWN_SPANS)]
     pub limit_spans: usize,
     /// Columns [default: those of the terminal, or 100]
     #[arg(long)]
@@ -198,4 +240,19 @@ pub struct TraceArgs {
     /// How to reach the node.
     #[command(flatten)]
     pub client: ClientArgs,
+}
+
+impl TraceArgs {
+    /// The arguments that draw a trace as it is drawn by default.
+    #[must_use]
+    pub fn of(trace_id: String, client: ClientArgs) -> Self {
+        Self {
+            trace_id,
+            attributes: false,
+            events: true,
+            limit_spans: DRAWN_SPANS,
+            width: None,
+            client,
+        }
+    }
 }

@@ -45,9 +45,8 @@ pub enum Command {
     /// Prepare a cluster of several nodes
     #[command(subcommand)]
     Cluster(cli::ClusterCommand),
-    /// Find and show traces
-    #[command(subcommand)]
-    Query(cli::QueryCommand),
+    /// Find and show traces, or compute series from their spans
+    Query(cli::QueryArgs),
     /// Show, check and change what is kept
     #[command(subcommand)]
     Policy(policy::PolicyCommand),

@@ -14,7 +14,7 @@ use spandrel_model::ids::UnixNanos;
 use tokio::time::Instant;
 
 use super::connect;
-use super::query::{options, parameters, row};
+use super::query::{options, parameters, render_hints, render_spans, row, with_place};
 use crate::cli::SearchArgs;
 use crate::output::print;
 
@@ -58,7 +58,11 @@ pub(super) async fn run(args: &SearchArgs, interval: Duration) -> anyhow::Result
             if args.client.json {
                 print(&format!("{}\n", serde_json::to_string(trace)?))?;
             } else {
-                print(&format!("{}\n", row(trace).join("  ")))?;
+                print(&format!(
+                    "{}\n{}",
+                    row(trace).join("  "),
+                    render_spans(trace)
+                ))?;
             }
         }
         let pause = interval.max(LEAST_INTERVAL);
@@ -93,7 +97,12 @@ impl Tail {
         };
         let mut found = Vec::new();
         for _ in 0..MAX_PAGES {
-            let page = client.search_with(&recent, &self.options).await?;
+            let page = client.search_with(&recent, &self.options).await;
+            let page = page.map_err(|error| with_place(error, "", &self.options))?;
+            // Hints cost the node further searches, so only the first page asks for them.
+            if !std::mem::replace(&mut self.options.without_hints, true) {
+                eprint!("{}", render_hints(&page.hints, &page.suggestions));
+            }
             found.extend(page.traces);
             recent.cursor = page.next_cursor;
             if recent.cursor.is_none() {
@@ -201,6 +210,7 @@ mod tests {
             failed_in: None,
             cut_by: Vec::new(),
             matched_spans: Vec::new(),
+            span_sets: Vec::new(),
         }
     }
 

@@ -1,17 +1,24 @@
 //! `spandrel query`.
 
+mod found;
+mod series;
+mod typed;
+
 use std::time::Duration;
 
 use spandrel_api::client::{Client, ClientError, NamesParameters, SearchOptions, SearchParameters};
-use spandrel_api::dto::{Decision, FoundTrace, PromoteResponse, Receipt, SearchResponse};
-use spandrel_api::time::{format_duration, format_instant, format_second, now, parse_time};
+use spandrel_api::dto::{Decision, PromoteResponse, Receipt};
+use spandrel_api::time::{format_second, now, parse_time};
 use spandrel_api::trace_id::parse_trace_id;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::UnixNanos;
 
+pub(super) use self::found::{render_hints, render_spans, row};
+use self::found::{render_notes, render_traces};
+pub(super) use self::typed::with_place;
 use super::{connect, print_json, tail};
 use crate::cli::{
-    ClientArgs, KindChoice, NamesArgs, OrderChoice, QueryCommand, RangeArgs, SearchArgs,
+    ClientArgs, KindChoice, NamesArgs, OrderChoice, QueryArgs, QueryCommand, RangeArgs, SearchArgs,
     StatusChoice, TraceArgs,
 };
 use crate::output::{colour, print, receipt_line, table, width};
@@ -21,7 +28,10 @@ use crate::waterfall::{Drawing, Heading, draw};
 ///
 /// # Errors
 /// A message with advice.
-pub async fn run(command: QueryCommand) -> anyhow::Result<()> {
+pub async fn run(args: QueryArgs) -> anyhow::Result<()> {
+    let Some(command) = args.command else {
+        return typed::run(args).await;
+    };
     match command {
         QueryCommand::Search {
             search: args,
@@ -40,12 +50,22 @@ async fn search(args: &SearchArgs, order: OrderChoice) -> anyhow::Result<()> {
     let mut options = options(args);
     options.slowest_first = order == OrderChoice::Slowest;
     let client = connect(&args.client).await?;
-    let found = client.search_with(&parameters(args)?, &options).await?;
+    show_search(&client, args, &parameters(args)?, &options).await
+}
+
+async fn show_search(
+    client: &Client,
+    args: &SearchArgs,
+    parameters: &SearchParameters,
+    options: &SearchOptions,
+) -> anyhow::Result<()> {
+    let found = client.search_with(parameters, options).await;
+    let found = found.map_err(|error| with_place(error, "", options))?;
     if args.client.json {
         return print_json(&found);
     }
     let traces = if found.traces.is_empty() {
-        no_traces(&client, args).await
+        no_traces(client, args).await
     } else {
         render_traces(&found.traces)
     };
@@ -225,55 +245,6 @@ fn show(head: &[&str], rows: &[Vec<String>], receipt: &Receipt) -> anyhow::Resul
     ))?)
 }
 
-fn render_traces(traces: &[FoundTrace]) -> String {
-    let head = [
-        "START", "DURATION", "ROOT", "SERVICES", "SPANS", "ERRORS", "STATE", "TRACE",
-    ];
-    table(&head, &traces.iter().map(row).collect::<Vec<_>>())
-}
-
-/// The lines below the traces of a search.
-fn render_notes(found: &SearchResponse) -> String {
-    let mut out = String::new();
-    for trace in found.traces.iter().filter(|trace| !trace.cut_by.is_empty()) {
-        let cut = format!(
-            "{} was cut by {}",
-            trace.trace_id,
-            trace.cut_by.join(" and ")
-        );
-        out.push_str(&format!("{}\n", crate::waterfall::escape(&cut)));
-    }
-    for hint in &found.hints {
-        out.push_str(&format!("{}\n", crate::waterfall::escape(hint)));
-    }
-    out.push_str(&receipt_line(&found.receipt));
-    if let Some(cursor) = &found.next_cursor {
-        out.push_str(&format!("more with --cursor {cursor}\n"));
-    }
-    out
-}
-
-pub(super) fn row(trace: &FoundTrace) -> Vec<String> {
-    // OTLP's times differ by less than 2^63 ns, so the value fits.
-    #[allow(clippy::cast_possible_truncation)]
-    let nanos = (trace.duration_ms * 1e6) as i128;
-    [
-        format_instant(trace.start_time.0)
-            .get(..23)
-            .unwrap_or_default()
-            .to_owned(),
-        format_duration(nanos),
-        format!("{} {}", trace.root_service, trace.root_operation),
-        trace.services.len().to_string(),
-        trace.span_count.to_string(),
-        trace.error_count.to_string(),
-        trace.state.clone(),
-        trace.trace_id.clone(),
-    ]
-    .map(|cell| crate::waterfall::escape(&cell))
-    .to_vec()
-}
-
 pub(super) fn parameters(args: &SearchArgs) -> anyhow::Result<SearchParameters> {
     let (from, to) = range(&args.range)?;
     Ok(SearchParameters {
@@ -297,6 +268,9 @@ pub(super) fn parameters(args: &SearchArgs) -> anyhow::Result<SearchParameters> 
 
 pub(super) fn options(args: &SearchArgs) -> SearchOptions {
     let mut options = SearchOptions::default();
+    options.query.clone_from(&args.query);
+    options.contains.clone_from(&args.contains);
+    options.spans_per_set = args.spans;
     options.values.clone_from(&args.value);
     options.existing_keys.clone_from(&args.exists);
     options.kind = args.kind.map(|kind| match kind {
