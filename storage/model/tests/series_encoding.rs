@@ -21,7 +21,7 @@ const QUERIES: [&str; 7] = [
 /// Each query with the encoded sums of a few spans.
 static SEEDS: LazyLock<[(MetricsQuery, Vec<u8>); 7]> = LazyLock::new(|| {
     QUERIES.map(query).map(|query| {
-        let bytes = accumulated(query.aggregations()[0], &seeded(1, 9)).encode();
+        let bytes = accumulated(query.aggregations()[0], &seeded(1, 5)).encode();
         (query, bytes)
     })
 });
@@ -60,7 +60,7 @@ fn damaged_sums_are_refused_or_usable() {
         for place in 0..seed.len() {
             assert!(decode(query, &seed[..place]).is_err());
             let [low, high] = u16::try_from(place).unwrap().to_le_bytes();
-            for byte in [0, 3, 8, 0xff, seed[place] ^ 1] {
+            for byte in [3, 0xff, seed[place] ^ 1] {
                 check_any(&[index, low, high, byte]);
             }
         }

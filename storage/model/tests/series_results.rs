@@ -2,8 +2,7 @@
 
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::evaluate::{
-    Accumulator, Column, Probe, RowsError, SeriesError, SpanRows, check_series, finish,
-    upstream_weights,
+    Accumulator, Column, Probe, RowsError, SpanRows, check_series, finish, upstream_weights,
 };
 use spandrel_model::ids::{SpanId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_SERIES, MAX_STEPS};
@@ -200,9 +199,6 @@ fn queries_past_a_limit_are_refused_with_advice() {
     );
     let long = (0..70).map(|number| Value::Text(format!("{number:60000}")));
     assert_eq!(refusal(rate, 4, long.collect()), "4194304 bytes");
-    let many = query(&["({} | rate())"; 17].join(" + "));
-    let error = check_series(&many, STEPS);
-    assert!(matches!(error, Err(SeriesError::TooManyAggregations)));
 }
 
 /// Spans that know the range of their starts, and count how often their times are read.

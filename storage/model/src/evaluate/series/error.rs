@@ -2,9 +2,7 @@
 
 use crate::error::{ErrorClass, PortError};
 use crate::evaluate::RowsError;
-use crate::limits::{
-    MAX_AGGREGATIONS, MAX_LABEL_BYTES, MAX_QUANTILE_BUCKETS, MAX_SAMPLES, MAX_SERIES,
-};
+use crate::limits::{MAX_LABEL_BYTES, MAX_QUANTILE_BUCKETS, MAX_SAMPLES, MAX_SERIES};
 
 /// Why series cannot be computed.
 #[derive(Debug, thiserror::Error)]
@@ -34,11 +32,6 @@ pub enum SeriesError {
         "the quantiles need more than {MAX_QUANTILE_BUCKETS} buckets: use a longer step, or group by fields with fewer values"
     )]
     TooManyBuckets,
-    /// The limit is [`MAX_AGGREGATIONS`].
-    #[error(
-        "the query has more than {MAX_AGGREGATIONS} functions such as `rate()`: split it into several queries"
-    )]
-    TooManyAggregations,
     /// The operands of arithmetic have labels by which no series can be paired.
     #[error(
         "series by ({left}) cannot be paired with series by ({right}): group both sides by the same fields, or one side by some fields of the other"
@@ -71,7 +64,6 @@ impl SeriesError {
             Self::TooManySamples { .. } => format!("{MAX_SAMPLES} samples"),
             Self::LabelsTooLarge => format!("{MAX_LABEL_BYTES} bytes"),
             Self::TooManyBuckets => format!("{MAX_QUANTILE_BUCKETS} buckets"),
-            Self::TooManyAggregations => format!("{MAX_AGGREGATIONS} functions"),
             _ => return None,
         })
     }

@@ -6,7 +6,6 @@ use super::keys::NIL;
 use super::table::{Line, Offered, Table, sample};
 use super::{Accumulator, SeriesError};
 use crate::ids::UnixNanos;
-use crate::limits::MAX_AGGREGATIONS;
 use crate::query::{Field, Function, Metrics, MetricsQuery, Statistic, Value};
 use crate::series::{Exemplar, Series, Steps};
 
@@ -16,12 +15,9 @@ const SECOND: f64 = 1e9;
 /// Refuses a query that would fail whatever the spans are, before any is read.
 ///
 /// # Errors
-/// For too many aggregations or quantiles, and for operands whose series cannot be paired.
+/// For too many quantiles, and for operands whose series cannot be paired.
 pub fn check_series(query: &MetricsQuery, steps: Steps) -> Result<(), SeriesError> {
     let aggregations = query.aggregations();
-    if aggregations.len() > MAX_AGGREGATIONS {
-        return Err(SeriesError::TooManyAggregations);
-    }
     for aggregation in &aggregations {
         if let Function::Quantiles(_, shares) = &aggregation.function {
             SeriesError::check_size(shares.len(), steps.count)?;
