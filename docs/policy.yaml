@@ -51,6 +51,9 @@ policies:
   - name: payment
     type: service
     values: [pay, cart]
+  - name: slow payments
+    type: traceql                    # the conditions in braces hold on one span; the query needs quotes
+    query: '{ span.http.route = "/pay" && duration > 200ms }'
 
   # Conditions on the trace.
   - name: slow

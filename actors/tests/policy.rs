@@ -36,12 +36,13 @@ async fn a_new_policy_that_keeps_nothing_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_policy_with_tiers_waits_for_the_upgrade_of_all_nodes() {
+async fn a_policy_with_tiers_or_traceql_waits_for_the_upgrade_of_all_nodes() {
     let cluster = Cluster::new();
     cluster.network.set_version(&address(3), VERSION_0_1);
     let nodes = cluster.three().await;
     let by_priority = format!("{KEEP_ALL_POLICY}priorities: {{tiers: {{free: low}}}}");
-    for yaml in [BY_TIER, &by_priority] {
+    let by_query = "policies: [{name: all, type: traceql, query: '{}'}]";
+    for yaml in [BY_TIER, &by_priority, by_query] {
         let refused = apply::<PolicyFile>(&nodes[0], yaml).await.unwrap_err();
         assert_eq!(refused.code, "older_nodes");
     }

@@ -25,6 +25,7 @@ use spandrel_storage::journal::{EncodedFrame, Frame, FrameBatch, FrameBuilder};
 fn plain_attribute(batch: &SpanBatch, attribute: &Attribute) -> (u16, String) {
     let value = match attribute.value {
         AttributeValue::Text(text) => format!("text {}", batch.text(text)),
+        AttributeValue::Message(message) => format!("message {:?}", batch.bytes(message)),
         other => format!("{other:?}"),
     };
     (attribute.key, value)

@@ -104,6 +104,9 @@ impl ShardState {
         }
         if applied.spans > 0 {
             entry.last_at = entry.last_at.max(step.now);
+            if is_observed {
+                entry.bits |= policy.observe_filters(batch, rows, entry.bits);
+            }
         }
         match &mut entry.phase {
             Phase::Kept(kept) => {
@@ -175,6 +178,7 @@ impl ShardState {
             let text = match attribute.value {
                 AttributeValue::Text(slice) => batch.bytes(slice),
                 AttributeValue::Int(value) => digits.format(value).as_bytes(),
+                AttributeValue::Message(_) => continue,
                 AttributeValue::Bool(true) => b"true",
                 AttributeValue::Bool(false) => b"false",
                 AttributeValue::Double(value) => {

@@ -44,6 +44,8 @@ pub use view::{
 };
 
 #[cfg(test)]
+mod filters_test;
+#[cfg(test)]
 mod regressions_test;
 #[cfg(test)]
 mod state_test;

@@ -27,7 +27,8 @@ impl CompiledSettings {
         let live = &policies[policies.len().saturating_sub(MAX_LIVE_POLICIES)..];
         let interests = Interests::new(STANDARD_KEYS, live.iter().flat_map(|set| set.keys()));
         let added = indexed_keys.iter().map(String::as_str).collect();
-        let interests = Arc::new(interests.with_added(added));
+        let whole = live.iter().flat_map(|set| set.whole_keys());
+        let interests = Arc::new(interests.with_added(added).with_whole(whole));
         let policies = live.iter().map(|set| set.bind(&interests)).collect();
         Self {
             rules: ScanRules::new(interests),

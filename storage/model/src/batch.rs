@@ -138,6 +138,9 @@ pub enum AttributeValue {
     Double(f64),
     /// A boolean.
     Bool(bool),
+    /// The whole `KeyValue` message, whatever its value: for the keys that
+    /// [`Interests::with_whole`](crate::interest::Interests::with_whole) has named.
+    Message(Slice),
 }
 
 /// One attribute whose key is in the [`Interests`](crate::interest::Interests) of the scan.

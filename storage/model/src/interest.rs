@@ -11,7 +11,8 @@ use crate::added_keys::AddedKeys;
 /// An immutable, numbered set of attribute keys.
 ///
 /// The standard keys come first, in their order. An added key has two more numbers beside its own, which policies do not
-/// know: one for its values on events, links and scopes, and one that says that a value was left out.
+/// know: one for its values on events, links and scopes, and one that says that a value was left out. A key that
+/// is reported whole has a further number for that.
 #[derive(Debug, Clone, Default)]
 pub struct Interests {
     keys: Vec<Arc<str>>,
@@ -21,6 +22,8 @@ pub struct Interests {
     added: AddedKeys,
     /// The further numbers of each added key, by its own.
     further: HashMap<u16, FurtherNumbers, FixedState>,
+    /// The numbers under which attributes are reported whole.
+    whole: HashMap<Box<[u8]>, u16, FixedState>,
     fingerprint: u64,
 }
 
@@ -83,12 +86,31 @@ impl Interests {
         self.with_fingerprint()
     }
 
+    /// Adds keys whose attributes of spans and resources are reported as messages. The filters of policies need that to
+    /// find what a search finds: entries of maps, all elements of arrays, and keys without a value.
+    #[must_use]
+    pub fn with_whole<'a>(mut self, keys: impl IntoIterator<Item = &'a str>) -> Self {
+        for key in keys {
+            if !self.whole.contains_key(key.as_bytes())
+                && let Some(number) = self.push(&Arc::from(key), None)
+            {
+                self.whole.insert(key.as_bytes().into(), number);
+            }
+        }
+        self.with_fingerprint()
+    }
+
     fn with_fingerprint(mut self) -> Self {
         let listings = self.listings.iter();
         let standard = listings.filter(|listing| **listing == Some(Listing::Standard));
         let seed = standard.count() as u64;
         let keys = self.keys.iter();
         self.fingerprint = keys.fold(seed, |seed, key| xxh3_64_with_seed(key.as_bytes(), seed));
+        let mut whole: Vec<u16> = self.whole.values().copied().collect();
+        whole.sort_unstable();
+        for number in whole {
+            self.fingerprint = xxh3_64_with_seed(&number.to_le_bytes(), self.fingerprint);
+        }
         self
     }
 
@@ -114,6 +136,15 @@ impl Interests {
     #[must_use]
     pub fn number(&self, key: &str) -> Option<u16> {
         self.numbers.get(key).copied()
+    }
+
+    /// The number under which the attributes with a key are reported whole, if they are.
+    #[inline]
+    pub(crate) fn whole_number(&self, key: &[u8]) -> Option<u16> {
+        if self.whole.is_empty() {
+            return None;
+        }
+        self.whole.get(key).copied()
     }
 
     /// The key of a number.

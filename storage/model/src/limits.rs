@@ -136,6 +136,9 @@ pub const MAX_POLICY_DEPTH: usize = 8;
 pub const MAX_POLICIES: usize = 128;
 /// Most distinct conditions on spans and tiers of a policy file: one bit each of `policy::LeafBits`.
 pub const MAX_POLICY_LEAVES: usize = 128;
+/// Most attribute keys that the TraceQL of a policy file reads, with those of the maps that may contain them (`a` and
+/// `a.b` for `a.b.c`): the scanner numbers the keys of several files with 16 bits.
+pub const MAX_POLICY_FILTER_KEYS: usize = 1_024;
 /// Most rate limits of a policy file: a decision records the level of each one that it read.
 pub const MAX_POLICY_LIMITERS: usize = 64;
 /// Most entries of one list in a policy file (`values`, `status_codes`, sub-policies).
@@ -183,8 +186,6 @@ pub const MAX_STEPS: usize = 11_000;
 pub const MAX_SERIES: usize = 10_000;
 /// Most series times steps of a query: 8 MB of counts on each node, and about 40 MB of JSON.
 pub const MAX_SAMPLES: usize = 1_000_000;
-/// Most aggregations that arithmetic joins in one query: each is a scan of its own, with its own memory.
-pub const MAX_AGGREGATIONS: usize = 16;
 /// Memory of the label values of all series of an aggregation in bytes: 400 for each of `MAX_SERIES`.
 pub const MAX_LABEL_BYTES: usize = 4 << 20;
 /// Most buckets, of 16 bytes each, from which an aggregation computes quantiles: 200 series of 240 steps whose values

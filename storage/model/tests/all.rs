@@ -1,11 +1,12 @@
 //! Compares the OTLP scanner with an oracle that decodes every message, and time series with a naive computation, and
-//! parses damaged policy files. All tests are one program, to link once.
+//! tests policy files. All tests are one program, to link once.
 
 // Clippy's exception for tests covers only functions marked as tests, not their helpers.
 #![allow(clippy::panic, clippy::unwrap_used)]
 
 mod otlp_support;
 mod policy_text;
+mod policy_traceql;
 mod scanner_changes;
 mod scanner_fuzz;
 mod scanner_oracle;

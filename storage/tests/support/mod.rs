@@ -160,10 +160,13 @@ pub fn request(numbers: &mut Numbers, count: usize) -> Bytes {
 }
 
 pub fn interests() -> Arc<Interests> {
-    Arc::new(Interests::new(
-        ["http.route", "http.response.status_code", "service.name"],
-        [],
-    ))
+    Arc::new(
+        Interests::new(
+            ["http.route", "http.response.status_code", "service.name"],
+            [],
+        )
+        .with_whole(["http.route"]),
+    )
 }
 
 /// A scanned request.

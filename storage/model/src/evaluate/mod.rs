@@ -1,8 +1,10 @@
 //! The one evaluator of queries.
 //!
-//! A source of spans implements [`SpanRows`]: [`MessageRows`] for messages, and the storage crate for pages. It supplies
-//! columns, and shows its distinct values to a [`Probe`]. All meaning is here, so every source gives the same answer.
+//! A source of spans implements [`SpanRows`]: [`MessageRows`] for messages, `BatchRows` for policies, and the storage
+//! crate for pages. It supplies columns, and shows its distinct values to a [`Probe`]. All meaning is here,
+//! so every source gives the same answer.
 
+mod batch;
 mod column;
 mod compare;
 mod condition;
@@ -30,5 +32,6 @@ pub use rows::{Evidence, RowsError, SpanRows};
 pub use series::{Accumulator, SeriesError, check_series, finish, upstream_weights};
 pub use trace::{Spanset, TraceQuery, add_trace_columns};
 
+pub(crate) use batch::BatchRows;
 pub(crate) use expression::computed;
 pub(crate) use text::is_other_text_of_double;

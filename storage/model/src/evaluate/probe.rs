@@ -136,6 +136,11 @@ impl Probe {
         (self.0.reads_attributes && std::str::from_utf8(key).is_ok()).then_some(probe)
     }
 
+    /// Whether an attribute of a span or a resource passes.
+    pub(super) fn passes_pair(&self, scope: Scope, pair: RawPair<'_>) -> bool {
+        self.0.target.scopes.contains(&scope) && self.0.target.is(pair)
+    }
+
     /// Whether a resource or its scope passes.
     #[must_use]
     pub fn passes_context(&self, context: &RawContext<'_>) -> bool {

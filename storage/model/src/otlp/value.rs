@@ -41,6 +41,7 @@ impl<'a> RawValue<'a> {
             AttributeValue::Int(value) => Self::Int(value),
             AttributeValue::Double(value) => Self::Double(value),
             AttributeValue::Bool(value) => Self::Bool(value),
+            AttributeValue::Message(slice) => Self::Other(slice.of(buffer)),
         }
     }
 

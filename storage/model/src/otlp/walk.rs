@@ -269,6 +269,13 @@ impl Walker<'_> {
         attributes: &mut Vec<Attribute>,
     ) -> Result<(), RejectReason> {
         self.report_maps(found, attributes);
+        if !self.lengths.contains(found.key.len()) {
+            return Ok(());
+        }
+        if let Some(key) = self.interests.whole_number(found.key.rest()) {
+            let value = AttributeValue::Message(found.message.slice());
+            attributes.push(Attribute { key, value });
+        }
         let Some(key) = self.number(found) else {
             return Ok(());
         };

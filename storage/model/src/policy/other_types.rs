@@ -1,6 +1,7 @@
 //! Finds the policies for which it matters that attributes are compared by value. The Collector and Spandrel 0.1 compare
 //! only values of the policy's own type, so a condition holds for more traces here than there.
 
+use regex::Regex;
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::decide::expression::Expression;
@@ -37,7 +38,9 @@ impl Effect {
                     holds_less: inner.holds_more,
                 }
             }
-            Expression::All(parts) => parts.iter().map(on).fold(Self::default(), Self::or),
+            Expression::All(parts) | Expression::Any(parts) => {
+                parts.iter().map(on).fold(Self::default(), Self::or)
+            }
             Expression::Composite(shares) => {
                 // The first sub-policy that applies decides, even if its share is used up and a later one has room.
                 let mut later = shares.iter().rev().map(|share| on(&share.expression));
@@ -87,10 +90,14 @@ fn accepts_other_types(leaf: &Leaf) -> bool {
         _ if WORDS.iter().any(|word| test.holds(RawValue::Text(word))) => true,
         ValueTest::Range { .. } | ValueTest::Bool(_) => true,
         ValueTest::Equal(values) => values.iter().any(|text| is_number(text)),
-        ValueTest::Match(patterns) => patterns.iter().any(|pattern| {
-            regex_syntax::parse(pattern.as_str()).map_or(true, |parsed| fits_number(&parsed))
-        }),
+        ValueTest::Match(patterns) => patterns.iter().any(may_match_other_types),
     }
+}
+
+/// Whether a pattern may match in the text of a number or a boolean.
+pub(crate) fn may_match_other_types(pattern: &Regex) -> bool {
+    WORDS.iter().any(|word| pattern.is_match(word))
+        || regex_syntax::parse(pattern.as_str()).map_or(true, |parsed| fits_number(&parsed))
 }
 
 /// Whether a number is written like this. None is written as `007`.

@@ -1,5 +1,6 @@
 //! A policy set: a compiled policy file, and the decisions that it makes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -21,6 +22,8 @@ use super::yaml::tree::{self, Place};
 use crate::ids::{TenantId, UnixNanos};
 use crate::interest::Interests;
 use crate::limits::{MAX_DECISION_MS, MAX_POLICIES, MIN_DECISION_MS};
+use crate::predicate::Predicate;
+use crate::query::Field;
 use crate::verdict::{CERTAIN, LimiterReading, NO_POLICY, PROMOTED_POLICY, Verdict};
 
 /// Default of `decision.idle`: SDKs export every 5 s by default.
@@ -46,7 +49,8 @@ pub struct PolicySet {
     limiters: Vec<LimiterSpec>,
     priorities: Priorities,
     tiers: TierBits,
-    mentions_tiers: bool,
+    needs_version_0_2: bool,
+    whole_keys: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -131,7 +135,8 @@ impl PolicySet {
             max_age_ms,
             policies,
             tiers: TierBits::new(&compiler.leaves),
-            mentions_tiers: compiler.mentions_tiers,
+            needs_version_0_2: compiler.mentions_tiers || compiler.has_traceql,
+            whole_keys: compiler.whole_keys,
             leaves: compiler.leaves,
             limiters: compiler.limiters,
             priorities,
@@ -209,8 +214,8 @@ impl PolicySet {
         self.max_age_ms
     }
 
-    /// The attribute keys that conditions read, ascending and distinct. They are added to the [`Interests`].
-    /// `service.name` is excluded, because the scanner always reports it.
+    /// The attribute keys that conditions other than filters read, ascending and distinct. They are added to the
+    /// [`Interests`]. `service.name` is excluded, because the scanner always reports it.
     #[must_use]
     pub fn keys(&self) -> Vec<&str> {
         let mut keys: Vec<&str> = self
@@ -224,6 +229,32 @@ impl PolicySet {
             .collect();
         keys.sort_unstable();
         keys.dedup();
+        keys
+    }
+
+    /// The keys for [`Interests::with_whole`]: those that filters read, and those of the maps that may contain them.
+    pub fn whole_keys(&self) -> impl Iterator<Item = &str> {
+        self.whole_keys.iter().map(String::as_str)
+    }
+
+    /// The distinct filters of the policies with the type `traceql`.
+    pub fn filters(&self) -> impl Iterator<Item = &Predicate> {
+        self.leaves.iter().filter_map(|leaf| match &leaf.test {
+            LeafTest::Filter(predicate, _) => Some(predicate),
+            _ => None,
+        })
+    }
+
+    /// The attribute keys that any condition names.
+    pub(crate) fn named_keys(&self) -> BTreeSet<String> {
+        let mut keys: BTreeSet<String> = self.keys().into_iter().map(str::to_owned).collect();
+        for filter in self.filters() {
+            filter.visit_fields(&mut |field| {
+                if let Field::Attribute(_, key) = field {
+                    keys.insert(key.clone());
+                }
+            });
+        }
         keys
     }
 
@@ -336,9 +367,9 @@ impl PolicySet {
         self.priorities.is_low(tenant, self.tiers.of(tier))
     }
 
-    /// True when the file has the type `tier` or the field `priorities.tiers`, which Spandrel 0.1 refuses.
-    pub(crate) fn mentions_tiers(&self) -> bool {
-        self.mentions_tiers
+    /// True when the file has the type `tier` or `traceql`, or the field `priorities.tiers`, which Spandrel 0.1 refuses.
+    pub(crate) fn needs_version_0_2(&self) -> bool {
+        self.needs_version_0_2
     }
 
     /// A hash of the file.

@@ -54,7 +54,7 @@ impl ClusterSetting for PolicyFile {
     }
 
     fn link_version(&self) -> u16 {
-        if self.policies.mentions_tiers() {
+        if self.policies.needs_version_0_2() {
             VERSION_0_2
         } else {
             VERSION_0_1

@@ -14,6 +14,7 @@ mod lower;
 mod metrics;
 mod parser;
 mod place;
+mod policy;
 mod print;
 mod print_filter;
 mod stages;
@@ -24,6 +25,7 @@ mod words;
 pub use complete::{Completion, Wanted, Word, WordKind, complete};
 pub use error::QueryError;
 pub use literal::quoted;
+pub(crate) use policy::parse_policy;
 pub use unfinished::parse_unfinished;
 
 use crate::query::{Field, Statement};

@@ -55,6 +55,7 @@ mod value {
     pub(super) const DOUBLE: u8 = 2;
     pub(super) const FALSE: u8 = 3;
     pub(super) const TRUE: u8 = 4;
+    pub(super) const MESSAGE: u8 = 5;
 }
 
 /// Writes the scan of a frame while its records are added.
@@ -235,6 +236,10 @@ fn put_attributes(out: &mut Vec<u8>, batch: &SpanBatch, run: Run) {
             }
             AttributeValue::Bool(false) => out.push(value::FALSE),
             AttributeValue::Bool(true) => out.push(value::TRUE),
+            AttributeValue::Message(message) => {
+                out.push(value::MESSAGE);
+                put_text(out, batch.bytes(message));
+            }
         }
     }
 }
@@ -432,6 +437,7 @@ impl ScanReader<'_> {
                 }
                 value::FALSE => AttributeValue::Bool(false),
                 value::TRUE => AttributeValue::Bool(true),
+                value::MESSAGE => AttributeValue::Message(self.text()?),
                 _ => return None,
             };
             attributes.push(Attribute { key, value });

@@ -63,8 +63,8 @@ impl RulesFile {
 
     /// A warning for each attribute that a sampling policy reads after a rule has changed it.
     pub(crate) fn policy_warnings(&self, policies: &PolicySet) -> Vec<String> {
-        let warnings = policies.keys().into_iter().filter_map(|key| {
-            let (number, action) = self.change_of(key)?;
+        let warnings = policies.named_keys().into_iter().filter_map(|key| {
+            let (number, action) = self.change_of(&key)?;
             let advice = match action {
                 KeyAction::Rename(new_key) => format!("let it read `{new_key}`"),
                 _ => "it decides on what the rules leave".to_owned(),

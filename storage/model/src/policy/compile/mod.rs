@@ -5,8 +5,11 @@
 pub(crate) mod conditions;
 #[cfg(test)]
 mod errors_test;
+mod filters;
 pub(crate) mod rates;
 pub(crate) mod values;
+
+use std::collections::BTreeSet;
 
 use super::decide::expression::{Class, Expression};
 use super::decide::leaf::{Leaf, LeafBits, LeafTest};
@@ -18,7 +21,7 @@ use crate::limits::{
 };
 
 /// The policy types, in the order of the documentation.
-pub(crate) const TYPES: [&str; 19] = [
+pub(crate) const TYPES: [&str; 20] = [
     "always_sample",
     "status_code",
     "latency",
@@ -29,6 +32,7 @@ pub(crate) const TYPES: [&str; 19] = [
     "trace_state",
     "trace_flags",
     "service",
+    "traceql",
     "tenant",
     "tier",
     "probabilistic",
@@ -97,6 +101,10 @@ pub(crate) struct Compiler {
     pub(crate) regexes: usize,
     /// True when the file has the type `tier` or the field `priorities.tiers`, even an empty one.
     pub(crate) mentions_tiers: bool,
+    /// True when the file has the type `traceql`.
+    pub(crate) has_traceql: bool,
+    /// The keys that the scanner must report whole.
+    pub(crate) whole_keys: BTreeSet<String>,
 }
 
 /// The position within nested policies.
@@ -151,6 +159,7 @@ impl Compiler {
                 self.leaf(kind, text, LeafTest::SampledFlag)?
             }
             "service" => self.service(&mut fields)?,
+            "traceql" => self.traceql(&mut fields)?,
             "tenant" => conditions::tenant(&mut fields)?,
             "tier" => self.tier(&mut fields)?,
             "probabilistic" => rates::probabilistic(&mut fields)?,
@@ -163,7 +172,7 @@ impl Compiler {
             "drop" => return Err(kind.error("a drop policy is allowed at the top level only")),
             "ottl_condition" => {
                 return Err(kind.error(
-                    "ottl_condition is not supported: use string_attribute, numeric_attribute or boolean_attribute",
+                    "ottl_condition is not supported: use the type traceql; `spandrel policy import FILE` translates simple conditions",
                 ));
             }
             unknown => {

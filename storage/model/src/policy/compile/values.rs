@@ -38,12 +38,7 @@ pub(crate) fn patterns(
     let mut patterns = Vec::new();
     let mut sources = Vec::new();
     for item in list.list()? {
-        *compiled += 1;
-        if *compiled > MAX_POLICY_REGEXES {
-            return Err(item.error(format!(
-                "the file has more than {MAX_POLICY_REGEXES} regular expressions"
-            )));
-        }
+        count_patterns(&item, 1, compiled)?;
         let source = item.text()?;
         let pattern = re2::compile(source).map_err(|error| {
             let mut message = re2::message(&error);
@@ -61,6 +56,21 @@ pub(crate) fn patterns(
     }
     let words = format!("matches {}", quoted(&sources));
     Ok((ValueTest::Match(patterns), words))
+}
+
+/// Adds the patterns of a value to those of the whole file.
+pub(crate) fn count_patterns(
+    at: &Item<'_>,
+    more: usize,
+    compiled: &mut usize,
+) -> Result<(), PolicyError> {
+    *compiled += more;
+    if *compiled > MAX_POLICY_REGEXES {
+        return Err(at.error(format!(
+            "the file has more than {MAX_POLICY_REGEXES} regular expressions"
+        )));
+    }
+    Ok(())
 }
 
 /// Reads status codes by their OTLP names, ignoring case and duplicates.

@@ -7,6 +7,7 @@ use hashbrown::HashMap;
 
 use super::leaf::{LeafBits, LeafTest, SERVICE_KEY, ValueTest, trace_state_has};
 use crate::batch::{Run, SpanBatch, SpanHeader};
+use crate::evaluate::BatchRows;
 use crate::interest::Interests;
 use crate::limits::UNKNOWN_SERVICE;
 use crate::otlp::RawValue;
@@ -27,6 +28,7 @@ pub struct BoundPolicy {
     /// Conditions on the text of `service.name`: index of the leaf, and its bit.
     service_texts: Vec<(usize, LeafBits)>,
     trace_states: Vec<(usize, LeafBits)>,
+    filters: Vec<(usize, LeafBits)>,
     /// By key number in the interests: the leaves that test the value of the key, with their bits.
     by_key: Vec<Vec<(usize, LeafBits)>>,
     /// False when no condition reads an attribute other than the service name.
@@ -41,6 +43,7 @@ impl BoundPolicy {
             by_service: HashMap::default(),
             service_texts: Vec::new(),
             trace_states: Vec::new(),
+            filters: Vec::new(),
             by_key: vec![Vec::new(); interests.keys().len()],
             reads_attributes: false,
             set: Arc::clone(&set),
@@ -67,6 +70,7 @@ impl BoundPolicy {
                 }
             }
             LeafTest::Tier(_) => {}
+            LeafTest::Filter(..) => self.filters.push((index, bit)),
             LeafTest::TraceState { .. } => self.trace_states.push((index, bit)),
             LeafTest::Attribute { key, .. } if key == SERVICE_KEY => {
                 self.service_texts.push((index, bit));
@@ -82,9 +86,9 @@ impl BoundPolicy {
         }
     }
 
-    /// The leaf conditions that a span or its resource satisfies. The union over the spans of a trace goes into
-    /// [`TraceFacts::bits`](crate::policy::TraceFacts::bits). The batch must come from a scan with the interests that this
-    /// policy was bound to.
+    /// The leaf conditions that a span or its resource satisfies, but for those of [`Self::observe_filters`]. The union
+    /// of both over the spans of a trace goes into [`TraceFacts::bits`](crate::policy::TraceFacts::bits). The batch must
+    /// come from a scan with the interests that this policy was bound to.
     #[inline]
     #[must_use]
     pub fn observe(&self, batch: &SpanBatch, span: &SpanHeader) -> LeafBits {
@@ -101,6 +105,25 @@ impl BoundPolicy {
         }
         if !self.by_service.is_empty() || !self.service_texts.is_empty() {
             bits |= self.observe_service(batch.text(batch.context(span).service));
+        }
+        bits
+    }
+
+    /// The filters of TraceQL that one of the spans `rows` meets, without those that are `known` to be met. The interests
+    /// of the scan must have the [`PolicySet::whole_keys`].
+    #[inline]
+    #[must_use]
+    pub fn observe_filters(&self, batch: &SpanBatch, rows: &[u32], known: LeafBits) -> LeafBits {
+        let mut spans = None;
+        let mut bits = 0;
+        for (index, bit) in self.filters.iter().filter(|(_, bit)| known & bit == 0) {
+            let spans = spans.get_or_insert_with(|| BatchRows::new(batch, rows));
+            // The source fails only for fields that the file may not name.
+            if let Some(LeafTest::Filter(_, condition)) = self.test(*index)
+                && condition.rows(spans).is_ok_and(|met| met.contains(&true))
+            {
+                bits |= bit;
+            }
         }
         bits
     }

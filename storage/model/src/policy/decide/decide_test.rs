@@ -300,5 +300,5 @@ fn the_annotated_sample_is_valid() {
             "{kind}"
         );
     }
-    assert_eq!(set.describe().len(), 18);
+    assert_eq!(set.describe().len(), 19);
 }

@@ -35,6 +35,8 @@ pub(crate) enum Expression {
     Throughput { limiter: u8 },
     /// All parts hold. They are ordered by [`Class`], so that limiters are read last.
     All(Vec<Expression>),
+    /// At least one of the conditions holds; they contain neither sampler nor limit.
+    Any(Vec<Expression>),
     /// The condition does not hold; it contains neither sampler nor limit.
     Not(Box<Expression>),
     /// The first sub-policy that keeps the trace decides, if its bucket has enough tokens.
@@ -171,6 +173,7 @@ impl Expression {
             | Self::SpanCount { .. }
             | Self::Tenant(_)
             | Self::Tier(_)
+            | Self::Any(_)
             | Self::Not(_) => Class::Condition,
             Self::Sample { .. } => Class::Sampled,
             Self::Bucket { .. } | Self::Throughput { .. } | Self::Composite(_) => Class::Limited,
@@ -207,6 +210,9 @@ impl Expression {
                 sampled(Randomness::Trace, probability, facts, levels)
             }
             Self::All(parts) => all(parts, facts, levels),
+            Self::Any(parts) => {
+                Vote::condition(parts.iter().any(|part| part.vote(facts, levels).keep))
+            }
             Self::Not(part) => Vote::condition(!part.vote(facts, levels).keep),
             Self::Composite(shares) => composite(shares, facts, levels),
         }
@@ -227,6 +233,7 @@ impl Expression {
             } => randomness.keeps(facts, *probability),
             Self::Bucket { .. } | Self::Throughput { .. } | Self::Composite(_) => false,
             Self::All(parts) => parts.iter().all(|part| part.is_finally_true(facts)),
+            Self::Any(parts) => parts.iter().any(|part| part.is_finally_true(facts)),
             Self::Not(part) => part.is_finally_false(facts),
         }
     }
@@ -244,6 +251,7 @@ impl Expression {
                 randomness,
             } => !randomness.keeps(facts, *probability),
             Self::All(parts) => parts.iter().any(|part| part.is_finally_false(facts)),
+            Self::Any(parts) => parts.iter().all(|part| part.is_finally_false(facts)),
             Self::Not(part) => part.is_finally_true(facts),
             Self::Composite(shares) => shares
                 .iter()
@@ -256,6 +264,7 @@ impl Expression {
         match self {
             Self::Always => true,
             Self::All(parts) => parts.iter().all(Self::is_always),
+            Self::Any(parts) => parts.iter().any(Self::is_always),
             _ => false,
         }
     }

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 use regex::Regex;
 
 use crate::batch::StatusCode;
+use crate::evaluate::Condition;
 use crate::otlp::RawValue;
+use crate::predicate::Predicate;
 
 /// Bit `i` is set when some span of the trace, or the tier of its tenant, satisfied leaf condition `i` of the policy set.
 pub type LeafBits = u128;
@@ -38,6 +40,8 @@ pub(crate) enum LeafTest {
     },
     /// The span or its resource has the attribute with a matching value.
     Attribute { key: String, test: ValueTest },
+    /// The span meets a filter of TraceQL.
+    Filter(Predicate, Condition),
     /// The tenant is of one of these tiers.
     Tier(BTreeSet<String>),
 }

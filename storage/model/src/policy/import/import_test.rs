@@ -28,7 +28,7 @@ processors:
         numeric_attribute: {key: http.status_code, min_value: 500, max_value: 599}
       - name: teapots
         type: ottl_condition
-        ottl_condition: {error_mode: ignore, span: ['attributes["x"] == "y"']}
+        ottl_condition: {error_mode: ignore, span: ['Len(name) > 9']}
       - name: mixed
         type: and
         and:
@@ -87,7 +87,7 @@ fn a_realistic_file_is_imported() {
         "`num_traces` (line 10)",
         "`decision_cache` (line 11)",
         "`string_attribute.cache_max_size`",
-        "policy `teapots` (line 25): ottl_condition has no counterpart",
+        "policy `teapots` (line 25): the condition `Len(name) > 9` is not translated",
         "policy `some`: the salted hash",
         "policy `shares`: the Collector ignores `policy_order`",
         "policy `shares`: the Collector keeps no traces with sub-policies without a `rate_allocation` (`second`, `third`)",

@@ -6,6 +6,7 @@ pub(crate) mod composite;
 pub(crate) mod find;
 #[cfg(test)]
 mod import_test;
+mod ottl;
 pub(crate) mod policy;
 pub(crate) mod values;
 

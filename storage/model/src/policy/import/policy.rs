@@ -1,5 +1,6 @@
 //! Imports one policy of the Collector with its sub-policies.
 
+use super::ottl;
 use super::values::{Block, plain};
 use crate::limits::{MAX_POLICY_DEPTH, MAX_POLICY_NAME_BYTES, MAX_TRACE_SPANS};
 use crate::policy::set::PolicySet;
@@ -20,7 +21,7 @@ pub(crate) struct Importer {
 pub(crate) type Entries = Vec<(String, Out)>;
 
 /// The fields of the Collector's policy types.
-const FIELDS: [(&str, &[&str]); 13] = [
+const FIELDS: [(&str, &[&str]); 14] = [
     ("always_sample", &[]),
     ("latency", &["threshold_ms", "upper_threshold_ms"]),
     (
@@ -39,6 +40,7 @@ const FIELDS: [(&str, &[&str]); 13] = [
     ("span_count", &["min_spans", "max_spans"]),
     ("trace_state", &["key", "values"]),
     ("trace_flags", &[]),
+    ("ottl_condition", &["error_mode", "span", "spanevent"]),
     (
         "composite",
         &[
@@ -138,7 +140,12 @@ impl Importer {
         if !name.is_empty() {
             entries.push(("name".to_owned(), Out::text(&name)));
         }
-        entries.push(("type".to_owned(), Out::text(kind)));
+        let own_kind = if kind == "ottl_condition" {
+            "traceql"
+        } else {
+            kind
+        };
+        entries.push(("type".to_owned(), Out::text(own_kind)));
         match kind {
             "and" => entries.push(self.list(block, "and_sub_policy", depth)?),
             "drop" => entries.push(self.list(block, "drop_sub_policy", depth)?),
@@ -149,9 +156,7 @@ impl Importer {
                 entries.push(("not_sub_policy".to_owned(), Out::Map(converted)));
             }
             "ottl_condition" => {
-                let reason = "ottl_condition has no counterpart: string_attribute, numeric_attribute, \
-                              boolean_attribute and status_code, joined by `and` and `not`, say most of what it can";
-                return Err(reason.to_owned());
+                entries.push(("query".to_owned(), Out::text(&ottl::translate(block)?)));
             }
             "composite" => entries.extend(self.composite(&name, block, depth)?),
             _ => entries.extend(self.fields(&name, block)?),
