@@ -6,6 +6,8 @@ Queries are sent one after the other. No two are equal: their order ids, trace i
 spread over all that the node holds. Keep the node idle meanwhile.
 """
 
+from __future__ import annotations
+
 import http.client
 import itertools
 import json
@@ -14,17 +16,30 @@ import re
 import sys
 import time
 import urllib.parse
+from typing import Any, Sequence
 
 HOST = sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:3200"
 QUERIES = 300
 PAGE = 1_000
 HELD = "last=30d"
 ORDER = re.compile(rb'"key":"app\.order\.id","value":\{"stringValue":"([^"]+)"')
+# Name, query and spans of each set. Those without spans are answered like the native searches of the same name.
+TRACEQL = [
+    ("TraceQL: status code 404", "{ span.http.response.status_code = 404 }", 0),
+    ("TraceQL: service", "{ SERVICE }", 0),
+    ("TraceQL: service and error", "{ SERVICE && status = error }", 0),
+    ("TraceQL: longer than a second", "{ traceDuration >= 1s }", 0),
+    ("TraceQL: service and error, with spans", "{ SERVICE && status = error }", 3),
+    ("structure: an error below a service", "{ SERVICE } >> { status = error }", 3),
+    ("structure: a call to a service", "{ kind = client } > { SERVICE }", 3),
+    ("structure: errors without one below", "{ status = error } !< { status = error }", 3),
+    ("pipeline: several spans of a service", "{ SERVICE } | count() > 1", 3),
+]
 
 connection = http.client.HTTPConnection(HOST)
 
 
-def get(path):
+def get(path: str) -> tuple[float, int, bytes]:
     """Milliseconds, status and body of a response."""
     start = time.perf_counter()
     connection.request("GET", path)
@@ -33,14 +48,15 @@ def get(path):
     return (time.perf_counter() - start) * 1e3, response.status, body
 
 
-def search(conditions):
+def search(conditions: Sequence[tuple[str, object]]) -> str:
     """The path of a search. Conditions are pairs of a parameter and its value."""
     return f"/v1/traces/search?{urllib.parse.urlencode(conditions)}"
 
 
-def held_traces():
+def held_traces() -> list[dict[str, Any]]:
     """All traces, newest first."""
-    traces, cursor = [], ""
+    traces: list[dict[str, Any]] = []
+    cursor: str | None = ""
     while cursor is not None:
         _, status, body = get(f"/v1/traces/search?{HELD}&limit={PAGE}{cursor}")
         if status != 200:
@@ -51,14 +67,14 @@ def held_traces():
     return traces
 
 
-def spread(traces):
+def spread(traces: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Traces from all times, in random order."""
     chosen = [traces[number * len(traces) // QUERIES] for number in range(QUERIES)]
     random.shuffle(chosen)
     return chosen
 
 
-def show(name, paths):
+def show(name: str, paths: list[str]) -> None:
     """Sends the queries and prints a row. A query that the node does not know gives none."""
     responses = [get(path) for path in paths]
     if responses[0][1] == 400:
@@ -74,7 +90,17 @@ def show(name, paths):
     print(f"| {name} | {p50:.1f} | {p99:.1f} | {found / len(responses):.1f} |", flush=True)
 
 
-def main():
+def show_traceql(moments: list[list[tuple[str, str]]]) -> None:
+    """Prints the rows of searches in TraceQL. In each query SERVICE is the service of the moment."""
+    for name, query, spans_per_set in TRACEQL:
+        paths = []
+        for *times, (_, service) in moments:
+            text = query.replace("SERVICE", f"resource.service.name = {json.dumps(service)}")
+            paths.append(search([*times, ("q", text), ("spss", spans_per_set)]))
+        show(name, paths)
+
+
+def main() -> None:
     random.seed(1)
     traces = held_traces()
     if len(traces) < QUERIES:
@@ -90,7 +116,7 @@ def main():
         [("from", traces[-1]["startTime"]), ("to", trace["startTime"]), ("service", service)]
         for trace, service in zip(spread(traces), itertools.cycle(services))
     ]
-    held = [tuple(HELD.split("="))]
+    held = urllib.parse.parse_qsl(HELD)
     print(f"| {spans:,} spans in {len(traces):,} traces | p50 ms | p99 ms | found |")
     print("|---|---|---|---|")
     show("one order id", [search([*held, ("tag", f"app.order.id:{order}")]) for order in orders])
@@ -100,6 +126,7 @@ def main():
     show("service", [search(moment) for moment in moments])
     show("service and error", [search([*moment, ("status", "error")]) for moment in moments])
     show("longer than a second", [search([*moment[:2], ("minDurationMs", 1_000)]) for moment in moments])
+    show_traceql(moments)
     show("trace by id", [f"/v1/traces/{trace['traceId']}" for trace in spread(traces)])
     show("trace by unknown id", [f"/v1/traces/{random.getrandbits(128):032x}" for _ in range(QUERIES)])
 

@@ -8,7 +8,7 @@ use spandrel_model::added_keys::is_decided_by_list;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Lsn, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::TraceExtent;
-use spandrel_model::predicate::Answer;
+use spandrel_model::predicate::{Answer, Predicate};
 use spandrel_model::search::{Cursor, FoundTrace, TraceState};
 use spandrel_model::search_plan::{KnownTrace, SearchPlan};
 use spandrel_model::summary::{RootSpan, SummaryDecision, TraceSummary};
@@ -106,7 +106,8 @@ impl ShardSearch {
     /// Whether an entry can match, as far as its trace id shows.
     fn may_be(&self, entry: &Entry) -> bool {
         let only = self.only.as_ref().filter(|_| is_whole(entry));
-        only.is_none_or(|only| only.contains(&entry.trace_id))
+        self.plan.admits_id(entry.trace_id)
+            && only.is_none_or(|only| only.contains(&entry.trace_id))
     }
 }
 
@@ -138,6 +139,8 @@ struct ResolvedPlan<'a> {
     services: Vec<Vec<bool>>,
     /// For each condition on spans, the answer of each class.
     spans: Vec<Vec<Answer>>,
+    /// The answer of each class to the condition on the root span. Empty without one.
+    root: Vec<Answer>,
     /// For each tag of the plan, the number of its attribute; `None` if no entry of the shard lists it.
     tags: Vec<Option<u32>>,
 }
@@ -170,6 +173,17 @@ impl KnownTrace for SearchedEntry<'_> {
     fn span_answers(&self, index: usize) -> impl Iterator<Item = Answer> {
         let classes = self.entry.classes().iter();
         classes.map(move |&class| self.resolved.spans[index][class as usize])
+    }
+
+    fn root_answer(&self) -> Answer {
+        let entry = self.entry;
+        let row = entry
+            .rows
+            .get(entry.root_row as usize)
+            .filter(|_| entry.has_root);
+        let class = row.and_then(|row| entry.classes().get(usize::from(row.class)));
+        let answer = class.and_then(|class| self.resolved.root.get(*class as usize));
+        answer.copied().unwrap_or(Answer::Perhaps)
     }
 
     fn may_have_tag(&self, index: usize) -> bool {
@@ -328,20 +342,21 @@ impl ShardState {
             set
         });
         let services = services.collect();
-        let spans = plan.spans.iter().map(|predicate| {
+        let of_classes = |predicate: &Predicate| {
             let mut answers = vec![Answer::No; self.classes.bound()];
             for (number, class) in self.classes.iter() {
                 answers[number as usize] = predicate.of_class(class);
             }
             answers
-        });
+        };
         let tags = plan.tags.iter().map(|tag| {
             let key: Arc<str> = Arc::from(tag.key.as_str());
             self.attributes.find((&key, tag.value.as_bytes()))
         });
         ResolvedPlan {
             services,
-            spans: spans.collect(),
+            spans: plan.spans.iter().map(of_classes).collect(),
+            root: plan.root.as_ref().map(of_classes).unwrap_or_default(),
             tags: tags.collect(),
             plan,
         }

@@ -188,44 +188,52 @@ impl ColumnScan {
         found: Vec<FoundFragment>,
         inspected: &mut Inspected,
     ) -> Result<(), PortError> {
-        let mut traces = Vec::new();
-        let shards = self.shards.clone();
-        let asked = |shard| {
-            let shards = shards.as_ref();
-            shards.is_none_or(|shards| shards.contains(shard))
-        };
-        for fragment in found {
-            if asked(fragment.shard) && self.seen.insert((fragment.shard, fragment.trace_id)) {
-                let fragments =
-                    stored_fragments(shared, &request.tenant, fragment.shard, fragment.trace_id)
-                        .map_err(block_error)?;
-                traces.push(fragments);
-            }
-        }
-        for summary in shared.storage.blocks.newest_summaries(&traces) {
-            let summary = match summary {
-                Err(BlockError::Corrupt { .. }) => {
-                    inspected.unreadable.add_anywhere(1);
-                    continue;
-                }
-                summary => summary.map_err(block_error)?,
-            };
-            let Some(summary) = summary else { continue };
-            let answer = judge_summary(&summary, &request.plan, &|_| false);
-            if answer != Answer::No {
-                self.candidates.push(Candidate {
-                    key: key(summary.start, summary.trace_id),
-                    origin: Origin::Stored {
-                        shard: summary.shard,
-                        fragment: summary.fragment,
-                    },
-                    // The scan has found the span, and only an incomplete summary leaves the services in doubt.
-                    exact: !summary.truncated || request.plan.services.is_empty(),
-                });
-            }
-        }
+        let mut traces: Vec<_> = found.iter().map(|one| (one.shard, one.trace_id)).collect();
+        traces.retain(|trace| self.seen.insert(*trace));
+        let shards = self.shards.as_deref();
+        let found = stored_candidates(shared, request, (shards, traces), inspected)?;
+        let plan = &request.plan;
+        let is_decided = plan.is_whole && plan.services.is_empty();
+        self.candidates
+            .extend(found.into_iter().map(|candidate| Candidate {
+                exact: is_decided,
+                ..candidate
+            }));
         Ok(())
     }
+}
+
+/// The candidates among some traces, by their summaries in the blocks. If `shards` is set, traces of others are left out.
+pub(super) fn stored_candidates(
+    shared: &Shared,
+    request: &PlannedSearch,
+    (shards, mut traces): (Option<&ShardSet>, Vec<(ShardId, TraceId)>),
+    inspected: &mut Inspected,
+) -> Result<Vec<Candidate>, PortError> {
+    traces.retain(|(shard, _)| shards.is_none_or(|shards| shards.contains(*shard)));
+    let traces = traces.into_iter();
+    let fragments = traces.map(|(shard, id)| stored_fragments(shared, &request.tenant, shard, id));
+    let fragments: Vec<_> = fragments.collect::<Result<_, _>>().map_err(block_error)?;
+    let mut candidates = Vec::new();
+    for summary in shared.storage.blocks.newest_summaries(&fragments) {
+        let summary = match summary {
+            Err(BlockError::Corrupt { .. }) => {
+                inspected.unreadable.add_anywhere(1);
+                continue;
+            }
+            summary => summary.map_err(block_error)?,
+        };
+        let summary = summary.filter(|one| judge_summary(one, &request.plan) != Answer::No);
+        candidates.extend(summary.map(|summary| Candidate {
+            key: key(summary.start, summary.trace_id),
+            origin: Origin::Stored {
+                shard: summary.shard,
+                fragment: summary.fragment,
+            },
+            exact: false,
+        }));
+    }
+    Ok(candidates)
 }
 
 fn is_ready(candidate: &Candidate, cursor: Option<Cursor>, bound: Option<Key>) -> bool {

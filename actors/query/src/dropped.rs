@@ -233,6 +233,7 @@ impl DroppedScan {
         if verdict.verdict != Verdict::Drop
             || verdict.tenant != round.request.tenant
             || !plan.admits(verdict.start, (verdict.start, verdict.end))
+            || !plan.admits_id(verdict.trace_id)
             || !after(round.cursor, at)
         {
             return;

@@ -1,6 +1,7 @@
 //! The results of queries on one node.
 
-use spandrel_model::search::{Cursor, MissingPart, NamesAnswer, SearchAnswer};
+use spandrel_model::ids::NodeId;
+use spandrel_model::search::{Cursor, MissingPart, NamesAnswer, SearchAnswer, SearchFilter};
 
 /// One node's page of a search.
 #[derive(Debug)]
@@ -28,4 +29,21 @@ pub(crate) struct NamesPart {
     pub(crate) cut: bool,
     /// As in [`SearchPart`].
     pub(crate) damage: Option<MissingPart>,
+}
+
+/// The part of a search's range that comes after `last`. That may be before the range, if traces may overlap it.
+pub(crate) fn unread_part(
+    node: NodeId,
+    filter: &SearchFilter,
+    last: Option<Cursor>,
+    reason: String,
+) -> MissingPart {
+    let to = last.map_or(filter.to, |last| last.start.max(filter.from).plus(1));
+    MissingPart {
+        node,
+        shards: Vec::new(),
+        from: filter.from,
+        to,
+        reason,
+    }
 }

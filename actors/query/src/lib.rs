@@ -6,7 +6,7 @@
 //! | `server` | answers the coordinators of other nodes |
 //! | `port` | one node's part of a response, for both |
 //! | `trace`, `search`, `names`, `dropped` | the queries over one node's data |
-//! | `index_use`, `sources`, `live`, `needles`, `columns`, `verify` | where a search finds candidates, and how it verifies them |
+//! | `planned`, `index_use`, `sources`, `live`, `needles`, `columns`, `verify` | where a search finds candidates, and how it checks them; `search` reads and evaluates whole traces |
 //! | `message` | the protobuf messages between coordinator and server |
 //!
 //! Conditions on traces are evaluated by `spandrel_model::search_plan` on live entries and summaries, and those on spans

@@ -4,15 +4,33 @@
 pub const QUERY_QUEUE_MS: u64 = 1_000;
 /// Credit in bytes that one query takes: for the columns of a page or some frames, and for its results.
 pub const QUERY_CREDIT_BYTES: u64 = 4 << 20;
+/// Bytes of that credit for the whole traces that a search evaluates, and as many for the details of its results. More
+/// is paid separately.
+pub const PREPAID_BYTES: u64 = 1 << 20;
+/// Memory for each byte of a trace that is evaluated whole: its buffer may be half empty, and a column copies values.
+pub const EVALUATION_BYTES_PER_BYTE: usize = 3;
+/// Further bytes for each span of such a trace: its row, its place in the tree, and its values in some columns.
+pub const EVALUATION_BYTES_PER_SPAN: usize = 512;
+/// Memory in bytes for traces that are read together: some thousand spans, as many as a page has.
+pub const MAX_GROUP_BYTES: usize = 8 << 20;
+/// Memory in bytes for one trace that is evaluated whole. Late spans can make a trace many times larger than the 5 MB
+/// at which it is decided.
+pub const MAX_EVALUATION_BYTES: usize = 512 << 20;
+/// Bytes of the details of one result. With its services and a receipt it fits one message between nodes.
+pub const MAX_TRACE_DETAIL_BYTES: usize = 704 << 10;
+/// Bytes of these for the counts of its services: more than a thousand with usual names.
+pub const MAX_SERVICE_COUNT_BYTES: usize = 64 << 10;
+/// Bytes of the details of one answer: 400 traces with ten stack traces of 8 KiB each.
+pub const MAX_ANSWER_DETAIL_BYTES: usize = 32 << 20;
 /// Live candidates that one round of a search gets from a shard, unless the page limit is higher. Those of 64 shards
 /// have about 4 MB.
 pub const MAX_SHARD_CANDIDATES: usize = 512;
 /// Candidates that a search verifies together: enough that one page of a block serves several, few enough that the
 /// deadline is checked every few milliseconds.
 pub const SEARCH_GROUP: usize = 64;
-/// Deepest nesting of a condition between nodes; prost stops at about 50.
+/// Deepest nesting of a condition in a question of version 0.1; prost stops at about 50.
 pub const MAX_PREDICATE_DEPTH: usize = 32;
-/// Parts of a condition between nodes: each is evaluated on every span.
+/// Parts of such a condition: each is evaluated on every span.
 pub const MAX_PREDICATE_NODES: usize = 256;
 /// Missing parts of a response that are listed with a time range each. If there are more, it lists one per node,
 /// because people read them.
@@ -41,7 +59,7 @@ pub const LATE_ANSWER_MS: u64 = 1_000;
 pub const ANSWER_MARGIN_MS: u64 = 200;
 /// Milliseconds that a query for names or for a trace by id may take. The API gives up at about the same time.
 pub const LOOKUP_TIMEOUT_MS: u64 = 10_000;
-/// Credit in bytes that a search takes per result of another node: most results have about 300 bytes.
+/// Credit in bytes that a search takes per result of another node: most results without details have about 300 bytes.
 pub const RESULT_CREDIT_BYTES: u64 = 1 << 10;
 /// Results from which on a response uses the bulk connection, so that it delays no heartbeat: about 100 KiB.
 pub const BULK_RESULTS: usize = 300;

@@ -1,8 +1,9 @@
 //! A search with what is derived from its query once.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use spandrel_model::evaluate::TraceQuery;
 use spandrel_model::search::SearchRequest;
 use spandrel_model::search_plan::SearchPlan;
 
@@ -10,6 +11,7 @@ use spandrel_model::search_plan::SearchPlan;
 pub(super) struct PlannedSearch {
     request: SearchRequest,
     pub(super) plan: Arc<SearchPlan>,
+    query: OnceLock<TraceQuery>,
 }
 
 impl PlannedSearch {
@@ -17,7 +19,14 @@ impl PlannedSearch {
         Self {
             plan: Arc::new(SearchPlan::new(&request.filter)),
             request,
+            query: OnceLock::new(),
         }
+    }
+
+    /// The query for whole traces, which many searches never need.
+    pub(super) fn query(&self) -> &TraceQuery {
+        self.query
+            .get_or_init(|| TraceQuery::new(&self.filter.query))
     }
 }
 

@@ -12,7 +12,7 @@ use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::otlp::{RawContext, with_sampling_threshold};
 use spandrel_model::ports::TraceReader;
 use spandrel_model::verdict::CERTAIN;
-use spandrel_runtime::{Shared, Stage, TraceSpans};
+use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::block::FragmentLocation;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -117,7 +117,7 @@ impl Progress {
 }
 
 /// Visits the trace's spans in one record. Returns false if the journal no longer has the record.
-fn visit_record(
+pub(crate) fn visit_record(
     shared: &Shared,
     parts: &TraceParts,
     lsn: Lsn,
@@ -171,38 +171,4 @@ pub(crate) fn distinct_spans(shared: &Shared, parts: &TraceParts, last: Lsn) -> 
         });
     }
     seen.len()
-}
-
-/// All spans of a trace, for conditions that only spans can answer. Also returns how many records and fragments cannot
-/// be read.
-pub(crate) fn all_spans(shared: &Shared, parts: &TraceParts) -> (TraceSpans, u64) {
-    let mut spans = TraceSpans::default();
-    let mut unreadable = 0;
-    let mut seen: HashSet<u64, FixedState> = HashSet::default();
-    for &lsn in &parts.references {
-        let read = visit_record(shared, parts, lsn, &mut |context, span| {
-            if seen.insert(xxh3_64(span)) {
-                spans.push(context, span);
-            }
-        });
-        if let Err(error) = read {
-            unreadable += 1;
-            tracing::warn!(%error, trace = %parts.trace_id, "record left out of a search");
-        }
-    }
-    for fragment in &parts.fragments {
-        let read = shared
-            .storage
-            .blocks
-            .visit(fragment, &mut |context, _, span| {
-                if seen.insert(xxh3_64(span)) {
-                    spans.push(context, span);
-                }
-            });
-        if let Err(error) = read {
-            unreadable += 1;
-            tracing::warn!(%error, trace = %parts.trace_id, "fragment left out of a search");
-        }
-    }
-    (spans, unreadable)
 }

@@ -78,6 +78,9 @@ pub(super) struct Wanted<'a> {
     pub(super) limit: usize,
     /// The last summary of each bucket whose trace a scan of columns finds.
     pub(super) scanned: &'a Scanned,
+    /// The first bucket that may have a trace which starts before the range and lasts into it. `None` if such traces are
+    /// not wanted, or not in this round.
+    pub(super) overlapping_since: Option<Bucket>,
 }
 
 /// The last sequence number by bucket.
@@ -135,7 +138,6 @@ impl Batch {
 struct SearchedSummary<'a> {
     summary: &'a TraceSummary,
     plan: &'a SearchPlan,
-    narrows_by: &'a dyn Fn(&str) -> bool,
 }
 
 impl KnownTrace for SearchedSummary<'_> {
@@ -163,24 +165,27 @@ impl KnownTrace for SearchedSummary<'_> {
         classes.map(move |class| predicate.map_or(Answer::Yes, |one| one.of_class(class)))
     }
 
+    fn root_answer(&self) -> Answer {
+        let root = self.summary.root.as_ref().filter(|root| root.parentless);
+        let mut classes = self.summary.classes.iter();
+        let class = root.and_then(|root| {
+            classes.find(|class| class.service == root.service && class.operation == root.operation)
+        });
+        let asked = self.plan.root.as_ref().zip(class);
+        asked.map_or(Answer::Perhaps, |(condition, class)| {
+            condition.of_class(class)
+        })
+    }
+
     fn may_have_tag(&self, index: usize) -> bool {
         let tag = self.plan.tags.get(index);
-        !tag.is_some_and(|tag| (self.narrows_by)(&tag.key) && self.summary.lacks(tag))
+        !tag.is_some_and(|tag| self.summary.lacks(tag))
     }
 }
 
-/// Whether a summary matches. If the spans must be read to know, the answer is `Perhaps`. `narrows_by` names the keys
-/// whose values may rule the trace out.
-pub(super) fn judge_summary(
-    summary: &TraceSummary,
-    plan: &SearchPlan,
-    narrows_by: &dyn Fn(&str) -> bool,
-) -> Answer {
-    plan.judge(&SearchedSummary {
-        summary,
-        plan,
-        narrows_by,
-    })
+/// Whether a summary matches. If the spans must be read to know, the answer is `Perhaps`.
+pub(super) fn judge_summary(summary: &TraceSummary, plan: &SearchPlan) -> Answer {
+    plan.judge(&SearchedSummary { summary, plan })
 }
 
 /// Visits the summaries that are not in the index: those in memory, and those of blocks whose index was lost. Returns
@@ -230,11 +235,7 @@ pub(super) fn visit_unindexed(
 
 /// Candidates from summaries that are not in the index. Also returns how many blocks have summaries that cannot be
 /// read.
-pub(super) fn recent(
-    shared: &Shared,
-    wanted: &Wanted<'_>,
-    narrows_by: &dyn Fn(&str) -> bool,
-) -> Result<(Batch, u64), PortError> {
+pub(super) fn recent(shared: &Shared, wanted: &Wanted<'_>) -> Result<(Batch, u64), PortError> {
     let (request, shards) = (wanted.request, wanted.shards);
     // If a trace has several summaries, only the last one of its newest fragment is used, whether it meets the filter
     // or not.
@@ -242,10 +243,11 @@ pub(super) fn recent(
     let plan = &request.plan;
     let is_scanned = |sequence: u64, summary: &TraceSummary| {
         let last = wanted.scanned.get(&summary.bucket);
-        last.is_some_and(|last| sequence <= *last)
+        summary.start >= plan.from && last.is_some_and(|last| sequence <= *last)
     };
     let mut offer = |sequence: u64, summary: &Arc<TraceSummary>| {
         if !plan.admits_start(summary.start)
+            || summary.end < plan.from
             || summary.tenant != request.tenant
             || shards.is_some_and(|shards| !shards.contains(summary.shard))
             || is_scanned(sequence, summary)
@@ -265,7 +267,7 @@ pub(super) fn recent(
         if !after(wanted.cursor, key) {
             return None;
         }
-        let answer = judge_summary(&summary, plan, narrows_by);
+        let answer = judge_summary(&summary, plan);
         (answer != Answer::No).then_some(Candidate {
             key,
             origin: Origin::Recent(summary),
@@ -285,21 +287,44 @@ pub(super) fn blocks_in_range(blocks: &[BlockInfo], request: &PlannedSearch) -> 
     blocks
 }
 
+/// The blocks whose index may have candidates, those with the newest start first, each with the plan for it. A scan of
+/// columns finds only traces that start in the range, so the index finds the earlier ones, by the plan `before_range`.
+fn index_lookups<'a>(
+    wanted: &Wanted<'a>,
+    before_range: Option<&'a SearchPlan>,
+) -> Vec<(&'a BlockInfo, &'a SearchPlan)> {
+    let plan = &*wanted.request.plan;
+    let lookups = wanted.blocks.iter().filter_map(|block| {
+        // A block whose spans all start after the range may have the newest summary of a trace in it.
+        if block.max_start >= plan.from && !wanted.scanned.contains_key(&block.bucket) {
+            return Some((block, plan));
+        }
+        let may_overlap = wanted
+            .overlapping_since
+            .is_some_and(|first| block.bucket >= first);
+        Some(block).zip(before_range).filter(|_| may_overlap)
+    });
+    let mut lookups: Vec<_> = lookups.collect();
+    lookups.sort_by_key(|(block, _)| Reverse(block.max_start));
+    lookups
+}
+
 /// Candidates from the index. `None` if this call has found a damaged index and deleted it: its summaries are now among
 /// [`recent`].
 pub(super) fn index(shared: &Shared, wanted: &Wanted<'_>) -> Result<Option<Batch>, PortError> {
     let Wanted {
         request,
         shards,
-        blocks,
         cursor,
         limit,
-        scanned,
+        ..
     } = *wanted;
     let mut candidates: Vec<Candidate> = Vec::new();
-    let mut blocks = blocks_in_range(blocks, request);
-    blocks.retain(|block| !scanned.contains_key(&block.bucket));
-    for block in blocks {
+    let before_range = wanted.overlapping_since.map(|_| SearchPlan {
+        to: request.plan.from,
+        ..SearchPlan::clone(&request.plan)
+    });
+    for (block, plan) in index_lookups(wanted, before_range.as_ref()) {
         let enough = candidates.len() > limit
             && candidates
                 .get(limit)
@@ -309,7 +334,7 @@ pub(super) fn index(shared: &Shared, wanted: &Wanted<'_>) -> Result<Option<Batch
         }
         let query = IndexQuery {
             tenant: &request.tenant,
-            plan: &request.plan,
+            plan,
             shards,
             cursor,
             limit: limit + 1,

@@ -1,26 +1,25 @@
-//! Turns candidates into results. If summaries cannot answer a condition, the spans are read. Candidates are verified
+//! Checks candidates by their summaries and by columns, and names those whose spans must all be read. They are checked
 //! in groups, so that a page of a block is opened once for all of them.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use spandrel_assembler::{ResultFacts, Sampling, UnverifiedTrace, fraction};
+use spandrel_assembler::{ResultFacts, Sampling, UnverifiedTrace};
 use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Lsn, ShardId, SpanId, TraceId, UnixNanos};
+use spandrel_model::ids::{ShardId, SpanId, TraceId};
 use spandrel_model::limits::MAX_MATCHED_SPANS;
-use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::predicate::{Answer, Predicate, Test};
 use spandrel_model::search::{FoundTrace, TraceState};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::CERTAIN;
-use spandrel_runtime::{Shared, evaluate};
+use spandrel_runtime::Shared;
 use spandrel_storage::block::{BlockError, FragmentLocation};
 
-use super::index_use::IndexUse;
 use super::planned::PlannedSearch;
-use super::reader::{TraceParts, all_spans};
-use super::sources::{Candidate, Origin};
+use super::reader::TraceParts;
+use super::search::evaluation::{Facts, Pending};
+use super::sources::{Candidate, Key, Origin, judge_summary};
 use super::{block_error, stored_fragments};
 
 /// The amount of data that a search has read.
@@ -31,6 +30,8 @@ pub(super) struct Inspected {
     /// Raw bytes of the journal frames among it.
     pub(super) frame_bytes: u64,
     pub(super) unreadable: Unreadable,
+    /// Traces whose spans were needed but did not fit into memory.
+    pub(super) too_large: Vec<TraceId>,
 }
 
 /// Records, fragments and pages that could not be read.
@@ -68,9 +69,8 @@ impl Unreadable {
 
 /// A candidate with its data from the blocks.
 #[derive(Debug)]
-pub(super) struct Prepared {
-    pub(super) candidate: Candidate,
-    /// Empty for live traces that are not kept.
+struct Prepared {
+    candidate: Candidate,
     fragments: Vec<FragmentLocation>,
     /// The newest one. `None` for live traces, and if it is gone, cannot be read or rules the trace out.
     summary: Option<Arc<TraceSummary>>,
@@ -78,21 +78,47 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// Whether only the spans can tell if the trace meets the conditions.
-    fn needs_spans(&self) -> bool {
-        let truncated = self
-            .summary
-            .as_ref()
-            .is_some_and(|summary| summary.truncated);
-        truncated && !self.candidate.exact
+    /// Whether only all spans together can tell if the trace matches.
+    fn needs_spans(&self, request: &PlannedSearch) -> bool {
+        let is_truncated = self.summary.as_ref().is_some_and(|one| one.truncated);
+        !request.plan.is_whole || (is_truncated && !self.candidate.exact)
+    }
+
+    /// Whether the columns are searched for its matching spans. Details tell them too, so with details only a trace that
+    /// may not match is worth it.
+    fn needs_columns(&self, request: &PlannedSearch) -> bool {
+        let is_told = request.spans_per_set > 0 && self.candidate.exact;
+        self.summary.is_some() && !self.needs_spans(request) && !is_told
     }
 }
 
-/// Reads the summaries and the matching spans of some candidates.
-pub(super) fn prepare(
+/// What summaries and columns tell of a candidate.
+pub(super) enum Checked {
+    /// It does not match.
+    No,
+    /// It is this result.
+    Found(Box<FoundTrace>),
+    /// All its spans must be read.
+    Pending(Box<Pending>),
+}
+
+/// Checks some candidates as far as that is possible without reading whole traces.
+pub(super) fn check(
     shared: &Shared,
     request: &PlannedSearch,
-    index_use: &IndexUse,
+    group: Vec<Candidate>,
+    inspected: &mut Inspected,
+) -> Result<Vec<(Key, Checked)>, PortError> {
+    let prepared = prepare(shared, request, group, inspected)?.into_iter();
+    Ok(prepared
+        .map(|one| (one.candidate.key, check_one(shared, request, one)))
+        .collect())
+}
+
+/// Reads the summaries and the matching spans of some candidates.
+fn prepare(
+    shared: &Shared,
+    request: &PlannedSearch,
     group: Vec<Candidate>,
     inspected: &mut Inspected,
 ) -> Result<Vec<Prepared>, PortError> {
@@ -104,7 +130,11 @@ pub(super) fn prepare(
                 let shard = shared.storage.shard(&request.tenant, candidate.key.1);
                 fragments(shared, request, shard, &candidate)?
             }
-            Origin::Live(_) | Origin::Unverified(_) => Vec::new(),
+            Origin::Live(_) => Vec::new(),
+            Origin::Unverified(_) => {
+                let shard = shared.storage.shard(&request.tenant, candidate.key.1);
+                fragments(shared, request, shard, &candidate)?
+            }
             Origin::Recent(summary) => fragments(shared, request, summary.shard, &candidate)?,
             Origin::Stored { shard, .. } => fragments(shared, request, *shard, &candidate)?,
         };
@@ -121,7 +151,9 @@ pub(super) fn prepare(
     }
     read_summaries(shared, &mut prepared, inspected)?;
     for one in &mut prepared {
-        one.summary.take_if(|summary| index_use.rules_out(summary));
+        // The index knows less than a summary, and may have found an earlier fragment of a trace that has grown since.
+        one.summary
+            .take_if(|summary| judge_summary(summary, &request.plan) == Answer::No);
     }
     read_matched(shared, request, &mut prepared, inspected)?;
     Ok(prepared)
@@ -182,7 +214,7 @@ fn read_matched(
     };
     let mut wanted: Vec<&mut Prepared> = prepared
         .iter_mut()
-        .filter(|one| one.summary.is_some() && !one.needs_spans())
+        .filter(|one| one.needs_columns(request))
         .collect();
     let locations: Vec<FragmentLocation> = wanted
         .iter()
@@ -207,107 +239,48 @@ fn read_matched(
     Ok(())
 }
 
-/// The result of a candidate, or `None` if it does not meet the conditions.
-pub(super) fn verify(
-    shared: &Shared,
-    request: &PlannedSearch,
-    prepared: Prepared,
-    inspected: &mut Inspected,
-) -> Result<Option<FoundTrace>, PortError> {
-    let needs_spans = prepared.needs_spans();
-    match prepared.candidate.origin {
-        Origin::Live(live) if prepared.fragments.is_empty() => Ok(Some(live.0)),
-        Origin::Live(live) => self::live(shared, request, live.1, inspected),
-        Origin::Unverified(trace) => live(shared, request, trace, inspected),
-        Origin::Recent(_) | Origin::Stored { .. } => {
-            let Some(summary) = prepared.summary else {
-                return Ok(None);
+fn check_one(shared: &Shared, request: &PlannedSearch, prepared: Prepared) -> Checked {
+    let (needs_spans, has_matched) = (
+        prepared.needs_spans(request),
+        prepared.needs_columns(request),
+    );
+    let trace_id = prepared.candidate.key.1;
+    let unknown = |trace: UnverifiedTrace| {
+        let facts = Facts::Unknown(trace.start, trace.state, trace.sampling);
+        (facts, trace.references)
+    };
+    let (facts, references) = match (prepared.candidate.origin, prepared.summary) {
+        (Origin::Live(live), _) if prepared.fragments.is_empty() => {
+            (Facts::Matching(live.0), live.1.references)
+        }
+        (Origin::Live(live), _) => unknown(live.1),
+        (Origin::Unverified(trace), _) => unknown(trace),
+        (_, None) => return Checked::No,
+        (_, Some(summary)) if needs_spans => {
+            (Facts::Known(found(&summary, Vec::new())), Vec::new())
+        }
+        _ if has_matched && request.plan.span().is_some() && prepared.matched.is_empty() => {
+            return Checked::No;
+        }
+        (_, Some(summary)) => (
+            Facts::Matching(found(&summary, prepared.matched)),
+            Vec::new(),
+        ),
+    };
+    match facts {
+        Facts::Matching(found) if request.spans_per_set == 0 => Checked::Found(Box::new(found)),
+        facts => {
+            let parts = TraceParts {
+                tenant: request.tenant.clone(),
+                shard: shared.storage.shard(&request.tenant, trace_id),
+                trace_id,
+                references: references.into(),
+                fragments: prepared.fragments.into(),
+                probability: CERTAIN,
             };
-            // The index may have found an earlier fragment of a trace that has grown since.
-            if !request
-                .plan
-                .admits(summary.start, (summary.earliest, summary.end))
-            {
-                return Ok(None);
-            }
-            if needs_spans {
-                let parts = StoredParts {
-                    shard: summary.shard,
-                    trace_id: summary.trace_id,
-                    start: summary.start,
-                    references: VecDeque::new(),
-                    fragments: prepared.fragments,
-                };
-                let standing = (TraceState::Kept, Sampling::from(&summary.decision));
-                return from_spans(shared, request, parts, standing, inspected);
-            }
-            if request.plan.span().is_some() && prepared.matched.is_empty() {
-                return Ok(None);
-            }
-            Ok(Some(found(&summary, prepared.matched)))
+            Checked::Pending(Box::new(Pending { parts, facts }))
         }
     }
-}
-
-fn live(
-    shared: &Shared,
-    request: &PlannedSearch,
-    trace: UnverifiedTrace,
-    inspected: &mut Inspected,
-) -> Result<Option<FoundTrace>, PortError> {
-    let shard = shared.storage.shard(&request.tenant, trace.trace_id);
-    let fragments =
-        stored_fragments(shared, &request.tenant, shard, trace.trace_id).map_err(block_error)?;
-    let parts = StoredParts {
-        shard,
-        trace_id: trace.trace_id,
-        start: trace.start,
-        references: trace.references.into(),
-        fragments,
-    };
-    let standing = (trace.state, trace.sampling);
-    from_spans(shared, request, parts, standing, inspected)
-}
-
-/// The locations of a trace's spans, and the start that its verdict fixed.
-struct StoredParts {
-    shard: ShardId,
-    trace_id: TraceId,
-    start: UnixNanos,
-    references: VecDeque<Lsn>,
-    fragments: Vec<FragmentLocation>,
-}
-
-/// Reads all spans of a trace and evaluates the conditions on them.
-fn from_spans(
-    shared: &Shared,
-    request: &PlannedSearch,
-    parts: StoredParts,
-    (state, sampling): (TraceState, Sampling),
-    inspected: &mut Inspected,
-) -> Result<Option<FoundTrace>, PortError> {
-    let start = parts.start;
-    let parts = TraceParts {
-        tenant: request.tenant.clone(),
-        shard: parts.shard,
-        trace_id: parts.trace_id,
-        references: parts.references,
-        fragments: parts.fragments.into(),
-        probability: CERTAIN,
-    };
-    let (spans, unreadable) = all_spans(shared, &parts);
-    inspected.unreadable.add_in_shard(parts.shard, unreadable);
-    inspected.spans += spans.len() as u64;
-    inspected.bytes += spans.bytes() as u64;
-    let settings = shared.settings.load();
-    let batch = spans.scan(&request.tenant, shared.env.now(), &settings);
-    let found = batch.and_then(|batch| evaluate(shared, &batch, &request.plan, start, &settings));
-    Ok(found.map(|found| FoundTrace {
-        state,
-        policy: sampling.policy.to_string(),
-        probability: fraction(sampling.probability),
-        ..found
-    }))
 }
 
 fn found(summary: &TraceSummary, matched: Vec<SpanId>) -> FoundTrace {

@@ -44,7 +44,7 @@ pub use status::start_phase::StartPhase;
 pub use status::top_attributes::{CountedAttributes, TopAttributes};
 pub use storage::arena::{SpanArena, SpanList};
 pub use storage::checkpoints::Checkpoints;
-pub use storage::facts::{TraceSpans, evaluate, single_trace_state};
+pub use storage::facts::{TraceSpans, describe, single_trace_state};
 pub use storage::recent_summaries::RecentSummaries;
 pub use storage::stored_traces::StoredTraces;
 pub use storage::{Storage, Unreadable, ignore_damage};

@@ -21,6 +21,8 @@ use spandrel_query::{Coordinator, CoordinatorParts, QueryServer};
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::{HolderKey, NodeAddresses, NodeRecord, NodeState, ShardRecord};
 use spandrel_runtime::Storage;
+use spandrel_runtime::wire::QueryRequest;
+use spandrel_runtime::wire::query_request::Question;
 use spandrel_storage::block::PagePlace;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -41,6 +43,8 @@ pub(super) enum Fault {
     Slow(Duration),
     /// Responds to this many calls, then it is dead.
     DeadAfter(usize),
+    /// Reads searches as version 0.1 does.
+    Released,
 }
 
 /// Shared by all links of a cluster.
@@ -65,7 +69,7 @@ impl Link for MemoryLink {
         to: NodeId,
         service: PeerService,
         class: LinkClass,
-        request: Bytes,
+        mut request: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, LinkError> {
         assert!(request.len() <= MAX_LINK_MESSAGE_BYTES);
@@ -90,6 +94,7 @@ impl Link for MemoryLink {
             Some(Fault::Dead) => return Err(unreachable()),
             Some(Fault::Mute) => tokio::time::sleep(deadline).await,
             Some(Fault::Slow(time)) => tokio::time::sleep(time.min(deadline)).await,
+            Some(Fault::Released) => request = as_released(request),
             Some(Fault::DeadAfter(_)) | None => {}
         }
         let server = self.network.servers.lock().get(&to).cloned();
@@ -133,6 +138,23 @@ impl Link for MemoryLink {
     fn set_peers(&self, _: BTreeMap<NodeId, String>) {}
 
     fn set_isolated(&self, _: Option<String>) {}
+}
+
+/// A request without the fields of searches that version 0.1 ignores, and with a level that is refused if it is new.
+fn as_released(request: Bytes) -> Bytes {
+    let mut request = QueryRequest::decode(request).unwrap();
+    let search = match &mut request.question {
+        Some(Question::Search(search)) => Some(search),
+        Some(Question::Ask(ask)) => {
+            ask.level = if ask.level > 1 { u32::MAX } else { ask.level };
+            ask.search.as_mut()
+        }
+        _ => None,
+    };
+    if let Some(search) = search {
+        (search.query, search.spans_per_set) = Default::default();
+    }
+    request.encode_to_vec().into()
 }
 
 pub(super) struct TestCluster {

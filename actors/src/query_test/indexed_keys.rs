@@ -17,7 +17,6 @@ use spandrel_model::limits::{MAX_INDEXED_VALUE_BYTES, MAX_LISTED_VALUES, MAX_VAL
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::Test;
 use spandrel_model::search::{NamesKind, NamesRequest, SearchFilter, TagCondition};
-use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::settings::IndexedKeys;
 use spandrel_model::tenancy::Author;
 use spandrel_runtime::Clock;
@@ -157,6 +156,7 @@ impl Attribute {
     fn meets(self, tag: &TagCondition) -> bool {
         let is_whole_list = tag.value == format!("[{}]", self.value);
         self.key == tag.key
+            && (self.key != STANDARD || matches!(self.place, Place::Span | Place::Resource))
             && match self.form {
                 Form::Long => tag.value == long(self.value),
                 Form::LongerKey => tag.value == format!("more:{}", self.value),
@@ -226,28 +226,18 @@ fn random_tests(numbers: &mut Numbers) -> Vec<Test> {
     tests
 }
 
-/// The traces with a span that meets the filter; and those of them that have each standard attribute of the filter on a
-/// span or a resource.
-fn naive(sent: &[SentSpan], tests: &[Test]) -> (BTreeSet<TraceId>, BTreeSet<TraceId>) {
-    let tags = SearchPlan::new(&SearchFilter::of_span(tests.to_vec())).tags;
+/// The traces with a span that passes all tests.
+fn naive(sent: &[SentSpan], tests: &[Test]) -> BTreeSet<TraceId> {
     let meets = |span: &&SentSpan| {
         tests.iter().all(|test| match test {
             Test::Tag(tag) => span.attributes.iter().any(|one| one.meets(tag)),
             other => *other == Test::service(span.service),
         })
     };
-    let is_listed = |trace: u8, tag: &TagCondition| {
-        let spans = sent.iter().filter(|span| span.trace == trace);
-        let mut attributes = spans.flat_map(|span| &span.attributes);
-        tag.key != STANDARD
-            || attributes
-                .any(|one| one.meets(tag) && matches!(one.place, Place::Span | Place::Resource))
-    };
-    let anywhere = sent.iter().filter(meets).map(|span| span.trace);
-    let listed = anywhere
-        .clone()
-        .filter(|trace| tags.iter().all(|tag| is_listed(*trace, tag)));
-    (anywhere.map(id).collect(), listed.map(id).collect())
+    sent.iter()
+        .filter(meets)
+        .map(|span| id(span.trace))
+        .collect()
 }
 
 async fn start(dir: &Path, clock: &Arc<TestClock>) -> TestNode {
@@ -297,19 +287,16 @@ async fn export(node: &TestNode, numbers: &mut Numbers, sent: &mut Vec<SentSpan>
     assert_eq!(outcome.unwrap().accepted, 6);
 }
 
-/// Whether a standard key matches an event, a link or a scope of a trace that is not stored yet depends on what its entry
-/// knows, under any setting. All other answers are exact.
+/// Compares random searches, wherever the traces are.
 async fn compare(node: &TestNode, numbers: &mut Numbers, sent: &[SentSpan], context: &str) {
     let shared = &node.node.shared;
     for _ in 0..6 {
         let tests = random_tests(numbers);
         let filter = SearchFilter::of_span(tests.clone());
-        let (anywhere, listed) = naive(sent, &tests);
         let found = found(node.node.query().as_ref(), filter.clone()).await;
         let keys = shared.settings.load().indexed_keys().to_vec();
         let context = format!("{context}, keys {keys:?}, {filter:?}");
-        assert_eq!(&listed - &found, BTreeSet::new(), "missed: {context}");
-        assert_eq!(&found - &anywhere, BTreeSet::new(), "wrong: {context}");
+        assert_eq!(found, naive(sent, &tests), "{context}");
     }
 }
 
@@ -329,8 +316,7 @@ async fn compare_stored(node: &TestNode, sent: &[SentSpan], context: &str) {
         ] {
             let tests: Vec<Test> = tags.into_iter().map(Test::Tag).collect();
             let filter = SearchFilter::of_span(tests.clone());
-            let (anywhere, listed) = naive(sent, &tests);
-            let expected = if key == STANDARD { listed } else { anywhere };
+            let expected = naive(sent, &tests);
             let found = found(node.node.query().as_ref(), filter.clone()).await;
             assert_eq!(found, expected, "{context}, {filter:?}");
         }

@@ -1,9 +1,11 @@
 //! Queries over whole nodes.
 
 mod cluster;
+mod generated;
 mod indexed_keys;
 mod large_trace;
 mod predicates;
 mod queries;
 mod server;
+mod traceql;
 mod value_index;

@@ -7,8 +7,8 @@ use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::TraceId;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::ports::Query;
-use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
-use spandrel_model::query::Spansets;
+use spandrel_model::predicate::{Check, Comparison, Number, NumberCondition, Predicate, Test};
+use spandrel_model::query::{Field, Pattern, Scope, Spansets, Value};
 use spandrel_model::search::{SearchFilter, TagCondition};
 
 use super::cluster::support::{Sent, pass, span};
@@ -64,7 +64,7 @@ impl Numbers {
 
     fn test(&mut self) -> Test {
         let note = self.of(&NOTES).to_owned();
-        match self.below(8) {
+        match self.below(13) {
             0 => Test::Service(self.of(&SERVICES).to_owned()),
             1 => Test::Operation(self.of(&NAMES).to_owned()),
             2 => Test::Status(StatusCode::Error),
@@ -79,6 +79,14 @@ impl Numbers {
                 comparison: self.of(&[Comparison::AtLeast, Comparison::Less]),
                 number: Number::new(self.of(&[512.0, 513.0])).unwrap(),
             }),
+            7 => Test::Pattern(None, Pattern::new(&format!("{note}|ma.l")).unwrap()),
+            8 => Test::Contains(self.of(&["DER-7", "sen", "ail"]).to_owned()),
+            9 => Test::IsRoot,
+            10 => {
+                let scope = self.of(&[Scope::Span, Scope::Event, Scope::Unscoped]);
+                let field = Field::Attribute(scope, "shop.note".to_owned());
+                Test::Field(field, Check::Compare(Comparison::Equal, Value::Text(note)))
+            }
             _ => Test::Tag(TagCondition {
                 key: "shop.note".to_owned(),
                 value: note,
@@ -108,11 +116,16 @@ fn passes(span: &Sent, test: &Test) -> bool {
         Test::Tag(tag) => tag.key == "shop.note" && tag.value == span.note,
         Test::Value(text) => texts.contains(&text.as_str()),
         Test::Exists(key) => key == "shop.note",
-        Test::Pattern(..)
-        | Test::Contains(_)
-        | Test::IsRoot
-        | Test::Field(..)
-        | Test::Computed(_) => false,
+        Test::Pattern(_, pattern) => texts.iter().any(|text| pattern.matches(text)),
+        Test::Contains(part) => {
+            let mut texts = texts.iter().chain([&span.name]);
+            texts.any(|text| text.to_lowercase().contains(&part.to_lowercase()))
+        }
+        Test::IsRoot => span.parent == 0,
+        Test::Field(Field::Attribute(scope, _), Check::Compare(_, value)) => {
+            let is_there = *scope == Scope::Unscoped || (*scope == Scope::Event) == span.has_event;
+            is_there && *value == Value::from(span.note)
+        }
         Test::Number(condition) => {
             let note = span.note.parse::<f64>();
             note.is_ok_and(|note| match condition.comparison {
@@ -120,7 +133,7 @@ fn passes(span: &Sent, test: &Test) -> bool {
                 _ => note < condition.number.get(),
             })
         }
-        Test::Kind(_) => unreachable!("not generated"),
+        Test::Kind(_) | Test::Field(..) | Test::Computed(_) => unreachable!("not generated"),
     }
 }
 

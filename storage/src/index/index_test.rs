@@ -203,11 +203,9 @@ fn naive(summary: &TraceSummary, filter: &Conditions, keys: &[String]) -> Naive 
                 && filter.status.is_none_or(|status| class.status == status)
                 && (!kind_is_known || filter.kind == Some(class.kind))
         });
-    let all_standard = filter.tags.iter().all(|tag| tag.key == STANDARD);
     let has = |tag: &TagCondition| {
         !keys.contains(&tag.key)
             || !summary.added_keys.lists(&tag.key)
-            || (tag.key == STANDARD && !all_standard)
             || summary
                 .attributes
                 .iter()

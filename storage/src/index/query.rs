@@ -44,9 +44,11 @@ struct SpanTerms<'a> {
     status: Option<StatusCode>,
     /// Only together with service and operation.
     kind: Option<SpanKind>,
-    tags: Vec<&'a TagCondition>,
-    /// The terms express the whole condition.
+    tags: Vec<TagCondition>,
+    /// Each test has terms, and there are no alternatives or negations.
     is_complete: bool,
+    /// A test compares types too, which its term does not.
+    has_typed_tag: bool,
 }
 
 impl<'a> SpanTerms<'a> {
@@ -61,8 +63,14 @@ impl<'a> SpanTerms<'a> {
                 Test::Operation(name) if found.operation.is_none() => found.operation = Some(name),
                 Test::Status(status) if found.status.is_none() => found.status = Some(*status),
                 Test::Kind(kind) if found.kind.is_none() => found.kind = Some(*kind),
-                Test::Tag(tag) => found.tags.push(tag),
-                _ => found.is_complete = false,
+                Test::Tag(tag) => found.tags.push(tag.clone()),
+                other => match other.implied_tag() {
+                    Some(tag) => {
+                        found.tags.push(tag);
+                        found.has_typed_tag = true;
+                    }
+                    None => found.is_complete = false,
+                },
             }
         }
         if found.service.is_none() || found.operation.is_none() {
@@ -97,51 +105,61 @@ impl<'a> SpanTerms<'a> {
     }
 }
 
-/// Whether the index has terms for all conditions of a filter on spans, given the indexed keys. A search for other
-/// conditions would have to verify nearly every trace.
+/// Whether the index finds the candidates of a search well, given the indexed keys. If it lacks terms for the
+/// conditions on spans, nearly every trace would have to be verified.
 pub fn covers(plan: &SearchPlan, is_indexed: &dyn Fn(&str) -> bool) -> bool {
-    let Some(terms) = plan.span().map(SpanTerms::of) else {
+    let Some(span) = plan.span() else {
         return true;
     };
-    let has_terms = |tag: &&TagCondition| is_indexed(&tag.key) && is_decided_by_list(tag);
-    terms.is_complete && terms.tags.iter().all(has_terms)
+    let terms = SpanTerms::of(span);
+    let has_terms = |tag: &TagCondition| is_indexed(&tag.key) && is_decided_by_list(tag);
+    // The kind and the lack of a parent rule out too few traces to be worth a scan, if whole traces are read anyway.
+    let is_minor = |part: &&Predicate| {
+        let is_common = matches!(part, Predicate::Test(Test::Kind(_) | Test::IsRoot));
+        is_common && !plan.is_whole && (terms.has_class() || !terms.tags.is_empty())
+    };
+    let major = Predicate::all_of(span.conjuncts().into_iter().filter(|part| !is_minor(part)));
+    SpanTerms::of(&major).is_complete && terms.tags.iter().all(has_terms)
 }
 
 impl Plan {
     /// `indexed_keys` are the attribute keys that are indexed for the segment's summaries, sorted.
     pub(super) fn new(tenant: &TenantId, plan: &SearchPlan, indexed_keys: &[String]) -> Self {
         let terms = TenantTerms::of(tenant);
-        let any_span = Predicate::default();
-        let span = SpanTerms::of(plan.span().unwrap_or(&any_span));
+        let spans: Vec<SpanTerms<'_>> = plan.spans.iter().map(SpanTerms::of).collect();
         // Conditions on classes are always exact, because a class describes a single span.
-        let mut conditions = Vec::new();
         let services = plan.services.iter();
-        conditions.extend(services.map(|name| Condition::Prefix(terms.service(name), None)));
-        conditions.extend(span.condition(&terms));
-        // Beside a condition on another key, a standard key also matches events, links and scopes, which its terms lack.
-        let all_standard = span.tags.iter().all(|tag| is_standard(&tag.key));
-        let has_terms = |tag: &TagCondition| indexed_keys.binary_search(&tag.key).is_ok();
-        for tag in span.tags.iter().filter(|tag| has_terms(tag)) {
+        let services = services.map(|name| Condition::Prefix(terms.service(name), None));
+        let classes = spans.iter().filter_map(|span| span.condition(&terms));
+        let mut conditions: Vec<Condition> = services.chain(classes).collect();
+        let has_terms = |tag: &TagCondition| {
+            indexed_keys.binary_search(&tag.key).is_ok() && is_decided_by_list(tag)
+        };
+        for tag in plan.tags.iter().filter(|tag| has_terms(tag)) {
             let value = terms.attribute(&tag.key, &tag.value);
-            if all_standard {
-                conditions.push(Condition::Term(value));
-            } else if !is_standard(&tag.key) && is_decided_by_list(tag) {
-                conditions.push(Condition::Either([value, terms.unlisted(&tag.key)]));
-            }
+            conditions.push(if is_standard(&tag.key) {
+                Condition::Term(value)
+            } else {
+                Condition::Either([value, terms.unlisted(&tag.key)])
+            });
         }
-        let exact = match span.tags.as_slice() {
+        let is_exact = |span: &SpanTerms<'_>| match span.tags.as_slice() {
+            _ if !span.is_complete || span.has_typed_tag => false,
             [] => true,
             // Exact only if the span with the tag has to meet no other condition.
             [only] => {
-                all_standard && has_terms(only) && !span.has_class() && !may_be_cut(&only.value)
+                is_standard(&only.key)
+                    && has_terms(only)
+                    && !span.has_class()
+                    && !may_be_cut(&only.value)
             }
             _ => false,
         };
-        let exact = exact && span.is_complete && plan.is_whole;
+        let exact = plan.is_whole && spans.iter().all(is_exact);
         Self {
             conditions,
             exact,
-            exact_when_truncated: exact && span.tags.is_empty(),
+            exact_when_truncated: exact && plan.tags.is_empty(),
             tenant_term: terms.document(),
             truncated: terms.truncated(),
         }
@@ -150,8 +168,9 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
-    use spandrel_model::query::Spansets;
+    use spandrel_model::query::{Spansets, Statement};
     use spandrel_model::search::SearchFilter;
+    use spandrel_model::traceql::parse;
 
     use super::*;
 
@@ -200,6 +219,62 @@ mod tests {
         assert!(!of(&[], &[tag("other")]));
         assert!(!of(&[], &[Test::Duration { min: 1, max: 2 }.into()]));
         assert!(!of(&["a"], &[Predicate::Not(Box::new(server()))]));
+    }
+
+    #[test]
+    fn traceql_is_looked_up_by_the_terms_of_all_needed_filters() {
+        for (text, is_covered, conditions, exact) in [
+            (
+                r#"{resource.service.name="a" && status=error}"#,
+                true,
+                1,
+                true,
+            ),
+            (
+                r#"{resource.service.name="a"} && {resource.service.name="b"}"#,
+                true,
+                2,
+                true,
+            ),
+            ("{traceDuration>1s} | select(.a)", true, 0, true),
+            (r#"{span.http.route="/x"}"#, true, 1, false),
+            ("{span.http.response.status_code=500}", true, 1, false),
+            (r#"{event.http.route="/x"}"#, false, 0, false),
+            (
+                r#"{name="a" && kind=server} >> {status=error}"#,
+                true,
+                2,
+                false,
+            ),
+            (
+                r#"{name="a" && kind=server} !>> {status=error}"#,
+                true,
+                1,
+                false,
+            ),
+            (
+                r#"{name="a" && nestedSetParent<0} &>> {kind=server}"#,
+                true,
+                1,
+                false,
+            ),
+            (r#"{name="a"} >> {span.order="o-1"}"#, false, 1, false),
+            (r#"{rootName="a"}"#, true, 1, false),
+            (r#"{name="a"} | count() = 0"#, true, 0, false),
+        ] {
+            let Ok(Statement::Search(query)) = parse(text) else {
+                panic!("{text}");
+            };
+            let search = SearchPlan::new(&SearchFilter::of(query));
+            let keys = ["http.response.status_code", "http.route"].map(str::to_owned);
+            let plan = Plan::new(&TenantId::default(), &search, &keys);
+            let found = (
+                covers(&search, &is_standard),
+                plan.conditions.len(),
+                plan.exact,
+            );
+            assert_eq!(found, (is_covered, conditions, exact), "{text}");
+        }
     }
 
     #[test]

@@ -129,10 +129,10 @@ impl<'a> Page<'a> {
         Self {
             query,
             latest: before_end.min(after_cursor),
-            floor: if nothing {
-                UnixNanos(u64::MAX)
-            } else {
-                query.plan.from
+            floor: match () {
+                () if nothing => UnixNanos(u64::MAX),
+                () if query.plan.overlaps => UnixNanos(0),
+                () => query.plan.from,
             },
             hits: Vec::new(),
         }
@@ -150,11 +150,13 @@ impl<'a> Page<'a> {
     ) -> Result<(), Fault> {
         let mut candidates = segment.candidates(plan)?;
         let mut next = segment.first_at_or_before(self.latest, 0);
+        // A trace that starts before this cannot last into the range.
+        let earliest = self.query.plan.from.minus(segment.longest_duration());
         let mut found = 0;
         while let Some(candidate) = candidates.seek(next) {
             let document = candidate.document;
             let start = segment.start(document);
-            if document >= segment.documents() || !self.wants(start) {
+            if document >= segment.documents() || !self.wants(start) || start < earliest {
                 break;
             }
             next = document + 1;

@@ -80,6 +80,11 @@ impl OpenSegment {
         self.duration.get_val(document)
     }
 
+    /// No document has a greater duration.
+    pub(super) fn longest_duration(&self) -> u64 {
+        self.duration.max_value()
+    }
+
     pub(super) fn trace_id(&self, document: DocId) -> TraceId {
         trace_of_halves(
             self.trace_high.get_val(document),

@@ -16,15 +16,19 @@ use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request;
 use tokio::time::Instant;
 
-use super::super::found::{Reached, SearchPart};
+use super::super::found::{Reached, SearchPart, unread_part};
 use super::super::message::malformed;
 use super::super::part::NodePart;
 use super::merge::{Found, Version, merge_page};
 use super::peer::{PeerError, invalid_answer};
 use super::scatter::{Question, Reply, answer_ms, scatter};
 use super::{Coordinator, add_missing_part};
-use crate::limits::{BULK_RESULTS, RESULT_CREDIT_BYTES};
+use crate::limits::{BULK_RESULTS, MAX_ANSWER_DETAIL_BYTES, RESULT_CREDIT_BYTES};
 use crate::message::{decode_search, encode_question};
+use crate::search::details::DetailBudget;
+
+const TOO_MANY_DETAILS: &str = "not inspected: there is no memory for the spans of more results; \
+    select fewer fields, or ask for fewer spans of each trace";
 
 /// The query of one round.
 struct SearchRound<'a> {
@@ -46,12 +50,15 @@ impl Coordinator {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         let state = self.state();
         let range = (request.filter.from, request.filter.to);
-        let scope = self.scope(&state, &request.tenant, None, range);
+        let scope = self.scope(
+            &state,
+            &request.tenant,
+            None,
+            (self.local().first_arrival(&request.filter), range.1),
+        );
         let mut status = self.status(&state);
         if let Some(part) = self.local_part(&scope)? {
-            let mut found = self.local().find(request, &part).await?;
-            add_missing_part(&mut found.answer.receipt, found.damage);
-            return Ok(found.answer);
+            return self.find_alone(request, &part).await;
         }
         let limit = request.limit;
         let mut progress = Progress {
@@ -61,6 +68,7 @@ impl Coordinator {
             receipt: Receipt::empty(range.0, range.1),
             next: None,
         };
+        let mut details = DetailBudget::new(&self.local().shared, MAX_ANSWER_DETAIL_BYTES);
         loop {
             request.limit = limit - progress.found.len();
             request.cursor = progress.cursor;
@@ -73,16 +81,52 @@ impl Coordinator {
             add_missing(&mut progress.receipt.missing, round.missing);
             let shared = &self.local().shared;
             let shard = |trace_id| shared.storage.shard(&request.tenant, trace_id);
+            let known = progress.found.len();
             let is_unfinished = progress.add(round.replies, request.limit, &shard);
+            if !progress.keep_paid(known, &mut details) {
+                progress.ends_early(self.parts.node, &request, TOO_MANY_DETAILS.to_owned());
+                break;
+            }
             if !is_unfinished {
                 break;
             }
             if Instant::now() >= deadline {
-                progress.out_of_time(self.parts.node, &request);
+                let reason = format!("not merged within {} ms", request.timeout_ms);
+                progress.ends_early(self.parts.node, &request, reason);
                 break;
             }
         }
         Ok(progress.answer(self.now()))
+    }
+
+    /// Searches on this node, which holds everything.
+    async fn find_alone(
+        &self,
+        request: SearchRequest,
+        part: &NodePart,
+    ) -> Result<SearchAnswer, PortError> {
+        let (limit, filter) = (request.limit, request.filter.clone());
+        let found = self
+            .local()
+            .find_within(request, part, MAX_ANSWER_DETAIL_BYTES);
+        let SearchPart {
+            mut answer, damage, ..
+        } = found.await?;
+        // A page that is not full has a next one only if its details have ended it.
+        let cut = answer
+            .next
+            .filter(|_| answer.traces.len() < limit)
+            .map(|last| {
+                unread_part(
+                    self.parts.node,
+                    &filter,
+                    Some(last),
+                    TOO_MANY_DETAILS.to_owned(),
+                )
+            });
+        add_missing_part(&mut answer.receipt, cut);
+        add_missing_part(&mut answer.receipt, damage);
+        Ok(answer)
     }
 }
 
@@ -125,16 +169,24 @@ impl Progress {
         !is_full && !is_stopped && has_moved
     }
 
-    fn out_of_time(&mut self, node: NodeId, request: &SearchRequest) {
-        let part = MissingPart {
-            node,
-            shards: Vec::new(),
-            from: request.filter.from,
-            to: self
-                .cursor
-                .map_or(request.filter.to, |cursor| cursor.start.plus(1)),
-            reason: format!("not merged within {} ms", request.timeout_ms),
-        };
+    /// Pays for the details of the results after the first `paid`. Returns false if it has removed some for that.
+    fn keep_paid(&mut self, paid: usize, details: &mut DetailBudget) -> bool {
+        let added = self.found.iter().skip(paid);
+        let kept = paid + added.take_while(|found| details.admits(found)).count();
+        if kept == self.found.len() {
+            return true;
+        }
+        self.found.truncate(kept);
+        self.cursor = self.found.last().map(|last| Cursor {
+            start: last.start,
+            trace_id: last.trace_id,
+        });
+        self.next = self.cursor;
+        false
+    }
+
+    fn ends_early(&mut self, node: NodeId, request: &SearchRequest, reason: String) {
+        let part = unread_part(node, &request.filter, self.cursor, reason);
         add_missing(&mut self.receipt.missing, [part]);
     }
 
@@ -199,15 +251,21 @@ impl SearchRound<'_> {
     ) -> Result<SearchPart, PeerError> {
         let request = &self.request;
         let pool = Arc::clone(&self.coordinator.local().shared.pool);
-        let bytes = RESULT_CREDIT_BYTES.saturating_mul(request.limit as u64);
+        let has_details = request.spans_per_set > 0;
+        let bytes = if has_details {
+            u64::MAX
+        } else {
+            RESULT_CREDIT_BYTES.saturating_mul(request.limit as u64)
+        };
         let credit = pool.try_take(bytes.min(MAX_LINK_MESSAGE_BYTES as u64));
         let _credit = credit.ok_or_else(|| PeerError::Refused {
             node: self.coordinator.parts.node,
             error: PortError::unavailable("memory", "no memory for answers", PRESSURE_RETRY_MS),
         })?;
-        let class = match request.limit {
-            BULK_RESULTS.. => LinkClass::Bulk,
-            _ => LinkClass::Control,
+        let class = if has_details || request.limit >= BULK_RESULTS {
+            LinkClass::Bulk
+        } else {
+            LinkClass::Control
         };
         let question = encode_question(request, part);
         let is_new = matches!(question, query_request::Question::Ask(_));

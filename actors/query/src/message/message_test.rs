@@ -10,10 +10,11 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
 use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
-use spandrel_model::query::Spansets;
+use spandrel_model::query::{Field, Scope, Spansets, Value};
 use spandrel_model::search::{
-    Cursor, FoundTrace, MissingPart, Name, NamesAnswer, NamesKind, NamesRequest, Receipt,
-    SearchAnswer, SearchFilter, SearchRequest, TagCondition, TraceState,
+    Cursor, FoundSpan, FoundSpanset, FoundTrace, MissingPart, Name, NamesAnswer, NamesKind,
+    NamesRequest, Receipt, SearchAnswer, SearchFilter, SearchRequest, ServiceCount, SpanDetails,
+    TagCondition, TraceState,
 };
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::verdict::{Trigger, Verdict};
@@ -136,25 +137,79 @@ fn found() -> impl Strategy<Value = FoundTrace> {
     let spans = vec(any::<[u8; 8]>().prop_map(SpanId), 0..20);
     let flags = (statuses(), states);
     let sampling = (".{0,9}", 0.0f64..=1.0);
+    let spans = (spans, option::weighted(0.2, details()));
     (trace_ids(), texts, numbers, lead, flags, sampling, spans).prop_map(
-        |(trace_id, texts, numbers, lead, (status, state), sampling, matched_spans)| FoundTrace {
-            trace_id,
-            root_service: texts.0,
-            root_operation: texts.1,
-            services: texts.2,
-            start: UnixNanos(numbers.0),
-            earliest: UnixNanos(lead.index(usize::MAX) as u64).min(UnixNanos(numbers.0)),
-            duration: numbers.1,
-            span_count: numbers.2,
-            error_count: numbers.3,
-            status,
-            state,
-            policy: sampling.0,
-            probability: sampling.1,
-            matched_spans,
-            details: None,
+        |(trace_id, texts, numbers, lead, (status, state), sampling, (matched_spans, details))| {
+            FoundTrace {
+                trace_id,
+                root_service: texts.0,
+                root_operation: texts.1,
+                services: texts.2,
+                start: UnixNanos(numbers.0),
+                earliest: UnixNanos(lead.index(usize::MAX) as u64).min(UnixNanos(numbers.0)),
+                duration: numbers.1,
+                span_count: numbers.2,
+                error_count: numbers.3,
+                status,
+                state,
+                policy: sampling.0,
+                probability: sampling.1,
+                matched_spans,
+                details,
+            }
         },
     )
+}
+
+fn values() -> impl Strategy<Value = Value> {
+    let single = prop_oneof![
+        Just(Value::Nil),
+        ".{0,9}".prop_map(Value::Text),
+        any::<i64>().prop_map(Value::Int),
+        any::<u64>().prop_map(|bits| Value::Float(f64::from_bits(bits))),
+        any::<bool>().prop_map(Value::Bool),
+        any::<i64>().prop_map(Value::Duration),
+        statuses().prop_map(Value::Status),
+        (0..6).prop_map(|kind| Value::Kind(SpanKind::from_wire(kind))),
+    ];
+    single.prop_recursive(2, 4, 2, |inner| vec(inner, 0..3).prop_map(Value::List))
+}
+
+fn details() -> impl Strategy<Value = SpanDetails> {
+    let intrinsics = Vec::from_iter(Field::intrinsics().map(|(_, field)| field));
+    let field = prop_oneof![
+        prop::sample::select(intrinsics),
+        ".{1,9}".prop_map(|key| Field::Attribute(Scope::Event, key)),
+    ];
+    let numbers = any::<([u8; 8], u64, u64)>();
+    let span = (numbers, ".{0,9}", statuses(), vec((field, values()), 0..3));
+    let span = span.prop_map(|((id, start, duration), name, status, fields)| FoundSpan {
+        span_id: SpanId(id),
+        service: name.to_uppercase(),
+        name,
+        status,
+        start: UnixNanos(start),
+        duration,
+        fields,
+    });
+    let set = (
+        vec(span, 0..3),
+        any::<u32>(),
+        vec((".{0,9}", values()), 0..2),
+    );
+    let set = set.prop_map(|(spans, matched, attributes)| FoundSpanset {
+        spans,
+        matched,
+        attributes,
+    });
+    let count = (".{0,9}", any::<u32>(), any::<u32>());
+    let count = count.prop_map(|(service, spans, errors)| ServiceCount {
+        service,
+        spans,
+        errors,
+    });
+    (vec(set, 0..3), vec(count, 0..3))
+        .prop_map(|(spansets, services)| SpanDetails { spansets, services })
 }
 
 fn missing() -> impl Strategy<Value = Vec<MissingPart>> {

@@ -1,6 +1,7 @@
 //! Converts queries and responses between nodes to protobuf and back. Received messages are validated at once, and no
 //! bytes make a decoder panic.
 
+mod details;
 mod names;
 mod predicate;
 mod refusal;
@@ -14,6 +15,8 @@ mod message_oracle;
 pub use message_oracle::check_any;
 #[cfg(test)]
 mod message_test;
+#[cfg(test)]
+mod search_test;
 
 use spandrel_model::ids::{NodeId, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::{Cursor, MissingPart, Receipt};

@@ -6,41 +6,54 @@ use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{SpanId, TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_MATCHED_SPANS, MAX_SEARCH_LIMIT};
 use spandrel_model::predicate::Predicate;
-use spandrel_model::query::Spansets;
+use spandrel_model::query::{Spansets, Statement};
 use spandrel_model::search::{
     Cursor, FoundTrace, SearchAnswer, SearchFilter, SearchRequest, TraceState,
 };
+use spandrel_model::traceql::parse_from_peer;
 use spandrel_runtime::wire;
 use spandrel_runtime::wire::query_request::Question;
 
 use super::super::found::{Reached, SearchPart};
 use super::super::part::NodePart;
+use super::details::{decode_details, encode_details};
 use super::predicate::decode_predicate;
-use super::released::{released_query, released_question};
+use super::released::{RELEASED_LEVEL, released_query, released_question};
 use super::{
     Malformed, decode_cursor, decode_damage, decode_part, decode_receipt, decode_trace_id,
     encode_cursor, encode_damage, encode_part, encode_receipt, malformed,
 };
 
-/// The level of the conditions that this version knows.
-const LEVEL: u32 = 1;
+/// The highest level of `Ask` that this version knows.
+const LEVEL: u32 = 2;
 
-/// The question for a search. Nodes of the version before understand it unless the search has newer conditions.
+/// The question for a search. Nodes of version 0.1 understand it if their conditions can say the same, but give no
+/// details.
 pub(crate) fn encode_question(request: &SearchRequest, part: &NodePart) -> Question {
-    let search = wire::SearchQuestion {
+    let filter = &request.filter;
+    let mut search = wire::SearchQuestion {
         part: Some(encode_part(part)),
-        from: request.filter.from.0,
-        to: request.filter.to.0,
+        from: filter.from.0,
+        to: filter.to.0,
         limit: u32::try_from(request.limit).unwrap_or(u32::MAX),
         cursor: request.cursor.map(encode_cursor),
         include_dropped: request.include_dropped,
+        spans_per_set: u32::try_from(request.spans_per_set).unwrap_or(u32::MAX),
         ..wire::SearchQuestion::default()
     };
-    released_question(&request.filter, &search).unwrap_or(Question::Ask(wire::Ask {
-        level: LEVEL + 1,
-        search: Some(search),
-        also: None,
-    }))
+    if request.spans_per_set > 0 {
+        // Details show the fields that the query names, which the older conditions do not tell.
+        search.query = filter.query.to_string();
+    }
+    released_question(filter, &search).unwrap_or_else(|| {
+        search.query = filter.query.to_string();
+        Question::Ask(wire::Ask {
+            level: LEVEL,
+            search: Some(search),
+            also: None,
+            overlaps: filter.overlaps,
+        })
+    })
 }
 
 pub(crate) fn decode_ask(
@@ -49,13 +62,18 @@ pub(crate) fn decode_ask(
     shards: u16,
     timeout_ms: u64,
 ) -> Result<(SearchRequest, NodePart), Malformed> {
-    if ask.level > LEVEL {
-        return Err(malformed("level")());
-    }
     let search = ask.search.ok_or_else(malformed("search"))?;
-    let also = decode_predicate(ask.also.ok_or_else(malformed("also"))?)?;
-    let query = released_query(&search, &also)?;
-    decode_with(search, query, (tenant, shards, timeout_ms))
+    let query = match ask.level {
+        ..=RELEASED_LEVEL => {
+            let also = decode_predicate(ask.also.ok_or_else(malformed("also"))?)?;
+            decode_query(&search, &also)?
+        }
+        LEVEL => parse_query(&search.query)?,
+        _ => return Err(malformed("level")()),
+    };
+    let (mut request, part) = decode_with(search, query, (tenant, shards, timeout_ms))?;
+    request.filter.overlaps = ask.overlaps;
+    Ok((request, part))
 }
 
 pub(crate) fn decode_request(
@@ -64,8 +82,22 @@ pub(crate) fn decode_request(
     shards: u16,
     timeout_ms: u64,
 ) -> Result<(SearchRequest, NodePart), Malformed> {
-    let query = released_query(&question, &Predicate::default())?;
+    let query = decode_query(&question, &Predicate::default())?;
     decode_with(question, query, (tenant, shards, timeout_ms))
+}
+
+fn decode_query(question: &wire::SearchQuestion, also: &Predicate) -> Result<Spansets, Malformed> {
+    match question.query.as_str() {
+        "" => released_query(question, also),
+        text => parse_query(text),
+    }
+}
+
+fn parse_query(text: &str) -> Result<Spansets, Malformed> {
+    match parse_from_peer(text) {
+        Ok(Statement::Search(query)) => Ok(query),
+        Ok(Statement::Metrics(_)) | Err(_) => Err(malformed("query")()),
+    }
 }
 
 fn decode_with(
@@ -87,7 +119,7 @@ fn decode_with(
         limit: limit.ok_or_else(malformed("limit"))?,
         cursor: question.cursor.as_ref().map(decode_cursor).transpose()?,
         include_dropped: question.include_dropped,
-        spans_per_set: 0,
+        spans_per_set: question.spans_per_set as usize,
         timeout_ms,
     };
     Ok((request, part))
@@ -168,6 +200,7 @@ fn encode_found(found: FoundTrace) -> wire::FoundTrace {
         lead: found.start.since(found.earliest),
         policy: found.policy,
         probability: Some(found.probability),
+        details: found.details.map(encode_details),
     }
 }
 
@@ -191,7 +224,7 @@ fn decode_found(found: wire::FoundTrace) -> Result<FoundTrace, Malformed> {
         policy: found.policy,
         probability: decode_probability(found.probability)?,
         matched_spans: spans.iter().copied().map(SpanId).collect(),
-        details: None,
+        details: found.details.map(decode_details).transpose()?,
     })
 }
 

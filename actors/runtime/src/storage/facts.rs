@@ -1,16 +1,14 @@
-//! Derives the facts of a trace from its spans again: for entries that know only some facts, and for conditions that
-//! only spans can answer.
+//! Derives the facts of a trace from its spans again: for entries that know only some facts, and for results that
+//! have neither an entry nor a summary.
 
 use spandrel_assembler::{
     CompiledSettings, Effects, PriorVerdict, ShardOptions, ShardState, Step, VerdictHistory,
 };
-use spandrel_model::batch::{SpanBatch, SpanHeader};
-use spandrel_model::evaluate::{Condition, ContextMatch};
+use spandrel_model::batch::SpanBatch;
+use spandrel_model::evaluate::MessageRows;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::limits::{MAX_MATCHED_SPANS, UNKNOWN_SERVICE};
 use spandrel_model::otlp::RawContext;
 use spandrel_model::search::FoundTrace;
-use spandrel_model::search_plan::SearchPlan;
 
 use super::arena::{SpanArena, SpanList};
 use crate::shared::Shared;
@@ -42,6 +40,15 @@ impl TraceSpans {
 
     pub fn len(&self) -> usize {
         self.list.len()
+    }
+
+    /// The spans as the input of a query.
+    pub fn rows(&self) -> MessageRows<'_> {
+        let mut rows = MessageRows::default();
+        for (context, span) in self.arena.iter(&self.list) {
+            rows.push(&context, span);
+        }
+        rows
     }
 
     pub fn scan(
@@ -91,53 +98,17 @@ pub fn single_trace_state(
     state
 }
 
-/// Evaluates a filter on all spans of a trace; `None` if it does not match. `start` is the position of the trace in the
+/// The result for a trace with these spans, without matched spans, state and policy. `start` is its position in the
 /// search order, which late spans do not change.
-pub fn evaluate(
+pub fn describe(
     shared: &Shared,
-    batch: &SpanBatch,
-    plan: &SearchPlan,
+    tenant: &TenantId,
+    spans: TraceSpans,
     start: UnixNanos,
-    settings: &CompiledSettings,
 ) -> Option<FoundTrace> {
-    // The entry of a trace with many classes, keys or long texts is incomplete: only the spans name all its services.
-    let has_service = |wanted: &String| {
-        let mut spans = batch.spans.iter();
-        spans.any(|span| service_of(batch, span) == wanted)
-    };
-    if !plan.services.iter().all(has_service) {
-        return None;
-    }
-    let state = single_trace_state(shared, batch, settings);
-    let mut found = state.only_found()?;
-    if !plan.admits(start, (found.earliest, found.earliest.plus(found.duration))) {
-        return None;
-    }
-    found.start = start;
-    found.earliest = found.earliest.min(start);
-    let Some(predicate) = plan.span() else {
-        return Some(found);
-    };
-    let condition = Condition::new(predicate);
-    let contexts = batch.contexts.iter();
-    let contexts: Vec<ContextMatch<'_>> = contexts
-        .map(|context| condition.match_context(&context.of(&batch.buffer)))
-        .collect();
-    let matched = batch.spans.iter().filter(|span| {
-        let context = contexts.get(span.context as usize);
-        let meets = context.map(|context| condition.match_span(batch.bytes(span.span), context));
-        matches!(meets, Some(Ok(true)))
-    });
-    found.matched_spans = matched
-        .take(MAX_MATCHED_SPANS)
-        .map(|span| span.span_id)
-        .collect();
-    (!found.matched_spans.is_empty()).then_some(found)
-}
-
-fn service_of<'a>(batch: &'a SpanBatch, span: &SpanHeader) -> &'a str {
-    match batch.text(batch.context(span).service) {
-        "" => UNKNOWN_SERVICE,
-        name => name,
-    }
+    let settings = shared.settings.load();
+    let batch = spans.scan(tenant, shared.env.now(), &settings)?;
+    single_trace_state(shared, &batch, &settings)
+        .only_found()
+        .map(|found| FoundTrace { start, ..found })
 }

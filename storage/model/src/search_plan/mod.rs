@@ -4,13 +4,18 @@
 //! [is the whole query](SearchPlan::is_whole), the reverse holds too.
 
 mod needed;
+mod of_trace;
+#[cfg(test)]
+mod plan_test;
 mod shape;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use self::needed::{OF_SERVICE, needed_filters, selectivity};
-use self::shape::{duration_bounds, is_plain, needs_trace};
-use crate::ids::UnixNanos;
+use self::of_trace::{on_root, trace_ids};
+use self::shape::{duration_bounds, is_plain};
+use crate::ids::{TraceId, UnixNanos};
 use crate::limits::MAX_PLANNED_FILTERS;
 use crate::predicate::{Answer, Predicate, Test};
 use crate::search::{SearchFilter, TagCondition};
@@ -34,6 +39,10 @@ pub struct SearchPlan {
     pub spans: Vec<Predicate>,
     /// The attributes that these spans, and so the trace, must have.
     pub tags: Vec<TagCondition>,
+    /// A condition on the name and the service of the root span.
+    pub root: Option<Predicate>,
+    /// If set, no other traces can match.
+    pub ids: Option<BTreeSet<TraceId>>,
     /// These conditions are the whole query. Then `spans` has at most one.
     pub is_whole: bool,
 }
@@ -50,6 +59,8 @@ pub trait KnownTrace {
     fn has_service(&self, index: usize) -> bool;
     /// The answer of each of its classes to the condition with this index in [`SearchPlan::spans`].
     fn span_answers(&self, index: usize) -> impl Iterator<Item = Answer>;
+    /// The answer of its root span to [`SearchPlan::root`]; `Perhaps` while another span stands in for the root.
+    fn root_answer(&self) -> Answer;
     /// False when it certainly lacks the attribute with this index in [`SearchPlan::tags`].
     fn may_have_tag(&self, index: usize) -> bool;
 }
@@ -66,28 +77,35 @@ impl SearchPlan {
             ..Self::default()
         };
         for needed in &needed_filters(&filter.query) {
-            plan.add(needed);
+            plan.add_of_trace(needed);
+            plan.add_span(&needed.relaxed());
+        }
+        if let Some(root) = plan.root.clone() {
+            plan.add_span(&root);
         }
         plan.spans
             .sort_by_cached_key(|span| Reverse(selectivity(span)));
         plan.spans.truncate(MAX_PLANNED_FILTERS);
         let required = plan.spans.iter().flat_map(Predicate::required);
-        let tags = required.filter_map(|test| match test {
-            Test::Tag(tag) => Some(tag.clone()),
-            _ => None,
-        });
-        plan.tags = tags.collect();
+        plan.tags = required.filter_map(Test::implied_tag).collect();
         plan
     }
 
-    fn add(&mut self, needed: &Predicate) {
-        let mut parts = needed.conjuncts();
+    fn add_of_trace(&mut self, needed: &Predicate) {
+        let parts = needed.conjuncts();
         for (min, max) in parts.iter().copied().filter_map(duration_bounds) {
             self.min_duration = self.min_duration.max(min);
             self.max_duration = self.max_duration.into_iter().chain(max).min();
         }
-        parts.retain(|part| !needs_trace(part));
-        match Predicate::all_of(parts) {
+        let of_trace = parts.into_iter().filter(|part| part.needs_trace());
+        for root in of_trace.filter_map(on_root) {
+            self.root = Some(Predicate::all_of(self.root.iter().chain([&root])));
+        }
+        self.ids = self.ids.take().or_else(|| trace_ids(needed));
+    }
+
+    fn add_span(&mut self, needed: &Predicate) {
+        match Predicate::all_of([needed]) {
             Predicate::Test(Test::Service(service)) => {
                 if !self.services.contains(&service) {
                     self.services.push(service);
@@ -106,6 +124,12 @@ impl SearchPlan {
             self.is_whole || self.services.is_empty() || selectivity(span) > OF_SERVICE
         };
         self.spans.first().filter(is_best)
+    }
+
+    /// Whether the trace with this id can match.
+    #[must_use]
+    pub fn admits_id(&self, trace_id: TraceId) -> bool {
+        self.ids.as_ref().is_none_or(|ids| ids.contains(&trace_id))
     }
 
     /// Whether a trace with this start can match.
@@ -142,6 +166,9 @@ impl SearchPlan {
         if !has_services || !(0..self.tags.len()).all(|index| trace.may_have_tag(index)) {
             return Answer::No;
         }
+        if self.root.is_some() && trace.root_answer() == Answer::No {
+            return Answer::No;
+        }
         let of_filter = |index| {
             let answers = trace.span_answers(index);
             answers.fold(Answer::No, |known, answer| match (known, answer) {
@@ -152,29 +179,5 @@ impl SearchPlan {
         };
         let answers = (0..self.spans.len()).map(of_filter);
         answers.min().unwrap_or(Answer::Yes)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::query::Spansets;
-
-    #[test]
-    fn start_ranges_exclude_their_end_and_duration_ranges_include_it() {
-        let plan = SearchPlan::new(&SearchFilter {
-            query: Spansets::default().within_duration(Some(10), Some(12)),
-            from: UnixNanos(5),
-            to: UnixNanos(8),
-            overlaps: false,
-        });
-        let admits = |start, duration| {
-            let start = UnixNanos(start);
-            plan.admits(start, (start, start.plus(duration)))
-        };
-        let starts = (0..12).filter(|start| admits(*start, 11));
-        assert_eq!(starts.collect::<Vec<_>>(), [5, 6, 7]);
-        let durations = (0..20).filter(|duration| admits(6, *duration));
-        assert_eq!(durations.collect::<Vec<_>>(), [10, 11, 12]);
     }
 }

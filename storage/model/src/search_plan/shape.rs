@@ -65,7 +65,7 @@ fn shape(query: &Spansets) -> Option<Shape> {
             match parts.as_slice() {
                 [] => Some(Shape::Everything),
                 [Predicate::Test(Test::Service(_))] => Some(Shape::Services),
-                _ => (!parts.iter().any(|part| needs_trace(part))).then_some(Shape::Span),
+                _ => (!parts.iter().any(|part| part.needs_trace())).then_some(Shape::Span),
             }
         }
         Spansets::Join(left, Join::And, right) => match (shape(left)?, shape(right)?) {
@@ -75,10 +75,4 @@ fn shape(query: &Spansets) -> Option<Shape> {
         },
         _ => None,
     }
-}
-
-pub(super) fn needs_trace(predicate: &Predicate) -> bool {
-    let mut needs_trace = false;
-    predicate.visit_fields(&mut |field| needs_trace |= field.needs_trace());
-    needs_trace
 }

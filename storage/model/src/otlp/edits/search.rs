@@ -185,6 +185,8 @@ fn with_new_keys<'r>(rules: &[&'r Rule], key: &'r str) -> BTreeSet<&'r str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::query::Statement;
+    use crate::traceql::parse;
 
     #[test]
     fn hashed_values_are_searched_in_both_forms() {
@@ -214,5 +216,35 @@ mod tests {
         assert_eq!(forms(&team), [1, 1, 3]);
         let none = RulesFile::default().with_hashes(query(), &shop, &key);
         assert_eq!(none, query());
+    }
+
+    #[test]
+    fn every_filter_of_traceql_compares_with_the_hashes_too() {
+        let file = RulesFile::parse("- {key: mail, do: keyed_hash}").unwrap();
+        let tenant = TenantId::default();
+        let key = TenantKey::new(&[7; 32], &tenant);
+        let forms = file.stored_forms(Some("mail"), "ann", &tenant, &key);
+        let hash = forms.first().unwrap();
+        for template in [
+            "{A} >> {B} | {A}",
+            "{A} | compare({B})",
+            "({A} | rate()) / ({B} | rate())",
+        ] {
+            let with = |a: &str, b: &str| parse(&template.replace('A', a).replace('B', b)).unwrap();
+            let (a, b) = (r#"span.mail = "ann""#, r#".mail != "ann""#);
+            let found = match with(a, b) {
+                Statement::Search(query) => {
+                    Statement::Search(file.with_hashes(query, &tenant, &key))
+                }
+                Statement::Metrics(query) => {
+                    Statement::Metrics(file.with_hashes(query, &tenant, &key))
+                }
+            };
+            let either = format!(r#"{a} || span.mail = "{hash}""#);
+            assert_eq!(
+                found,
+                with(&either, &format!(r#"{b} && .mail != "{hash}""#))
+            );
+        }
     }
 }

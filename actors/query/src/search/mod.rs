@@ -1,35 +1,43 @@
 //! A search on one node. Each round merges candidates from all sources in the total order and verifies them, until the
 //! page is full, no candidate is left or the time is over.
 
-use std::collections::BTreeSet;
+mod answer;
+pub(crate) mod details;
+pub(crate) mod evaluation;
+mod paid;
+mod whole;
+
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_assembler::{HitLimits, ShardSearch, UnverifiedTrace};
-use spandrel_model::amount::counted;
+use spandrel_link::limits::MAX_ANSWER_BYTES;
 use spandrel_model::error::PortError;
 use spandrel_model::evaluate::Condition;
-use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
-use spandrel_model::search::{
-    Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchRequest,
-};
+use spandrel_model::ids::{Bucket, Lsn, Term, TraceId, UnixNanos};
+use spandrel_model::limits::MAX_DECISION_MS;
+use spandrel_model::search::{Cursor, FoundTrace, SearchFilter, SearchRequest};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::{AssemblerMessage, Shared, Stage};
 use spandrel_storage::block::BlockInfo;
 use tokio::time::Instant;
 
-use super::columns::ColumnScan;
+use self::details::DetailBudget;
+use self::whole::WholeReader;
+use super::columns::{ColumnScan, stored_candidates};
 use super::dropped::{DroppedRound, DroppedScan, DroppedView, recently_joined};
-use super::found::{Reached, SearchPart};
+use super::found::SearchPart;
 use super::index_use::IndexUse;
 use super::live::{LiveScan, Stop};
 use super::needles::live_traces;
 use super::part::NodePart;
+use super::plan::first_bucket;
 use super::planned::PlannedSearch;
-use super::sources::{self, Batch, Candidate, Key, Origin, Scanned, Wanted, after};
-use super::verify::{Inspected, prepare, verify};
+use super::sources::{self, Batch, Candidate, Key, Origin, Wanted, after};
+use super::verify::{Checked, Inspected, check};
 use super::{QueryPort, storage_error};
-use crate::limits::{MAX_SEARCH_FRAME_BYTES, MAX_SHARD_CANDIDATES, SEARCH_GROUP};
+use crate::limits::{MAX_SHARD_CANDIDATES, SEARCH_GROUP};
 
 /// Candidates beyond the page's limit that a round takes from each source.
 const ROUND_SPARE: usize = 30;
@@ -55,6 +63,13 @@ struct Progress {
     /// How many candidates a round requests from each shard.
     shard_candidates: usize,
     found: Vec<FoundTrace>,
+    details: DetailBudget,
+    /// The details of the next result did not fit, so the page ends early.
+    is_cut: bool,
+    /// How many candidates were evaluated on all their spans.
+    evaluated: usize,
+    /// The first bucket that may have a trace which starts before the range and lasts into it, if those are wanted.
+    overlapping_since: Option<Bucket>,
     seen: BTreeSet<TraceId>,
     inspected: Inspected,
     /// Blocks with summaries that cannot be read.
@@ -88,17 +103,25 @@ struct Group {
 }
 
 impl QueryPort {
-    /// Finds traces in the shards of `part`. The caller's gate and the credit taken here bound the work.
+    /// Finds traces in the shards of `part`, with as many details as fit one message between nodes. The caller's gate
+    /// and the credit taken here bound the work.
     pub async fn find(
         &self,
         request: SearchRequest,
         part: &NodePart,
     ) -> Result<SearchPart, PortError> {
+        self.find_within(request, part, MAX_ANSWER_BYTES).await
+    }
+
+    /// [`Self::find`] for a page that ends when its details would have more than `detail_bytes`.
+    pub(crate) async fn find_within(
+        &self,
+        request: SearchRequest,
+        part: &NodePart,
+        detail_bytes: usize,
+    ) -> Result<SearchPart, PortError> {
         let _credit = self.credit(&request.tenant)?;
         let request = PlannedSearch::new(request);
-        if !request.plan.is_whole || request.filter.overlaps {
-            return Err(PortError::invalid("q", "this query is not supported"));
-        }
         let whole = part.stored.len() == usize::from(self.shared.storage.router.shards());
         let (started, timeout) = (Instant::now(), request.timeout_ms);
         let after_percent =
@@ -115,6 +138,15 @@ impl QueryPort {
             cursor: request.cursor,
             shard_candidates: request.limit + ROUND_SPARE,
             found: Vec::new(),
+            details: DetailBudget::new(&self.shared, detail_bytes),
+            is_cut: false,
+            evaluated: 0,
+            overlapping_since: request.filter.overlaps.then(|| {
+                first_bucket(
+                    self.first_arrival(&request.filter),
+                    self.shared.storage.bucket_nanos,
+                )
+            }),
             seen: BTreeSet::new(),
             inspected: Inspected::default(),
             unreadable_blocks: 0,
@@ -128,7 +160,7 @@ impl QueryPort {
             shards: (!whole).then(|| Arc::new(part.stored.clone())),
             request: Arc::new(request),
         };
-        if !progress.index_use.is_covered {
+        if !progress.index_use.is_covered && progress.request.plan.ids.is_none() {
             let (shared, shards) = (Arc::clone(&self.shared), part.stored.clone());
             let look_up = move || progress.look_up(&shared, &shards);
             progress = self.shared.block(Stage::Query, look_up).await;
@@ -179,6 +211,15 @@ impl QueryPort {
         Ok(round)
     }
 
+    /// The time from which on [`first_bucket`] finds the newest summary of each trace that a filter admits. The span that
+    /// ends in the range is stored in the bucket of its arrival, unless the trace was not kept yet: then it goes with the
+    /// first span, which may have waited for a decision and through the recovery window.
+    pub(crate) fn first_arrival(&self, filter: &SearchFilter) -> UnixNanos {
+        let wait =
+            (MAX_DECISION_MS * UnixNanos::PER_MILLI).saturating_add(self.recovery_window_nanos);
+        filter.from.minus(if filter.overlaps { wait } else { 0 })
+    }
+
     /// The shards of a part whose dropped traces this node may lack.
     fn recently_joined(&self, part: &NodePart) -> ShardSet {
         let shared = &self.shared;
@@ -191,106 +232,6 @@ impl QueryPort {
         };
         let time = (shared.storage.bucket_nanos, since);
         recently_joined(&state, shared.node, &part.live, time, &has_records)
-    }
-
-    fn answer_search(&self, progress: Progress) -> SearchPart {
-        let request = &progress.request;
-        let mut missing = Vec::new();
-        let part = |reason: String| MissingPart {
-            node: self.shared.node,
-            shards: Vec::new(),
-            from: request.filter.from,
-            to: progress
-                .cursor
-                .map_or(request.filter.to, |cursor| cursor.start.plus(1)),
-            reason,
-        };
-        match progress.stopped {
-            Some(Stop::Time) => missing.push(part(format!(
-                "not inspected within {} ms",
-                request.timeout_ms
-            ))),
-            Some(Stop::Bytes) => missing.push(part(format!(
-                "not inspected: a search reads at most {MAX_SEARCH_FRAME_BYTES} bytes of the journal"
-            ))),
-            None => {}
-        }
-        let mut unreadable = progress.inspected.unreadable;
-        unreadable.add_anywhere(progress.unreadable_blocks);
-        let damage = (unreadable.count > 0).then(|| MissingPart {
-            shards: unreadable.shards(),
-            ..part(format!(
-                "{} cannot be read",
-                counted(
-                    unreadable.count,
-                    "record, fragment or page",
-                    "records, fragments or pages"
-                )
-            ))
-        });
-        let whole = |reason: String, shards: Vec<ShardId>| MissingPart {
-            node: self.shared.node,
-            shards,
-            from: request.filter.from,
-            to: request.filter.to,
-            reason,
-        };
-        let verdicts = "verdicts of older dropped traces are not inspected";
-        match progress.dropped.stopped() {
-            Some(Stop::Time) => missing.push(whole(
-                format!("{verdicts}: they take {WALK_TIME_PERCENT} % of the time at most"),
-                Vec::new(),
-            )),
-            Some(Stop::Bytes) => missing.push(whole(
-                format!(
-                    "{verdicts}: a search reads at most {MAX_SEARCH_FRAME_BYTES} bytes of them"
-                ),
-                Vec::new(),
-            )),
-            None => {}
-        }
-        if !progress.joined.is_empty() {
-            let reason = "it got its replicas recently, and dropped traces are not copied: \
-                 those from before are left out until the recovery window has passed";
-            missing.push(whole(reason.to_owned(), progress.joined.iter().collect()));
-        }
-        let next = (!progress.exhausted && progress.found.len() >= request.limit)
-            .then(|| {
-                let last = progress.found.last()?;
-                Some(Cursor {
-                    start: last.start,
-                    trace_id: last.trace_id,
-                })
-            })
-            .flatten();
-        let reached = if progress.exhausted {
-            Reached::End
-        } else {
-            Reached::Until(progress.cursor)
-        };
-        let answer = SearchAnswer {
-            next,
-            receipt: Receipt {
-                complete: missing.is_empty(),
-                from: request.filter.from,
-                to: request.filter.to,
-                index_watermark: self.index_watermark(),
-                missing,
-                inspected_spans: progress.inspected.spans,
-                inspected_bytes: progress.inspected.bytes,
-                dropped_since: if request.include_dropped {
-                    self.shared.storage.journal.trimmed_before()
-                } else {
-                    UnixNanos(0)
-                },
-            },
-            traces: progress.found,
-        };
-        SearchPart {
-            answer,
-            reached,
-            damage,
-        }
     }
 
     /// The index has all traces that were kept before this time.
@@ -307,7 +248,7 @@ impl Progress {
     }
 
     fn is_full(&self) -> bool {
-        self.found.len() >= self.request.limit
+        self.is_cut || self.found.len() >= self.request.limit
     }
 
     /// Finds the only live traces that can match, if they are few.
@@ -381,12 +322,21 @@ impl Progress {
     ) -> Result<bool, PortError> {
         let limit = self.request.limit + ROUND_SPARE;
         let (request, cursor) = (Arc::clone(&self.request), self.cursor);
+        if let Some(ids) = &request.plan.ids {
+            let ids = ids
+                .iter()
+                .map(|id| (shared.storage.shard(&request.tenant, *id), *id));
+            let wanted = (self.shards.as_deref(), ids.collect());
+            let mut found = stored_candidates(shared, &request, wanted, &mut self.inspected)?;
+            found.retain(|candidate| after(cursor, candidate.key));
+            batches.push(Batch::of(found, limit));
+            return Ok(true);
+        }
         let mut columns = self.columns.take().unwrap_or_else(|| {
             let mut scanned = blocks.to_vec();
             scanned.retain(|block| !self.index_use.serves(shared, block));
             ColumnScan::new(&request, self.shards.clone(), &scanned)
         });
-        batches.extend(self.summaries(shared, blocks, limit, columns.scanned())?);
         let deadline = self.scan_deadline;
         let (found, in_time) = columns.next(
             shared,
@@ -396,39 +346,25 @@ impl Progress {
             deadline,
             &mut self.inspected,
         )?;
+        // This round cannot reach traces that start before the range while the scan has more within it.
+        let reaches_start = found
+            .bound
+            .is_none_or(|bound| bound.0.0 < request.plan.from);
+        let wanted = Wanted {
+            request: &request,
+            shards: self.shards.as_deref(),
+            blocks,
+            cursor,
+            limit,
+            scanned: columns.scanned(),
+            overlapping_since: self.overlapping_since.filter(|_| reaches_start),
+        };
+        let (summaries, unreadable) = summaries(shared, &wanted)?;
+        self.unreadable_blocks = unreadable;
+        batches.extend(summaries);
         self.columns = Some(columns);
         batches.push(found);
         Ok(in_time)
-    }
-
-    /// Candidates from summaries that are not indexed, and from the index of the blocks that are not `scanned`. If the
-    /// index of a bucket is damaged, the lookup deletes it, and the next lookup reads the summaries from the block: a
-    /// damaged index costs time, not answers.
-    fn summaries(
-        &mut self,
-        shared: &Shared,
-        blocks: &[BlockInfo],
-        limit: usize,
-        scanned: &Scanned,
-    ) -> Result<[Batch; 2], PortError> {
-        let wanted = Wanted {
-            request: &self.request,
-            shards: self.shards.as_deref(),
-            blocks,
-            cursor: self.cursor,
-            limit,
-            scanned,
-        };
-        let narrows_by = |key: &str| self.index_use.narrows_by(key);
-        // Each lookup except the last one deletes the index of a bucket.
-        for _ in 0..=blocks.len() {
-            let (recent, unreadable) = sources::recent(shared, &wanted, &narrows_by)?;
-            if let Some(stored) = sources::index(shared, &wanted)? {
-                self.unreadable_blocks = unreadable;
-                return Ok([recent, stored]);
-            }
-        }
-        Err(storage_error("the index is damaged again and again"))
     }
 
     /// The candidates up to `safe`, in the total order: no source can have others before them.
@@ -463,13 +399,15 @@ impl Progress {
         Ok(stopped)
     }
 
-    /// The next candidates that may be results, at most as many as the page has room for.
+    /// The next candidates that may be results: as many as will probably fill the page.
     fn group(
         &mut self,
         live: &mut LiveScan<'_>,
         merged: &mut std::vec::IntoIter<Candidate>,
     ) -> Group {
-        let room = (self.request.limit - self.found.len()).min(SEARCH_GROUP);
+        // Where few candidates match, groups that only fill the page would decode the same pages again and again.
+        let per_result = (self.evaluated + 1).div_ceil(self.found.len() + 1);
+        let room = ((self.request.limit - self.found.len()) * per_result).min(SEARCH_GROUP);
         let of_spans = self.request.plan.span().is_some();
         let mut group = Group::default();
         while group.candidates.len() < room
@@ -505,18 +443,35 @@ impl Progress {
     /// Verifies a group. Returns the reason if the search stops in it or after it.
     fn verify_group(&mut self, shared: &Shared, group: Group) -> Result<Option<Stop>, PortError> {
         let request = Arc::clone(&self.request);
-        for prepared in prepare(
-            shared,
-            &request,
-            &self.index_use,
-            group.candidates,
-            &mut self.inspected,
-        )? {
-            let at = prepared.candidate.key;
+        let checked = check(shared, &request, group.candidates, &mut self.inspected)?;
+        let (mut checked, mut reader) = (VecDeque::from(checked), WholeReader::new(shared));
+        while let Some((at, one)) = checked.pop_front() {
+            if self.is_full() {
+                return Ok(None);
+            }
             if Instant::now() >= self.deadline {
                 return Ok(Some(Stop::Time));
             }
-            let found = verify(shared, &request, prepared, &mut self.inspected)?;
+            let found = match one {
+                Checked::No => None,
+                Checked::Found(found) => Some(*found),
+                Checked::Pending(pending) => {
+                    let later = checked.iter().filter_map(|(_, one)| match one {
+                        Checked::Pending(pending) => Some(&pending.parts),
+                        _ => None,
+                    });
+                    let read = reader.next(shared, [&pending.parts].into_iter().chain(later));
+                    self.evaluated += 1;
+                    pending.evaluate(shared, &request, read, &mut self.inspected)
+                }
+            };
+            if found
+                .as_ref()
+                .is_some_and(|found| !self.details.admits(found))
+            {
+                self.is_cut = true;
+                return Ok(None);
+            }
             self.found.extend(found);
             self.advance_to(at);
         }
@@ -525,4 +480,18 @@ impl Progress {
         }
         Ok(group.stopped)
     }
+}
+
+/// Candidates from summaries that are not indexed, and from the index; also how many blocks have summaries that cannot be
+/// read. If the index of a bucket is damaged, the lookup deletes it, and the next lookup reads the summaries from the
+/// block: a damaged index costs time, not answers.
+fn summaries(shared: &Shared, wanted: &Wanted<'_>) -> Result<([Batch; 2], u64), PortError> {
+    // Each lookup except the last one deletes the index of a bucket.
+    for _ in 0..=wanted.blocks.len() {
+        let (recent, unreadable) = sources::recent(shared, wanted)?;
+        if let Some(stored) = sources::index(shared, wanted)? {
+            return Ok(([recent, stored], unreadable));
+        }
+    }
+    Err(storage_error("the index is damaged again and again"))
 }

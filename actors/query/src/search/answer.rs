@@ -1,0 +1,115 @@
+//! Turns a search that has ended into its answer and receipt.
+
+use spandrel_model::amount::counted;
+use spandrel_model::ids::{NodeId, UnixNanos};
+use spandrel_model::search::{Cursor, MissingPart, Receipt, SearchAnswer};
+
+use super::{Progress, WALK_TIME_PERCENT};
+use crate::QueryPort;
+use crate::found::{Reached, SearchPart, unread_part};
+use crate::limits::MAX_SEARCH_FRAME_BYTES;
+use crate::live::Stop;
+
+impl QueryPort {
+    pub(super) fn answer_search(&self, mut progress: Progress) -> SearchPart {
+        let request = &progress.request;
+        let node = self.shared.node;
+        let missing = progress.missing(node);
+        let mut unreadable = std::mem::take(&mut progress.inspected.unreadable);
+        unreadable.add_anywhere(progress.unreadable_blocks);
+        let damage = (unreadable.count > 0).then(|| {
+            let parts = counted(
+                unreadable.count,
+                "record, fragment or page",
+                "records, fragments or pages",
+            );
+            MissingPart {
+                shards: unreadable.shards(),
+                ..unread_part(
+                    node,
+                    &request.filter,
+                    progress.cursor,
+                    format!("{parts} cannot be read"),
+                )
+            }
+        });
+        let next = (!progress.exhausted && progress.is_full())
+            .then(|| {
+                let last = progress.found.last()?;
+                Some(Cursor {
+                    start: last.start,
+                    trace_id: last.trace_id,
+                })
+            })
+            .flatten();
+        let reached = if progress.exhausted {
+            Reached::End
+        } else {
+            Reached::Until(progress.cursor)
+        };
+        let answer = SearchAnswer {
+            next,
+            receipt: Receipt {
+                complete: missing.is_empty(),
+                from: request.filter.from,
+                to: request.filter.to,
+                index_watermark: self.index_watermark(),
+                missing,
+                inspected_spans: progress.inspected.spans,
+                inspected_bytes: progress.inspected.bytes,
+                dropped_since: if request.include_dropped {
+                    self.shared.storage.journal.trimmed_before()
+                } else {
+                    UnixNanos(0)
+                },
+            },
+            traces: progress.found,
+        };
+        SearchPart {
+            answer,
+            reached,
+            damage,
+        }
+    }
+}
+
+impl Progress {
+    /// The parts that were left out, except for damage.
+    fn missing(&self, node: NodeId) -> Vec<MissingPart> {
+        let rest = self.stopped.map(|stop| match stop {
+            Stop::Time => format!("not inspected within {} ms", self.request.timeout_ms),
+            Stop::Bytes => format!(
+                "not inspected: a search reads at most {MAX_SEARCH_FRAME_BYTES} bytes of the journal"
+            ),
+        });
+        let rest = rest.map(|reason| unread_part(node, &self.request.filter, self.cursor, reason));
+        let verdicts = "verdicts of older dropped traces are not inspected";
+        let dropped = self.dropped.stopped().map(|stop| match stop {
+            Stop::Time => {
+                format!("{verdicts}: they take {WALK_TIME_PERCENT} % of the time at most")
+            }
+            Stop::Bytes => {
+                format!("{verdicts}: a search reads at most {MAX_SEARCH_FRAME_BYTES} bytes of them")
+            }
+        });
+        let too_large = self.inspected.too_large.first().map(|first| {
+            let traces = counted(self.inspected.too_large.len() as u64, "trace", "traces");
+            format!("no memory to read the spans of {traces}, the first being {first}: try later, or raise --memory")
+        });
+        let joined = (!self.joined.is_empty()).then(|| {
+            let reason = "it got its replicas recently, and dropped traces are not copied: \
+                 those from before are left out until the recovery window has passed";
+            MissingPart {
+                shards: self.joined.iter().collect(),
+                ..self.in_range(node, reason.to_owned())
+            }
+        });
+        let anywhere = dropped.into_iter().chain(too_large);
+        let anywhere = anywhere.map(|reason| self.in_range(node, reason));
+        rest.into_iter().chain(anywhere).chain(joined).collect()
+    }
+
+    fn in_range(&self, node: NodeId, reason: String) -> MissingPart {
+        unread_part(node, &self.request.filter, None, reason)
+    }
+}

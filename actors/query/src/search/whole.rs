@@ -1,0 +1,162 @@
+//! Reads whole traces, each span once. Traces are read together as far as memory allows, so that a page of a block is
+//! decoded once for all of them.
+
+use std::collections::VecDeque;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashSet;
+use spandrel_model::otlp::RawContext;
+use spandrel_runtime::{Shared, TraceSpans};
+use spandrel_storage::block::FragmentLocation;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::paid::Paid;
+use crate::limits::{
+    EVALUATION_BYTES_PER_BYTE, EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES, MAX_GROUP_BYTES,
+    SEARCH_GROUP,
+};
+use crate::reader::{TraceParts, visit_record};
+
+/// The spans of a trace.
+#[derive(Default)]
+pub(crate) struct WholeTrace {
+    pub(crate) spans: TraceSpans,
+    /// The number of its records and fragments that cannot be read.
+    pub(crate) unreadable: u64,
+    seen: HashSet<u64, FixedState>,
+}
+
+/// Reads the traces of one search in their order.
+pub(crate) struct WholeReader {
+    /// Traces that were read ahead.
+    ahead: VecDeque<WholeTrace>,
+    /// The credit for these, and for the trace that was returned last.
+    paid: Paid,
+    /// How many traces are tried together. It shrinks if they are large.
+    together: usize,
+}
+
+impl WholeReader {
+    pub(crate) fn new(shared: &Shared) -> Self {
+        Self {
+            ahead: VecDeque::new(),
+            paid: Paid::new(&shared.pool),
+            together: SEARCH_GROUP,
+        }
+    }
+
+    /// The first of the traces; `None` if there is no memory for it. The next call must name the remaining ones.
+    pub(crate) fn next<'a>(
+        &mut self,
+        shared: &Shared,
+        traces: impl Iterator<Item = &'a TraceParts>,
+    ) -> Option<WholeTrace> {
+        if self.ahead.is_empty() {
+            let traces: Vec<&TraceParts> = traces.take(self.together).collect();
+            self.read_ahead(shared, &traces);
+        }
+        self.ahead.pop_front()
+    }
+
+    /// Reads as many of the first traces as fit.
+    fn read_ahead(&mut self, shared: &Shared, mut traces: &[&TraceParts]) {
+        while !traces.is_empty() {
+            self.paid = Paid::new(&shared.pool);
+            let mut group = Group {
+                traces: traces.iter().map(|_| WholeTrace::default()).collect(),
+                bytes: 0,
+                paid: &mut self.paid,
+                fits: true,
+            };
+            group.read(shared, traces);
+            if group.fits {
+                if group.bytes < MAX_GROUP_BYTES / 4 {
+                    self.together = (self.together * 2).min(SEARCH_GROUP);
+                }
+                self.ahead = group.traces.into();
+                return;
+            }
+            self.together = traces.len().div_ceil(4);
+            traces = &traces[..self.together.min(traces.len() - 1)];
+        }
+    }
+}
+
+/// Traces that are being read together.
+struct Group<'a> {
+    traces: Vec<WholeTrace>,
+    /// The memory for their spans and for evaluating them.
+    bytes: usize,
+    paid: &'a mut Paid,
+    /// False once a span was left out for lack of memory.
+    fits: bool,
+}
+
+impl Group<'_> {
+    fn read(&mut self, shared: &Shared, traces: &[&TraceParts]) {
+        for (trace, parts) in traces.iter().enumerate() {
+            for &lsn in &parts.references {
+                let mut push = |context: &RawContext<'_>, span: &[u8]| {
+                    self.push(trace, context, span);
+                };
+                if let Err(error) = visit_record(shared, parts, lsn, &mut push) {
+                    self.traces[trace].unreadable += 1;
+                    tracing::warn!(%error, trace = %parts.trace_id, "record left out of a search");
+                }
+                if !self.fits {
+                    return;
+                }
+            }
+        }
+        let fragments = traces
+            .iter()
+            .enumerate()
+            .flat_map(|(trace, parts)| parts.fragments.iter().map(move |one| (trace, one.clone())));
+        let (owners, fragments): (Vec<usize>, Vec<FragmentLocation>) = fragments.unzip();
+        self.read_fragments(shared, &owners, &fragments);
+    }
+
+    fn read_fragments(
+        &mut self,
+        shared: &Shared,
+        owners: &[usize],
+        fragments: &[FragmentLocation],
+    ) {
+        let blocks = &shared.storage.blocks;
+        let mut added = vec![0_u32; fragments.len()];
+        // This skips damage and stops at other errors. A fragment that lacks spans then is read again, to learn why.
+        let _ = blocks.visit_all(fragments, &mut |at, context, _, span| {
+            added[at] += u32::from(self.push(owners[at], context, span));
+        });
+        for ((fragment, &trace), added) in fragments.iter().zip(owners).zip(added) {
+            if added >= fragment.rows || !self.fits {
+                continue;
+            }
+            let read = blocks.visit(fragment, &mut |context, _, span| {
+                self.push(trace, context, span);
+            });
+            if let Err(error) = read {
+                self.traces[trace].unreadable += 1;
+                tracing::warn!(%error, trace = %fragment.trace_id, "fragment left out of a search");
+            }
+        }
+    }
+
+    /// Returns false if the trace has the span already, or if it does not fit.
+    fn push(&mut self, trace: usize, context: &RawContext<'_>, span: &[u8]) -> bool {
+        let most = match self.traces.len() {
+            1 => MAX_EVALUATION_BYTES,
+            _ => MAX_GROUP_BYTES,
+        };
+        let trace = &mut self.traces[trace];
+        if !self.fits || !trace.seen.insert(xxh3_64(span)) {
+            return false;
+        }
+        let before = trace.spans.bytes();
+        trace.spans.push(context, span);
+        let added = trace.spans.bytes() - before;
+        self.bytes += added * EVALUATION_BYTES_PER_BYTE + EVALUATION_BYTES_PER_SPAN;
+        self.fits = self.bytes <= most && self.paid.covers(self.bytes);
+        self.fits
+    }
+}
