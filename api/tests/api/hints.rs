@@ -192,12 +192,16 @@ async fn a_comparison_with_another_type_gets_the_query_that_works() {
 }
 
 #[tokio::test]
-async fn series_that_count_nothing_get_hints() {
+async fn series_that_miss_spans_get_hints() {
     let node = shop().await;
     for (q, better) in [
         (
             "{ .psp.code > 499 } | rate()",
             "{ any.psp.code > 499 } | rate()",
+        ),
+        (
+            "{ status = error || .psp.code > 499 } | rate()",
+            "{ status = error || any.psp.code > 499 } | rate()",
         ),
         ("{ span.itms > 1 } | rate()", "{ span.items > 1 } | rate()"),
     ] {

@@ -110,7 +110,8 @@ pub(super) async fn for_search(
     hints
 }
 
-/// The hints for series that count nothing, or whose labels are all missing.
+/// The hints for series. Names are looked up only if they count nothing or a label is missing in all of them; values of
+/// another type may be missing from any.
 pub(super) async fn for_series(
     query: &dyn Query,
     request: &SeriesRequest,
@@ -121,9 +122,6 @@ pub(super) async fn for_series(
     let is_blank = samples.all(|(_, value)| *value == 0.0 || value.is_nan());
     let is_nil = |(_, value): &(String, Value)| *value == Value::Nil || *value == "nil".into();
     let is_ungrouped = matches!(&*answer.series, [only] if only.labels.iter().any(is_nil));
-    if !is_blank && !is_ungrouped {
-        return Vec::new();
-    }
     let (from, last) = request.steps.covered();
     let probe = Probe::new(
         query,
@@ -132,10 +130,12 @@ pub(super) async fn for_series(
         for_hints(budget),
     );
     let statement = Statement::Metrics(request.query.clone());
-    if let Some(hint) = missing_name(probe.share(50), &statement).await {
+    if (is_blank || is_ungrouped)
+        && let Some(hint) = missing_name(probe.share(50), &statement).await
+    {
         return vec![hint];
     }
-    let mut hints = types::for_query(probe, &statement).await;
+    let mut hints = types::for_query(probe.share(50), &statement).await;
     if is_blank && hints.is_empty() {
         hints.extend(other_text(probe, &statement).await);
     }

@@ -18,6 +18,9 @@ use spandrel_test_spans::{encoded, int, of_resource, text};
 use crate::support::found;
 use crate::support::stock::END;
 
+/// Of each span and each trace.
+const DURATION_NANOS: u64 = 1_500_000;
+
 /// Three orders from Switzerland. The first fails in the gateway, the second in the payment, the third not at all.
 pub struct Shop {
     traces: Vec<Vec<u8>>,
@@ -42,7 +45,7 @@ fn order(number: u8) -> Vec<u8> {
             parent_span_id: vec![1; usize::from(id - 1) * 8],
             name: name.to_owned(),
             start_time_unix_nano: END,
-            end_time_unix_nano: END + 1_500_000,
+            end_time_unix_nano: END + DURATION_NANOS,
             attributes,
             status: (id == number).then(|| Status {
                 code: 2,
@@ -92,6 +95,7 @@ impl Shop {
                 .unwrap();
             (!sets.is_empty()).then(|| FoundTrace {
                 trace_id: TraceId([number; 16]),
+                duration: DURATION_NANOS,
                 details: Some(details).filter(|_| request.spans_per_set > 0),
                 ..found()
             })
