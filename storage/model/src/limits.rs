@@ -79,6 +79,8 @@ pub const MAX_LISTED_VALUES: usize = 64;
 pub const MAX_INDEXED_VALUE_BYTES: usize = 256;
 /// Most separators in the text of an attribute condition at which its key may also end: each is one more lookup.
 pub const MAX_LONGER_KEYS: usize = 8;
+/// Most parts of a dotted key that a message is searched for before it is read: more would rule out hardly any more.
+pub const MAX_KEY_NEEDLES: usize = 3;
 /// Most texts of a pattern such as `a|b` that are looked up one by one; a pattern with more is looked up by its key.
 pub const MAX_PATTERN_LITERALS: usize = 64;
 /// Most matched spans that a search returns per trace.

@@ -5,18 +5,11 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use proptest::prelude::*;
 use prost::Message;
-use spandrel_model::batch::{SpanKind, StatusCode};
-use spandrel_model::evaluate::Condition;
-use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::visit_context_attributes;
-use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, Test};
-use spandrel_model::search::TagCondition;
+use spandrel_model::evaluate::{MessageRows, SpanRows};
+use spandrel_model::query::Field;
 
-use super::testing::{
-    OwnedContext, OwnedFragment, any_edit, contexts, fragments, legal_edit, text,
-};
+use super::testing::{OwnedContext, OwnedFragment, any_edit, contexts, fragments, legal_edit};
 use super::*;
-use crate::values::{FrameFilter, FrameHashes, ValueHasher};
 
 fn encode(builder: &mut PageBuilder, fragments: &[OwnedFragment]) -> EncodedPage {
     let contexts = contexts();
@@ -78,176 +71,12 @@ fn assert_rebuilt(page: &EncodedPage, fragments: Vec<OwnedFragment>) {
     }
 }
 
-/// The texts with which a search finds a value.
-fn naive_texts(value: &Value) -> Vec<String> {
-    match value {
-        Value::StringValue(text) => vec![text.clone()],
-        Value::IntValue(int) => vec![int.to_string()],
-        Value::DoubleValue(double) => vec![double.to_string()],
-        Value::BoolValue(boolean) => vec![boolean.to_string()],
-        Value::ArrayValue(array) => {
-            let values = array.values.iter().filter_map(|any| any.value.as_ref());
-            values.flat_map(naive_texts).collect()
-        }
-        _ => Vec::new(),
-    }
-}
-
-/// The attributes of the contexts that [`contexts`] gives.
-const CONTEXTS: [&[(&str, &str)]; 4] = [
-    &[("service.name", "a"), ("k", "b")],
-    &[("service.name", "b"), ("l", "7")],
-    &[],
-    &[("m", "d")],
-];
-
-/// The texts of all attributes of a span and its context, with their keys; `None` for a value that has no text.
-fn naive_attributes(span: &Span, context: usize) -> Vec<(String, Option<String>)> {
-    let shared = CONTEXTS[context].iter();
-    let shared = shared.map(|(key, text)| ((*key).to_owned(), Some((*text).to_owned())));
-    let events = span.events.iter().flat_map(|event| &event.attributes);
-    let links = span.links.iter().flat_map(|link| &link.attributes);
-    let own = span.attributes.iter().chain(events).chain(links);
-    let own = own.flat_map(|pair| {
-        let value = pair.value.as_ref().and_then(|any| any.value.as_ref());
-        let texts = value.map(naive_texts).unwrap_or_default();
-        let texts = texts.into_iter().map(Some).chain([None]);
-        texts.map(|text| (pair.key.clone(), text))
-    });
-    shared.chain(own).collect()
-}
-
-/// The definition of each test, on the decoded span.
-fn naive_test(span: &Span, context: usize, test: &Test) -> bool {
-    let attributes = naive_attributes(span, context);
-    let any = |holds: &dyn Fn(&str, Option<&str>) -> bool| {
-        let mut attributes = attributes.iter();
-        attributes.any(|(key, text)| holds(key, text.as_deref()))
-    };
-    match test {
-        Test::Service(service) => {
-            ["a", "b", "unknown_service", "unknown_service"][context] == service
-        }
-        Test::Operation(name) => span.name == *name,
-        Test::Status(status) => {
-            let code = span.status.as_ref().map_or(0, |status| status.code);
-            StatusCode::from_wire(code) == *status
-        }
-        Test::Kind(kind) => SpanKind::from_wire(span.kind) == *kind,
-        Test::Duration { min, max } => {
-            let duration = span
-                .end_time_unix_nano
-                .saturating_sub(span.start_time_unix_nano);
-            *min <= duration && duration <= *max
-        }
-        Test::Tag(tag) => any(&|key, text| key == tag.key && text == Some(&tag.value)),
-        Test::Value(wanted) => any(&|_, text| text == Some(wanted)),
-        Test::Exists(wanted) => any(&|key, _| key == wanted),
-        Test::Pattern(..)
-        | Test::Contains(_)
-        | Test::IsRoot
-        | Test::Field(..)
-        | Test::Computed(_) => false,
-        Test::Number(condition) => any(&|key, text| {
-            let number = text.and_then(|text| text.trim().parse::<f64>().ok());
-            let limit = condition.number.get();
-            key == condition.key
-                && text != Some("true")
-                && number.is_some_and(|number| match condition.comparison {
-                    Comparison::Less => number < limit,
-                    Comparison::AtMost => number <= limit,
-                    Comparison::AtLeast => number >= limit,
-                    Comparison::Greater => number > limit,
-                    Comparison::Equal => number == limit,
-                    Comparison::NotEqual => number != limit,
-                })
-        }),
-    }
-}
-
-fn naive_match(span: &Span, context: usize, predicate: &Predicate) -> bool {
-    match predicate {
-        Predicate::All(parts) => parts.iter().all(|part| naive_match(span, context, part)),
-        Predicate::Any(parts) => parts.iter().any(|part| naive_match(span, context, part)),
-        Predicate::Not(part) => !naive_match(span, context, part),
-        Predicate::Test(test) => naive_test(span, context, test),
-    }
-}
-
-fn tests() -> impl Strategy<Value = Test> {
-    let service = prop_oneof![Just("a"), Just("b"), Just("unknown_service"), Just("z")];
-    let comparison = prop_oneof![
-        Just(Comparison::Less),
-        Just(Comparison::AtMost),
-        Just(Comparison::AtLeast),
-        Just(Comparison::Greater)
-    ];
-    let number = prop_oneof![Just(7.0), Just(0.5), -1e9..1e9];
-    let tag = ("[k-p]", text()).prop_map(|(key, value)| TagCondition { key, value });
-    prop_oneof![
-        1 => service.prop_map(|service| Test::Service(service.to_owned())),
-        1 => text().prop_map(Test::Operation),
-        1 => (0..3).prop_map(|status| Test::Status(StatusCode::from_wire(status))),
-        1 => (0..6).prop_map(|kind| Test::Kind(SpanKind::from_wire(kind))),
-        1 => (0..30u64, 0..60u64).prop_map(|(min, max)| Test::Duration { min, max }),
-        3 => tag.prop_map(Test::Tag),
-        1 => text().prop_map(Test::Value),
-        1 => "[k-p]".prop_map(Test::Exists),
-        1 => ("[k-p]", comparison, number).prop_map(|(key, comparison, number)| {
-            let number = Number::new(number).unwrap();
-            Test::Number(NumberCondition { key, comparison, number })
-        }),
-    ]
-}
-
-fn predicates() -> impl Strategy<Value = Predicate> {
-    let tree = tests().prop_map(Predicate::Test);
-    tree.prop_recursive(3, 8, 3, |inner| {
-        prop_oneof![
-            3 => proptest::collection::vec(inner.clone(), 0..4).prop_map(Predicate::All),
-            1 => proptest::collection::vec(inner.clone(), 0..4).prop_map(Predicate::Any),
-            1 => inner.prop_map(|part| Predicate::Not(Box::new(part))),
-        ]
-    })
-}
-
-fn matching_rows(page: &EncodedPage, condition: &Predicate) -> Vec<u32> {
-    let stored = page.contexts.clone();
-    let mut contexts = Contexts::new(move |hash| {
-        let known = stored.iter().find(|known| known.hash == hash);
-        Ok(known.unwrap().bytes.clone())
-    });
-    let mut reader = PageReader::open(&page.bytes).unwrap();
-    let mut rows = PageRows::new(&mut reader, &mut contexts);
-    rows.matching(&Condition::new(condition)).unwrap()
-}
-
-/// The value hashes of a page with its contexts, and the filter of a frame with the same spans.
-fn hashes(
-    page: &EncodedPage,
-    fragments: &[OwnedFragment],
-    hasher: &ValueHasher,
-) -> (Vec<u64>, FrameFilter) {
-    let rules = spandrel_model::otlp::IndexRules::default();
-    let mut in_page = crate::values::PageValues::new(*hasher, &rules);
-    let mut in_frame = FrameHashes::default();
-    let mut reader = PageReader::open(&page.bytes).unwrap();
-    let spans = reader.spans_by_column().unwrap();
-    reader.attribute_hashes(&spans, &mut in_page).unwrap();
-    let contexts = contexts();
-    for (number, context) in (0..).zip(&contexts) {
-        let context = context.raw();
-        let visited = visit_context_attributes(&context, &mut |key, value| {
-            in_page.add_attribute(key, value);
-        });
-        visited.unwrap();
-        in_frame.add_span(hasher, (number, &context), &[]);
-    }
-    for (number, span) in fragments.iter().flat_map(|fragment| &fragment.spans) {
-        let context = (u32::try_from(*number).unwrap(), &contexts[*number].raw());
-        in_frame.add_span(hasher, context, span);
-    }
-    (in_page.into_hashes().unwrap(), in_frame.finish().unwrap())
+/// The values of a field, row by row.
+fn values(rows: &mut dyn SpanRows, field: &Field) -> Vec<spandrel_model::query::Value> {
+    let column = rows.column(field).unwrap();
+    (0..rows.len())
+        .map(|row| column.value(row).clone())
+        .collect()
 }
 
 proptest! {
@@ -265,42 +94,24 @@ proptest! {
     }
 
     #[test]
-    fn columns_give_the_same_matches_as_decoded_spans(
-        fragments in fragments(legal_edit()),
-        conditions in proptest::collection::vec(predicates(), 8),
-    ) {
+    fn columns_have_the_values_of_messages_in_any_encoding(fragments in fragments(legal_edit())) {
         let page = encode(&mut PageBuilder::new(), &fragments);
-        let fragments = sorted(fragments);
-        let spans: Vec<(usize, Span)> = fragments
-            .iter()
-            .flat_map(|fragment| &fragment.spans)
-            .map(|(context, span)| (*context, Span::decode(span.as_slice()).unwrap()))
-            .collect();
-        for condition in &conditions {
-            let expected: Vec<u32> = (0u32..)
-                .zip(&spans)
-                .filter(|(_, (context, span))| naive_match(span, *context, condition))
-                .map(|(row, _)| row)
-                .collect();
-            prop_assert_eq!(matching_rows(&page, condition), &expected[..], "{:?}", condition);
-            // and: the messages of the spans give the same matches
-            let prepared = Condition::new(condition);
-            let contexts = contexts();
-            let contexts = contexts.iter().map(|context| prepared.match_context(&context.raw()));
-            let contexts: Vec<_> = contexts.collect();
-            let spans = fragments.iter().flat_map(|fragment| &fragment.spans);
-            let matching = (0u32..).zip(spans).filter(|(_, (context, span))| {
-                prepared.match_span(span, &contexts[*context]).unwrap()
-            });
-            let matching: Vec<u32> = matching.map(|(row, _)| row).collect();
-            prop_assert_eq!(&matching, &expected, "{:?}", condition);
-            // and: the value index finds the page, and a frame with the same spans
-            let hasher = ValueHasher::new(&TenantId::default());
-            let wanted = crate::values::Lookup::of(condition, &hasher).into_hashes();
-            let (in_page, in_frame) = hashes(&page, &fragments, &hasher);
-            let is_in_page = |list: &Vec<u64>| list.iter().any(|hash| in_page.contains(hash));
-            prop_assert!(expected.is_empty() || wanted.iter().all(is_in_page), "{:?}", condition);
-            prop_assert!(expected.is_empty() || in_frame.may_contain(&wanted), "{:?}", condition);
+        let (fragments, contexts) = (sorted(fragments), contexts());
+        let mut messages = MessageRows::default();
+        for (context, span) in fragments.iter().flat_map(|fragment| &fragment.spans) {
+            messages.push(&contexts[*context].raw(), span);
+        }
+        let stored = page.contexts.clone();
+        let mut stored = Contexts::new(move |hash| {
+            Ok(stored.iter().find(|known| known.hash == hash).unwrap().bytes.clone())
+        });
+        let mut reader = PageReader::open(&page.bytes).unwrap();
+        let mut rows = PageRows::new(&mut reader, &mut stored);
+        let attributes = messages.attribute_fields().unwrap();
+        prop_assert_eq!(&rows.attribute_fields().unwrap(), &attributes);
+        let intrinsics = Field::intrinsics().map(|(_, field)| field);
+        for field in intrinsics.chain(attributes).filter(|field| !field.needs_trace()) {
+            prop_assert_eq!(values(&mut rows, &field), values(&mut messages, &field), "{}", field);
         }
     }
 

@@ -52,12 +52,6 @@ impl<'a> MessageRows<'a> {
         self.given.push((field, column));
     }
 
-    /// Whether [`Self::set_column`] has supplied a field.
-    #[must_use]
-    pub fn has_column(&self, field: &Field) -> bool {
-        self.given.iter().any(|(known, _)| known == field)
-    }
-
     fn of_spans(&self, value: impl Fn(&Message<'a>) -> Value) -> Column {
         self.spans.iter().map(value).collect()
     }

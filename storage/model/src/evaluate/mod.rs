@@ -22,6 +22,9 @@ mod text;
 mod trace;
 mod wanted;
 
+#[cfg(test)]
+mod condition_test;
+
 pub use column::Column;
 pub use condition::{Condition, ContextMatch};
 pub use fields::{AttributeFields, Intrinsic, Nested, attribute_value, context_value, leads_to};

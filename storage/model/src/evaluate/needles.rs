@@ -5,22 +5,17 @@ use memchr::memmem::Finder;
 use super::text::PartOfText;
 use super::wanted::Wanted;
 use crate::added_keys::{KEY_SEPARATORS, is_standard};
+use crate::limits::MAX_KEY_NEEDLES;
 
 /// Bytes that a message must contain to pass a probe.
 #[derive(Debug, Default)]
 pub(super) struct Needles {
-    key: Option<KeyNeedles>,
+    /// Parts of the key, all of which it must contain.
+    key: Vec<Finder<'static>>,
     value: Option<Finder<'static>>,
     /// Beginnings of longer keys, each of which does instead of `value`.
     longer_keys: Vec<Finder<'static>>,
     part: Option<PartOfText>,
-}
-
-#[derive(Debug)]
-struct KeyNeedles {
-    whole: Finder<'static>,
-    /// The last and the first part of a dotted key, which are apart if it leads into a map.
-    ends: Option<[Finder<'static>; 2]>,
 }
 
 fn finder(text: &str) -> Finder<'static> {
@@ -36,7 +31,7 @@ impl Needles {
         };
         let text = text.filter(|text| !text.contains(char::REPLACEMENT_CHARACTER));
         Self {
-            key: key.map(KeyNeedles::new),
+            key: key.map(parts_of_key).unwrap_or_default(),
             value: text.map(finder),
             longer_keys: Vec::new(),
             part: match wanted {
@@ -59,11 +54,7 @@ impl Needles {
     #[inline]
     pub(super) fn may_be_in(&self, message: &[u8]) -> bool {
         let has = |needle: &Finder<'_>| needle.find(message).is_some();
-        let has_key = || {
-            self.key.as_ref().is_none_or(|key| {
-                has(&key.whole) || (key.ends.as_ref()).is_some_and(|ends| ends.iter().all(has))
-            })
-        };
+        let has_key = || self.key.iter().all(has);
         match &self.value {
             Some(value) if self.longer_keys.is_empty() => has(value) && has_key(),
             Some(value) => has_key() && (has(value) || self.longer_keys.iter().any(has)),
@@ -72,13 +63,16 @@ impl Needles {
     }
 }
 
-impl KeyNeedles {
-    fn new(key: &str) -> Self {
-        let ends = key.rsplit_once('.').zip(key.split_once('.'));
-        let ends = ends.filter(|_| !is_standard(key));
-        Self {
-            whole: finder(key),
-            ends: ends.map(|((_, last), (first, _))| [finder(last), finder(first)]),
-        }
+/// The longest parts of a key between its dots, which are stored apart if the key leads into a map.
+fn parts_of_key(key: &str) -> Vec<Finder<'static>> {
+    if is_standard(key) {
+        return vec![finder(key)];
     }
+    let mut parts: Vec<&str> = key.split('.').collect();
+    parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
+    parts
+        .into_iter()
+        .take(MAX_KEY_NEEDLES)
+        .map(finder)
+        .collect()
 }

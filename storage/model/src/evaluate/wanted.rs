@@ -87,7 +87,7 @@ impl Wanted {
         match (self.only_text(), self) {
             (Some(text), _) => text.as_bytes() == bytes,
             (_, Self::Anything) => true,
-            (_, Self::TextWith(part)) => part.is_in(bytes) && std::str::from_utf8(bytes).is_ok(),
+            (_, Self::TextWith(part)) => part.is_in(bytes),
             _ => std::str::from_utf8(bytes).is_ok_and(|text| self.is_scalar(Scalar::Text(text))),
         }
     }

@@ -311,6 +311,12 @@ impl<'a> PageReader<'a> {
         self.rows.as_ref().ok_or_else(|| corrupt("rows"))
     }
 
+    /// Whether anything has asked for [`Self::rows`].
+    #[cfg(test)]
+    pub(crate) fn has_read_rows(&self) -> bool {
+        self.rows.is_some()
+    }
+
     fn read_rows(&mut self) -> Result<Rows, PageError> {
         let shapes = Shapes::read(&self.column(field::SHAPES)?).ok_or_else(|| corrupt("shapes"))?;
         let contexts = self.context_hashes()?;

@@ -7,3 +7,10 @@ pub(crate) mod nested;
 pub(crate) mod presence;
 pub(crate) mod probes;
 pub(crate) mod rows;
+
+#[cfg(test)]
+mod generated;
+#[cfg(test)]
+mod naive;
+#[cfg(test)]
+mod rows_test;
