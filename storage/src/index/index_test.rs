@@ -201,7 +201,7 @@ fn naive(summary: &TraceSummary, filter: &Conditions, keys: &[String]) -> Naive 
                     .as_ref()
                     .is_none_or(|name| *class.operation == **name)
                 && filter.status.is_none_or(|status| class.status == status)
-                && (!kind_is_known || filter.kind == Some(class.kind))
+                && (!kind_is_known || filter.kind.is_none_or(|kind| class.kind == kind))
         });
     let has = |tag: &TagCondition| {
         !keys.contains(&tag.key)

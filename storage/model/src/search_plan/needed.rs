@@ -28,7 +28,7 @@ fn collect(query: &Spansets, must_match: bool, filters: &mut Vec<Predicate>) -> 
         Spansets::Coalesce | Spansets::Select(_) => must_match,
         _ if !must_match => false,
         Spansets::Filter(predicate) => {
-            filters.push(predicate.clone());
+            filters.extend((!predicate.is_empty()).then(|| predicate.clone()));
             true
         }
         Spansets::Join(left, Join::Or, right) => {
