@@ -81,6 +81,10 @@ pub const MAX_NAMES_LIMIT: usize = 10_000;
 pub const HINT_TIMEOUT_MS: u64 = 1_000;
 /// Most keys or tests of a query that one kind of hint checks. Each takes a question to every node.
 pub const MAX_HINT_PROBES: usize = 8;
+/// Most tenants whose spans are checked for the types that a new policy compares: each takes its own searches.
+pub const MAX_POLICY_HINT_TENANTS: usize = 8;
+/// Nanoseconds of recent spans that are checked for those types: an hour, for which the journal has dropped traces too.
+pub const POLICY_HINT_NANOS: u64 = 3_600 * 1_000_000_000;
 /// Most conditions that a hint tries on different spans. Each becomes a filter of its own.
 pub const MAX_SPANS_APART: usize = 8;
 /// Values from which a key gets no hint about similar ones: it then holds ids or free text.

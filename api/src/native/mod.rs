@@ -35,7 +35,7 @@ use axum::routing::{delete, get, post, put};
 use serde::Serialize;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::RulesFile;
-use spandrel_model::settings::{IndexedKeys, PolicyFile};
+use spandrel_model::settings::IndexedKeys;
 use spandrel_model::tenancy::Right;
 
 use self::whole_cluster::whole_cluster;
@@ -131,7 +131,7 @@ fn administration() -> Routes<Native> {
     let all_tenants = get(tenants::tenants).post(tenants::create_tenant);
     let tokens = get(access::tokens).post(access::create_token);
     Routes::new()
-        .merge(settings::file::<PolicyFile>(Right::Observe))
+        .merge(settings::policy(Right::Observe))
         .merge(settings::file::<RulesFile>(ADMIN))
         .add(
             Right::Observe,

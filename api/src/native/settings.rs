@@ -1,13 +1,13 @@
-//! The cluster's settings. All that are files share two handlers.
+//! The cluster's settings. All that are files are shown and replaced in the same way.
 
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::{MethodRouter, get, post};
 use spandrel_model::amount::parse_period;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::settings::{
-    FileSetting, IndexedKeys, Kind, Retention, Stored, StoredSettings, Update, invalid,
+    FileSetting, IndexedKeys, Kind, PolicyFile, Retention, Stored, StoredSettings, Update, invalid,
 };
 use spandrel_model::tenancy::{Permit, Right};
 use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
@@ -15,19 +15,30 @@ use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
 use super::admin::read_json;
 use super::whole_cluster::whole_cluster;
 use super::{Native, json_response};
+use crate::analysis::hints::policy::for_policy;
 use crate::dto::{
     ApplySettingRequest, DoneResponse, IndexedKeysResponse, SetIndexedKeysRequest,
     SetRetentionRequest, SettingResponse,
 };
+use crate::input::time::now;
 use crate::server::access::Routes;
 use crate::server::error::ApiError;
 
 /// The routes that show and replace a setting. `reader` is the right that showing it needs.
 pub(super) fn file<S: FileSetting>(reader: Right) -> Routes<Native> {
+    routes::<S>(reader, post(apply::<S>))
+}
+
+/// The same for the policy file, whose warnings also come from recent spans.
+pub(super) fn policy(reader: Right) -> Routes<Native> {
+    routes::<PolicyFile>(reader, post(apply_policy))
+}
+
+fn routes<S: FileSetting>(reader: Right, apply: MethodRouter<Native>) -> Routes<Native> {
     Routes::new().add(reader, S::PATH, get(show::<S>)).add(
         Right::Administer,
         S::PATH,
-        whole_cluster(post(apply::<S>)),
+        whole_cluster(apply),
     )
 }
 
@@ -40,15 +51,37 @@ async fn apply<S: FileSetting>(
     Extension(permit): Extension<Permit>,
     request: Request,
 ) -> Result<Response, ApiError> {
+    let (_, stored, warnings) = store::<S>(&native, &permit, request).await?;
+    Ok(response(stored, warnings))
+}
+
+async fn apply_policy(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let (file, stored, mut warnings) = store::<PolicyFile>(&native, &permit, request).await?;
+    let tenants = match permit.tenant {
+        Some(own) => vec![own],
+        None => native.ports.admin.settings().tenants(),
+    };
+    warnings.extend(for_policy(&*native.ports.query, &tenants, &file.policies, now()).await);
+    Ok(response(stored, warnings))
+}
+
+/// Puts the file of a request in force. Returns it, what was stored, and the warnings.
+async fn store<S: FileSetting>(
+    native: &Native,
+    permit: &Permit,
+    request: Request,
+) -> Result<(S, Stored, Vec<String>), ApiError> {
     let body: ApplySettingRequest = read_json(request).await?;
     let yaml = without_byte_order_mark(body.yaml);
     check_yaml(&yaml).map_err(invalid::<S>)?;
     let (admin, setting) = (&native.ports.admin, S::parse(&yaml)?);
     let warnings = setting.warnings(&*admin.settings());
-    Ok(response(
-        admin.set(&permit.author, &setting).await?,
-        warnings,
-    ))
+    let stored = admin.set(&permit.author, &setting).await?;
+    Ok((setting, stored, warnings))
 }
 
 fn response(stored: Stored, warnings: Vec<String>) -> Response {

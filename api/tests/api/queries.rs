@@ -288,3 +288,30 @@ async fn words_are_completed_without_names() {
         json!({"text": "status", "kind": "intrinsic"})
     );
 }
+
+#[tokio::test]
+async fn a_policy_that_compares_text_with_a_number_gets_a_warning() {
+    let node = shop().await;
+    let stored = "`span.psp.code` is stored as text but compared with a number";
+    for (query, advice) in [
+        (
+            "{ span.psp.code = 502 }",
+            Some(r#"this matches both: span.psp.code = 502 || span.psp.code = "502""#),
+        ),
+        (
+            "{} && { span.psp.code >= 500 }",
+            Some("the policy type `numeric_attribute` matches both"),
+        ),
+        ("{ span.items > 1 }", None),
+    ] {
+        let yaml = format!("policies: [{{name: a, type: traceql, query: '{query}'}}]");
+        let answer = node
+            .post("/v1/admin/policy", &json!({"yaml": yaml}).to_string())
+            .await;
+        assert_eq!(answer.status, StatusCode::OK);
+        let warning = advice.map(|advice| {
+            format!("the sampling policy misses spans of tenant `default`: {stored}; {advice}")
+        });
+        assert_eq!(answer.json()["warnings"][0], json!(warning), "{query}");
+    }
+}

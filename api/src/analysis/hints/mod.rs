@@ -7,9 +7,10 @@ mod apart;
 mod keys;
 mod names;
 mod parts;
+pub(crate) mod policy;
 mod similar;
 mod tree;
-pub(crate) mod types;
+mod types;
 
 use spandrel_model::ports::Query;
 use spandrel_model::query::{Statement, Value};

@@ -25,9 +25,9 @@ struct Mistyped<'t> {
     instead: Predicate,
 }
 
-/// A sentence for each test of these conditions whose attribute is stored with another type, with the condition that
-/// works. It is for conditions on future spans, such as those of policies, so any stored value of that type counts.
-pub(crate) async fn for_conditions(probe: Probe<'_>, conditions: &[Predicate]) -> Vec<String> {
+/// A sentence for each test of these conditions whose attribute is stored with another type, with what works in a policy.
+/// A policy meets future spans, so any stored value of that type counts.
+pub(super) async fn for_conditions(probe: Probe<'_>, conditions: &[Predicate]) -> Vec<String> {
     let mistyped = conditions.iter().flat_map(tests).filter_map(Mistyped::of);
     let mut mistyped: Vec<Mistyped<'_>> = mistyped.take(MAX_HINT_PROBES).collect();
     let mut sentences = Vec::new();
@@ -35,10 +35,17 @@ pub(crate) async fn for_conditions(probe: Probe<'_>, conditions: &[Predicate]) -
         // A key without the other type takes all the time that it gets.
         let share = 100 / u32::try_from(mistyped.len() + 1).unwrap_or(1);
         if probe.share(share).finds(one.has_other_type.into()).await {
-            sentences.insert(
-                0,
-                format!("{}; this matches both: {}", one.sentence, one.instead),
-            );
+            // The filter of a policy cannot use `any.`.
+            let advice = match &one.instead {
+                Predicate::Test(Test::Number(_)) => {
+                    "the policy type `numeric_attribute` matches both".to_owned()
+                }
+                Predicate::Test(Test::Pattern(..)) => {
+                    "the policy type `string_attribute` matches both".to_owned()
+                }
+                instead => format!("this matches both: {instead}"),
+            };
+            sentences.insert(0, format!("{}; {advice}", one.sentence));
         }
     }
     sentences.dedup();
