@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use spandrel_model::evaluate::{Accumulator, SeriesError, finish};
 use spandrel_model::query::MetricsQuery;
 
-use crate::series_support::{EXEMPLARS, STEPS, accumulated, query, seeded};
+use super::series_support::{EXEMPLARS, STEPS, accumulated, query, seeded};
 
 /// One query for each kind of sums.
 const QUERIES: [&str; 7] = [
