@@ -108,9 +108,12 @@ pub const MAX_QUERY_CONDITIONS: usize = 512;
 pub const MAX_QUERY_STAGES: usize = 128;
 /// Most regular expressions of a query: each may take twice `MAX_REGEX_BYTES`, 16 MiB in total at worst.
 pub const MAX_QUERY_PATTERNS: usize = 32;
-/// Depth, conditions, stages and regular expressions of a query from another node may be this many times the limits
-/// above: it also has the native conditions and the hashed values, and the printer adds parentheses.
+/// Depth, stages and regular expressions of a query from another node may be this many times the limits above: it also
+/// has the native conditions, and the printer adds parentheses.
 pub const PEER_QUERY_FACTOR: usize = 5;
+/// Most conditions of a query from another node: a native one has several readings, and each value up to four stored
+/// forms.
+pub const MAX_PEER_QUERY_CONDITIONS: usize = 32_768;
 /// Longest query from another node in bytes: all native conditions at their greatest length, in several readings, with
 /// every character escaped.
 pub const MAX_PEER_QUERY_BYTES: usize = 8 << 20;

@@ -1,5 +1,5 @@
 //! Compares the OTLP scanner with an oracle that decodes every message, and time series with a naive computation, and
-//! tests policy files. All tests are one program, to link once.
+//! tests policy files and TraceQL. All tests are one program, to link once.
 
 // Clippy's exception for tests covers only functions marked as tests, not their helpers.
 #![allow(clippy::panic, clippy::unwrap_used)]
@@ -18,3 +18,5 @@ mod series_encoding;
 mod series_naive;
 mod series_results;
 mod series_support;
+mod traceql;
+mod traceql_text;

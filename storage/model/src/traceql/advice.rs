@@ -10,6 +10,9 @@ const EXCERPT_CHARS: usize = 60;
 pub(super) const LOOSE_ONLY: &str = "any.key, .* and contains() are only for conditions with a constant, as in \
      { any.key = \"x\" }; here, name an attribute such as span.key or .key";
 
+pub(super) const TOO_LARGE: &str =
+    "the number is too large; write it as a float, such as 1e30, or as text in double quotes";
+
 /// A part of the query for a message, shortened.
 pub(super) fn shortened(source: &str) -> String {
     match source.char_indices().nth(EXCERPT_CHARS) {

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use super::{advice, words};
+
 /// The nanoseconds of each unit of a duration. Both the micro sign and the Greek letter occur.
 const UNITS: &[(&str, u64)] = &[
     ("ns", 1),
@@ -112,15 +114,14 @@ fn push_escape(escape: &str, bytes: &mut Vec<u8>) -> Option<usize> {
 /// Reads a word that begins with a digit, or with a point and a digit.
 pub(super) fn numeral(word: &str) -> Result<Numeral, String> {
     if word.bytes().all(|byte| byte.is_ascii_digit()) {
-        let too_large =
-            |_| "the integer is too large; write it as a float, such as 1e30".to_owned();
+        let too_large = |_| advice::TOO_LARGE.to_owned();
         return word.parse().map(Numeral::Int).map_err(too_large);
     }
     if let Ok(float) = word.parse() {
         return Ok(Numeral::Float(float));
     }
     let nanos = duration(word).ok_or_else(|| {
-        let word = super::advice::excerpt(word);
+        let word = advice::excerpt(word);
         format!(
             "{word} is no number and no duration; the units are ns, us, ms, s, m, h, d and w, and text needs double quotes"
         )
@@ -141,7 +142,7 @@ fn duration(word: &str) -> Option<u128> {
             tail.find(|c: char| !c.is_alphabetic())
                 .unwrap_or(tail.len()),
         );
-        let unit = u128::from(super::words::meaning(UNITS, unit)?);
+        let unit = u128::from(words::meaning(UNITS, unit)?);
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
         if whole.is_empty() && fraction.is_empty() {
             return None;

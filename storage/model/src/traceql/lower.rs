@@ -44,10 +44,7 @@ impl Parser<'_> {
             Shape::Constant(value) => Expression::Constant(value),
             Shape::Field(field) => Expression::Field(field),
             Shape::Huge { .. } => {
-                return Err(self.error(
-                    term.span,
-                    "the number is too large; write it as a float, such as 1e19",
-                ));
+                return Err(self.error(term.span, advice::TOO_LARGE));
             }
             Shape::Loose(_) | Shape::Native(_) => {
                 return Err(self.error(term.span, advice::LOOSE_ONLY));
@@ -330,6 +327,9 @@ pub(super) fn all(parts: impl IntoIterator<Item = Predicate>) -> Predicate {
             (_, part) => flat.push(part),
         }
     }
+    if flat.contains(&truth(false)) {
+        return truth(false);
+    }
     <[Predicate; 1]>::try_from(flat).map_or_else(Predicate::All, |[one]| one)
 }
 
@@ -339,12 +339,16 @@ pub(super) fn any(parts: impl IntoIterator<Item = Predicate>) -> Predicate {
         Predicate::Any(inner) => inner,
         other => vec![other],
     });
-    <[Predicate; 1]>::try_from(parts.collect::<Vec<_>>()).map_or_else(Predicate::Any, |[one]| one)
+    let flat: Vec<Predicate> = parts.collect();
+    if flat.contains(&truth(true)) {
+        return truth(true);
+    }
+    <[Predicate; 1]>::try_from(flat).map_or_else(Predicate::Any, |[one]| one)
 }
 
 impl Predicate {
-    /// The same condition in the form that the parser returns: no list has one part or a part of its own kind, no
-    /// negation is double, and neighbouring bounds of the duration are one range.
+    /// The same condition in the form that the parser returns: no list has one part, a constant or a part of its own
+    /// kind, no negation is double, and neighbouring bounds of the duration are one range.
     #[must_use]
     pub fn normalized(&self) -> Self {
         let each = |parts: &[Self]| parts.iter().map(Self::normalized).collect::<Vec<_>>();

@@ -5,8 +5,9 @@ use std::ops::Range;
 use super::lexer::{self, Kind, Token};
 use super::{QueryError, advice, words};
 use crate::limits::{
-    MAX_PEER_QUERY_BYTES, MAX_QUERY_AGGREGATIONS, MAX_QUERY_BYTES, MAX_QUERY_CONDITIONS,
-    MAX_QUERY_DEPTH, MAX_QUERY_PATTERNS, MAX_QUERY_STAGES, MAX_SELECTED_FIELDS, PEER_QUERY_FACTOR,
+    MAX_PEER_QUERY_BYTES, MAX_PEER_QUERY_CONDITIONS, MAX_QUERY_AGGREGATIONS, MAX_QUERY_BYTES,
+    MAX_QUERY_CONDITIONS, MAX_QUERY_DEPTH, MAX_QUERY_PATTERNS, MAX_QUERY_STAGES,
+    MAX_SELECTED_FIELDS, PEER_QUERY_FACTOR,
 };
 use crate::query::Field;
 
@@ -37,17 +38,22 @@ pub(super) struct Parser<'t> {
     pub(super) token: Token,
     /// The end of the token before it.
     pub(super) read_to: usize,
-    /// What the limits are multiplied by.
+    /// What the limits of depth, stages and patterns are multiplied by.
     factor: usize,
+    max_conditions: usize,
     nesting: usize,
     counts: [usize; Counted::Aggregations as usize + 1],
 }
 
 impl<'t> Parser<'t> {
     pub(super) fn new(text: &'t str, origin: Origin) -> Parsed<Self> {
-        let (most, factor) = match origin {
-            Origin::User => (MAX_QUERY_BYTES, 1),
-            Origin::Peer => (MAX_PEER_QUERY_BYTES, PEER_QUERY_FACTOR),
+        let (most, factor, max_conditions) = match origin {
+            Origin::User => (MAX_QUERY_BYTES, 1, MAX_QUERY_CONDITIONS),
+            Origin::Peer => (
+                MAX_PEER_QUERY_BYTES,
+                PEER_QUERY_FACTOR,
+                MAX_PEER_QUERY_CONDITIONS,
+            ),
         };
         if text.len() > most {
             let message = format!(
@@ -62,6 +68,7 @@ impl<'t> Parser<'t> {
             token: lexer::token_at(text, 0),
             read_to: 0,
             factor,
+            max_conditions,
             nesting: 0,
             counts: Default::default(),
         })
@@ -144,7 +151,7 @@ impl<'t> Parser<'t> {
     pub(super) fn count(&mut self, counted: Counted) -> Parsed<()> {
         let (most, what) = match counted {
             Counted::Conditions => (
-                MAX_QUERY_CONDITIONS * self.factor,
+                self.max_conditions,
                 "conditions; one regular expression can replace many, as in =~ \"a|b|c\"",
             ),
             Counted::Stages => (

@@ -49,7 +49,7 @@ impl Parser<'_> {
         let is_stage = words::STAGES.contains(&first) || words::FUNCTIONS.contains(&first);
         match self.token.kind {
             Kind::End => Err(self.error_here("the query is empty; {} matches every span")),
-            Kind::Word if is_stage => Ok(()),
+            Kind::Word if is_stage || first == "inf" => Ok(()),
             Kind::Word | Kind::Attribute(..) | Kind::EveryAttribute | Kind::Text(_) => {
                 let condition = advice::shortened(self.text.trim());
                 Err(self.error_here(format!("conditions stand in braces: {{ {condition} }}")))

@@ -315,6 +315,9 @@ impl Parser<'_> {
             (left, comparison, right)
         };
         if let Shape::Loose(loose) = &left.shape {
+            if matches!(right.shape, Shape::Huge { .. }) {
+                return Err(self.error(right.span, advice::TOO_LARGE));
+            }
             let test = lower::loose_comparison(loose, comparison, right.constant());
             let test = test.map_err(|message| self.error(span.clone(), message))?;
             return Ok(Term::leaf(Shape::Native(test), span));

@@ -39,7 +39,7 @@ impl Parser<'_> {
             let is_too_deep = |conditions: &Predicate| conditions.size().1 > self.max_depth();
             if is_and {
                 conditions = all([conditions, next]);
-            } else if conditions.is_empty() || next.is_empty() || is_too_deep(&conditions) {
+            } else if is_too_deep(&conditions) {
                 conditions = truth(true);
             } else {
                 conditions = any([conditions, next]);
