@@ -144,7 +144,7 @@ fn quantiles_are_within_a_bucket_of_the_true_ones_and_the_extremes_are_exact() {
                 let mut all = all.to_vec();
                 all.sort_by(|a, b| a.0.total_cmp(&b.0));
                 let reaches = |end: &usize| weight(&all[..=*end]) >= share * weight(&all);
-                Some((0..all.len()).find(reaches).map_or(0.0, |it| all[it].0))
+                (0..all.len()).find(reaches).map(|it| all[it].0)
             });
         }
     }

@@ -74,7 +74,11 @@ fn notes(accumulators: &[Accumulator]) -> Vec<String> {
             "some values of `{field}` are not numbers, and are left out; a number that was sent as text is not read"
         )
     };
-    fields.into_iter().map(note).collect()
+    let mut functions = accumulators.iter().map(|it| &*it.function);
+    let has_quantiles = functions.any(|function| matches!(function, Function::Quantiles(..)));
+    let of_quantiles =
+        has_quantiles.then(|| "quantiles are estimated from buckets, to within 19 %".to_owned());
+    fields.into_iter().map(note).chain(of_quantiles).collect()
 }
 
 /// The parser has bounded the depth.

@@ -134,10 +134,9 @@ impl Sums {
                     _ => *sum,
                 })
             }
-            // A step without spans has the quantile 0, as in Tempo.
             Self::Sketches(list, _) => list
                 .get(place)
-                .map(|sketch| sketch.as_ref().map_or(0.0, |it| it.quantile(share))),
+                .and_then(|sketch| Some(sketch.as_ref()?.quantile(share))),
         };
         value.unwrap_or(f64::NAN)
     }
