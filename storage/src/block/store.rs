@@ -104,7 +104,7 @@ struct Unopenable {
 }
 
 /// The block files of a directory. All calls block. Reads run concurrently with writes; writes to one bucket are
-/// serialised.
+/// serialised. The caller must not commit to two buckets at once: a commit compares its spans with those of other blocks.
 ///
 /// Invariants: a bucket has one file that is written to; a block has each fragment at most once; a commit is durable
 /// when it returns.
@@ -346,6 +346,8 @@ impl BlockStore {
         write: &BlockWrite,
         unreadable: &BTreeSet<u64>,
     ) -> Result<Range<u64>, BlockError> {
+        // Before the lock, because it lists the blocks, and expiry waits for the lock while it changes that list.
+        let marks = self.marks_for(write);
         let _writer = file.writer.lock();
         // The filter rules out most traces before their fragments are looked up: an eighth of the time of a commit.
         let mut traces = BTreeSet::new();
@@ -362,7 +364,7 @@ impl BlockStore {
             traces: &traces,
             unreadable,
         };
-        let Some((meta, traces)) = commit::apply(&transaction, write, present)? else {
+        let Some((meta, traces)) = commit::apply(&transaction, write, present, &marks)? else {
             transaction.abort().map_err(redb_error)?;
             return Ok(0..0);
         };

@@ -33,13 +33,13 @@ mod wire;
 const SET_ASIDE: &str = ".corrupt";
 
 pub use error::{Corruption, InvalidFrame, JournalError};
-pub use frame::Frame;
 pub use frame::batch::FrameBatch;
 pub use frame::builder::FrameBuilder;
 pub use frame::encoded::EncodedFrame;
 pub use frame::filters::FoundFrame;
 pub use frame::scan::FrameScan;
 pub use frame::sent::SentFrame;
+pub use frame::{Frame, FrameSpan};
 pub use journal::Journal;
 pub use options::JournalOptions;
 pub use record::{FrameId, LsnRange, RecordHead, RecordKind, SliceInfo};

@@ -38,6 +38,7 @@ pub(crate) const CONTEXT: Step = 22;
 pub(crate) const SHAPES: Step = 23;
 pub(crate) const SHAPE: Step = 24;
 pub(crate) const PARENT_IDS: Step = 25;
+pub(crate) const MARKS: Step = 26;
 /// Attribute column `n` has the step `FIRST_ATTRIBUTE + n`.
 pub(crate) const FIRST_ATTRIBUTE: Step = 32;
 

@@ -119,6 +119,17 @@ impl Head {
 
     /// Decodes prefix and head.
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, PageError> {
+        let (raw, groups_at) = Self::unpacked(bytes)?;
+        Self::parse(&raw, groups_at).ok_or_else(|| corrupt("head"))
+    }
+
+    /// Bytes of all columns before compression.
+    pub(crate) fn raw_bytes(&self) -> usize {
+        self.groups.iter().map(|group| group.raw_len).sum()
+    }
+
+    /// The verified and decompressed head, and the offset of the first group.
+    fn unpacked(bytes: &[u8]) -> Result<(Bytes, usize), PageError> {
         let prefix = Prefix::read(bytes)?;
         let stored = bytes
             .get(PREFIX_BYTES..PREFIX_BYTES + prefix.stored_len)
@@ -128,11 +139,18 @@ impl Head {
             return Err(corrupt("checksum of the head"));
         }
         let raw = unpack(ZSTD, stored, prefix.raw_len).ok_or_else(|| corrupt("head"))?;
-        Self::parse(&raw, PREFIX_BYTES + prefix.stored_len).ok_or_else(|| corrupt("head"))
+        Ok((raw, PREFIX_BYTES + prefix.stored_len))
     }
 
     fn parse(raw: &[u8], groups_at: usize) -> Option<Self> {
         let mut wire = Wire::new(raw);
+        let mut head = Self::parse_groups(&mut wire, groups_at)?;
+        head.parse_columns(&mut wire)?;
+        wire.is_empty().then_some(head)
+    }
+
+    /// Decodes the counters and the list of groups.
+    fn parse_groups(wire: &mut Wire<'_>, groups_at: usize) -> Option<Self> {
         let mut head = Self {
             counts: Counts {
                 spans: u32::try_from(wire.minimal_varint()?).ok()?,
@@ -161,8 +179,7 @@ impl Head {
             offset = offset.checked_add(group.stored_len)?;
             head.groups.push(group);
         }
-        head.parse_columns(&mut wire)?;
-        wire.is_empty().then_some(head)
+        Some(head)
     }
 
     fn parse_columns(&mut self, wire: &mut Wire<'_>) -> Option<()> {
@@ -319,12 +336,13 @@ impl GroupWriter {
             }
         };
         let stored = self.stored.get(start..).unwrap_or_default();
-        self.groups.push(method);
-        put_varint(&mut self.groups, stored.len() as u64);
-        put_varint(&mut self.groups, self.current.len() as u64);
-        self.groups
-            .extend_from_slice(&xxh3_64(stored).to_le_bytes());
-        self.group_count += 1;
+        self.list(&Group {
+            offset: start,
+            stored_len: stored.len(),
+            raw_len: self.current.len(),
+            method,
+            checksum: xxh3_64(stored),
+        });
         self.current.clear();
         self.opens_group = true;
     }
@@ -355,6 +373,32 @@ impl GroupWriter {
         page.extend_from_slice(&self.stored);
         self.clear();
         Ok(page)
+    }
+
+    /// A writer that continues a finished page with a new group, and the counters of that page. The groups are copied
+    /// as they are. `None` when the page is malformed.
+    pub(crate) fn continuing(page: &[u8]) -> Option<(Self, Counts)> {
+        let (raw, groups_at) = Head::unpacked(page).ok()?;
+        let head = Head::parse(&raw, groups_at)?;
+        let mut writer = Self::default();
+        head.groups.iter().for_each(|group| writer.list(group));
+        let mut wire = Wire::new(&raw);
+        Head::parse_groups(&mut wire, groups_at)?;
+        writer.column_count = wire.minimal_varint()?;
+        writer.columns = wire.rest().to_vec();
+        let last = head.groups.last()?;
+        writer.stored = page.get(groups_at..last.offset + last.stored_len)?.to_vec();
+        writer.opens_group = true;
+        Some((writer, head.counts))
+    }
+
+    /// Adds a group to the directory.
+    fn list(&mut self, group: &Group) {
+        self.groups.push(group.method);
+        put_varint(&mut self.groups, group.stored_len as u64);
+        put_varint(&mut self.groups, group.raw_len as u64);
+        self.groups.extend_from_slice(&group.checksum.to_le_bytes());
+        self.group_count += 1;
     }
 
     fn clear(&mut self) {

@@ -6,9 +6,12 @@ pub(crate) mod attribute_hashes;
 #[cfg(test)]
 mod attribute_hashes_test;
 pub(crate) mod batches;
+pub(crate) mod distinct;
 pub(crate) mod fragments;
+mod locations;
 pub(crate) mod matching;
 pub(crate) mod scan;
+pub(crate) mod snapshot;
 pub(crate) mod stored_page;
 pub(crate) mod usage;
 
@@ -21,7 +24,7 @@ use spandrel_model::otlp::{RawValue, visit_context_scopes};
 use spandrel_model::query::Scope;
 
 use super::error::{BlockError, KeyOrder, check_place, corrupt, panic_as_damage};
-use super::file::{Residency, View};
+use super::file::View;
 use super::limits::{LEAF_LOCATORS, MAX_NESTED_PAGES};
 use super::schema::{
     CHUNKS, LOCATOR, Located, PAGES, RESOURCES, locator_key, resource_key, split_locator_key,
@@ -57,6 +60,24 @@ pub struct FragmentLocation {
 }
 
 impl FragmentLocation {
+    pub(crate) fn new(
+        (bucket, tenant): (Bucket, &TenantId),
+        (shard, trace_id): (ShardId, TraceId),
+        (fragment, located): (Lsn, Located),
+    ) -> Self {
+        Self {
+            bucket,
+            tenant: tenant.clone(),
+            shard,
+            trace_id,
+            fragment,
+            page: located.page,
+            first_row: located.first_row,
+            rows: located.rows,
+            sequence: located.sequence,
+        }
+    }
+
     pub(crate) fn placed(&self) -> PlacedFragment {
         PlacedFragment {
             head: FragmentHead {
@@ -125,31 +146,14 @@ impl BlockStore {
     ) -> Result<Vec<FragmentLocation>, BlockError> {
         panic_as_damage(|| {
             let mut found = Vec::new();
-            let mut filter_bytes = 0usize;
-            for file in self.newest_first(oldest) {
-                filter_bytes = filter_bytes.saturating_add(file.filter_bytes());
-                let residency = if filter_bytes <= self.options.filter_bytes {
-                    Residency::Keep
-                } else {
-                    Residency::ReadRow
-                };
+            for (file, residency) in self.with_residency(oldest) {
                 if !file.may_hold(&self.open, tenant, trace, residency)? {
                     continue;
                 }
                 let view = file.view(&self.open)?;
-                for (fragment, located) in locate(&view, tenant, shard, trace)? {
-                    found.push(FragmentLocation {
-                        bucket: file.bucket,
-                        tenant: tenant.clone(),
-                        shard,
-                        trace_id: trace,
-                        fragment,
-                        page: located.page,
-                        first_row: located.first_row,
-                        rows: located.rows,
-                        sequence: located.sequence,
-                    });
-                }
+                let located = locate(&view, tenant, shard, trace)?.into_iter();
+                let place = (file.bucket, tenant);
+                found.extend(located.map(|one| FragmentLocation::new(place, (shard, trace), one)));
             }
             Ok(found)
         })

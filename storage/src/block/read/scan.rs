@@ -1,17 +1,16 @@
 //! Searches the columns of a block, page by page.
 
-use redb::{ReadOnlyTable, ReadableTable};
 use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::predicate::Predicate;
 
 use super::matching::block_contexts;
+use super::snapshot::{ListedPage, pages_of};
 use super::stored_page;
 use super::stored_page::page_error;
-use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
+use crate::block::error::{BlockError, panic_as_damage};
 use crate::block::file::View;
 use crate::block::open_files::Purpose;
-use crate::block::schema::PAGES;
 use crate::block::store::BlockStore;
 use crate::page::{Contexts, PageBytes, PageError, PageReader, PageRows, PlacedFragment};
 use crate::values::FoundPages;
@@ -92,25 +91,14 @@ impl BlockStore {
             let Some(tenant) = view.tenant(request.tenant)? else {
                 return Ok(None);
             };
-            let table: ReadOnlyTable<_, _> = view.table(PAGES)?;
-            let (mut pages, mut all_spans) = (Vec::new(), 0);
-            let mut order = KeyOrder::of_table("list of pages");
-            for row in table.iter()? {
-                let (key, row) = row?;
-                let (owner, page) = key.value();
-                order.check((owner, page), true)?;
-                let (spans, _, min_start, max_start) = row.value();
-                all_spans += u64::from(spans);
-                let is_in_range = max_start >= request.from.0 && min_start < request.to.0;
-                let may_match = request.found.is_none_or(|found| found.contains(page));
-                if owner == tenant && is_in_range && may_match {
-                    pages.push((max_start, page, spans));
-                }
-            }
-            // A page that is missing in the list would be skipped silently.
-            if all_spans != view.meta()?.spans {
-                return Err(corrupt("list of pages"));
-            }
+            let mut pages = pages_of(&view, request.bucket, tenant)?;
+            pages.retain(|page| {
+                *page.starts.end() >= request.from
+                    && *page.starts.start() < request.to
+                    && request.found.is_none_or(|found| found.contains(page.page))
+            });
+            let by_start = |page: &ListedPage| (page.starts.end().0, page.page, page.spans);
+            let mut pages: Vec<_> = pages.iter().map(by_start).collect();
             pages.sort_unstable();
             Ok(Some(BlockScan {
                 bucket: request.bucket,

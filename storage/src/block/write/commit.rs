@@ -7,6 +7,7 @@ use redb::{Durability, ReadableTable, Table, WriteTransaction};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 
+use super::marks::Marks;
 use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::{CHUNK_BYTES, MAX_BLOCK_TENANTS, SUMMARY_BATCH};
 use crate::block::open_files::Opened;
@@ -137,6 +138,7 @@ pub(crate) fn apply(
     transaction: &WriteTransaction,
     write: &BlockWrite,
     present: Present<'_>,
+    marks: &Marks,
 ) -> Result<Option<(Meta, Vec<TraceId>)>, BlockError> {
     let mut meta = get_meta(transaction)?;
     let tenant = tenant_number(transaction, &write.tenant)?;
@@ -167,7 +169,8 @@ pub(crate) fn apply(
         meta.spans += u64::from(page.span_count);
         let latest_start = latest_start(page, &new_summaries);
         meta.cover(page.min_start, latest_start);
-        put_page(transaction, tenant, meta.last_page, page, latest_start)?;
+        let marked = marks.add_to(page)?;
+        put_page(transaction, tenant, meta.last_page, &marked, latest_start)?;
         let sequence_of = |key: &Key| sequences.get(key).copied().unwrap_or(0);
         put_locators(
             transaction,

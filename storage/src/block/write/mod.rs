@@ -1,5 +1,6 @@
 //! Changes a block: commits pages, seals it, and removes tenants from it.
 
 pub(crate) mod commit;
+pub(crate) mod marks;
 pub(crate) mod prune;
 pub(crate) mod seal;

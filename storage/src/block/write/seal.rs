@@ -6,6 +6,7 @@ use redb::{ReadableTable, WriteTransaction};
 use spandrel_model::ids::{Bucket, UnixNanos};
 
 use super::commit::{self, Key};
+use super::marks::Marks;
 use crate::block::error::{BlockError, KeyOrder, panic_as_damage};
 use crate::block::file::{BlockFile, exact_filter};
 use crate::block::filter::encode_row;
@@ -168,6 +169,7 @@ fn merge_run(
         return Ok(0);
     }
     let mut read = Vec::new();
+    let mut marks = Some(Marks::default());
     for &page in pages {
         let source = StoredPage {
             chunks: transaction.open_table(CHUNKS)?,
@@ -177,7 +179,10 @@ fn merge_run(
         };
         let resources = transaction.open_table(RESOURCES)?;
         match read_fragments(&source, &resources, &|_| true) {
-            Some(fragments) => read.push((page, fragments)),
+            Some(fragments) => {
+                marks = marks.and_then(|marks| marks.and_those_of(&source));
+                read.push((page, fragments));
+            }
             None => tracing::error!(page, "leaving a corrupt page unchanged"),
         }
     }
@@ -191,6 +196,10 @@ fn merge_run(
     }
     let Some(page) = builder.finish()? else {
         return Ok(0);
+    };
+    let page = match marks {
+        Some(marks) => marks.add_to(&page)?,
+        None => page,
     };
     replace(transaction, tenant, &read, &page, meta)?;
     Ok(read.len())

@@ -52,6 +52,16 @@ impl Contexts {
         }
     }
 
+    /// Approximate memory use in bytes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        let passes = self
+            .passes
+            .values()
+            .map(|(_, known)| known.allocation_size());
+        self.stored.kept_bytes + self.value_bytes + passes.sum::<usize>()
+    }
+
     /// Calls `visit` with a context.
     pub(super) fn visit(
         &mut self,

@@ -1,0 +1,77 @@
+//! Locates the fragments of many traces at once.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
+
+use super::{FragmentLocation, fragments_of};
+use crate::block::error::{BlockError, panic_as_damage};
+use crate::block::file::{BlockFile, Residency};
+use crate::block::schema::Meta;
+use crate::block::store::BlockStore;
+
+impl BlockStore {
+    /// The readable blocks from bucket `oldest` on, newest first, each with the way to ask its filter: the newest ones
+    /// stay in memory.
+    pub(crate) fn with_residency(
+        &self,
+        oldest: Bucket,
+    ) -> impl Iterator<Item = (Arc<BlockFile>, Residency)> {
+        let mut filter_bytes = 0usize;
+        self.newest_first(oldest).into_iter().map(move |file| {
+            filter_bytes = filter_bytes.saturating_add(file.filter_bytes());
+            if filter_bytes <= self.options.filter_bytes {
+                (file, Residency::Keep)
+            } else {
+                (file, Residency::ReadRow)
+            }
+        })
+    }
+
+    /// The fragments of each trace, in the blocks from bucket `oldest` on that have spans with such starts. Unlike
+    /// [`Self::fragments_since`] it does not check the neighbours of each locator, which takes most of the time there.
+    ///
+    /// # Errors
+    /// When a block cannot be read.
+    pub fn fragments_of_all(
+        &self,
+        oldest: Bucket,
+        tenant: &TenantId,
+        traces: &[(ShardId, TraceId)],
+        starts: &RangeInclusive<UnixNanos>,
+    ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
+        panic_as_damage(|| {
+            let mut found = vec![Vec::new(); traces.len()];
+            for (file, residency) in self.with_residency(oldest) {
+                if !overlaps(&file.meta(), starts) {
+                    continue;
+                }
+                let mut possible = Vec::new();
+                for (trace, found) in traces.iter().zip(&mut found) {
+                    if file.may_hold(&self.open, tenant, trace.1, residency)? {
+                        possible.push((*trace, found));
+                    }
+                }
+                if possible.is_empty() {
+                    continue;
+                }
+                let view = file.view(&self.open)?;
+                let Some(number) = view.tenant(tenant)? else {
+                    continue;
+                };
+                for (trace, found) in possible {
+                    let located = fragments_of(&view, (number, trace.0, trace.1))?.into_iter();
+                    let place = (file.bucket, tenant);
+                    found.extend(located.map(|one| FragmentLocation::new(place, trace, one)));
+                }
+            }
+            Ok(found)
+        })
+    }
+}
+
+/// Whether a block may have spans with such starts.
+pub(super) fn overlaps(meta: &Meta, starts: &RangeInclusive<UnixNanos>) -> bool {
+    meta.max_start >= starts.start().0 && meta.min_start <= starts.end().0
+}

@@ -1,0 +1,207 @@
+//! The blocks of a tenant as they were at one time, for scans that must meet each span once.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use redb::ReadableTable;
+use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
+
+use super::locations::overlaps;
+use super::matching::block_contexts;
+use super::stored_page::page_error;
+use super::{FragmentLocation, fragments_of, stored_page};
+use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
+use crate::block::file::View;
+use crate::block::open_files::Purpose;
+use crate::block::schema::{Meta, PAGES};
+use crate::block::store::BlockStore;
+use crate::page::{Contexts, PageError, PageReader, PlacedFragment};
+use crate::values::FoundPages;
+
+/// Some blocks, each as it was when it was added: later commits and seals do not show. It keeps a read transaction open
+/// for each.
+pub struct BlockSnapshot {
+    pub(super) store: Arc<BlockStore>,
+    tenant: TenantId,
+    blocks: BTreeMap<Bucket, HeldBlock>,
+}
+
+struct HeldBlock {
+    view: View,
+    meta: Meta,
+    /// The number of the tenant.
+    tenant: u16,
+}
+
+/// A page of a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedPage {
+    /// The bucket of its block.
+    pub bucket: Bucket,
+    /// Its number in the block.
+    pub page: u64,
+    /// Number of its spans.
+    pub spans: u32,
+    /// Bounds of their starts.
+    pub starts: RangeInclusive<UnixNanos>,
+}
+
+/// Reads something of each of some fragments of a page, which are in the order of their rows.
+type ReadFragments<'a, T> =
+    &'a dyn Fn(&mut PageReader<'_>, &[PlacedFragment]) -> Result<Vec<T>, PageError>;
+
+impl std::fmt::Debug for BlockSnapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BlockSnapshot")
+            .field("buckets", &self.blocks.keys())
+            .finish_non_exhaustive()
+    }
+}
+
+impl BlockSnapshot {
+    /// A snapshot without blocks.
+    #[must_use]
+    pub fn new(store: Arc<BlockStore>, tenant: TenantId) -> Self {
+        Self {
+            store,
+            tenant,
+            blocks: BTreeMap::new(),
+        }
+    }
+
+    /// Adds a block, and returns the tenant's pages that may have spans with such starts and are among those `found`.
+    ///
+    /// # Errors
+    /// When the block cannot be read; it is not added.
+    pub fn add(
+        &mut self,
+        bucket: Bucket,
+        starts: &RangeInclusive<UnixNanos>,
+        found: Option<&FoundPages>,
+    ) -> Result<Vec<ListedPage>, BlockError> {
+        panic_as_damage(|| {
+            let file = self.store.file(bucket)?;
+            let view = file.view_for(&self.store.open, Purpose::Scan)?;
+            let Some(tenant) = view.tenant(&self.tenant)? else {
+                return Ok(Vec::new());
+            };
+            let mut pages = pages_of(&view, bucket, tenant)?;
+            pages.retain(|page| {
+                page.starts.start() <= starts.end()
+                    && starts.start() <= page.starts.end()
+                    && found.is_none_or(|found| found.contains(page.page))
+            });
+            let meta = view.meta()?;
+            self.blocks.insert(bucket, HeldBlock { view, meta, tenant });
+            Ok(pages)
+        })
+    }
+
+    fn block(&self, bucket: Bucket) -> Result<&HeldBlock, BlockError> {
+        self.blocks
+            .get(&bucket)
+            .ok_or(BlockError::NoBlock { bucket })
+    }
+
+    /// A cache for the resources and scopes of a block's pages.
+    ///
+    /// # Errors
+    /// When the block cannot be read.
+    pub fn contexts(&self, bucket: Bucket) -> Result<Contexts, BlockError> {
+        let block = self.block(bucket)?;
+        panic_as_damage(|| block_contexts(&block.view, block.tenant))
+    }
+
+    /// Opens a page for `read`.
+    ///
+    /// # Errors
+    /// When the directory of the page or the block cannot be read.
+    pub fn read<T>(
+        &self,
+        (bucket, page): (Bucket, u64),
+        read: impl FnOnce(&mut PageReader<'_>) -> T,
+    ) -> Result<T, BlockError> {
+        panic_as_damage(|| {
+            let block = self.block(bucket)?;
+            let source = stored_page(&block.view, block.tenant, page)?;
+            let mut reader = PageReader::open(&source).map_err(page_error(bucket, page))?;
+            Ok(read(&mut reader))
+        })
+    }
+
+    /// The fragments of a trace in the blocks that have spans with such starts.
+    ///
+    /// # Errors
+    /// When a locator cannot be read.
+    pub fn locate(
+        &self,
+        trace: (ShardId, TraceId),
+        starts: &RangeInclusive<UnixNanos>,
+    ) -> Result<Vec<FragmentLocation>, BlockError> {
+        panic_as_damage(|| {
+            let mut found = Vec::new();
+            for (bucket, block) in &self.blocks {
+                if overlaps(&block.meta, starts) {
+                    let located = fragments_of(&block.view, (block.tenant, trace.0, trace.1))?;
+                    let new = |one| FragmentLocation::new((*bucket, &self.tenant), trace, one);
+                    found.extend(located.into_iter().map(new));
+                }
+            }
+            Ok(found)
+        })
+    }
+
+    /// Reads something of each fragment, and opens each page once. The results are in the order of `locations`.
+    pub(super) fn page_by_page<T: Clone>(
+        &self,
+        locations: &[FragmentLocation],
+        read: ReadFragments<'_, T>,
+    ) -> Result<Vec<T>, BlockError> {
+        let mut pages: BTreeMap<(Bucket, u64), BTreeMap<u32, PlacedFragment>> = BTreeMap::new();
+        for one in locations {
+            let on_page = pages.entry((one.bucket, one.page)).or_default();
+            on_page.insert(one.first_row, one.placed());
+        }
+        let mut results = BTreeMap::new();
+        for (page, fragments) in pages {
+            let placed = Vec::from_iter(fragments.values().copied());
+            let found = self.read(page, |reader| read(reader, &placed))?;
+            let places = fragments.into_keys().map(|row| (page, row));
+            results.extend(places.zip(found.map_err(page_error(page.0, page.1))?));
+        }
+        let result = |one: &FragmentLocation| results.get(&((one.bucket, one.page), one.first_row));
+        let results: Option<Vec<T>> = locations.iter().map(|one| result(one).cloned()).collect();
+        results.ok_or_else(|| corrupt("locator"))
+    }
+}
+
+/// The pages of a tenant, by their number in the block.
+pub(super) fn pages_of(
+    view: &View,
+    bucket: Bucket,
+    tenant: u16,
+) -> Result<Vec<ListedPage>, BlockError> {
+    let (mut pages, mut all_spans) = (Vec::new(), 0);
+    let mut order = KeyOrder::of_table("list of pages");
+    for row in view.table(PAGES)?.iter()? {
+        let (key, row) = row?;
+        let (owner, page) = key.value();
+        order.check((owner, page), true)?;
+        let (spans, _, min_start, max_start) = row.value();
+        all_spans += u64::from(spans);
+        if owner == tenant {
+            pages.push(ListedPage {
+                bucket,
+                page,
+                spans,
+                starts: UnixNanos(min_start)..=UnixNanos(max_start),
+            });
+        }
+    }
+    // A page that is missing in the list would be skipped silently.
+    if all_spans != view.meta()?.spans {
+        return Err(corrupt("list of pages"));
+    }
+    Ok(pages)
+}
