@@ -32,7 +32,7 @@ pub enum Depth {
 }
 
 impl Depth {
-    fn includes(self, entry: &Entry) -> bool {
+    pub(crate) fn includes(self, entry: &Entry) -> bool {
         self == Self::Live || matches!(entry.phase, Phase::Kept(_))
     }
 }
@@ -561,7 +561,7 @@ fn references_of(entry: &Entry) -> Vec<Lsn> {
 }
 
 /// Whether the records of an entry contain all spans of its trace.
-fn is_whole(entry: &Entry) -> bool {
+pub(crate) fn is_whole(entry: &Entry) -> bool {
     !entry.rows.is_empty() && !entry.partial && !is_unconfirmed(entry)
 }
 

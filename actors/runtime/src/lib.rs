@@ -23,6 +23,7 @@ pub use admission::error_reserve::{ErrorReserve, ErrorSpans, ReserveTerms};
 pub use admission::fair_shares::{FairShares, InFlight};
 pub use admission::follower_pressure::{FollowerReport, FollowerReports};
 pub use admission::pressure::Pressure;
+pub use admission::scans::{ScanPermit, Scans};
 pub use env::buggify::{Buggify, Site};
 pub use env::{BlockingMode, Clock, Env};
 pub use messages::assembler_message::{AssemblerMessage, Generation, ShardRole};

@@ -92,6 +92,15 @@ pub const REFUSED_READ_SECONDS: f64 = 2.0;
 pub const REFUSED_CREDIT_SHARE: u64 = 4;
 /// The same at any time: less than what waiting requests leave free, and three gRPC frames of the least credit.
 pub const REFUSED_ANYTIME_CREDIT_SHARE: u64 = 20;
+/// The cores divided by this scan spans for series, but at least one: the others are left for ingest and searches.
+pub const SCAN_CORE_SHARE: usize = 2;
+/// The credit divided by this is the most that such scans hold, and only while less than [`LOW_PRIORITY_CREDIT_PERCENT`] is
+/// used: no trace is decided early for them.
+pub const SCAN_CREDIT_SHARE: u64 = 2;
+/// The same at any time: 8 MiB at the least memory limit, enough for a page and some hundred series.
+pub const SCAN_ANYTIME_CREDIT_SHARE: u64 = 8;
+/// The number of cores in the simulation, which must not depend on its machine.
+pub const SIMULATED_CORES: usize = 4;
 /// Error spans that a node remembers having stored, so that retries do not use the reserve again: at least so many, and at
 /// most twice as many, in 1 MB.
 pub const REMEMBERED_ERROR_SPANS: usize = 28_000;

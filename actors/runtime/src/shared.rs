@@ -11,6 +11,7 @@ use spandrel_raft::ClusterState;
 use crate::admission::error_reserve::ErrorReserve;
 use crate::admission::fair_shares::FairShares;
 use crate::admission::pressure::Pressure;
+use crate::admission::scans::Scans;
 use crate::env::Env;
 use crate::env::jobs::Jobs;
 use crate::quotas::Quotas;
@@ -35,6 +36,7 @@ pub struct Shared {
     pub quotas: Quotas,
     pub fair_shares: FairShares,
     pub error_reserve: ErrorReserve,
+    pub scans: Scans,
     pub rules: RulesInForce,
     pub samplers: Samplers,
     pub gauges: Gauges,
@@ -58,6 +60,7 @@ impl Shared {
             quotas: Quotas::default(),
             fair_shares: FairShares::new(pool.capacity()),
             error_reserve: ErrorReserve::new(&pool),
+            scans: Scans::new(&pool, env.cores()),
             rules: RulesInForce::default(),
             samplers: Samplers::default(),
             stages: StageCounters::new(),

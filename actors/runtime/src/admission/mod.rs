@@ -1,5 +1,5 @@
 //! Admission of spans: memory credit, the windows of tenants, the reserve for errors, and the pressure of memory, disk
-//! and followers.
+//! and followers. Scans are admitted here too, so that they leave room for spans.
 
 pub(crate) mod credit_wait;
 pub mod disk_hang;
@@ -8,3 +8,4 @@ pub(crate) mod error_reserve;
 pub(crate) mod fair_shares;
 pub(crate) mod follower_pressure;
 pub(crate) mod pressure;
+pub(crate) mod scans;

@@ -13,7 +13,7 @@ use spandrel_link::LinkFactory;
 use spandrel_model::ids::UnixNanos;
 use spandrel_storage::disk::Disk;
 
-use crate::limits::{INLINE_WORK_BYTES, SIMULATED_INLINE_WORK_BYTES};
+use crate::limits::{INLINE_WORK_BYTES, SIMULATED_CORES, SIMULATED_INLINE_WORK_BYTES};
 use crate::status::start_phase::StartPhase;
 use buggify::Buggify;
 
@@ -82,6 +82,15 @@ impl Env {
         match self.blocking {
             BlockingMode::Threads => INLINE_WORK_BYTES,
             BlockingMode::Inline(_) => SIMULATED_INLINE_WORK_BYTES,
+        }
+    }
+
+    /// The number of cores that the process may use.
+    #[must_use]
+    pub fn cores(&self) -> usize {
+        match self.blocking {
+            BlockingMode::Threads => std::thread::available_parallelism().map_or(1, usize::from),
+            BlockingMode::Inline(_) => SIMULATED_CORES,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Messages to a shard's assembler actor.
 
 use spandrel_assembler::{
-    Behind, Depth, Differs, EarlierVerdict, EntryView, KeptTrace, LiveNames, MemoryHits,
+    Behind, Depth, Differs, EarlierVerdict, EntryView, KeptTrace, LiveNames, LiveTrace, MemoryHits,
     PagedTrace, PagingScope, Promotion, Recall, ResyncTrace, ShardSearch, ShippedTrace,
 };
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
@@ -68,6 +68,13 @@ pub enum AssemblerMessage {
         (UnixNanos, UnixNanos),
         Depth,
         oneshot::Sender<LiveNames>,
+    ),
+    /// The traces that are not dropped and may have spans that start in the range.
+    LiveTraces(
+        TenantId,
+        (UnixNanos, UnixNanos),
+        Depth,
+        oneshot::Sender<Vec<LiveTrace>>,
     ),
     /// Kept traces that wait for a page, up to this many bytes of spans.
     KeptBacklog(

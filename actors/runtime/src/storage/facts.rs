@@ -30,6 +30,11 @@ impl TraceSpans {
         self.arena.push(&mut self.list, context, span);
     }
 
+    /// The spans, each with its context.
+    pub fn iter(&self) -> impl Iterator<Item = (RawContext<'_>, &[u8])> {
+        self.arena.iter(&self.list)
+    }
+
     pub fn bytes(&self) -> usize {
         self.arena.bytes()
     }

@@ -231,6 +231,9 @@ impl AssemblerState {
                 self.state.names(&tenant, range, depth, &mut names);
                 let _ = reply.send(names);
             }
+            AssemblerMessage::LiveTraces(tenant, range, depth, reply) => {
+                let _ = reply.send(self.state.live_traces(&tenant, range, depth));
+            }
             AssemblerMessage::KeptBacklog(bytes, scope, reply) => {
                 let _ = reply.send(self.state.kept_backlog(bytes, self.pages(scope)));
             }

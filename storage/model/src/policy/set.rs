@@ -372,6 +372,23 @@ impl PolicySet {
         self.needs_version_0_2
     }
 
+    /// True when every trace of a tenant of this tier has a recorded chance to be kept, so that the kept traces and
+    /// their probabilities stand for all.
+    #[must_use]
+    pub fn represents_all(&self, tenant: &TenantId, tier: &str) -> bool {
+        let tier = self.tiers.of(tier);
+        let (drops, keeps): (Vec<&Policy>, Vec<&Policy>) = self
+            .policies
+            .iter()
+            .partition(|policy| policy.role == Role::Drop);
+        drops
+            .iter()
+            .all(|one| one.expression.excludes(tenant, tier))
+            && keeps
+                .iter()
+                .any(|one| one.expression.samples_all(tenant, tier))
+    }
+
     /// A hash of the file.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.fingerprint

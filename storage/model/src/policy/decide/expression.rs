@@ -259,6 +259,31 @@ impl Expression {
         }
     }
 
+    /// True when it gives every trace of the tenant a chance, and records that chance. A token bucket does not: it
+    /// keeps for certain until it is empty. `tier` has the conditions that the tenant's tier satisfies.
+    pub(crate) fn samples_all(&self, tenant: &TenantId, tier: LeafBits) -> bool {
+        match self {
+            Self::Always | Self::Throughput { .. } => true,
+            Self::Sample { probability, .. } => *probability > 0,
+            Self::Tenant(tenants) => tenants.contains(tenant),
+            Self::Tier(bit) => tier & bit != 0,
+            Self::All(parts) => parts.iter().all(|part| part.samples_all(tenant, tier)),
+            Self::Not(part) => part.excludes(tenant, tier),
+            _ => false,
+        }
+    }
+
+    /// True when it holds for no trace of the tenant, whatever its spans are.
+    pub(crate) fn excludes(&self, tenant: &TenantId, tier: LeafBits) -> bool {
+        match self {
+            Self::Tenant(tenants) => !tenants.contains(tenant),
+            Self::Tier(bit) => tier & bit == 0,
+            Self::All(parts) => parts.iter().any(|part| part.excludes(tenant, tier)),
+            Self::Not(part) => part.samples_all(tenant, tier),
+            _ => false,
+        }
+    }
+
     /// True when it keeps every trace by definition.
     pub(crate) fn is_always(&self) -> bool {
         match self {

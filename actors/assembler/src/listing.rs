@@ -1,0 +1,68 @@
+//! Lists the entries of a shard for queries that read all their spans.
+
+use smallvec::SmallVec;
+use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
+use spandrel_model::verdict::CERTAIN;
+
+use super::entry::{Entry, Phase};
+use super::state::ShardState;
+use super::view::{Depth, is_whole};
+
+/// An open trace, or a kept one that waits for its page.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LiveTrace {
+    pub trace_id: TraceId,
+    /// The bucket of the block that gets these spans if the trace is kept.
+    pub bucket: Bucket,
+    /// The probability with which it was kept, in 2^-32; certain while it is open.
+    pub probability: u64,
+    /// No span in the records starts before the first time or after the second.
+    pub starts: (UnixNanos, UnixNanos),
+    /// The records have at least so many distinct spans of it; 0 if that is unknown.
+    pub span_count: u32,
+    /// Lsns of the records that contain its spans.
+    pub references: SmallVec<[Lsn; 3]>,
+}
+
+impl ShardState {
+    /// The traces of a tenant that are not dropped and may have spans that start in the range; both ends are inclusive.
+    #[must_use]
+    pub fn live_traces(
+        &self,
+        tenant: &TenantId,
+        (from, to): (UnixNanos, UnixNanos),
+        depth: Depth,
+    ) -> Vec<LiveTrace> {
+        let number = self.tenants.iter().position(|known| known == tenant);
+        let entries = self.entries().filter(|entry| {
+            Some(entry.tenant as usize) == number
+                && depth.includes(entry)
+                && entry.dropped_by().is_none()
+        });
+        let traces = entries.map(live_trace);
+        traces
+            .filter(|trace| trace.starts.0 <= to && from <= trace.starts.1)
+            .collect()
+    }
+}
+
+fn live_trace(entry: &Entry) -> LiveTrace {
+    let (bucket, probability) = match &entry.phase {
+        Phase::Kept(kept) if kept.stored => (entry.bucket, kept.record.probability),
+        Phase::Kept(kept) => (kept.record.bucket, kept.record.probability),
+        _ => (entry.bucket, CERTAIN),
+    };
+    let (starts, span_count) = if is_whole(entry) {
+        ((entry.start, entry.end), entry.span_count())
+    } else {
+        ((UnixNanos(0), UnixNanos(u64::MAX)), 0)
+    };
+    LiveTrace {
+        trace_id: entry.trace_id,
+        bucket,
+        probability,
+        starts,
+        span_count,
+        references: entry.references.clone(),
+    }
+}

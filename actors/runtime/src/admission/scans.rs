@@ -1,0 +1,117 @@
+//! Shares processor time and memory among the scans of queries for series, which may read every stored span.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use spandrel_model::credit::{CreditPool, Part};
+use spandrel_model::ids::TenantId;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::limits::{
+    LOW_PRIORITY_CREDIT_PERCENT, SCAN_ANYTIME_CREDIT_SHARE, SCAN_CORE_SHARE, SCAN_CREDIT_SHARE,
+};
+
+/// The turns of scans. A step of a scan needs a place of its tenant and then a turn.
+///
+/// Invariant: a tenant has as many places as there are turns. So however many queries it runs, a step of another tenant
+/// waits for at most one round of its steps.
+#[derive(Debug)]
+pub struct Scans {
+    /// The memory of scans, a part of the node's credit.
+    pub pool: Arc<CreditPool>,
+    cores: usize,
+    turns: Arc<Semaphore>,
+    places: Mutex<BTreeMap<TenantId, Weak<Semaphore>>>,
+}
+
+/// A place or a turn, until it is dropped.
+#[derive(Debug)]
+pub struct ScanPermit {
+    /// `None` cannot happen: the semaphores are never closed.
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Scans {
+    pub(crate) fn new(credit: &Arc<CreditPool>, all_cores: usize) -> Self {
+        let cores = (all_cores / SCAN_CORE_SHARE).max(1);
+        let capacity = credit.capacity();
+        Self {
+            pool: credit.part(Part {
+                anytime_bytes: capacity / SCAN_ANYTIME_CREDIT_SHARE,
+                most_bytes: capacity / SCAN_CREDIT_SHARE,
+                room_until_bytes: capacity / 100 * LOW_PRIORITY_CREDIT_PERCENT,
+            }),
+            cores,
+            turns: Arc::new(Semaphore::new(cores)),
+            places: Mutex::default(),
+        }
+    }
+
+    /// The number of steps that run at once.
+    #[must_use]
+    pub fn cores(&self) -> usize {
+        self.cores
+    }
+
+    /// Waits for one of the tenant's places.
+    pub async fn place(&self, tenant: &TenantId) -> ScanPermit {
+        let places = {
+            let mut places = self.places.lock();
+            places
+                .get(tenant)
+                .and_then(Weak::upgrade)
+                .unwrap_or_else(|| {
+                    places.retain(|_, of_tenant| of_tenant.strong_count() > 0);
+                    let new = Arc::new(Semaphore::new(self.cores));
+                    places.insert(tenant.clone(), Arc::downgrade(&new));
+                    new
+                })
+        };
+        ScanPermit::of(places).await
+    }
+
+    /// Waits for a turn. Turns are given in the order in which they were requested.
+    pub async fn turn(&self, _place: &ScanPermit) -> ScanPermit {
+        ScanPermit::of(Arc::clone(&self.turns)).await
+    }
+}
+
+impl ScanPermit {
+    async fn of(semaphore: Arc<Semaphore>) -> Self {
+        Self {
+            _permit: semaphore.acquire_owned().await.ok(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[test]
+    fn scans_get_half_of_the_cores_and_at_least_one() {
+        let cores = |all| Scans::new(&CreditPool::new(100), all).cores();
+        assert_eq!([1, 2, 3, 16].map(cores), [1, 1, 1, 8]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tenants_alternate_however_many_queries_one_of_them_runs() {
+        let scans = Scans::new(&CreditPool::new(100), 2);
+        let steps = Mutex::new(String::new());
+        let query = async |name: &str| {
+            for _ in 0..3 {
+                let place = scans.place(&name.parse().unwrap()).await;
+                let _turn = scans.turn(&place).await;
+                steps.lock().push_str(name);
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        join_all(["a", "a", "a", "b"].map(query)).await;
+        assert_eq!(*steps.lock(), "abababaaaaaa");
+    }
+}
