@@ -337,7 +337,7 @@ pub fn describe_metrics() {
         "spandrel_policy_decisions_total",
         "Decided traces by the policy that decided; without a name when none keeps the trace"
     );
-    for query in ["search", "trace", "names"] {
+    for query in ["search", "series", "trace", "names"] {
         let _ = histogram!("spandrel_query_seconds", "query" => query);
     }
     let _ = histogram!("spandrel_credit_wait_seconds");

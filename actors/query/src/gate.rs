@@ -45,11 +45,12 @@ impl Turns {
 }
 
 impl Gate {
-    /// Waits for one of the tenant's turns, of which there are `most`.
+    /// Waits at most `wait_ms` for one of the tenant's turns, of which there are `most`.
     pub(crate) async fn enter(
         &self,
         tenant: &TenantId,
         most: usize,
+        wait_ms: u64,
     ) -> Result<OwnedSemaphorePermit, PortError> {
         let free = {
             let mut tenants = self.tenants.lock();
@@ -60,7 +61,7 @@ impl Gate {
             Arc::clone(&turns.free)
         };
         let turn = free.acquire_owned();
-        match tokio::time::timeout(Duration::from_millis(QUERY_QUEUE_MS), turn).await {
+        match tokio::time::timeout(Duration::from_millis(wait_ms), turn).await {
             Ok(Ok(permit)) => Ok(permit),
             _ => Err(PortError {
                 retry_after_ms: Some(QUERY_QUEUE_MS),
@@ -89,27 +90,27 @@ mod tests {
         let tenant = TenantId::default();
         let mut turns = Vec::new();
         for _ in 0..16 {
-            turns.push(gate.enter(&tenant, 16).await.unwrap());
+            turns.push(gate.enter(&tenant, 16, QUERY_QUEUE_MS).await.unwrap());
         }
-        let refused = gate.enter(&tenant, 16).await.unwrap_err();
+        let refused = gate.enter(&tenant, 16, QUERY_QUEUE_MS).await.unwrap_err();
         assert_eq!(refused.class, ErrorClass::OverLimit);
         let other: TenantId = "other".parse().unwrap();
-        assert!(gate.enter(&other, 16).await.is_ok());
+        assert!(gate.enter(&other, 16, QUERY_QUEUE_MS).await.is_ok());
         turns.pop();
-        assert!(gate.enter(&tenant, 16).await.is_ok());
+        assert!(gate.enter(&tenant, 16, QUERY_QUEUE_MS).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_changed_limit_holds_for_running_tenants() {
         let gate = Gate::default();
         let tenant = TenantId::default();
-        let one = gate.enter(&tenant, 1).await.unwrap();
-        assert!(gate.enter(&tenant, 1).await.is_err());
-        let two = gate.enter(&tenant, 2).await.unwrap();
-        assert!(gate.enter(&tenant, 1).await.is_err());
+        let one = gate.enter(&tenant, 1, QUERY_QUEUE_MS).await.unwrap();
+        assert!(gate.enter(&tenant, 1, QUERY_QUEUE_MS).await.is_err());
+        let two = gate.enter(&tenant, 2, QUERY_QUEUE_MS).await.unwrap();
+        assert!(gate.enter(&tenant, 1, QUERY_QUEUE_MS).await.is_err());
         drop((one, two));
-        let one = gate.enter(&tenant, 1).await.unwrap();
-        assert!(gate.enter(&tenant, 1).await.is_err());
+        let one = gate.enter(&tenant, 1, QUERY_QUEUE_MS).await.unwrap();
+        assert!(gate.enter(&tenant, 1, QUERY_QUEUE_MS).await.is_err());
         drop(one);
     }
 }

@@ -1,4 +1,4 @@
-//! Queries: a trace by its id, searches, names.
+//! Queries: a trace by its id, searches, names, time series.
 //!
 //! | module | does |
 //! |---|---|
@@ -6,6 +6,7 @@
 //! | `server` | answers the coordinators of other nodes |
 //! | `port` | one node's part of a response, for both |
 //! | `trace`, `search`, `names`, `dropped` | the queries over one node's data |
+//! | `series` | the sums of time series over some cells of one node, and which node gets which cells |
 //! | `planned`, `index_use`, `sources`, `live`, `needles`, `columns`, `verify` | where a search finds candidates, and how it checks them; `search` reads and evaluates whole traces |
 //! | `message` | the protobuf messages between coordinator and server |
 //!
@@ -37,6 +38,7 @@ mod port;
 mod reader;
 mod readers;
 mod search;
+mod series;
 mod server;
 mod sources;
 mod trace;

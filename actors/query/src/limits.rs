@@ -74,6 +74,38 @@ pub const MAX_NAME_FRAMES: usize = 4_096;
 /// Journal frames in which a search looks for a rare value before it asks for candidates: 10 ms. If more may have the
 /// value, it is so common that the newest traces fill the page sooner.
 pub const MAX_NEEDLE_FRAMES: usize = 64;
+/// Raw bytes of journal frames that a query for series reads on one node, by an estimate from some of them: 200,000 spans
+/// or so. A dashboard sends many such queries at once.
+pub const MAX_SERIES_FRAME_BYTES: usize = 64 << 20;
+/// The factor by which the frames may exceed that estimate before the query stops reading them.
+pub const SERIES_FRAME_TOLERANCE: usize = 2;
+/// Frames from which the estimate is made: their sizes differ by some tens of percent under a steady load.
+pub const PROBED_FRAMES: usize = 16;
+/// Most of them from the frames of one shard: it may have had spans only for a short time.
+pub const PROBED_FRAMES_OF_SHARD: usize = 4;
+/// Shards that list their live traces at once. At full load the list of one takes 400 KB.
+pub const LISTED_SHARDS: usize = 8;
+/// Credit in bytes for each span of a page or frame that is being counted: its times, weights and columns.
+pub const SERIES_ROW_BYTES: usize = 256;
+/// Spans of pages after which a step of a scan ends: four full pages, about a millisecond on their columns. Changing the
+/// thread for each page would cost a tenth of the time.
+pub const STEP_PAGE_SPANS: u64 = 20_000;
+/// Most pages of such a step: a small one takes as long as 200 spans.
+pub const STEP_PAGES: usize = 64;
+/// Raw bytes of journal frames, or of the spans of live traces, after which a step ends: a few milliseconds.
+pub const STEP_FRAME_BYTES: usize = 1 << 20;
+/// Most frames of such a step: each costs a read, however small it is.
+pub const STEP_FRAMES: usize = 128;
+/// Live traces that one step evaluates whole, or compares with their stored spans: about as many as a page has.
+pub const STEP_TRACES: usize = 256;
+/// The credit for an answer that is being computed, as a multiple of that for its accumulators: a sum of 8 bytes becomes a
+/// value in a table and then a sample of 16 bytes.
+pub const SERIES_ANSWER_FACTOR: usize = 4;
+/// Pages for which a query takes a further core, if it may: each core has accumulators of its own.
+pub const PAGES_PER_CORE: usize = 16;
+/// A query takes further cores only while all of them need less than the credit of scans divided by this, judging by its
+/// first pages. Later pages add series.
+pub const FURTHER_CORES_CREDIT_SHARE: usize = 8;
 /// Dropped traces that a search remembers from its walk over the journal's verdicts: about 1 MiB. If it needs more, it
 /// walks again.
 pub const MAX_DROPPED_PLACES: usize = 8_192;

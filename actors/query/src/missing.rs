@@ -6,28 +6,28 @@ use spandrel_model::ids::{Bucket, NodeId, UnixNanos};
 use spandrel_model::search::MissingPart;
 use spandrel_model::shard_set::ShardSet;
 
-use super::plan::{Missing, NodeStatus, QueryScope, ScatterPlan};
+use super::plan::{Missing, QueryScope};
 use crate::limits::MAX_MISSING_PARTS;
 
 /// The parts of a plan that no node answers: at most [`MAX_MISSING_PARTS`], or one per node if that is more.
 pub(super) fn missing_parts(
-    plan: &ScatterPlan,
+    by_node: &BTreeMap<NodeId, Missing>,
     scope: &QueryScope<'_>,
-    status: &NodeStatus,
+    reasons: &BTreeMap<NodeId, String>,
 ) -> Vec<MissingPart> {
     let mut parts = Vec::new();
-    for (node, missing) in &plan.missing {
-        let reason = status.failed.get(node);
+    for (node, missing) in by_node {
+        let reason = reasons.get(node);
         let reason = reason.map_or("no holder can be reached", String::as_str);
         for ((from, to), shards) in ranges(missing, scope) {
             parts.push(part(*node, &shards, (from, to), reason));
         }
     }
     if parts.len() > MAX_MISSING_PARTS {
-        let coarse = plan.missing.iter().map(|(node, missing)| {
+        let coarse = by_node.iter().map(|(node, missing)| {
             let mut shards = missing.live.clone();
             missing.stored.values().for_each(|set| shards.extend(set));
-            let reason = status.failed.get(node);
+            let reason = reasons.get(node);
             let reason = reason.map_or("no holder can be reached", String::as_str);
             part(*node, &shards, (scope.from, scope.to), reason)
         });

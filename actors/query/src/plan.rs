@@ -2,7 +2,7 @@
 //! nodes. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, RangeFrom};
+use std::ops::Bound;
 
 use spandrel_model::ids::{Bucket, NodeId, ShardId, Term, UnixNanos};
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
@@ -70,7 +70,7 @@ pub(super) struct Missing {
 
 /// The preference for a node, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+pub(super) enum Rank {
     /// It has answered already.
     Answered,
     Good,
@@ -80,6 +80,39 @@ enum Rank {
     Silent,
     /// It was queried and does not answer.
     Late,
+}
+
+impl QueryScope<'_> {
+    /// The query needs this bucket and all later ones.
+    pub(super) fn first_bucket(&self) -> Bucket {
+        first_bucket(self.from, self.bucket_nanos).max(self.hidden_before)
+    }
+}
+
+impl NodeStatus {
+    fn is_damaged(&self, node: NodeId, shard: ShardId) -> bool {
+        let damage = self.damaged.get(&node);
+        damage.is_some_and(|part| part.shards.is_empty() || part.shards.contains(&shard))
+    }
+
+    /// The preference for a node as the holder of a shard; `None` if it must not be queried again.
+    pub(super) fn rank(
+        &self,
+        scope: &QueryScope<'_>,
+        node: NodeId,
+        shard: ShardId,
+    ) -> Option<Rank> {
+        if self.failed.contains_key(&node) {
+            return None;
+        }
+        let is_silent = scope.state.is_down(node) || self.silent.contains(&node);
+        Some(match () {
+            () if self.late.contains(&node) => Rank::Late,
+            () if self.is_damaged(node, shard) => Rank::Damaged,
+            () if is_silent && node != scope.me => Rank::Silent,
+            () => Rank::Good,
+        })
+    }
 }
 
 /// Older data that no node covers yet: the shards, each with the nodes that could.
@@ -123,26 +156,7 @@ impl Planner<'_> {
     /// The part that a node has answered, unless it cannot read all data of the shard.
     fn answered(&self, node: NodeId, shard: ShardId) -> Option<&NodePart> {
         let answered = self.status.answered.get(&node);
-        answered.filter(|_| !self.is_damaged(node, shard))
-    }
-
-    fn is_damaged(&self, node: NodeId, shard: ShardId) -> bool {
-        let damage = self.status.damaged.get(&node);
-        damage.is_some_and(|part| part.shards.is_empty() || part.shards.contains(&shard))
-    }
-
-    /// The preference for a node as the holder of a shard; `None` if it must not be queried again.
-    fn rank(&self, node: NodeId, shard: ShardId) -> Option<Rank> {
-        if self.status.failed.contains_key(&node) {
-            return None;
-        }
-        let is_silent = self.scope.state.is_down(node) || self.status.silent.contains(&node);
-        Some(match () {
-            () if self.status.late.contains(&node) => Rank::Late,
-            () if self.is_damaged(node, shard) => Rank::Damaged,
-            () if is_silent && node != self.scope.me => Rank::Silent,
-            () => Rank::Good,
-        })
+        answered.filter(|_| !self.status.is_damaged(node, shard))
     }
 
     /// Chooses a node for the live traces of each shard and for the data of its current term: the primary, or else
@@ -161,7 +175,7 @@ impl Planner<'_> {
                 let rank = if has_answered(node) {
                     Rank::Answered
                 } else {
-                    self.rank(*node, shard)?
+                    self.status.rank(self.scope, *node, shard)?
                 };
                 let distance = (*node != record.primary, *node != self.scope.me);
                 Some((rank, distance, *node))
@@ -180,7 +194,7 @@ impl Planner<'_> {
     fn stored(&self, plan: &mut ScatterPlan) -> Open {
         let asked = self.preferred_nodes(plan);
         let mut open = Open::new();
-        for (bucket, records) in self.scope.state.holders.range(self.buckets()) {
+        for (bucket, records) in self.scope.state.holders.range(self.scope.first_bucket()..) {
             for (key, holders) in records.range(self.keys()) {
                 // The usual case on a healthy cluster, so it needs no further lookup.
                 let asked = asked.get(usize::from(key.shard.0)).copied().flatten();
@@ -210,10 +224,10 @@ impl Planner<'_> {
     /// Adds the holders that the plan does not need. If one of them does not answer, no harm is done as long as another
     /// one does.
     fn add_every_holder(&self, plan: &mut ScatterPlan) {
-        for (_, records) in self.scope.state.holders.range(self.buckets()) {
+        for (_, records) in self.scope.state.holders.range(self.scope.first_bucket()..) {
             for (key, holders) in records.range(self.keys()) {
                 let can_answer = |node: &&NodeId| {
-                    let rank = self.rank(**node, key.shard);
+                    let rank = self.status.rank(self.scope, **node, key.shard);
                     rank.is_some_and(|rank| rank != Rank::Late)
                 };
                 for node in holders.iter().filter(can_answer) {
@@ -221,12 +235,6 @@ impl Planner<'_> {
                 }
             }
         }
-    }
-
-    /// The buckets that the query needs.
-    fn buckets(&self) -> RangeFrom<Bucket> {
-        let first = first_bucket(self.scope.from, self.scope.bucket_nanos);
-        first.max(self.scope.hidden_before)..
     }
 
     /// The range of a bucket's keys that the query needs.
@@ -251,7 +259,7 @@ impl Planner<'_> {
                 self.answered(*node, shard)
                     .is_some_and(|part| part.live.contains(shard))
             };
-            let is_good = |shard| self.rank(*node, shard) == Some(Rank::Good);
+            let is_good = |shard| self.status.rank(self.scope, *node, shard) == Some(Rank::Good);
             for shard in part.live.iter() {
                 if let Some(place) = asked.get_mut(usize::from(shard.0)) {
                     *place = (is_good(shard) || has_answered(shard)).then_some(*node);
@@ -270,7 +278,7 @@ impl Planner<'_> {
             {
                 return Some(Rank::Answered);
             }
-            self.rank(node, shard)
+            self.status.rank(self.scope, node, shard)
         };
         let best = holders.iter().filter_map(|node| rank(*node)).min()?;
         let nodes = holders.iter().copied();

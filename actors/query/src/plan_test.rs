@@ -27,7 +27,7 @@ fn node(state: NodeState) -> NodeRecord {
 }
 
 /// `shards`: the in-sync set of each, the primary first. `holders`: bucket, shard, term and the nodes that hold it.
-fn cluster(
+pub(crate) fn cluster(
     nodes: &[(u64, NodeState)],
     shards: &[&[u64]],
     holders: &[(u32, u16, u64, &[u64])],
@@ -62,7 +62,7 @@ fn cluster(
     state
 }
 
-fn scope(state: &ClusterState, me: u64) -> QueryScope<'_> {
+pub(crate) fn scope(state: &ClusterState, me: u64) -> QueryScope<'_> {
     QueryScope {
         state,
         me: NodeId(me),
@@ -148,7 +148,7 @@ fn late_nodes_are_replaced_if_others_can_answer_and_failed_ones_are_reported() {
         [(1, vec![0], vec![1]), (2, vec![1], vec![])],
         "only the late one holds shard 1"
     );
-    let missing = missing_parts(&plan, &scope, &status);
+    let missing = missing_parts(&plan.missing, &scope, &status.failed);
     let ranges: Vec<_> = missing
         .iter()
         .map(|part| {
@@ -378,7 +378,7 @@ proptest! {
         });
         prop_assert_eq!(named.collect::<BTreeMap<_, _>>(), stored_missing);
         prop_assert_eq!(
-            missing_parts(&plan, &scope, &status).is_empty(),
+            missing_parts(&plan.missing, &scope, &status.failed).is_empty(),
             plan.missing.is_empty()
         );
     }

@@ -1,4 +1,4 @@
-//! Readers of traces that other nodes read piece by piece. A reader is closed at its end, or when it was idle for a
+//! Readers of traces and sums that other nodes read piece by piece. A reader is closed at its end, or when it was idle for a
 //! while.
 
 use std::collections::BTreeMap;
@@ -48,7 +48,7 @@ impl Chunks {
     }
 }
 
-/// The node that reads, and the trace.
+/// The node that reads, and the trace. For sums, the ticket of the query takes the place of the trace id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ReaderOwner {
     pub(super) node: NodeId,

@@ -9,6 +9,7 @@ use spandrel_link::{Caller, IncomingCall, PeerHandler, PeerService};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::SearchRequest;
+use spandrel_model::series::SeriesRequest;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::Site;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -23,12 +24,14 @@ use super::part::NodePart;
 use super::reader::PartsReader;
 use super::readers::{Chunks, ReaderOwner, Readers};
 use super::trace::TracePart;
+use crate::coordinator::answer_ms;
 use crate::limits::{
     HOLDERS_RETRY_MS, MAX_PEER_QUERIES, MAX_PEER_QUERIES_WAITING, MAX_PEER_QUERY_MS,
 };
 use crate::message::{
-    OpenedPart, OpenedTrace, decode_ask, decode_names_request, decode_request, encode_decision,
-    encode_names, encode_refusal, encode_search, encode_trace,
+    CellsRequest, OpenedPart, OpenedSums, OpenedTrace, SERIES_LIMIT, decode_ask,
+    decode_names_request, decode_request, decode_series_request, encode_decision, encode_names,
+    encode_refusal, encode_search, encode_series, encode_trace,
 };
 
 /// The handler of [`PeerService::Query`]. Cheap to clone.
@@ -151,9 +154,14 @@ impl QueryServer {
             tenant: tenant.map_err(|_| malformed("tenant")())?,
             epoch: request.epoch,
         };
-        let _running = self.running.acquire().await.map_err(|_| busy())?;
+        let question = request.question.ok_or_else(malformed("question"))?;
+        let _running = match question {
+            // Series wait for turns of their own, possibly for seconds, and must not keep other queries waiting.
+            Question::Series(_) => None,
+            _ => Some(self.running.acquire().await.map_err(|_| busy())?),
+        };
         let shards = self.local.shared.storage.router.shards();
-        match request.question.ok_or_else(malformed("question"))? {
+        match question {
             Question::Search(question) => {
                 let decoded = decode_request(question, sender.tenant.clone(), shards, 0)?;
                 self.search(&sender, decoded, deadline).await
@@ -168,6 +176,11 @@ impl QueryServer {
                 self.check_in_sync(&sender, &part).await?;
                 let names = self.local.list(request, &part).await?;
                 Ok(Answer::Names(encode_names(names)))
+            }
+            Question::Series(question) => {
+                let asked = decode_series_request(question, sender.tenant.clone(), shards)?;
+                let opened = self.series(sender, asked, deadline).await?;
+                Ok(Answer::Series(encode_series(opened)))
             }
             Question::Open(question) => {
                 let trace = self.open(sender, question).await?;
@@ -202,6 +215,41 @@ impl QueryServer {
         request.timeout_ms = left_ms(deadline);
         let found = self.local.find(request, &part).await?;
         Ok(Answer::Search(encode_search(found)))
+    }
+
+    async fn series(
+        &self,
+        sender: Sender,
+        asked: CellsRequest,
+        deadline: Instant,
+    ) -> Result<OpenedSums, PortError> {
+        let part = asked.cells.part();
+        self.check_in_sync(&sender, &part).await?;
+        let request = SeriesRequest {
+            // The sums must be encoded before the deadline.
+            timeout_ms: answer_ms(deadline.saturating_duration_since(Instant::now())),
+            ..asked.request
+        };
+        let counted = self.local.count(request, asked.cells).await;
+        let counted = counted.map_err(|error| match error.class {
+            ErrorClass::Invalid => PortError {
+                code: SERIES_LIMIT,
+                ..error
+            },
+            _ => error,
+        })?;
+        // A replica that has left its shard meanwhile may have discarded open traces before they were listed.
+        self.check_in_sync(&sender, &part).await?;
+        let (mut opened, chunks) = counted.open(&self.local.shared).await?;
+        if !opened.first.last {
+            let owner = ReaderOwner {
+                node: sender.from,
+                tenant: sender.tenant,
+                trace_id: asked.ticket,
+            };
+            opened.reader = self.readers.hold(owner, chunks)?;
+        }
+        Ok(opened)
     }
 
     /// The cluster's state, at least as new as the caller's.

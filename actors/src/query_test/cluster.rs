@@ -43,7 +43,7 @@ pub(super) enum Fault {
     Slow(Duration),
     /// Responds to this many calls, then it is dead.
     DeadAfter(usize),
-    /// Reads searches as version 0.1 does.
+    /// Reads questions as version 0.1 does.
     Released,
 }
 
@@ -140,9 +140,12 @@ impl Link for MemoryLink {
     fn set_isolated(&self, _: Option<String>) {}
 }
 
-/// A request without the fields of searches that version 0.1 ignores, and with a level that is refused if it is new.
+/// A request without the fields that version 0.1 ignores, and with a level that is refused if it is new.
 fn as_released(request: Bytes) -> Bytes {
     let mut request = QueryRequest::decode(request).unwrap();
+    request
+        .question
+        .take_if(|question| matches!(question, Question::Series(_)));
     let search = match &mut request.question {
         Some(Question::Search(search)) => Some(search),
         Some(Question::Ask(ask)) => {

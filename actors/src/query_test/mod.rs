@@ -6,6 +6,8 @@ mod indexed_keys;
 mod large_trace;
 mod predicates;
 mod queries;
+mod series;
+mod series_cluster;
 mod server;
 mod traceql;
 mod value_index;

@@ -230,9 +230,7 @@ pub trait Query: Send + Sync {
     ///
     /// # Errors
     /// As [`Query::search`]; `Invalid` when the result would have too many series or samples.
-    async fn series(&self, _request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
-        Err(PortError::internal("this node computes no series"))
-    }
+    async fn series(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError>;
 
     /// Lists services, operations, tags or tag values.
     ///

@@ -14,6 +14,8 @@ mod promote;
 mod remote_reader;
 mod scatter;
 mod search;
+mod series;
+mod series_peer;
 mod trace;
 
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use spandrel_model::ports::{DecisionView, Query, TraceLookup};
 use spandrel_model::search::{
     MissingPart, NamesAnswer, NamesRequest, Receipt, SearchAnswer, SearchRequest,
 };
+use spandrel_model::series::{SeriesAnswer, SeriesRequest};
 use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -37,7 +40,9 @@ use super::QueryPort;
 use super::gate::Gate;
 use super::part::NodePart;
 use super::plan::{NodeStatus, QueryScope, ScatterPlan};
-use crate::limits::{HOLDERS_RETRY_MS, LOOKUP_TIMEOUT_MS};
+use crate::limits::{HOLDERS_RETRY_MS, LOOKUP_TIMEOUT_MS, QUERY_QUEUE_MS};
+
+pub(crate) use scatter::answer_ms;
 
 /// The parts of the node that a coordinator uses.
 #[derive(Clone)]
@@ -70,7 +75,7 @@ impl Query for Coordinator {
 
     async fn search(&self, request: SearchRequest) -> Result<SearchAnswer, PortError> {
         let started = self.now();
-        let _turn = self.turn(&request.tenant).await?;
+        let _turn = self.turn(&request.tenant, QUERY_QUEUE_MS).await?;
         let request = self.with_hashes(request);
         let range = (request.filter.from, request.filter.to);
         // This comes first because it may update the shard map.
@@ -83,9 +88,16 @@ impl Query for Coordinator {
         answer
     }
 
+    async fn series(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
+        let started = self.now();
+        let answer = self.compute(request).await;
+        self.observe("series", started);
+        answer
+    }
+
     async fn names(&self, request: NamesRequest) -> Result<NamesAnswer, PortError> {
         let started = self.now();
-        let _turn = self.turn(&request.tenant).await?;
+        let _turn = self.turn(&request.tenant, QUERY_QUEUE_MS).await?;
         let range = (request.from, request.to);
         let stale_map = self.stale_map(range).await;
         let answer = self.list(request).await.map(|mut answer| {
@@ -130,13 +142,17 @@ impl Coordinator {
         request
     }
 
-    /// Waits until the tenant may run another query.
-    async fn turn(&self, tenant: &TenantId) -> Result<OwnedSemaphorePermit, PortError> {
+    /// Waits until the tenant may run another query, for at most `wait_ms`.
+    async fn turn(
+        &self,
+        tenant: &TenantId,
+        wait_ms: u64,
+    ) -> Result<OwnedSemaphorePermit, PortError> {
         let state = self.parts.cluster.borrow().clone();
         let limits = self.parts.local.shared.quotas.limits(&state);
         let most = limits.of(tenant).value(Limit::Queries).unwrap_or(1);
         let most = usize::try_from(most).unwrap_or(usize::MAX);
-        self.gate.enter(tenant, most).await
+        self.gate.enter(tenant, most, wait_ms).await
     }
 
     pub fn new(parts: CoordinatorParts) -> Self {

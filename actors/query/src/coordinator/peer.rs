@@ -26,6 +26,8 @@ pub(super) enum PeerError {
     Refused { node: NodeId, error: PortError },
     #[error("node {} runs an older version that does not know the conditions of this search: upgrade it", node.0)]
     TooOld { node: NodeId },
+    #[error("node {} runs an older version that cannot compute these series: upgrade it", node.0)]
+    NoSeries { node: NodeId },
 }
 
 impl PeerError {

@@ -110,7 +110,7 @@ pub(super) async fn scatter<Q: Question>(
         }
         plan = ScatterPlan::new(scope, status);
     }
-    let mut missing = missing_parts(&plan, scope, status);
+    let mut missing = missing_parts(&plan.missing, scope, &status.failed);
     let damaged = status.damaged.iter();
     // The damage matters if the plan still relies on the node for one of the shards, because no other node could
     // answer.
@@ -215,7 +215,7 @@ impl<'a, Q: Question> Scatter<'a, Q> {
 }
 
 /// How many milliseconds a node gets to answer, so that the response is here in time.
-pub(super) fn answer_ms(left: Duration) -> u64 {
+pub(crate) fn answer_ms(left: Duration) -> u64 {
     let margin = (left / 10).min(Duration::from_millis(ANSWER_MARGIN_MS));
     u64::try_from(left.saturating_sub(margin).as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,9 +4,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // for tests alone
 
 use prost::Message;
+use spandrel_model::evaluate::finish;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_MATCHED_SPANS, MAX_SEARCH_LIMIT};
+use spandrel_model::query::Statement;
 use spandrel_model::search::{NamesKind, NamesRequest, Receipt, SearchFilter, SearchRequest};
+use spandrel_model::series::{SeriesRequest, Steps};
+use spandrel_model::traceql;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::wire::{self, QueryAnswer, QueryRequest};
@@ -14,9 +18,10 @@ use spandrel_runtime::wire::{self, QueryAnswer, QueryRequest};
 use crate::limits::{MAX_MISSING_REASON_BYTES, MAX_PEER_MISSING_PARTS, MAX_PEER_NAMES};
 use crate::message::{
     decode_ask, decode_decision, decode_names, decode_names_request, decode_part, decode_refusal,
-    decode_request, decode_search, decode_trace, decode_trace_id, encode_decision, encode_names,
-    encode_names_request, encode_part, encode_question, encode_refusal, encode_search,
-    encode_trace,
+    decode_request, decode_search, decode_series, decode_series_request, decode_sums, decode_trace,
+    decode_trace_id, encode_decision, encode_names, encode_names_request, encode_part,
+    encode_question, encode_refusal, encode_search, encode_series, encode_series_request,
+    encode_sums, encode_trace,
 };
 use crate::part::NodePart;
 
@@ -46,6 +51,7 @@ fn check_question(question: Question) {
         Question::Search(question) => check_search_question(Question::Search(question)),
         Question::Ask(question) => check_search_question(Question::Ask(question)),
         Question::Names(question) => check_names_question(question),
+        Question::Series(question) => check_series_question(question),
         Question::Open(question) => {
             if let Ok(part) = decode_part(question.part, SHARDS) {
                 check_part(&part);
@@ -98,6 +104,48 @@ fn check_names_question(question: wire::NamesQuestion) {
     }
 }
 
+fn check_series_question(question: wire::SeriesQuestion) {
+    let decode = |question| decode_series_request(question, TenantId::default(), SHARDS);
+    if let Ok(asked) = decode(question) {
+        check_part(&asked.cells.part());
+        assert!(asked.request.steps.is_valid());
+        assert_eq!(decode(encode_series_request(&asked)), Ok(asked));
+    }
+}
+
+/// The request whose responses are checked. It has sums, extremes, histograms and exemplars.
+pub(super) fn series_request() -> SeriesRequest {
+    let text = "({} | rate() by (name)) + ({} | max_over_time(duration) by (name)) \
+        + ({} | quantile_over_time(duration, 0.5) by (name))";
+    let Ok(Statement::Metrics(query)) = traceql::parse(text) else {
+        panic!("no query for series");
+    };
+    SeriesRequest {
+        tenant: TenantId::default(),
+        query,
+        steps: Steps::instant(UnixNanos(0), UnixNanos(1)),
+        exemplars: 2,
+        timeout_ms: 0,
+    }
+}
+
+fn check_series(answer: wire::SeriesAnswer) {
+    let request = series_request();
+    let Ok(opened) = decode_series(answer, &request) else {
+        return;
+    };
+    check_receipt(&opened.receipt);
+    let again = decode_series(encode_series(opened.clone()), &request);
+    assert_eq!(again.as_ref(), Ok(&opened));
+    let decode = |bytes| decode_sums(bytes, &request)?.collect::<Result<Vec<_>, _>>();
+    if let Ok(sums) = decode(opened.first.bytes) {
+        let encoded = encode_sums(sums.clone());
+        assert_eq!(decode(encoded.clone()).map(encode_sums), Ok(encoded));
+        // It may refuse them, but must not panic.
+        let _ = finish(&request.query, sums);
+    }
+}
+
 fn check_answer(answer: Answer) {
     match answer {
         Answer::Refused(refusal) => {
@@ -107,6 +155,7 @@ fn check_answer(answer: Answer) {
         }
         Answer::Search(answer) => check_search(answer),
         Answer::Names(answer) => check_names(answer),
+        Answer::Series(answer) => check_series(answer),
         Answer::Trace(answer) => {
             if let Ok(trace) = decode_trace(answer) {
                 let encoded = encode_trace(trace);

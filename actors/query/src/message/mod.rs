@@ -7,6 +7,7 @@ mod predicate;
 mod refusal;
 mod released;
 mod search;
+mod series;
 mod trace;
 
 #[cfg(any(test, feature = "testing"))]
@@ -17,6 +18,8 @@ pub use message_oracle::check_any;
 mod message_test;
 #[cfg(test)]
 mod search_test;
+#[cfg(test)]
+mod series_test;
 
 use spandrel_model::ids::{NodeId, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::{Cursor, MissingPart, Receipt};
@@ -27,9 +30,13 @@ use super::part::NodePart;
 use crate::limits::{MAX_MISSING_REASON_BYTES, MAX_PEER_MISSING_PARTS};
 
 pub(super) use names::{decode_names, decode_names_request, encode_names, encode_names_request};
-pub(super) use refusal::{decode_refusal, encode_refusal};
+pub(super) use refusal::{SERIES_LIMIT, decode_refusal, encode_refusal};
 pub(super) use search::{
     decode_ask, decode_request, decode_search, encode_question, encode_search,
+};
+pub(super) use series::{
+    CellsRequest, OpenedSums, decode_series, decode_series_request, decode_sums, encode_series,
+    encode_series_request, encode_sums,
 };
 pub(super) use trace::{
     OpenedPart, OpenedTrace, decode_decision, decode_trace, encode_decision, encode_trace,
@@ -46,27 +53,29 @@ pub(super) fn malformed(field: &'static str) -> impl Fn() -> Malformed {
     move || Malformed { field }
 }
 
-pub(super) fn encode_part(part: &NodePart) -> ShardPart {
-    let numbers = |set: &ShardSet| set.iter().map(|shard| u32::from(shard.0)).collect();
-    ShardPart {
-        live: numbers(&part.live),
-        stored: numbers(&part.stored.without(&part.live)),
-    }
+fn encode_shards(set: &ShardSet) -> Vec<u32> {
+    set.iter().map(|shard| u32::from(shard.0)).collect()
 }
 
 /// `shards` is the number of shards in the cluster; higher shard ids are refused.
+fn decode_shards(numbers: &[u32], shards: u16) -> Option<ShardSet> {
+    let numbers = numbers.iter().map(|number| u16::try_from(*number).ok());
+    let shard = |number: Option<u16>| number.filter(|number| *number < shards).map(ShardId);
+    numbers.map(shard).collect()
+}
+
+pub(super) fn encode_part(part: &NodePart) -> ShardPart {
+    ShardPart {
+        live: encode_shards(&part.live),
+        stored: encode_shards(&part.stored.without(&part.live)),
+    }
+}
+
+/// `shards` is the number of shards in the cluster.
 pub(super) fn decode_part(part: Option<ShardPart>, shards: u16) -> Result<NodePart, Malformed> {
     let refused = malformed("part");
     let part = part.ok_or_else(&refused)?;
-    let set = |numbers: &[u32]| {
-        let parsed = numbers.iter().map(|number| {
-            let number = u16::try_from(*number).map_err(|_| refused())?;
-            (number < shards)
-                .then_some(ShardId(number))
-                .ok_or_else(&refused)
-        });
-        parsed.collect::<Result<ShardSet, Malformed>>()
-    };
+    let set = |numbers: &[u32]| decode_shards(numbers, shards).ok_or_else(&refused);
     let (live, mut stored) = (set(&part.live)?, set(&part.stored)?);
     stored.extend(&live);
     if stored.is_empty() {

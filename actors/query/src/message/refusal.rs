@@ -5,8 +5,11 @@ use spandrel_runtime::wire::QueryRefusal;
 
 use super::cut;
 
+/// The code of a query whose series pass a limit. Unlike other refusals it is final: no other node is asked.
+pub(crate) const SERIES_LIMIT: &str = "series_limit";
+
 /// Codes that are accepted from a node; others become `peer`.
-const CODES: [&str; 12] = [
+const CODES: [&str; 13] = [
     "busy",
     "corrupt_frame",
     "epoch",
@@ -15,6 +18,7 @@ const CODES: [&str; 12] = [
     "memory",
     "not_member",
     "reader_gone",
+    SERIES_LIMIT,
     "stopping",
     "too_many_queries",
     "too_many_readers",

@@ -1,0 +1,97 @@
+//! Collects what a scan has not counted, for the receipt.
+
+use spandrel_model::amount::counted;
+use spandrel_model::ids::ShardId;
+use spandrel_model::search::MissingPart;
+use spandrel_model::shard_set::ShardSet;
+
+use super::scan::{Scan, Starts};
+use crate::limits::MAX_SERIES_FRAME_BYTES;
+
+/// The starts of the spans that are missing, by reason.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    late: Option<Starts>,
+    beyond_journal_limit: Option<Starts>,
+    unreadable: Option<Starts>,
+    unreadable_parts: u64,
+    divided: Option<Starts>,
+    divided_shards: ShardSet,
+}
+
+fn widen(gap: &mut Option<Starts>, starts: Option<Starts>) {
+    let both = gap.take().into_iter().chain(starts);
+    *gap = both.reduce(|a, b| *a.start().min(b.start())..=*a.end().max(b.end()));
+}
+
+impl Gaps {
+    pub(super) fn out_of_time(&mut self, starts: Starts) {
+        widen(&mut self.late, Some(starts));
+    }
+
+    pub(super) fn beyond_journal_limit(&mut self, starts: Starts) {
+        widen(&mut self.beyond_journal_limit, Some(starts));
+    }
+
+    /// Notes a block, page, frame or trace that cannot be read.
+    pub(super) fn unreadable(&mut self, starts: Starts, reason: &dyn std::fmt::Display) {
+        if self.unreadable_parts == 0 {
+            tracing::error!(%reason, "spans left out of a query for series");
+        }
+        widen(&mut self.unreadable, Some(starts));
+        self.unreadable_parts += 1;
+    }
+
+    /// Notes a trace that this node has in cells that different nodes count.
+    pub(super) fn divided(&mut self, starts: Starts, shard: ShardId) {
+        widen(&mut self.divided, Some(starts));
+        self.divided_shards.insert(shard);
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        widen(&mut self.late, other.late);
+        widen(&mut self.beyond_journal_limit, other.beyond_journal_limit);
+        widen(&mut self.unreadable, other.unreadable);
+        widen(&mut self.divided, other.divided);
+        self.unreadable_parts += other.unreadable_parts;
+        self.divided_shards.extend(&other.divided_shards);
+    }
+
+    /// The parts for the receipt, and the one that cannot be read.
+    pub(super) fn into_parts(self, scan: &Scan) -> (Vec<MissingPart>, Option<MissingPart>) {
+        let (from, to) = (*scan.starts.start(), *scan.starts.end());
+        let part = |gap: Option<Starts>, reason: String| {
+            gap.map(|gap| MissingPart {
+                node: scan.shared.node,
+                shards: Vec::new(),
+                from: (*gap.start()).clamp(from, to),
+                to: (*gap.end()).clamp(from, to).plus(1),
+                reason,
+            })
+        };
+        let late =
+            "not all spans were counted in time: allow more time, or ask for a shorter range";
+        let journal = format!(
+            "some traces that are not in a block yet are not counted: this query reads about {} MiB of the journal at most",
+            MAX_SERIES_FRAME_BYTES >> 20
+        );
+        let divided = "some traces have spans in hours that different nodes count, \
+             so their late spans may be missing or count twice";
+        let divided = part(self.divided, divided.to_owned()).map(|part| MissingPart {
+            shards: self.divided_shards.iter().collect(),
+            ..part
+        });
+        let missing = [
+            part(self.late, late.to_owned()),
+            part(self.beyond_journal_limit, journal),
+            divided,
+        ];
+        let unreadable = counted(
+            self.unreadable_parts,
+            "block, page, frame or trace",
+            "blocks, pages, frames or traces",
+        );
+        let damage = part(self.unreadable, format!("{unreadable} cannot be read"));
+        (missing.into_iter().flatten().collect(), damage)
+    }
+}

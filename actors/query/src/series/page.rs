@@ -1,0 +1,240 @@
+//! Counts the spans of one page.
+
+use std::ops::Range;
+
+use spandrel_model::error::PortError;
+use spandrel_model::evaluate::SpanRows;
+use spandrel_model::ids::{Bucket, TraceId};
+use spandrel_storage::block::{Counting, ListedPage};
+use spandrel_storage::page::{Contexts, FragmentMark, PageReader, PageRows, PlacedFragment};
+
+use super::Memory;
+use super::pages::PageScan;
+use super::scan::{ANY_TIME, Scan};
+use super::tally::{Fault, Tally, Weighed, verdict_weight};
+use super::whole::{WholeTrace, count_whole, locate};
+use crate::limits::SERIES_ROW_BYTES;
+
+/// A fragment with its mark, if the page has marks.
+type Marked = (PlacedFragment, Option<FragmentMark>);
+
+/// The state of one core.
+pub(super) struct PageCounter {
+    pub(super) tally: Tally,
+    /// The resources and scopes of the block that was read last.
+    contexts: Option<(Bucket, Contexts)>,
+    memory: Memory,
+}
+
+/// A page that is being counted.
+struct OpenPage<'a> {
+    pages: &'a PageScan,
+    scan: &'a Scan,
+    page: &'a ListedPage,
+    /// The fragments in the cells of this node.
+    fragments: Vec<Marked>,
+}
+
+impl PageCounter {
+    pub(super) fn new(scan: &Scan) -> Result<Self, PortError> {
+        Ok(Self {
+            tally: Tally::new(scan)?,
+            contexts: None,
+            memory: Memory::new(&scan.shared, 0)?,
+        })
+    }
+
+    /// The memory that it holds between two pages.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.tally.sums.memory_bytes() + self.context_bytes()
+    }
+
+    fn context_bytes(&self) -> usize {
+        self.contexts
+            .as_ref()
+            .map_or(0, |(_, known)| known.memory_bytes())
+    }
+
+    /// Counts a page. One that cannot be read is noted for the receipt.
+    pub(super) fn count(&mut self, pages: &PageScan, page: &ListedPage) -> Result<(), PortError> {
+        let counted = pages.snapshot.read((page.bucket, page.page), |reader| {
+            let counted = self.count_open(pages, page, reader);
+            self.tally.inspected_bytes += reader.fetched_bytes() as u64;
+            counted
+        });
+        let counted = counted.unwrap_or_else(|error| Err(Fault::unreadable(error)));
+        self.memory.resize(self.context_bytes())?;
+        self.tally.tolerate(counted, &page.starts)
+    }
+
+    fn count_open(
+        &mut self,
+        pages: &PageScan,
+        page: &ListedPage,
+        reader: &mut PageReader<'_>,
+    ) -> Result<(), Fault> {
+        let open = OpenPage::new(pages, page, reader, &mut self.tally)?;
+        if open.fragments.is_empty() {
+            return Ok(());
+        }
+        let bytes = reader.raw_bytes() + reader.span_count() as usize * SERIES_ROW_BYTES;
+        let _memory = Memory::new(&open.scan.shared, bytes)?;
+        let own = open.fragments.iter().map(|(one, _)| u64::from(one.rows));
+        self.tally.inspected_spans += own.sum::<u64>();
+        let contexts = match self.contexts.take() {
+            Some(known) if known.0 == page.bucket => known,
+            _ => {
+                let contexts = pages.snapshot.contexts(page.bucket);
+                (page.bucket, contexts.map_err(Fault::unreadable)?)
+            }
+        };
+        let (_, contexts) = self.contexts.insert(contexts);
+        let mut rows = PageRows::new(reader, contexts);
+        open.count_spans(&mut rows, &mut self.tally)?;
+        open.count_traces(&mut rows, &mut self.tally)
+    }
+}
+
+fn rows_of(fragment: &PlacedFragment) -> Range<usize> {
+    let first = fragment.first_row as usize;
+    first..first + fragment.rows as usize
+}
+
+/// Whether a row of the fragment is selected.
+fn has_any(selected: &[bool], fragment: &PlacedFragment) -> bool {
+    let of_fragment = selected.get(rows_of(fragment));
+    of_fragment.is_some_and(|rows| rows.contains(&true))
+}
+
+impl<'a> OpenPage<'a> {
+    /// Reads the list of fragments. Notes those that another node counts although this one counts a part of their trace.
+    fn new(
+        pages: &'a PageScan,
+        page: &'a ListedPage,
+        reader: &mut PageReader<'_>,
+        tally: &mut Tally,
+    ) -> Result<Self, Fault> {
+        let scan = &*pages.scan;
+        let all = reader.fragments().map_err(Fault::unreadable)?;
+        let marks = reader
+            .marks()
+            .map_err(Fault::unreadable)?
+            .unwrap_or_default();
+        let (mut fragments, mut foreign) = (Vec::with_capacity(all.len()), Vec::new());
+        for (at, fragment) in all.into_iter().enumerate() {
+            let head = fragment.head;
+            if scan.cells.contains(page.bucket, head.shard) {
+                fragments.push((fragment, marks.get(at).copied()));
+            } else if scan.split.contains(head.shard) {
+                foreign.push((head.shard, head.trace_id));
+            }
+        }
+        if !foreign.is_empty() {
+            for one in locate(scan, &foreign, &scan.starts)?.concat() {
+                if scan.cells.contains(one.bucket, one.shard) {
+                    tally.gaps.divided(scan.starts.clone(), one.shard);
+                }
+            }
+        }
+        Ok(Self {
+            pages,
+            scan,
+            page,
+            fragments,
+        })
+    }
+
+    fn counting(&self, fragments: &[Marked]) -> Result<Counting, Fault> {
+        let counting = self.pages.snapshot.counting(self.page, fragments);
+        counting.map_err(Fault::unreadable)
+    }
+
+    /// Counts for the aggregations that run on columns.
+    fn count_spans(&self, rows: &mut dyn SpanRows, tally: &mut Tally) -> Result<(), Fault> {
+        let conditions = &self.scan.selections.of_spans;
+        let selected = conditions.iter().map(|(_, condition)| condition.rows(rows));
+        let selected = selected.collect::<Result<Vec<_>, _>>()?;
+        let mut wanted = self.fragments.clone();
+        wanted.retain(|(fragment, _)| selected.iter().any(|rows| has_any(rows, fragment)));
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let traces = |row: usize| {
+            let at = wanted.partition_point(|(fragment, _)| rows_of(fragment).end <= row);
+            wanted
+                .get(at)
+                .map_or(TraceId([0; 16]), |one| one.0.head.trace_id)
+        };
+        let verdicts = self.verdicts(&wanted, rows.len())?;
+        let weighed = Weighed::new(self.scan, rows, verdicts, &traces)?;
+        for ((number, _), selected) in conditions.iter().zip(&selected) {
+            tally.add((self.scan, *number), rows, &weighed, (selected, 1.0))?;
+        }
+        Ok(())
+    }
+
+    /// For each row the weight of its verdict; 0 outside these fragments, and for a span that counts elsewhere.
+    fn verdicts(&self, fragments: &[Marked], rows: usize) -> Result<Vec<f64>, Fault> {
+        let counting = self.counting(fragments)?;
+        let mut weights = vec![0.0; rows];
+        for ((fragment, _), probability) in fragments.iter().zip(counting.probabilities) {
+            let of_fragment = weights.get_mut(rows_of(fragment)).unwrap_or_default();
+            of_fragment.fill(verdict_weight(self.scan, probability));
+        }
+        for row in counting.repeated {
+            if let Some(weight) = weights.get_mut(row as usize) {
+                *weight = 0.0;
+            }
+        }
+        Ok(weights)
+    }
+
+    /// Counts for the aggregations that need whole traces.
+    fn count_traces(&self, rows: &mut dyn SpanRows, tally: &mut Tally) -> Result<(), Fault> {
+        let candidates = self.candidates(rows)?;
+        if candidates.is_empty() {
+            return Ok(());
+        }
+        let key = |(fragment, _): &Marked| (fragment.head.shard, fragment.head.trace_id);
+        let keys = Vec::from_iter(candidates.iter().map(|(marked, _)| key(marked)));
+        let located = locate(self.scan, &keys, &ANY_TIME)?;
+        let (mut wanted, mut stored) = (Vec::new(), Vec::new());
+        for ((marked, may_match_alone), fragments) in candidates.into_iter().zip(located) {
+            let is_wanted = match fragments.len() {
+                0 => return Err(Fault::unreadable("a trace of a page is not in the locator")),
+                1 => may_match_alone,
+                _ => self.pages.claim(marked.0.head.trace_id)?,
+            };
+            if is_wanted {
+                wanted.push(marked);
+                stored.push(fragments);
+            }
+        }
+        let traces = wanted.iter().zip(self.counting(&wanted)?.probabilities);
+        let traces = traces.map(|(marked, probability)| WholeTrace::new(key(marked), probability));
+        count_whole(self.scan, traces.collect(), &stored, tally)
+    }
+
+    /// The fragments with a span that may count, each with whether it may match if it is the whole trace.
+    fn candidates(&self, rows: &mut dyn SpanRows) -> Result<Vec<(Marked, bool)>, Fault> {
+        let mut found: Vec<Option<bool>> = vec![None; self.fragments.len()];
+        for (_, selection) in &self.scan.selections.of_traces {
+            let selected = selection.candidates.rows(rows)?;
+            if !selected.contains(&true) {
+                continue;
+            }
+            let needed = selection.needed.iter().map(|one| one.rows(rows));
+            let needed = needed.collect::<Result<Vec<_>, _>>()?;
+            for ((fragment, _), found) in self.fragments.iter().zip(&mut found) {
+                if has_any(&selected, fragment) {
+                    let has_all = needed.iter().all(|rows| has_any(rows, fragment));
+                    *found = (*found).max(Some(has_all));
+                }
+            }
+        }
+        let is_live = |one: &Marked| self.pages.live.traces.contains(&one.0.head.trace_id);
+        let found = self.fragments.iter().zip(found);
+        let found = found.filter_map(|(one, has_all)| Some((*one, has_all?)));
+        Ok(found.filter(|(one, _)| !is_live(one)).collect())
+    }
+}

@@ -1,0 +1,214 @@
+//! Lists the pages that a query for series reads, and divides them among cores.
+
+use std::sync::Arc;
+
+use foldhash::fast::FixedState;
+use futures_util::future::try_join_all;
+use hashbrown::HashSet;
+use parking_lot::Mutex;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::TraceId;
+use spandrel_runtime::ScanPermit;
+use spandrel_storage::block::{BlockError, BlockInfo, BlockSnapshot, ListedPage};
+use spandrel_storage::values::{Lookup, ValueHasher};
+
+use super::Memory;
+use super::gaps::Gaps;
+use super::journal::CountedTraces;
+use super::page::PageCounter;
+use super::scan::Scan;
+use super::tally::Tally;
+use crate::limits::{FURTHER_CORES_CREDIT_SHARE, PAGES_PER_CORE, STEP_PAGE_SPANS, STEP_PAGES};
+use crate::plan::first_bucket;
+use crate::storage_error;
+
+/// A snapshot of the blocks, with the pages that may have spans that count.
+pub(super) struct PageList {
+    pub(super) snapshot: Arc<BlockSnapshot>,
+    pub(super) gaps: Gaps,
+    /// By bucket and latest start. The last one is read first, so that a deadline cuts off the oldest spans.
+    pages: Vec<ListedPage>,
+    memory: Memory,
+}
+
+impl PageList {
+    /// Takes the snapshot, one block a step; `None` if the time ended before.
+    pub(super) async fn of(
+        scan: &Arc<Scan>,
+        place: &ScanPermit,
+    ) -> Result<Option<Self>, PortError> {
+        let Some(turn) = scan.turn(place).await else {
+            return Ok(None);
+        };
+        let blocks = scan.step(turn, blocks_in_range).await?;
+        let (store, tenant) = (&scan.shared.storage.blocks, &scan.request.tenant);
+        let mut snapshot = BlockSnapshot::new(Arc::clone(store), tenant.clone());
+        let lookup = Arc::new(Lookup::of(&scan.selections.any, &ValueHasher::new(tenant)));
+        let (mut pages, mut gaps) = (Vec::new(), Gaps::default());
+        let mut memory = Memory::new(&scan.shared, 0)?;
+        for block in blocks {
+            let Some(turn) = scan.turn(place).await else {
+                return Ok(None);
+            };
+            let (lookup, listed) = (Arc::clone(&lookup), block.clone());
+            let add =
+                move |scan: &Scan| (add_block(scan, &mut snapshot, &listed, &lookup), snapshot);
+            let added;
+            (added, snapshot) = scan.step(turn, add).await;
+            match added {
+                Ok(listed) => pages.extend(listed),
+                // The bucket has expired meanwhile.
+                Err(BlockError::NoBlock { .. }) => {}
+                Err(error) if block.unopenable.is_some() => {
+                    gaps.unreadable(scan.starts.clone(), &error)
+                }
+                Err(error) => gaps.unreadable(block.min_start..=block.max_start, &error),
+            }
+            memory.resize(pages.capacity() * size_of::<ListedPage>())?;
+        }
+        pages.sort_by_key(|page| (page.bucket, *page.starts.end()));
+        Ok(Some(Self {
+            snapshot: Arc::new(snapshot),
+            gaps,
+            pages,
+            memory,
+        }))
+    }
+}
+
+/// The blocks that the tenant may see and that may have spans of the range.
+fn blocks_in_range(scan: &Scan) -> Result<Vec<BlockInfo>, PortError> {
+    let (storage, starts) = (&scan.shared.storage, &scan.starts);
+    let oldest = scan.shared.hidden_before(&scan.request.tenant);
+    let mut blocks = storage.blocks.buckets().map_err(storage_error)?;
+    blocks.retain(|block| {
+        let is_in_range = match block.unopenable {
+            None => block.min_start <= *starts.end() && *starts.start() <= block.max_start,
+            Some(_) => block.bucket >= first_bucket(*starts.start(), storage.bucket_nanos),
+        };
+        is_in_range && block.bucket >= oldest
+    });
+    Ok(blocks)
+}
+
+fn add_block(
+    scan: &Scan,
+    snapshot: &mut BlockSnapshot,
+    block: &BlockInfo,
+    lookup: &Lookup,
+) -> Result<Vec<ListedPage>, BlockError> {
+    if let Some(reason) = block.unopenable.clone() {
+        let bucket = block.bucket;
+        return Err(BlockError::Unopenable { bucket, reason });
+    }
+    // Looked up before the list of pages is read: a seal replaces pages.
+    let values = &scan.shared.storage.values;
+    let found = (!lookup.is_empty()).then(|| values.pages(block.bucket, block.block_id, lookup));
+    if found
+        .as_ref()
+        .is_some_and(|found| found.excludes_all(block.last_page))
+    {
+        return Ok(Vec::new());
+    }
+    snapshot.add(block.bucket, &scan.starts, found.as_ref())
+}
+
+/// A scan of pages, which all its cores share.
+pub(super) struct PageScan {
+    pub(super) scan: Arc<Scan>,
+    pub(super) snapshot: Arc<BlockSnapshot>,
+    /// Live traces that were counted whole.
+    pub(super) live: CountedTraces,
+    /// Traces with several fragments that were counted whole, and the credit for that set.
+    several: Mutex<(HashSet<TraceId, FixedState>, Memory)>,
+    /// The pages that no core has taken yet.
+    pages: Mutex<Vec<ListedPage>>,
+    _memory: Memory,
+}
+
+impl PageScan {
+    pub(super) fn new(
+        scan: Arc<Scan>,
+        list: PageList,
+        live: CountedTraces,
+    ) -> Result<Self, PortError> {
+        Ok(Self {
+            several: Mutex::new((HashSet::default(), Memory::new(&scan.shared, 0)?)),
+            scan,
+            snapshot: list.snapshot,
+            live,
+            pages: Mutex::new(list.pages),
+            _memory: list.memory,
+        })
+    }
+
+    /// Returns true to the first caller that wants to count a trace with several fragments.
+    pub(super) fn claim(&self, trace_id: TraceId) -> Result<bool, PortError> {
+        let (traces, memory) = &mut *self.several.lock();
+        let is_first = traces.insert(trace_id);
+        memory.resize(traces.allocation_size()).map(|()| is_first)
+    }
+
+    /// Counts as many pages as the time allows, and adds them to `tally`.
+    pub(super) async fn run(self, tally: &mut Tally) -> Result<(), PortError> {
+        let pages = Arc::new(self);
+        // One step alone, which shows how much memory a core needs.
+        let first = pages.work(PageCounter::new(&pages.scan)?, 1).await?;
+        let further = (1..pages.cores(&first)).map(|_| PageCounter::new(&pages.scan));
+        let further = further.collect::<Result<Vec<_>, _>>()?;
+        let counters = std::iter::once(first).chain(further);
+        for counter in try_join_all(counters.map(|one| pages.work(one, usize::MAX))).await? {
+            tally.merge(counter.tally)?;
+        }
+        for page in pages.pages.lock().drain(..) {
+            tally.gaps.out_of_time(page.starts);
+        }
+        Ok(())
+    }
+
+    /// The number of cores for the remaining pages.
+    fn cores(&self, first: &PageCounter) -> usize {
+        let scans = &self.scan.shared.scans;
+        let memory = usize::try_from(scans.pool.capacity()).unwrap_or(usize::MAX);
+        let affordable = memory / FURTHER_CORES_CREDIT_SHARE / first.memory_bytes().max(1);
+        let useful = self.pages.lock().len().div_ceil(PAGES_PER_CORE);
+        useful.min(affordable).min(scans.cores())
+    }
+
+    /// Counts pages on one core, until none is left, the time is over, or it has made so many steps.
+    async fn work(
+        self: &Arc<Self>,
+        mut counter: PageCounter,
+        steps: usize,
+    ) -> Result<PageCounter, PortError> {
+        for _ in 0..steps {
+            if !self.pages.lock().is_empty()
+                && let Some(place) = self.scan.place().await
+                && let Some(turn) = self.scan.turn(&place).await
+            {
+                let pages = Arc::clone(self);
+                let step = move |_: &Scan| pages.step(&mut counter).map(|()| counter);
+                counter = self.scan.step(turn, step).await?;
+            } else {
+                break;
+            }
+        }
+        Ok(counter)
+    }
+
+    /// Counts a few pages, or one if its traces are evaluated whole.
+    fn step(&self, counter: &mut PageCounter) -> Result<(), PortError> {
+        let mut spans = 0;
+        for _ in 0..STEP_PAGES {
+            let Some(page) = self.pages.lock().pop() else {
+                break;
+            };
+            counter.count(self, &page)?;
+            spans += u64::from(page.spans);
+            if spans >= STEP_PAGE_SPANS || !self.scan.selections.of_traces.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! What the steps of one query for series share, and how they take turns.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use spandrel_model::ids::UnixNanos;
+use spandrel_model::series::SeriesRequest;
+use spandrel_model::shard_set::ShardSet;
+use spandrel_runtime::{ScanPermit, Shared, Stage};
+use tokio::time::{Instant, timeout_at};
+
+use super::Cells;
+use super::selection::Selections;
+
+/// The starts of some spans.
+pub(super) type Starts = RangeInclusive<UnixNanos>;
+
+/// The bounds of all starts.
+pub(super) const ANY_TIME: Starts = UnixNanos(0)..=UnixNanos(u64::MAX);
+
+/// A running query.
+pub(super) struct Scan {
+    pub(super) shared: Arc<Shared>,
+    pub(super) request: SeriesRequest,
+    pub(super) cells: Cells,
+    /// The shards of which other nodes count some cells.
+    pub(super) split: ShardSet,
+    pub(super) selections: Selections,
+    /// The starts of the spans that count.
+    pub(super) starts: Starts,
+    /// No step begins after it.
+    pub(super) deadline: Instant,
+}
+
+impl Scan {
+    pub(super) fn new(shared: Arc<Shared>, request: SeriesRequest, cells: Cells) -> Self {
+        let (from, to) = request.steps.covered();
+        Self {
+            split: cells.split(),
+            selections: Selections::new(&request.query),
+            starts: from..=to,
+            deadline: Instant::now() + Duration::from_millis(request.timeout_ms),
+            shared,
+            request,
+            cells,
+        }
+    }
+
+    /// Waits for a place of the tenant; `None` at the deadline.
+    pub(super) async fn place(&self) -> Option<ScanPermit> {
+        let place = self.shared.scans.place(&self.request.tenant);
+        timeout_at(self.deadline, place).await.ok()
+    }
+
+    /// Waits for the turn for one step; `None` at the deadline.
+    pub(super) async fn turn(&self, place: &ScanPermit) -> Option<ScanPermit> {
+        let turn = timeout_at(self.deadline, self.shared.scans.turn(place)).await;
+        turn.ok().filter(|_| Instant::now() < self.deadline)
+    }
+
+    /// Runs a step. The turn ends with the step, even if the query has ended before.
+    pub(super) async fn step<T: Send + 'static>(
+        self: &Arc<Self>,
+        turn: ScanPermit,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        let scan = Arc::clone(self);
+        let work = move || {
+            let _turn = turn;
+            work(&scan)
+        };
+        self.shared.block(Stage::Query, work).await
+    }
+}
