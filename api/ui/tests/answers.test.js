@@ -16,6 +16,10 @@ const [failed, paid] = [checkout(), paidCheckout()];
 const stage = setStage({ spans: [...failed.spans, ...paid.spans] });
 
 const [id, span] = [failed.traceId, failed.spans[0].spanId];
+const SPANS = encodeURIComponent(
+  "{ status = error } | by(kind) | count() > 0 | select(statusMessage)",
+);
+const SERIES = encodeURIComponent("{ status = error } | rate() by (name)");
 /** The path of each request, with the file and the name of its response type. */
 const ANSWERS = [
   [`/v1/traces/${id}/outline`, "lib/types.js", "TraceOutline"],
@@ -23,6 +27,10 @@ const ANSWERS = [
   [`/v1/traces/compare?a=${id}&b=${paid.traceId}`, "compare/table.js", "Comparison"],
   [`/v1/traces/${id}/find?text=psp-b`, "lib/types.js", "FoundSpans"],
   ["/v1/traces/search?selected=failed&failures=true", "lib/types.js", "SearchAnswer"],
+  [`/v1/traces/search?q=${SPANS}`, "lib/types.js", "SearchAnswer"],
+  ["/v1/query/read?text=payment-service", "lib/types.js", "Reading"],
+  ["/v1/query/complete?q=%7Bsta&at=4", "lib/types.js", "Completion"],
+  [`/v1/query/series?q=${SERIES}&last=5m&step=1m`, "lib/types.js", "SeriesAnswer"],
   ["/v1/traces/distribution?last=15m", "lib/types.js", "Distribution"],
   ["/v1/traces/differences?last=15m", "lib/types.js", "Differences"],
   ["/v1/sampling/outcomes", "sampling/main.js", "Outcomes"],

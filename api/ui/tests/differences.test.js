@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { queryLike, traces } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { checkout, paidCheckout } from "./support/traces.js";
 
@@ -24,6 +25,6 @@ test("what failed traces have in common is one click away", () =>
     await cause.click();
     await page.waitForURL(/service\.version/);
     await page.getByRole("heading", { name: `${FAILED} failed of ${FAILED} traces` }).waitFor();
-    const traces = page.getByRole("region", { name: "Traces" }).getByRole("link");
-    assert.equal(await traces.count(), FAILED);
+    assert.equal(await traces(page).count(), FAILED);
+    await queryLike(page, /service\.version = "?2\.4\.1/);
   }));

@@ -7,17 +7,28 @@ import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { violations } from "./support/accessibility.js";
 import { DESKTOP, PHONE } from "./support/browser.js";
+import { withQuery } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { checkout, clockAhead } from "./support/traces.js";
 
 const WEB = fileURLToPath(new URL("../web/", import.meta.url));
 const MAX_PAGE_BYTES = 50_000;
+/** The code of charts is loaded in addition, and only once a query asks for series. */
+const MAX_CHART_BYTES = 18_000;
 const MAX_BYTES = 150_000;
 
 const [a, b] = [checkout(), checkout({ slowerMs: 500 })];
 /** The path of each page, and an element that it shows when it is complete. */
 const PAGES = {
   search: ["/", (page) => page.getByRole("link", { name: /POST \/checkout/ })],
+  spans: [
+    withQuery("{ status = error } | by(kind) | select(statusMessage)"),
+    (page) => page.getByText("statusMessage").nth(1),
+  ],
+  series: [
+    withQuery("{} | rate() by (name)"),
+    (page) => page.getByRole("table", { name: "Legend" }),
+  ],
   trace: [`/trace/${a.traceId}`, (page) => page.getByRole("heading", { name: "Resource" })],
   compare: [`/compare?a=${a.traceId}&b=${b.traceId}`, (page) => page.getByRole("treegrid")],
   cluster: ["/cluster", (page) => page.getByRole("heading", { name: "The node is up" })],
@@ -81,7 +92,8 @@ test("what a page loads is small", (t) =>
       page.off("response", note);
       const bytes = gzippedBytes(await Promise.all(files));
       t.diagnostic(`${name}: ${bytes} bytes in ${files.length} files`);
-      assert.ok(files.length > 3 && bytes <= MAX_PAGE_BYTES, `${name} loads ${bytes} bytes`);
+      const most = MAX_PAGE_BYTES + (name === "series" ? MAX_CHART_BYTES : 0);
+      assert.ok(files.length > 3 && bytes <= most, `${name} loads ${bytes} bytes`);
     }
   }, NOT_FOUND));
 

@@ -2,25 +2,13 @@ import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
 import { newTraceId } from "./support/otlp.js";
+import { box, listed, traces } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { checkout, clockAhead, FAILED_SPAN } from "./support/traces.js";
 
 const DAY_MS = 86_400_000;
 
 const stage = setStage();
-
-const traces = (page) => page.getByRole("region", { name: "Traces" }).getByRole("link");
-const box = (page) => page.getByRole("searchbox", { name: /trace id/i });
-
-/** The ids of the listed traces, once there are `count`. */
-async function listed(page, count) {
-  await traces(page)
-    .nth(count - 1)
-    .waitFor();
-  const paths = await traces(page).evaluateAll((links) => links.map((link) => link.pathname));
-  assert.equal(paths.length, count);
-  return paths.map((path) => path.split("/").pop());
-}
 
 test("a new node tells how to send spans, and shows the first ones by itself", () =>
   stage.withPage(async (page) => {
@@ -59,6 +47,7 @@ test("a value that looks like an id stays a condition", () =>
     await box(page).fill(`order.id=${order}`);
     await box(page).press("Enter");
     await page.waitForURL(/order\.id/);
+    await page.getByRole("heading", { name: "1 failed of 1 trace" }).waitFor();
     assert.deepEqual(await listed(page, 1), [traceId]);
   }));
 
@@ -102,7 +91,8 @@ test("a copied link shows the same list in a new browser, later too", () =>
       await traces(page).first().waitFor();
       await box(page).fill(`service=${service}`);
       await box(page).press("Enter");
-      await page.waitForURL(/service=/);
+      await page.waitForURL(/q=/);
+      await page.getByRole("heading", { name: "2 failed of 2 traces" }).waitFor();
       const before = await listed(page, 2);
       assert.deepEqual([...before].sort(), [first.traceId, second.traceId].sort());
 

@@ -71,6 +71,15 @@ export function needsLogin(error) {
 }
 
 /**
+ * Whether the node refused a query and named the place of the error.
+ * @param {unknown} error
+ * @returns {error is Refusal & { detail: import("./types.js").QueryError }}
+ */
+export function isWrongQuery(error) {
+  return error instanceof Refusal && typeof error.detail.from === "number";
+}
+
+/**
  * Opens the login page in place of this one. Never returns: the page is about to go.
  * @returns {Promise<never>}
  */

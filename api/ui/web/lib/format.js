@@ -51,6 +51,16 @@ export function duration(nanos) {
   return `${sign}${count(minutes / 1440)} days`;
 }
 
+/**
+ * The value of a field, an aggregate or a label.
+ * @param {import("./types.js").Value | undefined} value
+ */
+export function valueText(value) {
+  if (value === null || value === undefined) return "nil";
+  if (typeof value === "string") return value.trim() === "" ? JSON.stringify(value) : value;
+  return JSON.stringify(value);
+}
+
 /** @param {number} share */
 export function percent(share) {
   const hundredth = share * 100;

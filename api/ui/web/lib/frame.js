@@ -11,10 +11,10 @@ import { asked, isPlain, session, tenantOf } from "./session.js";
 
 /**
  * Starts the top of a page with data. Its requests wait until the tenant is known, and for ever if it cannot be read.
- * @param {(condition: { name: string, value: string }) => boolean} [take] returns true if the page searches itself
+ * @param {import("./finder.js").Search} [search] given if the page searches itself
  */
-export function startFrame(take) {
-  startFinder(take);
+export function startFrame(search) {
+  startFinder(search);
   linkPages(parameters().get("tenant"));
   holdRequests(asked.then(enter, (error) => (needsLogin(error) ? logIn() : showAllLinks())));
 }

@@ -1,16 +1,6 @@
 // Sentences about the parts that are missing from a response.
 
-import { foreign, oneLine } from "./dom.js";
-import { sentence, timeOfDay } from "./format.js";
-
-/**
- * Reasons for a small result.
- * @param {import("./types.js").SearchAnswer} answer
- * @returns {(Node | string)[]}
- */
-export function hints(answer) {
-  return (answer.hints ?? []).flatMap((hint) => [foreign(oneLine(sentence(hint))), " "]);
-}
+import { timeOfDay } from "./format.js";
 
 /**
  * @param {import("./types.js").Receipt} receipt

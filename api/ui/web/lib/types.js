@@ -5,6 +5,8 @@
  * @property {string} code
  * @property {string} message
  * @property {string | null} [field] the parameter at fault
+ * @property {number | null} [from] the place of an error in a query
+ * @property {number | null} [to]
  * @property {number | null} [retryAfterMs]
  * @property {string} [reason] why a trace is absent: `dropped` or `unknown`
  * @property {string} [retainedSince]
@@ -129,6 +131,26 @@
 
 /** @typedef {{ spans: string[], kinds: number[], isCut: boolean }} FoundSpans */
 
+/** @typedef {string | number | boolean | null | unknown[]} Value of a field, an aggregate or a label */
+
+/**
+ * @typedef {object} MatchedSpan
+ * @property {string} spanId
+ * @property {string} service
+ * @property {string} name
+ * @property {string} status
+ * @property {string} startTime
+ * @property {number} durationMs
+ * @property {Record<string, Value | undefined>} fields those that the query names
+ */
+
+/**
+ * @typedef {object} SpanSet
+ * @property {number} matched the number of all its spans
+ * @property {Record<string, Value | undefined>} attributes the values of `by` and of aggregates
+ * @property {MatchedSpan[]} spans the first ones
+ */
+
 /**
  * @typedef {object} FoundTrace
  * @property {string} traceId
@@ -144,6 +166,7 @@
  * @property {number} probability
  * @property {string[]} [cutBy] the limits that have cut the trace
  * @property {{ spanId: string, kind: number, service: string, operation: string, message: string } | null} [failedIn]
+ * @property {SpanSet[]} [spanSets]
  */
 
 /**
@@ -152,6 +175,42 @@
  * @property {string | null} nextCursor
  * @property {Receipt} receipt
  * @property {string[]} [hints] reasons for a small result
+ * @property {{ hint: string, query: string }[]} [suggestions] the queries that hints propose
+ */
+
+/**
+ * @typedef {object} Reading of typed text and of search parameters
+ * @property {"trace" | "search" | "series"} kind
+ * @property {string | null} [traceId]
+ * @property {string} query as TraceQL
+ */
+
+/** @typedef {{ message: string, from: number, to: number }} QueryError */
+
+/**
+ * @typedef {object} Completion
+ * @property {number} from the part of the text that an item replaces
+ * @property {number} to
+ * @property {{ text: string, kind: string }[]} items
+ * @property {QueryError | null} error
+ */
+
+/**
+ * @typedef {object} Series
+ * @property {Record<string, Value | undefined>} labels
+ * @property {{ time: string, value: number }[]} samples
+ * @property {{ traceId: string, spanId: string, time: string, value: number }[]} exemplars
+ */
+
+/**
+ * @typedef {object} SeriesAnswer
+ * @property {Series[]} series
+ * @property {number} stepMs
+ * @property {"seconds" | "perSecond" | ""} unit
+ * @property {boolean} isEstimate
+ * @property {string[]} [hints]
+ * @property {SearchAnswer["suggestions"]} [suggestions]
+ * @property {Receipt} receipt
  */
 
 /**

@@ -97,7 +97,7 @@ function row(difference, add) {
  * @param {number} part
  * @param {string} className
  */
-function share(part, className) {
+export function share(part, className) {
   const bar = element("i", { class: className, "aria-hidden": "true" });
   bar.style.width = `${Math.max(1, Math.round(60 * part))}px`;
   return element("span", { class: "share" }, bar, percent(part));

@@ -3,6 +3,7 @@
 import { byId, element, foreign, oneLine } from "../lib/dom.js";
 import { duration, timeOfDay } from "../lib/format.js";
 import { spanAddress } from "../lib/span.js";
+import { spanSets } from "./spans.js";
 
 /** @typedef {import("../lib/types.js").FoundTrace} FoundTrace */
 
@@ -11,6 +12,7 @@ import { spanAddress } from "../lib/span.js";
  * @property {number} longestMs the duration of a full bar
  * @property {boolean} isLive whether to show the decision on each trace
  * @property {boolean} [isDated] whether to show dates
+ * @property {boolean} hasSpans whether to list the matching spans
  */
 
 /**
@@ -18,7 +20,14 @@ import { spanAddress } from "../lib/span.js";
  * @param {Options} options
  */
 export function items(traces, options) {
-  return traces.map((trace) => element("li", {}, link(trace, options)));
+  return traces.map((trace) =>
+    element(
+      "li",
+      {},
+      link(trace, options),
+      ...(options.hasSpans ? spanSets(trace, options.longestMs) : []),
+    ),
+  );
 }
 
 /**
@@ -46,7 +55,7 @@ function link(trace, { longestMs, isLive, isDated }) {
   }
   return element(
     "a",
-    { href },
+    { href, class: "row" },
     element("span", { class: "error mark" }, failed ? "✗" : ""),
     element(
       "time",
@@ -86,8 +95,8 @@ function why(trace, isLive) {
  * @param {number} by
  */
 export function moveFocus(by) {
-  const links = [...byId("list").querySelectorAll("a")];
-  const at = links.indexOf(/** @type {HTMLAnchorElement} */ (document.activeElement));
-  const next = at < 0 ? (by > 0 ? 0 : links.length - 1) : at + by;
-  links[Math.min(Math.max(next, 0), links.length - 1)]?.focus();
+  const traces = [...byId("list").children];
+  const at = traces.findIndex((trace) => trace.contains(document.activeElement));
+  const next = at < 0 ? (by > 0 ? 0 : traces.length - 1) : at + by;
+  traces[Math.min(Math.max(next, 0), traces.length - 1)]?.querySelector("a")?.focus();
 }

@@ -4,12 +4,14 @@ import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, fill } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
-import { hints, missing } from "../lib/receipt.js";
+import { missing } from "../lib/receipt.js";
 import { items } from "./list.js";
 
 /** @typedef {import("../lib/types.js").SearchAnswer} SearchAnswer */
 
 const PAUSE_MS = 2000;
+/** Hints take further searches, so they are asked for only in one of so many rounds. */
+const HINT_ROUNDS = 5;
 const SHOWN_TRACES = 50;
 /** Spans arrive some seconds after their trace began, and most traces are decided ten seconds after the last one. */
 const DECIDED_AFTER_MS = 20_000;
@@ -17,9 +19,11 @@ const DECIDED_AFTER_MS = 20_000;
 /**
  * Updates the list until the signal aborts. Errors are not final, because the node may return.
  * @param {URLSearchParams} filter
+ * @param {(answer: SearchAnswer) => void} showHints
  * @param {AbortSignal} signal
  */
-export async function follow(filter, signal) {
+export async function follow(filter, showHints, signal) {
+  const hasSpans = filter.has("spss");
   const query = new URLSearchParams(filter);
   query.set("last", "1m");
   query.delete("from");
@@ -28,22 +32,26 @@ export async function follow(filter, signal) {
   query.set("limit", String(SHOWN_TRACES));
   for (let round = 0; !signal.aborted; round += 1) {
     await untilVisible(signal);
+    const hasHints = round % HINT_ROUNDS === 0;
+    query.set("hints", String(hasHints));
     try {
       /** @type {SearchAnswer} */
       const newest = await ask(address("/v1/traces/search", query), { signal });
+      if (hasHints) showHints(newest);
       if (hidesDecided(newest)) {
         const before = new URLSearchParams(query);
+        before.set("hints", "false");
         const end = Date.parse(newest.receipt.to) - DECIDED_AFTER_MS;
         before.set("to", new Date(end).toISOString());
         /** @type {SearchAnswer} */
         const decided = await ask(address("/v1/traces/search", before), { signal });
         show(
           decided,
-          round === 0,
+          { isFirst: round === 0, hasSpans },
           "Traces that began 20 seconds ago: newer ones are not decided yet.",
         );
       } else {
-        show(newest, round === 0, "The newest traces, dropped ones too.");
+        show(newest, { isFirst: round === 0, hasSpans }, "The newest traces, dropped ones too.");
       }
     } catch (error) {
       if (isAbort(error)) throw error;
@@ -64,17 +72,17 @@ function hidesDecided({ traces, nextCursor }) {
 
 /**
  * @param {SearchAnswer} answer
- * @param {boolean} isFirst
+ * @param {{ isFirst: boolean, hasSpans: boolean }} options
  * @param {string} what
  */
-function show(answer, isFirst, what) {
+function show(answer, { isFirst, hasSpans }, what) {
   const list = byId("list");
   // Do not move links away from the pointer or the keyboard focus.
   const isUsed = list.matches(":hover") || list.matches(":focus-within");
   if (isFirst || !isUsed) {
     list.classList.remove("dated");
     const longestMs = Math.max(0, ...answer.traces.map((trace) => trace.durationMs));
-    fill(list, ...items(answer.traces, { longestMs, isLive: true }));
+    fill(list, ...items(answer.traces, { longestMs, isLive: true, hasSpans }));
   }
   byId("problem").textContent = "";
   byId("results").classList.remove("waiting");
@@ -82,7 +90,7 @@ function show(answer, isFirst, what) {
     answer.traces.length === 0
       ? "No traces in the last minute."
       : `${what} The list stands still under the pointer.`;
-  fill(byId("receipt"), ...hints(answer), missing(answer.receipt) ?? text);
+  fill(byId("receipt"), missing(answer.receipt) ?? text);
 }
 
 /**

@@ -1,64 +1,83 @@
-// The start page: failed and slow traces, when they occurred, and what they have in common.
+// The start page: a query, and the traces or series that answer it.
 
-import { address, parameters } from "../lib/address.js";
-import { ask, isAbort, message, pause, Refusal } from "../lib/api.js";
+import { address, parameters, setParameters } from "../lib/address.js";
+import { ask, isAbort, isWrongQuery, message, Refusal } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
-import { byId, element, fill } from "../lib/dom.js";
+import { byId, element, fill, inputById } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
-import { hints, missing } from "../lib/receipt.js";
-import { Conditions } from "./conditions.js";
-import { drawDifferences, drawSelection } from "./differences.js";
-import { HeatMap } from "./heatmap.js";
-import { items, moveFocus } from "./list.js";
-import { follow, untilVisible } from "./live.js";
+import { Adding } from "./adding.js";
+import { Editor } from "./editor.js";
+import { drawHints } from "./hints.js";
+import { moveFocus } from "./list.js";
 import { isInstant, Query } from "./query.js";
-import { drawStart, hideStart } from "./start.js";
+import { TimeRange } from "./range.js";
+import { hideStart } from "./start.js";
+import { DEFAULT_SPANS, Traces } from "./traces.js";
 
-/** @typedef {import("../lib/types.js").SearchAnswer} SearchAnswer */
-/** @typedef {import("../lib/types.js").Distribution} Distribution */
+const SPANS = [
+  ["0", "none"],
+  ["1", "1"],
+  ["3", "3"],
+  ["20", "20"],
+];
+const STEPS = [["", "automatic"], ...["10s", "1m", "5m", "1h"].map((step) => [step, step])];
 
-/** Traces per page of the list. If all traces fit, the list is not limited to the slowest 5 %. */
-const PAGE_TRACES = 50;
-const FIRST_TRACE_PAUSE_MS = 2000;
-/** Most traces that are loaded again when the user navigates back. */
-const MAX_RESTORED = 500;
+/** The beginning of a whole query, as opposed to one condition. */
+const WHOLE_QUERY = /^[\s(]*\{/;
+/** A comparison is shown for the whole range, so samples of each step would only make its answer larger. */
+const COMPARISON = /\|\s*compare\s*\(\s*\{/;
 
-class SearchPage {
+export class SearchPage {
   constructor() {
     this.query = new Query(parameters());
-    this.conditions = new Conditions(this.query, () => this.changed());
-    this.heatMap = new HeatMap((selected) => this.select(selected));
+    this.editor = new Editor(
+      () => this.changed(),
+      () => this.query.range(),
+    );
+    this.range = new TimeRange(this.query, () => this.changed());
+    this.traces = new Traces(this);
+    this.adding = new Adding(
+      (condition) => this.add(condition),
+      () => this.traces.services,
+    );
     this.running = new AbortController();
     /** @type {import("../lib/types.js").Receipt | null} */
     this.receipt = null;
-    /** @type {string | null} */
-    this.nextCursor = null;
-    /** @type {import("./list.js").Options} */
-    this.drawing = { longestMs: 0, isLive: false };
-    this.shownSelection = "failed";
+    /** The last query that the node has read, and what it asks for. */
+    this.known = { q: "", isSeries: false };
   }
 
   start() {
-    startFrame((condition) => {
-      this.query.add(condition);
-      this.changed();
-      return true;
+    startFrame((text, q) => this.find(text, q));
+    this.onChange("live", "click", () => {
+      this.query.isLive = !this.query.isLive;
     });
-    byId("live").addEventListener("click", () => this.toggleLive());
-    byId("refresh").addEventListener("click", () => this.run());
+    this.onChange("dropped", "change", () => {
+      this.query.hasDropped = inputById("dropped").checked;
+    });
+    this.onChange("spans", "change", () => {
+      this.query.spans = inputById("spans").value;
+    });
+    this.onChange("step", "change", () => {
+      this.query.step = inputById("step").value;
+    });
+    byId("clear").addEventListener("click", () => {
+      this.replace("");
+      byId("add").focus();
+    });
+    byId("refresh").addEventListener("click", () => this.changed());
     byId("copy").addEventListener("click", () => this.copyLink());
-    byId("more").addEventListener("click", () => this.more());
     addEventListener("popstate", () => {
       this.query = new Query(parameters());
-      this.conditions.query = this.query;
       this.run();
     });
     listen([
+      { keys: ["e"], does: "edit the query", press: () => byId("q").focus() },
       { keys: ["ArrowDown", "j"], does: "next trace", press: () => moveFocus(1) },
       { keys: ["ArrowUp", "k"], does: "trace before", press: () => moveFocus(-1) },
-      { keys: ["r"], does: "search again", press: () => this.run() },
+      { keys: ["r"], does: "search again", press: () => this.changed() },
       { keys: ["y"], does: "copy the link, with fixed times", press: () => this.copyLink() },
     ]);
     addEventListener("pagehide", () => {
@@ -68,10 +87,57 @@ class SearchPage {
     this.run();
   }
 
-  /** Called when conditions have changed. Adds them to the browser's history. */
+  /**
+   * @param {string} id of a control
+   * @param {string} event
+   * @param {() => void} change
+   */
+  onChange(id, event, change) {
+    byId(id).addEventListener(event, () => {
+      change();
+      this.changed();
+    });
+  }
+
+  /** Runs the query with what is in the editor, and adds it to the browser's history if it is another. */
   changed() {
-    history.pushState(null, "", address("/", this.query.toAddress()));
+    this.takeDraft();
+    const shown = new Query(parameters()).toAddress();
+    const next = this.query.toAddress();
+    if (String(next) !== String(shown)) history.pushState(null, "", address("/", next));
     this.run();
+  }
+
+  takeDraft() {
+    const text = this.editor.takeDraft();
+    if (text === null) return;
+    // Text without a filter cannot be TraceQL, so the node reads it like that of the search box.
+    const isPlain = text !== "" && !text.includes("{");
+    this.query.replace(isPlain ? "" : text);
+    if (isPlain) this.query.added.push({ name: "text", value: text });
+  }
+
+  /** @param {import("./query.js").Condition} condition */
+  add(condition) {
+    // A condition that the node has refused would spoil each later one.
+    if (byId("problem").textContent) this.query.added = [];
+    this.takeDraft();
+    this.query.added.push(condition);
+    this.changed();
+  }
+
+  /** @param {string} q */
+  replace(q) {
+    this.editor.show(q);
+    this.query.replace(q);
+    this.changed();
+  }
+
+  /** @type {import("../lib/finder.js").Search} */
+  find(text, q) {
+    const narrows = this.query.q && !this.known.isSeries && !WHOLE_QUERY.test(text) && q !== text;
+    if (narrows) this.add({ name: "text", value: text });
+    else this.replace(q);
   }
 
   /** @param {string} selected */
@@ -80,17 +146,12 @@ class SearchPage {
     this.changed();
   }
 
-  toggleLive() {
-    this.query.isLive = !this.query.isLive;
-    this.changed();
-  }
-
   copyLink() {
     const fixed = new Query(this.query.toAddress());
     if (fixed.isLive) {
       fixed.isLive = false;
       fixed.selected = "all";
-      fixed.add({ name: "include", value: "dropped" });
+      fixed.hasDropped = true;
     }
     const isMoving = ![fixed.from, fixed.to ?? fixed.from].every(isInstant);
     if (isMoving && this.receipt) {
@@ -98,7 +159,7 @@ class SearchPage {
       fixed.from = this.receipt.from;
       fixed.to = this.receipt.to;
     }
-    fixed.selected ??= this.shownSelection;
+    if (!this.known.isSeries) fixed.selected ??= this.traces.shownSelection;
     copy(address("/", fixed.toAddress()));
   }
 
@@ -106,199 +167,122 @@ class SearchPage {
     this.running.abort();
     this.running = new AbortController();
     const { signal } = this.running;
-    const { isLive } = this.query;
-    this.conditions.draw();
-    byId("live").setAttribute("aria-pressed", String(isLive));
+    this.editor.show(this.query.q);
+    this.drawControls();
     byId("problem").textContent = "";
-    byId("results").classList.add("waiting");
+    for (const id of ["results", "series"]) byId(id).classList.add("waiting");
     byId("more").hidden = true;
     try {
-      if (isLive) {
-        byId("overview").hidden = true;
-        hideStart();
-        await follow(this.query.filter(), signal);
-      } else {
-        await this.survey(signal);
-      }
+      await this.read(signal);
+      this.drawControls();
+      await (this.known.isSeries ? this.runSeries(signal) : this.traces.run(signal));
     } catch (error) {
-      if (isAbort(error)) return;
-      const isPastBox = error instanceof Refusal && error.detail.field === "selected";
-      if (isPastBox && this.query.selected?.includes(",")) {
-        // The box is outside of the present time range.
-        this.query.selected = null;
-        history.replaceState(null, "", address("/", this.query.toAddress()));
-        this.run();
-        return;
-      }
-      // The page still shows the results of the previous search, dimmed.
-      byId("problem").textContent = sentence(message(error));
-      byId("differences").classList.remove("waiting");
+      if (!isAbort(error) && !signal.aborted) this.fail(error);
     }
   }
 
   /**
-   * Loads the list, then the heat map, then the differences, one request at a time. The node takes one sample of the
-   * traces for the heat map and uses it for the later requests with the same times.
+   * Lets the node join all conditions into one query, and say whether it asks for traces or series.
    * @param {AbortSignal} signal
    */
-  async survey(signal) {
-    const chosen = this.query.selected;
-    // The threshold for slow traces is known only after the heat map is loaded.
-    const first = chosen === "slow" ? null : await this.search(chosen ?? "failed", signal);
-    const isFound = first !== null && (first.traces.length > 0 || chosen !== null);
-    if (isFound) this.show(first, chosen ?? "failed");
-    const query = this.query.filter();
-    query.set("shared", "true");
-    /** @type {Distribution} */
-    const distribution = await ask(address("/v1/traces/distribution", query), { signal });
-    query.delete("last");
-    query.set("from", distribution.from);
-    query.set("to", distribution.to);
-    const slowest = distribution.traces > PAGE_TRACES ? "slow" : "all";
-    const selected = chosen ?? (isFound ? "failed" : slowest);
-    const isEmpty = distribution.traces === 0;
-    byId("overview").hidden = isEmpty;
-    if (!isEmpty) {
-      this.heatMap.draw(distribution, selected);
-      drawSelection(distribution, selected, (next) => this.select(next));
+  async read(signal) {
+    const { query } = this;
+    const isJoined = query.added.length === 0;
+    if (isJoined && !query.q) this.known = { q: "", isSeries: false };
+    if (isJoined && query.q === this.known.q) return;
+    /** @type {import("../lib/types.js").Reading} */
+    const reading = await ask(address("/v1/query/read", query.conditions()), { signal });
+    if (reading.traceId) {
+      location.replace(address(`/trace/${reading.traceId}`));
+      throw new DOMException("The page is left.", "AbortError");
     }
-    if (!isFound) {
-      const isOver = isEmpty && first !== null;
-      this.show(isOver ? first : await this.search(selected, signal, query), selected);
+    // A query that the user wrote keeps its spelling.
+    if (!isJoined) {
+      query.replace(reading.query);
+      history.replaceState(history.state, "", address("/", query.toAddress()));
+      if (!this.editor.isEdited) this.editor.show(query.q);
     }
+    this.known = { q: query.q, isSeries: reading.kind === "series" };
+    if (this.known.isSeries && query.isLive) {
+      query.isLive = false;
+      setParameters({ live: null });
+    }
+  }
+
+  drawControls() {
+    const { query } = this;
+    const { isSeries } = this.known;
+    this.range.draw(query);
+    byId("clear").hidden = !query.q && query.added.length === 0;
+    byId("live").setAttribute("aria-pressed", String(query.isLive));
+    inputById("dropped").checked = query.hasDropped;
+    offer("spans", SPANS, query.spans ?? DEFAULT_SPANS);
+    offer("step", STEPS, query.step ?? "");
+    for (const id of ["live", "with-dropped", "results"]) byId(id).hidden = isSeries;
+    byId("series").hidden = !isSeries;
+    byId("with-step").hidden = !isSeries || COMPARISON.test(query.q);
+    byId("with-spans").hidden = isSeries || !query.q;
+  }
+
+  /** @param {AbortSignal} signal */
+  async runSeries(signal) {
+    byId("overview").hidden = true;
+    fill(byId("list"));
+    fill(byId("receipt"), "Searching…");
     hideStart();
-    if (isEmpty) await this.waitForFirst(signal);
-    else await this.compare(selected, signal, query);
-  }
-
-  /**
-   * @param {string} selected
-   * @param {AbortSignal} signal
-   * @param {URLSearchParams} surveyed
-   */
-  async compare(selected, signal, surveyed) {
-    const place = byId("differences");
-    if (selected === "all") {
-      place.classList.remove("waiting");
-      drawDifferences(null, () => {});
-      this.restorePlace();
-      return;
-    }
-    place.classList.add("waiting");
-    if (!place.hasChildNodes()) fill(place, element("p", { class: "soft" }, "Comparing…"));
-    this.restorePlace();
-    const query = new URLSearchParams(surveyed);
-    query.set("selected", selected);
-    /** @type {import("../lib/types.js").Differences} */
-    const answer = await ask(address("/v1/traces/differences", query), { signal });
-    place.classList.remove("waiting");
-    drawDifferences(answer, ({ key, value }) => {
-      if (key === "service.name") this.query.add({ name: "service", value });
-      else this.query.add({ name: "tag", value: `${key}:${value}` });
+    const place = byId("series");
+    if (!place.hasChildNodes()) fill(place, element("p", { class: "soft" }, "Counting…"));
+    const asked = this.query.conditions();
+    if (COMPARISON.test(this.query.q)) asked.set("instant", "true");
+    else if (this.query.step) asked.set("step", this.query.step);
+    /** @type {Promise<import("../lib/types.js").SeriesAnswer>} */
+    const asking = ask(address("/v1/query/series", asked), { signal });
+    // Most visits draw no series, so that code is loaded only now.
+    const [answer, { drawSeries }] = await Promise.all([asking, import("./series/view.js")]);
+    signal.throwIfAborted();
+    this.receipt = answer.receipt;
+    drawHints(answer, (q) => this.replace(q));
+    drawSeries(place, answer, (range) => {
+      this.query.setRange(range);
       this.changed();
     });
+    place.classList.remove("waiting");
   }
 
-  /**
-   * @param {string} selected
-   * @param {AbortSignal} signal
-   * @param {URLSearchParams} [filter]
-   * @param {string | null} [cursor]
-   * @returns {Promise<SearchAnswer>}
-   */
-  search(selected, signal, filter = this.query.filter(), cursor = null) {
-    const query = new URLSearchParams(filter);
-    query.set("selected", selected);
-    query.set("failures", "true");
-    const restored = cursor ? 0 : Math.min(history.state?.shown ?? 0, MAX_RESTORED);
-    query.set("limit", String(Math.max(PAGE_TRACES, restored)));
-    if (cursor) query.set("cursor", cursor);
-    return ask(address("/v1/traces/search", query), { signal });
-  }
-
-  /**
-   * @param {SearchAnswer} answer
-   * @param {string} selected
-   */
-  show(answer, selected) {
-    this.shownSelection = selected;
-    const longestMs = Math.max(0, ...answer.traces.map((trace) => trace.durationMs));
-    const isDated = answer.receipt.from.slice(0, 10) !== new Date().toISOString().slice(0, 10);
-    this.drawing = { longestMs, isLive: false, isDated };
-    byId("list").classList.toggle("dated", isDated);
-    fill(byId("list"), ...items(answer.traces, this.drawing));
-    this.showEnd(answer);
-    byId("results").classList.remove("waiting");
-  }
-
-  /** Restores the scroll position when the user navigates back from a trace. */
-  restorePlace() {
-    const top = history.state?.scrollY;
-    if (top) scrollTo(0, top);
-    history.replaceState(null, "");
-  }
-
-  /** @param {SearchAnswer} answer */
-  showEnd(answer) {
-    this.receipt = answer.receipt;
-    this.nextCursor = answer.nextCursor;
-    byId("more").hidden = answer.nextCursor === null;
-    const isSample = answer.traces.some((trace) => trace.probability < 1);
-    const complete = isSample
-      ? "Complete. Healthy traces are a sample: their numbers are estimates."
-      : "Complete.";
-    const isEmpty = byId("list").childElementCount === 0;
-    const none = isEmpty ? "No trace is like that. " : "";
-    fill(byId("receipt"), none, ...hints(answer), missing(answer.receipt) ?? complete);
-    const dropped = { name: "include", value: "dropped" };
-    if (isEmpty && !this.query.has(dropped)) {
-      const include = () => {
-        this.query.add(dropped);
-        this.changed();
-      };
-      const button = element("button", { type: "button" }, "Search dropped traces too");
-      button.addEventListener("click", include);
-      byId("receipt").append(" ", button);
+  /** @param {unknown} error */
+  fail(error) {
+    const isPastBox = error instanceof Refusal && error.detail.field === "selected";
+    if (isPastBox && this.query.selected?.includes(",")) {
+      // The box is outside of the present time range.
+      this.query.selected = null;
+      history.replaceState(null, "", address("/", this.query.toAddress()));
+      this.run();
+      return;
     }
+    const isMarked = isWrongQuery(error) && error.detail.field === "q" && !this.editor.isEdited;
+    if (isMarked) this.editor.mark(error.detail);
+    else byId("problem").textContent = sentence(message(error));
+    byId("differences").classList.remove("waiting");
+    // The list is done if only the heat map or the differences failed. Else what is shown answers another query.
+    if (!byId("results").classList.contains("waiting")) return;
+    for (const id of ["list", "receipt", "series"]) fill(byId(id));
+    drawHints({}, () => {});
+    byId("overview").hidden = true;
   }
+}
 
-  async more() {
-    const { signal } = this.running;
-    const button = byId("more");
-    button.hidden = true;
-    try {
-      const answer = await this.search(
-        this.shownSelection,
-        signal,
-        this.query.filter(),
-        this.nextCursor,
-      );
-      byId("list").append(...items(answer.traces, this.drawing));
-      this.showEnd(answer);
-    } catch (error) {
-      if (isAbort(error)) return;
-      button.hidden = false;
-      byId("problem").textContent = sentence(message(error));
-    }
-  }
-
-  /**
-   * If the node never received a trace, shows how to send one, and waits for it.
-   * @param {AbortSignal} signal
-   */
-  async waitForFirst(signal) {
-    const first = new URLSearchParams({ last: "30d", limit: "1" });
-    for (let round = 0; ; round += 1) {
-      /** @type {SearchAnswer} */
-      const answer = await ask(address("/v1/traces/search", first), { signal });
-      if (answer.traces.length > 0) break;
-      if (round === 0) await drawStart();
-      await pause(FIRST_TRACE_PAUSE_MS, signal);
-      await untilVisible(signal);
-    }
-    // Refresh only if the instructions were shown.
-    if (!byId("start").hidden) await this.survey(signal);
-  }
+/**
+ * Fills a list of choices. An address may hold a value that is none of them.
+ * @param {string} id
+ * @param {string[][]} choices values and labels
+ * @param {string} chosen
+ */
+function offer(id, choices, chosen) {
+  const all = choices.some(([value]) => value === chosen)
+    ? choices
+    : [...choices, [chosen, chosen]];
+  fill(byId(id), ...all.map(([value, label]) => element("option", { value }, label)));
+  inputById(id).value = chosen;
 }
 
 new SearchPage().start();

@@ -6,11 +6,12 @@
  * @property {string} value
  */
 
-/** The kinds of conditions in display order, with their labels. */
+/** The kinds of conditions that need no TraceQL, in display order, with their labels. */
 export const KINDS = [
   { name: "service", label: "service" },
   { name: "operation", label: "operation" },
   { name: "tag", label: "attribute" },
+  { name: "contains", label: "contains the text" },
   { name: "value", label: "any attribute is" },
   { name: "exists", label: "has the attribute" },
   { name: "minDurationMs", label: "takes at least (ms)" },
@@ -19,11 +20,10 @@ export const KINDS = [
   { name: "kind", label: "span kind" },
   { name: "minSpanDurationMs", label: "a span takes at least (ms)" },
   { name: "maxSpanDurationMs", label: "a span takes at most (ms)" },
-  { name: "include", label: "with traces that are" },
 ];
 
-/** Parameters that may be repeated. */
-const LISTS = ["service", "tag", "value", "exists"];
+/** The parameters that the node turns into TraceQL. */
+const TRANSLATED = [...KINDS.map(({ name }) => name), "text"];
 
 export const RANGES = [
   { last: "5m", label: "last 5 min" },
@@ -50,17 +50,26 @@ export function isInstant(time) {
 export class Query {
   /** @param {URLSearchParams} parameters */
   constructor(parameters) {
-    /** @type {Condition[]} */
-    this.conditions = [];
-    for (const { name } of KINDS) {
-      for (const value of parameters.getAll(name)) this.conditions.push({ name, value });
-    }
+    /** The conditions as TraceQL. */
+    this.q = parameters.get("q") ?? "";
+    /**
+     * Further conditions, until the node has joined them with `q`.
+     * @type {Condition[]}
+     */
+    this.added = TRANSLATED.flatMap((name) =>
+      parameters.getAll(name).map((value) => ({ name, value })),
+    );
     this.from = parameters.get("from");
     this.to = parameters.get("to");
     this.last = this.from ? null : (parameters.get("last") ?? DEFAULT_LAST);
+    this.hasDropped = parameters.get("include") === "dropped";
     /** `failed`, `slow`, `all` or a box; `null` if the user has not chosen. */
     this.selected = parameters.get("selected");
     this.isLive = parameters.get("live") === "1";
+    /** The matching spans that are listed for each set; `null` if the user has not chosen. */
+    this.spans = parameters.get("spss");
+    /** The step of series; `null` lets the node choose. */
+    this.step = parameters.get("step");
   }
 
   /** @returns {URLSearchParams} the parameters in the URL of the page */
@@ -69,37 +78,49 @@ export class Query {
     if (this.last === DEFAULT_LAST) query.delete("last");
     if (this.selected) query.set("selected", this.selected);
     if (this.isLive) query.set("live", "1");
+    if (this.spans) query.set("spss", this.spans);
+    if (this.step) query.set("step", this.step);
     return query;
   }
 
-  /** @returns {URLSearchParams} the parameters of requests to the node */
+  /** @returns {URLSearchParams} the conditions and the time range */
+  conditions() {
+    const query = new URLSearchParams(this.q ? { q: this.q } : {});
+    for (const { name, value } of this.added) query.append(name, value);
+    for (const [name, value] of this.range()) query.set(name, value);
+    return query;
+  }
+
+  /** @returns {URLSearchParams} the parameters of searches and surveys */
   filter() {
+    const query = this.conditions();
+    if (this.hasDropped) query.set("include", "dropped");
+    return query;
+  }
+
+  range() {
     const query = new URLSearchParams();
-    for (const { name, value } of this.conditions) query.append(name, value);
     if (this.last) query.set("last", this.last);
     if (this.from) query.set("from", this.from);
     if (this.to) query.set("to", this.to);
     return query;
   }
 
-  /** @param {Condition} condition */
-  add(condition) {
-    const { name } = condition;
-    if (!LISTS.includes(name))
-      this.conditions = this.conditions.filter((known) => known.name !== name);
-    if (!this.has(condition)) this.conditions.push(condition);
-  }
-
   /**
-   * @param {Condition} condition
-   * @returns {boolean}
+   * Replaces all conditions.
+   * @param {string} q
    */
-  has({ name, value }) {
-    return this.conditions.some((known) => known.name === name && known.value === value);
+  replace(q) {
+    this.q = q;
+    this.added = [];
   }
 
-  /** @param {Condition} condition */
-  remove(condition) {
-    this.conditions = this.conditions.filter((known) => known !== condition);
+  /** @param {{ last?: string, from?: string, to?: string }} range */
+  setRange({ last, from, to }) {
+    this.last = last ?? null;
+    this.from = from ?? null;
+    this.to = to ?? null;
+    // A box in the heat map is meaningless in another time range.
+    if (this.selected?.includes(",")) this.selected = null;
   }
 }

@@ -1,0 +1,236 @@
+// The answer to a search: the traces, when they occurred, and what they have in common.
+
+import { address } from "../lib/address.js";
+import { ask, isAbort, message, pause } from "../lib/api.js";
+import { byId, element, fill } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
+import { missing } from "../lib/receipt.js";
+import { drawDifferences, drawSelection } from "./differences.js";
+import { HeatMap } from "./heatmap.js";
+import { drawHints } from "./hints.js";
+import { items } from "./list.js";
+import { follow, untilVisible } from "./live.js";
+import { drawStart, hideStart } from "./start.js";
+
+/** @typedef {import("../lib/types.js").SearchAnswer} SearchAnswer */
+/** @typedef {import("../lib/types.js").Distribution} Distribution */
+
+/** Traces per page of the list. If all traces fit, the list is not limited to the slowest 5 %. */
+const PAGE_TRACES = 50;
+const FIRST_TRACE_PAUSE_MS = 2000;
+/** Most traces that are loaded again when the user navigates back. */
+const MAX_RESTORED = 500;
+export const DEFAULT_SPANS = "3";
+
+export class Traces {
+  /** @param {import("./main.js").SearchPage} page */
+  constructor(page) {
+    this.page = page;
+    this.heatMap = new HeatMap((selected) => page.select(selected));
+    /** @type {string | null} */
+    this.nextCursor = null;
+    /** @type {import("./list.js").Options} */
+    this.drawing = { longestMs: 0, isLive: false, hasSpans: false };
+    this.shownSelection = "failed";
+    /**
+     * The services of the matching spans in the list, or else those of its roots.
+     * @type {string[]}
+     */
+    this.services = [];
+    byId("more").addEventListener("click", () => this.more());
+  }
+
+  /** @param {AbortSignal} signal */
+  async run(signal) {
+    if (!this.page.query.isLive) return this.survey(signal);
+    byId("overview").hidden = true;
+    hideStart();
+    return follow(this.withSpans(this.page.query.filter()), (answer) => this.note(answer), signal);
+  }
+
+  /** Without conditions every span matches, so none is listed. */
+  get spansPerSet() {
+    const { q, spans } = this.page.query;
+    return q ? (spans ?? DEFAULT_SPANS) : "0";
+  }
+
+  /** @param {URLSearchParams} filter */
+  withSpans(filter) {
+    const query = new URLSearchParams(filter);
+    if (this.spansPerSet !== "0") query.set("spss", this.spansPerSet);
+    return query;
+  }
+
+  /** @param {SearchAnswer} answer */
+  note(answer) {
+    drawHints(answer, (q) => this.page.replace(q));
+    const services = answer.traces.flatMap(
+      ({ spanSets, rootService }) =>
+        spanSets?.flatMap(({ spans }) => spans.map(({ service }) => service)) ?? rootService,
+    );
+    this.services = [...new Set(services)].filter(Boolean);
+  }
+
+  /**
+   * Loads the list, then the heat map, then the differences, one request at a time. The node takes one sample of the
+   * traces for the heat map and uses it for the later requests with the same times.
+   * @param {AbortSignal} signal
+   */
+  async survey(signal) {
+    const chosen = this.page.query.selected;
+    // The threshold for slow traces is known only after the heat map is loaded.
+    const first = chosen === "slow" ? null : await this.search(chosen ?? "failed", signal);
+    const isFound = first !== null && (first.traces.length > 0 || chosen !== null);
+    if (isFound) this.show(first, chosen ?? "failed");
+    const query = this.page.query.filter();
+    query.set("shared", "true");
+    /** @type {Distribution} */
+    const distribution = await ask(address("/v1/traces/distribution", query), { signal });
+    query.delete("last");
+    query.set("from", distribution.from);
+    query.set("to", distribution.to);
+    const slowest = distribution.traces > PAGE_TRACES ? "slow" : "all";
+    const selected = chosen ?? (isFound ? "failed" : slowest);
+    const isEmpty = distribution.traces === 0;
+    byId("overview").hidden = isEmpty;
+    if (!isEmpty) {
+      this.heatMap.draw(distribution, selected);
+      drawSelection(distribution, selected, (next) => this.page.select(next));
+    }
+    if (!isFound) {
+      const isOver = isEmpty && first !== null;
+      this.show(isOver ? first : await this.search(selected, signal, query), selected);
+    }
+    hideStart();
+    if (isEmpty) await this.waitForFirst(signal);
+    else await this.compare(selected, signal, query);
+  }
+
+  /**
+   * @param {string} selected
+   * @param {AbortSignal} signal
+   * @param {URLSearchParams} surveyed
+   */
+  async compare(selected, signal, surveyed) {
+    const place = byId("differences");
+    if (selected === "all") {
+      place.classList.remove("waiting");
+      drawDifferences(null, () => {});
+      this.restorePlace();
+      return;
+    }
+    place.classList.add("waiting");
+    if (!place.hasChildNodes()) fill(place, element("p", { class: "soft" }, "Comparing…"));
+    this.restorePlace();
+    const query = new URLSearchParams(surveyed);
+    query.set("selected", selected);
+    /** @type {import("../lib/types.js").Differences} */
+    const answer = await ask(address("/v1/traces/differences", query), { signal });
+    place.classList.remove("waiting");
+    drawDifferences(answer, ({ key, value }) => {
+      if (key === "service.name") this.page.add({ name: "service", value });
+      else this.page.add({ name: "tag", value: `${key}:${value}` });
+    });
+  }
+
+  /**
+   * @param {string} selected
+   * @param {AbortSignal} signal
+   * @param {URLSearchParams} [filter]
+   * @param {string | null} [cursor]
+   * @returns {Promise<SearchAnswer>}
+   */
+  search(selected, signal, filter = this.page.query.filter(), cursor = null) {
+    const query = this.withSpans(filter);
+    query.set("selected", selected);
+    query.set("failures", "true");
+    const restored = cursor ? 0 : Math.min(history.state?.shown ?? 0, MAX_RESTORED);
+    query.set("limit", String(Math.max(PAGE_TRACES, restored)));
+    if (cursor) query.set("cursor", cursor);
+    return ask(address("/v1/traces/search", query), { signal });
+  }
+
+  /**
+   * @param {SearchAnswer} answer
+   * @param {string} selected
+   */
+  show(answer, selected) {
+    this.shownSelection = selected;
+    const longestMs = Math.max(0, ...answer.traces.map((trace) => trace.durationMs));
+    const isDated = answer.receipt.from.slice(0, 10) !== new Date().toISOString().slice(0, 10);
+    this.drawing = { longestMs, isLive: false, isDated, hasSpans: this.spansPerSet !== "0" };
+    this.note(answer);
+    byId("list").classList.toggle("dated", isDated);
+    fill(byId("list"), ...items(answer.traces, this.drawing));
+    this.showEnd(answer);
+    byId("results").classList.remove("waiting");
+  }
+
+  /** Restores the scroll position when the user navigates back from a trace. */
+  restorePlace() {
+    const top = history.state?.scrollY;
+    if (top) scrollTo(0, top);
+    history.replaceState(null, "");
+  }
+
+  /** @param {SearchAnswer} answer */
+  showEnd(answer) {
+    this.page.receipt = answer.receipt;
+    this.nextCursor = answer.nextCursor;
+    byId("more").hidden = answer.nextCursor === null;
+    const isSample = answer.traces.some((trace) => trace.probability < 1);
+    const complete = isSample
+      ? "Complete. Healthy traces are a sample: their numbers are estimates."
+      : "Complete.";
+    const isEmpty = byId("list").childElementCount === 0;
+    const none = isEmpty ? "No trace is like that. " : "";
+    fill(byId("receipt"), none, missing(answer.receipt) ?? complete);
+    if (isEmpty && !this.page.query.hasDropped) {
+      const include = () => {
+        this.page.query.hasDropped = true;
+        this.page.changed();
+      };
+      const button = element("button", { type: "button" }, "Search dropped traces too");
+      button.addEventListener("click", include);
+      byId("receipt").append(" ", button);
+    }
+  }
+
+  async more() {
+    const { signal } = this.page.running;
+    const button = byId("more");
+    button.hidden = true;
+    try {
+      const answer = await this.search(
+        this.shownSelection,
+        signal,
+        this.page.query.filter(),
+        this.nextCursor,
+      );
+      byId("list").append(...items(answer.traces, this.drawing));
+      this.showEnd(answer);
+    } catch (error) {
+      if (isAbort(error)) return;
+      button.hidden = false;
+      byId("problem").textContent = sentence(message(error));
+    }
+  }
+
+  /**
+   * If the node never received a trace, shows how to send one, and waits for it.
+   * @param {AbortSignal} signal
+   */
+  async waitForFirst(signal) {
+    const first = new URLSearchParams({ last: "30d", limit: "1" });
+    for (let round = 0; ; round += 1) {
+      /** @type {SearchAnswer} */
+      const answer = await ask(address("/v1/traces/search", first), { signal });
+      if (answer.traces.length > 0) break;
+      if (round === 0) await drawStart();
+      await pause(FIRST_TRACE_PAUSE_MS, signal);
+      await untilVisible(signal);
+    }
+    // Refresh only if the instructions were shown.
+    if (!byId("start").hidden) await this.survey(signal);
+  }
+}
