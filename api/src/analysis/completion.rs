@@ -33,8 +33,13 @@ pub(crate) async fn completions(
     names.truncate(MAX_COMPLETED_NAMES);
     let words = completion.words.into_iter();
     let words = words.map(|word| (word.text, word.kind.as_str()));
-    let items = words.chain(names.into_iter().map(|name| (name, kind)));
-    let items = items.map(|(text, kind)| CompletionItem {
+    let names = names.into_iter().map(|name| (name, kind));
+    // The values that an attribute has are likelier than `true`, `false` and `nil`.
+    let items: Vec<_> = match completion.wanted {
+        Wanted::Values(_) => names.chain(words).collect(),
+        Wanted::Nothing | Wanted::Keys(_) => words.chain(names).collect(),
+    };
+    let items = items.into_iter().map(|(text, kind)| CompletionItem {
         text,
         kind: kind.to_owned(),
     });
