@@ -1,4 +1,4 @@
-//! The requests of Grafana's Tempo data source, against a real process.
+//! The health check of the data source, and traces by id.
 
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, TracesData};
 use prost::Message;
