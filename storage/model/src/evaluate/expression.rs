@@ -83,6 +83,10 @@ pub(crate) fn computed(left: &Value, operator: Arithmetic, right: &Value) -> Val
         (_, Arithmetic::Power, _)
         | (_, Arithmetic::Divide, Value::Duration(_))
         | (Value::Duration(_), Arithmetic::Multiply, Value::Duration(_)) => None,
+        // Only integers divide to integers.
+        (Value::Duration(a), Arithmetic::Divide, Value::Int(b)) if a.checked_rem(*b) != Some(0) => {
+            None
+        }
         (Value::Int(a) | Value::Duration(a), _, Value::Int(b) | Value::Duration(b)) => {
             of_integers(*a, operator, *b).map(Value::Duration)
         }

@@ -223,6 +223,7 @@ fn arithmetic(left: &Value, operator: Arithmetic, right: &Value) -> Value {
             Add => Some(a + b),
             Subtract => Some(a - b),
             Multiply => Some(a * b),
+            Divide if matches!(left, Value::Duration(_)) && a % b != 0 => None,
             Divide => Some(a / b),
             // Its quotient overflows.
             Remainder => i64::try_from(a / b).ok().map(|_| a % b),
