@@ -16,9 +16,6 @@ use crate::limits::{
 };
 use crate::wire::proto::tempo::{SearchResponse, ServiceStats, SpanSet, TraceSearchMetadata};
 
-/// The root service of a trace without a root, in Tempo's words.
-const NO_ROOT: &str = "<root span not yet received>";
-
 /// The unchecked input of a search. Counts of 0 are not given.
 pub(super) struct SearchQuestion {
     pub(super) q: String,
@@ -139,10 +136,9 @@ impl Search {
             };
             (counts.service, stats)
         });
-        let root_service = Some(found.root_service).filter(|name| !name.is_empty());
         TraceSearchMetadata {
             trace_id: found.trace_id.to_string(),
-            root_service_name: root_service.unwrap_or_else(|| NO_ROOT.to_owned()),
+            root_service_name: found.root_service,
             root_trace_name: found.root_operation,
             start_time_unix_nano: found.earliest.0,
             duration_ms: u32::try_from(found.duration / 1_000_000).unwrap_or(u32::MAX),

@@ -1,14 +1,14 @@
 //! Chooses the attributes that a span of a result shows. As in Tempo, these are the fields that the query selects or
 //! computes with, and the values that meet one of its conditions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
 use spandrel_model::query::{Field, Scope, Spansets, Value};
 use spandrel_model::search::FoundSpan;
 
 use super::attributes::attribute;
-use crate::wire::proto::tempo::{KeyValue, Span};
+use crate::wire::proto::tempo::Span;
 
 /// How a query uses a field.
 #[derive(Debug, Default)]
@@ -32,7 +32,15 @@ impl Shown {
     }
 
     fn usage(&mut self, field: &Field) -> &mut Usage {
-        self.0.entry(field.clone()).or_default()
+        // A place in the tree is of interest on both sides of a structural operator.
+        let is_place = matches!(
+            field,
+            Field::NestedSetLeft | Field::NestedSetRight | Field::NestedSetParent
+        );
+        self.0.entry(field.clone()).or_insert_with(|| Usage {
+            is_selected: is_place,
+            ..Usage::default()
+        })
     }
 
     fn add_spansets(&mut self, query: &Spansets) {
@@ -80,30 +88,29 @@ impl Shown {
             duration_nanos: found.duration,
             ..Span::default()
         };
+        // Keys lose their scope, so `.a` and `span.a` can give the same attribute. So can two events.
+        let mut known = BTreeSet::new();
         for (field, usage) in &self.0 {
             let value = found.fields.iter().find(|(known, _)| known == field);
             let values = usage.values(field, value.map_or(&Value::Nil, |(_, value)| value));
-            match field {
-                Field::Name if !values.is_empty() => span.name.clone_from(&found.name),
+            let key = match field {
+                Field::Name if !values.is_empty() => {
+                    span.name.clone_from(&found.name);
+                    continue;
+                }
                 // A result has these in other places.
-                Field::Name | Field::Duration | Field::SpanId | Field::TraceId => {}
-                Field::TraceDuration | Field::RootName | Field::RootService => {}
-                Field::Attribute(_, key) => add(&mut span.attributes, key, &values),
-                intrinsic => add(&mut span.attributes, &intrinsic.to_string(), &values),
-            }
+                Field::Name | Field::Duration | Field::SpanId | Field::TraceId => continue,
+                Field::TraceDuration | Field::RootName | Field::RootService => continue,
+                Field::Attribute(_, key) => key.clone(),
+                intrinsic => intrinsic.to_string(),
+            };
+            let new = values
+                .into_iter()
+                .filter(|value| known.insert((key.clone(), *value)));
+            span.attributes
+                .extend(new.map(|value| attribute(&key, value)));
         }
         span
-    }
-}
-
-/// Keys lose their scope, so `.a` and `span.a` can give the same attribute.
-fn add(attributes: &mut Vec<KeyValue>, key: &str, values: &[&Value]) {
-    let known = attributes.len();
-    for value in values {
-        let new = attribute(key, value);
-        if !attributes.iter().take(known).any(|one| *one == new) {
-            attributes.push(new);
-        }
     }
 }
 
@@ -113,7 +120,8 @@ impl Usage {
     fn values<'a>(&self, field: &Field, value: &'a Value) -> Vec<&'a Value> {
         let is_array = matches!(field, Field::Attribute(scope, _) if !matches!(scope, Scope::Event | Scope::Link));
         let mut values = match value {
-            Value::Nil => return self.wants_nil.then_some(value).into_iter().collect(),
+            Value::Nil if self.wants_nil && !self.is_selected => return vec![value],
+            Value::Nil => return Vec::new(),
             Value::List(elements) if !(self.is_selected && is_array) => elements.iter().collect(),
             single => vec![single],
         };

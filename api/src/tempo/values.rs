@@ -95,19 +95,21 @@ async fn values(listing: &mut Listing, field: &Field) -> Result<Values, PortErro
 }
 
 async fn stored(listing: &mut Listing, scope: Scope, key: &str) -> Result<Values, PortError> {
-    let is_service = scope.includes(Scope::Resource) && key == "service.name";
-    let key = key.to_owned();
-    let names = listing.stored(NamesKind::ScopedValues { scope, key }, listing.limit);
-    let names = names.await?.into_iter().map(|name| match name.scope {
-        Some("double") => (name.name, "float"),
-        kind => (name.name, kind.unwrap_or("string")),
-    });
-    let mut values: Values = names.collect();
-    if is_service {
-        // This list is exact, also for the traces that are not stored yet.
+    let mut values = Values::new();
+    if scope.includes(Scope::Resource) && key == "service.name" {
+        // These are the names that conditions compare, also for a resource that has none.
         let services = listing.stored(NamesKind::Services, listing.limit).await?;
         values.extend(services.into_iter().map(|service| (service.name, "string")));
+        if scope == Scope::Resource {
+            return Ok(values);
+        }
     }
+    let key = key.to_owned();
+    let names = listing.stored(NamesKind::ScopedValues { scope, key }, listing.limit);
+    values.extend(names.await?.into_iter().map(|name| match name.scope {
+        Some("double") => (name.name, "float"),
+        kind => (name.name, kind.unwrap_or("string")),
+    }));
     Ok(values)
 }
 
