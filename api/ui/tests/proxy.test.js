@@ -127,6 +127,10 @@ describe("two teams behind nginx", { skip }, () => {
       await follow("Limits");
       await assertOfShop(page, page.getByRole("row", { name: /^spans_per_second 20,000/ }));
       await page.getByText("1 span rejected: invalid_span_id").waitFor();
+      await page.getByRole("searchbox").fill("{ status = error } | rate()");
+      await page.keyboard.press("Enter");
+      await page.getByText("Exemplars").click();
+      await assertOfShop(page, page.getByRole("region", { name: "Series" }).getByRole("link"));
       await page.getByRole("searchbox").fill(order.traceId);
       await page.keyboard.press("Enter");
       await assertOfShop(page, page.getByRole("heading", { name: "Resource" }));

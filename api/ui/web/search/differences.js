@@ -2,6 +2,7 @@
 
 import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
 import { about, count, counted, duration, percent } from "../lib/format.js";
+import { missing } from "../lib/receipt.js";
 
 /** @typedef {import("../lib/types.js").Difference} Difference */
 
@@ -28,6 +29,7 @@ export function drawSelection(distribution, selected, select) {
     all: `All ${total}`,
   };
   byId("selection").textContent = texts[selected] ?? `Selected: a part of ${total}`;
+  byId("uncounted").textContent = missing(distribution.receipt);
   const buttons = CHOICES.map(([value, label]) =>
     element(
       "button",

@@ -9,8 +9,8 @@ import { spanAddress } from "../lib/span.js";
 
 /** Sets of a trace that are listed at first. `by` can make one of each span. */
 const FIRST_SETS = 3;
-/** Fields that each row shows anyway. */
-const IN_ROW = ["name", "duration", "resource.service.name"];
+/** Fields that the rows of a span and of its trace show anyway. */
+const IN_ROW = ["name", "duration", "traceDuration", "resource.service.name"];
 
 /**
  * @param {FoundTrace} trace
@@ -88,7 +88,7 @@ function pairs(entries) {
   return entries.flatMap(([name, value]) => [
     element(
       "span",
-      { class: "pair" },
+      { class: "pair", title: oneLine(valueText(value)) },
       foreign(oneLine(name), "soft"),
       " ",
       foreign(oneLine(valueText(value))),
