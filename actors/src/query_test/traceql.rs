@@ -256,6 +256,28 @@ async fn a_trace_overlaps_a_range_hours_after_its_block() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_duration_of_a_trace_comes_from_its_corrected_times_everywhere() {
+    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
+    let start = now(&cluster);
+    let spans = [(1, start), (2, UnixNanos(0))].map(|(number, since)| Span {
+        attributes: vec![text("shop.note", "odd")],
+        ..one_span(1, number, (since, start.plus(MILLI)))
+    });
+    send(&cluster, 1, &[of_service("shop", spans)]).await;
+    for _ in 0..2 {
+        for text in [
+            r#"{any.shop.note="odd" && traceDuration<1s}"#,
+            "{traceDuration<1s} | count() = 2",
+        ] {
+            let found = ids(&cluster.query(1), search_for(text, 5)).await;
+            assert_eq!(found, [id(1)].into(), "{text}");
+        }
+        pass(12).await;
+        cluster.flush().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_standard_key_on_an_event_gives_the_same_answer_everywhere() {
     let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
     let span = Span {

@@ -1,9 +1,10 @@
 //! Evaluates the query on all spans of a candidate.
 
 use spandrel_assembler::{Sampling, fraction};
-use spandrel_model::evaluate::{MessageRows, RowsError, SpanRows, Spanset};
+use spandrel_model::evaluate::{Column, MessageRows, RowsError, SpanRows, Spanset};
 use spandrel_model::ids::{SpanId, UnixNanos};
 use spandrel_model::limits::MAX_MATCHED_SPANS;
+use spandrel_model::query::{Field, Value};
 use spandrel_model::search::{FoundTrace, SpanDetails, TraceState};
 use spandrel_runtime::{Shared, TraceSpans, describe};
 
@@ -12,6 +13,10 @@ use super::whole::WholeTrace;
 use crate::planned::PlannedSearch;
 use crate::reader::TraceParts;
 use crate::verify::Inspected;
+
+/// The fields that a result shows. Their values come from there and not from the spans, because summaries and the index
+/// rule traces out by them: they are derived from corrected times, and from one choice among several roots.
+const RESULT_FIELDS: [Field; 3] = [Field::TraceDuration, Field::RootName, Field::RootService];
 
 /// A candidate whose spans must be read.
 pub(crate) struct Pending {
@@ -45,7 +50,7 @@ impl Pending {
         read: Option<WholeTrace>,
         inspected: &mut Inspected,
     ) -> Option<FoundTrace> {
-        let Self { parts, facts } = self;
+        let Self { parts, mut facts } = self;
         let Some(WholeTrace {
             spans, unreadable, ..
         }) = read
@@ -60,7 +65,13 @@ impl Pending {
         if spans.is_empty() || (unreadable > 0 && !request.plan.is_whole) {
             return facts.certain();
         }
-        let left = left_of(request, &spans).unwrap_or_else(|error| {
+        let fields = request.query().fields();
+        if matches!(facts, Facts::Unknown(..))
+            && RESULT_FIELDS.iter().any(|one| fields.contains(one))
+        {
+            facts = Facts::Known(facts.complete(shared, request, spans.clone())?);
+        }
+        let left = left_of(request, &spans, &facts).unwrap_or_else(|error| {
             tracing::warn!(%error, trace = %parts.trace_id, "trace left out of a search");
             inspected.unreadable.add_in_shard(parts.shard, 1);
             None
@@ -109,8 +120,22 @@ impl Facts {
 }
 
 /// `None` if the query leaves no set.
-fn left_of(request: &PlannedSearch, spans: &TraceSpans) -> Result<Option<Left>, RowsError> {
+fn left_of(
+    request: &PlannedSearch,
+    spans: &TraceSpans,
+    facts: &Facts,
+) -> Result<Option<Left>, RowsError> {
     let (query, plan, mut rows) = (request.query(), &request.plan, spans.rows());
+    if let Facts::Matching(found) | Facts::Known(found) = facts {
+        let values = [
+            Value::Duration(i64::try_from(found.duration).unwrap_or(i64::MAX)),
+            Value::from(found.root_operation.as_str()),
+            Value::from(found.root_service.as_str()),
+        ];
+        for (field, value) in RESULT_FIELDS.into_iter().zip(values) {
+            rows.set_column(field, Column::constant(value, rows.len()));
+        }
+    }
     let sets = query.evaluate(&mut rows)?;
     if sets.is_empty() {
         return Ok(None);

@@ -444,7 +444,10 @@ impl Progress {
     fn verify_group(&mut self, shared: &Shared, group: Group) -> Result<Option<Stop>, PortError> {
         let request = Arc::clone(&self.request);
         let checked = check(shared, &request, group.candidates, &mut self.inspected)?;
-        let (mut checked, mut reader) = (VecDeque::from(checked), WholeReader::new(shared));
+        let (mut checked, mut reader) = (
+            VecDeque::from(checked),
+            WholeReader::new(shared, request.query().bytes_per_span()),
+        );
         while let Some((at, one)) = checked.pop_front() {
             if self.is_full() {
                 return Ok(None);

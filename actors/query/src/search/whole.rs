@@ -34,11 +34,15 @@ pub(crate) struct WholeReader {
     paid: Paid,
     /// How many traces are tried together. It shrinks if they are large.
     together: usize,
+    /// Memory for evaluating a span, beside what grows with its size.
+    span_bytes: usize,
 }
 
 impl WholeReader {
-    pub(crate) fn new(shared: &Shared) -> Self {
+    /// The query's sets take `set_bytes` for each span.
+    pub(crate) fn new(shared: &Shared, set_bytes: usize) -> Self {
         Self {
+            span_bytes: EVALUATION_BYTES_PER_SPAN + set_bytes,
             ahead: VecDeque::new(),
             paid: Paid::new(&shared.pool),
             together: SEARCH_GROUP,
@@ -65,6 +69,7 @@ impl WholeReader {
             let mut group = Group {
                 traces: traces.iter().map(|_| WholeTrace::default()).collect(),
                 bytes: 0,
+                span_bytes: self.span_bytes,
                 paid: &mut self.paid,
                 fits: true,
             };
@@ -87,6 +92,7 @@ struct Group<'a> {
     traces: Vec<WholeTrace>,
     /// The memory for their spans and for evaluating them.
     bytes: usize,
+    span_bytes: usize,
     paid: &'a mut Paid,
     /// False once a span was left out for lack of memory.
     fits: bool,
@@ -155,7 +161,7 @@ impl Group<'_> {
         let before = trace.spans.bytes();
         trace.spans.push(context, span);
         let added = trace.spans.bytes() - before;
-        self.bytes += added * EVALUATION_BYTES_PER_BYTE + EVALUATION_BYTES_PER_SPAN;
+        self.bytes += added * EVALUATION_BYTES_PER_BYTE + self.span_bytes;
         self.fits = self.bytes <= most && self.paid.covers(self.bytes);
         self.fits
     }

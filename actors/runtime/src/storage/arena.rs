@@ -10,7 +10,7 @@ use spandrel_model::otlp::{RawContext, rescan};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The spans of one trace in a [`SpanArena`].
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct SpanList(Vec<(u32, Slice)>);
 
 impl SpanList {
@@ -26,7 +26,7 @@ impl SpanList {
 /// A buffer with spans and their contexts.
 ///
 /// Invariant: all contexts and spans lie inside `buffer`.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct SpanArena {
     buffer: Vec<u8>,
     contexts: Vec<Context>,

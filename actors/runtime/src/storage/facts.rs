@@ -14,7 +14,7 @@ use super::arena::{SpanArena, SpanList};
 use crate::shared::Shared;
 
 /// The spans of one trace, copied out of frames and blocks.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct TraceSpans {
     arena: SpanArena,
     list: SpanList,

@@ -52,6 +52,11 @@ impl<'a> MessageRows<'a> {
         self.given.push((field, column));
     }
 
+    /// Whether [`Self::set_column`] has supplied a field.
+    pub(super) fn is_given(&self, field: &Field) -> bool {
+        self.given.iter().any(|(known, _)| known == field)
+    }
+
     fn of_spans(&self, value: impl Fn(&Message<'a>) -> Value) -> Column {
         self.spans.iter().map(value).collect()
     }

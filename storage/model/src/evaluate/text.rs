@@ -1,8 +1,9 @@
 //! Compares values by their text, as native conditions do.
 
-use regex::bytes::Regex;
+use regex::bytes::{Regex, RegexBuilder};
 
 use super::compare::Scalar;
+use crate::limits::MAX_REGEX_BYTES;
 use crate::otlp::RawValue;
 
 /// The text that a search compares values with, parsed once.
@@ -126,8 +127,12 @@ pub(super) struct PartOfText {
 
 impl PartOfText {
     pub(super) fn new(text: &str) -> Self {
+        let mut regex = RegexBuilder::new(&regex::escape(text));
+        regex
+            .size_limit(MAX_REGEX_BYTES)
+            .dfa_size_limit(MAX_REGEX_BYTES);
         let mut part = Self {
-            regex: Regex::new(&format!("(?i){}", regex::escape(text))).ok(),
+            regex: regex.case_insensitive(true).build().ok(),
             lowercase: text.to_lowercase(),
             may_be_in_others: false,
         };

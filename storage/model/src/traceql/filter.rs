@@ -178,7 +178,10 @@ impl Parser<'_> {
         self.advance();
         self.expect("(")?;
         let shape = match (name, self.token.kind.clone()) {
-            ("contains", Kind::Text(text)) => Shape::Native(Test::Contains(text).into()),
+            ("contains", Kind::Text(text)) => {
+                self.count(Counted::Patterns)?;
+                Shape::Native(Test::Contains(text).into())
+            }
             ("contains", _) => return Err(self.unexpected("a text, as in contains(\"timeout\")")),
             (_, Kind::Attribute(None, key)) => Shape::Loose(Loose::Number(key)),
             _ => return Err(self.unexpected("any.key, as in number(any.retries)")),

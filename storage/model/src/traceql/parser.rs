@@ -160,7 +160,7 @@ impl<'t> Parser<'t> {
             ),
             Counted::Patterns => (
                 MAX_QUERY_PATTERNS * self.factor,
-                "regular expressions; join those of one field, as in =~ \"a.*|b.*\"",
+                "regular expressions and calls of contains; join those of one field, as in =~ \"a.*|b.*\"",
             ),
             Counted::Alternations => (self.max_depth(), "changes between && and ||"),
             Counted::Selected => (MAX_SELECTED_FIELDS, "selected fields"),

@@ -39,6 +39,9 @@ impl BlockStore {
         condition: &Predicate,
         limit: usize,
     ) -> Result<Vec<Option<Vec<SpanId>>>, BlockError> {
+        if locations.is_empty() {
+            return Ok(Vec::new());
+        }
         panic_as_damage(|| {
             let condition = Condition::new(condition);
             let mut order: Vec<(usize, &FragmentLocation)> = locations.iter().enumerate().collect();

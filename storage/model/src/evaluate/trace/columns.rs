@@ -4,7 +4,8 @@ use super::forest::{Forest, Place};
 use crate::evaluate::{Column, MessageRows, RowsError, SpanRows};
 use crate::query::{Field, Value};
 
-/// Gives the spans of a whole trace the columns of those `fields` that [need the trace](Field::needs_trace).
+/// Gives the spans of a whole trace the columns of those `fields` that [need the trace](Field::needs_trace), unless they
+/// have them.
 ///
 /// # Errors
 /// When a column cannot be read.
@@ -18,6 +19,9 @@ pub(super) fn add_columns(
     forest: &mut Option<Forest>,
 ) -> Result<(), RowsError> {
     for field in fields.iter().filter(|field| field.needs_trace()) {
+        if rows.is_given(field) {
+            continue;
+        }
         let column = match field {
             Field::TraceDuration => Column::constant(duration(rows)?, rows.len()),
             Field::RootName => Column::constant(of_root(rows, &Field::Name)?, rows.len()),

@@ -69,7 +69,7 @@ impl TraceQuery {
             attributes: Vec::from_iter(
                 set.attributes
                     .iter()
-                    .map(|one| (one.0.clone(), within(&one.1, &mut room))),
+                    .map(|one| (one.0.to_string(), within(&one.1, &mut room))),
             ),
         });
         Ok(SpanDetails {

@@ -28,6 +28,9 @@ pub struct TraceQuery {
     fields: Vec<Field>,
 }
 
+/// Bytes that a stage may hold for each span, if a set has many spans and if it has only one.
+const STAGE_BYTES: (usize, usize) = (8, 200);
+
 /// A set of spans that a query has left.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Spanset {
@@ -35,7 +38,7 @@ pub struct Spanset {
     pub rows: Vec<u32>,
     /// The values of `by` and of aggregates, each under its text in the query. They are shared, because a value
     /// may be long and a trace may have a set for each span.
-    pub attributes: Vec<Arc<(String, Value)>>,
+    pub attributes: Vec<Arc<(Arc<str>, Value)>>,
 }
 
 impl TraceQuery {
@@ -52,6 +55,24 @@ impl TraceQuery {
             root: Stage::new(query),
             fields,
         }
+    }
+
+    /// The fields that it names.
+    #[must_use]
+    pub fn fields(&self) -> &[Field] {
+        &self.fields
+    }
+
+    /// Bytes that its sets may take for each span of a trace.
+    #[must_use]
+    pub fn bytes_per_span(&self) -> usize {
+        let (stages, has_groups) = self.root.size();
+        stages
+            * if has_groups {
+                STAGE_BYTES.1
+            } else {
+                STAGE_BYTES.0
+            }
     }
 
     /// The sets that the query leaves of a trace; none if the trace does not match. `rows` has each span once.

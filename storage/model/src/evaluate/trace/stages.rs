@@ -17,9 +17,9 @@ pub(super) enum Stage {
     Join(Box<Stage>, Join, Box<Stage>),
     Pipeline(Vec<Stage>),
     /// With the text under which a result shows its value.
-    Aggregate(Aggregate, Comparison, Value, String),
+    Aggregate(Aggregate, Comparison, Value, Arc<str>),
     /// With such a text too.
-    By(Expression, String),
+    By(Expression, Arc<str>),
     Coalesce,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Trace<'a> {
 pub(super) struct Set {
     /// Ascending.
     rows: Vec<u32>,
-    attributes: Vec<Arc<(String, Value)>>,
+    attributes: Vec<Arc<(Arc<str>, Value)>>,
     /// It has passed a comparison of its count, so it matches even without spans.
     is_counted: bool,
     /// Within a side of a join: the number of the join's input that it comes from. Sets are sorted by it.
@@ -60,7 +60,7 @@ impl Set {
         })
     }
 
-    fn set_attribute(&mut self, attribute: Arc<(String, Value)>) {
+    fn set_attribute(&mut self, attribute: Arc<(Arc<str>, Value)>) {
         self.attributes.retain(|known| known.0 != attribute.0);
         self.attributes.push(attribute);
     }
@@ -75,12 +75,22 @@ impl Stage {
             }
             Spansets::Pipeline(stages) => Self::Pipeline(stages.iter().map(Self::new).collect()),
             Spansets::Aggregate(aggregate, comparison, value) => {
-                let name = aggregate.to_string();
+                let name = aggregate.to_string().into();
                 Self::Aggregate(aggregate.clone(), *comparison, value.clone(), name)
             }
-            Spansets::By(expression) => Self::By(expression.clone(), query.to_string()),
+            Spansets::By(expression) => Self::By(expression.clone(), query.to_string().into()),
             Spansets::Coalesce => Self::Coalesce,
             Spansets::Select(_) => Self::Pipeline(Vec::new()),
+        }
+    }
+
+    /// The number of its stages, and whether one of them is `by`.
+    pub(super) fn size(&self) -> (usize, bool) {
+        let add = |one: (usize, bool), other: (usize, bool)| (one.0 + other.0, one.1 || other.1);
+        match self {
+            Self::Join(left, _, right) => add(left.size(), right.size()),
+            Self::Pipeline(stages) => stages.iter().map(Self::size).fold((0, false), add),
+            other => (1, matches!(other, Self::By(..))),
         }
     }
 
@@ -119,7 +129,7 @@ impl Stage {
                     };
                     let holds = value != Value::Nil && value.compares(*comparison, bound);
                     set.is_counted = true;
-                    set.set_attribute(Arc::new((name.clone(), value)));
+                    set.set_attribute(Arc::new((Arc::clone(name), value)));
                     holds
                 });
                 Ok(sets)
@@ -183,7 +193,7 @@ fn coalesced(sets: &mut [Set]) -> Set {
 }
 
 /// Divides each set into one for each value, in the order of the values.
-fn groups(sets: &[Set], column: Column, name: &str) -> Vec<Set> {
+fn groups(sets: &[Set], column: Column, name: &Arc<str>) -> Vec<Set> {
     let mut distinct = column.values.clone();
     distinct.sort_unstable();
     distinct.dedup();
@@ -191,7 +201,7 @@ fn groups(sets: &[Set], column: Column, name: &str) -> Vec<Set> {
     let ranks: Vec<usize> = column.values.iter().map(rank).collect();
     let labels = distinct
         .into_iter()
-        .map(|value| Arc::new((name.to_owned(), value)));
+        .map(|value| Arc::new((Arc::clone(name), value)));
     let labels: Vec<_> = labels.collect();
     let divided = |set: &Set| -> Vec<Set> {
         let mut groups: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
