@@ -227,7 +227,7 @@ impl Conditions {
             return Ok(Statement::Search(parts.narrow(search)));
         };
         visit_spans(&mut metrics.metrics, &mut |spans| {
-            *spans = parts.narrow(std::mem::take(spans).and(search.clone()));
+            *spans = parts.narrow_counted(std::mem::take(spans).and(search.clone()));
         });
         Ok(Statement::Metrics(metrics))
     }
@@ -270,6 +270,16 @@ impl Parts {
             self.on_span.push(Test::Duration { min, max }.into());
         }
         Ok(())
+    }
+
+    /// As [`Self::narrow`], for spans that are counted: those of another service must not be added to them.
+    fn narrow_counted(&self, query: Spansets) -> Spansets {
+        match self.services.as_slice() {
+            [service] if names_other_service(&query, service) => {
+                query.in_traces_with([self.narrow(Spansets::default())])
+            }
+            _ => self.narrow(query),
+        }
     }
 
     /// The query with these conditions.

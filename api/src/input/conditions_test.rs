@@ -49,6 +49,11 @@ fn parameters_join_a_query() {
             ("kind", "server"),
             "({ .a = 1 && kind = server } | rate()) / ({ kind = server } | rate())",
         ),
+        (
+            r#"{ resource.service.name = "a" } | rate()"#,
+            ("service", "b"),
+            r#"({} && { resource.service.name = "b" }) | { resource.service.name = "a" } | rate()"#,
+        ),
     ] {
         let pairs = [("q", query), parameter].map(|(name, value)| (name, value.to_owned()));
         assert_eq!(

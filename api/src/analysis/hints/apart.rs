@@ -7,7 +7,7 @@ use spandrel_model::query::{Join, Spansets, Statement};
 use super::Hint;
 use super::tree::{attribute, tests};
 use crate::analysis::probe::Probe;
-use crate::limits::MAX_SPANS_APART;
+use crate::limits::{MAX_SPANS_APART, MAX_TRACES_APART};
 
 /// The hint for a search that has found `found` traces, which is less than `limit`.
 pub(super) async fn hint(
@@ -17,6 +17,7 @@ pub(super) async fn hint(
     limit: usize,
 ) -> Option<Hint> {
     let apart = apart(query)?;
+    let limit = limit.min(found + MAX_TRACES_APART);
     let answer = probe.search(apart.clone(), limit).await?;
     if answer.traces.len() <= found {
         return None;
