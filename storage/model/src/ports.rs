@@ -241,6 +241,10 @@ pub trait Query: Send + Sync {
     /// The hashes that attribute rules may have stored for a text.
     fn stored_forms(&self, tenant: &TenantId, text: &str) -> Vec<String>;
 
+    /// True if this node has lately stored an attribute with the key for the tenant; false says nothing. It asks no
+    /// other node and reads no disk.
+    fn knows_key(&self, tenant: &TenantId, key: &str) -> bool;
+
     /// The limits in force that can cut a trace of the tenant.
     fn size_limits(&self, tenant: &TenantId) -> Vec<Limit>;
 

@@ -40,6 +40,12 @@ impl BlockKeys {
         }
     }
 
+    pub(super) fn has(&self, tenant: &TenantId, key: &str) -> bool {
+        let (tenants, hasher) = (self.tenants.lock(), ValueHasher::new(tenant));
+        let keys = tenants.get(&hasher);
+        keys.is_some_and(|keys| keys.has(hasher.wanted_key(key)))
+    }
+
     /// The numbers of a tenant's keys.
     #[must_use]
     pub fn counts(&self, tenant: &TenantId) -> KeyCounts {

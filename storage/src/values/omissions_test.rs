@@ -408,6 +408,8 @@ fn golden_node() -> Node {
 #[test]
 fn a_new_run_and_the_golden_run_find_the_same() {
     let node = golden_node();
+    let knows = |name, key| node.index.knows_key(&tenant(name), key);
+    assert!(knows("a", "user.id") && !knows("a", "user.name") && !knows("b", "user.id"));
     node.finish();
     let golden = include_bytes!("../../tests/golden/values-4.bin");
     let description = Description::read(&OpenRun::Memory(golden)).unwrap();

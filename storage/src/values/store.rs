@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
-use spandrel_model::ids::Bucket;
+use spandrel_model::ids::{Bucket, TenantId};
 
 use super::block_keys::{BlockKeys, KeyChooser};
 use super::limits::{MAX_MEMORY_BYTES, MAX_MEMORY_RUNS, MERGED_RUNS};
@@ -187,6 +187,13 @@ impl ValueIndex {
     #[must_use]
     pub fn keys(&self, bucket: Bucket) -> Option<Arc<BlockKeys>> {
         self.keys.lock().get(&bucket).cloned()
+    }
+
+    /// Whether a block that is being indexed is known to have a key of a tenant.
+    #[must_use]
+    pub fn knows_key(&self, tenant: &TenantId, key: &str) -> bool {
+        let blocks: Vec<Arc<BlockKeys>> = self.keys.lock().values().cloned().collect();
+        blocks.iter().any(|keys| keys.has(tenant, key))
     }
 
     /// Begins the choice of keys for the next pages of a block. After a start it continues from what the runs record.

@@ -122,6 +122,11 @@ impl TenantKeys {
         }
     }
 
+    /// Whether a page is known to have the key with this hash.
+    pub(super) fn has(&self, hash: u64) -> bool {
+        self.keys.get(&hash).is_some_and(|key| key.pages > 0)
+    }
+
     /// The form for a run.
     pub(super) fn stored(&self, crowded: Vec<u64>) -> TenantOmissions {
         let keys = self.keys.iter();

@@ -114,6 +114,15 @@ impl Query for Coordinator {
         Vec::from_iter(rules.stored_forms(&state, tenant, text))
     }
 
+    fn knows_key(&self, tenant: &TenantId, key: &str) -> bool {
+        self.parts
+            .local
+            .shared
+            .storage
+            .values
+            .knows_key(tenant, key)
+    }
+
     fn size_limits(&self, tenant: &TenantId) -> Vec<Limit> {
         let state = self.parts.cluster.borrow().clone();
         let limits = self.parts.local.shared.quotas.limits(&state);

@@ -18,7 +18,7 @@ pub(super) async fn hint(
 ) -> Option<Hint> {
     let apart = apart(query)?;
     let limit = limit.min(found + MAX_TRACES_APART);
-    let answer = probe.search(apart.clone(), limit).await?;
+    let answer = probe.search(for_index(&apart), limit).await?;
     if answer.traces.len() <= found {
         return None;
     }
@@ -29,6 +29,20 @@ pub(super) async fn hint(
         "the conditions must hold on one span; on different spans they find {least}{traces}"
     );
     Some(Hint::ending_with(&sentence, Statement::Search(apart)))
+}
+
+/// A query for the same traces. If one of two filters is a service, the index answers it without reading them whole.
+fn for_index(apart: &Spansets) -> Spansets {
+    let is_service =
+        |side: &Spansets| matches!(side, Spansets::Filter(Predicate::Test(Test::Service(_))));
+    match apart {
+        Spansets::Join(service, Join::And, other) | Spansets::Join(other, Join::And, service)
+            if is_service(service) =>
+        {
+            Spansets::clone(other).in_traces_with([Spansets::clone(service)])
+        }
+        _ => apart.clone(),
+    }
 }
 
 /// The query with a filter for each condition; `None` if it has only one, or says by itself how its spans relate.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use spandrel_model::added_keys::KEY_SEPARATORS;
-use spandrel_model::predicate::Test;
+use spandrel_model::predicate::{Check, Test};
 use spandrel_model::query::{Field, Function, Scope, Statement};
 use spandrel_model::search::{NamesAnswer, NamesKind};
 
@@ -18,7 +18,9 @@ pub(super) async fn hint(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
     let (filters, measured) = (filters(query), measured_attributes(query));
     let tested = filters.iter().flat_map(tests).filter_map(attribute);
     let wanted: BTreeSet<(Scope, &str)> = tested.chain(measured.iter().copied()).collect();
-    wanted.first()?;
+    if are_present(probe, &wanted).await {
+        return None;
+    }
     let scope = Scope::Unscoped;
     let known = probe
         .names(NamesKind::ScopedTags { scope }, "", MAX_NAMES_LIMIT)
@@ -45,6 +47,28 @@ pub(super) async fn hint(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
     }
     let wanted = measured.into_iter().find(|one| missing.contains(one))?;
     Some(Hint::new(explanation(wanted, &known)?.0, None))
+}
+
+/// True if all attributes are known to exist. This spares most empty results the list of keys, which takes many times as
+/// long as a search for an id.
+async fn are_present(probe: Probe<'_>, wanted: &BTreeSet<(Scope, &str)>) -> bool {
+    if !wanted
+        .iter()
+        .all(|(_, key)| probe.query.knows_key(probe.tenant, key))
+    {
+        return false;
+    }
+    let scoped: Vec<_> = wanted
+        .iter()
+        .filter(|one| one.0 != Scope::Unscoped)
+        .collect();
+    for &(scope, key) in scoped.into_iter().take(MAX_HINT_PROBES) {
+        let present = Test::Field(Field::Attribute(scope, key.to_owned()), Check::Present);
+        if !probe.share(50).finds(present.into()).await {
+            return false;
+        }
+    }
+    true
 }
 
 /// The attributes that a query for series measures or groups by.

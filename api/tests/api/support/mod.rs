@@ -419,6 +419,10 @@ impl Query for Fake {
         })
     }
 
+    fn knows_key(&self, _: &TenantId, key: &str) -> bool {
+        ["order.id", "cloud.region"].contains(&key)
+    }
+
     fn stored_forms(&self, _: &TenantId, _: &str) -> Vec<String> {
         Vec::new()
     }
