@@ -446,7 +446,7 @@ impl Progress {
         let checked = check(shared, &request, group.candidates, &mut self.inspected)?;
         let (mut checked, mut reader) = (
             VecDeque::from(checked),
-            WholeReader::new(shared, request.query().bytes_per_span()),
+            WholeReader::new(shared, request.query()),
         );
         while let Some((at, one)) = checked.pop_front() {
             if self.is_full() {

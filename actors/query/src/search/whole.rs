@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
+use spandrel_model::evaluate::{Projection, TraceQuery};
 use spandrel_model::otlp::RawContext;
 use spandrel_runtime::{Shared, TraceSpans};
 use spandrel_storage::block::FragmentLocation;
@@ -36,13 +37,14 @@ pub(crate) struct WholeReader {
     together: usize,
     /// Memory for evaluating a span, beside what grows with its size.
     span_bytes: usize,
+    projection: Projection,
 }
 
 impl WholeReader {
-    /// The query's sets take `set_bytes` for each span.
-    pub(crate) fn new(shared: &Shared, set_bytes: usize) -> Self {
+    pub(crate) fn new(shared: &Shared, query: &TraceQuery) -> Self {
         Self {
-            span_bytes: EVALUATION_BYTES_PER_SPAN + set_bytes,
+            span_bytes: EVALUATION_BYTES_PER_SPAN + query.bytes_per_span(),
+            projection: query.projection().clone(),
             ahead: VecDeque::new(),
             paid: Paid::new(&shared.pool),
             together: SEARCH_GROUP,
@@ -73,7 +75,7 @@ impl WholeReader {
                 paid: &mut self.paid,
                 fits: true,
             };
-            group.read(shared, traces);
+            group.read(shared, traces, &self.projection);
             if group.fits {
                 if group.bytes < MAX_GROUP_BYTES / 4 {
                     self.together = (self.together * 2).min(SEARCH_GROUP);
@@ -99,8 +101,15 @@ struct Group<'a> {
 }
 
 impl Group<'_> {
-    fn read(&mut self, shared: &Shared, traces: &[&TraceParts]) {
-        for (trace, parts) in traces.iter().enumerate() {
+    fn read(&mut self, shared: &Shared, traces: &[&TraceParts], projection: &Projection) {
+        self.read_projected(shared, traces, projection);
+        if !self.fits {
+            return;
+        }
+        let unread = traces.iter().enumerate();
+        let unread =
+            Vec::from_iter(unread.filter(|(trace, _)| self.traces[*trace].spans.is_empty()));
+        for &(trace, parts) in &unread {
             for &lsn in &parts.references {
                 let mut push = |context: &RawContext<'_>, span: &[u8]| {
                     self.push(trace, context, span);
@@ -114,12 +123,33 @@ impl Group<'_> {
                 }
             }
         }
-        let fragments = traces
-            .iter()
-            .enumerate()
+        let fragments = unread
+            .into_iter()
             .flat_map(|(trace, parts)| parts.fragments.iter().map(move |one| (trace, one.clone())));
         let (owners, fragments): (Vec<usize>, Vec<FragmentLocation>) = fragments.unzip();
         self.read_fragments(shared, &owners, &fragments);
+    }
+
+    /// Reads only what the query needs of the traces that are one fragment, because that has no span twice. A trace stays
+    /// empty if this fails.
+    fn read_projected(&mut self, shared: &Shared, traces: &[&TraceParts], projection: &Projection) {
+        let single = traces.iter().enumerate().filter_map(|(trace, parts)| {
+            let is_single = parts.references.is_empty() && parts.fragments.len() == 1;
+            Some((
+                trace,
+                parts.fragments.front().filter(|_| is_single)?.clone(),
+            ))
+        });
+        let (owners, fragments): (Vec<usize>, Vec<FragmentLocation>) = single.unzip();
+        let blocks = &shared.storage.blocks;
+        let _ = blocks.visit_projected(&fragments, projection, &mut |at, context, _, span| {
+            self.push_distinct(owners[at], context, span);
+        });
+        for (fragment, trace) in fragments.iter().zip(owners) {
+            if self.traces[trace].spans.len() != fragment.rows as usize {
+                self.traces[trace] = WholeTrace::default();
+            }
+        }
     }
 
     fn read_fragments(
@@ -150,12 +180,17 @@ impl Group<'_> {
 
     /// Returns false if the trace has the span already, or if it does not fit.
     fn push(&mut self, trace: usize, context: &RawContext<'_>, span: &[u8]) -> bool {
+        self.traces[trace].seen.insert(xxh3_64(span)) && self.push_distinct(trace, context, span)
+    }
+
+    /// Returns false if the span does not fit.
+    fn push_distinct(&mut self, trace: usize, context: &RawContext<'_>, span: &[u8]) -> bool {
         let most = match self.traces.len() {
             1 => MAX_EVALUATION_BYTES,
             _ => MAX_GROUP_BYTES,
         };
         let trace = &mut self.traces[trace];
-        if !self.fits || !trace.seen.insert(xxh3_64(span)) {
+        if !self.fits {
             return false;
         }
         let before = trace.spans.bytes();

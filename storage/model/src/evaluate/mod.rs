@@ -16,6 +16,7 @@ mod needles;
 mod needs;
 mod prepare;
 mod probe;
+mod projection;
 mod rows;
 mod series;
 mod text;
@@ -31,6 +32,7 @@ pub use fields::{AttributeFields, Intrinsic, Nested, attribute_value, context_va
 pub use messages::MessageRows;
 pub use needs::Need;
 pub use probe::{AttributeProbe, Probe};
+pub use projection::Projection;
 pub use rows::{Evidence, RowsError, SpanRows};
 pub use series::{Accumulator, SeriesError, check_series, finish, upstream_weights};
 pub use trace::{Spanset, TraceQuery, add_trace_columns};

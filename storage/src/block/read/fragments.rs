@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use redb::ReadOnlyTable;
+use spandrel_model::evaluate::Projection;
 use spandrel_model::ids::{Bucket, SpanId};
 use spandrel_model::otlp::RawContext;
 
-use super::stored_page::{page_error, read_resource};
+use super::stored_page::{PageCache, page_error, read_resource};
 use super::{FragmentLocation, current_location, stored_page, tenant_of};
 use crate::block::error::{BlockError, corrupt, panic_as_damage};
 use crate::block::schema::RESOURCES;
@@ -42,7 +43,7 @@ impl BlockStore {
         visit: &mut dyn FnMut(&RawContext<'_>, SpanId, &[u8]),
     ) -> Result<(), BlockError> {
         panic_as_damage(|| {
-            self.read_page(&[(0, location)], &mut |page, fragments| {
+            self.read_page(&[(0, location)], None, &mut |page, fragments| {
                 page.visit(fragments, &mut |_, context, id, span| {
                     visit(context, id, span);
                 })
@@ -60,7 +61,22 @@ impl BlockStore {
         locations: &[FragmentLocation],
         visit: VisitSpan<'_>,
     ) -> Result<(), BlockError> {
-        self.read_pages(locations, &mut |page, fragments| {
+        self.read_pages(locations, None, &mut |page, fragments| {
+            page.visit(fragments, visit)
+        })
+    }
+
+    /// As [`Self::visit_all`], but the spans may lack what a query does not read, so their bytes do not identify them.
+    ///
+    /// # Errors
+    /// When a block cannot be read.
+    pub fn visit_projected(
+        &self,
+        locations: &[FragmentLocation],
+        projection: &Projection,
+        visit: VisitSpan<'_>,
+    ) -> Result<(), BlockError> {
+        self.read_pages(locations, Some(projection), &mut |page, fragments| {
             page.visit(fragments, visit)
         })
     }
@@ -71,7 +87,7 @@ impl BlockStore {
     /// When a block cannot be read.
     pub fn span_ids(&self, locations: &[FragmentLocation]) -> Result<Vec<Vec<SpanId>>, BlockError> {
         let mut found = vec![Vec::new(); locations.len()];
-        self.read_pages(locations, &mut |page, fragments| {
+        self.read_pages(locations, None, &mut |page, fragments| {
             let failed = page_error(page.bucket, page.page);
             for (at, fragment) in fragments {
                 let ids = page.reader.ids_of(fragment).map_err(&failed)?;
@@ -87,6 +103,7 @@ impl BlockStore {
     fn read_pages(
         &self,
         locations: &[FragmentLocation],
+        projection: Option<&Projection>,
         read: ReadPage<'_>,
     ) -> Result<(), BlockError> {
         let mut order: Vec<(usize, &FragmentLocation)> = locations.iter().enumerate().collect();
@@ -95,13 +112,15 @@ impl BlockStore {
         let pages =
             order.chunk_by(|(_, a), (_, b)| page_of(a) == page_of(b) && a.tenant == b.tenant);
         for on_page in pages {
-            let whole = panic_as_damage(|| self.read_page(on_page, read));
+            let whole = panic_as_damage(|| self.read_page(on_page, projection, read));
             if !matches!(&whole, Err(error) if error.is_damage()) {
                 whole?;
                 continue;
             }
             for one in on_page {
-                match panic_as_damage(|| self.read_page(std::slice::from_ref(one), read)) {
+                match panic_as_damage(|| {
+                    self.read_page(std::slice::from_ref(one), projection, read)
+                }) {
                     Err(error) if error.is_damage() => {
                         let trace = one.1.trace_id;
                         tracing::warn!(%trace, %error, "skipping a damaged fragment");
@@ -117,13 +136,15 @@ impl BlockStore {
     fn read_page(
         &self,
         located: &[(usize, &FragmentLocation)],
+        projection: Option<&Projection>,
         read: ReadPage<'_>,
     ) -> Result<(), BlockError> {
         let Some((_, first)) = located.first() else {
             return Ok(());
         };
         let bucket = first.bucket;
-        let view = self.view(bucket)?;
+        let file = self.file(bucket)?;
+        let view = file.view(&self.open)?;
         let tenant = tenant_of(&view, &first.tenant)?;
         let located = located.iter();
         let located = located.map(|(at, one)| Ok((*at, current_location(&view, tenant, one)?)));
@@ -131,8 +152,16 @@ impl BlockStore {
         located.sort_by_key(|(_, one)| (one.page, one.first_row));
         for on_page in located.chunk_by(|(_, a), (_, b)| a.page == b.page) {
             let page = on_page.first().map_or(0, |(_, one)| one.page);
-            let source = stored_page(&view, tenant, page)?;
-            let reader = PageReader::open(&source).map_err(page_error(bucket, page))?;
+            let mut source = stored_page(&view, tenant, page)?;
+            // Searches share the few columns that they read; all columns of a page would displace those.
+            source.cache = projection.map(|_| PageCache {
+                columns: &self.columns,
+                block_id: file.meta().block_id,
+            });
+            let mut reader = PageReader::open(&source).map_err(page_error(bucket, page))?;
+            if let Some(projection) = projection {
+                reader.project(projection);
+            }
             let mut open = OpenPage {
                 bucket,
                 page,

@@ -29,7 +29,7 @@ fn a_page_is_decompressed_once_for_all_its_traces() {
         unpacked.push(fragments.len());
         Ok(())
     };
-    store.read_pages(&locations, &mut count).unwrap();
+    store.read_pages(&locations, None, &mut count).unwrap();
     assert_eq!(unpacked, [200, 100]);
 
     let mut found = vec![Vec::new(); traces.len()];

@@ -91,6 +91,8 @@ pub struct PageReader<'a> {
     pub(crate) head: Arc<Head>,
     groups: Vec<Option<Bytes>>,
     fetched_bytes: usize,
+    /// For each step, whether rebuilt spans lack it; empty if they lack none.
+    pub(super) left_out: Vec<bool>,
     rows: Option<Rows>,
     /// The starts, until `times` has them.
     row_starts: Option<Vec<u64>>,
@@ -136,6 +138,7 @@ impl<'a> PageReader<'a> {
             groups: vec![None; head.groups.len()],
             head,
             fetched_bytes,
+            left_out: Vec::new(),
             rows: None,
             row_starts: None,
             times: None,

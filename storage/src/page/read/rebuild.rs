@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use spandrel_model::evaluate::Projection;
 use spandrel_model::ids::{SpanId, TraceId};
 use spandrel_model::varint::{put_varint, unzigzag, varint_len};
 
@@ -49,6 +50,8 @@ struct Rebuilder {
     /// Index into `cursors` of each step.
     cursor_of: Vec<u16>,
     cursors: Vec<Cursor>,
+    /// As [`PageReader::left_out`].
+    left_out: Vec<bool>,
     parents: Vec<Parent>,
     next_parent: usize,
 }
@@ -75,6 +78,19 @@ impl Parent {
 const NO_CURSOR: u16 = u16::MAX;
 
 impl PageReader<'_> {
+    /// From now on, rebuilt spans may lack the attributes, events and links that a query does not read. Their columns are
+    /// then not decompressed.
+    pub(crate) fn project(&mut self, projection: &Projection) {
+        let fixed = (0..FIRST_ATTRIBUTE).map(|step| match step {
+            field::EVENT => !projection.has_events,
+            field::LINK => !projection.has_links,
+            _ => false,
+        });
+        let attributes = self.head.attributes.iter();
+        let attributes = attributes.map(|column| !projection.has_attribute(&column.key));
+        self.left_out = fixed.chain(attributes).collect();
+    }
+
     /// Rebuilds the spans of a fragment in order.
     ///
     /// # Errors
@@ -196,12 +212,13 @@ impl PageReader<'_> {
             trace_id: TraceId([0; 16]),
             cursor_of: vec![NO_CURSOR; columns],
             cursors: Vec::new(),
+            left_out: self.left_out.clone(),
             parents: Vec::new(),
             next_parent: 0,
         };
         for (step, ((&before, &within), &all)) in before.iter().zip(&within).zip(&all).enumerate() {
             let step = Step::try_from(step).map_err(|_| corrupt("number of columns"))?;
-            if within > 0 && value_column(step).is_some() {
+            if within > 0 && value_column(step).is_some() && !rebuilder.leaves_out(step) {
                 self.add_cursor(&mut rebuilder, step, before, all)?;
             }
         }
@@ -296,6 +313,10 @@ impl Rebuilder {
         self.cursors.get_mut(usize::from(number))
     }
 
+    fn leaves_out(&self, step: Step) -> bool {
+        self.left_out.get(usize::from(step)) == Some(&true)
+    }
+
     /// Skips a span.
     fn skip(&mut self, shape: &[Step]) {
         for &step in shape {
@@ -352,6 +373,7 @@ impl Rebuilder {
                     }
                     self.write_full_status(out)?;
                 }
+                _ if self.leaves_out(step) => {}
                 _ => self.write_value(step, out)?,
             }
         }

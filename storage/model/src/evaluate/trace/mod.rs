@@ -17,7 +17,7 @@ pub use columns::add_trace_columns;
 
 use self::forest::Forest;
 use self::stages::{Set, Stage, Trace};
-use super::{MessageRows, RowsError, SpanRows};
+use super::{MessageRows, Projection, RowsError, SpanRows};
 use crate::query::{Field, Spansets, Value};
 
 /// A query, prepared once for many traces.
@@ -26,6 +26,7 @@ pub struct TraceQuery {
     root: Stage,
     /// The fields that it names, each once, in their order.
     fields: Vec<Field>,
+    projection: Projection,
 }
 
 /// Bytes that a stage may hold for each span, if a set has many spans and if it has only one.
@@ -54,6 +55,7 @@ impl TraceQuery {
         Self {
             root: Stage::new(query),
             fields,
+            projection: Projection::of(query),
         }
     }
 
@@ -61,6 +63,12 @@ impl TraceQuery {
     #[must_use]
     pub fn fields(&self) -> &[Field] {
         &self.fields
+    }
+
+    /// The parts of spans that it reads.
+    #[must_use]
+    pub fn projection(&self) -> &Projection {
+        &self.projection
     }
 
     /// Bytes that its sets may take for each span of a trace.
