@@ -114,3 +114,8 @@ pub const PEER_READER_IDLE_MS: u64 = 30_000;
 /// Bytes of a piece of a streamed trace. With one more span of the usual size it still fits one message between nodes,
 /// which has 1 MiB at most.
 pub const TRACE_PIECE_BYTES: usize = (1 << 20) - (64 << 10);
+/// Nanoseconds before and after the range of a query for series in which it looks for the other spans of a trace: a day.
+/// Without the bound, each trace would cost a lookup in every block of the retention.
+pub const SERIES_TRACE_REACH_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
+/// Most blocks that a query for series reads on one node: it keeps their files open, and a node opens 256 otherwise.
+pub const MAX_SERIES_BLOCKS: usize = 256;

@@ -9,6 +9,7 @@ use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::ports::Query;
 use spandrel_model::query::{Statement, Value};
+use spandrel_model::search::SearchFilter;
 use spandrel_model::series::{SeriesAnswer, SeriesRequest, Steps};
 use spandrel_model::traceql;
 use spandrel_runtime::Clock;
@@ -399,8 +400,14 @@ async fn limits_of_series_time_and_memory_are_reported_and_leave_no_credit_behin
     assert!(!late.receipt.complete && late.receipt.missing[0].reason.contains("in time"));
     // More than `queries` allows: they wait for each other for longer than searches would.
     let waiting = (0..40).map(|_| complete(&*query, instant("{} | count_over_time()")));
+    let searcher = &query;
     let release = async move {
         pass(3).await;
+        // They leave turns for searches.
+        searcher
+            .search(super::cluster::request(SearchFilter::default(), 1))
+            .await
+            .unwrap();
         drop(places);
     };
     let (answers, ()) = tokio::join!(biased; futures_util::future::join_all(waiting), release);

@@ -62,6 +62,8 @@ pub struct CoordinatorParts {
 pub struct Coordinator {
     parts: CoordinatorParts,
     gate: Arc<Gate>,
+    /// Queries for series pass it first, so that a dashboard leaves turns for searches.
+    series_gate: Arc<Gate>,
 }
 
 #[async_trait]
@@ -157,17 +159,41 @@ impl Coordinator {
         tenant: &TenantId,
         wait_ms: u64,
     ) -> Result<OwnedSemaphorePermit, PortError> {
+        self.gate
+            .enter(tenant, self.most_queries(tenant), wait_ms)
+            .await
+    }
+
+    /// Waits for a turn of a query for series, which may have half of the tenant's turns.
+    async fn series_turn(
+        &self,
+        tenant: &TenantId,
+        wait_ms: u64,
+    ) -> Result<[OwnedSemaphorePermit; 2], PortError> {
+        let (half, began) = (
+            self.most_queries(tenant).div_ceil(2),
+            tokio::time::Instant::now(),
+        );
+        let of_series = self.series_gate.enter(tenant, half, wait_ms).await?;
+        let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        Ok([
+            of_series,
+            self.turn(tenant, wait_ms.saturating_sub(waited_ms)).await?,
+        ])
+    }
+
+    fn most_queries(&self, tenant: &TenantId) -> usize {
         let state = self.parts.cluster.borrow().clone();
         let limits = self.parts.local.shared.quotas.limits(&state);
         let most = limits.of(tenant).value(Limit::Queries).unwrap_or(1);
-        let most = usize::try_from(most).unwrap_or(usize::MAX);
-        self.gate.enter(tenant, most, wait_ms).await
+        usize::try_from(most).unwrap_or(usize::MAX)
     }
 
     pub fn new(parts: CoordinatorParts) -> Self {
         Self {
             parts,
             gate: Arc::new(Gate::default()),
+            series_gate: Arc::new(Gate::default()),
         }
     }
 

@@ -67,7 +67,9 @@ impl Coordinator {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         check_series(&request.query, request.steps)?;
         // A dashboard sends many queries at once, so they wait longer than searches.
-        let _turn = self.turn(&request.tenant, request.timeout_ms).await?;
+        let _turn = self
+            .series_turn(&request.tenant, request.timeout_ms)
+            .await?;
         let rules = &self.local().shared.rules;
         let exemplars = request.exemplars.min(MAX_EXEMPLARS);
         let request = SeriesRequest {

@@ -6,13 +6,14 @@ use spandrel_model::search::MissingPart;
 use spandrel_model::shard_set::ShardSet;
 
 use super::scan::{Scan, Starts};
-use crate::limits::MAX_SERIES_FRAME_BYTES;
+use crate::limits::{MAX_SERIES_BLOCKS, MAX_SERIES_FRAME_BYTES};
 
 /// The starts of the spans that are missing, by reason.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     late: Option<Starts>,
     beyond_journal_limit: Option<Starts>,
+    beyond_block_limit: Option<Starts>,
     unreadable: Option<Starts>,
     unreadable_parts: u64,
     divided: Option<Starts>,
@@ -33,6 +34,10 @@ impl Gaps {
         widen(&mut self.beyond_journal_limit, Some(starts));
     }
 
+    pub(super) fn beyond_block_limit(&mut self, starts: Starts) {
+        widen(&mut self.beyond_block_limit, Some(starts));
+    }
+
     /// Notes a block, page, frame or trace that cannot be read.
     pub(super) fn unreadable(&mut self, starts: Starts, reason: &dyn std::fmt::Display) {
         if self.unreadable_parts == 0 {
@@ -51,6 +56,7 @@ impl Gaps {
     pub(super) fn add(&mut self, other: Self) {
         widen(&mut self.late, other.late);
         widen(&mut self.beyond_journal_limit, other.beyond_journal_limit);
+        widen(&mut self.beyond_block_limit, other.beyond_block_limit);
         widen(&mut self.unreadable, other.unreadable);
         widen(&mut self.divided, other.divided);
         self.unreadable_parts += other.unreadable_parts;
@@ -81,7 +87,11 @@ impl Gaps {
             shards: self.divided_shards.iter().collect(),
             ..part
         });
+        let blocks = format!(
+            "a query counts the newest {MAX_SERIES_BLOCKS} hours of its range: ask for a shorter one"
+        );
         let missing = [
+            part(self.beyond_block_limit, blocks),
             part(self.late, late.to_owned()),
             part(self.beyond_journal_limit, journal),
             divided,

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Memory;
 use super::frames::{LiveFrames, WantedFrame};
-use super::scan::{ANY_TIME, Scan};
+use super::scan::Scan;
 use super::tally::{Fault, Tally};
 use super::whole::{WholeTrace, count_whole, locate};
 use crate::limits::{
@@ -216,7 +216,7 @@ impl JournalScan {
         count_whole(
             scan,
             traces,
-            &locate(scan, &keys, &ANY_TIME)?,
+            &locate(scan, &keys, &scan.surroundings())?,
             &mut self.tally,
         )
     }

@@ -10,7 +10,7 @@ use spandrel_storage::page::{Contexts, FragmentMark, PageReader, PageRows, Place
 
 use super::Memory;
 use super::pages::PageScan;
-use super::scan::{ANY_TIME, Scan};
+use super::scan::Scan;
 use super::tally::{Fault, Tally, Weighed, verdict_weight};
 use super::whole::{WholeTrace, count_whole, locate};
 use crate::limits::SERIES_ROW_BYTES;
@@ -197,7 +197,7 @@ impl<'a> OpenPage<'a> {
         }
         let key = |(fragment, _): &Marked| (fragment.head.shard, fragment.head.trace_id);
         let keys = Vec::from_iter(candidates.iter().map(|(marked, _)| key(marked)));
-        let located = locate(self.scan, &keys, &ANY_TIME)?;
+        let located = locate(self.scan, &keys, &self.scan.surroundings())?;
         let (mut wanted, mut stored) = (Vec::new(), Vec::new());
         for ((marked, may_match_alone), fragments) in candidates.into_iter().zip(located) {
             let is_wanted = match fragments.len() {

@@ -18,7 +18,9 @@ use super::journal::CountedTraces;
 use super::page::PageCounter;
 use super::scan::Scan;
 use super::tally::Tally;
-use crate::limits::{FURTHER_CORES_CREDIT_SHARE, PAGES_PER_CORE, STEP_PAGE_SPANS, STEP_PAGES};
+use crate::limits::{
+    FURTHER_CORES_CREDIT_SHARE, MAX_SERIES_BLOCKS, PAGES_PER_CORE, STEP_PAGE_SPANS, STEP_PAGES,
+};
 use crate::plan::first_bucket;
 use crate::storage_error;
 
@@ -46,7 +48,11 @@ impl PageList {
         let lookup = Arc::new(Lookup::of(&scan.selections.any, &ValueHasher::new(tenant)));
         let (mut pages, mut gaps) = (Vec::new(), Gaps::default());
         let mut memory = Memory::new(&scan.shared, 0)?;
-        for block in blocks {
+        let (older, newest) = blocks.split_at(blocks.len().saturating_sub(MAX_SERIES_BLOCKS));
+        for block in older {
+            gaps.beyond_block_limit(block.min_start..=block.max_start);
+        }
+        for block in newest {
             let Some(turn) = scan.turn(place).await else {
                 return Ok(None);
             };
@@ -76,7 +82,7 @@ impl PageList {
     }
 }
 
-/// The blocks that the tenant may see and that may have spans of the range.
+/// The blocks that the tenant may see and that may have spans of the range, oldest first.
 fn blocks_in_range(scan: &Scan) -> Result<Vec<BlockInfo>, PortError> {
     let (storage, starts) = (&scan.shared.storage, &scan.starts);
     let oldest = scan.shared.hidden_before(&scan.request.tenant);
@@ -88,6 +94,7 @@ fn blocks_in_range(scan: &Scan) -> Result<Vec<BlockInfo>, PortError> {
         };
         is_in_range && block.bucket >= oldest
     });
+    blocks.sort_by_key(|block| block.bucket);
     Ok(blocks)
 }
 

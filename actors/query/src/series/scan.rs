@@ -12,12 +12,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Cells;
 use super::selection::Selections;
+use crate::limits::SERIES_TRACE_REACH_NANOS;
 
 /// The starts of some spans.
 pub(super) type Starts = RangeInclusive<UnixNanos>;
-
-/// The bounds of all starts.
-pub(super) const ANY_TIME: Starts = UnixNanos(0)..=UnixNanos(u64::MAX);
 
 /// A running query.
 pub(super) struct Scan {
@@ -45,6 +43,12 @@ impl Scan {
             request,
             cells,
         }
+    }
+
+    /// The starts among which the other spans of a trace are looked for.
+    pub(super) fn surroundings(&self) -> Starts {
+        let (from, to) = (self.starts.start(), self.starts.end());
+        from.minus(SERIES_TRACE_REACH_NANOS)..=to.plus(SERIES_TRACE_REACH_NANOS)
     }
 
     /// Waits for a place of the tenant; `None` at the deadline.

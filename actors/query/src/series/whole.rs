@@ -51,6 +51,9 @@ impl WholeTrace {
     }
 
     fn count(&self, scan: &Scan, tally: &mut Tally) -> Result<(), Fault> {
+        let queries = scan.selections.of_traces.iter();
+        let set_bytes = queries.map(|(_, one)| one.query.bytes_per_span()).max();
+        let _sets = Memory::new(&scan.shared, self.spans.len() * set_bytes.unwrap_or(0))?;
         let mut rows = self.spans.rows();
         let traces = |_| self.trace_id;
         for (number, selection) in &scan.selections.of_traces {

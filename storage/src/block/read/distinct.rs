@@ -30,7 +30,8 @@ struct Suspect {
 }
 
 impl BlockSnapshot {
-    /// How the spans of these fragments of a page count. For originals it reads nothing.
+    /// How the spans of these fragments of a page count. For originals it reads one locator, because a repair leaves
+    /// the damaged page in place until all its traces have a copy.
     ///
     /// # Errors
     /// When a locator, a summary or another fragment cannot be read.
@@ -42,7 +43,8 @@ impl BlockSnapshot {
         let mut probabilities = Vec::with_capacity(fragments.len());
         let mut suspects = Vec::new();
         for (fragment, mark) in fragments {
-            if let Some(mark) = mark.filter(|mark| mark.is_original) {
+            let is_original = mark.is_some_and(|mark| mark.is_original);
+            if let Some(mark) = mark.filter(|_| is_original && !probabilities.is_empty()) {
                 probabilities.push(mark.probability);
                 continue;
             }
@@ -59,7 +61,7 @@ impl BlockSnapshot {
                 // A repair has replaced the fragment.
                 return Err(corrupt("page"));
             }
-            if !others.is_empty() {
+            if !is_original && !others.is_empty() {
                 suspects.push(Suspect { own, others });
             }
         }
