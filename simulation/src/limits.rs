@@ -38,3 +38,6 @@ pub(crate) const SEARCH_PAGE: usize = 7;
 pub(crate) const MAX_SEARCH_PAGES: usize = 1_000;
 /// Milliseconds that a search may take: no work takes virtual time, so it never ends early.
 pub(crate) const SEARCH_TIMEOUT_MS: u64 = 60_000;
+/// One in so many of the traces that are checked while spans arrive is followed by a query for series, which reads all
+/// spans of its tenant.
+pub(crate) const SERIES_SAMPLE_SHARE: usize = 8;

@@ -24,7 +24,7 @@ use tokio::sync::Notify;
 use crate::check::{
     Phase, Violation, check_all, check_trace, credit_is_held_by_entries, credit_within_pool,
     everything_sent_is_counted, expired_traces_are_gone, halts_after_failed_sync, is_pressed,
-    retained_until, search_is_exact, violation,
+    retained_until, search_is_exact, series_are_plausible, violation,
 };
 use crate::client::Client;
 use crate::disk::{DiskFault, ProcessDisk, ProcessDiskParts};
@@ -433,7 +433,8 @@ async fn sample(world: &Arc<World>, query: &Arc<dyn Query>) -> Result<(), Violat
         tokio::time::sleep(Duration::from_millis(SAMPLE_MS)).await;
         let count = world.traces().len();
         let number = random.random_range(0..count);
-        check_trace(world, query, number, Phase::Running).await?;
+        let observed = check_trace(world, query, number, Phase::Running).await?;
+        series_are_plausible(world, query, (number, &observed)).await?;
     }
 }
 

@@ -47,10 +47,13 @@ impl Exemptions {
     }
 
     pub(crate) fn shard(&self, tenant: &TenantId, trace_id: TraceId) -> ShardId {
-        let Some(router) = &self.router else {
-            return ShardId(0);
-        };
-        router.shard(router.hash(router.tenant_seed(tenant), trace_id))
+        self.known_shard(tenant, trace_id).unwrap_or(ShardId(0))
+    }
+
+    /// The shard of a trace; `None` for a single node, and until the faults are over.
+    pub(crate) fn known_shard(&self, tenant: &TenantId, trace_id: TraceId) -> Option<ShardId> {
+        let router = self.router.as_ref()?;
+        Some(router.shard(router.hash(router.tenant_seed(tenant), trace_id)))
     }
 }
 

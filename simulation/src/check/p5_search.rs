@@ -13,6 +13,7 @@ use spandrel_model::ports::Query;
 use spandrel_model::predicate::Test;
 use spandrel_model::search::{FoundTrace, MissingPart, SearchFilter, SearchRequest, TraceState};
 
+use super::p5_series::series_are_exact;
 use super::{
     Phase, Violation, may_be_unreachable, may_have_gaps, observe, retained_until, violation,
 };
@@ -82,7 +83,8 @@ fn notes(kept: &BTreeMap<TraceId, Kept>) -> impl Iterator<Item = Wanted> {
     })
 }
 
-/// Searches each service of each tenant, some values, and once without a condition.
+/// Searches each service of each tenant, some values, and once without a condition. Series are checked on the same
+/// fetches.
 pub(crate) async fn search_is_exact(
     world: &World,
     query: &Arc<dyn Query>,
@@ -92,6 +94,8 @@ pub(crate) async fn search_is_exact(
         let mut ignored = expired(world, tenant);
         ignored.extend(unsure);
         kept.retain(|id, _| !ignored.contains(id));
+        let expected = span_counts(world, tenant, &kept, &ignored);
+        series_are_exact(world, query, tenant, &expected).await?;
         let services = SERVICES.iter().map(|service| Wanted::Service(service));
         let searches = services.chain([Wanted::Everything]).chain(notes(&kept));
         for wanted in searches.collect::<Vec<_>>() {
@@ -106,6 +110,20 @@ pub(crate) async fn search_is_exact(
     }
     world.note("searched");
     Ok(())
+}
+
+/// The kept spans of each trace that is not `ignored`.
+fn span_counts(
+    world: &World,
+    tenant: &TenantId,
+    kept: &BTreeMap<TraceId, Kept>,
+    ignored: &BTreeSet<TraceId>,
+) -> BTreeMap<TraceId, usize> {
+    let traces = world.traces();
+    let of_tenant = traces.iter().filter(|trace| trace.tenant == *tenant);
+    let ids = of_tenant.map(|trace| trace.trace_id);
+    let count = |id| (id, kept.get(&id).map_or(0, |trace| trace.span_count));
+    ids.filter(|id| !ignored.contains(id)).map(count).collect()
 }
 
 /// Traces whose retention has passed: they may be gone, some of their fragments before others.

@@ -22,7 +22,7 @@ use super::kernel::Kernel;
 use super::streams::{SimulatedLinks, address};
 use crate::check::{
     Phase, Violation, check_all, check_trace, credit_is_held_by_entries, credit_within_pool,
-    expired_traces_are_gone, is_pressed, search_is_exact, violation,
+    expired_traces_are_gone, is_pressed, search_is_exact, series_are_plausible, violation,
 };
 use crate::client::Client;
 use crate::disk::{ProcessDisk, ProcessDiskParts};
@@ -252,7 +252,8 @@ async fn sample(
         }
         let count = world.traces().len();
         let number = random.random_range(0..count);
-        check_trace(world, query, number, Phase::Running).await?;
+        let observed = check_trace(world, query, number, Phase::Running).await?;
+        series_are_plausible(world, query, (number, &observed)).await?;
     }
 }
 
