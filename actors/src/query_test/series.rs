@@ -336,7 +336,7 @@ async fn a_span_stands_for_those_that_samplers_left_out() {
 #[tokio::test(start_paused = true)]
 async fn a_sample_stands_for_a_large_journal_and_structure_stops_there() {
     let alone = Alone::start(ERRORS_ONLY).await;
-    let filling = text("filling", &"x".repeat(1_500));
+    let filling = text("filling", "x".repeat(1_500));
     for trace in 1..=100 {
         let large = |id| Span {
             attributes: vec![filling.clone(); 100],

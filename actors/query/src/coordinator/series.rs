@@ -22,7 +22,7 @@ use super::{Coordinator, add_missing_part, answer_ms};
 use crate::limits::{MAX_SERIES_FRAME_BYTES, SERIES_ANSWER_FACTOR};
 use crate::missing::missing_parts;
 use crate::plan::{Missing, NodeStatus, QueryScope};
-use crate::series::{CellPlan, Cells, SeriesPart, Sums, lacking_terms, needs_traces};
+use crate::series::{CellPlan, Cells, Lack, SeriesPart, Sums, lacks, needs_traces};
 
 /// Why a node has not counted its cells.
 pub(super) enum Failure {
@@ -49,7 +49,12 @@ struct Counted {
     is_split: bool,
 }
 
-type Reply = (NodeId, Cells, Result<SeriesPart, Failure>);
+enum Reply {
+    /// A node has counted its cells, or has failed.
+    Sums(NodeId, Cells, Box<Result<SeriesPart, Failure>>),
+    /// A witness has told whether something is missing.
+    Missing(Vec<MissingPart>),
+}
 
 /// A running query to several nodes.
 struct Gathering<'a> {
@@ -222,12 +227,15 @@ impl Gathering<'_> {
     /// Each call ends by the deadline, and so does this.
     async fn run(mut self, cells: &Cells) -> Result<Counted, PortError> {
         self.ask(CellPlan::new(self.scope, &self.status, cells));
-        while let Some((node, cells, reply)) = self.running.next().await {
+        while let Some(reply) = self.running.next().await {
             match reply {
-                Ok(part) if self.replaces_damaged(node, &cells, part.damage.as_ref()) => {}
-                Ok(part) => self.add(node, &cells, part)?,
-                Err(Failure::OfNode(reason)) => self.replace_failed(node, &cells, reason),
-                Err(Failure::OfQuery(error)) => return Err(error),
+                Reply::Sums(node, cells, sums) => match *sums {
+                    Ok(part) if self.replaces_damaged(node, &cells, part.damage.as_ref()) => {}
+                    Ok(part) => self.add(node, &cells, part)?,
+                    Err(Failure::OfNode(reason)) => self.replace_failed(node, &cells, reason),
+                    Err(Failure::OfQuery(error)) => return Err(error),
+                },
+                Reply::Missing(parts) => add_missing(&mut self.counted.receipt.missing, parts),
             }
         }
         Ok(self.counted)
@@ -239,7 +247,7 @@ impl Gathering<'_> {
         for (node, cells) in plan.asks {
             let ask = async move {
                 let reply = coordinator.count_on(node, request, &cells, deadline).await;
-                (node, cells, reply)
+                Reply::Sums(node, cells, Box::new(reply))
             };
             self.running.push(ask.boxed());
         }
@@ -257,10 +265,33 @@ impl Gathering<'_> {
             is_split,
         } = &mut self.counted;
         receipt.add(part.receipt);
-        let lacking = lacking_terms(self.scope, node, cells);
-        add_missing(&mut receipt.missing, lacking.into_iter().chain(part.damage));
+        add_missing(&mut receipt.missing, part.damage);
         *is_split |= !cells.listed.is_empty();
-        sums.merge(part.sums)
+        sums.merge(part.sums)?;
+        for lack in lacks(self.scope, &self.status, node, cells) {
+            self.ask_witness(lack);
+        }
+        Ok(())
+    }
+
+    /// Asks whether the terms that a node lacks can matter; the sums of the witness are not used. Otherwise one change of
+    /// replicas would make a day of queries incomplete, because spans may start that long after they arrive.
+    fn ask_witness(&mut self, lack: Lack) {
+        let (coordinator, request, deadline) = (self.coordinator, self.request, self.deadline);
+        let ask = async move {
+            if let Some(node) = lack.witness
+                && let Ok(part) = coordinator
+                    .count_on(node, request, &lack.cells, deadline)
+                    .await
+                && part.receipt.inspected_spans == 0
+                && part.receipt.complete
+                && part.damage.is_none()
+            {
+                return Reply::Missing(Vec::new());
+            }
+            Reply::Missing(lack.parts)
+        };
+        self.running.push(ask.boxed());
     }
 
     fn replace_failed(&mut self, node: NodeId, cells: &Cells, reason: String) {
@@ -289,7 +320,7 @@ impl Gathering<'_> {
         let plan = CellPlan::new(self.scope, &self.status, cells);
         let is_better = |(other, cells): (&NodeId, &Cells)| {
             !self.status.damaged.contains_key(other)
-                && lacking_terms(self.scope, *other, cells).is_empty()
+                && lacks(self.scope, &self.status, *other, cells).is_empty()
         };
         let is_replaced = is_first
             && left > Duration::from_millis(self.request.timeout_ms / 2)

@@ -42,7 +42,7 @@ use crate::limits::LISTED_SHARDS;
 
 pub(crate) use cells::Cells;
 pub(crate) use memory::Memory;
-pub(crate) use plan::{CellPlan, lacking_terms};
+pub(crate) use plan::{CellPlan, Lack, lacks};
 pub(crate) use selection::needs_traces;
 pub(crate) use tally::Sums;
 

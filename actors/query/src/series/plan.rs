@@ -133,33 +133,62 @@ impl CellPlan {
     }
 }
 
-/// The cells that a node has counted without holding all their terms.
-pub(crate) fn lacking_terms(
+/// Cells that a node has counted without holding all their terms.
+#[derive(Debug, Default)]
+pub(crate) struct Lack {
+    pub(crate) cells: Cells,
+    /// A holder of the terms. Nothing is missing if it has no spans of the query's range in these cells.
+    pub(crate) witness: Option<NodeId>,
+    /// What the receipt says otherwise.
+    pub(crate) parts: Vec<MissingPart>,
+}
+
+/// What a node lacks of its cells. Cells outside the query's range are grouped apart, because they are seldom missed.
+pub(crate) fn lacks(
     scope: &QueryScope<'_>,
+    status: &NodeStatus,
     node: NodeId,
     cells: &Cells,
-) -> Vec<MissingPart> {
-    let (mut missing, mut terms) = (Missing::default(), BTreeSet::new());
+) -> Vec<Lack> {
+    let mut groups: BTreeMap<(Option<NodeId>, bool), (Cells, BTreeSet<Term>)> = BTreeMap::new();
     for shard in cells.part().stored.iter() {
         for cell in recorded(scope, cells, shard) {
-            if !cell.is_held_by(node) {
-                missing.stored.entry(cell.bucket).or_default().insert(shard);
-                terms.extend(cell.lacking(node).map(|term| term.0));
+            let (bucket, nanos) = (cell.bucket, scope.bucket_nanos);
+            let is_in_range = bucket.start(nanos) < scope.to && scope.from < bucket.end(nanos);
+            for (term, holders) in cell.terms.iter().filter(|(_, it)| !it.contains(&node)) {
+                let is_good = |it: &NodeId| status.rank(scope, *it, shard) == Some(Rank::Good);
+                let good = holders.iter().copied().filter(is_good);
+                // The fewer terms a holder has, the fewer spans of other terms it has.
+                let witness = good.max_by_key(|holder| cell.lacking(*holder).count());
+                let (cells, terms) = groups.entry((witness, is_in_range)).or_default();
+                cells.list(bucket, shard);
+                terms.insert(*term);
             }
         }
     }
-    let terms = match (terms.first(), terms.last()) {
-        (Some(first), Some(last)) if first < last => format!("some of the terms {first} to {last}"),
-        (Some(only), _) => format!("term {only}"),
-        (None, _) => return Vec::new(),
+    let lacks = groups.into_iter().map(|((witness, _), (cells, terms))| {
+        let missing = [(node, Missing::from(&cells))].into();
+        let parts = missing_parts(&missing, scope, &[(node, reason(node, &terms))].into());
+        Lack {
+            cells,
+            witness,
+            parts,
+        }
+    });
+    lacks.collect()
+}
+
+fn reason(node: NodeId, terms: &BTreeSet<Term>) -> String {
+    let number = |term: Option<&Term>| term.map_or(0, |term| term.0);
+    let terms = match (number(terms.first()), number(terms.last())) {
+        (first, last) if first < last => format!("some of the terms {first} to {last}"),
+        (only, _) => format!("term {only}"),
     };
-    let reason = format!(
+    format!(
         "no node that answered holds all spans of these shards, and sums of several would overlap: node {} counted \
          its spans, but lacks those of {terms}",
         node.0
-    );
-    let (missing, reasons) = ([(node, missing)].into(), [(node, reason)].into());
-    missing_parts(&missing, scope, &reasons)
+    )
 }
 
 impl From<&Cells> for Missing {

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use spandrel_model::ids::{Bucket, NodeId, ShardId};
 use spandrel_raft::state::NodeState::{self, Down, Up};
 
-use super::{CellPlan, Cells, lacking_terms};
+use super::{CellPlan, Cells, lacks};
 use crate::plan::NodeStatus;
 use crate::plan_test::{cluster, scope};
 
@@ -57,7 +57,17 @@ fn the_terms_that_the_best_holder_lacks_are_named() {
     let scope = scope(&state, 1);
     let plan = CellPlan::new(&scope, &NodeStatus::default(), &Cells::all(1));
     assert_eq!(owners(&plan), ([2; 4], 2));
-    let [part] = &lacking_terms(&scope, NodeId(2), &plan.asks[&NodeId(2)])[..] else {
+    let lacks = lacks(
+        &scope,
+        &NodeStatus::default(),
+        NodeId(2),
+        &plan.asks[&NodeId(2)],
+    );
+    assert_eq!(
+        Vec::from_iter(lacks.iter().map(|lack| lack.witness)),
+        [Some(NodeId(1))]
+    );
+    let [part] = &lacks[0].parts[..] else {
         panic!("one part");
     };
     let hour = (
@@ -121,7 +131,7 @@ proptest! {
                 let could = !terms.is_empty() && (1..=4).any(|node| holds_all(node) && !failing.contains(&node));
                 match owners[..] {
                     [(node, cells)] => {
-                        prop_assert!(holds_all(node.0) || (!could && !lacking_terms(&scope, *node, cells).is_empty()));
+                        prop_assert!(holds_all(node.0) || (!could && !lacks(&scope, &status, *node, cells).is_empty()));
                     }
                     [] => {
                         let is_named = missing.iter().any(|it| it.stored.get(&bucket).is_some_and(|it| it.contains(shard)));
