@@ -21,6 +21,8 @@ from typing import Any, Sequence
 HOST = sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:3200"
 QUERIES = 300
 PAGE = 1_000
+# A structure that no trace has takes seconds, which would make a run last an hour and changes no median.
+TIMEOUT_MS = 400
 HELD = "last=30d"
 ORDER = re.compile(rb'"key":"app\.order\.id","value":\{"stringValue":"([^"]+)"')
 # Name, query and spans of each set. Those without spans are answered like the native searches of the same name.
@@ -96,7 +98,7 @@ def show_traceql(moments: list[list[tuple[str, str]]]) -> None:
         paths = []
         for *times, (_, service) in moments:
             text = query.replace("SERVICE", f"resource.service.name = {json.dumps(service)}")
-            paths.append(search([*times, ("q", text), ("spss", spans_per_set)]))
+            paths.append(search([*times, ("q", text), ("spss", spans_per_set), ("timeoutMs", TIMEOUT_MS)]))
         show(name, paths)
 
 
