@@ -79,6 +79,8 @@ pub const DEFAULT_NAMES_LIMIT: usize = 1_000;
 pub const MAX_NAMES_LIMIT: usize = 10_000;
 /// Time limit for finding hints after a search that has not filled its page, in milliseconds.
 pub const HINT_TIMEOUT_MS: u64 = 1_000;
+/// Most services among whose operations a hint looks for a misspelled one. Each takes a question to every node.
+pub const MAX_HINTED_SERVICES: usize = 32;
 /// Most further traces that the hint about different spans counts: each is read whole.
 pub const MAX_TRACES_APART: usize = 20;
 /// Most keys or tests of a query that one kind of hint checks. Each takes a question to every node.

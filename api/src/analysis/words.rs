@@ -64,6 +64,13 @@ async fn meaning(probe: Probe<'_>, words: &str) -> Condition {
     if is_service(probe.share(50), words).await {
         return Condition::Service(words.to_owned());
     }
+    // Messages and addresses have colons too, so `key:value` is a condition only if a span meets it.
+    if let Some((key, value)) = words.split_once(':')
+        && !words.contains(char::is_whitespace)
+        && probe.share(25).finds(Test::tag(key, value).into()).await
+    {
+        return Test::tag(key, value).into();
+    }
     let (whole, part) = (
         Test::Value(words.to_owned()),
         Test::Contains(words.to_owned()),

@@ -117,6 +117,16 @@ async fn an_empty_result_names_its_cause() {
             near,
             Some(3),
         ),
+        (
+            ("q", r#"{ span.name = "x" }"#),
+            "no attribute `span.name`; did you mean the field name?",
+            None,
+        ),
+        (
+            ("operation", "chrage"),
+            "no operation `chrage`; did you mean charge?",
+            Some(3),
+        ),
         (("exists", "zone"), "no attribute `zone` in this time", None),
         (
             ("q", r#"{ span.cloud.region = "south" }"#),
@@ -153,6 +163,8 @@ async fn an_empty_result_names_its_cause() {
         assert!(hint.starts_with(expected), "{parameter:?}: {hint}");
         assert_eq!(suggested, found, "{parameter:?}");
     }
+    let with_colon = ask(&node, SEARCH, &[("text", "shop.country:CH")]).await;
+    assert_eq!(count(&with_colon), 3);
     // The status has answered this, so the missing attribute `span.kind` is no cause.
     assert_eq!(
         ask(&node, SEARCH, &[("tag", "span.kind=consumer")])

@@ -101,6 +101,19 @@ fn is_listed(known: &NamesAnswer, (scope, key): (Scope, &str)) -> bool {
     })
 }
 
+/// The intrinsic that `span.name` or `event.name` resembles.
+fn intrinsic_named(scope: Scope, key: &str) -> Option<Field> {
+    let prefix = match scope {
+        Scope::Unscoped | Scope::Span => "span:",
+        Scope::Event => "event:",
+        Scope::Link => "link:",
+        Scope::Instrumentation => "instrumentation:",
+        Scope::Resource => return None,
+    };
+    let found = Field::intrinsics().find(|(name, _)| name.strip_prefix(prefix) == Some(key));
+    found.map(|(_, field)| field)
+}
+
 /// The sentence for a missing attribute, and the attribute that was probably meant.
 fn explanation<'k>(
     (scope, key): (Scope, &'k str),
@@ -122,6 +135,13 @@ fn explanation<'k>(
         return Some((
             format!("no `{asked}`; did you mean {right}?"),
             Some((other, key)),
+        ));
+    }
+    if let Some(field) = intrinsic_named(scope, key) {
+        let asked = Field::Attribute(scope, key.to_owned());
+        return Some((
+            format!("no attribute `{asked}`; did you mean the field {field}?"),
+            None,
         ));
     }
     let nearest = similar(key, known).first().copied();

@@ -8,14 +8,14 @@ use super::Hint;
 use super::similar::{absence, has, shown, similar};
 use super::tree::{attribute, blamed, filters, replaced, tests};
 use crate::analysis::probe::Probe;
-use crate::limits::{MAX_HINT_PROBES, MAX_HINTED_VALUES, MAX_NAMES_LIMIT};
+use crate::limits::{MAX_HINT_PROBES, MAX_HINTED_SERVICES, MAX_HINTED_VALUES, MAX_NAMES_LIMIT};
 
 /// A hint about the first service of a query that does not exist, or else the first operation of a service.
 pub(super) async fn service_or_operation(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
     let filters = filters(query);
     let is_service = |test: &Test| matches!(test, Test::Service(_));
     if !filters.iter().flat_map(tests).any(is_service) {
-        return None;
+        return operation_of_any_service(probe, query, &filters).await;
     }
     let services = probe
         .names(NamesKind::Services, "", MAX_NAMES_LIMIT)
@@ -25,15 +25,52 @@ pub(super) async fn service_or_operation(probe: Probe<'_>, query: &Statement) ->
         return unknown(query, test, ("service", name), &services, Test::Service);
     }
     let (service, test, name) = filters.iter().find_map(service_and_operation)?;
+    let operations = operations(probe, service).await?;
+    let noun = match similar(name, &operations).as_slice() {
+        [] => format!("operation of `{}` named", shown(service)),
+        _ => "operation".to_owned(),
+    };
+    unknown(query, test, (&noun, name), &operations, Test::Operation)
+}
+
+/// A hint about the first operation of a query that no service has.
+async fn operation_of_any_service(
+    probe: Probe<'_>,
+    query: &Statement,
+    filters: &[Predicate],
+) -> Option<Hint> {
+    let test = blamed(filters, &|test| matches!(test, Test::Operation(_)))?;
+    let Test::Operation(name) = test else {
+        return None;
+    };
+    if probe.finds(test.clone().into()).await {
+        return None;
+    }
+    let services = probe
+        .names(NamesKind::Services, "", MAX_HINTED_SERVICES)
+        .await?;
+    let mut all = NamesAnswer {
+        names: Vec::new(),
+        receipt: services.receipt,
+    };
+    all.receipt.complete &= services.names.len() < MAX_HINTED_SERVICES;
+    for service in &services.names {
+        let Some(of_service) = operations(probe, &service.name).await else {
+            all.receipt.complete = false;
+            break;
+        };
+        all.names.extend(of_service.names);
+        all.receipt.add(of_service.receipt);
+    }
+    all.names.sort_unstable();
+    unknown(query, test, ("operation", name), &all, Test::Operation)
+}
+
+async fn operations(probe: Probe<'_>, service: &str) -> Option<NamesAnswer> {
     let service = service.to_owned();
-    let operations = probe.names(NamesKind::Operations { service }, "", MAX_NAMES_LIMIT);
-    unknown(
-        query,
-        test,
-        ("operation", name),
-        &operations.await?,
-        Test::Operation,
-    )
+    probe
+        .names(NamesKind::Operations { service }, "", MAX_NAMES_LIMIT)
+        .await
 }
 
 fn service_and_operation(filter: &Predicate) -> Option<(&str, &Test, &str)> {

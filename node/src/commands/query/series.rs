@@ -109,6 +109,14 @@ impl Layout<'_> {
             Some(bound) if *name == BUCKET && self.is_seconds => {
                 bound.as_f64().map_or_else(|| plain(bound), seconds)
             }
+            // The text "200" and the number 200 are two series.
+            Some(text)
+                if text
+                    .as_str()
+                    .is_some_and(|text| text.parse::<i64>().is_ok()) =>
+            {
+                text.to_string()
+            }
             value => value.map(plain).unwrap_or_default(),
         };
         let mut row: Vec<String> = self.names.iter().map(label).collect();

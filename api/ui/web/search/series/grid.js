@@ -109,6 +109,8 @@ export function labelsOf(series) {
 function nameOf(labels, names) {
   const parts = names.map((name) => {
     const value = labels[name];
+    // The text "200" and the number 200 are two series.
+    if (typeof value === "string" && /^-?\d+$/.test(value)) return `"${value}"`;
     const isQuantile = name === "p" && typeof value === "number";
     return isQuantile ? `p${Number((value * 100).toPrecision(6))}` : valueText(value);
   });
