@@ -60,7 +60,7 @@ fn the_command_answers_the_questions_of_the_manual() {
         r#"query: { contains("payment authorization") }"#
     );
     assert!(
-        spans.contains("payment-service") && spans.contains("ERROR"),
+        spans.contains("POST /api/v1/checkout") && spans.contains("ERROR"),
         "{spans}"
     );
     let trace_id = spans.lines().nth(1).unwrap().rsplit(' ').next().unwrap();

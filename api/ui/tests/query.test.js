@@ -94,9 +94,9 @@ test("a late completion of an earlier text is ignored", () =>
     const late = await held;
     const response = await late.fetch();
     await editor(page).fill("{ statusM");
-    await page.getByRole("option", { name: "statusMessage" }).waitFor();
+    await page.getByRole("option", { name: /^statusMessage/ }).waitFor();
     await late.fulfill({ response });
-    await page.getByRole("option", { name: "statusMessage" }).click();
+    await page.getByRole("option", { name: /^statusMessage/ }).click();
     assert.match(await editor(page).inputValue(), /^\{ statusMessage/);
   }));
 
