@@ -63,7 +63,11 @@ fn check(
     value: impl Fn(&[(f64, f64)]) -> Option<f64>,
 ) -> Vec<Series> {
     let (series, notes) = answer(text, spans);
-    assert_eq!(notes, [""; 0]);
+    assert_eq!(
+        notes.len(),
+        usize::from(text.contains("quantile")),
+        "{notes:?}"
+    );
     assert!(
         series.iter().map(|it| &it.labels).eq(observed.keys()),
         "{text}"
