@@ -20,9 +20,11 @@ fn span(trace: u64, id: u64, name: &str, kind: SpanKind, (start, ms): (u64, u64)
     Span {
         trace_id: u128::from(trace).to_be_bytes().into(),
         span_id: id.to_be_bytes().into(),
-        parent_span_id: (id > 1)
-            .then(|| (id - 1).to_be_bytes().into())
-            .unwrap_or_default(),
+        parent_span_id: if id > 1 {
+            (id - 1).to_be_bytes().into()
+        } else {
+            Vec::new()
+        },
         name: name.to_owned(),
         kind: kind.into(),
         start_time_unix_nano: start,

@@ -72,7 +72,8 @@ impl Ingest for IngestPort {
         bytes: u64,
         patience: Duration,
     ) -> Result<Credit, PortError> {
-        self.check_share(tenant)?;
+        self.check_share(tenant)
+            .inspect_err(|refusal| meters::refused(refusal.code, bytes))?;
         let need = Need {
             tenant: tenant.clone(),
             purpose: Purpose::Admit,

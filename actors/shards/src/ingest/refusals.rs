@@ -34,11 +34,9 @@ impl IngestPort {
             && self.shared.has_low_priority(tenant)
             && shares.refuses_low_priority(used_percent, decides_early)
         {
-            meters::refused(LOW_PRIORITY, 0);
             return Err(self.gives_way(tenant, LOW_PRIORITY, "has low priority"));
         }
         if shares.refuses(tenant, used_percent) {
-            meters::refused(FAIR_SHARE, 0);
             return Err(self.above_share(tenant));
         }
         Ok(())
@@ -79,7 +77,6 @@ impl IngestPort {
                 self.shared.quotas.lost(tenant, &reason, services, now);
             }
             None => {
-                meters::refused(limit.name(), 0);
                 self.shared.quotas.lost_unread(tenant, &reason, now);
             }
         }
