@@ -27,6 +27,7 @@ extern crate self as spandrel_actors;
 
 mod admin;
 mod backlogs;
+mod cold;
 pub mod controller;
 mod credit_account;
 mod housekeeping;

@@ -92,3 +92,39 @@ pub const PROPOSALS_AT_ONCE: usize = 64;
 /// Most points in time that are remembered for the data of a block that an index lacks: one for each round of the
 /// housekeeper in the block's hour, 58 KB.
 pub const MAX_LAG_MARKS: usize = 3_600;
+/// Milliseconds between two rounds of the cold tier's background work.
+pub const COLD_ROUND_MS: u64 = 5_000;
+/// Milliseconds until failed work for the cold tier is tried again for the first time.
+pub const COLD_RETRY_MS: u64 = 1_000;
+/// The longest pause between two attempts in milliseconds, up to which it doubles.
+pub const COLD_LONGEST_RETRY_MS: u64 = 60_000;
+/// Milliseconds that work for the cold tier waits for memory credit before it fails.
+pub const COLD_CREDIT_WAIT_MS: u64 = 30_000;
+/// Memory credit in bytes for counting the spans of a block: a page and its decompressed columns.
+pub const COUNT_CREDIT_BYTES: u64 = 4 << 20;
+/// Most bytes per second that a node uploads in the background: an hour of 20,000 kept spans a second takes minutes.
+pub const ARCHIVE_BYTES_PER_SECOND: u64 = 20 << 20;
+/// Bytes of new archives after which the manifest is changed, although more tenants follow. A failure repeats no more.
+pub const ARCHIVE_COMMIT_BYTES: u64 = 256 << 20;
+/// Attempts at a change of the cold tier's settings while other nodes change them too.
+pub const COLD_CHANGE_ATTEMPTS: usize = 8;
+/// The longest random pause between two such attempts, in milliseconds.
+pub const COLD_CONFLICT_PAUSE_MS: u64 = 200;
+/// Attempts of `cold move` at a block that changes meanwhile.
+pub const MOVE_ATTEMPTS: usize = 3;
+/// Archives whose heads and ids a node downloads at once.
+pub const DOWNLOADS_AT_ONCE: usize = 8;
+/// Bytes of an archive's ids that one request downloads: 250,000 traces.
+pub const DOWNLOAD_ID_BYTES: u64 = 1 << 20;
+/// Milliseconds that the status waits for the cold store.
+pub const COLD_PROBE_MS: u64 = 5_000;
+/// Milliseconds that a node waits for another one to answer about the cold tier.
+pub const COLD_CALL_MS: u64 = 2_000;
+/// Milliseconds between two questions for the progress of a node's move or restore.
+pub const COLD_POLL_MS: u64 = 50;
+/// Milliseconds of silence after which a move or restore goes on without a node: longer than most restarts.
+pub const COLD_SILENCE_MS: u64 = 15_000;
+/// Milliseconds for which the status shows the error of a move or restore: long enough for the command to read it.
+pub const COLD_OUTCOME_MS: u64 = 60_000;
+/// Moves and restores whose outcome a node remembers: operators may start one through each of several nodes.
+pub const COLD_TICKETS: usize = 16;

@@ -8,6 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use ractor::ActorRef;
 use spandrel_link::Link;
+use spandrel_model::cold::Cold;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::policy::PolicySet;
 use spandrel_model::ports::{Admin, Ingest, Query};
@@ -21,6 +22,7 @@ use spandrel_runtime::{Env, Shared, StartPhase, compile};
 use spandrel_shards::{Recovered, Shards, replay};
 
 use crate::admin::AdminPort;
+use crate::cold::{ColdNode, ColdPort};
 use crate::credit_account::CreditAccount;
 use crate::identity::{Identity, RandomIds, StartIds};
 use crate::membership::{Contact, Member, NodeStart};
@@ -92,6 +94,7 @@ pub struct Node {
     pub(crate) pages: Pages,
     pub(crate) options: Arc<NodeOptions>,
     pub(crate) callers: Arc<Callers>,
+    pub(crate) cold: Arc<ColdNode>,
     /// The result of the recovery.
     pub recovery: Recovery,
 }
@@ -280,6 +283,12 @@ impl Node {
                 member: self.member.clone(),
             },
         })
+    }
+
+    /// The port for the cold tier.
+    #[must_use]
+    pub fn cold(&self) -> Arc<dyn Cold> {
+        Arc::new(ColdPort(Arc::clone(&self.cold)))
     }
 
     fn changes(&self) -> Changes {

@@ -97,7 +97,13 @@ pub(crate) async fn open_storage(
     let (journal, damage, blocks, index, values) = opened.await?;
     let storage = Storage::new(router, options.bucket_nanos, journal, blocks, index, values);
     let pool = CreditPool::new(options.credit_bytes);
-    let shared = Shared::new(env.clone(), node, storage, settings, pool);
+    let shared = Shared::new(
+        env.clone(),
+        node,
+        (storage, &options.data_dir),
+        settings,
+        pool,
+    );
     Ok((shared, damage))
 }
 

@@ -10,6 +10,7 @@ use spandrel_pages::{PageParts, Pages};
 use spandrel_runtime::{Env, Shared, disk_hang};
 use spandrel_shards::{Recovered, ShardParts, Shards};
 
+use crate::cold::{ColdNode, ColdServer};
 use crate::controller::Controller;
 use crate::housekeeping::{Housekeeper, HousekeeperArguments};
 use crate::membership::Member;
@@ -141,9 +142,20 @@ pub(crate) async fn start_actors(
         storage: Arc::new(storage),
     };
     Actor::spawn_linked(None, Housekeeper, arguments, cell()).await?;
+    let blocks = (pages.clone(), Arc::clone(shards.assemblers()));
+    let cold = ColdNode::start(
+        Arc::clone(&shared),
+        member.clone(),
+        blocks,
+        Arc::clone(&options),
+    )
+    .await;
+    let cold_server = ColdServer(Arc::downgrade(&cold));
+    member.router.set(PeerService::Cold, Arc::new(cold_server));
     let sweeper = Sweeper::new(
         Arc::clone(&shared),
         member.settings.clone(),
+        Arc::clone(&cold),
         &options.data_dir,
     );
     Actor::spawn_linked(None, sweeper, (), cell()).await?;
@@ -151,6 +163,7 @@ pub(crate) async fn start_actors(
     disk_hang::start_watching(&shared, &member.link);
     let node = Node {
         callers,
+        cold,
         shared,
         member,
         supervisor,

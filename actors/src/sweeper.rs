@@ -13,6 +13,7 @@ use spandrel_raft::{ClusterState, Settings};
 use spandrel_runtime::limits::PAGE_MAX_AGE_MS;
 use spandrel_runtime::{Shared, Stage};
 
+use crate::cold::ColdNode;
 use crate::housekeeping::Round;
 use crate::limits::SWEEP_MS;
 use crate::membership::Contact;
@@ -23,16 +24,23 @@ pub(crate) struct Sweeper {
     settings: Settings,
     contact: Contact,
     pruned: Arc<Pruned>,
+    cold: Arc<ColdNode>,
     data_dir: Arc<Path>,
 }
 
 impl Sweeper {
-    pub(crate) fn new(shared: Arc<Shared>, settings: Settings, data_dir: &Path) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        settings: Settings,
+        cold: Arc<ColdNode>,
+        data_dir: &Path,
+    ) -> Self {
         Self {
             shared,
             contact: Contact::new(settings.clone()),
             settings,
             pruned: Arc::default(),
+            cold,
             data_dir: data_dir.into(),
         }
     }
@@ -57,7 +65,7 @@ impl Actor for Sweeper {
         // A node that is cut off may not know that a retention is longer again: it deletes nothing.
         let state = self.contact.is_fresh().await.then(|| self.settings.state());
         let (shared, pruned) = (Arc::clone(&self.shared), Arc::clone(&self.pruned));
-        let data_dir = Arc::clone(&self.data_dir);
+        let (cold, data_dir) = (Arc::clone(&self.cold), Arc::clone(&self.data_dir));
         let sweep = move || {
             if let Some(state) = state {
                 expire(&shared, &state);
@@ -72,6 +80,7 @@ impl Actor for Sweeper {
                 .quotas
                 .stored
                 .update(&shared.storage, shared.env.now());
+            cold.report();
         };
         self.shared.env.block(sweep).await;
         myself.send_after(Duration::from_millis(SWEEP_MS), || Round);
@@ -112,17 +121,12 @@ fn seal_one(shared: &Shared, now: UnixNanos) {
 /// Removes buckets whose last possible trace is older than every retention: never early, at most one bucket late.
 fn expire(shared: &Shared, state: &ClusterState) {
     let before = shared.expired_before(state);
-    match shared.storage.blocks.expire(before) {
-        Ok(expired) if expired.is_empty() => return,
+    match shared.storage.remove_blocks(&|bucket, _| bucket < before) {
+        Ok(expired) if expired.is_empty() => {}
         Ok(expired) => {
             counter!("spandrel_blocks_expired_total").increment(expired.len() as u64);
             tracing::info!(buckets = expired.len(), before = before.0, "expired");
         }
         Err(error) => tracing::error!(%error, "expired blocks not removed"),
-    }
-    shared.storage.recent.expire(before);
-    shared.storage.values.expire(before);
-    if let Err(error) = shared.storage.index.expire(before) {
-        tracing::error!(%error, "expired index not removed");
     }
 }

@@ -235,6 +235,7 @@ fn environment(world: &Arc<World>, disk: &ProcessDisk, signals: &Arc<Signals>) -
         }),
         links: Arc::new(NoLinks),
         // Single nodes make no join tokens, and no two starts draw a secret at the same time.
+        stores: Arc::new(spandrel_runtime::MemoryStores::default()),
         secret: Arc::new(move || {
             let mut secret = [0; 32];
             secret[..8].copy_from_slice(&clock.now().0.to_le_bytes());

@@ -1,6 +1,6 @@
 //! The disk of a node: the [`journal`] of everything acknowledged, the columnar [`page`]s and [`block`] files of what
-//! was kept, the search [`index`] over them, the index of attribute [`values`], and [`disk`], the trait through which every
-//! file is opened.
+//! was kept, the search [`index`] over them, the index of attribute [`values`], the [`archive`]s of the cold tier, and
+//! [`disk`], the trait through which every file is opened.
 //!
 //! Invariants:
 //! - Data that a commit has returned for survives a power loss.
@@ -16,6 +16,7 @@
 //! writes: `tests/journal_crash.rs` and `src/block/block_test.rs` crash at seeded points,
 //! `tests/journal_failed_sync.rs` fails every sync. `tests/journal_salvage.rs` flips bytes in every page.
 
+pub mod archive;
 pub mod block;
 mod bloom;
 mod byte_cache;

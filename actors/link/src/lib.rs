@@ -69,11 +69,13 @@ pub enum PeerService {
     Inventory = 7,
     /// What tenants and holders of tokens have sent to a node, for limits and for operators.
     Tenants = 8,
+    /// Moves and restores of the cold tier, and the use of a node's disk.
+    Cold = 9,
 }
 
 impl PeerService {
     /// Every service.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Raft,
         Self::Shards,
         Self::Query,
@@ -82,6 +84,7 @@ impl PeerService {
         Self::Pages,
         Self::Inventory,
         Self::Tenants,
+        Self::Cold,
     ];
 
     /// The first protocol version with this service.
@@ -91,6 +94,7 @@ impl PeerService {
             Self::Raft | Self::Shards | Self::Query | Self::Membership => 1,
             Self::Copies | Self::Pages | Self::Inventory => 2,
             Self::Tenants => 4,
+            Self::Cold => 5,
         }
     }
 

@@ -7,6 +7,7 @@
 #![allow(missing_docs)] // a crate of the node alone: most names say what a comment would repeat
 
 mod admission;
+mod cold;
 mod env;
 pub mod limits;
 mod messages;
@@ -24,7 +25,11 @@ pub use admission::fair_shares::{FairShares, InFlight};
 pub use admission::follower_pressure::{FollowerReport, FollowerReports};
 pub use admission::pressure::Pressure;
 pub use admission::scans::{ScanPermit, Scans};
+pub use cold::store::Store;
+pub use cold::{Archives, ColdSettings, ReadPieces};
 pub use env::buggify::{Buggify, Site};
+pub use env::cold_store::{ColdStore, ColdStores, ListedObject, StoreAddress, StoreError};
+pub use env::memory_store::{MemoryStore, MemoryStores};
 pub use env::{BlockingMode, Clock, Env};
 pub use messages::assembler_message::{AssemblerMessage, Generation, ShardRole};
 pub use messages::shard_commit::{RecordSpans, ReplicaRecord, ShardCommit};

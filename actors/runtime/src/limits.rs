@@ -129,3 +129,13 @@ pub const FULL_TRACE_MEMORY_MS: u64 = 600_000;
 pub const FULL_TRACE_NEWS_MS: u64 = 60_000;
 /// Most full traces named in one answer: 15 KB.
 pub const MAX_FULL_TRACE_NEWS: usize = 256;
+/// Bytes of an archive's object in the simulation: a few of its small pages.
+pub const SIMULATED_OBJECT_BYTES: usize = 8 << 10;
+/// Milliseconds that a request to the cold store may take besides the transfer, including the retries of its client.
+pub const STORE_REQUEST_MS: u64 = 20_000;
+/// The slowest transfer from or to the cold store that is waited for, in bytes per second.
+pub const STORE_SLOWEST_BYTES_PER_SECOND: u64 = 256 << 10;
+/// Milliseconds that a list may take: S3 gives a thousand names for each request.
+pub const STORE_LIST_MS: u64 = 120_000;
+/// Requests to the cold store that the queries of a node run at once.
+pub const STORE_QUERY_REQUESTS: usize = 16;

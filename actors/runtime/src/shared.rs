@@ -1,5 +1,6 @@
 //! State that all actors of a node share.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use spandrel_assembler::CompiledSettings;
@@ -12,6 +13,7 @@ use crate::admission::error_reserve::ErrorReserve;
 use crate::admission::fair_shares::FairShares;
 use crate::admission::pressure::Pressure;
 use crate::admission::scans::Scans;
+use crate::cold::Archives;
 use crate::env::Env;
 use crate::env::jobs::Jobs;
 use crate::quotas::Quotas;
@@ -27,6 +29,8 @@ pub struct Shared {
     pub env: Env,
     pub node: NodeId,
     pub storage: Storage,
+    /// The archives of the cold tier.
+    pub cold: Archives,
     pub settings: SettingsInForce,
     /// Memory for requests, trace entries and queries.
     pub pool: Arc<CreditPool>,
@@ -48,12 +52,13 @@ impl Shared {
     pub fn new(
         env: Env,
         node: NodeId,
-        storage: Storage,
+        (storage, data_dir): (Storage, &Path),
         settings: Arc<CompiledSettings>,
         pool: Arc<CreditPool>,
     ) -> Self {
         Self {
             gauges: Gauges::new(storage.router.shards()),
+            cold: Archives::new(&env, data_dir),
             settings: SettingsInForce::new(settings),
             pressure: Pressure::default(),
             copy_progress: CopyProgress::default(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use spandrel_link::{IncomingCall, PeerHandler};
+use spandrel_model::settings::{ClusterSetting, ColdTier};
 use spandrel_raft::{Applied, ClusterState, Command, ProposeError, Settings};
 use spandrel_runtime::Env;
 use spandrel_runtime::wire::refusal::Reason;
@@ -134,6 +135,10 @@ impl Admission {
             return Err(refused(Reason::Refused, message));
         }
         self.check_token(join, &newest)?;
+        if ColdTier::in_force(&*newest).is_some_and(|tier| tier.url.is_none()) {
+            let message = "the cold store lies in the data directory of the only node, where no other node reaches it: copy it to a shared store, and name that with `spandrel cold on URL`";
+            return Err(refused(Reason::Refused, message));
+        }
         let command = Command::AdmitNode {
             disk_id: join.disk_id,
             addresses: join.addresses.clone(),

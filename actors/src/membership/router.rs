@@ -17,6 +17,7 @@ pub struct PeerRouter {
     pages: Slot,
     inventory: Slot,
     tenants: Slot,
+    cold: Slot,
 }
 
 type Slot = RwLock<Option<Arc<dyn PeerHandler>>>;
@@ -49,6 +50,7 @@ impl PeerRouter {
             PeerService::Pages => &self.pages,
             PeerService::Inventory => &self.inventory,
             PeerService::Tenants => &self.tenants,
+            PeerService::Cold => &self.cold,
         }
     }
 }

@@ -173,6 +173,7 @@ fn environment(options: &NodeStartOptions, clock: Arc<dyn Clock>) -> Env {
         blocking: BlockingMode::Threads,
         start_phase: Arc::new(drop),
         buggify: Buggify::default(),
+        stores: Arc::new(spandrel_runtime::MemoryStores::default()),
         secret: Arc::new(random_bits),
     }
 }

@@ -321,6 +321,7 @@ fn environment(fleet: &Arc<Fleet>, place: usize, disk: &ProcessDisk, kernel: Ker
         links: Arc::new(links),
         start_phase: Arc::new(drop),
         buggify: Buggify::new(move |site| rare.draw_rare_event(place, site)),
+        stores: Arc::new(spandrel_runtime::MemoryStores::default()),
         secret: Arc::new(move || {
             let mut secret = [0; 32];
             secrets.lock().fill_bytes(&mut secret);

@@ -18,6 +18,7 @@ pub mod added_keys;
 pub mod amount;
 pub mod batch;
 pub mod cluster;
+pub mod cold;
 pub mod credit;
 pub mod error;
 pub mod evaluate;

@@ -217,6 +217,10 @@ pub const MAX_ACCUMULATOR_ENCODING_BYTES: usize = 64 << 20;
 pub const MIN_RETENTION_SECONDS: u64 = 3_600;
 /// Longest retention in seconds: ten years; a longer one is likely a typing error.
 pub const MAX_RETENTION_SECONDS: u64 = 315_360_000;
+/// Most bytes of the URL of a cold store: far more than a path or a bucket with its endpoint takes.
+pub const MAX_STORE_URL_BYTES: usize = 2_048;
+/// Most restores that last at a time: every node compares each of them with its catalogue.
+pub const MAX_RESTORES: usize = 64;
 /// Most holder records in the replicated state, one per (shard, bucket, term): a week of hourly buckets for all
 /// 4096 shards, with room for changed terms. At about 100 bytes each in memory.
 pub const MAX_HOLDERS: usize = 1_048_576;

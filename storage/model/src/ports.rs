@@ -187,6 +187,8 @@ pub struct TraceAnswer {
     pub span_count: u32,
     /// Its times; `None` if a node of version 0.1 holds a part of it.
     pub extent: Option<TraceExtent>,
+    /// Some of its spans come from archives of the cold tier.
+    pub is_cold: bool,
     /// The spans.
     pub reader: Box<dyn TraceReader>,
 }

@@ -218,6 +218,31 @@ pub struct Receipt {
     /// Dropped traces whose spans arrived before this instant are no longer known. 0 when none is missing or the
     /// search did not include dropped traces.
     pub dropped_since: UnixNanos,
+    /// The reads of the cold tier; `None` if no archive was in range. Only a coordinator reads archives.
+    pub cold: Option<ColdReads>,
+}
+
+/// The work of a query in the cold tier.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ColdReads {
+    /// The archives that the query has looked into.
+    pub archives: u64,
+    /// Its requests to the store. Restored and cached archives need none.
+    pub requests: u64,
+    /// The bytes of these requests.
+    pub bytes: u64,
+}
+
+impl ColdReads {
+    /// The sum of both.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            archives: self.archives.saturating_add(other.archives),
+            requests: self.requests.saturating_add(other.requests),
+            bytes: self.bytes.saturating_add(other.bytes),
+        }
+    }
 }
 
 impl Receipt {
@@ -240,6 +265,11 @@ impl Receipt {
         self.inspected_spans = self.inspected_spans.saturating_add(other.inspected_spans);
         self.inspected_bytes = self.inspected_bytes.saturating_add(other.inspected_bytes);
         self.dropped_since = self.dropped_since.max(other.dropped_since);
+        self.cold = self
+            .cold
+            .into_iter()
+            .chain(other.cold)
+            .reduce(ColdReads::plus);
         add_missing(&mut self.missing, other.missing);
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use redb::{
@@ -25,6 +26,8 @@ pub(crate) struct BlockFile {
     filter: Mutex<Option<Filter>>,
     /// Held while writing: there is one writer at a time.
     pub(crate) writer: Mutex<()>,
+    /// Its path may belong to a new block of the bucket by now.
+    is_removed: AtomicBool,
 }
 
 /// A consistent view of a block file.
@@ -89,6 +92,7 @@ impl BlockFile {
                 meta: RwLock::new(Meta::new(0)),
                 filter: Mutex::new(None),
                 writer: Mutex::new(()),
+                is_removed: AtomicBool::new(false),
             };
             let meta = file.view(files)?.meta()?;
             file.set_meta(meta);
@@ -104,11 +108,34 @@ impl BlockFile {
     }
 
     pub(crate) fn view_for(&self, files: &OpenFiles, purpose: Purpose) -> Result<View, BlockError> {
-        let database = files.get(self.bucket, &self.path, purpose)?;
+        let database = files.get(self.bucket, &self.path, purpose);
+        self.check_exists()?;
+        let database = database?;
         Ok(View {
             transaction: database.begin_read()?,
             _database: database,
         })
+    }
+
+    fn check_exists(&self) -> Result<(), BlockError> {
+        let bucket = self.bucket;
+        let is_removed = self.is_removed.load(Ordering::SeqCst);
+        (!is_removed)
+            .then_some(())
+            .ok_or(BlockError::NoBlock { bucket })
+    }
+
+    /// Waits for the right to write. It fails if the file was removed meanwhile.
+    pub(crate) fn lock(&self) -> Result<parking_lot::MutexGuard<'_, ()>, BlockError> {
+        let writer = self.writer.lock();
+        self.check_exists().map(|()| writer)
+    }
+
+    /// Removes the file. The caller holds `writer`.
+    pub(crate) fn remove(&self, disk: &dyn crate::disk::Disk) -> std::io::Result<()> {
+        self.is_removed.store(true, Ordering::SeqCst);
+        let removed = disk.remove(&self.path);
+        removed.inspect_err(|_| self.is_removed.store(false, Ordering::SeqCst))
     }
 
     pub(crate) fn meta(&self) -> Meta {

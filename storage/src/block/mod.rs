@@ -33,6 +33,7 @@ mod failed_sync_test;
 mod misdirected_test;
 
 pub use copies::export::{BlockExport, PagePlace, Wanted};
+pub use copies::frozen::{BlockVersion, Census, CensusTaker, FrozenBlock, ShardTallies};
 pub use copies::inventory::{Inventory, Slice, Tally};
 pub use error::BlockError;
 pub use read::FragmentLocation;
@@ -42,3 +43,7 @@ pub use read::scan::{BlockScan, FoundFragment, ScanRequest, ScannedPage};
 pub use read::snapshot::{BlockSnapshot, ListedPage};
 pub use store::{BlockInfo, BlockOptions, BlockStore};
 pub use write::commit::BlockWrite;
+
+pub(crate) use copies::export::page_of;
+pub(crate) use error::panic_as_damage;
+pub(crate) use write::commit::durable;

@@ -11,6 +11,7 @@ use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::copies::frozen::BlockVersion;
 use super::error::{BlockError, panic_as_damage};
 use super::file::{BlockFile, Residency, View};
 use super::filter::{tenant_seed, trace_hash};
@@ -215,6 +216,12 @@ impl BlockStore {
             .collect()
     }
 
+    /// Whether a bucket has a file, even one that cannot be opened.
+    #[must_use]
+    pub fn has_file(&self, bucket: Bucket) -> bool {
+        !matches!(self.file(bucket), Err(BlockError::NoBlock { .. }))
+    }
+
     /// A view of the block of a bucket.
     pub(crate) fn view(&self, bucket: Bucket) -> Result<View, BlockError> {
         self.file(bucket)?.view(&self.open)
@@ -348,7 +355,7 @@ impl BlockStore {
     ) -> Result<Range<u64>, BlockError> {
         // Before the lock, because it lists the blocks, and expiry waits for the lock while it changes that list.
         let marks = self.marks_for(write);
-        let _writer = file.writer.lock();
+        let _writer = file.lock()?;
         // The filter rules out most traces before their fragments are looked up: an eighth of the time of a commit.
         let mut traces = BTreeSet::new();
         let fragments = write.pages.iter().flat_map(|page| &page.fragments);
@@ -396,7 +403,7 @@ impl BlockStore {
     ) -> Result<Range<u64>, BlockError> {
         panic_as_damage(|| {
             let file = self.file(bucket)?;
-            let _writer = file.writer.lock();
+            let _writer = file.lock()?;
             let database = self.open.get(bucket, &file.path, Purpose::Write)?;
             let transaction = commit::begin(&database)?;
             let meta = commit::replace_summaries(&transaction, tenant, restated)?;
@@ -474,34 +481,45 @@ impl BlockStore {
     /// # Errors
     /// When a file cannot be removed; earlier ones are gone, and another call continues.
     pub fn expire(&self, before: Bucket) -> Result<Vec<BlockInfo>, BlockError> {
-        let mut blocks = self.blocks.write();
-        let mut expired = Vec::new();
-        while let Some((&bucket, file)) = blocks.files.first_key_value() {
-            if bucket >= before {
-                break;
+        self.remove(&|bucket, _| bucket < before)
+    }
+
+    /// Removes the files that `is_gone` accepts, as [`Self::expire`] does. It gets the version of a block, or none for a
+    /// file that cannot be opened. A block that is being written stays.
+    ///
+    /// # Errors
+    /// As [`Self::expire`].
+    pub fn remove(
+        &self,
+        is_gone: &dyn Fn(Bucket, Option<BlockVersion>) -> bool,
+    ) -> Result<Vec<BlockInfo>, BlockError> {
+        let (mut blocks, mut removed) = (self.blocks.write(), Vec::new());
+        for file in Vec::from_iter(blocks.files.values().cloned()) {
+            let writer = file.writer.try_lock();
+            if writer.is_none() || !is_gone(file.bucket, Some(BlockVersion::of(&file.meta()))) {
+                continue;
             }
-            let _writer = file.writer.lock();
-            expired.push(self.info(file)?);
-            self.disk.remove(&file.path)?;
-            self.open.retire(bucket);
-            self.batches.remove_block(file.meta().block_id);
-            self.columns.remove_block(file.meta().block_id);
-            drop(_writer);
-            blocks.files.remove(&bucket);
+            let info = self.info(&file)?;
+            file.remove(self.disk.as_ref())?;
+            self.open.retire(file.bucket);
+            self.batches.remove_block(info.block_id);
+            self.columns.remove_block(info.block_id);
+            blocks.files.remove(&file.bucket);
+            removed.push(info);
         }
-        while let Some(entry) = blocks.unopenable.first_entry() {
-            let (bucket, path) = entry.key();
-            if *bucket >= before {
-                break;
+        for (bucket, path) in Vec::from_iter(blocks.unopenable.keys().cloned()) {
+            if is_gone(bucket, None) {
+                let info = self.unopenable_info(bucket, &path, "it is removed")?;
+                self.disk.remove(&path)?;
+                blocks.unopenable.remove(&(bucket, path));
+                removed.push(info);
             }
-            expired.push(self.unopenable_info(*bucket, path, &entry.get().reason)?);
-            self.disk.remove(path)?;
-            entry.remove();
         }
-        if !expired.is_empty() {
+        drop(blocks);
+        if !removed.is_empty() {
             self.disk.sync_dir(&self.dir)?;
         }
-        Ok(expired)
+        Ok(removed)
     }
 }
 

@@ -164,13 +164,17 @@ impl IndexStore {
     /// # Errors
     /// [`IndexError::Io`].
     pub fn expire(&self, before: Bucket) -> Result<Vec<Bucket>, IndexError> {
+        self.remove(&|bucket| bucket < before)
+    }
+
+    /// Removes the indexes of the buckets that `is_gone` accepts, and returns these buckets.
+    ///
+    /// # Errors
+    /// [`IndexError::Io`].
+    pub fn remove(&self, is_gone: &dyn Fn(Bucket) -> bool) -> Result<Vec<Bucket>, IndexError> {
         let writer = self.writer.lock();
-        let expired: Vec<Bucket> = self
-            .manifests
-            .lock()
-            .range(..before)
-            .map(|(bucket, _)| *bucket)
-            .collect();
+        let mut expired: Vec<Bucket> = self.manifests.lock().keys().copied().collect();
+        expired.retain(|bucket| is_gone(*bucket));
         for &bucket in &expired {
             self.drop_bucket(&writer, bucket)?;
         }

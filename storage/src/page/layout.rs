@@ -48,11 +48,16 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Verifies and decompresses the group.
-    pub(crate) fn open(&self, stored: &[u8]) -> Result<Bytes, PageError> {
+    pub(crate) fn verify(&self, stored: &[u8]) -> Result<(), PageError> {
         if xxh3_64(stored) != self.checksum {
             return Err(corrupt("checksum of a column group"));
         }
+        Ok(())
+    }
+
+    /// Verifies and decompresses the group.
+    pub(crate) fn open(&self, stored: &[u8]) -> Result<Bytes, PageError> {
+        self.verify(stored)?;
         unpack(self.method, stored, self.raw_len)
             .ok_or_else(|| corrupt("compression of a column group"))
     }

@@ -13,6 +13,11 @@ pub const HASH_BITS: u32 = 34;
 /// Upper bits of a hash that the only run of a finished block keeps, beyond those that number its entries: a lookup
 /// then finds one page in about 40 that lacks the value.
 pub const FINISHED_HASH_BITS: u32 = 5;
+/// Upper bits of a trace id's hash that an archive keeps, in about four bytes. With two billion archived traces, one
+/// unknown id in 500 costs a request.
+pub const ID_HASH_BITS: u32 = 40;
+/// Trace ids of an archive that are encoded at a time: 4 MiB of memory.
+pub const ID_RUN_STEP: usize = 1 << 18;
 /// Binary logarithm of the most entries that a group usually has. A lookup reads a whole group, up to 5 KB, and a merge
 /// sorts one in the processor's fastest cache.
 pub const GROUP_ENTRIES_BITS: u32 = 11;

@@ -11,6 +11,7 @@
 //! choose among them, and `omissions` records the choice in the run.
 
 mod block_keys;
+mod detached;
 mod filter;
 mod group;
 mod hash;
@@ -33,6 +34,7 @@ mod omissions_test;
 mod run_test;
 
 pub use block_keys::{BlockKeys, KeyChooser};
+pub use detached::HeldRuns;
 pub use filter::{FrameFilter, FrameHashes};
 pub use hash::ValueHasher;
 pub use lookup::Lookup;
@@ -41,4 +43,5 @@ pub use run_writer::{HashedPages, PageHashes};
 pub use store::{FoundPages, ValueCoverage, ValueIndex};
 pub use tenant_keys::{IndexPolicy, KeyCounts, SeenKey};
 
+pub(crate) use detached::{DetachedRun, GroupCheck, IdRunBuilder, RunCopy};
 pub(crate) use page_values::PageValues;

@@ -5,10 +5,12 @@
 //! stands at the end, because a merge knows it only then.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use redb::StorageBackend;
 use spandrel_model::ids::Bucket;
 use spandrel_model::varint::put_varint;
@@ -16,11 +18,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::group::{Group, MAX_LOW_BITS, mask};
 use super::limits::{GROUP_ENTRIES_BITS, MAX_DESCRIPTION_BYTES};
-use super::omissions::Omissions;
+use super::lookup::Lookup;
+use super::omissions::{Omissions, TenantOmissions};
 use crate::wire::Wire;
 
 const MAGIC: [u8; 8] = *b"SPDRLVAL";
 /// Earlier versions lack the values inside maps, status messages and links, so their runs are built again.
+/// Archives have runs too, which cannot be built again: a later version must keep the decoder of this one for them.
 const VERSION: u8 = 4;
 /// Bytes behind the description: its length and its checksum.
 const TAIL_BYTES: u64 = 12;
@@ -135,6 +139,17 @@ pub(super) struct Description {
 impl Description {
     /// The bytes at the end of a run.
     pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = self.encode_fields();
+        let checksum = xxh3_64(&out);
+        // Fits: the number of pages is limited.
+        let length = u32::try_from(out.len()).unwrap_or(u32::MAX);
+        out.extend_from_slice(&length.to_le_bytes());
+        out.extend_from_slice(&checksum.to_le_bytes());
+        out
+    }
+
+    /// The bytes that [`Self::decode`] reads.
+    pub(super) fn encode_fields(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.push(VERSION);
         let (
@@ -173,11 +188,6 @@ impl Description {
             before = *page;
         }
         self.omissions.encode(&mut out);
-        let checksum = xxh3_64(&out);
-        // Fits: the number of pages is limited.
-        let length = u32::try_from(out.len()).unwrap_or(u32::MAX);
-        out.extend_from_slice(&length.to_le_bytes());
-        out.extend_from_slice(&checksum.to_le_bytes());
         out
     }
 
@@ -213,7 +223,7 @@ impl Description {
         }
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut wire = Wire::new(bytes);
         if wire.array() != Some(MAGIC) {
             return None;
@@ -271,6 +281,8 @@ impl Description {
 pub(super) enum OpenRun<'a> {
     Memory(&'a [u8]),
     File(Arc<dyn StorageBackend>),
+    /// Some groups of an archive's run, by their numbers. It has no other bytes.
+    Groups(&'a BTreeMap<u64, Bytes>),
 }
 
 impl OpenRun<'_> {
@@ -278,6 +290,7 @@ impl OpenRun<'_> {
         match self {
             Self::Memory(bytes) => Ok(bytes.len() as u64),
             Self::File(file) => file.len(),
+            Self::Groups(_) => Ok(0),
         }
     }
 
@@ -293,7 +306,43 @@ impl OpenRun<'_> {
                 file.read(range.start, &mut bytes)?;
                 Ok(Cow::Owned(bytes))
             }
+            Self::Groups(_) => Err(io::ErrorKind::UnexpectedEof.into()),
         }
+    }
+
+    /// The pages that have each of the attributes or may have left it out, and those that could not be read.
+    pub(super) fn pages(
+        &self,
+        description: &Description,
+        lookup: &Lookup,
+    ) -> Result<Vec<u64>, RunError> {
+        let Description {
+            pages, unreadable, ..
+        } = description;
+        let mut found: Option<Vec<u64>> = None;
+        for wanted in &lookup.attributes {
+            let mut with_one = Vec::new();
+            self.find(description, &wanted.hashes, &mut with_one)?;
+            if let Some(omissions) = description.omissions.0.get(&lookup.hasher) {
+                let markers = TenantOmissions::markers(lookup.hasher, wanted);
+                self.find(description, &markers, &mut with_one)?;
+                with_one.extend(omissions.crowded_with(wanted));
+            }
+            with_one.sort_unstable();
+            with_one.dedup();
+            if let Some(found) = found {
+                with_one.retain(|page| found.binary_search(page).is_ok());
+            }
+            if with_one.is_empty() {
+                return Ok(unreadable.clone());
+            }
+            found = Some(with_one);
+        }
+        let mut found = found.unwrap_or_else(|| pages.iter().map(|(page, _)| *page).collect());
+        found.extend(unreadable);
+        found.sort_unstable();
+        found.dedup();
+        Ok(found)
     }
 
     /// Adds the pages that have one of the hashes to `found`.
@@ -337,21 +386,31 @@ impl OpenRun<'_> {
         read: impl FnOnce(Group<'_>),
     ) -> Result<(), RunError> {
         let damaged = || RunError::Damaged("a group is damaged");
-        let at = description.groups_end + number * POSITION_BYTES;
-        let positions = self.read(at..at + 2 * POSITION_BYTES)?;
-        let ([start, end], _) = positions.as_chunks::<8>() else {
-            return Err(damaged());
-        };
-        let (start, end) = (u64::from_le_bytes(*start), u64::from_le_bytes(*end));
-        let length = end.checked_sub(start).ok_or_else(damaged)?;
-        if end > description.groups_end || length > description.longest_group {
-            return Err(damaged());
-        }
-        let bytes = self.read(start..end)?;
+        let bytes = self.group_bytes(description, number)?.ok_or_else(damaged)?;
         let seed = seed(description.number, number);
         let group = Group::read(&bytes, description.layout.low_bits, seed);
         read(group.ok_or_else(damaged)?);
         Ok(())
+    }
+
+    /// The bytes of a group; `None` if it is missing, or its position is impossible.
+    fn group_bytes(
+        &self,
+        description: &Description,
+        number: u64,
+    ) -> io::Result<Option<Cow<'_, [u8]>>> {
+        if let Self::Groups(groups) = self {
+            return Ok(groups.get(&number).map(|bytes| Cow::Borrowed(&**bytes)));
+        }
+        let at = description.groups_end + number * POSITION_BYTES;
+        let positions = self.read(at..at + 2 * POSITION_BYTES)?;
+        let ([start, end], _) = positions.as_chunks::<8>() else {
+            return Ok(None);
+        };
+        let (start, end) = (u64::from_le_bytes(*start), u64::from_le_bytes(*end));
+        let fits = |length| end <= description.groups_end && length <= description.longest_group;
+        let is_possible = end.checked_sub(start).is_some_and(fits);
+        is_possible.then(|| self.read(start..end)).transpose()
     }
 }
 

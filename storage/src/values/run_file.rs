@@ -11,7 +11,6 @@ use spandrel_model::ids::Bucket;
 
 use super::limits::MAX_OPEN_RUNS;
 use super::lookup::Lookup;
-use super::omissions::TenantOmissions;
 use super::run::{Description, OpenRun, RunError};
 use crate::byte_cache::ByteCache;
 use crate::disk::{Disk, is_unreadable};
@@ -195,34 +194,7 @@ impl Run {
 
     /// The pages that have each of the attributes or may have left it out, and those that could not be read.
     pub(super) fn find(&self, lookup: &Lookup) -> Result<Vec<u64>, RunError> {
-        let Description {
-            pages, unreadable, ..
-        } = &self.description;
-        let run = self.open()?;
-        let mut found: Option<Vec<u64>> = None;
-        for wanted in &lookup.attributes {
-            let mut with_one = Vec::new();
-            run.find(&self.description, &wanted.hashes, &mut with_one)?;
-            if let Some(omissions) = self.description.omissions.0.get(&lookup.hasher) {
-                let markers = TenantOmissions::markers(lookup.hasher, wanted);
-                run.find(&self.description, &markers, &mut with_one)?;
-                with_one.extend(omissions.crowded_with(wanted));
-            }
-            with_one.sort_unstable();
-            with_one.dedup();
-            if let Some(found) = found {
-                with_one.retain(|page| found.binary_search(page).is_ok());
-            }
-            if with_one.is_empty() {
-                return Ok(unreadable.clone());
-            }
-            found = Some(with_one);
-        }
-        let mut found = found.unwrap_or_else(|| pages.iter().map(|(page, _)| *page).collect());
-        found.extend(unreadable);
-        found.sort_unstable();
-        found.dedup();
-        Ok(found)
+        self.open()?.pages(&self.description, lookup)
     }
 }
 

@@ -35,6 +35,7 @@ fn run(coverage: Coverage, number: u64, pages: &Pages) -> (Vec<u8>, Description)
     });
     let encoded = encode(
         (coverage, number),
+        super::limits::HASH_BITS,
         &pages.collect::<Vec<_>>(),
         Omissions::default(),
     )

@@ -3,7 +3,6 @@
 use std::io::{self, Write};
 
 use super::group::{mask, put_group};
-use super::limits::HASH_BITS;
 use super::omissions::Omissions;
 use super::run::{Coverage, Description, Layout, seed};
 use super::sort::RadixSorter;
@@ -97,6 +96,19 @@ impl<W: Write> RunWriter<W> {
         Ok(())
     }
 
+    pub(super) fn out(&mut self) -> &mut W {
+        &mut self.out
+    }
+
+    pub(super) fn omissions(&mut self) -> &mut Omissions {
+        &mut self.description.omissions
+    }
+
+    /// Ends a run whose description and positions are stored apart from its groups, and returns both.
+    pub(super) fn detach(self) -> (Description, Vec<u64>) {
+        (self.description, self.positions)
+    }
+
     /// Writes the positions of the groups and the description.
     pub(super) fn finish(mut self) -> io::Result<(W, Description)> {
         self.bytes.clear();
@@ -112,6 +124,7 @@ impl<W: Write> RunWriter<W> {
 /// Encodes the hashes of some pages, ascending, as a run in memory.
 pub(super) fn encode(
     identity: (Coverage, u64),
+    hash_bits: u32,
     pages: &[PageHashes],
     omissions: Omissions,
 ) -> io::Result<(Vec<u8>, Description)> {
@@ -121,7 +134,7 @@ pub(super) fn encode(
     };
     let unreadable = pages.iter().filter(|page| page.hashes.is_none());
     let entries = readable().map(|(_, hashes)| hashes.len()).sum();
-    let layout = Layout::new(HASH_BITS, readable().count(), entries as u64);
+    let layout = Layout::new(hash_bits, readable().count(), entries as u64);
     let mut numbers = Vec::with_capacity(entries);
     for ((_, hashes), place) in readable().zip(0_u64..) {
         let numbered = hashes

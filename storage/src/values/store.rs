@@ -15,7 +15,8 @@ use parking_lot::{Mutex, RwLock};
 use spandrel_model::ids::{Bucket, TenantId};
 
 use super::block_keys::{BlockKeys, KeyChooser};
-use super::limits::{MAX_MEMORY_BYTES, MAX_MEMORY_RUNS, MERGED_RUNS};
+use super::detached::HeldRuns;
+use super::limits::{HASH_BITS, MAX_MEMORY_BYTES, MAX_MEMORY_RUNS, MERGED_RUNS};
 use super::lookup::Lookup;
 use super::merge::{Source, merge};
 use super::omissions::Omissions;
@@ -257,7 +258,12 @@ impl ValueIndex {
             after,
             up_to,
         };
-        let (bytes, description) = encode((coverage, writer.number()), &pages, hashed.omissions)?;
+        let (bytes, description) = encode(
+            (coverage, writer.number()),
+            HASH_BITS,
+            &pages,
+            hashed.omissions,
+        )?;
         block
             .runs
             .push(Arc::new(Run::in_memory(bytes, description)));
@@ -276,22 +282,47 @@ impl ValueIndex {
         block_id: u64,
         exists: &dyn Fn(u64) -> bool,
     ) -> io::Result<()> {
+        self.merge_block(bucket, block_id, Target::Finished(exists))
+    }
+
+    fn merge_block(&self, bucket: Bucket, block_id: u64, target: Target<'_>) -> io::Result<()> {
         let mut writer = self.writer.lock();
         let Some(before) = self.block(bucket, block_id) else {
             return Ok(());
         };
         let mut block = BlockRuns::clone(&before);
-        let merged = self.merge_from(&mut writer, &mut block.runs, 0, Target::Finished(exists));
+        let merged = self.merge_from(&mut writer, &mut block.runs, 0, target);
         self.publish(bucket, Some(&before), block, merged)
     }
 
     /// Removes the indexes of all buckets before `before`.
     pub fn expire(&self, before: Bucket) {
+        self.remove(&|bucket| bucket < before);
+    }
+
+    /// Removes the indexes of the buckets that `is_gone` accepts.
+    pub fn remove(&self, is_gone: &dyn Fn(Bucket) -> bool) {
         let mut blocks = self.blocks.write();
-        let kept = blocks.split_off(&before);
-        let expired = std::mem::replace(&mut *blocks, kept);
+        let removed: Vec<_> = blocks
+            .extract_if(.., |bucket, _| is_gone(*bucket))
+            .collect();
         drop(blocks);
-        expired.values().for_each(|block| keep(&block.runs, false));
+        for (_, block) in removed {
+            keep(&block.runs, false);
+        }
+    }
+
+    /// Leaves one run of a block, in a file. Unlike [`Self::finish`] it keeps all bits of the hashes, so the block can
+    /// grow further.
+    pub(crate) fn merge_all(&self, bucket: Bucket, block_id: u64) -> io::Result<()> {
+        self.merge_block(bucket, block_id, Target::File)
+    }
+
+    /// The runs of a block, for its archives.
+    #[must_use]
+    pub fn hold(&self, bucket: Bucket, block_id: u64) -> HeldRuns {
+        let block = self.block(bucket, block_id);
+        HeldRuns(block.map_or_else(Vec::new, |block| block.runs.clone()))
     }
 
     /// Size of the files in bytes.
@@ -340,13 +371,8 @@ impl ValueIndex {
         target: Target<'_>,
     ) -> Result<(), RunError> {
         let merged = runs.get(first..).unwrap_or_default();
-        let mut sources = Vec::with_capacity(merged.len());
-        for run in merged {
-            sources.push(Source {
-                run: run.open()?,
-                description: &run.description,
-            });
-        }
+        let sources: io::Result<Vec<_>> = merged.iter().map(|run| Source::of(run)).collect();
+        let sources = sources?;
         let number = writer.number();
         let (keep, finished): (&dyn Fn(u64) -> bool, _) = match target {
             Target::Finished(exists) => (exists, true),

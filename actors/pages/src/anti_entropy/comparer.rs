@@ -229,11 +229,13 @@ impl ComparerState {
         with_peers.filter(|(_, peers)| !peers.is_empty())
     }
 
-    /// The oldest bucket to compare. The one before it is about to expire.
+    /// The oldest bucket to compare. The one before it is about to expire. Moved hours are left out: a node would fetch
+    /// again what it has just removed.
     fn oldest_bucket(&self) -> Bucket {
         let (shared, settings) = (&self.arguments.shared, &self.arguments.settings);
-        let kept = shared.expired_before(&settings.state());
-        Bucket(kept.0.saturating_add(1))
+        let state = settings.state();
+        let kept = shared.expired_before(&state);
+        Bucket(kept.0.saturating_add(1)).max(shared.cold.settings(&state).moved_before())
     }
 
     fn update_gauges(&mut self) {

@@ -166,6 +166,7 @@ impl Coordinator {
                     span_count: found.span_count,
                     extent: found.extent,
                     reader: Box::new(PartsReader::new(shared, parts)),
+                    is_cold: false,
                 })
             }
         }
@@ -306,6 +307,7 @@ impl TraceQuery<'_> {
             span_count: span_count.unwrap_or_default(),
             extent,
             reader: Box::new(reader),
+            is_cold: false,
         }
     }
 

@@ -240,6 +240,7 @@ fn receipts() -> impl Strategy<Value = Receipt> {
         inspected_spans: numbers[3],
         inspected_bytes: numbers[4],
         dropped_since: UnixNanos(numbers[5]),
+        cold: None,
     })
 }
 

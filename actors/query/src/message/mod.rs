@@ -201,5 +201,6 @@ fn decode_receipt(
         inspected_spans: receipt.inspected_spans,
         inspected_bytes: receipt.inspected_bytes,
         dropped_since: UnixNanos(receipt.dropped_since),
+        cold: None,
     })
 }

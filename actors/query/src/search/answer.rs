@@ -62,6 +62,7 @@ impl QueryPort {
                 } else {
                     UnixNanos(0)
                 },
+                cold: None,
             },
             traces: progress.found,
         };

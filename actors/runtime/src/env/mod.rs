@@ -1,21 +1,28 @@
-//! The interface to the outside world: wall time, blocking work, the disk, the links to other nodes and secrets.
+//! The interface to the outside world: wall time, blocking work, the disk, the links to other nodes, object stores and
+//! secrets.
 //! Production and simulation differ in nothing else, except that the simulation can trigger rare behaviour.
 //!
 //! Background tasks (`jobs`) and injected faults (`buggify`) go through it too.
 
 pub(crate) mod buggify;
+pub(crate) mod cold_store;
 pub(crate) mod jobs;
+pub(crate) mod memory_store;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_link::LinkFactory;
 use spandrel_model::ids::UnixNanos;
+use spandrel_storage::archive::limits::OBJECT_BYTES;
 use spandrel_storage::disk::Disk;
 
-use crate::limits::{INLINE_WORK_BYTES, SIMULATED_CORES, SIMULATED_INLINE_WORK_BYTES};
+use crate::limits::{
+    INLINE_WORK_BYTES, SIMULATED_CORES, SIMULATED_INLINE_WORK_BYTES, SIMULATED_OBJECT_BYTES,
+};
 use crate::status::start_phase::StartPhase;
 use buggify::Buggify;
+use cold_store::ColdStores;
 
 pub trait Clock: Send + Sync {
     /// The current time. It may jump in either direction; nothing that must be safe depends on it.
@@ -54,6 +61,8 @@ pub struct Env {
     pub halt: Arc<dyn Fn(&str) + Send + Sync>,
     /// Opens the links to other nodes; [`NoLinks`](spandrel_link::NoLinks) for a single node.
     pub links: Arc<dyn LinkFactory>,
+    /// Opens the store of the cold tier.
+    pub stores: Arc<dyn ColdStores>,
     /// Returns 256 new random bits from a secure source: for join tokens and start ids.
     pub secret: Arc<dyn Fn() -> [u8; 32] + Send + Sync>,
     /// Receives the progress of the start.
@@ -82,6 +91,15 @@ impl Env {
         match self.blocking {
             BlockingMode::Threads => INLINE_WORK_BYTES,
             BlockingMode::Inline(_) => SIMULATED_INLINE_WORK_BYTES,
+        }
+    }
+
+    /// Bytes at which an archive's next object begins. Fewer in the simulation, so that its archives have several.
+    #[must_use]
+    pub fn archive_object_bytes(&self) -> usize {
+        match self.blocking {
+            BlockingMode::Threads => OBJECT_BYTES,
+            BlockingMode::Inline(_) => SIMULATED_OBJECT_BYTES,
         }
     }
 

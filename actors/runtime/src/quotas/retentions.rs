@@ -75,6 +75,14 @@ impl Retentions {
             .collect()
     }
 
+    /// The first bucket whose traces of a tenant must stay. Earlier ones may be deleted.
+    #[must_use]
+    pub fn first_kept(&self, tenant: &TenantId, now: UnixNanos, bucket_nanos: u64) -> Bucket {
+        let retention = self.of(tenant).saturating_mul(UnixNanos::PER_SECOND);
+        let full = self.kept_from.get(tenant).map(|first| first.deletable(now));
+        Bucket::containing(now.minus(retention), bucket_nanos).max(full.unwrap_or_default())
+    }
+
     /// Whether retentions from before a recent change still hold.
     #[must_use]
     pub fn obeys_earlier(&self) -> bool {

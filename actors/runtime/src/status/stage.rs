@@ -22,15 +22,18 @@ pub enum Stage {
     Query,
     /// Sending and receiving copies of older data.
     Copy,
+    /// Counting blocks and writing archives for the cold tier, and keeping the catalogue.
+    Archive,
 }
 
 /// One counter per stage, looked up once.
-pub(crate) struct StageCounters([Counter; 9]);
+pub(crate) struct StageCounters([Counter; 10]);
 
 impl StageCounters {
     pub(crate) fn new() -> Self {
         let names = [
             "scan", "frame", "commit", "assemble", "page", "index", "seal", "query", "copy",
+            "archive",
         ];
         Self(names.map(|stage| counter!("spandrel_stage_cpu_nanoseconds_total", "stage" => stage)))
     }

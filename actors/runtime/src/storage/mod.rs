@@ -18,7 +18,7 @@ use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::verdict::Verdict;
-use spandrel_storage::block::{BlockError, BlockInfo, BlockStore};
+use spandrel_storage::block::{BlockError, BlockInfo, BlockStore, BlockVersion};
 use spandrel_storage::index::IndexStore;
 use spandrel_storage::journal::Journal;
 use spandrel_storage::values::ValueIndex;
@@ -105,6 +105,25 @@ impl Storage {
     pub fn expired_before(&self, at: UnixNanos, retention_seconds: u64) -> Bucket {
         let retention = retention_seconds.saturating_mul(UnixNanos::PER_SECOND);
         Bucket::containing(at.minus(retention), self.bucket_nanos)
+    }
+
+    /// Removes the blocks that `is_gone` accepts, and all that was derived from blocks that no longer exist. A crash or an
+    /// indexer may have left that behind.
+    pub fn remove_blocks(
+        &self,
+        is_gone: &dyn Fn(Bucket, Option<BlockVersion>) -> bool,
+    ) -> Result<Vec<BlockInfo>, BlockError> {
+        let writer = self.block_writes.lock();
+        let removed = self.blocks.remove(is_gone);
+        let has_no_block = |bucket| !self.blocks.has_file(bucket);
+        self.recent.remove(&has_no_block);
+        self.values.remove(&has_no_block);
+        // An index that is being written would keep the pager waiting.
+        drop(writer);
+        if let Err(error) = self.index.remove(&has_no_block) {
+            tracing::error!(%error, "the index of a removed block was not removed");
+        }
+        removed
     }
 
     pub fn shard(&self, tenant: &TenantId, trace_id: TraceId) -> ShardId {

@@ -106,10 +106,9 @@ impl RecentSummaries {
         }
     }
 
-    /// Removes all buckets before this one.
-    pub fn expire(&self, before: Bucket) {
-        let mut buckets = self.buckets.write();
-        buckets.retain(|bucket, _| *bucket >= before);
+    /// Removes the buckets that `is_gone` accepts.
+    pub fn remove(&self, is_gone: &dyn Fn(Bucket) -> bool) {
+        self.buckets.write().retain(|bucket, _| !is_gone(*bucket));
     }
 
     /// Visits every summary with its sequence number.
@@ -168,7 +167,7 @@ mod tests {
         assert_eq!(recent.oldest_decision(), Some(UnixNanos(35)));
         recent.indexed(Bucket(2), 1);
         assert_eq!(recent.oldest_decision(), Some(UnixNanos(40)));
-        recent.expire(Bucket(2));
+        recent.remove(&|bucket| bucket < Bucket(2));
         assert_eq!(recent.oldest_decision(), None);
     }
 }

@@ -159,6 +159,7 @@ pub fn receipt() -> Receipt {
         inspected_spans: u64::MAX,
         inspected_bytes: 9,
         dropped_since: UnixNanos(0),
+        cold: None,
     }
 }
 
@@ -333,6 +334,7 @@ impl Query for Fake {
                     pieces: stored.pieces().into_iter(),
                     breaks: false,
                 }),
+                is_cold: false,
             }));
         }
         let id = trace_id.to_string();
@@ -361,6 +363,7 @@ impl Query for Fake {
                 pieces: pieces.clone().into_iter(),
                 breaks: id == BROKEN,
             }),
+            is_cold: false,
         }))
     }
 

@@ -49,6 +49,12 @@ impl Kind {
     pub const TOKEN: Self = Self::new("token", "token", Named);
     /// The first hour that is kept, by the tenant that the stored data names.
     pub const KEPT_FROM: Self = Self::new("kept_from", "first hour", Named);
+    /// The store of the cold tier, and when hours move there.
+    pub const COLD: Self = Self::new("cold", "cold tier", Cluster("store"));
+    /// The manifests of a day, by its number.
+    pub const COLD_DAY: Self = Self::new("cold_day", "manifests", Named);
+    /// Archives of which the nodes keep copies, by their times and tenant.
+    pub const RESTORE: Self = Self::new("restore", "restore", Named);
 
     /// Declares a kind.
     #[must_use]

@@ -1,6 +1,7 @@
 //! The settings that a cluster replicates. Each is a type that implements [`ClusterSetting`] and has a line in the list
 //! of kinds. It is read from [`StoredSettings`], and changed by an [`Update`] that the port `Admin` stores.
 
+mod cold;
 mod indexed_keys;
 mod kind;
 mod policy_file;
@@ -15,6 +16,7 @@ use std::str::FromStr;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use cold::{ColdDay, ColdTier, Restore};
 pub use indexed_keys::IndexedKeys;
 pub use kind::{Kind, Scope};
 pub use policy_file::PolicyFile;

@@ -1,6 +1,6 @@
 //! The retention of the cluster as a setting.
 
-use super::{ClusterSetting, Kind, StoredSettings, VERSION_0_1, invalid};
+use super::{ClusterSetting, ColdTier, Kind, StoredSettings, VERSION_0_1, invalid};
 use crate::error::{ErrorClass, PortError};
 use crate::limits::{MAX_HOLDERS, MAX_RETENTION_SECONDS, MIN_RETENTION_SECONDS};
 use crate::tenancy::{Limit, Setting};
@@ -70,6 +70,18 @@ impl ClusterSetting for Retention {
     }
 
     fn check(&self, cluster: &dyn StoredSettings) -> Result<(), PortError> {
+        // Moved hours have no records of holders, so only their age at the move is bounded.
+        if ColdTier::is_on(cluster)
+            && (MIN_RETENTION_SECONDS..=MAX_RETENTION_SECONDS).contains(&self.0)
+        {
+            return Ok(());
+        }
+        if ColdTier::is_on(cluster) && self.0 > MAX_RETENTION_SECONDS {
+            let days = MAX_RETENTION_SECONDS / (24 * SECONDS_PER_HOUR);
+            return Err(invalid::<Self>(format!(
+                "the retention can be at most {days}d"
+            )));
+        }
         self.check_for(cluster.shards())
     }
 

@@ -182,7 +182,7 @@ impl BlockStore {
         Ok(true)
     }
 
-    fn summary_of_fragment(
+    pub(super) fn summary_of_fragment(
         &self,
         view: &View,
         bucket: Bucket,
@@ -302,7 +302,7 @@ fn piece<'a>(wire: &mut Wire<'a>) -> Result<&'a [u8], BlockError> {
 }
 
 /// A page that another node built, with the resources and scopes that it refers to.
-fn page_of(bytes: Bytes, contexts: Vec<Bytes>) -> Result<EncodedPage, BlockError> {
+pub(crate) fn page_of(bytes: Bytes, contexts: Vec<Bytes>) -> Result<EncodedPage, BlockError> {
     let invalid = |_| malformed();
     let contexts = contexts.into_iter().map(|bytes| StoredContext {
         hash: ContextHash::of(&bytes),

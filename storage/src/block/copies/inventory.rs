@@ -118,37 +118,7 @@ impl BlockStore {
                 Err(BlockError::NoBlock { .. }) => return Ok(None),
                 other => other?,
             };
-            let first = (after.tenant, after.page.saturating_add(1));
-            let mut name = None;
-            let (mut last, mut order) = (after, KeyOrder::of_table("list of pages"));
-            for (row, read) in view.table(PAGES)?.range(first..)?.zip(0..) {
-                let (tenant, page) = row?.0.value();
-                order.check((tenant, page), (tenant, page) >= first)?;
-                if read >= EXPORT_PAGES {
-                    return Ok(Some(last));
-                }
-                let tenant_id = match name.take() {
-                    Some((number, id)) if number == tenant => id,
-                    _ => tenant_name(&view, tenant)?,
-                };
-                last = PagePlace { tenant, page };
-                match count_page(&view, bucket, last) {
-                    Ok(counted) => {
-                        for (shard, trace, tally) in counted {
-                            inventory.add(&tenant_id, shard, trace, tally);
-                        }
-                    }
-                    Err(error) if is_damaged(&error) => {
-                        inventory.damaged.insert(last);
-                    }
-                    Err(error) => return Err(error),
-                }
-                name = Some((tenant, tenant_id));
-            }
-            if !inventory.damaged.is_empty() {
-                count_traces_of_damaged_pages(&view, bucket, inventory)?;
-            }
-            Ok(None)
+            count_pages(&view, bucket, after, inventory)
         })
     }
 
@@ -238,7 +208,7 @@ impl BlockStore {
         panic_as_damage(|| {
             let file = self.file(bucket)?;
             // Locked before reading, because a seal moves fragments between pages.
-            let _writer = file.writer.lock();
+            let _writer = file.lock()?;
             let database = self.open.get(bucket, &file.path, Purpose::Write)?;
             let view = file.view(&self.open)?;
             match count_page(&view, bucket, place) {
@@ -357,6 +327,46 @@ fn is_damaged(error: &BlockError) -> bool {
                 ..
             }
     )
+}
+
+/// [`BlockStore::count_spans`] on a view.
+pub(super) fn count_pages(
+    view: &View,
+    bucket: Bucket,
+    after: PagePlace,
+    inventory: &mut Inventory,
+) -> Result<Option<PagePlace>, BlockError> {
+    let first = (after.tenant, after.page.saturating_add(1));
+    let mut name = None;
+    let (mut last, mut order) = (after, KeyOrder::of_table("list of pages"));
+    for (row, read) in view.table(PAGES)?.range(first..)?.zip(0..) {
+        let (tenant, page) = row?.0.value();
+        order.check((tenant, page), (tenant, page) >= first)?;
+        if read >= EXPORT_PAGES {
+            return Ok(Some(last));
+        }
+        let tenant_id = match name.take() {
+            Some((number, id)) if number == tenant => id,
+            _ => tenant_name(view, tenant)?,
+        };
+        last = PagePlace { tenant, page };
+        match count_page(view, bucket, last) {
+            Ok(counted) => {
+                for (shard, trace, tally) in counted {
+                    inventory.add(&tenant_id, shard, trace, tally);
+                }
+            }
+            Err(error) if is_damaged(&error) => {
+                inventory.damaged.insert(last);
+            }
+            Err(error) => return Err(error),
+        }
+        name = Some((tenant, tenant_id));
+    }
+    if !inventory.damaged.is_empty() {
+        count_traces_of_damaged_pages(view, bucket, inventory)?;
+    }
+    Ok(None)
 }
 
 /// The traces whose first fragment is on a page, with all of their spans.

@@ -1,8 +1,9 @@
-//! Compares a block with its copies on other nodes, and exports the fragments that they lack.
+//! Compares a block with its copies on other nodes, and exports the fragments that they or the archives lack.
 
 pub(crate) mod export;
 #[cfg(test)]
 mod export_test;
+pub(crate) mod frozen;
 pub(crate) mod inventory;
 #[cfg(test)]
 mod inventory_test;

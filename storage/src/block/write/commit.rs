@@ -293,7 +293,7 @@ fn new_fragments(
 }
 
 /// A copy of the page with only some of its fragments; the block already has the others.
-fn only_fragments(
+pub(crate) fn only_fragments(
     page: &EncodedPage,
     wanted: &[PlacedFragment],
 ) -> Result<EncodedPage, BlockError> {

@@ -28,7 +28,7 @@ impl BlockStore {
         is_removed: &dyn Fn(&TenantId) -> bool,
     ) -> Result<u64, BlockError> {
         let file = self.file(bucket)?;
-        let _writer = file.writer.lock();
+        let _writer = file.lock()?;
         let rewritten = panic_as_damage(|| self.rewrite_without(&file, is_removed));
         match rewritten {
             Err(error) if error.is_damage() => {

@@ -34,7 +34,7 @@ impl BlockStore {
     /// damage, the process must stop.
     pub fn seal(&self, bucket: Bucket) -> Result<(), BlockError> {
         let file = self.file(bucket)?;
-        let _writer = file.writer.lock();
+        let _writer = file.lock()?;
         if file.meta().sealed {
             return Ok(());
         }

@@ -261,6 +261,13 @@ impl<'a> PageReader<'a> {
         self.span_ids(&rows)
     }
 
+    /// Verifies the checksums of all columns, without decompressing them.
+    pub(crate) fn verify(&self) -> Result<(), PageError> {
+        let mut groups = self.head.groups.iter();
+        groups
+            .try_for_each(|group| group.verify(&self.source.read(group.offset, group.stored_len)?))
+    }
+
     /// The decompressed column of a step.
     pub(crate) fn column(&mut self, step: Step) -> Result<Bytes, PageError> {
         let place = self

@@ -1,0 +1,194 @@
+//! What the mover and the queries share of the cold tier: its settings, its store, the node's catalogue, and the
+//! restored archives.
+
+pub(crate) mod store;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use spandrel_model::ids::Bucket;
+use spandrel_model::settings::{ClusterSetting, ColdDay, ColdTier};
+use spandrel_raft::ClusterState;
+use spandrel_storage::archive::{Catalogue, CatalogueHour, Request, RestoredObjects};
+use tokio::sync::{Semaphore, watch};
+
+use crate::env::Env;
+use crate::env::cold_store::{StoreAddress, StoreError};
+use crate::limits::STORE_QUERY_REQUESTS;
+use crate::settings::derived::Derived;
+use crate::shared::Shared;
+use crate::status::stage::Stage;
+use store::Store;
+
+type Hours = Arc<BTreeMap<Bucket, CatalogueHour>>;
+
+/// The settings of the cold tier at one instant.
+#[derive(Debug, Default)]
+pub struct ColdSettings {
+    /// `None` if the cluster never had a store.
+    pub tier: Option<ColdTier>,
+    /// The number in the name of each hour's manifest.
+    pub manifests: BTreeMap<Bucket, u64>,
+    /// The last result of [`Archives::lagging`], with the hours of the catalogue that it was for.
+    lagging: Mutex<Option<(Hours, Arc<[Bucket]>)>>,
+}
+
+impl ColdSettings {
+    /// Queries read the archives of earlier buckets.
+    #[must_use]
+    pub fn moved_before(&self) -> Bucket {
+        self.tier
+            .as_ref()
+            .map_or(Bucket(0), |tier| tier.moved_before)
+    }
+}
+
+/// A node's access to the archives.
+pub struct Archives {
+    pub catalogue: Catalogue,
+    pub restored: RestoredObjects,
+    env: Env,
+    /// The directory of the store that has no URL.
+    own_store: PathBuf,
+    settings: Derived<ColdSettings>,
+    /// The store that was opened last, with its URL. It keeps its connections.
+    open: Mutex<Option<(Option<String>, Store)>>,
+    query_requests: Semaphore,
+    /// Changes after each download for the catalogue; true if that has failed.
+    download_fails: watch::Sender<bool>,
+}
+
+impl Archives {
+    pub(crate) fn new(env: &Env, data_dir: &Path) -> Self {
+        let dir = data_dir.join("cold");
+        Self {
+            catalogue: Catalogue::new(Arc::clone(&env.disk), &dir),
+            restored: RestoredObjects::new(Arc::clone(&env.disk), &dir.join("restored")),
+            env: env.clone(),
+            own_store: dir.join("store"),
+            settings: Derived::default(),
+            open: Mutex::default(),
+            query_requests: Semaphore::new(STORE_QUERY_REQUESTS),
+            download_fails: watch::Sender::new(false),
+        }
+    }
+
+    /// The settings in a state, or in a later one that this node has seen.
+    pub fn settings(&self, state: &ClusterState) -> Arc<ColdSettings> {
+        self.settings.get(state, |state| {
+            let days = ColdDay::all::<u32>(state).into_values();
+            ColdSettings {
+                tier: ColdTier::in_force(state),
+                manifests: days.flat_map(|day| day.0).collect(),
+                lagging: Mutex::default(),
+            }
+        })
+    }
+
+    /// Opens the store with the URL of a [`ColdTier`].
+    pub fn store(&self, url: Option<&str>) -> Result<Store, StoreError> {
+        let mut open = self.open.lock();
+        if let Some((_, store)) = open.as_ref().filter(|(known, _)| known.as_deref() == url) {
+            return Ok(store.clone());
+        }
+        let address = url.map_or(StoreAddress::Directory(&self.own_store), StoreAddress::Url);
+        let store = Store(self.env.stores.open(address)?);
+        *open = Some((url.map(str::to_owned), store.clone()));
+        Ok(store)
+    }
+
+    /// The URL of a store for people.
+    pub fn shown_url(&self, url: Option<&str>) -> String {
+        let own = || {
+            let path = std::path::absolute(&self.own_store);
+            format!(
+                "file://{}",
+                path.as_ref().unwrap_or(&self.own_store).display()
+            )
+        };
+        url.map_or_else(own, str::to_owned)
+    }
+
+    /// The hours whose manifests the catalogue lacks, ascending.
+    pub fn lagging(&self, settings: &ColdSettings) -> Arc<[Bucket]> {
+        let (hours, mut last) = (self.catalogue.hours(), settings.lagging.lock());
+        if let Some((_, lagging)) = last.as_ref().filter(|(of, _)| Arc::ptr_eq(of, &hours)) {
+            return Arc::clone(lagging);
+        }
+        let differs = |(bucket, number): &(&Bucket, &u64)| {
+            hours.get(bucket).map(|hour| hour.manifest) != Some(**number)
+        };
+        let lagging = settings.manifests.iter().filter(differs);
+        let lagging: Arc<[Bucket]> = lagging.map(|(bucket, _)| *bucket).collect();
+        *last = Some((hours, Arc::clone(&lagging)));
+        lagging
+    }
+
+    /// The settings for a query, and the moved hours whose manifests the catalogue still lacks. Waits for these at most
+    /// for `patience`, and not at all while downloads fail.
+    pub async fn catch_up(
+        &self,
+        state: &ClusterState,
+        patience: Duration,
+    ) -> (Arc<ColdSettings>, Vec<Bucket>) {
+        let deadline = tokio::time::Instant::now() + patience;
+        let mut download_fails = self.download_fails.subscribe();
+        loop {
+            let (fails, settings) = (*download_fails.borrow_and_update(), self.settings(state));
+            let mut lagging = self.lagging(&settings).to_vec();
+            lagging.retain(|bucket| *bucket < settings.moved_before());
+            if lagging.is_empty()
+                || fails
+                || tokio::time::timeout_at(deadline, download_fails.changed())
+                    .await
+                    .is_err()
+            {
+                return (settings, lagging);
+            }
+        }
+    }
+
+    /// Wakes the queries that wait for the catalogue.
+    pub fn report_download(&self, has_failed: bool) {
+        self.download_fails.send_replace(has_failed);
+    }
+}
+
+/// The verified pieces of a request.
+#[derive(Debug)]
+pub struct ReadPieces {
+    pub pieces: Vec<Bytes>,
+    /// They come from a restored copy, and have cost no request.
+    pub is_restored: bool,
+}
+
+impl Shared {
+    /// Reads pieces of an archive for a query: from a restored copy, or else with one request to the store.
+    pub async fn read_archive(
+        self: &Arc<Self>,
+        tier: &ColdTier,
+        request: &Request,
+    ) -> Result<ReadPieces, StoreError> {
+        if self.cold.restored.contains(&request.object) {
+            let (shared, wanted) = (Arc::clone(self), request.clone());
+            let read = move || shared.cold.restored.read(&wanted);
+            if let Some(pieces) = self.block(Stage::Query, read).await {
+                let is_restored = true;
+                return Ok(ReadPieces {
+                    pieces,
+                    is_restored,
+                });
+            }
+        }
+        let store = self.cold.store(tier.url.as_deref())?;
+        let _permit = self.cold.query_requests.acquire().await;
+        Ok(ReadPieces {
+            pieces: store.read(request).await?,
+            is_restored: false,
+        })
+    }
+}

@@ -1,0 +1,139 @@
+//! Compares the count of a block with the archives of its hour.
+
+use std::collections::BTreeMap;
+
+use spandrel_model::ids::{Bucket, ShardId, TenantId};
+use spandrel_runtime::{ListedObject, Store};
+use spandrel_storage::archive::{ArchiveEntry, ArchiveId, Head, Manifest, names};
+use spandrel_storage::block::{Census, ShardTallies, Tally};
+
+use super::ColdNode;
+use super::error::ColdError;
+
+/// Spans of a block, by tenant and shard. No tenant is without a shard.
+pub(super) type Spans = BTreeMap<TenantId, ShardTallies>;
+
+/// The spans of a block in relation to a manifest.
+#[derive(Debug, Default)]
+pub(super) struct Coverage {
+    /// The spans that no archive has.
+    pub(super) lacking: Spans,
+    /// The archives that have the others, each with the spans for which the block relies on it.
+    pub(super) covering: BTreeMap<ArchiveId, (ArchiveEntry, ShardTallies)>,
+    /// A tenant whose spans cannot be archived, because a page is damaged.
+    pub(super) damaged: Option<TenantId>,
+}
+
+impl Coverage {
+    /// Pure. `is_over` accepts the tenants whose retention allows the deletion. `is_vouched` says that other holders have
+    /// found all their spans of the hour covered: a tenant with a damaged page then needs no equal tallies, which it could
+    /// never have.
+    pub(super) fn of(
+        census: &Census,
+        manifest: &Manifest,
+        is_over: &dyn Fn(&TenantId) -> bool,
+        is_vouched: bool,
+    ) -> Self {
+        let mut coverage = Self::default();
+        let mut damaged = census.damaged.iter().filter(|tenant| !is_over(tenant));
+        coverage.damaged = damaged
+            .find(|tenant| !is_vouched || manifest.of(tenant).is_empty())
+            .cloned();
+        for (tenant, tallies) in census.tenants.iter().filter(|(tenant, _)| !is_over(tenant)) {
+            let is_damaged = census.damaged.contains(tenant);
+            for (&shard, &tally) in tallies {
+                let covers = |entry: &&ArchiveEntry| match entry.tallies.get(&shard) {
+                    Some(archived) if is_damaged => archived.spans >= tally.spans,
+                    archived => archived == Some(&tally),
+                };
+                // Readers take the last of equal archives.
+                match manifest.of(tenant).iter().rfind(covers) {
+                    Some(entry) => coverage.rely_on(entry, (shard, tally)),
+                    None if is_damaged => coverage.damaged = Some(tenant.clone()),
+                    None => coverage.lack(tenant, [(shard, tally)]),
+                }
+            }
+        }
+        coverage
+    }
+
+    fn rely_on(&mut self, entry: &ArchiveEntry, (shard, tally): (ShardId, Tally)) {
+        let covering = self.covering.entry(entry.id.clone());
+        let (_, tallies) = covering.or_insert_with(|| (entry.clone(), ShardTallies::new()));
+        tallies.insert(shard, tally);
+    }
+
+    fn lack(&mut self, tenant: &TenantId, tallies: impl IntoIterator<Item = (ShardId, Tally)>) {
+        self.lacking
+            .entry(tenant.clone())
+            .or_default()
+            .extend(tallies);
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.lacking.is_empty() && self.damaged.is_none()
+    }
+}
+
+/// The first object of an archive that a sorted list lacks, or has with another size.
+pub(super) fn missing_object(head: &Head, listed: &[ListedObject]) -> Option<String> {
+    let body = head.objects().map(|object| (object.name, object.bytes));
+    let objects = body.chain([(names::head(&head.entry.id), head.entry.head_bytes)]);
+    let mut objects = objects.map(|(name, bytes)| ListedObject { name, bytes });
+    let missing = objects.find(|object| listed.binary_search(object).is_err());
+    missing.map(|object| object.name)
+}
+
+impl ColdNode {
+    /// The coverage of a block by the manifest in force.
+    pub(super) async fn coverage(
+        &self,
+        bucket: Bucket,
+        census: &Census,
+    ) -> Result<Coverage, ColdError> {
+        let (_, manifest) = self.manifest(bucket).await?;
+        let (state, now) = (self.state(), self.shared.env.now());
+        // A node that is cut off may not know that a retention is longer again.
+        let is_fresh = self.contact.is_fresh().await;
+        let retentions = self.shared.quotas.retentions(&self.state(), now);
+        let bucket_nanos = self.shared.storage.bucket_nanos;
+        let is_over = |tenant: &TenantId| {
+            is_fresh && bucket < retentions.first_kept(tenant, now, bucket_nanos)
+        };
+        let is_vouched = self.is_vouched(&state, bucket);
+        Ok(Coverage::of(census, &manifest, &is_over, is_vouched))
+    }
+
+    /// Lists the covering archives in the store. One that lacks an object covers nothing.
+    pub(super) async fn verify(
+        &self,
+        store: &Store,
+        census: &Census,
+        coverage: &mut Coverage,
+    ) -> Result<(), ColdError> {
+        for (id, (entry, tallies)) in coverage.covering.clone() {
+            let listed = store
+                .list(&names::day_folder(&id.tenant, id.bucket))
+                .await?;
+            let missing = match self.head(store, &entry).await {
+                Ok(head) => missing_object(&head, &listed),
+                Err(error) if error.is_about_one_object() => Some(names::head(&id)),
+                Err(error) => return Err(error),
+            };
+            let Some(object) = missing else {
+                continue;
+            };
+            tracing::warn!(
+                object,
+                "an object of an archive is missing or damaged, so its block is archived again"
+            );
+            coverage.covering.remove(&id);
+            if census.damaged.contains(&id.tenant) {
+                coverage.damaged = Some(id.tenant);
+            } else {
+                coverage.lack(&id.tenant, tallies);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! The reasons why work for the cold tier fails, in the words of `cold status`.
+
+use spandrel_model::error::PortError;
+use spandrel_raft::ProposeError;
+use spandrel_runtime::StoreError;
+use spandrel_runtime::limits::PRESSURE_RETRY_MS;
+use spandrel_storage::archive::ArchiveError;
+use spandrel_storage::block::BlockError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ColdError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(
+        "the store has no object `owner`, so it is not the one that this cluster wrote to: check that its directory is mounted, or that bucket and prefix exist"
+    )]
+    NoOwner,
+    #[error(
+        "the store belongs to cluster {0:016x}, so this cluster does not write to it: use another directory or prefix"
+    )]
+    OtherOwner(u64),
+    #[error("the cold tier is off: turn it on with `spandrel cold on`")]
+    Off,
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error("the cluster's settings cannot be read or changed: {0}")]
+    Settings(String),
+    #[error("the node has no memory to spare beside the spans that arrive")]
+    Memory,
+    /// The text says what fails on this node.
+    #[error("{0}")]
+    Node(String),
+    /// Something has changed meanwhile. This is usual, so a round does not report it.
+    #[error("{0}; try again")]
+    Later(&'static str),
+}
+
+impl ColdError {
+    /// Whether an object is missing or wrong, while the store works.
+    pub(super) fn is_about_one_object(&self) -> bool {
+        matches!(
+            self,
+            Self::Store(StoreError::NotFound(_) | StoreError::WrongBytes(_))
+                | Self::Archive(ArchiveError::Damaged(_) | ArchiveError::Newer(_))
+        )
+    }
+}
+
+impl From<BlockError> for ColdError {
+    fn from(error: BlockError) -> Self {
+        Self::Archive(error.into())
+    }
+}
+
+impl From<std::io::Error> for ColdError {
+    fn from(error: std::io::Error) -> Self {
+        Self::Archive(error.into())
+    }
+}
+
+impl From<ProposeError> for ColdError {
+    fn from(error: ProposeError) -> Self {
+        Self::Settings(error.to_string())
+    }
+}
+
+impl From<PortError> for ColdError {
+    fn from(error: PortError) -> Self {
+        Self::Settings(error.message)
+    }
+}
+
+impl From<ColdError> for PortError {
+    fn from(error: ColdError) -> Self {
+        let message = error.to_string();
+        match error {
+            ColdError::Store(StoreError::Setup(_)) | ColdError::OtherOwner(_) => {
+                Self::invalid("url", message)
+            }
+            ColdError::Off => Self::invalid("cold", message),
+            ColdError::Store(_) | ColdError::NoOwner => {
+                Self::unavailable("cold_unreachable", message, PRESSURE_RETRY_MS)
+            }
+            _ => Self::unavailable("cold", message, PRESSURE_RETRY_MS),
+        }
+    }
+}

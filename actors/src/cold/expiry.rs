@@ -1,0 +1,96 @@
+//! Deletes the archives that no retention needs any more. The objects go first and the manifest changes afterwards, so a
+//! crash forgets nothing.
+
+use std::collections::BTreeMap;
+
+use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_storage::archive::names;
+
+use super::error::ColdError;
+use super::{ColdNode, OwnStore};
+
+impl ColdNode {
+    pub(super) async fn expire(&self) -> Result<(), ColdError> {
+        if self.expired(self.shared.env.now()).await?.is_empty() {
+            return Ok(());
+        }
+        let now = self.agreed_time().await?;
+        for (bucket, tenants) in self.expired(now).await? {
+            // Deleting months takes a while, in which a retention may become longer or the store be taken over.
+            let own = self.own_store().await?;
+            if !self.member.settings.leads() || !self.contact.is_fresh().await {
+                return Err(ColdError::Later("this node is no longer the leader"));
+            }
+            self.expire_hour(&own, bucket, tenants, now).await?;
+        }
+        Ok(())
+    }
+
+    /// The first bucket that a tenant must keep at a time.
+    fn first_kept(&self, tenant: &TenantId, now: UnixNanos) -> Bucket {
+        let retentions = self.shared.quotas.retentions(&self.state(), now);
+        retentions.first_kept(tenant, now, self.shared.storage.bucket_nanos)
+    }
+
+    /// The tenants with expired archives, by hour.
+    async fn expired(&self, now: UnixNanos) -> Result<BTreeMap<Bucket, Vec<TenantId>>, ColdError> {
+        let tenants = self.with_catalogue(|catalogue| catalogue.tenants()).await?;
+        let expired = tenants
+            .into_iter()
+            .map(|(tenant, first)| (first..self.first_kept(&tenant, now), tenant));
+        let expired: Vec<_> = expired.filter(|(buckets, _)| !buckets.is_empty()).collect();
+        if expired.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        self.with_catalogue(move |catalogue| {
+            let mut hours: BTreeMap<Bucket, Vec<TenantId>> = BTreeMap::new();
+            for (buckets, tenant) in expired {
+                catalogue.visit_archives(&tenant, buckets, &mut |archives| {
+                    if let Some(entry) = archives.first() {
+                        hours
+                            .entry(entry.id.bucket)
+                            .or_default()
+                            .push(tenant.clone());
+                    }
+                    true
+                })?;
+            }
+            Ok(hours)
+        })
+        .await
+    }
+
+    async fn expire_hour(
+        &self,
+        own: &OwnStore,
+        bucket: Bucket,
+        mut tenants: Vec<TenantId>,
+        now: UnixNanos,
+    ) -> Result<(), ColdError> {
+        tenants.retain(|tenant| bucket < self.first_kept(tenant, now));
+        for tenant in &tenants {
+            let mut objects = own.store.list(&names::day_folder(tenant, bucket)).await?;
+            // This includes objects that no manifest names, of interrupted or replaced archives.
+            objects.retain(|object| {
+                names::bucket_and_hash(&object.name).is_some_and(|(of, _)| of <= bucket)
+            });
+            // Heads go first: a cluster that starts from the store takes each head for a whole archive.
+            objects.sort_by_key(|object| names::archive_of_head(&object.name).is_none());
+            for object in objects {
+                own.store.delete(&object.name).await?;
+            }
+        }
+        self.change_manifest(own, bucket, &|manifest| {
+            for tenant in &tenants {
+                manifest.tenants.remove(tenant);
+            }
+        })
+        .await?;
+        tracing::info!(
+            bucket = bucket.0,
+            tenants = tenants.len(),
+            "archives expired"
+        );
+        Ok(())
+    }
+}

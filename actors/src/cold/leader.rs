@@ -1,0 +1,75 @@
+//! The duties of the Raft leader: it moves hours by their age, ends restores, and has expired archives deleted.
+
+use spandrel_model::ids::{Bucket, UnixNanos};
+use spandrel_model::settings::{ClusterSetting, Restore, Update};
+
+use super::ColdNode;
+use super::error::ColdError;
+
+/// What the leader remembers between rounds.
+#[derive(Debug, Default)]
+pub(super) struct Leading {
+    /// The Raft index and the part of an hour at which it last found nothing to expire.
+    checked: Option<(u64, u64)>,
+}
+
+/// The leader looks for expired archives so many times an hour, besides after each change of the settings.
+const CHECKS_PER_HOUR: u64 = 60;
+
+impl ColdNode {
+    /// One round. Like the sweeper, a node that is cut off does nothing.
+    pub(super) async fn lead(&self) -> Result<(), ColdError> {
+        if !self.member.settings.leads() || !self.contact.is_fresh().await {
+            return Ok(());
+        }
+        // A store that fails must not keep restores from ending.
+        self.end_restores().await?;
+        self.move_by_age().await?;
+        let part =
+            self.shared.env.now().0 / (self.shared.storage.bucket_nanos / CHECKS_PER_HOUR).max(1);
+        let check = Some((self.state().applied_index, part));
+        if self.leading.lock().checked != check {
+            self.expire().await?;
+            self.leading.lock().checked = check;
+        }
+        Ok(())
+    }
+
+    async fn move_by_age(&self) -> Result<(), ColdError> {
+        let settings = self.settings();
+        let Some(tier) = settings.tier.as_ref().filter(|tier| tier.is_enabled) else {
+            return Ok(());
+        };
+        let due = |now| -> Bucket { self.shared.storage.expired_before(now, tier.after_seconds) };
+        if due(self.shared.env.now()) <= tier.moved_before {
+            return Ok(());
+        }
+        self.own_store().await?;
+        self.raise_moved_before(due(self.agreed_time().await?))
+            .await
+    }
+
+    async fn end_restores(&self) -> Result<(), ColdError> {
+        let (state, now) = (self.state(), self.shared.env.now());
+        let mut restores = Restore::all::<String>(&*state);
+        restores.retain(|_, restore| restore.until <= now);
+        let ended = restores
+            .keys()
+            .map(|name| Update::named::<Restore>(&*state, name, None));
+        let ended = ended.collect::<Result<Vec<_>, _>>()?;
+        if ended.is_empty() {
+            return Ok(());
+        }
+        self.store_unrecorded(&ended).await
+    }
+
+    /// The latest time that the clocks of this node and of a majority have reached. A node with a wrong clock deletes only
+    /// its own blocks, but the archives are the only copy.
+    pub(super) async fn agreed_time(&self) -> Result<UnixNanos, ColdError> {
+        let (others, own) = (self.ask_storage().await, self.shared.env.now());
+        let mut times: Vec<UnixNanos> = others.iter().map(|(now, _)| *now).chain([own]).collect();
+        times.sort_unstable_by(|a, b| b.cmp(a));
+        let agreed = times.get(self.state().nodes.len() / 2);
+        Ok(own.min(*agreed.ok_or(ColdError::Later("too few nodes have told their time"))?))
+    }
+}

@@ -1,0 +1,264 @@
+//! The cold tier: copies each finished hour to an object store, and later removes its blocks. `docs/cold.md` is the manual.
+//!
+//! Its one rule is: **a node removes a block only when archives cover it.** A tenant's shard in a block is covered if the
+//! manifest in force has an archive with an equal tally whose objects are in the store, or if the tenant's retention allows
+//! its deletion. Every step can be repeated, so a crash between any two costs only work.
+//!
+//! | module | does |
+//! |---|---|
+//! | `mover`, `turns`, `coverage` | counts blocks, and decides what to archive and what to remove |
+//! | `upload`, `manifests` | writes archives, and puts a manifest in force by compare-and-set |
+//! | `removal` | removes blocks and their records of holders |
+//! | `download`, `restore` | keeps the catalogue current, and copies archives to the disk |
+//! | `leader`, `expiry` | raises `moved_before`, and deletes expired archives |
+//! | `port`, `switch`, `work`, `peers`, `usage` | serves the commands of operators, over all nodes |
+//!
+//! The work runs in jobs and not in actors, because a node that stops must cancel a request to a slow store. Nothing here
+//! holds a lock that ingest needs while it waits for the store.
+
+mod coverage;
+mod download;
+mod error;
+mod expiry;
+mod leader;
+mod manifests;
+mod mover;
+mod peers;
+mod port;
+mod removal;
+mod restore;
+mod switch;
+mod turns;
+mod upload;
+mod usage;
+mod work;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use ractor::ActorRef;
+use spandrel_model::credit::Credit;
+use spandrel_model::ids::Bucket;
+use spandrel_model::settings::{ClusterSetting, ColdTier};
+use spandrel_pages::Pages;
+use spandrel_raft::ClusterState;
+use spandrel_runtime::{AssemblerMessage, ColdSettings, Shared, Stage, Store};
+use spandrel_storage::archive::{ArchiveError, Catalogue};
+
+use crate::limits::{COLD_CREDIT_WAIT_MS, COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, COLD_ROUND_MS};
+use crate::membership::{Contact, Member};
+use crate::node::NodeOptions;
+use crate::tenants::Changes;
+use error::ColdError;
+
+pub(crate) use peers::ColdServer;
+pub(crate) use port::ColdPort;
+
+/// A kind of background work. Each runs in a job of its own, so that none waits for another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Activity {
+    Archiving,
+    Downloading,
+    Leading,
+    Restoring,
+}
+
+/// This node's part of the cold tier.
+pub(crate) struct ColdNode {
+    shared: Arc<Shared>,
+    member: Member,
+    changes: Changes,
+    contact: Contact,
+    pages: Pages,
+    assemblers: Arc<[ActorRef<AssemblerMessage>]>,
+    options: Arc<NodeOptions>,
+    mover: mover::Mover,
+    /// Held while the catalogue is changed.
+    downloading: tokio::sync::Mutex<()>,
+    restoring: tokio::sync::Mutex<restore::Restored>,
+    leading: Mutex<leader::Leading>,
+    work: work::Work,
+    /// The reason why the last round of an activity has failed.
+    errors: Mutex<BTreeMap<Activity, String>>,
+}
+
+/// The cluster's store, which was just found to be its own.
+#[derive(Clone)]
+struct OwnStore {
+    store: Store,
+    /// The settings that name it.
+    tier: ColdTier,
+}
+
+impl ColdNode {
+    /// Opens the catalogue if the cluster has a store, and starts the jobs. They wait until it has one.
+    pub(crate) async fn start(
+        shared: Arc<Shared>,
+        member: Member,
+        (pages, assemblers): (Pages, Arc<[ActorRef<AssemblerMessage>]>),
+        options: Arc<NodeOptions>,
+    ) -> Arc<Self> {
+        let node = Arc::new(Self {
+            changes: Changes {
+                env: shared.env.clone(),
+                member: member.clone(),
+            },
+            contact: Contact::new(member.settings.clone()),
+            shared,
+            member,
+            pages,
+            assemblers,
+            options,
+            mover: mover::Mover::default(),
+            downloading: tokio::sync::Mutex::default(),
+            restoring: tokio::sync::Mutex::default(),
+            leading: Mutex::default(),
+            work: work::Work::default(),
+            errors: Mutex::default(),
+        });
+        if node.settings().tier.is_some() {
+            let shared = Arc::clone(&node.shared);
+            let open = move || Ok(shared.cold.restored.open()?).and(shared.cold.catalogue.open());
+            let opened = node.shared.block(Stage::Archive, open).await;
+            node.note(Activity::Downloading, &opened.map_err(ColdError::from));
+        }
+        for activity in [
+            Activity::Archiving,
+            Activity::Downloading,
+            Activity::Leading,
+            Activity::Restoring,
+        ] {
+            let job = Arc::clone(&node).repeat(activity);
+            node.shared.spawn_job("cold tier", job);
+        }
+        node
+    }
+
+    /// Runs the rounds of an activity. After a failure the pause doubles.
+    async fn repeat(self: Arc<Self>, activity: Activity) {
+        let mut states = self.member.settings.watch();
+        let has_store = |state: &Arc<ClusterState>| ColdTier::in_force(&**state).is_some();
+        if states.wait_for(has_store).await.is_err() {
+            return;
+        }
+        let mut retry_ms = COLD_RETRY_MS;
+        loop {
+            let settings = self.settings();
+            let outcome = self.round(activity).await;
+            self.note(activity, &outcome);
+            let (pause_ms, next_retry_ms) = match outcome {
+                Ok(()) => (COLD_ROUND_MS, COLD_RETRY_MS),
+                Err(_) => (retry_ms, (2 * retry_ms).min(COLD_LONGEST_RETRY_MS)),
+            };
+            retry_ms = next_retry_ms;
+            let pause = Duration::from_millis(pause_ms);
+            if activity != Activity::Downloading {
+                tokio::time::sleep(pause).await;
+                continue;
+            }
+            // Queries wait for a new manifest.
+            let has_changed = |state: &Arc<ClusterState>| {
+                !Arc::ptr_eq(&settings, &self.shared.cold.settings(state))
+            };
+            let changed = tokio::time::timeout(pause, states.wait_for(has_changed));
+            if changed.await.is_ok_and(|changed| changed.is_err()) {
+                return;
+            }
+        }
+    }
+
+    fn round(self: &Arc<Self>, activity: Activity) -> BoxFuture<'_, Result<(), ColdError>> {
+        match activity {
+            Activity::Archiving => Box::pin(self.archive_due_blocks()),
+            Activity::Downloading => Box::pin(self.download()),
+            Activity::Leading => Box::pin(self.lead()),
+            Activity::Restoring => Box::pin(self.restore(None)),
+        }
+    }
+
+    /// Keeps the outcome of a round for the status, and logs its changes.
+    fn note(&self, activity: Activity, outcome: &Result<(), ColdError>) {
+        let mut errors = self.errors.lock();
+        match outcome {
+            Ok(()) if errors.remove(&activity).is_some() => {
+                tracing::info!(?activity, "the cold tier works again");
+            }
+            Ok(()) | Err(ColdError::Later(_)) => {}
+            Err(error) => {
+                let error = error.to_string();
+                if errors.insert(activity, error.clone()).as_ref() != Some(&error) {
+                    tracing::warn!(
+                        ?activity,
+                        error,
+                        "work for the cold tier has failed, and is tried again"
+                    );
+                }
+            }
+        }
+    }
+
+    fn state(&self) -> Arc<ClusterState> {
+        self.member.settings.state()
+    }
+
+    fn settings(&self) -> Arc<ColdSettings> {
+        self.shared.cold.settings(&self.state())
+    }
+
+    fn current_bucket(&self) -> Bucket {
+        Bucket::containing(self.shared.env.now(), self.shared.storage.bucket_nanos)
+    }
+
+    /// The length of a bucket, which is an hour outside tests.
+    fn hour(&self) -> Duration {
+        Duration::from_nanos(self.shared.storage.bucket_nanos)
+    }
+
+    /// Opens the store for writing. One that does not name this cluster counts as absent, as an empty mount point should.
+    async fn own_store(&self) -> Result<OwnStore, ColdError> {
+        let state = self.state();
+        let tier = ColdTier::in_force(&*state).ok_or(ColdError::Off)?;
+        let store = self.shared.cold.store(tier.url.as_deref())?;
+        check_owner(&store, state.cluster_id).await?;
+        if tier.owner != state.cluster_id {
+            return Err(ColdError::Later("the cluster is taking the store over"));
+        }
+        Ok(OwnStore { store, tier })
+    }
+
+    /// Runs blocking work on the catalogue.
+    async fn with_catalogue<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Catalogue) -> Result<T, ArchiveError> + Send + 'static,
+    ) -> Result<T, ColdError> {
+        let shared = Arc::clone(&self.shared);
+        let work = move || {
+            shared.cold.catalogue.open()?;
+            work(&shared.cold.catalogue)
+        };
+        Ok(self.shared.block(Stage::Archive, work).await?)
+    }
+
+    /// Takes memory credit, at most a quarter of the pool. It does not queue, because spans from clients come first.
+    async fn credit(&self, bytes: u64) -> Result<Credit, ColdError> {
+        let (pool, attempts) = (&self.shared.pool, COLD_CREDIT_WAIT_MS / COLD_RETRY_MS);
+        for _ in 0..attempts {
+            if let Some(credit) = pool.try_take(bytes.min(pool.capacity() / 4)) {
+                return Ok(credit);
+            }
+            tokio::time::sleep(Duration::from_millis(COLD_RETRY_MS)).await;
+        }
+        Err(ColdError::Memory)
+    }
+}
+
+async fn check_owner(store: &Store, cluster_id: u64) -> Result<(), ColdError> {
+    match store.owner().await? {
+        Some(owner) if owner == cluster_id => Ok(()),
+        Some(owner) => Err(ColdError::OtherOwner(owner)),
+        None => Err(ColdError::NoOwner),
+    }
+}

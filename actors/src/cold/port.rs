@@ -1,0 +1,137 @@
+//! The port of the cold tier.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use futures_util::future::join3;
+use spandrel_model::cold::{Cold, ColdStatus};
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{Bucket, UnixNanos};
+use spandrel_model::limits::MAX_RETENTION_SECONDS;
+use spandrel_model::settings::{ClusterSetting, ColdTier, Restore, StoredSettings, Update};
+use spandrel_model::tenancy::Author;
+use spandrel_runtime::wire::ColdTask;
+
+use super::ColdNode;
+use super::error::ColdError;
+
+pub(crate) struct ColdPort(pub(crate) Arc<ColdNode>);
+
+#[async_trait]
+impl Cold for ColdPort {
+    async fn status(&self) -> ColdStatus {
+        let node = &self.0;
+        // First, so that a status without progress has all results of the command.
+        let (progress, command_error) = node.work.shown();
+        let settings = node.settings();
+        let tier = settings.tier.as_ref();
+        let probe = async { Some(node.probe(tier?.url.as_deref()).await) };
+        let (probed, own, others) = join3(probe, node.own_storage(), node.ask_storage()).await;
+        let others: Vec<_> = others.into_iter().map(|(_, storage)| storage).collect();
+        let is_reachable = matches!(probed, Some(Ok(())));
+        let store_error = probed.and_then(Result::err).map(|error| error.to_string());
+        let node_error = [&own].into_iter().chain(&others).find_map(|storage| {
+            Some(format!(
+                "node {}: {}",
+                storage.node.0,
+                storage.error.as_ref()?
+            ))
+        });
+        let moved_before = Some(settings.moved_before()).filter(|bucket| bucket.0 > 0);
+        ColdStatus {
+            is_enabled: tier.is_some_and(|tier| tier.is_enabled),
+            url: tier.map(|tier| node.shared.cold.shown_url(tier.url.as_deref())),
+            after_seconds: tier.map_or(0, |tier| tier.after_seconds),
+            is_reachable,
+            error: store_error.or(command_error).or(node_error),
+            progress,
+            moved_before: moved_before.map(|bucket| bucket.start(node.shared.storage.bucket_nanos)),
+            archived: node.archived(),
+            restores: node.restores(),
+            own,
+            others,
+        }
+    }
+
+    async fn turn_on(
+        &self,
+        author: &Author,
+        url: Option<&str>,
+        after_seconds: Option<u64>,
+    ) -> Result<(), PortError> {
+        self.0.turn_on(author, url, after_seconds).await
+    }
+
+    async fn turn_off(&self, author: &Author) -> Result<(), PortError> {
+        self.0.turn_off(author).await
+    }
+
+    async fn start_move(&self, author: &Author, older_than_seconds: u64) -> Result<(), PortError> {
+        let (node, shared) = (&self.0, &self.0.shared);
+        node.work.check_idle()?;
+        let state = node
+            .member
+            .settings
+            .linearizable()
+            .await
+            .map_err(ColdError::from)?;
+        let tier = ColdTier::in_force(&*state).filter(|tier| tier.is_enabled);
+        node.probe(tier.ok_or(ColdError::Off)?.url.as_deref())
+            .await?;
+        let (before, task) = match older_than_seconds {
+            0 => (
+                Bucket(node.current_bucket().0.saturating_add(1)),
+                ColdTask::MoveAll,
+            ),
+            seconds => (
+                shared.storage.expired_before(shared.env.now(), seconds),
+                ColdTask::Move,
+            ),
+        };
+        node.raise_moved_before(before).await?;
+        let (by, address) = (&author.token, &author.address);
+        tracing::info!(
+            by,
+            address,
+            before = before.0,
+            "moving hours to the cold tier on request"
+        );
+        node.start_command(task)
+    }
+
+    async fn start_restore(
+        &self,
+        author: &Author,
+        mut restore: Restore,
+        seconds: u64,
+    ) -> Result<(), PortError> {
+        let node = &self.0;
+        node.work.check_idle()?;
+        if seconds > MAX_RETENTION_SECONDS {
+            return Err(PortError::invalid(
+                "for",
+                "a restore can last at most 3650d",
+            ));
+        }
+        let state = node
+            .member
+            .settings
+            .linearizable()
+            .await
+            .map_err(ColdError::from)?;
+        ColdTier::in_force(&*state).ok_or(ColdError::Off)?;
+        restore
+            .tenant
+            .as_ref()
+            .map_or(Ok(()), |tenant| state.check_tenant(tenant))?;
+        restore.until = node.shared.env.now().plus(seconds * UnixNanos::PER_SECOND);
+        let update = Update::named(&*state, &restore.name(), Some(&restore))?;
+        node.download().await?;
+        if node.restored_objects(vec![restore]).await?.is_empty() {
+            let message = "no moved archive has spans of this time and tenant. Hours that have not moved need no restore: `spandrel cold status` shows which have";
+            return Err(PortError::invalid("from", message));
+        }
+        node.changes.store(author, update).await?;
+        node.start_command(ColdTask::Restore)
+    }
+}

@@ -1,0 +1,133 @@
+//! The port for the cold tier, which keeps older hours in an object store, and what it reports.
+
+use async_trait::async_trait;
+
+use crate::error::PortError;
+use crate::ids::{NodeId, UnixNanos};
+use crate::settings::Restore;
+use crate::tenancy::Author;
+
+/// The state of the cold tier, as one node sees it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ColdStatus {
+    /// Hours are archived and moved. Archives are read and expire also while this is false.
+    pub is_enabled: bool,
+    /// The URL of the store; `None` if the cluster never had one.
+    pub url: Option<String>,
+    /// The age in seconds at which hours move; 0 without a store.
+    pub after_seconds: u64,
+    /// The store has just answered this node, and is the cluster's own.
+    pub is_reachable: bool,
+    /// The reason why the store or the work of a node fails, with advice.
+    pub error: Option<String>,
+    /// The progress of the move or restore that was started through this node, while it runs.
+    pub progress: Option<ColdProgress>,
+    /// Queries read the archives for traces that were received before this time.
+    pub moved_before: Option<UnixNanos>,
+    /// The content of the store.
+    pub archived: ArchiveTotals,
+    /// The restores that have not ended.
+    pub restores: Vec<Restore>,
+    /// The storage of this node.
+    pub own: NodeStorage,
+    /// The storage of the other nodes that have answered.
+    pub others: Vec<NodeStorage>,
+}
+
+/// Sums over archives.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ArchiveTotals {
+    /// The number of archives.
+    pub archives: u64,
+    /// Their spans. A span counts twice if two replicas that differed have both archived it.
+    pub spans: u64,
+    /// The size of their objects in bytes.
+    pub bytes: u64,
+}
+
+impl std::iter::Sum for ArchiveTotals {
+    fn sum<I: Iterator<Item = Self>>(totals: I) -> Self {
+        totals.fold(Self::default(), |sum, one| Self {
+            archives: sum.archives.saturating_add(one.archives),
+            spans: sum.spans.saturating_add(one.spans),
+            bytes: sum.bytes.saturating_add(one.bytes),
+        })
+    }
+}
+
+/// How far a move or a restore has come. The nodes work one after another.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ColdProgress {
+    /// The nodes that have finished.
+    pub nodes_done: u32,
+    /// All nodes.
+    pub nodes: u32,
+    /// The bytes that the working node has handled: of its blocks for a move, of archives for a restore.
+    pub bytes_done: u64,
+    /// All its bytes.
+    pub bytes: u64,
+}
+
+/// The use of a node's disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NodeStorage {
+    /// The node.
+    pub node: NodeId,
+    /// Bytes of its blocks and their indexes: the hot tier.
+    pub hot_bytes: u64,
+    /// Bytes of its catalogue of the archives, and of its restored archives.
+    pub cold_bytes: u64,
+    /// Free bytes of its disk above the reserve.
+    pub free_bytes: u64,
+    /// An estimate of the bytes that a day adds to the hot tier; `None` until the node has a whole hour.
+    pub growth_bytes_per_day: Option<u64>,
+    /// An estimate of the seconds until the disk is full; `None` if old hours go before that.
+    pub lasts_seconds: Option<u64>,
+    /// Its sealed blocks that archives do not cover.
+    pub waiting_hours: u64,
+    /// The reason why its last work for the cold tier has failed.
+    pub error: Option<String>,
+}
+
+/// Operates the cold tier. Each change returns once this node has applied it.
+#[async_trait]
+pub trait Cold: Send + Sync {
+    /// Tries the store, and asks the other nodes.
+    async fn status(&self) -> ColdStatus;
+
+    /// Starts archiving, or changes the store or the age at which hours move. A value that is left out stays as it is,
+    /// or gets its default.
+    ///
+    /// # Errors
+    /// `Invalid` for a value or a store that does not fit; `Unavailable` while the store or a node does not answer.
+    async fn turn_on(
+        &self,
+        author: &Author,
+        url: Option<&str>,
+        after_seconds: Option<u64>,
+    ) -> Result<(), PortError>;
+
+    /// Stops archiving and moving.
+    ///
+    /// # Errors
+    /// `Invalid` while a retention is too long for blocks; `Unavailable`.
+    async fn turn_off(&self, author: &Author) -> Result<(), PortError>;
+
+    /// Starts to move the hours that ended at least this long ago; with 0, all hours including the current one. The
+    /// status has its progress, and then its error.
+    ///
+    /// # Errors
+    /// `Invalid` while the cold tier is off; `Unavailable` while the store does not answer or other work runs.
+    async fn start_move(&self, author: &Author, older_than_seconds: u64) -> Result<(), PortError>;
+
+    /// Starts to copy archives to the disk of every node, where they stay for `seconds`. It sets `restore.until` itself.
+    ///
+    /// # Errors
+    /// `Invalid` if no moved archive matches; `Unavailable` while other work runs.
+    async fn start_restore(
+        &self,
+        author: &Author,
+        restore: Restore,
+        seconds: u64,
+    ) -> Result<(), PortError>;
+}

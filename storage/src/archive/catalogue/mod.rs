@@ -1,0 +1,213 @@
+//! The catalogue: a node's copy of the manifests, heads and runs of ids in the store, so that a query finds its parts
+//! without a request. It also keeps the counts of the node's blocks, which a restart would otherwise repeat.
+//!
+//! Everything in it is derived. A damaged catalogue is deleted, knows no hour then, and is downloaded again.
+
+mod directory;
+mod read;
+mod schema;
+mod write;
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, RwLock};
+use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
+use spandrel_model::cold::ArchiveTotals;
+use spandrel_model::ids::Bucket;
+
+use super::error::ArchiveError;
+use super::head::Head;
+use super::limits::{CATALOGUE_CACHE_BYTES, HEAD_CACHE_BYTES};
+use crate::block::{BlockError, durable, panic_as_damage};
+use crate::byte_cache::ByteCache;
+use crate::disk::{Backend, Disk};
+use crate::values::ValueIndex;
+
+pub use directory::LocatedTrace;
+
+const DATABASE: &str = "catalogue.redb";
+const DIRECTORY: &str = "ids";
+
+/// An hour whose manifest the catalogue has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CatalogueHour {
+    /// The number in the name of the manifest.
+    pub manifest: u64,
+    /// The sums over its archives.
+    pub totals: ArchiveTotals,
+}
+
+/// The catalogue in a directory. Calls that can fail block. Reads run beside the writes.
+///
+/// Invariant: `hours` has the rows of the table of hours, and is empty while the catalogue is closed.
+#[derive(Debug)]
+pub struct Catalogue {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    files: RwLock<Option<Files>>,
+    hours: Mutex<Arc<BTreeMap<Bucket, CatalogueHour>>>,
+    /// Decoded heads, by their hashes.
+    heads: Mutex<ByteCache<u128, Arc<Head>>>,
+}
+
+#[derive(Debug)]
+struct Files {
+    database: Database,
+    /// Leads from trace ids to archives: see the module `directory`.
+    directory: ValueIndex,
+}
+
+impl Catalogue {
+    /// A closed catalogue. It touches the disk only from [`Self::open`] on.
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
+        Self {
+            disk,
+            dir: dir.to_owned(),
+            files: RwLock::default(),
+            hours: Mutex::default(),
+            heads: Mutex::new(ByteCache::new(HEAD_CACHE_BYTES)),
+        }
+    }
+
+    /// Whether it can be used. It closes itself after an error that the database does not recover from.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        self.files.read().is_some()
+    }
+
+    /// Opens or creates the catalogue, unless it is open.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn open(&self) -> Result<(), ArchiveError> {
+        if self.is_open() {
+            return Ok(());
+        }
+        let mut files = self.files.write();
+        if files.is_none() {
+            let opened = match panic_as_damage(|| self.open_files()) {
+                Err(error) if error.is_damage() => {
+                    self.delete(&error);
+                    panic_as_damage(|| self.open_files())
+                }
+                opened => opened,
+            };
+            *files = Some(opened.map_err(|error| failed(&error))?);
+        }
+        Ok(())
+    }
+
+    fn open_files(&self) -> Result<Files, BlockError> {
+        let (path, ids) = (self.dir.join(DATABASE), self.dir.join(DIRECTORY));
+        self.disk.create_dir_all(&self.dir)?;
+        let file = match self.disk.open(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => self.disk.create(&path)?,
+            opened => opened?,
+        };
+        let mut builder = redb::Builder::new();
+        builder.set_cache_size(CATALOGUE_CACHE_BYTES);
+        let database = builder.create_with_backend(Backend(file))?;
+        let transaction = durable(database.begin_write()?)?;
+        schema::create_tables(&transaction)?;
+        if transaction.open_table(schema::SERIAL)?.get(())?.is_none() {
+            // The runs of an earlier database name serial numbers that this one will give out again.
+            self.disk.remove_dir_all(&ids)?;
+        }
+        self.disk.sync_dir(&self.dir)?;
+        let mut hours = BTreeMap::new();
+        for row in transaction.open_table(schema::HOURS)?.iter()? {
+            let (bucket, row) = row?;
+            hours.insert(Bucket(bucket.value()), schema::decode_hour(row.value())?.0);
+        }
+        transaction.commit()?;
+        let directory = ValueIndex::open(Arc::clone(&self.disk), &ids)?;
+        *self.hours.lock() = Arc::new(hours);
+        Ok(Files {
+            database,
+            directory,
+        })
+    }
+
+    fn delete(&self, damage: &BlockError) {
+        tracing::error!(error = %failed(damage), "the catalogue is deleted, and downloaded again");
+        if let Err(error) = self.disk.remove(&self.dir.join(DATABASE)) {
+            tracing::error!(%error, "the damaged catalogue was not deleted");
+        }
+    }
+
+    /// The hours that it has. The pointer changes with them.
+    #[must_use]
+    pub fn hours(&self) -> Arc<BTreeMap<Bucket, CatalogueHour>> {
+        Arc::clone(&self.hours.lock())
+    }
+
+    /// The size of its files in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.files.read().as_ref().map_or(0, |files| {
+            let database = self.disk.allocated(&self.dir.join(DATABASE));
+            database.unwrap_or(0) + files.directory.bytes()
+        })
+    }
+
+    /// Runs work on the files. After an error the catalogue is closed, because redb must be opened again.
+    fn using<T>(
+        &self,
+        work: impl FnOnce(&Files) -> Result<T, BlockError>,
+    ) -> Result<T, ArchiveError> {
+        let error = match self
+            .files
+            .read()
+            .as_ref()
+            .map(|files| panic_as_damage(|| work(files)))
+        {
+            Some(Ok(value)) => return Ok(value),
+            Some(Err(error)) => error,
+            None => return Err(ArchiveError::Catalogue("it is not open".to_owned())),
+        };
+        let mut files = self.files.write();
+        *self.hours.lock() = Arc::default();
+        if let Some(open) = files.take() {
+            // Closing a damaged database may panic too.
+            crate::guard::catch_panic(|| drop(open));
+            if error.is_damage() {
+                self.delete(&error);
+            }
+        }
+        Err(failed(&error))
+    }
+
+    fn reading<T>(
+        &self,
+        work: impl FnOnce(&Files, &ReadTransaction) -> Result<T, BlockError>,
+    ) -> Result<T, ArchiveError> {
+        self.using(|files| work(files, &files.database.begin_read()?))
+    }
+}
+
+impl Files {
+    /// Runs one durable transaction.
+    fn write<T>(
+        &self,
+        work: impl FnOnce(&WriteTransaction) -> Result<T, BlockError>,
+    ) -> Result<T, BlockError> {
+        let transaction = durable(self.database.begin_write()?)?;
+        let value = work(&transaction)?;
+        transaction.commit()?;
+        Ok(value)
+    }
+}
+
+/// Converts an error. The catalogue shares the type of the block store, whose texts speak of a block.
+fn failed(error: &BlockError) -> ArchiveError {
+    ArchiveError::Catalogue(match error {
+        BlockError::Corrupt { part } => format!("it is damaged: {part}"),
+        BlockError::Io(error) => error.to_string(),
+        BlockError::Database(error) => error.to_string(),
+        other => other.to_string(),
+    })
+}

@@ -1,0 +1,190 @@
+//! Adds to the catalogue what a node has downloaded or counted. One caller at a time adds hours and heads.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use redb::{ReadableTable, WriteTransaction};
+use spandrel_model::ids::Bucket;
+
+use super::read::manifest_in;
+use super::schema::{
+    ARCHIVES, COUNTS, HEADS, HOURS, IDS, LACKING, SERIAL, SHARES, Share, encode_archives,
+    encode_census, encode_hour, week,
+};
+use super::{Catalogue, CatalogueHour};
+use crate::archive::error::ArchiveError;
+use crate::archive::head::Head;
+use crate::archive::limits::DIRECTORY_STEP_IDS;
+use crate::archive::manifest::{ArchiveId, Manifest};
+use crate::block::{BlockError, Census};
+
+impl Catalogue {
+    /// Stores groups of an archive's ids from the number `first` on: the pieces of [`Head::id_groups`]. With the last
+    /// ones the caller passes the bytes of the head, and the archive can be read from then on.
+    ///
+    /// # Errors
+    /// When the catalogue cannot be written.
+    pub fn add_ids(
+        &self,
+        head: &Head,
+        (first, groups): (u64, &[Bytes]),
+        head_bytes: Option<&[u8]>,
+    ) -> Result<(), ArchiveError> {
+        let ArchiveId { bucket, hash, .. } = head.entry.id;
+        self.using(|files| {
+            files.write(|transaction| {
+                let mut ids = transaction.open_table(IDS)?;
+                for (group, bytes) in (first..).zip(groups) {
+                    ids.insert((bucket.0, hash, group), bytes.as_ref())?;
+                }
+                head_bytes.map_or(Ok(()), |bytes| add_head(transaction, head, bytes))
+            })
+        })
+    }
+
+    /// Replaces the manifest of an hour by the one with this number, or removes it. Forgets the archives that are no
+    /// longer listed.
+    ///
+    /// # Errors
+    /// When the catalogue cannot be written.
+    pub fn set_hour(
+        &self,
+        bucket: Bucket,
+        manifest: Option<(u64, &Manifest)>,
+    ) -> Result<(), ArchiveError> {
+        let hour = manifest.map(|(number, manifest)| CatalogueHour {
+            manifest: number,
+            totals: manifest.totals(),
+        });
+        let manifest = manifest.map(|(_, manifest)| manifest);
+        self.using(|files| {
+            files.write(|transaction| {
+                remove_hour(transaction, bucket)?;
+                if let Some((hour, manifest)) = hour.as_ref().zip(manifest) {
+                    add_hour(transaction, hour, manifest)?;
+                }
+                let archives = manifest.into_iter().flat_map(Manifest::archives);
+                let listed = archives.map(|entry| entry.id.hash).collect();
+                remove_unlisted(transaction, bucket, &listed)
+            })?;
+            let mut hours = self.hours.lock();
+            let mut changed = (**hours).clone();
+            changed.remove(&bucket);
+            changed.extend(hour.map(|hour| (bucket, hour)));
+            *hours = Arc::new(changed);
+            Ok(())
+        })
+    }
+
+    /// Stores the count of this node's block, and forgets those of the buckets that `has_block` rejects.
+    ///
+    /// # Errors
+    /// When the catalogue cannot be written.
+    pub fn set_census(
+        &self,
+        (bucket, census): (Bucket, &Census),
+        has_block: &dyn Fn(Bucket) -> bool,
+    ) -> Result<(), ArchiveError> {
+        self.using(|files| {
+            files.write(|transaction| {
+                let mut counts = transaction.open_table(COUNTS)?;
+                counts.retain(|bucket, _| has_block(Bucket(bucket)))?;
+                counts.insert(bucket.0, encode_census(census).as_slice())?;
+                Ok(())
+            })
+        })
+    }
+}
+
+fn add_head(transaction: &WriteTransaction, head: &Head, bytes: &[u8]) -> Result<(), BlockError> {
+    let id = &head.entry.id;
+    let mut heads = transaction.open_table(HEADS)?;
+    heads.insert((id.bucket.0, id.hash), bytes)?;
+    let mut lacking = transaction.open_table(LACKING)?;
+    lacking.remove((id.tenant.as_str(), id.bucket.0, id.hash))?;
+
+    let (mut serials, mut shares) = (
+        transaction.open_table(SERIAL)?,
+        transaction.open_table(SHARES)?,
+    );
+    let mut serial = serials.get(())?.map_or(0, |last| last.value().0);
+    let run = &head.ids.run;
+    let of = run
+        .entries()
+        .div_ceil(DIRECTORY_STEP_IDS)
+        .clamp(1, run.groups());
+    for number in 0..of {
+        serial += 1;
+        let archive = id.clone();
+        let share = Share {
+            archive,
+            number,
+            of,
+        };
+        shares.insert((week(id.bucket), serial), share.encode().as_slice())?;
+    }
+    serials.insert((), (serial, week(id.bucket)))?;
+    Ok(())
+}
+
+fn remove_hour(transaction: &WriteTransaction, bucket: Bucket) -> Result<(), BlockError> {
+    let (mut hours, mut archives) = (
+        transaction.open_table(HOURS)?,
+        transaction.open_table(ARCHIVES)?,
+    );
+    let Some((_, earlier)) = manifest_in(&hours, &archives, bucket)? else {
+        return Ok(());
+    };
+    let mut lacking = transaction.open_table(LACKING)?;
+    for ArchiveId { tenant, hash, .. } in earlier.archives().map(|entry| &entry.id) {
+        archives.remove((tenant.as_str(), bucket.0))?;
+        lacking.remove((tenant.as_str(), bucket.0, *hash))?;
+    }
+    hours.remove(bucket.0)?;
+    Ok(())
+}
+
+fn add_hour(
+    transaction: &WriteTransaction,
+    hour: &CatalogueHour,
+    manifest: &Manifest,
+) -> Result<(), BlockError> {
+    let bucket = manifest.bucket.0;
+    let row = encode_hour(hour, manifest.tenants.keys());
+    transaction
+        .open_table(HOURS)?
+        .insert(bucket, row.as_slice())?;
+    let mut archives = transaction.open_table(ARCHIVES)?;
+    for (tenant, entries) in &manifest.tenants {
+        archives.insert(
+            (tenant.as_str(), bucket),
+            encode_archives(entries).as_slice(),
+        )?;
+    }
+    let (heads, mut lacking) = (
+        transaction.open_table(HEADS)?,
+        transaction.open_table(LACKING)?,
+    );
+    for ArchiveId { tenant, hash, .. } in manifest.archives().map(|entry| &entry.id) {
+        if heads.get((bucket, *hash))?.is_none() {
+            lacking.insert((tenant.as_str(), bucket, *hash), ())?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes heads and ids. Their shares stay until their week is empty.
+pub(super) fn remove_unlisted(
+    transaction: &WriteTransaction,
+    Bucket(bucket): Bucket,
+    listed: &BTreeSet<u128>,
+) -> Result<(), BlockError> {
+    let mut heads = transaction.open_table(HEADS)?;
+    heads.retain_in((bucket, 0)..=(bucket, u128::MAX), |(_, hash), _| {
+        listed.contains(&hash)
+    })?;
+    let mut ids = transaction.open_table(IDS)?;
+    let groups = (bucket, 0, 0)..=(bucket, u128::MAX, u64::MAX);
+    Ok(ids.retain_in(groups, |(_, hash, _), _| listed.contains(&hash))?)
+}

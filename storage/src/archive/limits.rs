@@ -1,0 +1,28 @@
+//! The limits of archives, each with its unit and reason.
+
+/// Size in bytes at which the next object of a body begins. An object is in memory while it is written and checked, and
+/// at this size the price of a request is negligible.
+pub const OBJECT_BYTES: usize = 4 << 20;
+/// Most bytes of an object: [`OBJECT_BYTES`], and a page with the largest trace.
+pub const MAX_OBJECT_BYTES: u64 = 512 << 20;
+/// Most bytes of a head or a manifest. A head takes about 60 for each page, and a manifest 12 for each shard of each
+/// tenant.
+pub const MAX_DOCUMENT_BYTES: u64 = 128 << 20;
+/// Most bytes of the resources and scopes of a part when they are decompressed; no page refers to more.
+pub const MAX_CONTEXT_BYTES: u64 = 512 << 20;
+/// Level of zstd for the resources of a part.
+pub const CONTEXT_LEVEL: i32 = 3;
+/// Most parts of an archive without a value run. Building one reads the run of the whole block, which thousands of small
+/// tenants would repeat; searches read such an archive instead.
+pub const SMALL_ARCHIVE_PARTS: usize = 2;
+/// A tenant is small if the block has this many times its spans.
+pub const SMALL_TENANT_FACTOR: u64 = 256;
+/// Bytes of the catalogue's page cache.
+pub const CATALOGUE_CACHE_BYTES: usize = 4 << 20;
+/// Bytes of the cache of decoded heads: those of a week, at 300,000 spans an hour.
+pub const HEAD_CACHE_BYTES: usize = 4 << 20;
+/// Buckets whose trace ids share a run of the catalogue: a week. A fetch looks into each run once, and a run is written
+/// again when an archive joins an old week.
+pub const DIRECTORY_BUCKETS: u32 = 168;
+/// Trace ids that are added to the catalogue's runs at a time: 4 MiB of memory.
+pub const DIRECTORY_STEP_IDS: u64 = 1 << 18;
