@@ -9,17 +9,19 @@ use lru::LruCache;
 /// Invariants: `keys` and `entries` hold the same keys; `bytes` is the total size of the entries and at most
 /// `capacity_bytes`.
 #[derive(Debug)]
-pub(crate) struct ByteCache<K: Hash + Eq, V> {
+pub struct ByteCache<K: Hash + Eq, V> {
     capacity_bytes: usize,
     bytes: usize,
     /// The values with their sizes. The hasher has no random seed, so a simulation repeats exactly.
     entries: LruCache<K, (V, usize), FixedState>,
-    /// The keys in order, for [`Self::get_at_or_before`].
+    /// The keys in order, for `get_at_or_before`.
     keys: BTreeSet<K>,
 }
 
 impl<K: Hash + Ord + Copy, V: Clone> ByteCache<K, V> {
-    pub(crate) fn new(capacity_bytes: usize) -> Self {
+    /// An empty cache.
+    #[must_use]
+    pub fn new(capacity_bytes: usize) -> Self {
         Self {
             capacity_bytes,
             bytes: 0,
@@ -28,7 +30,8 @@ impl<K: Hash + Ord + Copy, V: Clone> ByteCache<K, V> {
         }
     }
 
-    pub(crate) fn get(&mut self, key: K) -> Option<V> {
+    /// The value of a key, which counts as used.
+    pub fn get(&mut self, key: K) -> Option<V> {
         self.entries.get(&key).map(|(value, _)| value.clone())
     }
 
@@ -39,7 +42,7 @@ impl<K: Hash + Ord + Copy, V: Clone> ByteCache<K, V> {
     }
 
     /// Caches a value, unless it is larger than the whole cache or the key is cached already.
-    pub(crate) fn insert(&mut self, key: K, value: V, bytes: usize) {
+    pub fn insert(&mut self, key: K, value: V, bytes: usize) {
         if bytes > self.capacity_bytes || !self.keys.insert(key) {
             return;
         }

@@ -19,7 +19,7 @@
 pub mod archive;
 pub mod block;
 mod bloom;
-mod byte_cache;
+pub mod byte_cache;
 mod compression;
 pub mod disk;
 pub mod guard;

@@ -8,6 +8,7 @@
 //! | `trace`, `search`, `names`, `dropped` | the queries over one node's data |
 //! | `series` | the sums of time series over some cells of one node, and which node gets which cells |
 //! | `planned`, `index_use`, `sources`, `live`, `needles`, `columns`, `verify` | where a search finds candidates, and how it checks them; `search` reads and evaluates whole traces |
+//! | `cold` | reads the archives of moved hours, on the coordinator, after the nodes have answered |
 //! | `message` | the protobuf messages between coordinator and server |
 //!
 //! Conditions on traces are evaluated by `spandrel_model::search_plan` on live entries and summaries, and those on spans
@@ -15,6 +16,7 @@
 
 #![allow(missing_docs)] // a crate of the node alone: most names say what a comment would repeat
 
+mod cold;
 mod columns;
 mod coordinator;
 mod dropped;

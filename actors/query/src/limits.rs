@@ -119,3 +119,20 @@ pub const TRACE_PIECE_BYTES: usize = (1 << 20) - (64 << 10);
 pub const SERIES_TRACE_REACH_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
 /// Most blocks that a query for series reads on one node: it keeps their files open, and a node opens 256 otherwise.
 pub const MAX_SERIES_BLOCKS: usize = 256;
+/// Requests to the cold store that one query sends: a few seconds, and a tenth of a cent at the prices of S3.
+pub const MAX_COLD_REQUESTS: u64 = 2_000;
+/// Bytes that one query reads from the cold store: about five million spans.
+pub const MAX_COLD_BYTES: u64 = 512 << 20;
+/// Requests that one query runs at once: as many as a node does.
+pub const COLD_REQUESTS_AT_ONCE: usize = spandrel_runtime::limits::STORE_QUERY_REQUESTS;
+/// Failed requests after which a query sends no more. Each may take seconds, and the store is probably absent.
+pub const MAX_COLD_FAILURES: u64 = 16;
+/// Bytes of a node's cache of what it has read from the cold store: the pages of some dozen traces that people look at.
+pub const COLD_CACHE_BYTES: usize = 16 << 20;
+/// Most bytes of a single piece that is cached: a search reads a page again for each group of its candidates.
+pub const MAX_CACHED_PIECE_BYTES: u64 = 4 << 20;
+/// Most bytes of a request for several pieces that is cached, so that a scan displaces little at a time.
+pub const MAX_CACHED_REQUEST_BYTES: u64 = 1 << 20;
+/// Milliseconds that a query waits for the newest settings and for the manifests that they name. Both arrive within a
+/// round trip unless the node is cut off.
+pub const COLD_CATCH_UP_MS: u64 = 2_000;

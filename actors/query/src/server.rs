@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use spandrel_link::{Caller, IncomingCall, PeerHandler, PeerService};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::search::SearchRequest;
 use spandrel_model::series::SeriesRequest;
 use spandrel_raft::ClusterState;
@@ -68,11 +68,11 @@ impl PeerHandler for QueryServer {
         };
         let buggify = self.local.shared.env.buggify.clone();
         if buggify.triggers(Site::QuestionRefused) {
-            let _ = reply.send(Ok(message(Answer::Refused(encode_refusal(&busy())))));
+            let _ = reply.send(Ok(self.message(Answer::Refused(encode_refusal(&busy())))));
             return;
         }
         let Ok(permit) = Arc::clone(&self.admitted).try_acquire_owned() else {
-            let _ = reply.send(Ok(message(Answer::Refused(encode_refusal(&busy())))));
+            let _ = reply.send(Ok(self.message(Answer::Refused(encode_refusal(&busy())))));
             return;
         };
         let server = self.clone();
@@ -100,13 +100,6 @@ fn timed_out(timeout: Duration) -> PortError {
     PortError::unavailable("busy", message, HOLDERS_RETRY_MS)
 }
 
-fn message(answer: Answer) -> Bytes {
-    let answer = QueryAnswer {
-        answer: Some(answer),
-    };
-    answer.encode_to_vec().into()
-}
-
 impl From<Malformed> for PortError {
     fn from(error: Malformed) -> Self {
         Self::invalid(error.field, error.to_string())
@@ -129,6 +122,17 @@ impl QueryServer {
         }
     }
 
+    /// Encodes an answer whose work has ended.
+    fn message(&self, answer: Answer) -> Bytes {
+        let state = Arc::clone(&self.cluster.borrow());
+        let has_moved = self.local.shared.cold.settings(&state).moved_before() > Bucket(0);
+        let answer = QueryAnswer {
+            answer: Some(answer),
+            applied_index: if has_moved { state.applied_index } else { 0 },
+        };
+        answer.encode_to_vec().into()
+    }
+
     async fn answer(&self, from: NodeId, request: Bytes) -> Result<Bytes, String> {
         let request = QueryRequest::decode(request).map_err(|error| error.to_string())?;
         let timeout = Duration::from_millis(request.timeout_ms.min(MAX_PEER_QUERY_MS));
@@ -138,7 +142,7 @@ impl QueryServer {
             Err(_) => Err(timed_out(timeout)),
         };
         let answer = answer.unwrap_or_else(|error| Answer::Refused(encode_refusal(&error)));
-        Ok(message(answer))
+        Ok(self.message(answer))
     }
 
     async fn handle(

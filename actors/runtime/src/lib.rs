@@ -52,5 +52,6 @@ pub use storage::arena::{SpanArena, SpanList};
 pub use storage::checkpoints::Checkpoints;
 pub use storage::facts::{TraceSpans, describe, single_trace_state};
 pub use storage::recent_summaries::RecentSummaries;
+pub use storage::removals::RemovalMark;
 pub use storage::stored_traces::StoredTraces;
 pub use storage::{Storage, Unreadable, ignore_damage};

@@ -139,3 +139,5 @@ pub const STORE_SLOWEST_BYTES_PER_SECOND: u64 = 256 << 10;
 pub const STORE_LIST_MS: u64 = 120_000;
 /// Requests to the cold store that the queries of a node run at once.
 pub const STORE_QUERY_REQUESTS: usize = 16;
+/// Removals of blocks that a node remembers for its running queries: more than the blocks that it can have.
+pub const REMEMBERED_REMOVALS: usize = 16_384;

@@ -40,6 +40,7 @@ use super::QueryPort;
 use super::gate::Gate;
 use super::part::NodePart;
 use super::plan::{NodeStatus, QueryScope, ScatterPlan};
+use crate::cold::ColdAccess;
 use crate::limits::{HOLDERS_RETRY_MS, LOOKUP_TIMEOUT_MS, QUERY_QUEUE_MS};
 
 pub(crate) use scatter::answer_ms;
@@ -64,6 +65,7 @@ pub struct Coordinator {
     gate: Arc<Gate>,
     /// Queries for series pass it first, so that a dashboard leaves turns for searches.
     series_gate: Arc<Gate>,
+    cold: Arc<ColdAccess>,
 }
 
 #[async_trait]
@@ -191,6 +193,7 @@ impl Coordinator {
 
     pub fn new(parts: CoordinatorParts) -> Self {
         Self {
+            cold: Arc::new(ColdAccess::new(&parts.local.shared, parts.cluster.clone())),
             parts,
             gate: Arc::new(Gate::default()),
             series_gate: Arc::new(Gate::default()),

@@ -67,6 +67,9 @@ impl Coordinator {
             .call(to, PeerService::Query, class, request, left)
             .await?;
         let answer = QueryAnswer::decode(answer).ok();
+        if let Some(answer) = &answer {
+            self.cold.note_applied(answer.applied_index);
+        }
         match answer.and_then(|answer| answer.answer) {
             Some(Answer::Refused(refusal)) => Err(PeerError::Refused {
                 node: to,

@@ -444,6 +444,7 @@ proptest! {
         };
         let answer = QueryAnswer {
             answer: Some(query_answer::Answer::Search(encode_search(found))),
+            applied_index: 7,
         };
         for mut bytes in [question.encode_to_vec(), answer.encode_to_vec()] {
             for (at, byte) in &damage {

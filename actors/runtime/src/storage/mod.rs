@@ -6,6 +6,7 @@ pub(crate) mod arena;
 pub(crate) mod checkpoints;
 pub(crate) mod facts;
 pub(crate) mod recent_summaries;
+pub(crate) mod removals;
 pub(crate) mod stored_traces;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use spandrel_storage::values::ValueIndex;
 
 use checkpoints::Checkpoints;
 use recent_summaries::RecentSummaries;
+use removals::Removals;
 
 /// The decision on a trace cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -64,6 +66,7 @@ pub struct Storage {
     pub has_lost_records: AtomicBool,
     /// Locked from writing a block until its summaries are visible.
     pub block_writes: Mutex<()>,
+    pub removals: Removals,
 }
 
 impl Storage {
@@ -77,6 +80,7 @@ impl Storage {
     ) -> Self {
         Self {
             checkpoints: Checkpoints::read(&journal, router.shards()),
+            removals: Removals::default(),
             router,
             bucket_nanos,
             journal: Arc::new(journal),
@@ -114,7 +118,13 @@ impl Storage {
         is_gone: &dyn Fn(Bucket, Option<BlockVersion>) -> bool,
     ) -> Result<Vec<BlockInfo>, BlockError> {
         let writer = self.block_writes.lock();
-        let removed = self.blocks.remove(is_gone);
+        let removed = self.blocks.remove(&|bucket, version| {
+            let is_gone = is_gone(bucket, version);
+            if is_gone {
+                self.removals.note(bucket);
+            }
+            is_gone
+        });
         let has_no_block = |bucket| !self.blocks.has_file(bucket);
         self.recent.remove(&has_no_block);
         self.values.remove(&has_no_block);

@@ -80,7 +80,7 @@ const NO_CURSOR: u16 = u16::MAX;
 impl PageReader<'_> {
     /// From now on, rebuilt spans may lack the attributes, events and links that a query does not read. Their columns are
     /// then not decompressed.
-    pub(crate) fn project(&mut self, projection: &Projection) {
+    pub fn project(&mut self, projection: &Projection) {
         let fixed = (0..FIRST_ATTRIBUTE).map(|step| match step {
             field::EVENT => !projection.has_events,
             field::LINK => !projection.has_links,

@@ -1,0 +1,126 @@
+//! Reads the archives of moved hours. The coordinator does so itself, after the nodes have answered from their blocks.
+//!
+//! Invariant: a node removes a block only after it has applied the settings that name its archives. Each answer says
+//! how far its node had applied at the end of its work, and the coordinator catches up with that before it lists the
+//! archives. So a span that moves during a query is found in at least one tier.
+
+pub(crate) mod page;
+pub(crate) mod reads;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use spandrel_model::ids::TenantId;
+use spandrel_raft::ClusterState;
+use spandrel_runtime::Shared;
+use spandrel_storage::archive::Request;
+use spandrel_storage::byte_cache::ByteCache;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_128;
+
+use self::reads::ArchiveReader;
+use crate::limits::{
+    COLD_CACHE_BYTES, COLD_CATCH_UP_MS, MAX_CACHED_PIECE_BYTES, MAX_CACHED_REQUEST_BYTES,
+};
+
+/// The memory of an entry of the cache besides its piece.
+const CACHE_ENTRY_BYTES: usize = 256;
+
+/// The hash of an object's name, and the offset of a piece in it. Objects are named by their content, so an entry is never
+/// outdated.
+type PieceKey = (u128, u64);
+
+/// The state that the queries of a coordinator share for reading archives.
+pub(crate) struct ColdAccess {
+    shared: Arc<Shared>,
+    cluster: watch::Receiver<Arc<ClusterState>>,
+    /// The highest applied index that another node has reported.
+    reported: AtomicU64,
+    cache: Mutex<ByteCache<PieceKey, Bytes>>,
+}
+
+impl ColdAccess {
+    pub(crate) fn new(shared: &Arc<Shared>, cluster: watch::Receiver<Arc<ClusterState>>) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            cluster,
+            reported: AtomicU64::new(0),
+            cache: Mutex::new(ByteCache::new(COLD_CACHE_BYTES)),
+        }
+    }
+
+    /// Notes the applied index in the answer of another node.
+    pub(crate) fn note_applied(&self, index: u64) {
+        self.reported.fetch_max(index, Ordering::Relaxed);
+    }
+
+    /// The pieces of a request, if the cache has them all.
+    fn cached(&self, request: &Request) -> Option<Vec<Bytes>> {
+        let (object, mut cache) = (xxh3_128(request.object.as_bytes()), self.cache.lock());
+        let mut offset = request.range.start;
+        let pieces = (0..request.piece_count()).map(|_| {
+            let piece = cache.get((object, offset))?;
+            offset += piece.len() as u64;
+            Some(piece)
+        });
+        let pieces: Option<Vec<Bytes>> = pieces.collect();
+        pieces.filter(|_| offset == request.range.end)
+    }
+
+    fn keep(&self, request: &Request, pieces: &[Bytes]) {
+        let most = match pieces {
+            [_] => MAX_CACHED_PIECE_BYTES,
+            _ => MAX_CACHED_REQUEST_BYTES,
+        };
+        if request.bytes() > most {
+            return;
+        }
+        let (object, mut offset) = (xxh3_128(request.object.as_bytes()), request.range.start);
+        for piece in pieces {
+            // A slice would keep the whole response in memory.
+            let (copy, bytes) = (Bytes::copy_from_slice(piece), piece.len());
+            let mut cache = self.cache.lock();
+            cache.insert((object, offset), copy, bytes + CACHE_ENTRY_BYTES);
+            offset += bytes as u64;
+        }
+    }
+
+    /// Opens a tenant's archives for one query, whose requests end at `deadline`. `None` if no hour that the tenant
+    /// keeps has moved; finding that out takes no wait and no read.
+    ///
+    /// Call it after the work on blocks, on this node and on others.
+    pub(crate) async fn open(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+        deadline: Instant,
+    ) -> Option<ArchiveReader> {
+        let until = deadline.min(Instant::now() + Duration::from_millis(COLD_CATCH_UP_MS));
+        let wanted = self.reported.load(Ordering::Relaxed);
+        let mut cluster = self.cluster.clone();
+        let caught_up = cluster.wait_for(|state| state.applied_index >= wanted);
+        let is_behind = !matches!(tokio::time::timeout_at(until, caught_up).await, Ok(Ok(_)));
+        let (state, cold) = (Arc::clone(&self.cluster.borrow()), &self.shared.cold);
+        let (settings, first) = (cold.settings(&state), self.shared.hidden_before(tenant));
+        let oldest = settings.manifests.range(first..).next();
+        if !is_behind && oldest.is_none_or(|(bucket, _)| *bucket >= settings.moved_before()) {
+            return None;
+        }
+        let patience = until.saturating_duration_since(Instant::now());
+        let (settings, mut lagging) = cold.catch_up(&state, patience).await;
+        lagging.retain(|bucket| *bucket >= first);
+        Some(ArchiveReader {
+            access: Arc::clone(self),
+            tenant: tenant.clone(),
+            buckets: first..settings.moved_before().max(first),
+            settings,
+            lagging,
+            is_behind,
+            deadline,
+            used: Mutex::default(),
+        })
+    }
+}
