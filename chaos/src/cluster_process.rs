@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use spandrel_api::client::Client;
 use spandrel_api::dto::{ClusterNode, ClusterResponse};
 
-use crate::limits::{POLL_INTERVAL, SETTLE_DEADLINE};
+use crate::limits::{POLL_INTERVAL, SETTLE_DEADLINE, SETTLING_DEADLINE};
 use crate::link_proxy::{LinkProxy, Wires};
 use crate::node_process::{MachineOptions, NodeOptions, NodeProcess, Role};
 use crate::observe::wait_until;
@@ -269,16 +269,20 @@ impl ClusterProcess {
     /// # Errors
     /// When they have not settled in time; with logs.
     pub async fn wait_until_settled(&self, asked: usize, nodes: usize) -> anyhow::Result<()> {
-        let since = Instant::now();
-        let client = self.client(asked).await?;
+        let (began, client) = (Instant::now(), self.client(asked).await?);
+        let (mut epoch, mut changed) = (0, began);
         loop {
             // A node without a leader may refuse for some moments.
             let seen = client.cluster().await;
+            if let Some(view) = seen.as_ref().ok().filter(|view| view.epoch != epoch) {
+                (epoch, changed) = (view.epoch, Instant::now());
+            }
+            let (waited, unchanged) = (began.elapsed(), changed.elapsed());
             match seen {
                 Ok(view) if is_settled(&view, nodes) => return Ok(()),
-                seen if since.elapsed() > SETTLE_DEADLINE => {
+                seen if unchanged > SETTLE_DEADLINE || waited > SETTLING_DEADLINE => {
                     bail!(
-                        "not settled after {SETTLE_DEADLINE:?}: {seen:?}\n{}",
+                        "not settled after {waited:?}, and unchanged for {unchanged:?}: {seen:?}\n{}",
                         self.logs()
                     );
                 }

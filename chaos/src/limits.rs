@@ -22,9 +22,12 @@ pub const SHOWN_LOG_LINES: usize = 30;
 pub const FIRST_PORT: u16 = 12_000;
 /// See [`FIRST_PORT`].
 pub const PORTS: u16 = 20_000;
-/// How long a cluster may take until every shard has its replicas and no node leads too many shards. Generous, as
+/// How long the shard map may stay unchanged while a shard lacks a replica or a node leads too many. Generous, as
 /// [`READY_DEADLINE`] is.
 pub const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
+/// How long the shard map may keep changing without that end. Resyncs and handovers follow each other, and each takes
+/// as long as the machine needs for it.
+pub const SETTLING_DEADLINE: Duration = Duration::from_secs(300);
 /// How long an export may be retried. A dead node is replaced within 5 s.
 pub const ACKNOWLEDGE_DEADLINE: Duration = Duration::from_secs(60);
 /// Milliseconds that one attempt of an export may take: less than the usual timeout of an SDK, so that a paused node
