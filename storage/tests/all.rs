@@ -3,6 +3,7 @@
 // Clippy's exception for tests covers only functions marked as tests, not their helpers.
 #![allow(clippy::cast_possible_truncation, clippy::panic, clippy::unwrap_used)]
 
+mod archive_damage;
 mod journal;
 mod journal_crash;
 mod journal_discarded;

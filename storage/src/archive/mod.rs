@@ -24,6 +24,11 @@ mod request;
 mod restored;
 mod writer;
 
+#[cfg(test)]
+mod archive_test;
+#[cfg(test)]
+mod catalogue_test;
+
 pub use catalogue::{Catalogue, CatalogueHour, LocatedTrace};
 pub use error::ArchiveError;
 pub use head::{BodyObject, Head, IdGroups, Part};
