@@ -14,6 +14,7 @@ mod hung_disk;
 mod inventory;
 mod limits;
 mod membership;
+mod mover;
 mod node;
 mod peer_bytes;
 mod policy;

@@ -14,8 +14,28 @@ use spandrel_runtime::wire::ColdTask;
 
 use super::ColdNode;
 use super::error::ColdError;
+use crate::limits::COLD_CHANGE_ATTEMPTS;
 
 pub(crate) struct ColdPort(pub(crate) Arc<ColdNode>);
+
+impl ColdPort {
+    /// Repeats a change while it fails because the nodes have changed the same setting meanwhile, as they do with every
+    /// archive.
+    async fn repeated<F: Future<Output = Result<(), PortError>>>(
+        &self,
+        change: impl Fn() -> F,
+    ) -> Result<(), PortError> {
+        let version = || self.0.state().current(ColdTier::KIND).version;
+        for _ in 1..COLD_CHANGE_ATTEMPTS {
+            let before = version();
+            match change().await {
+                Err(error) if error.code == "settings" && version() != before => {}
+                outcome => return outcome,
+            }
+        }
+        change().await
+    }
+}
 
 #[async_trait]
 impl Cold for ColdPort {
@@ -59,11 +79,12 @@ impl Cold for ColdPort {
         url: Option<&str>,
         after_seconds: Option<u64>,
     ) -> Result<(), PortError> {
-        self.0.turn_on(author, url, after_seconds).await
+        self.repeated(|| self.0.turn_on(author, url, after_seconds))
+            .await
     }
 
     async fn turn_off(&self, author: &Author) -> Result<(), PortError> {
-        self.0.turn_off(author).await
+        self.repeated(|| self.0.turn_off(author)).await
     }
 
     async fn start_move(&self, author: &Author, older_than_seconds: u64) -> Result<(), PortError> {

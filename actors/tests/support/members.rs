@@ -12,7 +12,7 @@ use spandrel_model::ids::{NodeId, ShardId, Term};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_raft::state::{NodeAddresses, ShardChange, ShardRecord};
 use spandrel_raft::{ClusterState, Command, Conflict, ProposeError};
-use spandrel_runtime::{BlockingMode, Env};
+use spandrel_runtime::{BlockingMode, Env, MemoryStores};
 use spandrel_storage::disk::SimulatedDisk;
 use tempfile::TempDir;
 
@@ -27,6 +27,8 @@ pub struct Cluster {
     pub network: Arc<Network>,
     pub clock: Arc<TestClock>,
     pub dir: TempDir,
+    /// The cold stores that all nodes reach.
+    pub stores: Arc<MemoryStores>,
     pub require_join_token: bool,
     pub replication: u8,
     pub bucket_nanos: u64,
@@ -45,6 +47,7 @@ impl Cluster {
             network: Arc::default(),
             clock: TestClock::new(),
             dir: TempDir::new().unwrap(),
+            stores: Arc::default(),
             require_join_token: false,
             replication: 3,
             bucket_nanos: super::HOUR,
@@ -92,6 +95,7 @@ impl Cluster {
         }
         Env {
             links: self.network.links(&address(number)),
+            stores: Arc::clone(&self.stores) as _,
             ..env
         }
     }

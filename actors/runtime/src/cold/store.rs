@@ -8,7 +8,9 @@ use metrics::counter;
 use spandrel_storage::archive::{Request, names};
 
 use crate::env::cold_store::{ColdStore, ListedObject, StoreError};
-use crate::limits::{STORE_LIST_MS, STORE_REQUEST_MS, STORE_SLOWEST_BYTES_PER_SECOND};
+use crate::limits::{
+    STORE_LIST_MS, STORE_REQUEST_MS, STORE_SLOWEST_BYTES_PER_SECOND, STORE_USUAL_OBJECT_BYTES,
+};
 
 /// The most bytes of the object that names the owner.
 const OWNER_BYTES: u64 = 1_024;
@@ -56,7 +58,12 @@ impl Store {
 
     /// Reads a whole object of at most `most_bytes`.
     pub async fn get(&self, name: &str, most_bytes: u64) -> Result<Bytes, StoreError> {
-        counted("get", deadline_ms(most_bytes), self.0.get(name, most_bytes)).await
+        counted(
+            "get",
+            deadline_ms(most_bytes.min(STORE_USUAL_OBJECT_BYTES)),
+            self.0.get(name, most_bytes),
+        )
+        .await
     }
 
     /// Reads an object of an archive, and verifies it by the hash in its name.
