@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use spandrel_api::dto::Receipt;
 use spandrel_api::time::format_second;
+use spandrel_model::amount::{counted, format_rounded_size};
 
 use crate::cli::ColourChoice;
 use crate::waterfall::{Colour, columns, cut, escape, padding};
@@ -93,14 +94,22 @@ pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     out
 }
 
-/// One line with the range and the missing parts of a response.
+/// One line with the range, the reads of archives and the missing parts of a response.
 #[must_use]
 pub fn receipt_line(receipt: &Receipt) -> String {
-    let range = format!(
+    let mut range = format!(
         "{} to {}",
         format_second(receipt.from.0),
         format_second(receipt.to.0)
     );
+    if let Some(cold) = receipt.cold {
+        range += &format!(
+            ", with {} of the cold tier ({}, {})",
+            counted(cold.archives, "archive", "archives"),
+            counted(cold.requests, "request", "requests"),
+            format_rounded_size(cold.bytes)
+        );
+    }
     if receipt.complete {
         return format!("complete from {range}\n");
     }

@@ -48,9 +48,9 @@ fn runtime(cli: &Cli) -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 /// Hides the actor ids that ractor adds to log lines, and openraft's message at the shutdown of each node that it no
-/// longer handles calls.
+/// longer handles calls. The retries of object_store are hidden too, because their final error is reported.
 const DEFAULT_LOG: &str =
-    "info,openraft=error,openraft::raft::raft_inner=off,ractor=warn,tantivy=warn";
+    "info,object_store=warn,openraft=error,openraft::raft::raft_inner=off,ractor=warn,tantivy=warn";
 
 /// The log level of ractor_cluster. Its debug lines contain the bytes of each message, including spans, and the links
 /// log their own sessions.

@@ -5,6 +5,7 @@
 mod access;
 mod admin;
 mod cluster;
+mod cold;
 mod connection;
 mod error;
 mod export;

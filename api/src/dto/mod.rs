@@ -2,6 +2,7 @@
 
 mod access;
 mod cluster;
+mod cold;
 mod compare;
 mod index;
 mod outline;
@@ -22,6 +23,10 @@ pub use self::access::{
 };
 pub use self::cluster::{
     ClusterNode, ClusterResponse, JoinTokenResponse, LackingShard, LostMajority, RemoveNodeRequest,
+};
+pub use self::cold::{
+    ColdMoveRequest, ColdOnRequest, ColdProgress, ColdReads, ColdResponse, ColdRestore,
+    ColdRestoreRequest, NodeStorage,
 };
 pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
 pub use self::index::{IndexedKeysResponse, SetIndexedKeysRequest};
@@ -156,6 +161,9 @@ pub struct Receipt {
     /// Bytes read.
     #[serde(with = "decimal")]
     pub inspected_bytes: u64,
+    /// The reads of the cold tier; absent if no archive was in range.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cold: Option<ColdReads>,
 }
 
 /// `GET /v1/traces/{traceId}` without the spans.
@@ -181,6 +189,9 @@ pub struct TraceHead {
     /// The times of the trace; absent if a node of version 0.1 holds a part of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extent: Option<TraceExtent>,
+    /// Some of its spans come from archives of the cold tier. Absent if none does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cold: bool,
 }
 
 /// The times of a trace as decisions and searches count them: for these, a time that is more than a day ahead is the

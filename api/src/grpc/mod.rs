@@ -96,6 +96,7 @@ impl Queries {
             decision: answer.decision.map(Into::into),
             span_count: answer.span_count,
             extent: answer.extent.map(Into::into),
+            cold: answer.is_cold,
         };
         let pieces = Pieces::open(answer.reader, Rendering::raw()).await?;
         let head = proto::GetTraceResponse {

@@ -3,6 +3,7 @@
 mod access;
 mod admin;
 mod cluster;
+mod cold;
 mod compare;
 mod find;
 mod login;
@@ -96,6 +97,7 @@ pub(crate) fn routes() -> Routes<Native> {
         .add(Right::Observe, "/metrics", get(metrics))
         .add(Right::Observe, "/v1/status", get(admin::status))
         .add(Right::Observe, "/v1/cluster", get(cluster::cluster))
+        .merge(cold::routes())
         .merge(administration())
 }
 

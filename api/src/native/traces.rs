@@ -87,5 +87,6 @@ pub(super) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
         span_count: answer.span_count,
         cut_by: Vec::new(),
         extent: answer.extent.map(Into::into),
+        cold: answer.is_cold,
     }
 }

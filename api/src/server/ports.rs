@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use spandrel_model::cold::Cold;
 use spandrel_model::ports::{Admin, Ingest, Query};
 use spandrel_model::tenancy::{Access, Tenants};
 
@@ -18,6 +19,8 @@ pub struct Ports {
     pub access: Arc<dyn Access>,
     /// Shows and changes the limits of tenants.
     pub tenants: Arc<dyn Tenants>,
+    /// Operates the cold tier.
+    pub cold: Arc<dyn Cold>,
     /// Renders the metrics of the process in Prometheus' text format.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
 }

@@ -102,6 +102,11 @@ impl From<Receipt> for proto::Receipt {
             missing: receipt.missing.into_iter().map(Into::into).collect(),
             inspected_spans: receipt.inspected_spans,
             inspected_bytes: receipt.inspected_bytes,
+            cold: receipt.cold.map(|cold| proto::ColdReads {
+                archives: cold.archives,
+                requests: cold.requests,
+                bytes: cold.bytes,
+            }),
         }
     }
 }
@@ -116,6 +121,11 @@ impl From<proto::Receipt> for dto::Receipt {
             missing: receipt.missing.into_iter().map(Into::into).collect(),
             inspected_spans: receipt.inspected_spans,
             inspected_bytes: receipt.inspected_bytes,
+            cold: receipt.cold.map(|cold| dto::ColdReads {
+                archives: cold.archives,
+                requests: cold.requests,
+                bytes: cold.bytes,
+            }),
         }
     }
 }
@@ -131,6 +141,7 @@ impl From<proto::TraceHead> for dto::TraceHead {
             span_count: head.span_count,
             cut_by: Vec::new(),
             extent: head.extent.map(Into::into),
+            cold: head.cold,
         }
     }
 }

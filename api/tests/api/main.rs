@@ -10,6 +10,7 @@
 mod access;
 mod analyses;
 mod client;
+mod cold;
 mod credit;
 mod hints;
 mod native;

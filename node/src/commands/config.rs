@@ -12,6 +12,8 @@ use crate::config::{ConfigError, NodeSettings, NodeStartOptions};
 use crate::output::{print, warn};
 use crate::{container, link_streams, small_disk};
 
+const LONGER: &str = "A longer retention needs the cold tier: run `spandrel cold on URL`, and then `spandrel retention set`";
+
 /// Prints the effective settings in the format of `--config`, or reports an invalid one.
 ///
 /// # Errors
@@ -29,7 +31,13 @@ fn checked(args: NodeArgs) -> anyhow::Result<String> {
     let mut settings = options.as_settings();
     if let Err(error) = Retention(options.retention_seconds).check_for(options.shards) {
         if options.given_seeds.contains(&"retention") {
-            bail!("--retention: {}", error.message);
+            let is_long = options.retention_seconds > longest_retention(options.shards);
+            let advice = if is_long {
+                format!(". {LONGER}")
+            } else {
+                String::new()
+            };
+            bail!("--retention: {}{advice}", error.message);
         }
         warn(&[format!(
             "the default is too long, set --retention: {}",
@@ -71,7 +79,7 @@ pub(super) fn check_founding_retention(options: &NodeStartOptions) -> anyhow::Re
         retention = format_period(Duration::from_secs(options.retention_seconds)),
         longest = format_period(Duration::from_secs(longest)),
         shards = options.shards,
-        "the retention is longer than this many shards allow, so the record of which node holds which hour may fill up: lower --retention or --shards"
+        "the retention is longer than this many shards allow, so the record of which node holds which hour may fill up: lower --retention or --shards. {LONGER}"
     );
     Ok(())
 }
@@ -149,6 +157,7 @@ mod tests {
             (&["--retention=30s"][..], "at least 1h"),
             (&["--retention=59m"], "at least 1h"),
             (&["--retention=342d"], "at most 341d with 64 shards"),
+            (&["--retention=342d"], "spandrel cold on"),
             (&["--retention=7d", "--shards=4096"], "at most 5d"),
         ] {
             let error = checked(parse(arguments)).unwrap_err().to_string();

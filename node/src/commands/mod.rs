@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod cluster;
+pub mod cold;
 pub mod config;
 pub mod demo;
 pub mod index;
@@ -59,6 +60,9 @@ pub enum Command {
     /// Show and change how long kept traces are stored
     #[command(subcommand)]
     Retention(retention::RetentionCommand),
+    /// Keep older traces in an object store
+    #[command(subcommand)]
+    Cold(cold::ColdCommand),
     /// Create and list tenants, and show and change their limits
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
@@ -111,6 +115,7 @@ impl Command {
             Self::Token(command) => command.scope(),
             Self::Node(command) => command.scope(),
             Self::Retention(command) => command.scope(),
+            Self::Cold(command) => command.scope(),
             Self::Access(command) => command.scope(),
             Self::Audit(args) => Scope::Cluster(LISTS_ALL, &mut args.client),
         }
@@ -138,6 +143,7 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
         Command::Rules(command) => rules::run(command).await,
         Command::Index(command) => index::run(command).await,
         Command::Retention(command) => retention::run(command).await,
+        Command::Cold(command) => cold::run(command).await,
         Command::Config(command) => config::run(command),
         Command::Demo(args) => demo::run(args).await,
         Command::Completions { shell } => {

@@ -32,6 +32,7 @@ use crate::founding::Founding;
 use crate::hub_links::HubLinks;
 use crate::local_token::LocalToken;
 use crate::memory::{FRAME_CACHE_BYTES, MIB, STORE_CACHE_BYTES, credit_bytes, filter_bytes};
+use crate::store::ObjectStores;
 use crate::text_file;
 
 /// Length of a time bucket: an hour.
@@ -85,6 +86,7 @@ pub async fn run(
         admin: node.admin(),
         access,
         tenants: node.tenants(),
+        cold: node.cold(),
         metrics: Arc::new({
             let (metrics, passing_gauges) = (metrics.clone(), node.passing_gauges());
             move || metrics.render(&passing_gauges)
@@ -173,7 +175,7 @@ fn environment(options: &NodeStartOptions, clock: Arc<dyn Clock>) -> Env {
         blocking: BlockingMode::Threads,
         start_phase: Arc::new(drop),
         buggify: Buggify::default(),
-        stores: Arc::new(spandrel_runtime::MemoryStores::default()),
+        stores: Arc::new(ObjectStores),
         secret: Arc::new(random_bits),
     }
 }

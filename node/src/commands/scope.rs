@@ -102,6 +102,9 @@ mod tests {
             ("index add k", "All tenants have the same keys"),
             ("retention set 3d", "tenant set billing retention="),
             ("retention show", "tenant show billing"),
+            ("cold on", "tenant set billing retention="),
+            ("cold move --now", "move together"),
+            ("cold status", "tenant show billing"),
             ("tenant apply f", "tenant set billing"),
             ("tenant export", "tenant show billing"),
             ("tenant list", "tenant show billing"),
@@ -139,6 +142,7 @@ mod tests {
         for line in [
             "query search",
             "demo",
+            "cold restore --from -2d --to -1d",
             "rules check f --recent 10",
             "tenant show billing",
             "tenant losses",

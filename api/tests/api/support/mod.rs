@@ -1,6 +1,7 @@
 //! A node with fake ports, and a plain HTTP client for it.
 
 pub mod fake_access;
+mod fake_cold;
 mod fake_settings;
 pub mod http_client;
 mod node;

@@ -11,12 +11,14 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use crate::support::fake_cold::FakeCold;
 use crate::support::http_client::{Answer, send};
 use crate::support::{Fake, bind};
 
 /// A served fake.
 pub struct Node {
     pub fake: Arc<Fake>,
+    pub cold: Arc<FakeCold>,
     pub http: SocketAddr,
     pub otlp_grpc: SocketAddr,
     pub otlp_http: SocketAddr,
@@ -40,13 +42,14 @@ impl Node {
             otlp_grpc: bind().await,
             otlp_http: bind().await,
         };
-        let fake = Arc::new(fake);
+        let (fake, cold) = (Arc::new(fake), Arc::new(FakeCold::default()));
         let ports = Ports {
             ingest: fake.clone(),
             query: fake.clone(),
             admin: fake.clone(),
             access: fake.access.clone(),
             tenants: fake.access.clone(),
+            cold: cold.clone(),
             metrics: Arc::new(|| "spandrel_test 1\n".to_owned()),
         };
         let address = |listener: &TcpListener| listener.local_addr().unwrap();
@@ -64,6 +67,7 @@ impl Node {
         });
         Self {
             fake,
+            cold,
             http,
             otlp_grpc,
             otlp_http,

@@ -110,7 +110,12 @@ async fn trace(args: &TraceArgs) -> anyhow::Result<()> {
     }
     let heading = Heading {
         trace_id: head.trace_id.clone(),
-        state: head.state.clone(),
+        state: head.state.clone()
+            + if head.cold {
+                ", from the cold tier"
+            } else {
+                ""
+            },
         decision: head
             .decision
             .as_ref()

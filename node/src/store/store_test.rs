@@ -1,0 +1,199 @@
+//! Tests of directories, of URLs, and of the errors of an S3 server on loopback that gives one fixed answer.
+
+use std::fs::{self, File};
+use std::time::SystemTime;
+
+use object_store::aws::AmazonS3Builder;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+
+use super::*;
+
+fn at(path: &std::path::Path) -> Arc<dyn ColdStore> {
+    let url = format!("file://{}", path.display());
+    ObjectStores.open(StoreAddress::Url(&url)).unwrap()
+}
+
+#[tokio::test]
+async fn a_directory_keeps_names_and_leaves_no_empty_folder() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = at(dir.path());
+    for tenant in ["..", ".", "-a_B.9", "*", "it's", "%2F"] {
+        let (folder, name) = (format!("t={tenant}"), format!("t={tenant}/day/1.head"));
+        store.put(&name, "abcdef".into()).await.unwrap();
+        assert_eq!(store.get(&name, 6).await.unwrap(), "abcdef");
+        assert_eq!(store.get_range(&name, 2..4).await.unwrap(), "cd");
+        let wrong = Err(StoreError::WrongBytes(name.clone()));
+        assert_eq!(store.get(&name, 5).await, wrong);
+        assert_eq!(store.get_range(&name, 7..9).await, wrong);
+        let listed = store.list(&folder).await.unwrap();
+        assert_eq!(
+            (listed.len(), &listed[0].name, listed[0].bytes),
+            (1, &name, 6)
+        );
+        assert_eq!(store.folders("").await.unwrap(), [folder.as_str()]);
+        assert_eq!(
+            store.folders(&folder).await.unwrap(),
+            [format!("{folder}/day")]
+        );
+
+        let partial = File::create(dir.path().join(format!("{folder}/day/2.head#1"))).unwrap();
+        partial.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        store.delete(&name).await.unwrap();
+        store.delete(&name).await.unwrap();
+        assert_eq!(store.get(&name, 6).await, Err(StoreError::NotFound(name)));
+        assert_eq!(store.list(&folder).await.unwrap(), []);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+}
+
+#[tokio::test]
+async fn only_the_own_directory_is_created() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("cold/store");
+    let given = at(&path);
+    for error in [
+        given.put("owner", "1".into()).await.unwrap_err(),
+        given.get("owner", 9).await.unwrap_err(),
+        given.list("hours").await.unwrap_err(),
+        given.delete("owner").await.unwrap_err(),
+    ] {
+        assert!(error.to_string().contains("does not exist"), "{error}");
+    }
+    let own = ObjectStores.open(StoreAddress::Directory(&path)).unwrap();
+    assert!(matches!(
+        own.get("owner", 9).await,
+        Err(StoreError::NotFound(_))
+    ));
+    assert!(!path.exists());
+    own.put("owner", "1".into()).await.unwrap();
+    assert_eq!(given.get("owner", 9).await.unwrap(), "1");
+}
+
+#[test]
+fn a_full_directory_says_so() {
+    let source = Box::new(std::io::Error::from(std::io::ErrorKind::StorageFull));
+    let full = object_store::Error::Generic { store: "", source };
+    let text = error::of_directory("/srv".as_ref(), &full);
+    assert!(text.contains("/srv is full"), "{text}");
+}
+
+/// Never reads the environment, and always has keys.
+fn s3(url: &str, key: &str) -> Result<OpenStore, StoreError> {
+    let Location::Bucket(bucket) = Location::parse(url)? else {
+        panic!("{url} is a directory");
+    };
+    let builder = AmazonS3Builder::new().with_access_key_id(key);
+    let objects = cloud::s3(&bucket, builder.with_secret_access_key("hush"))?;
+    Ok(OpenStore::Cloud(Service::S3, objects))
+}
+
+#[test]
+fn urls_are_read_or_refused_without_being_quoted() {
+    let url = "s3://b/p/q%20r/?region=eu-1&endpoint=http%3A%2F%2F127.0.0.1:9";
+    let Ok(Location::Bucket(bucket)) = Location::parse(url) else {
+        panic!("{url}");
+    };
+    assert_eq!((&*bucket.name, bucket.prefix.as_ref()), ("b", "p/q r"));
+    assert_eq!(bucket.endpoint.as_deref(), Some("http://127.0.0.1:9"));
+    for (url, advice) in [
+        ("/srv/hush", "file:///PATH"),
+        ("ftp://hush", "file:///PATH"),
+        ("file://hush/cold", "three slashes"),
+        ("s3://key:hu/hush@b/p", "AWS_ACCESS_KEY_ID"),
+        ("s3://b/p?secret=hush", "unknown parameter"),
+        ("s3://b/p?hush", "unknown parameter"),
+        ("gs://b/p?region=hush", "GOOGLE_APPLICATION_CREDENTIALS"),
+        ("az://b/p?sig=hush", "AZURE_STORAGE_ACCOUNT_KEY"),
+        ("s3://hush:9000/b", "?endpoint="),
+        ("s3://b/../hush", "prefix"),
+        ("s3://b#hush", "`#`"),
+        ("s3://b?region=hush&region=b", "twice"),
+        (
+            "s3://b?endpoint=http://127.0.0.1:9&region=hush%20",
+            "region must be",
+        ),
+        ("s3://b?endpoint=127.0.0.1:9/hush", "endpoint must be"),
+        (
+            "s3://b?endpoint=http://a:hush%40127.0.0.1",
+            "endpoint must be",
+        ),
+        ("s3://b?endpoint=http://127.0.0.1:99999", "endpoint must be"),
+    ] {
+        let Err(StoreError::Setup(text)) = s3(url, "key") else {
+            panic!("{url} is accepted");
+        };
+        assert!(
+            text.contains(advice) && !text.contains("hush"),
+            "{url}: {text}"
+        );
+    }
+    assert!(s3(url, "key").is_ok() && s3(url, "key\n").is_err());
+}
+
+async fn answering(status: u16, code: &str) -> OpenStore {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!(
+        "s3://b/p?endpoint=http://{}",
+        listener.local_addr().unwrap()
+    );
+    let body = format!("<Error><Code>{code}</Code><Key>hush</Key></Error>");
+    let length = body.len();
+    let answer = format!(
+        "HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+    );
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(stream.read_u8().await.unwrap());
+            }
+            stream.write_all(answer.as_bytes()).await.unwrap();
+        }
+    });
+    s3(&url, "key").unwrap()
+}
+
+#[tokio::test]
+async fn the_errors_of_a_server_are_short_and_clear() {
+    let lacking = answering(404, "NoSuchKey").await;
+    assert_eq!(
+        lacking.get("a", 1).await,
+        Err(StoreError::NotFound("a".into()))
+    );
+    assert_eq!(lacking.delete("a").await, Ok(()));
+    let short = answering(416, "InvalidRange").await;
+    assert_eq!(
+        short.get_range("a", 5..9).await,
+        Err(StoreError::WrongBytes("a".into()))
+    );
+    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr();
+    let absent = s3(
+        &format!("s3://b?endpoint=http://{}", closed.unwrap()),
+        "key",
+    );
+    let stores = [
+        (absent.unwrap(), "cannot be reached (Connection refused"),
+        (answering(404, "NoSuchBucket").await, "no such bucket"),
+        (
+            answering(403, "SignatureDoesNotMatch").await,
+            "AWS_SECRET_ACCESS_KEY",
+        ),
+        (
+            answering(403, "AccessDenied").await,
+            "denies access (HTTP 403 AccessDenied)",
+        ),
+        (answering(403, "QuotaExceeded").await, "is full"),
+        (answering(301, "PermanentRedirect").await, "?region="),
+    ];
+    for (store, expected) in stores {
+        let (got, listed, deleted) =
+            tokio::join!(store.get("a", 1), store.list("a"), store.delete("a"));
+        for error in [got.unwrap_err(), listed.unwrap_err(), deleted.unwrap_err()] {
+            let StoreError::Failed(text) = error else {
+                panic!("{expected}: {error}");
+            };
+            assert!(text.contains(expected) && !text.contains("hush"), "{text}");
+        }
+    }
+}
