@@ -89,7 +89,7 @@ impl Admin for AdminPort {
     async fn create_tenant(&self, author: &Author, tenant: TenantId) -> Result<(), PortError> {
         let created = self.changes.create_tenant(author, &tenant).await;
         created.map_err(|error| match error.class {
-            ErrorClass::Invalid => {
+            ErrorClass::Invalid if error.code != "tenant_deleted" => {
                 let limit = PortError::new(error.class, "too_many_tenants", error.message);
                 limit.with_tenant(&tenant)
             }

@@ -87,6 +87,9 @@ pub const STORAGE_CHECK_MS: u64 = 60_000;
 pub const MAX_REPORTED_HOURS: usize = 50_000;
 /// Most bytes of the names in one answer about attribute keys: about 12,000 keys, and half of a message between nodes.
 pub const MAX_REPORTED_KEY_BYTES: usize = 400_000;
+/// Seconds after the deletion of a tenant for which its spans may still be stored: requests are under way, and clocks
+/// differ.
+pub const DELETION_MARGIN_SECONDS: u64 = 60;
 /// New tenants that are proposed at once.
 pub const PROPOSALS_AT_ONCE: usize = 64;
 /// Most points in time that are remembered for the data of a block that an index lacks: one for each round of the

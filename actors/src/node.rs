@@ -282,6 +282,8 @@ impl Node {
             peers: Peers {
                 member: self.member.clone(),
             },
+            cold: self.cold(),
+            recovery_window_seconds: self.options.recovery_window_seconds,
         })
     }
 

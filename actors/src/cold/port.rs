@@ -8,7 +8,7 @@ use spandrel_model::cold::{Cold, ColdStatus};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::limits::MAX_RETENTION_SECONDS;
-use spandrel_model::settings::{ClusterSetting, ColdTier, Restore, StoredSettings, Update};
+use spandrel_model::settings::{ClusterSetting, ColdOrigin, ColdTier, Restore, StoredSettings, Update};
 use spandrel_model::tenancy::Author;
 use spandrel_runtime::wire::ColdTask;
 
@@ -60,6 +60,8 @@ impl Cold for ColdPort {
         let moved_before = Some(settings.moved_before()).filter(|bucket| bucket.0 > 0);
         ColdStatus {
             is_enabled: tier.is_some_and(|tier| tier.is_enabled),
+            is_read_only: ColdOrigin::is_rehearsal(&*node.state()),
+            warnings: Vec::new(),
             url: tier.map(|tier| node.shared.cold.shown_url(tier.url.as_deref())),
             after_seconds: tier.map_or(0, |tier| tier.after_seconds),
             is_reachable,

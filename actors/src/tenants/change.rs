@@ -57,6 +57,7 @@ impl Changes {
         author: &Author,
         tenant: &TenantId,
     ) -> Result<(), PortError> {
+        self.free_name(tenant).await?;
         let difference = Difference {
             setting: "tenant".to_owned(),
             before: String::new(),
@@ -129,7 +130,8 @@ impl Changes {
         version <= required_version(&self.member.settings.state()).max(VERSION_0_1)
     }
 
-    async fn propose(
+    /// Replicates an action that has passed the gate.
+    pub(crate) async fn propose(
         &self,
         author: &Author,
         action: Action,
@@ -181,7 +183,7 @@ impl Changes {
             Action::SetRetention(change) => Command::SetRetention(change),
             Action::SetAttributes(change) => Command::SetAttributes(change),
             Action::CreateTenant(tenant) => Command::CreateTenant(tenant),
-            Action::SetDocuments { .. } => return Err(older_nodes(&behind)),
+            Action::SetDocuments { .. } | Action::DeleteTenant { .. } => return Err(older_nodes(&behind)),
         })
     }
 
@@ -220,7 +222,7 @@ fn set_legacy(state: &ClusterState, expected_version: u32, rules: Vec<AttributeR
     })
 }
 
-fn unavailable(reason: &dyn std::fmt::Display) -> PortError {
+pub(super) fn unavailable(reason: &dyn std::fmt::Display) -> PortError {
     PortError::unavailable("settings", reason.to_string(), PRESSURE_RETRY_MS)
 }
 

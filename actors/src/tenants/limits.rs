@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use spandrel_model::cold::Cold;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::limits::MAX_TENANTS;
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::{
-    Author, DEFAULT_TIER, KeysView, Limit, LimitView, LimitsFile, LossView, OwnLimits, TenantView,
+    Author, DEFAULT_TIER, DeletionView, KeysView, Limit, LimitView, LimitsFile, LossView, OwnLimits, TenantView,
     Tenants, Tier,
 };
 use spandrel_raft::ClusterState;
@@ -20,6 +21,7 @@ use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
+use super::deletion::check_free;
 use super::peers::Peers;
 use super::server::use_from_wire;
 use super::storage::copies;
@@ -30,6 +32,8 @@ pub(crate) struct TenantsPort {
     pub(crate) shared: Arc<Shared>,
     pub(crate) changes: Changes,
     pub(crate) peers: Peers,
+    pub(crate) cold: Arc<dyn Cold>,
+    pub(crate) recovery_window_seconds: u64,
 }
 
 impl TenantsPort {
@@ -266,6 +270,9 @@ impl Tenants for TenantsPort {
             check_tier(own, &state, &file)?;
         }
         let missing = missing(&state, &file)?;
+        for tenant in &missing {
+            check_free(&state, tenant, self.shared.env.now())?;
+        }
         let differences = differences(&updates, &missing);
         updates.retain(|update| !update.is_in_force);
         if let Some(version) = updates.iter().map(|update| update.link_version).max() {
@@ -279,6 +286,19 @@ impl Tenants for TenantsPort {
             self.store(author, some).await?;
         }
         Ok(differences)
+    }
+
+    async fn delete(
+        &self,
+        author: &Author,
+        tenant: &TenantId,
+        accepts_loss: bool,
+    ) -> Result<(), PortError> {
+        self.delete_tenant(author, tenant, accepts_loss).await
+    }
+
+    async fn deletion(&self, tenant: &TenantId) -> Result<DeletionView, PortError> {
+        self.view_deletion(tenant).await
     }
 
     fn probabilities(&self) -> BTreeMap<(TenantId, String), f64> {

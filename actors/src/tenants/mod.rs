@@ -4,6 +4,7 @@
 mod access;
 mod callers;
 mod change;
+mod deletion;
 mod expiry;
 mod keys;
 mod ledger;

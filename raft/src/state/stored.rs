@@ -82,12 +82,19 @@ impl ClusterState {
                 expected_seconds: seconds(&update.replaced.text)?,
                 seconds: seconds(update.text.as_deref().unwrap_or_default())?,
             }),
-            _ => {
-                let changes = updates.iter().map(|update| self.document_change(update));
-                let changes = changes.collect::<Result<_, _>>()?;
-                Action::SetDocuments { changes }
-            }
+            _ => Action::SetDocuments {
+                changes: self.document_changes(updates)?,
+            },
         })
+    }
+
+    /// The changes for updates of settings that are documents.
+    ///
+    /// # Errors
+    /// The rules have changed since their update was made.
+    pub fn document_changes(&self, updates: &[Update]) -> Result<Vec<DocumentChange>, Conflict> {
+        let changes = updates.iter().map(|update| self.document_change(update));
+        changes.collect()
     }
 
     fn document_change(&self, update: &Update) -> Result<DocumentChange, Conflict> {

@@ -151,4 +151,11 @@ pub enum Action {
     SetAttributes(AttributesChange),
     /// Makes a tenant known; a known one is left as it is.
     CreateTenant(TenantId),
+    /// Removes a tenant and changes documents: all of that or nothing. It needs link version 5.
+    DeleteTenant {
+        /// The tenant; not `default`.
+        tenant: TenantId,
+        /// The changes, at most one for each document.
+        changes: Vec<DocumentChange>,
+    },
 }

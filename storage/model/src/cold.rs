@@ -12,6 +12,10 @@ use crate::tenancy::Author;
 pub struct ColdStatus {
     /// Hours are archived and moved. Archives are read and expire also while this is false.
     pub is_enabled: bool,
+    /// The cluster was started with `--read-only`: it never writes to the store, and so does not archive, move or expire.
+    pub is_read_only: bool,
+    /// The faults that the cluster found when it took the store over, such as damaged archives, as sentences.
+    pub warnings: Vec<String>,
     /// The URL of the store; `None` if the cluster never had one.
     pub url: Option<String>,
     /// The age in seconds at which hours move; 0 without a store.

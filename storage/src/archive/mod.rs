@@ -22,6 +22,7 @@ pub mod names;
 mod part;
 mod request;
 mod restored;
+mod settings;
 mod writer;
 
 #[cfg(test)]
@@ -35,4 +36,5 @@ pub use head::{BodyObject, Head, IdGroups, Part};
 pub use manifest::{ArchiveEntry, ArchiveId, Manifest, shards_to_read};
 pub use request::Request;
 pub use restored::RestoredObjects;
+pub use settings::{SavedDocument, SavedSettings};
 pub use writer::{ArchiveSource, ArchiveWriter, Object};

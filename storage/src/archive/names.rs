@@ -8,6 +8,8 @@ use super::manifest::ArchiveId;
 
 /// The object with the id of the cluster that may write to the store.
 pub const OWNER: &str = "owner";
+/// The object with the settings that a new cluster needs.
+pub const SETTINGS: &str = "settings";
 /// The folder of all manifests.
 pub const MANIFESTS: &str = "hours";
 const HEAD: &str = "head";
@@ -25,7 +27,8 @@ pub fn day_folder(tenant: &TenantId, bucket: Bucket) -> String {
 }
 
 /// The date of a bucket. Tests have buckets shorter than an hour, whose numbers lie beyond the calendar.
-fn day(bucket: Bucket) -> String {
+#[must_use]
+pub fn day(bucket: Bucket) -> String {
     match Timestamp::from_second(i64::from(bucket.0) * 3_600) {
         Ok(start) => Offset::UTC.to_datetime(start).date().to_string(),
         Err(_) => format!("day-{}", bucket.0 / 24),
@@ -36,6 +39,20 @@ fn day(bucket: Bucket) -> String {
 #[must_use]
 pub fn manifest(bucket: Bucket, number: u64) -> String {
     format!("{MANIFESTS}/{}/{}-{number:016x}", day(bucket), bucket.0)
+}
+
+/// The bucket of the manifest with this name; `None` for every other object.
+#[must_use]
+pub fn bucket_of_manifest(name: &str) -> Option<Bucket> {
+    let (bucket, number) = file_name(name).split_once('-')?;
+    let bucket = Bucket(bucket.parse().ok()?);
+    (manifest(bucket, u64::from_str_radix(number, 16).ok()?) == name).then_some(bucket)
+}
+
+/// The tenant whose folder has this name; `None` for every other folder.
+#[must_use]
+pub fn tenant_of_folder(folder: &str) -> Option<TenantId> {
+    folder.strip_prefix("t=")?.parse().ok()
 }
 
 /// The head of an archive.

@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
-use spandrel_model::settings::{ClusterSetting, Kind};
+use spandrel_model::settings::Kind;
 use spandrel_model::tenancy::{
     Demand, EffectiveLimits, KeptFrom, Limit, OwnLimits, Share, TenantLimits,
 };
@@ -98,7 +98,7 @@ pub struct Quotas {
 struct Compiled {
     source: ClusterState,
     limits: Arc<TenantLimits>,
-    /// The first hours of tenants that have used up their storage.
+    /// The first hours of tenants that have used up their storage, or were deleted.
     kept_from: Arc<BTreeMap<TenantId, KeptFrom>>,
     /// The retentions for deletions, and until when they hold.
     retentions: Mutex<Option<(Retentions, UnixNanos)>>,
@@ -113,7 +113,7 @@ impl Compiled {
                 ..ClusterState::default()
             },
             limits: Arc::new(compile(state, |document| &document.text)),
-            kept_from: Arc::new(KeptFrom::all(state)),
+            kept_from: Arc::new(KeptFrom::with_deletions(state)),
             retentions: Mutex::default(),
         }
     }
@@ -160,7 +160,7 @@ impl Quotas {
         Arc::clone(&self.compiled.last().limits)
     }
 
-    /// The first hour that a tenant keeps because of its limit on stored bytes. As old as [`Self::last_limits`].
+    /// The first hour that a tenant keeps because of its limit on stored bytes, or its deletion. As old as [`Self::last_limits`].
     pub fn kept_from(&self, tenant: &TenantId) -> Bucket {
         let kept_from = Arc::clone(&self.compiled.last().kept_from);
         kept_from.get(tenant).map_or(Bucket(0), KeptFrom::visible)

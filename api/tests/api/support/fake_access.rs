@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::settings::ClusterSetting;
-use spandrel_model::tenancy::{
+use spandrel_model::tenancy::{ArchivesLeft, DeletionView, 
     Access, AccessMode, AccessRules, AccessView, AllowedSamplers, AuditView, Author, Caller,
     KeysView, KnownToken, Limit, LimitView, LimitsChange, LimitsFile, LossView, NewToken,
     NewTokenRequest, Origin, OwnLimits, Permit, Right, Setting, StrangerView, TenantView, Tenants,
@@ -151,6 +151,19 @@ impl Access for FakeAccess {
 
 #[async_trait]
 impl Tenants for FakeAccess {
+    async fn delete(&self, _: &Author, _: &TenantId, accepts_loss: bool) -> Result<(), PortError> {
+        let loss = PortError::new(ErrorClass::Invalid, "loss", "confirm it");
+        accepts_loss.then_some(()).ok_or(loss)
+    }
+
+    async fn deletion(&self, _: &TenantId) -> Result<DeletionView, PortError> {
+        Ok(DeletionView {
+            free_at: UnixNanos(1_800_000_000 * UnixNanos::PER_SECOND),
+            archives: ArchivesLeft::Deleting,
+            error: None,
+        })
+    }
+
     async fn keys(&self, _: &TenantId) -> Result<KeysView, PortError> {
         Ok(KeysView::default())
     }

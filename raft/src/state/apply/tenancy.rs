@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{TenantId, UnixNanos};
 
 use super::{in_range, next_version, too_many, unchanged};
 use crate::limits::{
@@ -24,6 +24,9 @@ impl ClusterState {
             Action::SetRetention(retention) => self.set_retention(*retention),
             Action::SetAttributes(attributes) => self.set_attributes(attributes),
             Action::CreateTenant(tenant) => self.create_tenant(tenant),
+            Action::DeleteTenant { tenant, changes } => {
+                self.delete_tenant(tenant, changes, change.note.at)
+            }
         }?;
         if applied == Applied::Unchanged {
             return Ok(applied);
@@ -40,6 +43,21 @@ impl ClusterState {
         }
         tenancy.audit.push_back(change.note.clone());
         Ok(applied)
+    }
+
+    fn delete_tenant(
+        &mut self,
+        tenant: &TenantId,
+        changes: &[DocumentChange],
+        at: UnixNanos,
+    ) -> Result<Applied, Conflict> {
+        if tenant.as_str() == TenantId::DEFAULT || !self.tenants.contains_key(tenant) {
+            let rule = "must be known, and not `default`";
+            return Err(Conflict::invalid("tenant", rule));
+        }
+        self.set_documents(changes, at)?;
+        self.tenants.remove(tenant);
+        Ok(Applied::Done)
     }
 
     fn set_documents(

@@ -51,10 +51,19 @@ impl Kind {
     pub const KEPT_FROM: Self = Self::new("kept_from", "first hour", Named);
     /// The store of the cold tier, and when hours move there.
     pub const COLD: Self = Self::new("cold", "cold tier", Cluster("store"));
+    /// The deletion of a tenant, by its name.
+    pub const DELETED: Self = Self::new("deleted", "deleted tenant", Named);
+    /// The store from which the cluster was founded.
+    pub const COLD_ORIGIN: Self = Self::new("cold", "founded from", Cluster("origin"));
+    /// The last adoption of the store's archives.
+    pub const ADOPTION: Self = Self::new("cold", "adoption", Cluster("adoption"));
     /// The manifests of a day, by its number.
     pub const COLD_DAY: Self = Self::new("cold_day", "manifests", Named);
     /// Archives of which the nodes keep copies, by their times and tenant.
     pub const RESTORE: Self = Self::new("restore", "restore", Named);
+
+    /// The kinds that stay out of the copy of the settings in the cold store: secrets, and the state of that store.
+    pub const NOT_SAVED: [Self; 4] = [Self::TOKEN, Self::COLD, Self::COLD_DAY, Self::RESTORE];
 
     /// Declares a kind.
     #[must_use]

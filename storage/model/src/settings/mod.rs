@@ -2,6 +2,7 @@
 //! of kinds. It is read from [`StoredSettings`], and changed by an [`Update`] that the port `Admin` stores.
 
 mod cold;
+mod cold_origin;
 mod indexed_keys;
 mod kind;
 mod policy_file;
@@ -17,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use cold::{ColdDay, ColdTier, Restore};
+pub use cold_origin::{Adoption, ColdOrigin};
 pub use indexed_keys::IndexedKeys;
 pub use kind::{Kind, Scope};
 pub use policy_file::PolicyFile;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::DeletedTenant;
 use crate::error::PortError;
-use crate::ids::{Bucket, UnixNanos};
-use crate::settings::{ClusterSetting, Kind, VERSION_0_1, from_json, to_json};
+use crate::ids::{Bucket, TenantId, UnixNanos};
+use crate::settings::{ClusterSetting, Kind, StoredSettings, VERSION_0_1, from_json, to_json};
 
 /// The first hour that a tenant keeps, and those of the last hour. A limit that is too low by mistake hides traces at once,
 /// and they are deleted an hour later. Raising the limit within that hour makes them visible again.
@@ -45,6 +46,20 @@ impl ClusterSetting for KeptFrom {
 }
 
 impl KeptFrom {
+    /// The first hours that queries and deletions obey: also the deletion of a tenant sets one, without respite.
+    pub fn with_deletions(cluster: &dyn StoredSettings) -> BTreeMap<TenantId, Self> {
+        let mut all = Self::all(cluster);
+        for (tenant, deleted) in DeletedTenant::all::<TenantId>(cluster) {
+            let (Self(steps), from) = (all.entry(tenant).or_default(), deleted.before.0);
+            for step in &mut *steps {
+                step.from = step.from.max(from);
+            }
+            let (at, limit) = (0, u64::MAX);
+            steps.insert(0, Step { at, from, limit });
+        }
+        all
+    }
+
     /// Traces in earlier buckets are hidden.
     #[must_use]
     pub fn visible(&self) -> Bucket {

@@ -3,6 +3,7 @@
 
 mod access;
 mod allowed_samplers;
+mod deleted;
 mod kept_from;
 mod limit;
 mod limits;
@@ -19,6 +20,7 @@ pub use access::{
     Right, Role, TOKEN_PREFIX,
 };
 pub use allowed_samplers::{AllowedSamplers, SamplersChange};
+pub use deleted::{ArchivesLeft, DeletedTenant, DeletionView};
 pub use kept_from::KeptFrom;
 pub use limit::{InvalidLimits, Limit, Setting};
 pub(crate) use limits::check_tier_name;

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AllowedSamplers, Author, Limit, LimitsChange, LimitsFile, Origin, SamplingGoals, Setting,
+    AllowedSamplers, Author, DeletionView, Limit, LimitsChange, LimitsFile, Origin, SamplingGoals, Setting,
 };
 use crate::error::PortError;
 use crate::ids::{NodeId, TenantId};
@@ -129,6 +129,23 @@ pub trait Tenants: Send + Sync {
         file: LimitsFile,
         dry_run: bool,
     ) -> Result<Vec<LimitsChange>, PortError>;
+
+    /// Deletes a tenant with its traces and settings. A tenant that is deleted already stays as it is.
+    ///
+    /// # Errors
+    /// `NotFound`; `Invalid` for `default`, and with the code `loss` unless the loss is accepted; `Unavailable`.
+    async fn delete(
+        &self,
+        author: &Author,
+        tenant: &TenantId,
+        accepts_loss: bool,
+    ) -> Result<(), PortError>;
+
+    /// The progress of a tenant's last deletion.
+    ///
+    /// # Errors
+    /// `NotFound`.
+    async fn deletion(&self, tenant: &TenantId) -> Result<DeletionView, PortError>;
 
     /// The probability that this node tells each service with a target, by tenant and name.
     fn probabilities(&self) -> BTreeMap<(TenantId, String), f64>;

@@ -1,0 +1,157 @@
+//! Deletes tenants. The record of a deletion hides the traces at once; pruning and the expiry of archives remove them.
+
+use spandrel_model::amount::format_period;
+use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_model::settings::{
+    ClusterSetting, ColdOrigin, ColdTier, Difference, StoredSettings, Update, VERSION_0_2,
+};
+use spandrel_model::tenancy::{ArchivesLeft, Author, DeletedTenant, DeletionView};
+use spandrel_raft::ClusterState;
+use spandrel_raft::state::tenancy::Action;
+use spandrel_runtime::required_version;
+use std::time::Duration;
+
+use super::change::unavailable;
+use super::{Changes, TenantsPort};
+use crate::limits::{DELETION_MARGIN_SECONDS, LIMITS_PER_COMMAND};
+
+impl TenantsPort {
+    pub(super) async fn delete_tenant(
+        &self,
+        author: &Author,
+        tenant: &TenantId,
+        accepts_loss: bool,
+    ) -> Result<(), PortError> {
+        if tenant.as_str() == TenantId::DEFAULT {
+            let message = "the tenant `default` cannot be deleted: give it a short retention instead";
+            return Err(PortError::invalid("tenant", message));
+        }
+        let settings = &self.changes.member.settings;
+        let state = settings.linearizable().await;
+        let state = state.map_err(|error| unavailable(&error))?;
+        if DeletedTenant::of(&*state, tenant).is_none() {
+            check_deletion(&state, tenant, accepts_loss)?;
+            self.changes.require(author, VERSION_0_2).await?;
+            self.record_deletion(author, tenant).await?;
+        }
+        // Before the answer, so that this node hides the traces from then on.
+        self.shared.quotas.limits(&settings.state());
+        self.changes.remove_settings_of(tenant).await
+    }
+
+    async fn record_deletion(&self, author: &Author, tenant: &TenantId) -> Result<(), PortError> {
+        let (at, bucket_nanos) = (self.shared.env.now(), self.shared.storage.bucket_nanos);
+        let last_span = at.plus(DELETION_MARGIN_SECONDS * UnixNanos::PER_SECOND);
+        let last = Bucket::containing(last_span, bucket_nanos);
+        let window = self.recovery_window_seconds.saturating_mul(UnixNanos::PER_SECOND);
+        let deleted = DeletedTenant {
+            before: Bucket(last.0.saturating_add(1)),
+            at,
+            free_at: last.end(bucket_nanos).plus(window),
+            emptied_at: None,
+        };
+        let state = self.changes.member.settings.state();
+        let mut updates = vec![Update::named(&*state, tenant.as_str(), Some(&deleted))?];
+        let removals = DeletedTenant::removals(&*state, tenant)?;
+        updates.extend(removals.into_iter().take(LIMITS_PER_COMMAND));
+        let changes = state.document_changes(&updates);
+        let action = Action::DeleteTenant {
+            tenant: tenant.clone(),
+            changes: changes.map_err(|error| unavailable(&error))?,
+        };
+        let difference = Difference {
+            setting: "tenant".to_owned(),
+            before: tenant.to_string(),
+            after: String::new(),
+        };
+        self.changes.propose(author, action, &difference).await
+    }
+
+    pub(super) async fn view_deletion(&self, tenant: &TenantId) -> Result<DeletionView, PortError> {
+        let state = self.changes.member.settings.state();
+        let deleted = DeletedTenant::named(&*state, tenant.as_str()).ok_or_else(|| {
+            let message = format!("tenant `{tenant}` was never deleted");
+            PortError::new(ErrorClass::NotFound, "not_deleted", message).with_tenant(tenant)
+        })?;
+        let archives = match deleted.emptied_at {
+            _ if ColdTier::in_force(&*state).is_none() => ArchivesLeft::NoStore,
+            Some(_) => ArchivesLeft::Deleted,
+            None if ColdOrigin::is_rehearsal(&*state) => ArchivesLeft::ReadOnly,
+            None => ArchivesLeft::Deleting,
+        };
+        let error = match archives {
+            ArchivesLeft::Deleting => self.cold.status().await.error,
+            _ => None,
+        };
+        Ok(DeletionView {
+            free_at: deleted.free_at,
+            archives,
+            error,
+        })
+    }
+}
+
+fn check_deletion(
+    state: &ClusterState,
+    tenant: &TenantId,
+    accepts_loss: bool,
+) -> Result<(), PortError> {
+    if !state.has_tenant(tenant) {
+        let message = format!("tenant `{tenant}` is unknown: `spandrel tenant list` shows all");
+        let unknown = PortError::new(ErrorClass::NotFound, "unknown_tenant", message);
+        return Err(unknown.with_tenant(tenant));
+    }
+    if accepts_loss {
+        return Ok(());
+    }
+    let message = format!(
+        "all traces, archives, tokens and limits of tenant `{tenant}` would be deleted, and nothing brings them back; confirm it with --i-accept-loss"
+    );
+    Err(PortError::new(ErrorClass::Invalid, "loss", message))
+}
+
+/// Checks that the name of a deleted tenant can be used again.
+pub(super) fn check_free(
+    state: &ClusterState,
+    tenant: &TenantId,
+    now: UnixNanos,
+) -> Result<(), PortError> {
+    let Some(deleted) = DeletedTenant::of(state, tenant).filter(|one| now < one.free_at) else {
+        return Ok(());
+    };
+    let minutes = deleted.free_at.since(now).div_ceil(60 * UnixNanos::PER_SECOND);
+    let message = format!(
+        "tenant `{tenant}` was deleted, and the journal may still have its spans: its name is free again in {}",
+        format_period(Duration::from_secs(minutes * 60))
+    );
+    Err(PortError::new(ErrorClass::Invalid, "tenant_deleted", message).with_tenant(tenant))
+}
+
+impl Changes {
+    /// Prepares the creation of a tenant whose name a deleted one may have had.
+    pub(super) async fn free_name(&self, tenant: &TenantId) -> Result<(), PortError> {
+        if required_version(&self.member.settings.state()) < VERSION_0_2 {
+            return Ok(());
+        }
+        let state = self.member.settings.linearizable().await;
+        let state = state.map_err(|error| unavailable(&error))?;
+        check_free(&state, tenant, self.env.now())?;
+        // A token that was created during the deletion must not open the new tenant.
+        self.remove_settings_of(tenant).await
+    }
+
+    /// Removes the settings that a deleted tenant still has.
+    async fn remove_settings_of(&self, tenant: &TenantId) -> Result<(), PortError> {
+        let state = self.member.settings.state();
+        if DeletedTenant::of(&*state, tenant).is_none() {
+            return Ok(());
+        }
+        for updates in DeletedTenant::removals(&*state, tenant)?.chunks(LIMITS_PER_COMMAND) {
+            let action = state.action(updates).map_err(|error| unavailable(&error))?;
+            self.propose(&Author::default(), action, &Difference::default())
+                .await?;
+        }
+        Ok(())
+    }
+}
