@@ -131,3 +131,12 @@ pub const COLD_SILENCE_MS: u64 = 15_000;
 pub const COLD_OUTCOME_MS: u64 = 60_000;
 /// Moves and restores whose outcome a node remembers: operators may start one through each of several nodes.
 pub const COLD_TICKETS: usize = 16;
+/// Seconds after the deletion of a tenant at which the leader looks into its folder of the cold store again: no write
+/// takes a day.
+pub const SECOND_LOOK_SECONDS: u64 = 86_400;
+/// Reads of an object after which an adoption takes it for damaged in the store, and not on the way.
+pub const ADOPTION_READS: usize = 3;
+/// Failed attempts in a row after which a start from a cold store ends with the error. The pauses add up to half a minute.
+pub const ADOPTION_ATTEMPTS: u32 = 8;
+/// Faults of an adoption that the status names. The log has all.
+pub const NAMED_ADOPTION_FAULTS: usize = 20;

@@ -22,7 +22,7 @@ use spandrel_runtime::{Env, Shared, StartPhase, compile};
 use spandrel_shards::{Recovered, Shards, replay};
 
 use crate::admin::AdminPort;
-use crate::cold::{ColdNode, ColdPort};
+use crate::cold::{ColdNode, ColdPort, Founding};
 use crate::credit_account::CreditAccount;
 use crate::identity::{Identity, RandomIds, StartIds};
 use crate::membership::{Contact, Member, NodeStart};
@@ -108,7 +108,7 @@ impl Node {
     /// When a file cannot be opened. Damage that the replay can skip is only logged.
     pub fn start(options: NodeOptions, env: Env) -> BoxFuture<'static, Result<Self, StartError>> {
         async move {
-            let options = Arc::new(options);
+            let mut options = options;
             let env = guard_disk(&options, env).await?;
             let random_ids = RandomIds {
                 disk_id: options.new_disk_id,
@@ -119,26 +119,53 @@ impl Node {
                 .map_err(|error| start_error("open the data directory")(&error))?;
             let start_ids = StartIds::new(Arc::clone(&env.disk), data_dir.clone(), identity);
             let start_ids = Arc::new(start_ids);
+            let founding = Founding::prepare(&mut options, &env).await?;
+            let options = Arc::new(options);
             let member = Member::open(&options, &env, &start_ids).await?;
             let started = match start_ids.confirm(start_ids.start_id().start_id) {
-                Ok(()) => Self::start_registered(&member, options, &env, start_ids.boot()).await,
+                Ok(()) => {
+                    let founding = founding.as_ref();
+                    Self::start_registered(&member, (options, founding), &env, start_ids.boot())
+                        .await
+                }
                 Err(error) => Err(start_error("open the data directory")(&error)),
             };
             if started.is_err() {
                 member.close().await;
             }
-            started
+            match founding {
+                Some(founding) => started?.adopt(founding).await,
+                None => started,
+            }
         }
         .boxed()
+    }
+
+    /// Ends the start of a node that was founded from a cold store.
+    async fn adopt(self, founding: Founding) -> Result<Self, StartError> {
+        let env = self.shared.env.clone();
+        (env.start_phase)(StartPhase::Adopting);
+        let adopted = match self.cold.finish_founding().await {
+            Ok(()) => founding.end(&env).await,
+            failed => failed,
+        };
+        if let Err(error) = adopted {
+            self.stop().await;
+            return Err(error);
+        }
+        Ok(self)
     }
 
     /// Continues the start after the node has registered with its cluster.
     async fn start_registered(
         member: &Member,
-        options: Arc<NodeOptions>,
+        (options, founding): (Arc<NodeOptions>, Option<&Founding>),
         env: &Env,
         boot: u64,
     ) -> Result<Self, StartError> {
+        if let Some(founding) = founding {
+            founding.import(member, env).await?;
+        }
         let supervisor = start_controller(member, env)
             .await
             .map_err(|error| start_error("start the actors")(&error))?;

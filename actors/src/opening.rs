@@ -18,7 +18,7 @@ use crate::limits::JOURNAL_SLICES;
 use crate::node::{NodeOptions, StartError, start_error};
 
 /// Wraps the disk, so that failed writes are counted, and a failed sync stops the process and is known to the next start.
-pub(crate) async fn guard_disk(options: &Arc<NodeOptions>, env: Env) -> Result<Env, StartError> {
+pub(crate) async fn guard_disk(options: &NodeOptions, env: Env) -> Result<Env, StartError> {
     let (inner, halt) = (Arc::clone(&env.disk), Arc::clone(&env.halt));
     let data_dir = options.data_dir.clone();
     let open = move || {

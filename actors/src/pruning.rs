@@ -115,7 +115,7 @@ impl Expiry<'_> {
 fn settings_hash(state: &ClusterState) -> u64 {
     let mut hasher = DefaultHasher::new();
     state.retention_seconds.hash(&mut hasher);
-    for kind in [Kind::TIER.stored_as, Kind::TENANT.stored_as] {
+    for kind in [Kind::TIER, Kind::TENANT, Kind::DELETED].map(|kind| kind.stored_as) {
         for (name, document) in state.tenancy.of_kind(kind) {
             (kind, name, document.version).hash(&mut hasher);
         }

@@ -80,6 +80,7 @@ impl Actor for Sweeper {
                 .quotas
                 .stored
                 .update(&shared.storage, shared.env.now());
+            cold.count_archived();
             cold.report();
         };
         self.shared.env.block(sweep).await;

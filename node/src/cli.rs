@@ -15,6 +15,7 @@ pub use credentials::{CredentialArgs, Secret};
 pub use demo::DemoArgs;
 pub use node::{
     AuthorityCommand, ClusterCommand, ConfigCommand, JoinArgs, NodeArgs, NodeCommand, RecoverArgs,
+    StartArgs,
 };
 pub use query::{
     KindChoice, NamesArgs, OrderChoice, QueryArgs, QueryCommand, RangeArgs, SearchArgs,

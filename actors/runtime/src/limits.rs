@@ -143,3 +143,6 @@ pub const STORE_LIST_MS: u64 = 120_000;
 pub const STORE_QUERY_REQUESTS: usize = 16;
 /// Removals of blocks that a node remembers for its running queries: more than the blocks that it can have.
 pub const REMEMBERED_REMOVALS: usize = 16_384;
+/// Moved hours whose bytes by tenant are counted in one round of the sweeper: a week of manifests, each read from the
+/// catalogue.
+pub const ARCHIVED_HOURS_COUNTED_AT_ONCE: usize = 168;

@@ -16,11 +16,15 @@ pub(super) enum ColdError {
     )]
     NoOwner,
     #[error(
-        "the store belongs to cluster {0:016x}, so this cluster does not write to it: use another directory or prefix"
+        "the store belongs to cluster {0:016x}, so this cluster does not write to it: use another directory or prefix. If that cluster has taken the store over, this one keeps its blocks, and archives nothing"
     )]
     OtherOwner(u64),
     #[error("the cold tier is off: turn it on with `spandrel cold on`")]
     Off,
+    #[error(
+        "the cluster was started with --read-only, so it does not archive, move or expire anything. To make the store its own, start a node on an empty directory with `--from-cold URL --take-over`"
+    )]
+    ReadOnly,
     #[error(transparent)]
     Archive(#[from] ArchiveError),
     #[error("the cluster's settings cannot be read or changed: {0}")]
@@ -77,7 +81,7 @@ impl From<ColdError> for PortError {
             ColdError::Store(StoreError::Setup(_)) | ColdError::OtherOwner(_) => {
                 Self::invalid("url", message)
             }
-            ColdError::Off => Self::invalid("cold", message),
+            ColdError::Off | ColdError::ReadOnly => Self::invalid("cold", message),
             ColdError::Store(_) | ColdError::NoOwner => {
                 Self::unavailable("cold_unreachable", message, PRESSURE_RETRY_MS)
             }

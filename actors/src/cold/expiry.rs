@@ -3,11 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::try_join_all;
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_model::settings::{ClusterSetting, Update};
+use spandrel_model::tenancy::DeletedTenant;
 use spandrel_storage::archive::names;
 
 use super::error::ColdError;
 use super::{ColdNode, OwnStore};
+use crate::limits::{DOWNLOADS_AT_ONCE, SECOND_LOOK_SECONDS};
 
 impl ColdNode {
     pub(super) async fn expire(&self) -> Result<(), ColdError> {
@@ -26,8 +30,49 @@ impl ColdNode {
         Ok(())
     }
 
+    /// Empties the folders of deleted tenants, also of objects that no manifest names. It looks again a day later, because
+    /// a node may have been writing an archive.
+    pub(super) async fn empty_deleted_tenants(&self) -> Result<(), ColdError> {
+        let state = self.state();
+        for (tenant, mut deleted) in DeletedTenant::all::<TenantId>(&*state) {
+            let now = self.shared.env.now();
+            let again = deleted.at.plus(SECOND_LOOK_SECONDS * UnixNanos::PER_SECOND);
+            if deleted
+                .emptied_at
+                .is_some_and(|at| at >= again || now < again)
+            {
+                continue;
+            }
+            self.empty_folder(&tenant, deleted.before).await?;
+            deleted.emptied_at = Some(now);
+            let update = Update::named(&*state, tenant.as_str(), Some(&deleted))?;
+            self.store_unrecorded(&[update]).await?;
+            tracing::info!(%tenant, "the store has no object of the deleted tenant");
+        }
+        Ok(())
+    }
+
+    /// Deletes the objects of a tenant, except for the archives from a bucket on: those are of a new tenant of this name.
+    async fn empty_folder(&self, tenant: &TenantId, before: Bucket) -> Result<(), ColdError> {
+        let whole = names::tenant_folder(tenant);
+        let days = self.own_store().await?.store.folders(&whole).await?;
+        // Day by day, which bounds each list. The last one shows what lies between the days.
+        for folder in days.iter().chain([&whole]) {
+            let store = self.own_store().await?.store;
+            let mut objects = store.list(folder).await?;
+            objects.retain(|object| {
+                names::bucket_and_hash(&object.name).is_none_or(|(bucket, _)| bucket < before)
+            });
+            for objects in objects.chunks(DOWNLOADS_AT_ONCE) {
+                let deletions = objects.iter().map(|object| store.delete(&object.name));
+                try_join_all(deletions.collect::<Vec<_>>()).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// The first bucket that a tenant must keep at a time.
-    fn first_kept(&self, tenant: &TenantId, now: UnixNanos) -> Bucket {
+    pub(super) fn first_kept(&self, tenant: &TenantId, now: UnixNanos) -> Bucket {
         let retentions = self.shared.quotas.retentions(&self.state(), now);
         retentions.first_kept(tenant, now, self.shared.storage.bucket_nanos)
     }

@@ -1,16 +1,21 @@
-//! The duties of the Raft leader: it moves hours by their age, ends restores, and has expired archives deleted.
+//! The duties of the Raft leader: it adopts the store, keeps the settings there current, moves hours by their age, ends
+//! restores, and has expired archives deleted.
 
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::settings::{ClusterSetting, Restore, Update};
 
 use super::ColdNode;
 use super::error::ColdError;
+use super::saved::Saved;
 
 /// What the leader remembers between rounds.
 #[derive(Debug, Default)]
 pub(super) struct Leading {
     /// The Raft index and the part of an hour at which it last found nothing to expire.
     checked: Option<(u64, u64)>,
+    /// The settings that are in the store, and the Raft index and the hour at which these were last found current.
+    pub(super) saved: Option<Saved>,
+    pub(super) saved_at: Option<(u64, Bucket)>,
 }
 
 /// The leader looks for expired archives so many times an hour, besides after each change of the settings.
@@ -20,16 +25,34 @@ impl ColdNode {
     /// One round. Like the sweeper, a node that is cut off does nothing.
     pub(super) async fn lead(&self) -> Result<(), ColdError> {
         if !self.member.settings.leads() || !self.contact.is_fresh().await {
+            // The next leader may change the store.
+            *self.leading.lock() = Leading::default();
             return Ok(());
         }
         // A store that fails must not keep restores from ending.
         self.end_restores().await?;
+        self.adopt().await?;
+        if self.settings().is_read_only {
+            return self.delete_when_due().await;
+        }
+        // A full store takes no settings, and the expiry is what makes room.
+        let saved = self.save_changed_settings().await;
         self.move_by_age().await?;
+        self.delete_when_due().await.and(saved)
+    }
+
+    async fn delete_when_due(&self) -> Result<(), ColdError> {
         let part =
             self.shared.env.now().0 / (self.shared.storage.bucket_nanos / CHECKS_PER_HOUR).max(1);
         let check = Some((self.state().applied_index, part));
         if self.leading.lock().checked != check {
-            self.expire().await?;
+            if self.settings().is_read_only {
+                self.forget_deleted_archives().await?;
+            } else {
+                // A damaged manifest must not keep a deleted tenant in the store.
+                let expired = self.expire().await;
+                self.empty_deleted_tenants().await.and(expired)?;
+            }
             self.leading.lock().checked = check;
         }
         Ok(())

@@ -71,7 +71,7 @@ impl ColdNode {
     }
 
     /// Returns the number in its name; `None` for a manifest without archives, which is not written.
-    async fn write_manifest(
+    pub(super) async fn write_manifest(
         &self,
         own: &OwnStore,
         manifest: &Manifest,

@@ -11,22 +11,29 @@
 //! | `removal` | removes blocks and their records of holders |
 //! | `download`, `restore` | keeps the catalogue current, and copies archives to the disk |
 //! | `leader`, `expiry` | raises `moved_before`, and deletes expired archives |
+//! | `saved`, `founding` | writes the settings to the store, and founds a cluster from them |
+//! | `adoption`, `inventory`, `rehearsal` | takes a store over, or follows it without writing |
 //! | `port`, `switch`, `work`, `peers`, `usage` | serves the commands of operators, over all nodes |
 //!
 //! The work runs in jobs and not in actors, because a node that stops must cancel a request to a slow store. Nothing here
 //! holds a lock that ingest needs while it waits for the store.
 
+mod adoption;
 mod coverage;
 mod download;
 mod error;
 mod expiry;
+mod founding;
+mod inventory;
 mod leader;
 mod manifests;
 mod mover;
 mod peers;
 mod port;
+mod rehearsal;
 mod removal;
 mod restore;
+mod saved;
 mod switch;
 mod turns;
 mod upload;
@@ -54,8 +61,11 @@ use crate::node::NodeOptions;
 use crate::tenants::Changes;
 use error::ColdError;
 
+pub(crate) use founding::Founding;
 pub(crate) use peers::ColdServer;
 pub(crate) use port::ColdPort;
+
+const ADOPTING: &str = "the cluster is taking the store over";
 
 /// A kind of background work. Each runs in a job of its own, so that none waits for another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,6 +88,8 @@ pub(crate) struct ColdNode {
     mover: mover::Mover,
     /// Held while the catalogue is changed.
     downloading: tokio::sync::Mutex<()>,
+    /// Held while the store is adopted.
+    adopting: tokio::sync::Mutex<()>,
     restoring: tokio::sync::Mutex<restore::Restored>,
     leading: Mutex<leader::Leading>,
     work: work::Work,
@@ -114,6 +126,7 @@ impl ColdNode {
             options,
             mover: mover::Mover::default(),
             downloading: tokio::sync::Mutex::default(),
+            adopting: tokio::sync::Mutex::default(),
             restoring: tokio::sync::Mutex::default(),
             leading: Mutex::default(),
             work: work::Work::default(),
@@ -220,13 +233,33 @@ impl ColdNode {
     /// Opens the store for writing. One that does not name this cluster counts as absent, as an empty mount point should.
     async fn own_store(&self) -> Result<OwnStore, ColdError> {
         let state = self.state();
-        let tier = ColdTier::in_force(&*state).ok_or(ColdError::Off)?;
+        let tier = self.settings().tier.clone().ok_or(ColdError::Off)?;
         let store = self.shared.cold.store(tier.url.as_deref())?;
-        check_owner(&store, state.cluster_id).await?;
+        self.check_owner(&store).await?;
         if tier.owner != state.cluster_id {
-            return Err(ColdError::Later("the cluster is taking the store over"));
+            return Err(ColdError::Later(ADOPTING));
         }
         Ok(OwnStore { store, tier })
+    }
+
+    /// Checks that a store names this cluster. A rehearsal accepts any owner, because none of its writes reaches the store.
+    async fn check_owner(&self, store: &Store) -> Result<(), ColdError> {
+        let settings = self.settings();
+        let previous = settings.tier.as_ref().map(|tier| tier.owner);
+        match store.owner().await? {
+            Some(owner) if owner == self.state().cluster_id || settings.is_read_only => Ok(()),
+            Some(owner) if Some(owner) == previous => Err(ColdError::Later(ADOPTING)),
+            Some(owner) => Err(ColdError::OtherOwner(owner)),
+            None => Err(ColdError::NoOwner),
+        }
+    }
+
+    /// Refuses a command that would write to the store of a rehearsal.
+    fn check_writable(&self) -> Result<(), ColdError> {
+        if self.settings().is_read_only {
+            return Err(ColdError::ReadOnly);
+        }
+        Ok(())
     }
 
     /// Runs blocking work on the catalogue.
@@ -252,13 +285,5 @@ impl ColdNode {
             tokio::time::sleep(Duration::from_millis(COLD_RETRY_MS)).await;
         }
         Err(ColdError::Memory)
-    }
-}
-
-async fn check_owner(store: &Store, cluster_id: u64) -> Result<(), ColdError> {
-    match store.owner().await? {
-        Some(owner) if owner == cluster_id => Ok(()),
-        Some(owner) => Err(ColdError::OtherOwner(owner)),
-        None => Err(ColdError::NoOwner),
     }
 }

@@ -306,7 +306,9 @@ impl ColdNode {
                 known.archived_at = Some(Instant::now());
             }
             if self.is_moved(bucket) && coverage.is_complete() {
-                self.verify(&store.store, &census, &mut coverage).await?;
+                // A cluster that has taken the store over during the upload may not know of these archives.
+                let store = self.own_store().await?.store;
+                self.verify(&store, &census, &mut coverage).await?;
             }
         }
         if pass == Pass::Urgent && !coverage.lacking.is_empty() {

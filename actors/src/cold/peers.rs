@@ -13,8 +13,8 @@ use spandrel_runtime::wire::cold_answer::Body as Answer;
 use spandrel_runtime::wire::cold_request::Body as Request;
 use spandrel_runtime::wire::{self, ColdAnswer, ColdRequest};
 
+use super::ColdNode;
 use super::error::ColdError;
-use super::{ColdNode, check_owner};
 use crate::limits::{COLD_CALL_MS, COLD_PROBE_MS};
 
 /// Handles the calls of other nodes.
@@ -73,7 +73,7 @@ impl ColdNode {
     /// Checks within a short time that a store names this cluster as its owner.
     pub(super) async fn probe(&self, url: Option<&str>) -> Result<(), ColdError> {
         let store = self.shared.cold.store(url)?;
-        let check = check_owner(&store, self.state().cluster_id);
+        let check = self.check_owner(&store);
         let checked = tokio::time::timeout(Duration::from_millis(COLD_PROBE_MS), check).await;
         checked.unwrap_or_else(|_| {
             let reason = format!(

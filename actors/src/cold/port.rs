@@ -8,7 +8,7 @@ use spandrel_model::cold::{Cold, ColdStatus};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::limits::MAX_RETENTION_SECONDS;
-use spandrel_model::settings::{ClusterSetting, ColdOrigin, ColdTier, Restore, StoredSettings, Update};
+use spandrel_model::settings::{ClusterSetting, ColdTier, Restore, StoredSettings, Update};
 use spandrel_model::tenancy::Author;
 use spandrel_runtime::wire::ColdTask;
 
@@ -60,8 +60,8 @@ impl Cold for ColdPort {
         let moved_before = Some(settings.moved_before()).filter(|bucket| bucket.0 > 0);
         ColdStatus {
             is_enabled: tier.is_some_and(|tier| tier.is_enabled),
-            is_read_only: ColdOrigin::is_rehearsal(&*node.state()),
-            warnings: Vec::new(),
+            is_read_only: settings.is_read_only,
+            warnings: node.adoption_warnings(),
             url: tier.map(|tier| node.shared.cold.shown_url(tier.url.as_deref())),
             after_seconds: tier.map_or(0, |tier| tier.after_seconds),
             is_reachable,
@@ -81,16 +81,19 @@ impl Cold for ColdPort {
         url: Option<&str>,
         after_seconds: Option<u64>,
     ) -> Result<(), PortError> {
+        self.0.check_writable()?;
         self.repeated(|| self.0.turn_on(author, url, after_seconds))
             .await
     }
 
     async fn turn_off(&self, author: &Author) -> Result<(), PortError> {
+        self.0.check_writable()?;
         self.repeated(|| self.0.turn_off(author)).await
     }
 
     async fn start_move(&self, author: &Author, older_than_seconds: u64) -> Result<(), PortError> {
         let (node, shared) = (&self.0, &self.0.shared);
+        node.check_writable()?;
         node.work.check_idle()?;
         let state = node
             .member

@@ -55,7 +55,13 @@ impl ColdNode {
         if let Some(url) = &tier.url {
             self.probe_on_all_nodes(url).await?;
         }
-        self.changes.store(author, update).await
+        self.changes.store(author, update).await?;
+        self.save_settings().await.map_err(|error| {
+            let message = format!(
+                "the cold tier is on, but the store lacks the cluster's settings so far: {error}"
+            );
+            PortError::unavailable("cold_unreachable", message, PRESSURE_RETRY_MS)
+        })
     }
 
     /// Makes a store the cluster's own. While archives exist, it must be that already and have them all.

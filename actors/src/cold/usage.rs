@@ -99,6 +99,13 @@ impl ColdNode {
         hours.values().map(|hour| hour.totals).sum()
     }
 
+    /// Counts the moved archives of each tenant, for `stored_bytes`. It blocks.
+    pub(crate) fn count_archived(&self) {
+        let (catalogue, moved_before) =
+            (&self.shared.cold.catalogue, self.settings().moved_before());
+        self.shared.quotas.archived.update(catalogue, moved_before);
+    }
+
     /// Sets the gauges. It blocks.
     #[allow(clippy::cast_precision_loss)] // gauges are doubles
     pub(crate) fn report(&self) {

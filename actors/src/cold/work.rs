@@ -110,6 +110,11 @@ impl ColdNode {
                 errors.push(format!("node {}: {error}", node.0));
             }
         }
+        if task != ColdTask::Restore
+            && let Err(error) = self.save_settings().await
+        {
+            errors.push(format!("the settings are not in the store: {error}"));
+        }
         // The status that reports the end should count the archives of the last node too.
         if self.member.settings.linearizable().await.is_ok() {
             let _ = self.download().await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use spandrel_link::{IncomingCall, PeerHandler};
-use spandrel_model::settings::{ClusterSetting, ColdTier};
+use spandrel_model::settings::{ClusterSetting, ColdOrigin, ColdTier};
 use spandrel_raft::{Applied, ClusterState, Command, ProposeError, Settings};
 use spandrel_runtime::Env;
 use spandrel_runtime::wire::refusal::Reason;
@@ -137,6 +137,10 @@ impl Admission {
         self.check_token(join, &newest)?;
         if ColdTier::in_force(&*newest).is_some_and(|tier| tier.url.is_none()) {
             let message = "the cold store lies in the data directory of the only node, where no other node reaches it: copy it to a shared store, and name that with `spandrel cold on URL`";
+            return Err(refused(Reason::Refused, message));
+        }
+        if ColdOrigin::is_rehearsal(&*newest) {
+            let message = "the cluster was started with --read-only, and its manifests lie on the disk of its only node";
             return Err(refused(Reason::Refused, message));
         }
         let command = Command::AdmitNode {

@@ -294,7 +294,7 @@ async fn determine_origin(
         check_alone(options, env, start_ids, known.node).await?;
     }
     match (known, &options.start) {
-        (Some(known), NodeStart::Found) => Ok(NodeOrigin {
+        (Some(known), NodeStart::Found | NodeStart::FromCold { .. }) => Ok(NodeOrigin {
             cluster_id: known.cluster_id,
             node: known.node,
             start: Start::Found(options.seed.clone()),
@@ -315,11 +315,14 @@ async fn determine_origin(
                 peers: members.into_iter().collect(),
             })
         }
-        (None, NodeStart::Found) => {
-            check_yaml(&options.seed.policy_yaml)
-                .map_err(|error| start_error("take the policy")(&error))?;
-            PolicySet::parse_new(&options.seed.policy_yaml, 1)
-                .map_err(|error| start_error("take the policy")(&error))?;
+        (None, NodeStart::Found | NodeStart::FromCold { .. }) => {
+            // The policy of a store was in force, so the stricter rules for new policies do not apply.
+            if options.start == NodeStart::Found {
+                check_yaml(&options.seed.policy_yaml)
+                    .map_err(|error| start_error("take the policy")(&error))?;
+                PolicySet::parse_new(&options.seed.policy_yaml, 1)
+                    .map_err(|error| start_error("take the policy")(&error))?;
+            }
             Ok(NodeOrigin {
                 cluster_id: options.seed.cluster_id,
                 node: FIRST_NODE,

@@ -9,6 +9,13 @@ pub enum NodeStart {
     /// Founds a cluster from the seed in the options.
     #[default]
     Found,
+    /// Founds a cluster from the settings and the archives in a cold store. Of the seed, only the id counts.
+    FromCold {
+        /// The URL of the store.
+        url: String,
+        /// The store is never changed, and stays that of its owner. Otherwise the cluster takes it over.
+        is_read_only: bool,
+    },
     /// Joins a cluster.
     Join {
         /// Link addresses of members (`host:port`), asked in turn.

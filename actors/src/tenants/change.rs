@@ -183,7 +183,9 @@ impl Changes {
             Action::SetRetention(change) => Command::SetRetention(change),
             Action::SetAttributes(change) => Command::SetAttributes(change),
             Action::CreateTenant(tenant) => Command::CreateTenant(tenant),
-            Action::SetDocuments { .. } | Action::DeleteTenant { .. } => return Err(older_nodes(&behind)),
+            Action::SetDocuments { .. } | Action::DeleteTenant { .. } => {
+                return Err(older_nodes(&behind));
+            }
         })
     }
 

@@ -24,7 +24,8 @@ impl TenantsPort {
         accepts_loss: bool,
     ) -> Result<(), PortError> {
         if tenant.as_str() == TenantId::DEFAULT {
-            let message = "the tenant `default` cannot be deleted: give it a short retention instead";
+            let message =
+                "the tenant `default` cannot be deleted: give it a short retention instead";
             return Err(PortError::invalid("tenant", message));
         }
         let settings = &self.changes.member.settings;
@@ -44,7 +45,9 @@ impl TenantsPort {
         let (at, bucket_nanos) = (self.shared.env.now(), self.shared.storage.bucket_nanos);
         let last_span = at.plus(DELETION_MARGIN_SECONDS * UnixNanos::PER_SECOND);
         let last = Bucket::containing(last_span, bucket_nanos);
-        let window = self.recovery_window_seconds.saturating_mul(UnixNanos::PER_SECOND);
+        let window = self
+            .recovery_window_seconds
+            .saturating_mul(UnixNanos::PER_SECOND);
         let deleted = DeletedTenant {
             before: Bucket(last.0.saturating_add(1)),
             at,
@@ -120,7 +123,10 @@ pub(super) fn check_free(
     let Some(deleted) = DeletedTenant::of(state, tenant).filter(|one| now < one.free_at) else {
         return Ok(());
     };
-    let minutes = deleted.free_at.since(now).div_ceil(60 * UnixNanos::PER_SECOND);
+    let minutes = deleted
+        .free_at
+        .since(now)
+        .div_ceil(60 * UnixNanos::PER_SECOND);
     let message = format!(
         "tenant `{tenant}` was deleted, and the journal may still have its spans: its name is free again in {}",
         format_period(Duration::from_secs(minutes * 60))

@@ -12,8 +12,8 @@ use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::limits::MAX_TENANTS;
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::{
-    Author, DEFAULT_TIER, DeletionView, KeysView, Limit, LimitView, LimitsFile, LossView, OwnLimits, TenantView,
-    Tenants, Tier,
+    Author, DEFAULT_TIER, DeletionView, KeysView, Limit, LimitView, LimitsFile, LossView,
+    OwnLimits, TenantView, Tenants, Tier,
 };
 use spandrel_raft::ClusterState;
 use spandrel_runtime::quotas::{Loss, LossReason, UseView};
@@ -71,6 +71,7 @@ impl TenantsPort {
             sum.indexed_keys = sum.indexed_keys.max(other.indexed_keys);
         }
         sum.stored_bytes /= copies(&self.state());
+        sum.stored_bytes += self.shared.quotas.archived.sum(tenant);
         (sum, silent)
     }
 
@@ -307,7 +308,9 @@ impl Tenants for TenantsPort {
 
     fn first_with_traces(&self, tenants: &[TenantId]) -> Option<TenantId> {
         let quotas = &self.shared.quotas;
-        let is_stored = |tenant: &&TenantId| !quotas.stored.hours(tenant).is_empty();
+        let is_stored = |tenant: &&TenantId| {
+            !quotas.stored.hours(tenant).is_empty() || quotas.archived.sum(tenant) > 0
+        };
         let sender = || tenants.iter().find(|tenant| quotas.is_active(tenant));
         tenants.iter().find(is_stored).or_else(sender).cloned()
     }

@@ -1,5 +1,5 @@
-//! Enforces the limits of tenants on stored bytes: the leader of the settings sums up what the nodes store, and hides the
-//! oldest hours of tenants that have too much. The nodes delete these later.
+//! Enforces the limits of tenants on stored bytes: the leader of the settings sums up what the nodes store and the
+//! moved archives, and hides the oldest hours of tenants that have too much. These are deleted later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
-use spandrel_model::tenancy::{Author, KeptFrom, Limit, TenantLimits};
+use spandrel_model::tenancy::{Author, DeletedTenant, KeptFrom, Limit, TenantLimits};
 use spandrel_raft::ClusterState;
-use spandrel_runtime::quotas::{HourBytes, StoredBytes};
-use spandrel_runtime::{Shared, wire};
+use spandrel_runtime::quotas::{ArchivedBytes, HourBytes};
+use spandrel_runtime::{Quotas, Shared, Stage, wire};
 use tokio::time::Instant;
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
@@ -38,7 +38,7 @@ impl StorageLimits {
         if !leads || !has_work || !self.is_due() {
             return;
         }
-        let mut hours = large_tenants(&self.shared.quotas.stored, &limits, &state, "").collect();
+        let mut hours = large_tenants(&self.shared.quotas, &limits, &state, "").collect();
         for node in state
             .nodes
             .keys()
@@ -59,12 +59,48 @@ impl StorageLimits {
         };
         // Only logged: hourly changes would push those of operators out of the record.
         let unrecorded = Difference::default();
+        let Some(hours) = self.with_archives(&state, &limits, hours).await else {
+            return;
+        };
         let updates = self.updates(&state, &limits, hours);
         for some in updates.chunks(LIMITS_PER_COMMAND) {
             if let Err(error) = self.changes.store_all(&author, some, &unrecorded).await {
                 tracing::warn!(%error, "the limits on stored bytes are not enforced: the next attempt is soon");
             }
         }
+    }
+
+    /// Adds the moved hours of the tenants whose first hour may change. Months of hours are read only for these. `None`
+    /// if the catalogue cannot be read.
+    async fn with_archives(
+        &self,
+        state: &ClusterState,
+        limits: &TenantLimits,
+        mut hours: BTreeMap<TenantId, HourBytes>,
+    ) -> Option<BTreeMap<TenantId, HourBytes>> {
+        let (now, none) = (self.shared.env.now(), HourBytes::new());
+        let mut tenants = self.shared.quotas.archived.sums();
+        tenants.retain(|tenant, archived| {
+            let most = limits.of(tenant).value(Limit::StoredBytes);
+            let in_blocks: u64 = hours.get(tenant).unwrap_or(&none).values().sum();
+            let kept = KeptFrom::named(state, tenant.as_str());
+            let was_raised = kept.is_some_and(|kept| kept.next(&none, most, now).is_some());
+            was_raised || most.is_some_and(|most| in_blocks.saturating_add(*archived) > most)
+        });
+        if tenants.is_empty() {
+            return Some(hours);
+        }
+        let shared = Arc::clone(&self.shared);
+        let moved_before = shared.cold.settings(state).moved_before();
+        let add = move || {
+            for tenant in tenants.into_keys() {
+                let hours = hours.entry(tenant.clone()).or_default();
+                ArchivedBytes::add_hours(&shared.cold.catalogue, (&tenant, moved_before), hours)
+                    .ok()?;
+            }
+            Some(hours)
+        };
+        self.shared.block(Stage::Archive, add).await
     }
 
     /// Adds what another node stores. Without its answer, tenants seem smaller and keep more.
@@ -105,6 +141,8 @@ impl StorageLimits {
         for tenant in KeptFrom::all(state).into_keys() {
             hours.entry(tenant).or_default();
         }
+        // A deleted tenant needs no first hour of its own.
+        hours.retain(|tenant, _| DeletedTenant::of(state, tenant).is_none());
         let updates = hours.into_iter().filter_map(|(tenant, hours)| {
             let kept = KeptFrom::named(state, tenant.as_str()).unwrap_or_default();
             let most = limits.of(&tenant).value(Limit::StoredBytes);
@@ -142,7 +180,7 @@ fn copies_percent(state: &ClusterState, bucket: Bucket) -> u64 {
 /// The hours of tenants that are near their limit, as far as this node can tell from its part of their traces. They are
 /// sorted by name, and begin behind `after`.
 fn large_tenants(
-    stored: &StoredBytes,
+    quotas: &Quotas,
     limits: &TenantLimits,
     state: &ClusterState,
     after: &str,
@@ -150,8 +188,10 @@ fn large_tenants(
     let nodes = u64::try_from(state.nodes.len()).unwrap_or(1);
     let is_large = |(tenant, bytes): &(TenantId, u64)| {
         let most = limits.of(tenant).value(Limit::StoredBytes);
-        most.is_some_and(|most| bytes.saturating_mul(nodes) / copies(state) > most / 2)
+        let in_blocks = bytes.saturating_mul(nodes) / copies(state);
+        most.is_some_and(|most| in_blocks.saturating_add(quotas.archived.sum(tenant)) > most / 2)
     };
+    let stored = &quotas.stored;
     let mut large = stored.sums();
     large.retain(|one| one.0.as_str() > after && is_large(one));
     large.sort_unstable();
@@ -165,7 +205,7 @@ fn large_tenants(
 pub(super) fn describe(shared: &Shared, state: &ClusterState, after: &str) -> wire::Stored {
     let limits = shared.quotas.limits(state);
     let mut room = MAX_REPORTED_HOURS;
-    let tenants = large_tenants(&shared.quotas.stored, &limits, state, after);
+    let tenants = large_tenants(&shared.quotas, &limits, state, after);
     let tenants = tenants.map(|(tenant, hours)| wire::StoredHours {
         tenant: tenant.into(),
         hours: hours.keys().map(|bucket| bucket.0).collect(),

@@ -1,11 +1,12 @@
 //! Tenants, their limits, and the sampling of their programs.
 
+use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Client, ClientError};
 use crate::dto::{
-    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, LimitsResponse, SamplingResponse,
-    SetLimitsRequest, SetSamplingRequest, TenantKeysResponse, TenantResponse,
+    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, DeletionResponse, LimitsResponse,
+    SamplingResponse, SetLimitsRequest, SetSamplingRequest, TenantKeysResponse, TenantResponse,
 };
 
 fn path(tenant: &str) -> String {
@@ -61,6 +62,27 @@ impl Client {
         limits: &SetLimitsRequest,
     ) -> Result<(), ClientError> {
         self.change(&path(tenant), limits).await
+    }
+
+    /// Deletes a tenant with its traces, tokens and limits. Its archives may take longer: see [`Self::tenant_deletion`].
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] for an unknown tenant, for `default`, unless the loss is accepted, and as every call.
+    pub async fn delete_tenant(
+        &self,
+        tenant: &str,
+        accepts_loss: bool,
+    ) -> Result<DeletionResponse, ClientError> {
+        let route = format!("{}?acceptLoss={accepts_loss}", path(tenant));
+        self.call::<(), _>(Method::DELETE, &route, None).await
+    }
+
+    /// The progress of a tenant's deletion.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] for a tenant that was never deleted, and as every call.
+    pub async fn tenant_deletion(&self, tenant: &str) -> Result<DeletionResponse, ClientError> {
+        self.get(&format!("{}/deletion", path(tenant))).await
     }
 
     /// The limits of all tiers and tenants, as a file for [`Self::apply_limits`].

@@ -44,8 +44,9 @@ pub use self::survey::{
 };
 pub use self::tenants::{
     AllowSamplersRequest, AllowedSampler, AppliedLimits, ApplyLimitsRequest, ChangedLimits,
-    LimitRow, LimitsResponse, LossRow, LostService, SamplingResponse, SamplingRow,
-    SetLimitsRequest, SetSamplingRequest, SteeredService, TenantKeysResponse, TenantResponse,
+    DeletionResponse, LimitRow, LimitsResponse, LossRow, LostService, SamplingResponse,
+    SamplingRow, SetLimitsRequest, SetSamplingRequest, SteeredService, TenantKeysResponse,
+    TenantResponse,
 };
 
 /// Counters as decimal strings, because JavaScript's numbers are exact only up to 2^53.

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use spandrel_model::tenancy::{
-    KeyState, KeysView, LimitView, LimitsChange, LossView, SamplingGoal, SamplingGoals,
-    SamplingView, TenantView,
+    ArchivesLeft, DeletionView, KeyState, KeysView, LimitView, LimitsChange, LossView,
+    SamplingGoal, SamplingGoals, SamplingView, TenantView,
 };
 
 use super::serde_with_decimal as decimal;
+use crate::input::time::Instant;
 
 /// `GET /v1/tenant` and `GET /v1/admin/tenants/{tenant}`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -24,6 +25,52 @@ pub struct TenantResponse {
     pub losses: Vec<LossRow>,
     /// Nodes that did not answer: the numbers lack theirs.
     pub silent_nodes: Vec<String>,
+}
+
+/// `DELETE /v1/admin/tenants/{tenant}` and `GET /v1/admin/tenants/{tenant}/deletion`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DeletionResponse {
+    /// The tenant.
+    pub tenant: String,
+    /// The time from which its name can be used again.
+    pub free_at: Instant,
+    /// The state of its objects in the cold store.
+    pub archives: ArchivesLeft,
+    /// The reason why the cold tier fails while they are being deleted.
+    pub error: Option<String>,
+    /// The places that keep some of its data for a while, for people.
+    pub remains: Vec<String>,
+}
+
+impl DeletionResponse {
+    pub(crate) fn new(tenant: String, view: DeletionView) -> Self {
+        let on_nodes = [
+            "its spans in the journals, for the recovery window",
+            "its spans in blocks, until each is sealed and written again",
+            "the summaries of its traces, until their blocks expire or move",
+        ];
+        let in_store = match view.archives {
+            ArchivesLeft::NoStore => None,
+            ArchivesLeft::ReadOnly => {
+                Some("all its archives, because the cluster only reads its store")
+            }
+            ArchivesLeft::Deleting | ArchivesLeft::Deleted => {
+                Some("the versions and copies of objects that the store itself keeps")
+            }
+        };
+        Self {
+            tenant,
+            free_at: Instant(view.free_at),
+            archives: view.archives,
+            error: view.error,
+            remains: on_nodes
+                .into_iter()
+                .chain(in_store)
+                .map(str::to_owned)
+                .collect(),
+        }
+    }
 }
 
 /// `GET /v1/tenant/keys`.

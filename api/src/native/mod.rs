@@ -149,7 +149,14 @@ fn administration() -> Routes<Native> {
         .add(
             ADMIN,
             "/v1/admin/tenants/{tenant}",
-            get(tenants::tenant).post(tenants::set_limits),
+            get(tenants::tenant)
+                .post(tenants::set_limits)
+                .delete(tenants::delete_tenant),
+        )
+        .add(
+            ADMIN,
+            "/v1/admin/tenants/{tenant}/deletion",
+            get(tenants::deletion),
         )
         .add(
             ADMIN,

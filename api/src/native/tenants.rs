@@ -14,9 +14,9 @@ use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
 use super::admin::read_json;
 use super::{Native, json_response};
 use crate::dto::{
-    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, CreateTenantRequest, DoneResponse,
-    LimitsResponse, SamplingResponse, SetLimitsRequest, SetSamplingRequest, TenantKeysResponse,
-    TenantResponse, TenantsResponse,
+    AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, CreateTenantRequest, DeletionResponse,
+    DoneResponse, LimitsResponse, SamplingResponse, SetLimitsRequest, SetSamplingRequest,
+    TenantKeysResponse, TenantResponse, TenantsResponse,
 };
 use crate::input::parameters::Parameters;
 use crate::server::error::ApiError;
@@ -51,6 +51,30 @@ pub(super) async fn tenant(
 ) -> Result<Response, ApiError> {
     let view = native.ports.tenants.tenant(&parse(&tenant)?).await?;
     Ok(json_response(&TenantResponse::from(view)))
+}
+
+pub(super) async fn delete_tenant(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    Path(name): Path<String>,
+    uri: Uri,
+) -> Result<Response, ApiError> {
+    let mut parameters = Parameters::parse(uri.query())?;
+    let accepts_loss = parameters.flag("acceptLoss")?.unwrap_or(false);
+    parameters.finish()?;
+    let (tenants, tenant) = (&native.ports.tenants, parse(&name)?);
+    tenants
+        .delete(&permit.author, &tenant, accepts_loss)
+        .await?;
+    deletion(State(native), Path(name)).await
+}
+
+pub(super) async fn deletion(
+    State(native): State<Native>,
+    Path(name): Path<String>,
+) -> Result<Response, ApiError> {
+    let view = native.ports.tenants.deletion(&parse(&name)?).await?;
+    Ok(json_response(&DeletionResponse::new(name, view)))
 }
 
 /// `GET /v1/tenant`: the limits and losses of a tenant, for everyone who may read its traces.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 
 use super::ClientArgs;
 use crate::config::NodeSettings;
@@ -12,7 +12,7 @@ use crate::user_path::user_path;
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
     /// Start a node; on an empty directory it founds a new cluster
-    Start(Box<NodeArgs>),
+    Start(Box<StartArgs>),
     /// Join a cluster, or come back to it
     Join(Box<JoinArgs>),
     /// Hand over the shards of the node that --addr names, and wait until it may be stopped
@@ -105,6 +105,25 @@ pub struct NodeArgs {
     /// The settings.
     #[command(flatten)]
     pub settings: NodeSettings,
+}
+
+/// `spandrel node start`. The flags for a cold store have no variable and no line in a file, so that no node takes a store
+/// over by a setting that it has inherited.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("use_of_store").requires("from_cold"))]
+pub struct StartArgs {
+    /// Found the cluster from the settings and archives in this cold store; needs --take-over or --read-only
+    #[arg(long, value_name = "URL")]
+    pub from_cold: Option<String>,
+    /// With --from-cold: become the owner of the store, after which its old cluster archives nothing
+    #[arg(long, group = "use_of_store")]
+    pub take_over: bool,
+    /// With --from-cold: never write or delete in the store, for a rehearsal beside its cluster
+    #[arg(long, group = "use_of_store")]
+    pub read_only: bool,
+    /// The settings of the node.
+    #[command(flatten)]
+    pub node: NodeArgs,
 }
 
 /// `spandrel node join`.

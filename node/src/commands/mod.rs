@@ -21,7 +21,6 @@ mod scope;
 mod setting;
 mod tail;
 pub mod tenant;
-mod tenant_keys;
 pub mod token;
 
 use std::sync::Arc;
@@ -63,7 +62,7 @@ pub enum Command {
     /// Keep older traces in an object store
     #[command(subcommand)]
     Cold(cold::ColdCommand),
-    /// Create and list tenants, and show and change their limits
+    /// Create, list and delete tenants, and show and change their limits
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
     /// Show and change how much the samplers of programs keep, for those that ask the cluster

@@ -34,11 +34,12 @@ impl NodeCommand {
 pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
     let (watch, args) = match command {
         NodeCommand::Start(args) => {
-            let options = config::options(*args)?;
-            if !settings_dir(&options.data_dir).exists() {
+            let start = node_start::how(&args)?;
+            let options = config::options(args.node)?;
+            if start == NodeStart::Found && !settings_dir(&options.data_dir).exists() {
                 config::check_founding_retention(&options)?;
             }
-            return node_start::run(options, NodeStart::Found, clock).await;
+            return node_start::run(options, start, clock).await;
         }
         NodeCommand::Join(args) => return node_join::run(*args, clock).await,
         NodeCommand::Leave(client) => return nodes::leave(&client).await,

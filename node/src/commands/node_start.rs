@@ -13,7 +13,7 @@ use spandrel_api::{Listeners, Ports, ServeOptions, ServerTls, serve, serve_until
 use spandrel_model::amount::counted;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::policy::{DEFAULT_POLICY, KEEP_ALL_POLICY, PolicySet};
-use spandrel_model::settings::PolicyFile;
+use spandrel_model::settings::{ClusterSetting, ColdOrigin, PolicyFile};
 use spandrel_model::tenancy::{AccessMode, Author};
 use spandrel_model::text_file::check_yaml;
 use spandrel_raft::ClusterSeed;
@@ -23,6 +23,7 @@ use spandrel_storage::disk::RealDisk;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::cli::StartArgs;
 use crate::client_tls::CertificateFiles;
 use crate::config::NodeStartOptions;
 use crate::data_dir::LockedDirectory;
@@ -39,6 +40,19 @@ use crate::text_file;
 const BUCKET_NANOS: u64 = 3_600 * UnixNanos::PER_SECOND;
 /// Age of the first demonstration traffic of a new node, so that its charts show something at once.
 const DEMO_PAST: Duration = Duration::from_secs(10 * 60);
+
+/// How `node start` treats an empty directory.
+pub(super) fn how(args: &StartArgs) -> anyhow::Result<NodeStart> {
+    let Some(url) = args.from_cold.clone() else {
+        return Ok(NodeStart::Found);
+    };
+    anyhow::ensure!(
+        args.take_over || args.read_only,
+        "--from-cold needs one of two flags: --take-over if the store's cluster is gone for good, because it archives nothing afterwards; or --read-only for a rehearsal, which leaves the store as it is"
+    );
+    let is_read_only = args.read_only;
+    Ok(NodeStart::FromCold { url, is_read_only })
+}
 
 /// Runs a node until it gets a signal to stop.
 ///
@@ -58,7 +72,7 @@ pub async fn run(
         otlp_http: listen(options.otlp_http_addr, "--otlp-http-addr").await?,
     };
     let _lock = LockedDirectory::lock(&options.data_dir)?;
-    let founds = start == NodeStart::Found;
+    let founds = !matches!(start, NodeStart::Join { .. });
     let founding = Founding::begin(&options.data_dir, founds)?;
     let node_options = node_options(&options, start)?;
     let policy_yaml = node_options.seed.policy_yaml.clone();
@@ -93,8 +107,12 @@ pub async fn run(
         }),
     };
     tokio::spawn(metrics.run_upkeep());
-    if !is_new {
+    let origin = ColdOrigin::in_force(&*node.cluster());
+    if !is_new || origin.is_some() {
         warn_of_ignored_seeds(&options, &policy_yaml, &node, mode);
+    }
+    if let Some(origin) = origin.filter(|origin| is_new || origin.is_read_only) {
+        describe_origin(&origin, &node, is_new && mode != AccessMode::Open).await;
     }
     banner(&options, &node).await;
     let (stop_demo, demo_stopped) = watch::channel(false);
@@ -298,6 +316,31 @@ fn warn_of_ignored_seeds(
                 "ignored: the cluster has its own value, {why}"
             );
         }
+    }
+}
+
+/// Says what a cluster has of the store that it was founded from, and what it lacks.
+async fn describe_origin(origin: &ColdOrigin, node: &Node, needs_tokens: bool) {
+    let status = node.cold().status().await;
+    let role = if origin.is_read_only {
+        "read-only: nothing is archived, moved or deleted there"
+    } else {
+        "taken over: its old cluster archives nothing any more"
+    };
+    println!("from the cold store {}", origin.url);
+    println!("  store       {role}");
+    println!(
+        "  found       {} with {}",
+        counted(status.archived.archives, "archive", "archives"),
+        counted(status.archived.spans, "span", "spans")
+    );
+    for warning in &status.warnings {
+        println!("  WARNING     {warning}");
+    }
+    if needs_tokens {
+        println!(
+            "  tokens      requests need one, and the store has none: run `spandrel token create` on this machine"
+        );
     }
 }
 

@@ -67,7 +67,10 @@ impl SavedSettings {
             put_varint(out, self.after_seconds);
             put_bytes(out, self.policy_yaml.as_bytes());
             // Only a map whose keys are not texts can fail.
-            put_bytes(out, &serde_json::to_vec(&self.legacy_rules).unwrap_or_default());
+            put_bytes(
+                out,
+                &serde_json::to_vec(&self.legacy_rules).unwrap_or_default(),
+            );
             put_varint(out, self.tenants.len() as u64);
             for tenant in &self.tenants {
                 codec::put_tenant(out, tenant);

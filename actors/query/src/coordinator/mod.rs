@@ -9,6 +9,7 @@ mod merge;
 mod merge_test;
 mod merged_reader;
 mod names;
+mod origin;
 mod peer;
 mod promote;
 mod remote_reader;
@@ -71,6 +72,7 @@ pub struct Coordinator {
 #[async_trait]
 impl Query for Coordinator {
     async fn trace(&self, tenant: &TenantId, trace_id: TraceId) -> Result<TraceLookup, PortError> {
+        self.check_not_deleted(tenant)?;
         let started = self.now();
         let answer = self.fetch(tenant, trace_id).await;
         self.observe("trace", started);
@@ -80,12 +82,14 @@ impl Query for Coordinator {
     async fn search(&self, request: SearchRequest) -> Result<SearchAnswer, PortError> {
         let started = self.now();
         let _turn = self.turn(&request.tenant, QUERY_QUEUE_MS).await?;
-        let request = self.with_hashes(request);
         let range = (request.filter.from, request.filter.to);
+        let other_secret = self.other_secret((&request.tenant, &request.filter.query), range);
+        let request = self.with_hashes(request);
         // This comes first because it may update the shard map.
         let stale_map = self.stale_map(range).await;
         let answer = self.find(request).await.map(|mut answer| {
             add_missing_part(&mut answer.receipt, stale_map);
+            add_missing_part(&mut answer.receipt, other_secret);
             answer
         });
         self.observe("search", started);
@@ -142,6 +146,7 @@ impl Query for Coordinator {
         tenant: &TenantId,
         trace_id: TraceId,
     ) -> Result<DecisionView, PortError> {
+        self.check_not_deleted(tenant)?;
         self.promote_on_primary(tenant, trace_id).await
     }
 }
@@ -161,6 +166,7 @@ impl Coordinator {
         tenant: &TenantId,
         wait_ms: u64,
     ) -> Result<OwnedSemaphorePermit, PortError> {
+        self.check_not_deleted(tenant)?;
         self.gate
             .enter(tenant, self.most_queries(tenant), wait_ms)
             .await

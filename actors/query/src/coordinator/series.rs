@@ -76,6 +76,8 @@ impl Coordinator {
             .series_turn(&request.tenant, request.timeout_ms)
             .await?;
         let rules = &self.local().shared.rules;
+        let other_secret =
+            self.other_secret((&request.tenant, &request.query), request.steps.covered());
         let exemplars = request.exemplars.min(MAX_EXEMPLARS);
         let request = SeriesRequest {
             exemplars: if request.query.exemplars {
@@ -91,6 +93,7 @@ impl Coordinator {
         let stale_map = self.stale_map((from, to.plus(1))).await;
         let mut counted = self.count(&request, deadline).await?;
         add_missing_part(&mut counted.receipt, stale_map);
+        add_missing_part(&mut counted.receipt, other_secret);
         self.answer_series(request, counted).await
     }
 

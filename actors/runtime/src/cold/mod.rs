@@ -1,6 +1,7 @@
 //! What the mover and the queries share of the cold tier: its settings, its store, the node's catalogue, and the
 //! restored archives.
 
+mod read_only;
 pub(crate) mod store;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use spandrel_model::ids::Bucket;
-use spandrel_model::settings::{ClusterSetting, ColdDay, ColdTier};
+use spandrel_model::settings::{ClusterSetting, ColdDay, ColdOrigin, ColdTier};
 use spandrel_raft::ClusterState;
 use spandrel_storage::archive::{Catalogue, CatalogueHour, Request, RestoredObjects};
 use tokio::sync::{Semaphore, watch};
@@ -22,6 +23,7 @@ use crate::limits::STORE_QUERY_REQUESTS;
 use crate::settings::derived::Derived;
 use crate::shared::Shared;
 use crate::status::stage::Stage;
+use read_only::ReadOnlyStore;
 use store::Store;
 
 type Hours = Arc<BTreeMap<Bucket, CatalogueHour>>;
@@ -31,6 +33,8 @@ type Hours = Arc<BTreeMap<Bucket, CatalogueHour>>;
 pub struct ColdSettings {
     /// `None` if the cluster never had a store.
     pub tier: Option<ColdTier>,
+    /// The store is that of another cluster, and is never changed.
+    pub is_read_only: bool,
     /// The number in the name of each hour's manifest.
     pub manifests: BTreeMap<Bucket, u64>,
     /// The last result of [`Archives::lagging`], with the hours of the catalogue that it was for.
@@ -54,6 +58,8 @@ pub struct Archives {
     env: Env,
     /// The directory of the store that has no URL.
     own_store: PathBuf,
+    /// The directory with the manifests of a rehearsal.
+    own_manifests: PathBuf,
     settings: Derived<ColdSettings>,
     /// The store that was opened last, with its URL. It keeps its connections.
     open: Mutex<Option<(Option<String>, Store)>>,
@@ -70,6 +76,7 @@ impl Archives {
             restored: RestoredObjects::new(Arc::clone(&env.disk), &dir.join("restored")),
             env: env.clone(),
             own_store: dir.join("store"),
+            own_manifests: dir.join("hours"),
             settings: Derived::default(),
             open: Mutex::default(),
             query_requests: Semaphore::new(STORE_QUERY_REQUESTS),
@@ -83,20 +90,29 @@ impl Archives {
             let days = ColdDay::all::<u32>(state).into_values();
             ColdSettings {
                 tier: ColdTier::in_force(state),
+                is_read_only: ColdOrigin::is_rehearsal(state),
                 manifests: days.flat_map(|day| day.0).collect(),
                 lagging: Mutex::default(),
             }
         })
     }
 
-    /// Opens the store with the URL of a [`ColdTier`].
+    /// Opens the store with the URL of a [`ColdTier`]. The store of a rehearsal refuses changes: a node has asked for
+    /// [`Self::settings`] before it starts any work, and a rehearsal is one from its founding on.
     pub fn store(&self, url: Option<&str>) -> Result<Store, StoreError> {
         let mut open = self.open.lock();
         if let Some((_, store)) = open.as_ref().filter(|(known, _)| known.as_deref() == url) {
             return Ok(store.clone());
         }
         let address = url.map_or(StoreAddress::Directory(&self.own_store), StoreAddress::Url);
-        let store = Store(self.env.stores.open(address)?);
+        let mut store = Store(self.env.stores.open(address)?);
+        if self.settings.last().is_read_only {
+            store = Store(Arc::new(ReadOnlyStore {
+                store: store.0,
+                env: self.env.clone(),
+                dir: self.own_manifests.clone(),
+            }));
+        }
         *open = Some((url.map(str::to_owned), store.clone()));
         Ok(store)
     }

@@ -3,6 +3,7 @@
 //! A limit holds in the whole cluster. The leader of the settings divides it among the nodes each second, by what each
 //! was offered ([`Demand`], [`Share`]). Without a share, a node uses an equal part.
 
+mod archived;
 mod full_traces;
 mod losses;
 mod retentions;
@@ -24,6 +25,7 @@ use spandrel_raft::ClusterState;
 use spandrel_raft::state::tenancy::Document;
 use tokio::time::Instant;
 
+pub use archived::ArchivedBytes;
 pub use full_traces::{FullTrace, FullTraces, TraceSize};
 use losses::Losses;
 pub use losses::{Loss, LossReason, NO_POLICY_KEEPS};
@@ -77,7 +79,7 @@ pub struct UseView {
     pub spans_per_second: f64,
     pub bytes_per_second: f64,
     pub losses: Vec<Loss>,
-    /// Kept traces on this node.
+    /// Kept traces on this node, without the hours that count as moved archives.
     pub stored_bytes: u64,
     /// Entries in the value index of this hour.
     pub indexed_values: u64,
@@ -91,6 +93,7 @@ pub struct Quotas {
     table: Mutex<Table>,
     pub full_traces: FullTraces,
     pub stored: StoredBytes,
+    pub archived: ArchivedBytes,
 }
 
 /// The limits, and the settings that they were made from.
@@ -137,6 +140,7 @@ impl Default for Quotas {
             table: Mutex::default(),
             full_traces: FullTraces::default(),
             stored: StoredBytes::default(),
+            archived: ArchivedBytes::default(),
         }
     }
 }
@@ -347,7 +351,9 @@ impl Quotas {
 
     /// Describes a tenant, for operators.
     pub fn describe(&self, tenant: &TenantId, wall: UnixNanos) -> UseView {
-        let stored_bytes = self.stored.hours(tenant).into_values().sum();
+        let mut hours = self.stored.hours(tenant);
+        hours.retain(|bucket, _| !self.archived.has_hour(*bucket));
+        let stored_bytes = hours.into_values().sum();
         let now = self.now();
         let mut view = UseView {
             stored_bytes,

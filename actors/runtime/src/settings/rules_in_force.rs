@@ -93,6 +93,22 @@ impl RulesInForce {
         file.with_hashes(query, tenant, &key)
     }
 
+    /// Whether [`Self::with_hashes`] adds a hash that only the cluster's secret gives.
+    pub fn needs_secret<Query: Filters + Clone + PartialEq>(
+        &self,
+        state: &ClusterState,
+        tenant: &TenantId,
+        query: &Query,
+    ) -> bool {
+        let compiled = self.compiled(state);
+        let with = |secret: u8| {
+            let key = TenantKey::new(&[secret; 32], tenant);
+            let file = compiled.engine.file();
+            file.with_hashes(query.clone(), tenant, &key)
+        };
+        with(0) != with(1)
+    }
+
     /// The hashes that rules may have stored for a text.
     pub fn stored_forms(
         &self,

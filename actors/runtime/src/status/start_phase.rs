@@ -14,6 +14,8 @@ pub enum StartPhase {
     WaitingForMajority,
     /// Replays its journal.
     Replaying,
+    /// Lists the archives of the store that it was founded from.
+    Adopting,
 }
 
 impl fmt::Display for StartPhase {
@@ -27,6 +29,7 @@ impl fmt::Display for StartPhase {
                 "the node is starting: it waits for a majority of the voters to take its registration"
             }
             Self::Replaying => "the node is starting: it replays its journal",
+            Self::Adopting => "the node is starting: it lists the archives in the cold store",
         })
     }
 }

@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::settings::ClusterSetting;
-use spandrel_model::tenancy::{ArchivesLeft, DeletionView, 
-    Access, AccessMode, AccessRules, AccessView, AllowedSamplers, AuditView, Author, Caller,
-    KeysView, KnownToken, Limit, LimitView, LimitsChange, LimitsFile, LossView, NewToken,
-    NewTokenRequest, Origin, OwnLimits, Permit, Right, Setting, StrangerView, TenantView, Tenants,
-    TokenView,
+use spandrel_model::tenancy::{
+    Access, AccessMode, AccessRules, AccessView, AllowedSamplers, ArchivesLeft, AuditView, Author,
+    Caller, DeletionView, KeysView, KnownToken, Limit, LimitView, LimitsChange, LimitsFile,
+    LossView, NewToken, NewTokenRequest, Origin, OwnLimits, Permit, Right, Setting, StrangerView,
+    TenantView, Tenants, TokenView,
 };
 
 /// The tokens are their own hashes.

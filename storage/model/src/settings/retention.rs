@@ -32,7 +32,9 @@ impl Retention {
         let most = longest_retention(shards);
         if self.0 > most {
             let days = most / (24 * SECONDS_PER_HOUR);
-            let rule = format!("the retention can be at most {days}d with {shards} shards");
+            let rule = format!(
+                "the retention can be at most {days}d with {shards} shards, unless the cold tier is on (`spandrel cold on`)"
+            );
             return Err(invalid::<Self>(rule));
         }
         Ok(())

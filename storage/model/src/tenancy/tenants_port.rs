@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AllowedSamplers, Author, DeletionView, Limit, LimitsChange, LimitsFile, Origin, SamplingGoals, Setting,
+    AllowedSamplers, Author, DeletionView, Limit, LimitsChange, LimitsFile, Origin, SamplingGoals,
+    Setting,
 };
 use crate::error::PortError;
 use crate::ids::{NodeId, TenantId};

@@ -1,5 +1,8 @@
 //! `spandrel tenant`.
 
+mod delete;
+mod keys;
+
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -10,7 +13,7 @@ use spandrel_model::amount::counted;
 use spandrel_model::ids::TenantId;
 
 use super::scope::{SHOW_TENANT, Scope};
-use super::{answer, connect, tenant_keys};
+use super::{answer, connect};
 use crate::cli::ClientArgs;
 use crate::output::{marked_changes, table};
 use crate::text_file;
@@ -23,6 +26,17 @@ pub enum TenantCommand {
     Create {
         /// 1 to 64 letters, digits, `_`, `.` or `-`
         name: TenantId,
+        /// How to reach a node
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Delete a tenant with its traces, archives, tokens and limits, and wait until the cold store has none of them
+    Delete {
+        /// The tenant; not `default`
+        name: TenantId,
+        /// Confirm that nothing brings its traces back
+        #[arg(long)]
+        i_accept_loss: bool,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,
@@ -107,6 +121,7 @@ impl TenantCommand {
                 name: Some(name),
                 client,
             }
+            | Self::Delete { name, client, .. }
             | Self::Keys { name, client, .. }
             | Self::Set { name, client, .. }
             | Self::Unset { name, client, .. } => Scope::Named(name, client),
@@ -131,6 +146,11 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
             let text = format!("traces of `{tenant}` are taken\n");
             answer(&client, &json!({"tenant": tenant}), &text)
         }
+        TenantCommand::Delete {
+            name,
+            i_accept_loss,
+            client,
+        } => delete::run(name.as_str(), i_accept_loss, &client).await,
         TenantCommand::List(client) => {
             let tenants = connect(&client).await?.tenants().await?;
             let lines = tenants.iter().map(|tenant| format!("{tenant}\n"));
@@ -150,7 +170,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
             name,
             recent,
             client,
-        } => tenant_keys::run(name.to_string(), recent, client).await,
+        } => keys::run(name.to_string(), recent, client).await,
         TenantCommand::Set {
             name,
             limits,

@@ -13,9 +13,9 @@ use spandrel_api::dto::TenantKeysResponse;
 use spandrel_model::amount::counted;
 use spandrel_model::tenancy::KeyState;
 
-use super::rules::search_keys;
-use super::{connect, print_json, recent_spans};
 use crate::cli::ClientArgs;
+use crate::commands::rules::search_keys;
+use crate::commands::{connect, print_json, recent_spans};
 use crate::output::{print, table};
 use crate::waterfall::escape;
 

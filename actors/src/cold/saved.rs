@@ -1,0 +1,100 @@
+//! Keeps the object `settings` current, from which a new cluster can be founded.
+
+use bytes::Bytes;
+use spandrel_model::ids::Bucket;
+use spandrel_model::settings::{ClusterSetting, ColdTier, Kind, StoredSettings};
+use spandrel_raft::ClusterState;
+use spandrel_runtime::StoreError;
+use spandrel_storage::archive::{SavedDocument, SavedSettings, names};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::ColdNode;
+use super::error::ColdError;
+use crate::limits::COLD_CHANGE_ATTEMPTS;
+
+/// The settings that this node last found in a store, or wrote there.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Saved {
+    url: Option<String>,
+    hash: u128,
+    /// The leader compares once an hour, because a delayed write of another node may have replaced the object.
+    hour: Bucket,
+}
+
+fn encode(state: &ClusterState, tier: &ColdTier) -> Bytes {
+    let is_saved = |kind: &str| Kind::NOT_SAVED.iter().all(|not| not.stored_as != kind);
+    let documents = state.tenancy.documents.iter();
+    let documents = documents.filter(|(key, _)| is_saved(&key.kind));
+    let documents = documents.map(|(key, document)| SavedDocument {
+        kind: key.kind.clone(),
+        name: key.name.clone(),
+        text: document.text.clone(),
+    });
+    let settings = SavedSettings {
+        routing_key: state.routing_key,
+        shards: state.shards,
+        replication: state.replication,
+        retention_seconds: state.retention_seconds,
+        is_enabled: tier.is_enabled,
+        after_seconds: tier.after_seconds,
+        policy_yaml: state.policy.yaml.clone(),
+        legacy_rules: state.attributes.rules.clone(),
+        tenants: state.tenants(),
+        documents: documents.collect(),
+    };
+    settings.encode().into()
+}
+
+impl ColdNode {
+    /// The leader's round. It asks the store only after a change, and once an hour.
+    pub(super) async fn save_changed_settings(&self) -> Result<(), ColdError> {
+        let state = self.state();
+        let basis = Some((state.applied_index, self.current_bucket()));
+        if self.leading.lock().saved_at == basis {
+            return Ok(());
+        }
+        let saved = self.to_save(&state)?.0;
+        if self.leading.lock().saved.as_ref() != Some(&saved) {
+            self.save_settings().await?;
+        }
+        self.leading.lock().saved_at = basis;
+        Ok(())
+    }
+
+    /// Makes the object current. Any node may: each looks at the settings again after its write, so one that has replaced
+    /// a newer object mends that.
+    pub(super) async fn save_settings(&self) -> Result<(), ColdError> {
+        let mut written = None;
+        for _ in 0..COLD_CHANGE_ATTEMPTS {
+            let state = self.member.settings.linearizable().await?;
+            let (saved, bytes) = self.to_save(&state)?;
+            if written.as_ref() == Some(&saved) {
+                self.leading.lock().saved = written;
+                return Ok(());
+            }
+            self.leading.lock().saved = None;
+            self.leading.lock().saved_at = None;
+            let store = self.own_store().await?.store;
+            match store.get(names::SETTINGS, bytes.len() as u64).await {
+                Ok(stored) if stored == bytes => {}
+                Ok(_) | Err(StoreError::NotFound(_) | StoreError::WrongBytes(_)) => {
+                    store.put_verified(names::SETTINGS, bytes).await?;
+                }
+                Err(error) => return Err(error.into()),
+            }
+            written = Some(saved);
+        }
+        Err(ColdError::Later("the settings keep changing"))
+    }
+
+    fn to_save(&self, state: &ClusterState) -> Result<(Saved, Bytes), ColdError> {
+        let tier = ColdTier::in_force(state).ok_or(ColdError::Off)?;
+        let bytes = encode(state, &tier);
+        let saved = Saved {
+            url: tier.url,
+            hash: xxh3_128(&bytes),
+            hour: self.current_bucket(),
+        };
+        Ok((saved, bytes))
+    }
+}
