@@ -6,6 +6,7 @@
 
 mod access;
 mod copies;
+mod deletion;
 mod dropped;
 mod error_reserve;
 mod fairness;
@@ -25,3 +26,4 @@ mod returning;
 mod settings;
 mod shipping;
 mod support;
+mod takeover;

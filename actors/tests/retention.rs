@@ -108,7 +108,7 @@ async fn a_damaged_block_affects_only_tenants_that_still_keep_its_hour() {
 }
 
 /// Random text of 60,000 characters, which hardly compresses.
-fn noise(seed: u64) -> &'static str {
+pub(crate) fn noise(seed: u64) -> &'static str {
     let mut state = seed;
     let mut text = String::with_capacity(60_000);
     while text.len() < 60_000 {

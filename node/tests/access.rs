@@ -28,6 +28,16 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn start(home: &Path, directory: &str, variables: &[(&str, &str)]) -> Self {
+        Self::start_with(home, directory, variables, &[])
+    }
+
+    /// Starts a node with further flags.
+    pub(crate) fn start_with(
+        home: &Path,
+        directory: &str,
+        variables: &[(&str, &str)],
+        flags: &[&str],
+    ) -> Self {
         let free = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [http, grpc, otlp_http, link] = free.map(|free| free.local_addr().unwrap().to_string());
         let data_dir = home.join(directory);
@@ -36,6 +46,7 @@ impl Node {
             .args(["--http-addr", &http, "--link-addr", &link])
             .args(["--otlp-grpc-addr", &grpc, "--otlp-http-addr", &otlp_http])
             .args(["--disk-reserve", "0B"])
+            .args(flags)
             .env("HOME", home)
             .env("SPANDREL_BINARY", PROGRAM)
             .env("SPANDREL_DATA_DIR", &data_dir)

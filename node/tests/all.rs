@@ -7,6 +7,7 @@
 mod access;
 mod allocator;
 mod architecture;
+mod backup;
 mod browser;
 mod deploy;
 mod documents;
