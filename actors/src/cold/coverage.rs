@@ -1,11 +1,12 @@
 //! Compares the count of a block with the archives of its hour.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::ids::{Bucket, ShardId, TenantId};
-use spandrel_runtime::{ListedObject, Store};
-use spandrel_storage::archive::{ArchiveEntry, ArchiveId, Head, Manifest, names};
+use spandrel_runtime::{ListedObject, Store, StoreError};
+use spandrel_storage::archive::{ArchiveEntry, ArchiveId, BodyObject, Head, Manifest, names};
 use spandrel_storage::block::{Census, ShardTallies, Tally};
+use tokio::time::Instant;
 
 use super::ColdNode;
 use super::error::ColdError;
@@ -75,11 +76,16 @@ impl Coverage {
     }
 }
 
+/// The objects of an archive, with its head.
+fn all_objects(head: &Head) -> impl Iterator<Item = BodyObject> {
+    let (name, bytes) = (names::head(&head.entry.id), head.entry.head_bytes);
+    head.objects().chain([BodyObject { name, bytes }])
+}
+
 /// The first object of an archive that a sorted list lacks, or has with another size.
 pub(super) fn missing_object(head: &Head, listed: &[ListedObject]) -> Option<String> {
-    let body = head.objects().map(|object| (object.name, object.bytes));
-    let objects = body.chain([(names::head(&head.entry.id), head.entry.head_bytes)]);
-    let mut objects = objects.map(|(name, bytes)| ListedObject { name, bytes });
+    let mut objects =
+        all_objects(head).map(|BodyObject { name, bytes }| ListedObject { name, bytes });
     let missing = objects.find(|object| listed.binary_search(object).is_err());
     missing.map(|object| object.name)
 }
@@ -104,23 +110,30 @@ impl ColdNode {
         Ok(Coverage::of(census, &manifest, &is_over, is_vouched))
     }
 
-    /// Lists the covering archives in the store. One that lacks an object covers nothing.
+    /// Reads the covering archives in the store. One with a missing or damaged object covers nothing. Sizes would not do:
+    /// replicas write equal objects under the same name, so a write that arrives damaged can spoil the archive of another
+    /// node. The archives in `intact` were just read back and are only listed; it gains those that are read here.
     pub(super) async fn verify(
         &self,
         store: &Store,
         census: &Census,
         coverage: &mut Coverage,
+        intact: &mut BTreeSet<ArchiveId>,
     ) -> Result<(), ColdError> {
         for (id, (entry, tallies)) in coverage.covering.clone() {
             let listed = store
                 .list(&names::day_folder(&id.tenant, id.bucket))
                 .await?;
             let missing = match self.head(store, &entry).await {
-                Ok(head) => missing_object(&head, &listed),
+                Ok(head) => match missing_object(&head, &listed) {
+                    None if !intact.contains(&id) => self.damaged_object(store, &head).await?,
+                    missing => missing,
+                },
                 Err(error) if error.is_about_one_object() => Some(names::head(&id)),
                 Err(error) => return Err(error),
             };
             let Some(object) = missing else {
+                intact.insert(id);
                 continue;
             };
             tracing::warn!(
@@ -135,5 +148,23 @@ impl ColdNode {
             }
         }
         Ok(())
+    }
+
+    /// The first object of an archive whose bytes are not those of its name.
+    async fn damaged_object(
+        &self,
+        store: &Store,
+        head: &Head,
+    ) -> Result<Option<String>, ColdError> {
+        for BodyObject { name, bytes } in all_objects(head) {
+            let (began, credit) = (Instant::now(), self.credit(bytes).await?);
+            match store.get_verified(&name, bytes).await.map(drop) {
+                Err(StoreError::NotFound(_) | StoreError::WrongBytes(_)) => return Ok(Some(name)),
+                read => read?,
+            }
+            drop(credit);
+            self.limit_rate(began, bytes).await;
+        }
+        Ok(None)
     }
 }

@@ -53,6 +53,8 @@ impl ColdNode {
                 continue;
             }
             let next = self.write_manifest(own, &manifest).await?;
+            // A directory that was unmounted meanwhile has taken the writes and ignored the deletions.
+            self.own_store().await?;
             let revision = tier.revision;
             garbage.extend(
                 [in_force, next]

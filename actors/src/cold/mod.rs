@@ -1,7 +1,7 @@
 //! The cold tier: copies each finished hour to an object store, and later removes its blocks. `docs/cold.md` is the manual.
 //!
 //! Its one rule is: **a node removes a block only when archives cover it.** A tenant's shard in a block is covered if the
-//! manifest in force has an archive with an equal tally whose objects are in the store, or if the tenant's retention allows
+//! manifest in force has an archive with an equal tally whose objects are intact in the store, or if the tenant's retention allows
 //! its deletion. Every step can be repeated, so a crash between any two costs only work.
 //!
 //! | module | does |

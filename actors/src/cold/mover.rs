@@ -1,7 +1,7 @@
 //! The mover goes through the blocks of this node, oldest first. It counts each, archives what no archive covers, and
 //! removes the block once its hour has moved.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -281,9 +281,16 @@ impl ColdNode {
             _ => self.count(source.insert(self.freeze(block).await?)).await?,
         };
         let (mut coverage, known) = self.assess(bucket, &census).await?;
-        if self.is_moved(bucket) && coverage.is_complete() || pass == Pass::Urgent {
-            self.verify(&self.own_store().await?.store, &census, &mut coverage)
-                .await?;
+        // Read once: an hour that moves during the steps below must not lose its block unverified.
+        let (is_moved, mut intact) = (self.is_moved(bucket), BTreeSet::new());
+        if is_moved && coverage.is_complete() || pass == Pass::Urgent {
+            self.verify(
+                &self.own_store().await?.store,
+                &census,
+                &mut coverage,
+                &mut intact,
+            )
+            .await?;
         }
         let due = match pass {
             Pass::Urgent => ShardSet::all(self.state().shards),
@@ -298,17 +305,18 @@ impl ColdNode {
                 (coverage, _) = self.assess(bucket, &census).await?;
             }
             let store = self.own_store().await?;
-            self.archive(&store, &source, only(&coverage.lacking, &due))
+            self.archive(&store, &source, only(&coverage.lacking, &due), &mut intact)
                 .await?;
             let (covered, _) = self.assess(bucket, &census).await?;
             coverage = covered;
             if let Some(known) = self.mover.blocks.lock().get_mut(&bucket) {
                 known.archived_at = Some(Instant::now());
             }
-            if self.is_moved(bucket) && coverage.is_complete() {
+            if is_moved && coverage.is_complete() {
                 // A cluster that has taken the store over during the upload may not know of these archives.
                 let store = self.own_store().await?.store;
-                self.verify(&store, &census, &mut coverage).await?;
+                self.verify(&store, &census, &mut coverage, &mut intact)
+                    .await?;
             }
         }
         if pass == Pass::Urgent && !coverage.lacking.is_empty() {
@@ -316,7 +324,7 @@ impl ColdNode {
                 "the archives of an hour have changed meanwhile",
             ));
         }
-        if self.is_moved(bucket) && coverage.is_complete() {
+        if is_moved && self.is_moved(bucket) && coverage.is_complete() {
             self.remove_block(bucket, census.version).await?;
         }
         Ok(())

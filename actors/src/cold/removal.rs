@@ -54,10 +54,13 @@ impl ColdNode {
         Ok(())
     }
 
-    /// The first bucket whose records of holders must stay. Primaries would record those of this hour and the last again.
+    /// The first bucket whose records of holders must stay. Primaries would record those of this hour and the last again,
+    /// and within the recovery window an hour still gains the dropped traces that are kept after all.
     fn first_recorded(&self) -> Bucket {
         let last = Bucket(self.current_bucket().0.saturating_sub(1));
-        last.min(self.settings().moved_before())
+        let (now, window) = (self.shared.env.now(), self.options.recovery_window_seconds);
+        let recoverable = self.shared.storage.expired_before(now, window);
+        last.min(recoverable).min(self.settings().moved_before())
     }
 
     /// Whether other holders have found all that this node should have of a moved hour in the archives.

@@ -1,12 +1,13 @@
 //! Counts a block, and writes its archives to the store.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_model::ids::TenantId;
 use spandrel_runtime::{ListedObject, Stage, Store, StoreError};
 use spandrel_storage::archive::{
-    ArchiveEntry, ArchiveError, ArchiveSource, ArchiveWriter, Object, names,
+    ArchiveEntry, ArchiveError, ArchiveId, ArchiveSource, ArchiveWriter, Object, names,
 };
 use spandrel_storage::block::{
     BlockError, BlockInfo, Census, CensusTaker, FrozenBlock, ShardTallies,
@@ -61,12 +62,13 @@ impl ColdNode {
     }
 
     /// Writes an archive for each tenant, and adds them to the manifest. A tenant whose pages cannot be read does not
-    /// hold up the others.
+    /// hold up the others. `intact` gains the new archives, which were read back.
     pub(super) async fn archive(
         &self,
         store: &OwnStore,
         source: &Arc<ArchiveSource>,
         spans: Spans,
+        intact: &mut BTreeSet<ArchiveId>,
     ) -> Result<(), ColdError> {
         let (mut written, mut bytes, mut fault) = (Vec::new(), 0, None);
         let mut tenants = spans.into_iter().peekable();
@@ -74,6 +76,7 @@ impl ColdNode {
             match self.write_archive(&store.store, source, tenant).await {
                 Ok(entry) => {
                     bytes += entry.bytes;
+                    intact.insert(entry.id.clone());
                     written.push(entry);
                 }
                 Err(error @ ColdError::Archive(ArchiveError::Block(_))) => fault = Some(error),
@@ -117,11 +120,17 @@ impl ColdNode {
                     .ok_or(ArchiveError::Damaged("head of an archive"))?
                     .entry);
             };
-            let millis = object.bytes.len() as u64 * 1_000 / ARCHIVE_BYTES_PER_SECOND;
+            let bytes = object.bytes.len() as u64;
             write_object(store, &listed, object).await?;
-            if !self.mover.is_urgent() {
-                tokio::time::sleep_until(began + Duration::from_millis(millis)).await;
-            }
+            self.limit_rate(began, bytes).await;
+        }
+    }
+
+    /// Unless an operator waits, pauses until a transfer has taken as long as its bytes should.
+    pub(super) async fn limit_rate(&self, began: Instant, bytes: u64) {
+        if !self.mover.is_urgent() {
+            let millis = bytes * 1_000 / ARCHIVE_BYTES_PER_SECOND;
+            tokio::time::sleep_until(began + Duration::from_millis(millis)).await;
         }
     }
 }
