@@ -46,13 +46,12 @@ impl Client {
                 Ok(()) => {
                     self.done();
                     (tries, first_ms) = (0, None);
-                    let visible = visible_once_acknowledged(
-                        &self.world,
-                        &self.query,
-                        &request,
-                        self.wait_bounds.as_ref(),
-                    )
-                    .await;
+                    // A fetch may wait for the store; an export must not.
+                    let read_bounds = self.wait_bounds.as_ref();
+                    let read_bounds = read_bounds.filter(|_| !self.world.store.may_fail_queries());
+                    let visible =
+                        visible_once_acknowledged(&self.world, &self.query, &request, read_bounds)
+                            .await;
                     let faulted = self.world.faulted.load(Ordering::Relaxed);
                     if let (Err(found), false) = (visible, faulted) {
                         self.world.violate(found);
@@ -97,6 +96,7 @@ impl Client {
             let mut traces = world.traces();
             for (trace, fingerprint) in &request.spans {
                 traces[*trace].first_sent_at.get_or_insert(now);
+                traces[*trace].last_sent_at = Some(now);
                 if let Some(span) = traces[*trace].spans.get_mut(fingerprint) {
                     span.sent = true;
                 }
@@ -127,6 +127,9 @@ impl Client {
                     tally.refused_bytes += bytes;
                 }
             }
+        }
+        for (trace, _) in &request.spans {
+            world.traces()[*trace].last_sent_at = Some(world.now());
         }
         let (client, spans) = (self.number, request.spans.len());
         match result {

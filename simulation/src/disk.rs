@@ -6,8 +6,8 @@
 use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use redb::StorageBackend;
@@ -110,7 +110,10 @@ struct SharedState {
     /// The node was told that there is no room.
     told_full: AtomicBool,
     on_strike: Box<dyn Fn(DiskFault) + Send + Sync>,
+    before_removal: OnceLock<RemovalHook>,
 }
+
+type RemovalHook = Box<dyn Fn(&Path) + Send + Sync>;
 
 impl std::fmt::Debug for SharedState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -144,6 +147,7 @@ impl ProcessDisk {
             reads: Countdown::default(),
             told_full: AtomicBool::new(false),
             on_strike: parts.on_strike,
+            before_removal: OnceLock::new(),
         };
         Self {
             shared: Arc::new(shared),
@@ -155,6 +159,16 @@ impl ProcessDisk {
         let at = self.shared.inner.operations() + operations;
         self.shared.power_at.store(at, Ordering::Relaxed);
         self.shared.inner.fail_power_after(operations);
+    }
+
+    /// Lets the power fail as soon as the running tasks have yielded.
+    pub(crate) fn cut_power(&self) {
+        (self.shared.on_strike)(DiskFault::Power);
+    }
+
+    /// Sets the function that learns of each file just before the process removes it.
+    pub(crate) fn before_removal(&self, hook: impl Fn(&Path) + Send + Sync + 'static) {
+        let _ = self.shared.before_removal.set(Box::new(hook));
     }
 
     /// Lets the `syncs`-th sync from now fail.
@@ -387,6 +401,9 @@ impl Disk for ProcessDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let shared = &self.shared;
+        if let Some(hook) = shared.before_removal.get().filter(|_| !self.is_dead()) {
+            hook(path);
+        }
         shared.change("remove", path, [0; 3], || shared.inner.remove(path))
     }
 

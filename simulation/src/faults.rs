@@ -5,6 +5,8 @@ use std::fmt;
 
 use spandrel_runtime::Site;
 
+use crate::cold::ColdEvent;
+
 /// A fault, or an action of the operator during a run.
 #[allow(missing_docs)] // each variant is described by `FaultKind::describe`
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -238,13 +240,16 @@ pub enum Cause {
     Fault(FaultKind),
     /// A rare event within a node (the product's `buggify`).
     Site(Site),
+    /// A fault or a step of the cold tier.
+    Cold(ColdEvent),
 }
 
 impl Cause {
     /// All of them, faults first.
     pub fn all() -> impl Iterator<Item = Self> {
         let faults = FaultKind::ALL.into_iter().map(Self::Fault);
-        faults.chain(Site::ALL.into_iter().map(Self::Site))
+        let sites = Site::ALL.into_iter().map(Self::Site);
+        faults.chain(sites).chain(ColdEvent::all().map(Self::Cold))
     }
 
     /// Its name, without spaces.
@@ -263,6 +268,7 @@ impl Cause {
         match self {
             Self::Fault(kind) => kind.describe(),
             Self::Site(site) => site.describe(),
+            Self::Cold(event) => event.describe(),
         }
     }
 
@@ -272,6 +278,7 @@ impl Cause {
         match self {
             Self::Fault(kind) => kind.setting(),
             Self::Site(_) => Setting::Clusters,
+            Self::Cold(_) => Setting::Everywhere,
         }
     }
 }
@@ -285,6 +292,12 @@ impl From<FaultKind> for Cause {
 impl From<Site> for Cause {
     fn from(site: Site) -> Self {
         Self::Site(site)
+    }
+}
+
+impl From<ColdEvent> for Cause {
+    fn from(event: ColdEvent) -> Self {
+        Self::Cold(event)
     }
 }
 
@@ -339,7 +352,8 @@ mod tests {
     fn every_cause_is_listed_once_under_a_unique_name() {
         let causes: BTreeSet<Cause> = Cause::all().collect();
         let names: BTreeSet<&str> = Cause::all().map(Cause::name).collect();
-        let listed = FaultKind::ALL.len() + Site::ALL.len();
+        let listed =
+            FaultKind::ALL.len() + Site::ALL.len() + ColdEvent::ArchiveExpired as usize + 1;
         assert_eq!([causes.len(), names.len()], [listed; 2]);
         let last = FaultKind::MemoryPressure as usize;
         assert_eq!(last + 1, FaultKind::ALL.len());

@@ -3,7 +3,7 @@
 //!
 //! A run is a [`ClusterPlan`], three to five nodes over a simulated network, or a [`Plan`], one node through several
 //! lives. [`message`] simulates the cores of shards alone, thousands of seeds a minute. [`FaultKind`] describes the
-//! faults, `check` has a file for each promise, and [`bank`] tests the checkers.
+//! faults, [`ColdEvent`] those of the cold tier, `check` has a file for each promise, and [`bank`] tests the checkers.
 //!
 //! Nodes run the code of production through its seams: `Env` with `BlockingMode::Inline`, and a simulated clock and
 //! disk. The hash that a run prints covers each write to a disk, all bytes on the network and, every 100 ms, the state
@@ -28,6 +28,8 @@
 //! - Data is not demanded if its last holder is gone (`check/demands.rs`), nor are the spans of dropped traces in a
 //!   cluster.
 //! - No run is long enough for the journal to forget a kept trace before its last span has come.
+//! - The store keeps what it has confirmed, and its lists are complete. No write is both damaged and late.
+//! - No spans arrive while hours move by their age: an hour passes only by a skip of the clocks.
 //! - A seed belongs to a version of the program: a change of the code changes the run.
 
 #[cfg(not(any(tokio_unstable, doc)))]
@@ -41,6 +43,7 @@ pub mod check;
 mod client;
 mod clock;
 mod cluster;
+mod cold;
 mod counters;
 mod disk;
 mod events;
@@ -64,6 +67,7 @@ mod workload;
 mod world;
 
 pub use cluster::{ClusterPlan, Cut};
+pub use cold::ColdEvent;
 pub use faults::{Cause, FaultKind, Fired, Setting};
 pub use plan::{Canary, Plan, Size};
 pub use replay::BROKEN;

@@ -37,6 +37,9 @@ enum Action {
         /// Uses the large plan of each seed.
         #[arg(long, requires = "alone")]
         large: bool,
+        /// Gives the cold tier to all seeds, not only to every fourth.
+        #[arg(long)]
+        cold: bool,
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         from: u64,
@@ -63,6 +66,9 @@ enum Action {
         /// The defect with which it fails.
         #[arg(long)]
         canary: Option<Defect>,
+        /// It fails with the cold tier.
+        #[arg(long)]
+        cold: bool,
         /// Directory of the regression file.
         #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/regressions"))]
         dir: std::path::PathBuf,
@@ -86,6 +92,9 @@ struct Replay {
     /// The large plan of the seed.
     #[arg(long, requires = "alone")]
     large: bool,
+    /// Adds the cold tier: a store with faults, moves, and crashes within them.
+    #[arg(long)]
+    cold: bool,
     /// Injects a defect, which a checker must detect.
     #[arg(long)]
     canary: Option<Defect>,
@@ -111,6 +120,10 @@ enum Defect {
     Claimed,
     /// Clusters only: the clients' record claims that an acknowledged span was never sent.
     Denied,
+    /// Series count one span of each trace twice.
+    Twice,
+    /// Series leave one span of each trace out.
+    Uncounted,
 }
 
 impl From<Defect> for Canary {
@@ -119,6 +132,8 @@ impl From<Defect> for Canary {
             Defect::Syncs => Self::JournalSyncsLie,
             Defect::Claimed => Self::ClaimedSpan,
             Defect::Denied => Self::DeniedSpan,
+            Defect::Twice => Self::SpanCountedTwice,
+            Defect::Uncounted => Self::SpanNotCounted,
         }
     }
 }
@@ -137,9 +152,10 @@ fn main() -> anyhow::Result<ExitCode> {
             seed,
             level,
             canary,
+            cold,
             dir,
         } => match level {
-            Level::Byte => shrink(seed, canary),
+            Level::Byte => shrink(seed, canary, cold),
             Level::Message => Ok(exit(command::shrink_to_file(seed, &dir)?)),
         },
         Action::Soak {
@@ -147,6 +163,7 @@ fn main() -> anyhow::Result<ExitCode> {
             minutes,
             alone,
             large,
+            cold,
             from,
             level,
             jobs,
@@ -170,6 +187,7 @@ fn main() -> anyhow::Result<ExitCode> {
                 time,
                 jobs,
                 alone,
+                cold,
                 flags: flags.map(|(_, flag)| (*flag).to_owned()).collect(),
             };
             Ok(exit(soak.run()?))
@@ -224,6 +242,11 @@ impl Replay {
     fn outcome(&self) -> Outcome {
         if !self.alone {
             let plan = ClusterPlan::of(self.seed).cut(&self.cut);
+            let plan = if self.cold {
+                plan.with_cold_tier()
+            } else {
+                plan
+            };
             let plan = match self.canary {
                 Some(defect) => plan.with_canary(defect.into()),
                 None => plan,
@@ -236,6 +259,11 @@ impl Replay {
         } else {
             Plan::of(self.seed)
         };
+        let plan = if self.cold {
+            plan.with_cold_tier()
+        } else {
+            plan
+        };
         let plan = match self.canary {
             Some(defect) => plan.with_canary(defect.into()),
             None => plan,
@@ -247,9 +275,13 @@ impl Replay {
     /// The flags that change the run.
     fn flags(&self) -> String {
         let mut flags = String::new();
-        for (_, flag) in [(self.alone, " --alone"), (self.large, " --large")]
-            .iter()
-            .filter(|(given, _)| *given)
+        for (_, flag) in [
+            (self.alone, " --alone"),
+            (self.large, " --large"),
+            (self.cold, " --cold"),
+        ]
+        .iter()
+        .filter(|(given, _)| *given)
         {
             flags.push_str(flag);
         }
@@ -264,18 +296,18 @@ fn canary_flag(defect: Option<Defect>) -> String {
     })
 }
 
-fn shrink(seed: u64, canary: Option<Defect>) -> anyhow::Result<ExitCode> {
-    let canary = canary_flag(canary);
+fn shrink(seed: u64, canary: Option<Defect>, cold: bool) -> anyhow::Result<ExitCode> {
+    let flags = if cold { " --cold" } else { "" }.to_owned() + &canary_flag(canary);
     let shrinking = Shrinking {
         program: std::env::current_exe()?,
         seed,
-        flags: canary.split_whitespace().map(str::to_owned).collect(),
+        flags: flags.split_whitespace().map(str::to_owned).collect(),
     };
     let Some((cut, broken)) = shrinking.run()? else {
         println!("seed {seed} does not fail");
         return Ok(ExitCode::FAILURE);
     };
     println!("{broken}");
-    println!("replay: cargo run -p spandrel-simulation -- replay {seed} --events{canary}{cut}");
+    println!("replay: cargo run -p spandrel-simulation -- replay {seed} --events{flags}{cut}");
     Ok(ExitCode::SUCCESS)
 }

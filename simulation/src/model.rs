@@ -44,6 +44,8 @@ pub(crate) struct TraceRecord {
     pub(crate) seen: Option<SeenDecision>,
     /// When the first of its spans left a client.
     pub(crate) first_sent_at: Option<UnixNanos>,
+    /// When the last request with its spans left a client, or was answered.
+    pub(crate) last_sent_at: Option<UnixNanos>,
     /// Its acknowledged spans when a client last read it.
     pub(crate) read_spans: usize,
 }

@@ -5,10 +5,11 @@ use rand_chacha::ChaCha8Rng;
 use spandrel_model::ids::TenantId;
 use spandrel_model::policy::DEFAULT_POLICY;
 
+use crate::cold::ColdPlan;
 use crate::random::{Stream, stream};
 
 /// A retention that no run reaches: 30 days.
-const LONG_RETENTION_SECONDS: u64 = 30 * 86_400;
+pub(crate) const LONG_RETENTION_SECONDS: u64 = 30 * 86_400;
 /// Retentions that a run reaches: an hour is the least that the settings allow.
 pub(crate) const SHORT_RETENTION_SECONDS: std::ops::Range<u64> = 3_600..3_700;
 /// Sizes of a disk whose reserve a large run reaches.
@@ -23,6 +24,10 @@ pub enum Canary {
     ClaimedSpan,
     /// Clusters only: the clients' record claims that an acknowledged span of a kept trace was never sent.
     DeniedSpan,
+    /// Answers for series count one span of each trace twice.
+    SpanCountedTwice,
+    /// Answers for series leave one span of each trace out, and claim to be complete.
+    SpanNotCounted,
 }
 
 /// How a process of the node ends.
@@ -109,6 +114,7 @@ pub struct Plan {
     /// Some requests are no protobuf.
     pub(crate) malformed: bool,
     pub(crate) canary: Option<Canary>,
+    pub(crate) cold: Option<ColdPlan>,
 }
 
 impl Plan {
@@ -153,6 +159,7 @@ impl Plan {
             extras: Extras::default(),
             malformed: false,
             canary: None,
+            cold: None,
         }
     }
 

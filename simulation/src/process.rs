@@ -1,9 +1,10 @@
 //! One process of a single node: it starts the node on the disk as the last process left it, runs clients, and ends by
 //! a fault or by plan. It has a runtime of its own, and everything in it ends with that runtime.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,11 +23,13 @@ use tokio::runtime::{Builder, RngSeed, Runtime};
 use tokio::sync::Notify;
 
 use crate::check::{
-    Phase, Violation, check_all, check_trace, credit_is_held_by_entries, credit_within_pool,
-    everything_sent_is_counted, expired_traces_are_gone, halts_after_failed_sync, is_pressed,
-    retained_until, search_is_exact, series_are_plausible, violation,
+    Phase, Violation, await_catalogue, check_all, check_trace, credit_is_held_by_entries,
+    credit_within_pool, everything_sent_is_counted, expired_traces_are_gone,
+    halts_after_failed_sync, is_pressed, retained_until, search_is_exact, series_are_plausible,
+    violation,
 };
 use crate::client::Client;
+use crate::cold::{ProcessStore, check_aged, operate, search_meanwhile};
 use crate::disk::{DiskFault, ProcessDisk, ProcessDiskParts};
 use crate::faults::FaultKind;
 use crate::limits::{DISK_RESERVE_BYTES, HALT_MS};
@@ -50,6 +53,10 @@ pub(crate) enum Purpose {
     Settling,
     /// Everything is checked once more after a start.
     Checking,
+    /// Hours are archived, move or expire while the store has faults, until this time or a crash.
+    Ageing { until_ms: u64 },
+    /// That work finishes, and everything is checked.
+    Aged,
 }
 
 /// How a process ended.
@@ -61,6 +68,8 @@ pub(crate) enum End {
     PowerLoss,
     /// A sync failed, and the process stopped.
     FailedSync,
+    /// It was killed in the middle of work for the cold tier.
+    Killed,
     /// A promise was broken.
     Violated,
 }
@@ -70,6 +79,7 @@ pub(crate) enum End {
 struct Signals {
     struck: Mutex<Option<DiskFault>>,
     halted: AtomicBool,
+    killed: AtomicBool,
     changed: Notify,
 }
 
@@ -102,9 +112,14 @@ pub(crate) fn run_process(world: &Arc<World>, number: u64, purpose: Purpose) -> 
     *world.tally() = Tally::default();
     world.faulted.store(false, Ordering::Relaxed);
     let disk = process_disk(world, &signals);
+    let told = Arc::clone(&signals);
+    let store = ProcessStore::new(world, &disk, move || {
+        told.killed.store(true, Ordering::Relaxed);
+        told.changed.notify_one();
+    });
     let (ending, ended_at) = runtime.block_on(async {
         world.clock.begin_process();
-        let task = tokio::spawn(run_node(Arc::clone(world), disk.clone(), Arc::clone(&signals), purpose));
+        let task = tokio::spawn(run_node(Arc::clone(world), (disk.clone(), store.clone()), Arc::clone(&signals), purpose));
         let end = tokio::select! {
             biased;
             () = world.stopped.notified() => End::Violated,
@@ -123,9 +138,12 @@ pub(crate) fn run_process(world: &Arc<World>, number: u64, purpose: Purpose) -> 
     disk.kill();
     world.clock.publish();
     drop(runtime);
+    if matches!(ending, End::PowerLoss | End::Killed) {
+        store.count_crash();
+    }
     let pause_ms = match purpose {
         Purpose::Faulty(plan) => plan.pause_ms,
-        Purpose::Settling | Purpose::Checking => 1_000,
+        _ => 1_000,
     };
     let loses_power = match (ending, purpose) {
         (End::PowerLoss, _) => true,
@@ -207,6 +225,7 @@ async fn ending(world: &Arc<World>, signals: &Signals) -> End {
                 }
             }
         }
+        _ if signals.killed.load(Ordering::Relaxed) => End::Killed,
         _ => {
             world.violate(violation(
                 "halt",
@@ -217,9 +236,14 @@ async fn ending(world: &Arc<World>, signals: &Signals) -> End {
     }
 }
 
-fn environment(world: &Arc<World>, disk: &ProcessDisk, signals: &Arc<Signals>) -> Env {
+fn environment(
+    world: &Arc<World>,
+    (disk, store): (&ProcessDisk, &ProcessStore),
+    signals: &Arc<Signals>,
+) -> Env {
     let (noting, told) = (Arc::clone(world), Arc::clone(signals));
     let (disk_of_process, clock) = (disk.clone(), world.clock.clone());
+    let drawn = AtomicU64::new(0);
     Env {
         clock: world.clock.clone(),
         disk: Arc::new(disk.clone()),
@@ -234,11 +258,12 @@ fn environment(world: &Arc<World>, disk: &ProcessDisk, signals: &Arc<Signals>) -
             told.changed.notify_one();
         }),
         links: Arc::new(NoLinks),
-        // Single nodes make no join tokens, and no two starts draw a secret at the same time.
-        stores: Arc::new(spandrel_runtime::MemoryStores::default()),
+        stores: Arc::new(store.clone()),
+        // Single nodes make no join tokens, so secrets only have to differ.
         secret: Arc::new(move || {
             let mut secret = [0; 32];
-            secret[..8].copy_from_slice(&clock.now().0.to_le_bytes());
+            let number = clock.now().0 + drawn.fetch_add(1, Ordering::Relaxed);
+            secret[..8].copy_from_slice(&number.to_le_bytes());
             secret
         }),
         start_phase: Arc::new(drop),
@@ -297,18 +322,18 @@ pub(crate) fn options_of(plan: &Plan) -> NodeOptions {
 /// Runs the node and its clients, until the process ends by plan.
 async fn run_node(
     world: Arc<World>,
-    disk: ProcessDisk,
+    (disk, store): (ProcessDisk, ProcessStore),
     signals: Arc<Signals>,
     purpose: Purpose,
 ) -> Result<(), Violation> {
     let fault = match purpose {
         Purpose::Faulty(plan) => Some(plan.fault),
-        Purpose::Settling | Purpose::Checking => None,
+        _ => None,
     };
     if let Some(Fault::PowerInRecovery(operations)) = fault {
         disk.fail_power_after(operations);
     }
-    let env = environment(&world, &disk, &signals);
+    let env = environment(&world, (&disk, &store), &signals);
     let node = match Node::start(node_options(&world, purpose), env).await {
         Ok(node) => node,
         Err(error) => {
@@ -333,16 +358,19 @@ async fn run_node(
     let policy = node.admin().settings().current(Kind::POLICY);
     world.policies().insert(policy.version, policy.text);
     let query = node.query();
-    check_all(
-        &world,
-        &query,
-        if purpose == Purpose::Checking {
-            Phase::Settled
-        } else {
-            Phase::Running
-        },
-    )
-    .await?;
+    if world.plan.cold.is_some() {
+        // The checks need the shard of each trace to read the receipts.
+        world
+            .exemptions()
+            .exempt_lost_data(&node.cluster(), &BTreeSet::new());
+    }
+    operate(&world, &node, &store);
+    await_catalogue(&world, &query).await;
+    match purpose {
+        Purpose::Faulty(_) | Purpose::Settling => check_all(&world, &query, Phase::Running).await?,
+        Purpose::Checking => check_all(&world, &query, Phase::Settled).await?,
+        Purpose::Ageing { .. } | Purpose::Aged => {}
+    }
     match fault {
         Some(Fault::PowerAfter(operations)) => disk.fail_power_after(operations),
         Some(Fault::FailedSync { syncs, .. }) => disk.fail_sync(syncs),
@@ -376,6 +404,18 @@ async fn run_node(
             settle(&world, &node).await?;
         }
         Purpose::Checking => search_is_exact(&world, &query).await?,
+        Purpose::Ageing { until_ms } => {
+            let left = Duration::from_millis(until_ms.saturating_sub(world.elapsed_ms()));
+            let checks = async {
+                tokio::select! {
+                    biased;
+                    result = search_meanwhile(&world, &query) => result,
+                    result = sample(&world, &query) => result,
+                }
+            };
+            tokio::time::timeout(left, checks).await.unwrap_or(Ok(()))?;
+        }
+        Purpose::Aged => check_aged(&world, &node).await?,
     }
     Ok(())
 }

@@ -22,6 +22,8 @@ pub(crate) enum Stream {
     Sites = 12,
     Retention = 13,
     Sequential = 14,
+    ColdPlan = 15,
+    Store = 16,
 }
 
 /// The generator of a stream.

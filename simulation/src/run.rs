@@ -6,6 +6,7 @@ use spandrel_storage::disk::Disk;
 
 use crate::check::{Violation, verdicts_follow_from_their_records, violation};
 use crate::cluster::{self, ClusterPlan};
+use crate::cold::age_alone;
 use crate::events::Printing;
 use crate::faults::{FaultKind, Fired};
 use crate::limits::{MAX_PROCESSES, STACK_BYTES};
@@ -128,6 +129,7 @@ fn run_processes(world: &Arc<World>) {
             _ => {}
         }
     }
+    world.store.end_faults();
     if next(Purpose::Settling) == End::Violated {
         return;
     }
@@ -152,6 +154,7 @@ fn run_processes(world: &Arc<World>) {
     }
     let journal = data_dir().join("journal");
     if let Err(found) = verdicts_follow_from_their_records(world, &world.disk, &journal) {
-        world.violate(found);
+        return world.violate(found);
     }
+    age_alone(world, &mut next);
 }

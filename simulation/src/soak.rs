@@ -14,6 +14,9 @@ use crate::replay::{BROKEN, replay};
 /// Seeds of clusters after which every kind of fault has struck.
 const SEEDS_FOR_ALL_KINDS: u64 = 200;
 
+/// One in so many seeds of a soak has the cold tier.
+const COLD_SHARE: u64 = 4;
+
 /// The seeds of a soak.
 pub struct Soak {
     /// The program that replays a seed.
@@ -28,6 +31,8 @@ pub struct Soak {
     pub jobs: usize,
     /// Runs single nodes instead of clusters.
     pub alone: bool,
+    /// Gives the cold tier to all seeds, not only to every fourth.
+    pub cold: bool,
     /// More flags of the replay.
     pub flags: Vec<String>,
 }
@@ -69,10 +74,14 @@ impl Soak {
         }
     }
 
+    fn cold_flag(&self, seed: u64) -> Option<&str> {
+        (self.cold || seed.is_multiple_of(COLD_SHARE)).then_some("--cold")
+    }
+
     /// Runs one seed; false when the program cannot be run.
     fn one(&self, seed: u64, tally: &Mutex<Tally>) -> bool {
         let flags = self.flags.iter().map(String::as_str);
-        let ended = replay(&self.program, seed, flags);
+        let ended = replay(&self.program, seed, flags.chain(self.cold_flag(seed)));
         let mut tally = tally.lock();
         let report = match ended {
             Ok(ended) => ended,
@@ -95,8 +104,16 @@ impl Soak {
     fn judge(&self, mut tally: Tally) -> bool {
         tally.failed.sort_unstable();
         let never = self.print_fired(&tally.fired);
-        let (ran, failed) = (tally.ran, &tally.failed);
-        println!("{ran} seeds, {} failed: {failed:?}", failed.len());
+        let named = |seed: &u64| match self.cold_flag(*seed) {
+            Some(flag) => format!("{seed} {flag}"),
+            None => seed.to_string(),
+        };
+        let (ran, failed) = (tally.ran, Vec::from_iter(tally.failed.iter().map(named)));
+        println!(
+            "{ran} seeds, {} failed: [{}]",
+            failed.len(),
+            failed.join(", ")
+        );
         let enough = !self.alone && ran >= SEEDS_FOR_ALL_KINDS;
         let is_missing = enough && !never.is_empty();
         if is_missing {

@@ -1,4 +1,4 @@
-//! State that outlives the processes of a run: the disk, the clock, the clients' queues and their record.
+//! State that outlives the processes of a run: the disk, the store, the clock, the clients' queues and their record.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 
 use crate::check::{Exemptions, Violation};
 use crate::clock::SimulatedClock;
+use crate::cold::SimulatedStore;
 use crate::counters::Counters;
 use crate::events::{EventLog, Printing};
 use crate::faults::{Cause, Fired};
@@ -36,6 +37,7 @@ pub(crate) struct World {
     pub(crate) clock: Arc<SimulatedClock>,
     pub(crate) log: Arc<EventLog>,
     pub(crate) disk: SimulatedDisk,
+    pub(crate) store: SimulatedStore,
     pub(crate) tenants: Vec<TenantId>,
     traces: Mutex<Vec<TraceRecord>>,
     queues: Mutex<Vec<VecDeque<Request>>>,
@@ -67,6 +69,7 @@ impl World {
             clock: Arc::new(SimulatedClock::new()),
             log: Arc::new(EventLog::new(printing)),
             disk,
+            store: SimulatedStore::new(plan.seed, plan.cold.clone()),
             tenants: workload.tenants,
             traces: Mutex::new(workload.traces),
             queues: Mutex::new(workload.queues),
@@ -166,6 +169,15 @@ impl World {
         };
         if let Some(fingerprint) = some {
             trace.spans.insert(fingerprint, span);
+        }
+    }
+
+    /// The error that a canary adds to each count of a series.
+    pub(crate) fn miscount(&self) -> f64 {
+        match self.plan.canary {
+            Some(Canary::SpanCountedTwice) => 1.0,
+            Some(Canary::SpanNotCounted) => -1.0,
+            _ => 0.0,
         }
     }
 

@@ -212,6 +212,19 @@ fn a_failure_of_a_cluster_is_shrunk() {
     assert!(traces.is_some_and(|traces: u32| traces < 32), "{report}");
 }
 
+#[test]
+fn series_that_count_a_span_twice_or_not_at_all_are_detected() {
+    for canary in ["twice", "uncounted"] {
+        let run = replay(SEEDS[0], &["--alone", "--canary", canary]);
+        let found = broken(&run);
+        assert!(
+            found.starts_with("broken: P5: ") && found.contains("count_over_time()"),
+            "{canary} was not noticed:\n{}",
+            run.report
+        );
+    }
+}
+
 /// Tests the checker: if the syncs of the journal do nothing, acknowledged spans are lost when the power fails, and P1
 /// must report it.
 #[test]

@@ -4,6 +4,7 @@
 //! (P4).
 
 mod accounting;
+mod archived;
 mod converged;
 mod credit;
 mod exemptions;
@@ -28,18 +29,20 @@ use spandrel_model::ports::{DecisionView, Query, TraceAbsence, TraceLookup};
 use spandrel_model::search::TraceState;
 use spandrel_model::verdict::Verdict;
 
+use crate::cold::ColdEvent;
 use crate::limits::{LATE_MS, LATE_TRIES};
 use crate::model::{ReturnedSpan, SeenDecision, returned_spans};
 use crate::world::{Scene, World};
 
 pub(crate) use accounting::everything_sent_is_counted;
+pub(crate) use archived::{decided_spans, kept_spans, spans_are_archived, undeleted, unmoved};
 pub(crate) use converged::{ReplicaDecision, replicas_agree};
 pub(crate) use credit::{credit_is_held_by_entries, credit_within_pool, is_pressed};
 pub(crate) use exemptions::Exemptions;
 pub(crate) use halt::halts_after_failed_sync;
 pub(crate) use one_owner::Owners;
 pub(crate) use p2_recomputed::verdicts_follow_from_their_records;
-pub(crate) use p5_search::search_is_exact;
+pub(crate) use p5_search::{await_catalogue, search_is_exact};
 pub(crate) use p5_series::series_are_plausible;
 pub(crate) use p6_visible::visible_once_acknowledged;
 pub(crate) use p7_retention::{expired_traces_are_gone, gone_from, retained_until};
@@ -104,16 +107,22 @@ impl Observation {
     }
 }
 
-/// Whether a cluster with faults may return this error: a refusal with a retry hint while holders are out of reach, or
-/// an error that names unreadable data.
+/// Whether a cluster or a store with faults may cause this error: a refusal with a retry hint while holders or archives
+/// are out of reach, or an error that names unreadable data.
 pub(crate) fn may_be_unreachable(world: &World, error: &PortError) -> bool {
     let says_so = error.retry_after_ms.is_some() || error.class == ErrorClass::Corrupt;
-    world.scene == Scene::Cluster && says_so
+    (world.scene == Scene::Cluster || world.store.may_fail_queries()) && says_so
 }
 
 /// Whether an answer may be incomplete.
 fn may_have_gaps(world: &World, phase: Phase) -> bool {
-    world.scene == Scene::Cluster && (phase == Phase::Running || world.exemptions().allow_gaps())
+    match world.scene {
+        Scene::Alone => world.store.may_fail_queries(),
+        // Nodes crash while the store has faults.
+        Scene::Cluster => {
+            phase == Phase::Running || world.store.has_faults() || world.exemptions().allow_gaps()
+        }
+    }
 }
 
 /// Fetches a trace by its id.
@@ -133,6 +142,9 @@ pub(crate) async fn observe(
             let mut bytes = Vec::new();
             while let Some(piece) = answer.reader.next().await? {
                 bytes.extend_from_slice(&piece);
+            }
+            if answer.is_cold {
+                world.fired(ColdEvent::ColdFetch);
             }
             observation.state = Some(answer.state);
             observation.complete = answer.complete;

@@ -1,12 +1,13 @@
 //! P5: search returns exactly the kept traces, says that it is complete, and pages without gaps or repeats, also when
 //! the index was deleted before. An incomplete search finds every trace of the shards that it does not report as
-//! missing.
+//! missing. A trace that got spans while its hour moved must be found too, but may be listed for each of its parts.
 //!
 //! Not verified: traces whose retention has passed, conditions other than one service or one value, open and dropped
 //! traces in results, and the figures of the receipt. The expected result is what fetches by id return, which P1 checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::Query;
@@ -27,6 +28,9 @@ const AHEAD_SECONDS: u64 = 86_400;
 
 /// Values that are searched for each tenant.
 const SEARCHED_NOTES: usize = 4;
+
+/// Seconds after the last fault within which a node has its catalogue: it tries at least once a minute.
+const CATALOGUE_SECONDS: u32 = 70;
 
 /// The condition of a search.
 #[derive(Debug, Clone)]
@@ -96,6 +100,7 @@ pub(crate) async fn search_is_exact(
         kept.retain(|id, _| !ignored.contains(id));
         let expected = span_counts(world, tenant, &kept, &ignored);
         series_are_exact(world, query, tenant, &expected).await?;
+        let joined = joined_while_moving(world, tenant);
         let services = SERVICES.iter().map(|service| Wanted::Service(service));
         let searches = services.chain([Wanted::Everything]).chain(notes(&kept));
         for wanted in searches.collect::<Vec<_>>() {
@@ -105,11 +110,50 @@ pub(crate) async fn search_is_exact(
             let found = &mut answer.traces;
             found.retain(|trace| !ignored.contains(&trace.trace_id));
             let reached = |id: TraceId| answer.reached(world.exemptions().shard(tenant, id));
-            compare(tenant, &wanted, &kept, &answer.traces, &reached)?;
+            let may_be_part =
+                |id: TraceId| joined.contains(&id) || world.store.has_faults() && !reached(id);
+            compare(
+                tenant,
+                &wanted,
+                &kept,
+                &answer.traces,
+                (&reached, &may_be_part),
+            )?;
         }
     }
     world.note("searched");
     Ok(())
+}
+
+/// Waits until the node has downloaded what the faults of the store have kept from it. The checks that follow fail if it
+/// never does.
+pub(crate) async fn await_catalogue(world: &World, query: &Arc<dyn Query>) {
+    if world.plan.cold.is_none() || world.store.has_faults() {
+        return;
+    }
+    let mut seconds = 0;
+    for tenant in &world.tenants {
+        while seconds < CATALOGUE_SECONDS
+            && search(world, query, tenant, &Wanted::Everything)
+                .await
+                .is_err()
+        {
+            seconds += 1;
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+/// The traces that got spans both before the removal of a block and after the beginning of its move. The later spans may
+/// have a summary of their own (docs/promises.md, P5).
+fn joined_while_moving(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
+    let traces = world.traces();
+    let joined = traces.iter().filter(|trace| {
+        let times = trace.first_sent_at.zip(trace.last_sent_at);
+        trace.tenant == *tenant
+            && times.is_some_and(|(first, last)| world.store.has_moved_within(first, last))
+    });
+    joined.map(|trace| trace.trace_id).collect()
 }
 
 /// The kept spans of each trace that is not `ignored`.
@@ -263,7 +307,7 @@ fn compare(
     wanted: &Wanted,
     kept: &BTreeMap<TraceId, Kept>,
     found: &[FoundTrace],
-    reached: &dyn Fn(TraceId) -> bool,
+    (reached, may_be_part): (&dyn Fn(TraceId) -> bool, &dyn Fn(TraceId) -> bool),
 ) -> Result<(), Violation> {
     let wrong = |problem: String| {
         let problem = format!("search for {wanted} of tenant {tenant}: {problem}");
@@ -294,6 +338,14 @@ fn compare(
         }
         if trace.state != TraceState::Kept {
             return wrong(format!("{id} is found as {:?} and is kept", trace.state));
+        }
+        let is_part = trace
+            .services
+            .iter()
+            .all(|name| known.services.contains(name))
+            && usize::try_from(trace.span_count).is_ok_and(|count| count <= known.span_count);
+        if is_part && may_be_part(id) {
+            continue;
         }
         if trace.services != known.services {
             return wrong(format!(

@@ -86,7 +86,8 @@ async fn count(
         Err(error) => return Err(violation("answer", format!("{what}: {error}"))),
     };
     // A cluster may lack a node that holds all terms of an hour, even when no data is lost.
-    if !answer.receipt.complete && world.scene != Scene::Cluster && phase == Phase::Settled {
+    let may_lack = world.scene == Scene::Cluster || may_have_gaps(world, phase);
+    if !answer.receipt.complete && !may_lack && phase == Phase::Settled {
         let problem = format!("{what} is not complete: {:?}", answer.receipt.missing);
         return Err(violation("P5", problem));
     }
@@ -100,7 +101,9 @@ async fn count(
         .filter_map(|mut series| Some((series.labels.pop()?.1, series.samples.pop()?.1)));
     Ok(Some(Counts {
         what,
-        spans: spans.collect(),
+        spans: spans
+            .map(|(id, count)| (id, count + world.miscount()))
+            .collect(),
         missing: answer.receipt.missing,
     }))
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use spandrel_model::ports::Query;
 
-use super::{Violation, WaitBounds, may_be_unreachable, observe, violation};
+use super::{Phase, Violation, WaitBounds, may_be_unreachable, may_have_gaps, observe, violation};
 use crate::limits::{ALWAYS_READ_SPANS, LATE_MS, LATE_TRIES};
 use crate::model::{Fingerprint, TraceRecord};
 use crate::workload::Request;
@@ -78,7 +78,7 @@ async fn visible(
             return Err(violation("answer", problem));
         }
     };
-    if !observed.complete && world.scene == Scene::Cluster {
+    if !observed.complete && may_have_gaps(world, Phase::Running) {
         return Ok(());
     }
     let seen: BTreeSet<Fingerprint> = observed.spans.iter().map(|span| span.fingerprint).collect();

@@ -107,7 +107,7 @@ impl Driver {
         self.network.now_ms()
     }
 
-    fn fail(&self, invariant: &'static str, problem: String) -> Broken {
+    pub(super) fn fail(&self, invariant: &'static str, problem: String) -> Broken {
         self.fleet.world.violate(violation(invariant, problem));
         Broken
     }
@@ -282,7 +282,8 @@ impl Driver {
             if self.fleet.takes_power_loss(place) {
                 self.power_off(place, now + RESTART_MS);
             }
-            if self.fleet.has_halted(place) {
+            let is_killed = self.fleet.places()[place].now.is_killed;
+            if is_killed || self.fleet.has_halted(place) {
                 self.end(place, now + RESTART_MS);
             }
             self.storm(place, now);
@@ -378,13 +379,13 @@ impl Driver {
         self.pass(self.fleet.plan.quiet_ms())
     }
 
-    fn busy_reason(&self) -> Option<String> {
+    pub(super) fn busy_reason(&self) -> Option<String> {
         let left = self.leaving.first();
         let left = left.map(|place| format!("node {} has not left yet", place + 1));
         left.or_else(|| self.fleet.busy_reason(&self.here()))
     }
 
-    fn pass(&mut self, ms: u64) -> Result<(), Broken> {
+    pub(super) fn pass(&mut self, ms: u64) -> Result<(), Broken> {
         let until = self.now_ms() + ms.max(TICK_MS);
         while self.now_ms() < until {
             self.step()?;
@@ -413,6 +414,7 @@ impl Driver {
         if let Some(place) = here.first() {
             self.stage(*place, Stage::Comparing(*place))?;
         }
+        self.move_by_age()?;
         let world = Arc::clone(&self.fleet.world);
         if !world.plan.outlives_retention() {
             return Ok(());
@@ -441,7 +443,13 @@ impl Driver {
         let gone = traces
             .iter()
             .filter_map(|trace| gone_from(&world.plan, trace));
-        self.skip_to(gone.max())?;
+        let gone = gone.max();
+        if world.plan.cold.is_some() {
+            world.clock.skip(gone.map_or(0, |at| at.since(world.now())));
+            self.expire_archives(&traces.iter().map(|trace| trace.tenant.clone()).collect())?;
+        } else {
+            self.skip_to(gone)?;
+        }
         for place in here {
             self.stage(*place, Stage::Expiring(*place))?;
         }
@@ -458,7 +466,7 @@ impl Driver {
     }
 
     /// Lets the node at a place run its checks to the end.
-    fn stage(&mut self, place: usize, stage: Stage) -> Result<(), Broken> {
+    pub(super) fn stage(&mut self, place: usize, stage: Stage) -> Result<(), Broken> {
         self.fleet.set_stage(stage);
         let until = self.now_ms() + CHECK_MS;
         while !self.fleet.take_checked(place) {

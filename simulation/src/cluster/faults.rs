@@ -186,6 +186,7 @@ impl Driver {
     /// Ends all faults, and restarts the nodes that are down.
     pub(super) fn end_faults(&mut self) {
         self.network.restore_all();
+        self.fleet.world.store.end_faults();
         self.postponed.clear();
         let now = self.now_ms();
         for place in 0..self.machines.len() {

@@ -19,6 +19,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use super::plan::ClusterPlan;
 use crate::check::{Owners, Violation, everything_sent_is_counted, violation};
 use crate::clock::OffsetClock;
+use crate::cold::ProcessStore;
 use crate::counters::Counters;
 use crate::disk::{DiskFault, ProcessDisk};
 use crate::faults::FaultKind;
@@ -40,6 +41,8 @@ pub(super) enum Stage {
     Comparing(usize),
     /// The node at this place is checked for expired traces.
     Expiring(usize),
+    /// Hours are archived, move or expire while the store has faults. The node at this place also searches.
+    Ageing(usize),
 }
 
 /// An operator's order to a node.
@@ -57,6 +60,7 @@ pub(super) enum Order {
 #[derive(Default)]
 pub(super) struct ProcessState {
     disk: Option<ProcessDisk>,
+    pub(super) store: Option<ProcessStore>,
     stop: Arc<Notify>,
     pub(super) settings: Option<Settings>,
     /// Queries only the node's own data.
@@ -73,6 +77,8 @@ pub(super) struct ProcessState {
     /// That failure.
     must_halt_for: Option<DiskFault>,
     halted: bool,
+    /// It has reached a point at which it is killed.
+    pub(super) is_killed: bool,
     checked: bool,
     /// The settings at the last check.
     seen: Option<Arc<ClusterState>>,
@@ -338,6 +344,9 @@ impl Fleet {
         drop(places);
         if let Some(disk) = &process.disk {
             disk.kill();
+        }
+        if let Some(store) = &process.store {
+            store.count_crash();
         }
         if process.settings.is_none() {
             return Ok(());

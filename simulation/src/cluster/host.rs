@@ -21,10 +21,12 @@ use super::fleet::{Fleet, Order, Stage};
 use super::kernel::Kernel;
 use super::streams::{SimulatedLinks, address};
 use crate::check::{
-    Phase, Violation, check_all, check_trace, credit_is_held_by_entries, credit_within_pool,
-    expired_traces_are_gone, is_pressed, search_is_exact, series_are_plausible, violation,
+    Phase, Violation, await_catalogue, check_all, check_trace, credit_is_held_by_entries,
+    credit_within_pool, expired_traces_are_gone, is_pressed, search_is_exact, series_are_plausible,
+    violation,
 };
 use crate::client::Client;
+use crate::cold::{ProcessStore, operate, search_meanwhile};
 use crate::disk::{ProcessDisk, ProcessDiskParts};
 use crate::faults::FaultKind;
 use crate::operators::set_tiers;
@@ -49,7 +51,11 @@ pub(super) async fn run_process(
     kernel: Kernel,
     disk: ProcessDisk,
 ) {
-    let env = environment(&fleet, place, &disk, kernel);
+    let killing = Arc::clone(&fleet);
+    let kill = move || killing.places()[place].now.is_killed = true;
+    let store = ProcessStore::new(&fleet.world, &disk, kill);
+    fleet.places()[place].now.store = Some(store.clone());
+    let env = environment(&fleet, place, (&disk, &store), kernel);
     let node = match Node::start(options(&fleet, place), env).await {
         Ok(node) => node,
         Err(error) => {
@@ -76,6 +82,7 @@ pub(super) async fn run_process(
         );
         return fleet.world.violate(violation("P1", lost));
     }
+    operate(&fleet.world, &node, &store);
     let served = match fleet.started(place, &node) {
         Ok(orders) => serve(&fleet, place, node, orders).await,
         Err(found) => Err(found),
@@ -108,6 +115,15 @@ async fn serve(
                         result = sample(fleet, place, &node, &query) => result?,
                     }
                 }
+                Stage::Ageing(searcher) => {
+                    let mut changed = stages.clone();
+                    tokio::select! {
+                        biased;
+                        _ = changed.changed() => {}
+                        result = search_meanwhile(&fleet.world, &query), if searcher == place => result?,
+                        result = sample(fleet, place, &node, &query) => result?,
+                    }
+                }
                 Stage::Checking(turn) if turn == place => {
                     // Not earlier: the first such setting needs all nodes.
                     set_tiers(&fleet.world, node.tenants()).await?;
@@ -122,6 +138,7 @@ async fn serve(
                 }
                 Stage::Expiring(turn) if turn == place => {
                     fleet.note(place, "is asked for what has expired");
+                    await_catalogue(&fleet.world, &query).await;
                     expired_traces_are_gone(&fleet.world, &query).await?;
                     check(fleet, place, &node, &query).await?;
                     fleet.checked(place);
@@ -264,6 +281,7 @@ async fn check(
     query: &Arc<dyn Query>,
 ) -> Result<(), Violation> {
     fleet.note(place, "checks everything");
+    await_catalogue(&fleet.world, query).await;
     check_all(&fleet.world, query, Phase::Settled).await?;
     search_is_exact(&fleet.world, query).await?;
     let flushed = node.admin().flush().await;
@@ -293,7 +311,12 @@ pub(super) fn process_disk(fleet: &Arc<Fleet>, place: usize) -> ProcessDisk {
     })
 }
 
-fn environment(fleet: &Arc<Fleet>, place: usize, disk: &ProcessDisk, kernel: Kernel) -> Env {
+fn environment(
+    fleet: &Arc<Fleet>,
+    place: usize,
+    (disk, store): (&ProcessDisk, &ProcessStore),
+    kernel: Kernel,
+) -> Env {
     let (noting, disk_of_process) = (Arc::clone(fleet), disk.clone());
     let halt: Arc<dyn Fn(&str) + Send + Sync> = Arc::new(move |reason| {
         if !disk_of_process.is_dead() {
@@ -321,7 +344,7 @@ fn environment(fleet: &Arc<Fleet>, place: usize, disk: &ProcessDisk, kernel: Ker
         links: Arc::new(links),
         start_phase: Arc::new(drop),
         buggify: Buggify::new(move |site| rare.draw_rare_event(place, site)),
-        stores: Arc::new(spandrel_runtime::MemoryStores::default()),
+        stores: Arc::new(store.clone()),
         secret: Arc::new(move || {
             let mut secret = [0; 32];
             secrets.lock().fill_bytes(&mut secret);

@@ -3,6 +3,7 @@
 //!
 //! Not simulated: threads.
 
+mod ageing;
 mod compare;
 mod cut;
 mod driver;

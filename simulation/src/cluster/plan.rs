@@ -9,7 +9,7 @@ use spandrel_runtime::Site;
 
 use crate::check::WaitBounds;
 use crate::faults::FaultKind;
-use crate::plan::{Canary, Extras, Plan, SHORT_RETENTION_SECONDS};
+use crate::plan::{Canary, Extras, LONG_RETENTION_SECONDS, Plan, SHORT_RETENTION_SECONDS};
 use crate::random::{Stream, stream};
 
 /// Share of the runs with rare events within nodes; the other runs have external faults only.
@@ -187,6 +187,20 @@ impl ClusterPlan {
             away: away.into_iter().map(span).collect(),
             hangs: hangs.map(span).collect(),
         })
+    }
+
+    /// Adds the cold tier.
+    #[must_use]
+    pub fn with_cold_tier(mut self) -> Self {
+        self.node = self.node.with_cold_tier();
+        if has_wrong_clocks(&self.faults) {
+            self.node.retention_seconds = LONG_RETENTION_SECONDS;
+        }
+        // Only one node at a time may fail in these runs, which show that exports do not wait for the store.
+        if let Some(cold) = self.node.cold.as_mut().filter(|_| self.is_sequential) {
+            cold.crashes = 0;
+        }
+        self
     }
 
     /// Adds an injected defect.

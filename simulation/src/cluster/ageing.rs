@@ -1,0 +1,78 @@
+//! The ages of a cluster's traces with a cold tier: each begins with faults of the store and crashes, and then its work
+//! must finish.
+
+use std::collections::BTreeSet;
+
+use spandrel_model::ids::TenantId;
+
+use super::driver::{Broken, Driver};
+use super::fleet::Stage;
+use crate::check::{kept_spans, spans_are_archived, undeleted, unmoved};
+use crate::cold::{AGE_FAULTS_MS, FINISH_MS, ages, skip_to};
+
+impl Driver {
+    /// Lets all hours move by their age, and checks the store and all nodes.
+    pub(super) fn move_by_age(&mut self) -> Result<(), Broken> {
+        let world = std::sync::Arc::clone(&self.fleet.world);
+        if ages(&world).is_empty() {
+            return Ok(());
+        }
+        for age in ages(&world) {
+            skip_to(&world, *age);
+            self.cold_faults()?;
+        }
+        self.finish("liveness", &Self::unmoved)?;
+        if let Some(state) = self.fleet.newest() {
+            self.record(spans_are_archived(&world, &state, &kept_spans(&world)));
+        }
+        let mut here = self.here().into_iter();
+        here.try_for_each(|place| self.stage(place, Stage::Checking(place)))
+    }
+
+    /// Waits until the archives of tenants whose traces have all expired are deleted.
+    pub(super) fn expire_archives(&mut self, tenants: &BTreeSet<TenantId>) -> Result<(), Broken> {
+        self.cold_faults()?;
+        self.finish("P7", &|driver| undeleted(&driver.fleet.world, tenants))
+    }
+
+    fn cold_faults(&mut self) -> Result<(), Broken> {
+        let here = self.here();
+        let searcher = usize::try_from(self.fleet.below(here.len() as u64)).unwrap_or_default();
+        self.fleet.world.store.begin_faults();
+        self.fleet.set_stage(Stage::Ageing(here[searcher]));
+        self.pass(AGE_FAULTS_MS)?;
+        self.fleet.set_stage(Stage::Settling);
+        self.end_faults();
+        Ok(())
+    }
+
+    fn unmoved(&self) -> Option<String> {
+        let (fleet, here) = (&self.fleet, self.here().into_iter());
+        let disks =
+            here.filter_map(|place| Some((fleet.places()[place].node?, &fleet.disks[place])));
+        let disks: Vec<_> = disks.collect();
+        unmoved(&fleet.world, &*fleet.newest()?, &disks, &fleet.gone())
+    }
+
+    /// Waits until the cluster is at rest, and `left` names no work any more.
+    fn finish(
+        &mut self,
+        promise: &'static str,
+        left: &dyn Fn(&Self) -> Option<String>,
+    ) -> Result<(), Broken> {
+        let until = self.now_ms() + FINISH_MS;
+        loop {
+            self.pass(500)?;
+            match self.busy_reason().or_else(|| left(self)) {
+                None => return Ok(()),
+                Some(reason) if self.now_ms() > until => {
+                    return Err(self.fail(
+                        promise,
+                        format!("{FINISH_MS} ms after the last fault: {reason}"),
+                    ));
+                }
+                Some(_) => {}
+            }
+        }
+    }
+}
