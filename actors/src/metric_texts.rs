@@ -18,6 +18,10 @@ const PLAIN: &[(&str, &str)] = &[
         "Blocks deleted at the end of the retention",
     ),
     (
+        "spandrel_blocks_moved_total",
+        "Blocks removed because archives of the cold tier cover them",
+    ),
+    (
         "spandrel_credit_uncovered_bytes_total",
         "Growth of open traces that no memory credit covered",
     ),
@@ -163,6 +167,22 @@ const LABELLED: &[(&str, &str, &str, &[&str])] = &[
 
 const GAUGES: &[(&str, &str)] = &[
     (
+        "spandrel_cold_bytes",
+        "Bytes of all archives in the cold store; the same on every node",
+    ),
+    (
+        "spandrel_cold_failing",
+        "1 while this node's work for the cold tier fails",
+    ),
+    (
+        "spandrel_cold_local_bytes",
+        "Bytes of this node's catalogue of the archives, and of its restored archives",
+    ),
+    (
+        "spandrel_cold_waiting_hours",
+        "Sealed blocks of this node that archives do not cover",
+    ),
+    (
         "spandrel_credit_capacity_bytes",
         "Memory for requests, open traces and queries",
     ),
@@ -190,12 +210,20 @@ const GAUGES: &[(&str, &str)] = &[
     ),
     ("spandrel_disk_hangs", "1 while the disk does not answer"),
     (
+        "spandrel_disk_lasts_seconds",
+        "Estimated time until the disk reaches its reserve; infinite if old hours go before that",
+    ),
+    (
         "spandrel_disk_size_bytes",
         "Size of the disk that has the data directory",
     ),
     (
         "spandrel_expiring_bytes_per_day",
         "Bytes of blocks that expire within a day",
+    ),
+    (
+        "spandrel_hot_growth_bytes_per_day",
+        "Estimated bytes that a day adds to blocks and indexes, before expiry and moves",
     ),
     (
         "spandrel_index_lag_seconds",
@@ -322,6 +350,12 @@ pub fn describe_metrics() {
     );
     for reason in RejectReason::ALL {
         counter!("spandrel_spans_rejected_total", "reason" => reason.as_str()).increment(0);
+    }
+    describe_counter!("spandrel_cold_requests_total", "Requests to the cold store");
+    for operation in ["put", "get", "list", "delete"] {
+        for outcome in ["ok", "not_found", "failed"] {
+            counter!("spandrel_cold_requests_total", "operation" => operation, "outcome" => outcome).increment(0);
+        }
     }
     describe_counter!(
         "spandrel_tenant_spans_total",

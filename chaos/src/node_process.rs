@@ -85,6 +85,7 @@ pub struct NodeProcess {
     directory: TempDir,
     role: Role,
     arguments: Vec<String>,
+    environment: Option<Vec<(String, String)>>,
     proxy: Option<LinkProxy>,
     ports: Ports,
     child: Option<Child>,
@@ -144,6 +145,7 @@ impl NodeProcess {
             directory,
             role,
             arguments,
+            environment: None,
             proxy,
             ports: Ports::free()?,
             child: None,
@@ -206,8 +208,19 @@ impl NodeProcess {
         self.arguments.retain(|known| known != argument);
     }
 
+    /// Gives the next starts these environment variables and no others.
+    pub fn set_environment(&mut self, variables: &[(&str, &str)]) {
+        let owned = variables
+            .iter()
+            .map(|&(name, value)| (name.into(), value.into()));
+        self.environment = Some(owned.collect());
+    }
+
     fn command(&self, ports: Ports) -> Command {
         let mut command = Command::new(&self.binary);
+        if let Some(variables) = &self.environment {
+            command.env_clear().envs(variables.clone());
+        }
         match &self.role {
             Role::First => command.args(["node", "start"]),
             Role::Joins(members) => {

@@ -23,7 +23,10 @@ pub struct Ports {
 impl Ports {
     /// Four different ports that were free a moment ago. They are not from the range for outgoing connections: while a
     /// node is dead, a process that tries to dial it could be given its port, and the node could not start again.
-    pub(crate) fn free() -> anyhow::Result<Self> {
+    ///
+    /// # Errors
+    /// When fewer than four are free.
+    pub fn free() -> anyhow::Result<Self> {
         static NEXT: AtomicU16 = AtomicU16::new(0);
         // Concurrent test processes start at different ports.
         let begin = u16::try_from(std::process::id() % u32::from(PORTS))?;

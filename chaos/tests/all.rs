@@ -23,6 +23,7 @@ mod monitoring;
 mod overload;
 mod pressure;
 mod released_client;
+mod s3;
 mod search_conditions;
 mod second_process;
 mod settings;

@@ -13,8 +13,8 @@ use crate::dto::{CompletionItem, Completions, QueryFault};
 use crate::input::error::{byte_offset, utf16_range};
 use crate::limits::{COMPLETION_TIMEOUT_MS, MAX_COMPLETED_NAMES, MAX_NAMES_LIMIT};
 
-/// What may stand at a position of a text, which counts UTF-16 code units. Names that cannot be listed in time are left
-/// out.
+/// The completions at a position of a text, which counts UTF-16 code units. Names that cannot be listed in time are
+/// left out.
 pub(crate) async fn completions(
     query: &dyn Query,
     tenant: &TenantId,

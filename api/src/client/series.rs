@@ -61,7 +61,7 @@ impl Client {
         self.in_time(call).await
     }
 
-    /// What a text means to the search box: a trace, a search or series, with its TraceQL. The conditions of a search
+    /// Reads a text as the search box does: a trace, a search or series, with its TraceQL. The conditions of a search
     /// are joined with it, and plain words are looked up in the range of that search.
     ///
     /// # Errors

@@ -107,7 +107,7 @@ impl Client {
         self.post("/v1/admin/limits", &body).await
     }
 
-    /// What the samplers of programs should keep.
+    /// The goals for the samplers of programs.
     ///
     /// # Errors
     /// As every call.

@@ -137,7 +137,7 @@ pub struct Completions {
     pub from: usize,
     /// Its end, exclusive.
     pub to: usize,
-    /// What may stand there.
+    /// The texts that may stand there.
     pub items: Vec<CompletionItem>,
     /// The first fault of the query as it is; null if it is valid.
     pub error: Option<QueryFault>,
@@ -149,7 +149,7 @@ pub struct Completions {
 pub struct CompletionItem {
     /// Ready to insert, with its quotes.
     pub text: String,
-    /// What it is, such as `key`, `value` or `function`.
+    /// Its kind, such as `key`, `value` or `function`.
     pub kind: String,
 }
 

@@ -198,7 +198,7 @@ pub struct ChangedLimits {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SamplingResponse {
-    /// What the samplers of programs should keep.
+    /// The goals for the samplers of programs.
     pub goals: Vec<SamplingRow>,
     /// The services that are steered to a target, with the probability that their samplers are told now.
     #[serde(default)]
@@ -240,7 +240,7 @@ pub struct AllowSamplersRequest {
     pub disallow: Vec<String>,
 }
 
-/// What the samplers of a service should keep: a part or a number of its traces.
+/// The goal for the samplers of a service: a part or a number of its traces to keep.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SamplingRow {

@@ -168,7 +168,7 @@ pub(crate) fn unquoted(text: &str) -> String {
     }
 }
 
-/// What a condition on an attribute means. The error is a clause that says why it means nothing.
+/// The meaning of a condition on an attribute. The error is a clause that says why it means nothing.
 pub(super) fn attribute(key: &str, operator: Operator, value: &str) -> Result<Predicate, String> {
     let pattern = match operator {
         Operator::Compare(comparison) if operator.is_order() => {

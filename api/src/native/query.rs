@@ -16,7 +16,7 @@ use crate::input::time::{nanos_to_ms, now};
 use crate::server::error::ApiError;
 use crate::wire::query::converted;
 
-/// What a typed text and the conditions beside it mean.
+/// The meaning of a typed text and of the conditions beside it.
 pub(super) async fn read(
     State(native): State<Native>,
     Question(tenant, parameters): Question,

@@ -1,4 +1,4 @@
-//! What all questions share, whichever way they arrive.
+//! The parts that all questions share, whichever way they arrive.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What the token of one team shows of tenants: its own, and nothing of others.
+//! The token of one team shows its own tenant, and nothing of others.
 
 use http::Request;
 use serde_json::{Value, json};

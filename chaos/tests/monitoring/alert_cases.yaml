@@ -214,7 +214,43 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, node: a}
             exp_annotations:
-              summary: "The disk of a is full within four days: shorten the retention, or add disk or nodes."
+              summary: "The disk of a is full within four days: shorten the retention, move hours to the cold tier sooner, or add disk or nodes."
+
+  - name: a expects a full disk, the hours of b go in time, and c has a month
+    interval: 5m
+    input_series:
+      - {series: 'spandrel_disk_lasts_seconds{node="a"}', values: 200000x15}
+      - {series: 'spandrel_disk_lasts_seconds{node="b"}', values: Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf}
+      - {series: 'spandrel_disk_lasts_seconds{node="c"}', values: 2600000x15}
+    alert_rule_test:
+      - alertname: SpandrelDiskFillsUp
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: warning, node: a}
+            exp_annotations:
+              summary: "The disk of a is full within four days: shorten the retention, move hours to the cold tier sooner, or add disk or nodes."
+
+  - name: the store fails for a, b sees a short failure, and the hours of b wait for their turn
+    interval: 5m
+    input_series:
+      - {series: 'spandrel_cold_failing{node="a"}', values: 1x30}
+      - {series: 'spandrel_cold_failing{node="b"}', values: 0 0 0 1 1 0x25}
+      - {series: 'spandrel_cold_waiting_hours{node="a"}', values: 3x11 4x11 5x6}
+      - {series: 'spandrel_cold_waiting_hours{node="b"}', values: 2x30}
+    alert_rule_test:
+      - alertname: SpandrelColdTierFails
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, node: a}
+            exp_annotations:
+              summary: "The cold tier fails on a, so its hours stay on its disk: `spandrel cold status` says why."
+      - {alertname: SpandrelHoursWaitForArchives, eval_time: 90m}
+      - alertname: SpandrelHoursWaitForArchives
+        eval_time: 125m
+        exp_alerts:
+          - exp_labels: {severity: warning, node: a}
+            exp_annotations:
+              summary: "5 hours of a are in no archive yet: see `spandrel cold status`, and check the bandwidth to the store."
 
   - name: a disk lost data
     interval: 1m

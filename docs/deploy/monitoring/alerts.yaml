@@ -122,13 +122,29 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Fix the sender of invalid spans: {{ $labels.reason }}."
-      # The first hours of a node say nothing: its journal grows only until it covers the recovery window.
+      # The node's estimate knows when hours expire or move. The trend also sees the journal and other programs' files, but not
+      # in the first hours of a node: its journal grows only until it covers the recovery window.
       - alert: SpandrelDiskFillsUp
-        expr: predict_linear(spandrel_disk_free_bytes[6h], 4 * 86400) < 0 and spandrel_disk_free_bytes offset 6h
+        expr: |
+          spandrel_disk_lasts_seconds < 4 * 86400
+          or (predict_linear(spandrel_disk_free_bytes[6h], 4 * 86400) < 0 and spandrel_disk_free_bytes offset 6h)
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.node }} is full within four days: shorten the retention, or add disk or nodes."
+          summary: "The disk of {{ $labels.node }} is full within four days: shorten the retention, move hours to the cold tier sooner, or add disk or nodes."
+      - alert: SpandrelColdTierFails
+        expr: spandrel_cold_failing == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cold tier fails on {{ $labels.node }}, so its hours stay on its disk: `spandrel cold status` says why."
+      # An hour waits until it is archived, and on a further replica until that node's turn.
+      - alert: SpandrelHoursWaitForArchives
+        expr: spandrel_cold_waiting_hours > 2
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} hours of {{ $labels.node }} are in no archive yet: see `spandrel cold status`, and check the bandwidth to the store."
       - alert: SpandrelDataMended
         expr: increase(spandrel_inventory_spans_mended_total[1d]) + increase(spandrel_inventory_pages_replaced_total[1d]) > 0
         labels: {severity: warning}

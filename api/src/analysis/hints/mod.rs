@@ -61,7 +61,7 @@ impl Extend<Hint> for Hints {
     }
 }
 
-/// What the first page of a search has found, if it is not full.
+/// The result of a search's first page, if it is not full.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Found {
     /// This many traces; there may be more if the receipt is not complete.

@@ -138,7 +138,7 @@ async fn permit(access: &dyn Access, right: Right, parts: &Parts) -> Result<Perm
     };
     let permit = access.authorize(right, caller).await?;
     if right == Right::Administer && permit.author.token.is_empty() {
-        // What was sent as a token is none.
+        // The text that was sent as a token is no token.
         check_sender()?;
     }
     Ok(permit)

@@ -7,6 +7,7 @@ import { count, counted, duration, size, timeAndAge, timeOfDay } from "../lib/fo
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
 import { findings, isSilent } from "./health.js";
+import { followStorage } from "./storage.js";
 
 /** @typedef {import("./health.js").Cluster} Cluster */
 /** @typedef {import("./health.js").Finding} Finding */
@@ -30,6 +31,9 @@ import { findings, isSilent } from "./health.js";
  */
 
 const REFRESH_MS = 2000;
+
+/** @type {Finding[]} */
+let ofColdTier = [];
 
 async function follow() {
   let seen = "";
@@ -57,7 +61,9 @@ async function follow() {
  * @param {Status} status
  */
 function draw(cluster, status) {
-  const [first, ...others] = [...ofNode(status), ...findings(cluster)];
+  const found = [...ofNode(status), ...findings(cluster)];
+  const isUrgent = found.some((finding) => finding.isBad);
+  const [first, ...others] = isUrgent ? [...found, ...ofColdTier] : [...ofColdTier, ...found];
   const sentence = byId("sentence");
   // Screen readers announce every change of a status, so an equal one is not replaced.
   if (sentence.textContent !== heading(first).textContent)
@@ -177,3 +183,7 @@ function facts(status) {
 startFrame();
 listen([]);
 follow();
+followStorage((advice) => {
+  const command = "spandrel cold status";
+  ofColdTier = advice ? [{ text: "The cold tier fails.", advice, command, isBad: true }] : [];
+});

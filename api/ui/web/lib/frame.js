@@ -1,4 +1,4 @@
-// What all pages share: the links, the search box, the tenant and the login at the top.
+// The frame of all pages: the links, the search box, the tenant and the login at the top.
 
 import { address, here, loginAddress, parameters, ROOT, setParameters } from "./address.js";
 import { holdRequests, logIn, message, needsLogin, request } from "./api.js";

@@ -1,6 +1,6 @@
-// Sentences about the parts that are missing from a response.
+// Sentences about the parts that are missing from a response, and those that come from archives.
 
-import { timeOfDay } from "./format.js";
+import { counted, timeOfDay } from "./format.js";
 
 /**
  * @param {import("./types.js").Receipt} receipt
@@ -8,10 +8,22 @@ import { timeOfDay } from "./format.js";
  */
 export function missing(receipt) {
   if (receipt.complete) return null;
+  const today = new Date().toISOString().slice(0, 10);
   const parts = receipt.missing.slice(0, 3).map((part) => {
-    const [from, to] = [part.from, part.to].map((at) => timeOfDay(at).slice(0, 8));
+    const [from, to] = [part.from, part.to].map((at) => {
+      const day = at.slice(0, 10);
+      return `${day === today ? "" : `${day} `}${timeOfDay(at).slice(0, 8)}`;
+    });
     return `node ${part.node}, ${from} to ${to} UTC: ${part.reason}`;
   });
   const more = receipt.missing.length > 3 ? `; and ${receipt.missing.length - 3} more` : "";
   return `Incomplete. ${parts.join("; ")}${more}.`;
+}
+
+/**
+ * @param {import("./types.js").Receipt} receipt
+ * @returns {string} a sentence with a leading space; empty when no archive was read
+ */
+export function fromArchives({ cold }) {
+  return cold?.archives ? ` Read ${counted(cold.archives, "archive")} of the cold tier.` : "";
 }

@@ -40,6 +40,7 @@
  * @property {string} from
  * @property {string} to
  * @property {MissingPart[]} missing
+ * @property {{ archives: number }} [cold] the reads of the cold tier
  */
 
 /**
@@ -69,6 +70,7 @@
  * @property {number} errorCount
  * @property {number} leftOutSpans
  * @property {number} spansAhead
+ * @property {boolean} [cold] whether spans come from archives
  * @property {string[]} [cutBy] the limits that have cut the trace
  * @property {string[]} services
  * @property {string[]} names

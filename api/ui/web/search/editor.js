@@ -163,7 +163,7 @@ export class Editor {
   offer({ from, to, items, error }, at) {
     const text = this.input.value;
     const left = this.leftOf(from);
-    // What is being typed, or is still to come, is no mistake yet. Text without a filter is not read as TraceQL.
+    // Text that is being typed, or is still to come, is no mistake yet. Text without a filter is not read as TraceQL.
     const isPending =
       error && (error.from >= text.trimEnd().length || (error.from <= at && at <= error.to));
     if (error && !isPending && text.includes("{")) this.mark(error);

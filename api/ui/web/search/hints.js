@@ -1,4 +1,4 @@
-// What the node says about an answer, and the queries that it proposes instead.
+// The node's hints about an answer, and the queries that it proposes instead.
 
 import { byId, element, fill, foreign, visible } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";

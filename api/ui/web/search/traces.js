@@ -4,7 +4,7 @@ import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
-import { missing } from "../lib/receipt.js";
+import { fromArchives, missing } from "../lib/receipt.js";
 import { drawDifferences, drawSelection } from "./differences.js";
 import { HeatMap } from "./heatmap.js";
 import { drawHints } from "./hints.js";
@@ -184,7 +184,7 @@ export class Traces {
       : "Complete.";
     const isEmpty = byId("list").childElementCount === 0;
     const none = isEmpty ? "No trace is like that. " : "";
-    fill(byId("receipt"), none, missing(answer.receipt) ?? complete);
+    fill(byId("receipt"), none, missing(answer.receipt) ?? complete, fromArchives(answer.receipt));
     if (isEmpty && !this.page.query.hasDropped) {
       const include = () => {
         this.page.query.hasDropped = true;

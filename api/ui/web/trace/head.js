@@ -99,6 +99,7 @@ export function decision({ state, decision: made }) {
 function notes(outline, aligned) {
   const { head } = outline;
   const notes = head.missing.map((part) => `Incomplete: node ${part.node}: ${part.reason}.`);
+  if (head.cold) notes.push("Read from the archives of the cold tier.");
   for (const limit of head.cutBy ?? []) {
     notes.push(`Cut by the limit ${limit}: later spans of this trace were rejected.`);
   }

@@ -41,7 +41,7 @@ export class Chart {
     /** @type {{ x: number, y: number, exemplar: Exemplar }[]} */
     this.marks = [];
     /**
-     * Where a drag began.
+     * The place at which a drag began.
      * @type {number | null}
      */
     this.anchor = null;

@@ -2,7 +2,7 @@
 
 import { element, fill, foreign, oneLine } from "../../lib/dom.js";
 import { count, duration } from "../../lib/format.js";
-import { missing } from "../../lib/receipt.js";
+import { fromArchives, missing } from "../../lib/receipt.js";
 import { Chart, swatch } from "./chart.js";
 import { comparison, isComparison } from "./comparison.js";
 import { bucketFigure, colourOf, lineFigure, MAX_LINES } from "./figures.js";
@@ -35,6 +35,7 @@ export function drawSeries(place, answer, zoom) {
     { class: "soft", role: "status" },
     estimate,
     lacking ? element("span", { class: "error" }, lacking) : "Complete.",
+    fromArchives(answer.receipt),
   );
   if (!answer.series.some(({ samples }) => samples.length > 0)) {
     fill(place, element("h2", {}, "No series has a value in this time range"), state);

@@ -1,0 +1,92 @@
+// The section on storage: the cold tier, and how each node's disk is used.
+
+import { address } from "../lib/address.js";
+import { ask, isAbort, message, pause } from "../lib/api.js";
+import { byId, element, fill, foreign } from "../lib/dom.js";
+import { count, counted, sentence, size } from "../lib/format.js";
+
+/**
+ * @typedef {object} NodeStorage
+ * @property {string} node
+ * @property {number} hotBytes
+ * @property {number} coldLocalBytes
+ * @property {number} freeBytes
+ * @property {number | null} growthBytesPerDay
+ * @property {number | null} lastsSeconds
+ * @property {number} waitingHours
+ */
+
+/**
+ * @typedef {object} Storage
+ * @property {boolean} enabled
+ * @property {string | null} url
+ * @property {number} afterSeconds
+ * @property {string | null} error
+ * @property {string | null} movedBefore
+ * @property {number} archives
+ * @property {string} spans
+ * @property {string} bytes
+ * @property {NodeStorage[]} nodes
+ */
+
+/** Slower than the rest of the page, because each answer costs a request to the store. */
+const REFRESH_MS = 15_000;
+const UNKNOWN = "not known yet";
+
+/** @param {(failure: string | null) => void} report gets the error of the cold tier after each answer */
+export async function followStorage(report) {
+  for (;;) {
+    try {
+      /** @type {Storage} */
+      const storage = await ask(address("/v1/cluster/storage"));
+      fill(byId("cold"), ...summary(storage));
+      fill(byId("disks"), ...table(storage.nodes));
+      report(storage.error && sentence(storage.error));
+    } catch (error) {
+      if (isAbort(error)) return;
+      fill(byId("cold"), `The storage is not known: ${message(error)}`);
+      fill(byId("disks"));
+    }
+    await pause(REFRESH_MS);
+    while (document.hidden) await pause(1000);
+  }
+}
+
+/** @param {Storage} storage */
+function summary({ enabled, url, afterSeconds, movedBefore, archives, spans, bytes }) {
+  const state = enabled ? `on: hours move after ${period(afterSeconds)}` : "off";
+  if (!url) return [`The cold tier is ${state}.`];
+  const content = `${counted(archives, "archive")} with ${counted(Number(spans), "span")}`;
+  const before = movedBefore?.slice(0, 16).replace("T", " ");
+  return [
+    `The cold tier is ${state}. `,
+    foreign(url),
+    ` has ${size(Number(bytes))} in ${content}.`,
+    before ? ` The hours before ${before} UTC have moved.` : null,
+  ];
+}
+
+/** @param {number} seconds */
+function period(seconds) {
+  const hours = Math.floor(seconds / 3600);
+  if (hours === 0) return "under an hour";
+  return hours < 48 ? counted(hours, "hour") : counted(Math.floor(hours / 24), "day");
+}
+
+/** @param {NodeStorage[]} nodes */
+function table(nodes) {
+  const names = ["Node", "Hot", "Cold, local", "Free", "Growth a day", "Disk lasts", "Waiting hours"];
+  const head = element("tr", {}, ...names.map((name) => element("th", { scope: "col" }, name)));
+  const rows = nodes.map((node) => {
+    const growth = node.growthBytesPerDay;
+    const lasts = node.lastsSeconds === null ? "does not fill" : period(node.lastsSeconds);
+    const cells = [
+      ...[node.hotBytes, node.coldLocalBytes, node.freeBytes].map(size),
+      growth === null ? UNKNOWN : size(growth),
+      growth === null ? UNKNOWN : lasts,
+      count(node.waitingHours),
+    ].map((text) => element("td", {}, text));
+    return element("tr", {}, element("th", { scope: "row" }, node.node), ...cells);
+  });
+  return [element("thead", {}, head), element("tbody", {}, ...rows)];
+}
