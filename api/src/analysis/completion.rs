@@ -11,6 +11,7 @@ use super::budget::Budget;
 use super::probe::Probe;
 use crate::dto::{CompletionItem, Completions, QueryFault};
 use crate::input::error::{byte_offset, utf16_range};
+use crate::input::search_text::is_query;
 use crate::limits::{COMPLETION_TIMEOUT_MS, MAX_COMPLETED_NAMES, MAX_NAMES_LIMIT};
 
 /// The completions at a position of a text, which counts UTF-16 code units. Names that cannot be listed in time are
@@ -48,6 +49,7 @@ pub(crate) async fn completions(
         from: replaced.start,
         to: replaced.end,
         items: items.collect(),
+        text_is_query: is_query(text),
         error: traceql::parse(text).err().map(|error| {
             let place = utf16_range(text, &error.span);
             QueryFault {

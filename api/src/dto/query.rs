@@ -127,10 +127,17 @@ pub struct Reading {
     pub trace_id: Option<String>,
     /// The text and all other conditions as TraceQL.
     pub query: String,
+    /// The text is a whole query, and not conditions or words. Absent if it is not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub text_is_query: bool,
+    /// The series are those of `compare`. Absent if they are not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_comparison: bool,
 }
 
 /// `GET /v1/query/complete`. Positions count UTF-16 code units.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Completions {
     /// Start of the part of the query that an item replaces.
@@ -141,6 +148,9 @@ pub struct Completions {
     pub items: Vec<CompletionItem>,
     /// The first fault of the query as it is; null if it is valid.
     pub error: Option<QueryFault>,
+    /// As a typed text it would be read as a whole query, and not as conditions or words.
+    #[serde(default)]
+    pub text_is_query: bool,
 }
 
 /// A text that may stand at the cursor.

@@ -7,7 +7,7 @@ pub(crate) mod error;
 pub(crate) mod oracle;
 pub(crate) mod parameters;
 pub(crate) mod query;
-mod search_text;
+pub(crate) mod search_text;
 pub(crate) mod series;
 pub(crate) mod tag;
 pub mod time;

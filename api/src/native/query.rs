@@ -1,8 +1,9 @@
 //! `GET /v1/query/read`, `/v1/query/complete` and `/v1/query/series`.
 
 use axum::extract::State;
+use axum::http::Uri;
 use axum::response::Response;
-use spandrel_model::query::Statement;
+use spandrel_model::query::{Function, Statement};
 
 use super::search::search_input;
 use super::{Native, Question, json_response};
@@ -10,7 +11,9 @@ use crate::analysis::completion::completions;
 use crate::analysis::series::ExplainedSeries;
 use crate::dto::{Reading, SeriesResponse};
 use crate::input::conditions::Condition;
+use crate::input::parameters::Parameters;
 use crate::input::query::RangeInput;
+use crate::input::search_text::is_query;
 use crate::input::series::SeriesInput;
 use crate::input::time::{nanos_to_ms, now};
 use crate::server::error::ApiError;
@@ -20,7 +23,9 @@ use crate::wire::query::converted;
 pub(super) async fn read(
     State(native): State<Native>,
     Question(tenant, parameters): Question,
+    uri: Uri,
 ) -> Result<Response, ApiError> {
+    let text = Parameters::parse(uri.query())?.one("text")?;
     let conditions = search_input(&native, &tenant, parameters).await?.conditions;
     let trace_id = conditions
         .list
@@ -35,10 +40,14 @@ pub(super) async fn read(
         (None, Statement::Search(_)) => "search",
         (None, Statement::Metrics(_)) => "series",
     };
+    let is_comparison = matches!(&query, Statement::Metrics(series)
+        if series.aggregations().iter().any(|one| matches!(one.function, Function::Compare(_))));
     Ok(json_response(&Reading {
         kind: kind.to_owned(),
         trace_id,
         query: query.to_string(),
+        text_is_query: text.is_some_and(|text| is_query(&text)),
+        is_comparison,
     }))
 }
 

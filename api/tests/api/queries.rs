@@ -276,6 +276,31 @@ async fn completions_have_words_keys_and_values() {
 }
 
 #[tokio::test]
+async fn the_node_says_which_texts_are_whole_queries() {
+    let node = shop().await;
+    for (text, is_query, is_comparison) in [
+        (" ({ } | rate())", true, false),
+        ("{ } | compare({ status = error })", true, true),
+        (r#"{ name = "| compare({" } | rate()"#, true, false),
+        (r#"{"level": "error"}"#, false, false),
+        ("GET /orders/{id}", false, false),
+    ] {
+        let reading = ask(&node, READ, &[("text", text)]).await;
+        let completed = ask(&node, "/v1/query/complete", &[("q", text), ("at", "0")]).await;
+        let flags = [
+            &reading["textIsQuery"],
+            &completed["textIsQuery"],
+            &reading["isComparison"],
+        ];
+        assert_eq!(
+            flags.map(|flag| *flag == true),
+            [is_query, is_query, is_comparison],
+            "{text}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn words_are_completed_without_names() {
     let node = Node::start(Fake {
         names_fail: true,

@@ -43,15 +43,23 @@ pub(crate) fn read_text(text: &str) -> Result<Vec<Condition>, InputError> {
     }
 }
 
+/// Whether a text is read as a whole query, valid or not, rather than as conditions or words.
+pub(crate) fn is_query(text: &str) -> bool {
+    begins_as_query(text) || text.contains('{') && traceql::parse(text).is_ok()
+}
+
+/// Whether a text begins with a filter. JSON, such as a line of a log, does not.
+fn begins_as_query(text: &str) -> bool {
+    let start = text.trim_start_matches(|letter: char| letter == '(' || letter.is_whitespace());
+    start.strip_prefix('{').is_some_and(|inner| {
+        let after_key = strip_quoted(inner.trim_start()).map(|(_, rest)| rest.trim_start());
+        !after_key.is_some_and(|rest| rest.starts_with(':'))
+    })
+}
+
 /// The query, if the text is TraceQL. A fault is an error only in a text that begins as a query does.
 fn traceql_in(text: &str) -> Result<Option<Statement>, InputError> {
-    let start = text.trim_start_matches(|letter: char| letter == '(' || letter.is_whitespace());
-    if let Some(inner) = start.strip_prefix('{') {
-        let after_key = strip_quoted(inner.trim_start()).map(|(_, rest)| rest.trim_start());
-        if after_key.is_some_and(|rest| rest.starts_with(':')) {
-            // JSON, such as a line of a log.
-            return Ok(None);
-        }
+    if begins_as_query(text) {
         let parsed = traceql::parse(text).map(Some);
         return parsed.map_err(|error| InputError::in_query(TEXT, text, &error));
     }

@@ -75,7 +75,15 @@ function period(seconds) {
 
 /** @param {NodeStorage[]} nodes */
 function table(nodes) {
-  const names = ["Node", "Hot", "Cold, local", "Free", "Growth a day", "Disk lasts", "Waiting hours"];
+  const names = [
+    "Node",
+    "Hot",
+    "Cold, local",
+    "Free",
+    "Growth a day",
+    "Disk lasts",
+    "Waiting hours",
+  ];
   const head = element("tr", {}, ...names.map((name) => element("th", { scope: "col" }, name)));
   const rows = nodes.map((node) => {
     const growth = node.growthBytesPerDay;

@@ -6,8 +6,8 @@ import { inputById, notify } from "./dom.js";
 import { sentence } from "./format.js";
 
 /**
- * Gets the typed text and its reading as TraceQL.
- * @typedef {(text: string, query: string) => void} Search
+ * Gets the typed text, its reading as TraceQL, and whether it is a whole query.
+ * @typedef {(text: string, query: string, isWhole: boolean) => void} Search
  */
 
 /** @type {Search} */
@@ -24,7 +24,7 @@ export function startFinder(search = openSearch) {
     if (!text) return;
     try {
       /** @type {import("./types.js").Reading} */
-      const { traceId, query } = await ask(address("/v1/query/read", { text }));
+      const { traceId, query, textIsQuery } = await ask(address("/v1/query/read", { text }));
       // The user has typed on, or an earlier answer for the same text has emptied the box.
       if (input.value.trim() !== text) return;
       if (traceId) {
@@ -32,12 +32,12 @@ export function startFinder(search = openSearch) {
         return;
       }
       input.value = "";
-      search(text, query);
+      search(text, query, textIsQuery === true);
     } catch (error) {
       if (isWrongQuery(error)) {
         // The editor shows the error at its place.
         input.value = "";
-        search(text, text);
+        search(text, text, true);
       } else {
         notify(sentence(message(error)));
       }

@@ -185,6 +185,8 @@
  * @property {"trace" | "search" | "series"} kind
  * @property {string | null} [traceId]
  * @property {string} query as TraceQL
+ * @property {boolean} [textIsQuery] whether the text is a whole query
+ * @property {boolean} [isComparison]
  */
 
 /** @typedef {{ message: string, from: number, to: number }} QueryError */
@@ -195,6 +197,7 @@
  * @property {number} to
  * @property {{ text: string, kind: string }[]} items
  * @property {QueryError | null} error
+ * @property {boolean} textIsQuery whether the text is read as a whole query, valid or not
  */
 
 /**

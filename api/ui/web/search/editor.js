@@ -160,13 +160,13 @@ export class Editor {
    * @param {Completion} answer
    * @param {number} at
    */
-  offer({ from, to, items, error }, at) {
+  offer({ from, to, items, error, textIsQuery }, at) {
     const text = this.input.value;
     const left = this.leftOf(from);
-    // Text that is being typed, or is still to come, is no mistake yet. Text without a filter is not read as TraceQL.
+    // Text that is being typed, or is still to come, is no mistake yet.
     const isPending =
       error && (error.from >= text.trimEnd().length || (error.from <= at && at <= error.to));
-    if (error && !isPending && text.includes("{")) this.mark(error);
+    if (error && !isPending && textIsQuery) this.mark(error);
     const words = items.filter((item) => item.text !== text.slice(from, to));
     this.words.open(words, left, (word) => {
       this.input.setSelectionRange(from, to);

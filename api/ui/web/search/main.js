@@ -24,10 +24,7 @@ const SPANS = [
 ];
 const STEPS = [["", "automatic"], ...["10s", "1m", "5m", "1h"].map((step) => [step, step])];
 
-/** The beginning of a whole query, as opposed to one condition. */
-const WHOLE_QUERY = /^[\s(]*\{/;
-/** A comparison is shown for the whole range, so samples of each step would only make its answer larger. */
-const COMPARISON = /\|\s*compare\s*\(\s*\{/;
+const NO_QUERY = { q: "", isSeries: false, isComparison: false };
 
 export class SearchPage {
   constructor() {
@@ -46,11 +43,13 @@ export class SearchPage {
     /** @type {import("../lib/types.js").Receipt | null} */
     this.receipt = null;
     /** The last query that the node has read, and what it asks for. */
-    this.known = { q: "", isSeries: false };
+    this.known = NO_QUERY;
+    /** Text from the editor that may be no TraceQL, until the node has said so. */
+    this.draft = "";
   }
 
   start() {
-    startFrame((text, q) => this.find(text, q));
+    startFrame((text, q, isWhole) => this.find(text, q, isWhole));
     this.onChange("live", "click", () => {
       this.query.isLive = !this.query.isLive;
     });
@@ -111,10 +110,25 @@ export class SearchPage {
   takeDraft() {
     const text = this.editor.takeDraft();
     if (text === null) return;
-    // Text without a filter cannot be TraceQL, so the node reads it like that of the search box.
-    const isPlain = text !== "" && !text.includes("{");
-    this.query.replace(isPlain ? "" : text);
-    if (isPlain) this.query.added.push({ name: "text", value: text });
+    this.query.replace(text);
+    this.draft = text;
+  }
+
+  /**
+   * Turns a draft that is no whole query into a condition, which the node reads like the text of the search box.
+   * @param {AbortSignal} signal
+   */
+  async readDraft(signal) {
+    const { query, draft } = this;
+    if (!draft || query.q !== draft) return;
+    /** @type {import("../lib/types.js").Completion} */
+    const answer = await ask(address("/v1/query/complete", { q: draft, at: "0" }), { signal });
+    signal.throwIfAborted();
+    this.draft = "";
+    if (answer.textIsQuery) return;
+    query.q = "";
+    query.added.unshift({ name: "text", value: draft });
+    history.replaceState(history.state, "", address("/", query.toAddress()));
   }
 
   /** @param {import("./query.js").Condition} condition */
@@ -134,8 +148,8 @@ export class SearchPage {
   }
 
   /** @type {import("../lib/finder.js").Search} */
-  find(text, q) {
-    const narrows = this.query.q && !this.known.isSeries && !WHOLE_QUERY.test(text) && q !== text;
+  find(text, q, isWhole) {
+    const narrows = this.query.q && !this.known.isSeries && !isWhole;
     if (narrows) this.add({ name: "text", value: text });
     else this.replace(q);
   }
@@ -173,6 +187,7 @@ export class SearchPage {
     for (const id of ["results", "series"]) byId(id).classList.add("waiting");
     byId("more").hidden = true;
     try {
+      await this.readDraft(signal);
       await this.read(signal);
       this.drawControls();
       await (this.known.isSeries ? this.runSeries(signal) : this.traces.run(signal));
@@ -188,7 +203,7 @@ export class SearchPage {
   async read(signal) {
     const { query } = this;
     const isJoined = query.added.length === 0;
-    if (isJoined && !query.q) this.known = { q: "", isSeries: false };
+    if (isJoined && !query.q) this.known = NO_QUERY;
     if (isJoined && query.q === this.known.q) return;
     /** @type {import("../lib/types.js").Reading} */
     const reading = await ask(address("/v1/query/read", query.conditions()), { signal });
@@ -202,7 +217,8 @@ export class SearchPage {
       history.replaceState(history.state, "", address("/", query.toAddress()));
       if (!this.editor.isEdited) this.editor.show(query.q);
     }
-    this.known = { q: query.q, isSeries: reading.kind === "series" };
+    const isComparison = reading.isComparison === true;
+    this.known = { q: query.q, isSeries: reading.kind === "series", isComparison };
     if (this.known.isSeries && query.isLive) {
       query.isLive = false;
       setParameters({ live: null });
@@ -220,7 +236,7 @@ export class SearchPage {
     offer("step", STEPS, query.step ?? "");
     for (const id of ["live", "with-dropped", "results"]) byId(id).hidden = isSeries;
     byId("series").hidden = !isSeries;
-    byId("with-step").hidden = !isSeries || COMPARISON.test(query.q);
+    byId("with-step").hidden = !isSeries || this.known.isComparison;
     byId("with-spans").hidden = isSeries || !query.q;
   }
 
@@ -233,7 +249,8 @@ export class SearchPage {
     const place = byId("series");
     if (!place.hasChildNodes()) fill(place, element("p", { class: "soft" }, "Counting…"));
     const asked = this.query.conditions();
-    if (COMPARISON.test(this.query.q)) asked.set("instant", "true");
+    // A comparison is shown for the whole range, so samples of each step would only make its answer larger.
+    if (this.known.isComparison) asked.set("instant", "true");
     else if (this.query.step) asked.set("step", this.query.step);
     /** @type {Promise<import("../lib/types.js").SeriesAnswer>} */
     const asking = ask(address("/v1/query/series", asked), { signal });
