@@ -71,6 +71,10 @@ pub struct ColdResponse {
     pub progress: Option<ColdProgress>,
     /// The restores that have not ended.
     pub restores: Vec<ColdRestore>,
+    /// The cluster was started with `--read-only`, so it does not archive, move or expire.
+    pub read_only: bool,
+    /// The faults that the cluster found when it took the store over, a sentence each.
+    pub warnings: Vec<String>,
     /// The id of the responding node.
     pub node: String,
     /// The storage of each node that has answered, by id.
@@ -190,6 +194,8 @@ impl From<cold::ColdStatus> for ColdResponse {
                 bytes: progress.bytes,
             }),
             restores: restores.collect(),
+            read_only: status.is_read_only,
+            warnings: status.warnings,
             node,
             nodes: nodes.into_iter().map(Into::into).collect(),
         }

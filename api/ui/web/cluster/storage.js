@@ -19,6 +19,8 @@ import { count, counted, sentence, size } from "../lib/format.js";
 /**
  * @typedef {object} Storage
  * @property {boolean} enabled
+ * @property {boolean} readOnly
+ * @property {string[]} warnings
  * @property {string | null} url
  * @property {number} afterSeconds
  * @property {string | null} error
@@ -53,8 +55,10 @@ export async function followStorage(report) {
 }
 
 /** @param {Storage} storage */
-function summary({ enabled, url, afterSeconds, movedBefore, archives, spans, bytes }) {
-  const state = enabled ? `on: hours move after ${period(afterSeconds)}` : "off";
+function summary(storage) {
+  const { url, movedBefore, archives, spans, bytes } = storage;
+  const switched = storage.enabled ? `on: hours move after ${period(storage.afterSeconds)}` : "off";
+  const state = storage.readOnly ? "read-only" : switched;
   if (!url) return [`The cold tier is ${state}.`];
   const content = `${counted(archives, "archive")} with ${counted(Number(spans), "span")}`;
   const before = movedBefore?.slice(0, 16).replace("T", " ");
@@ -63,6 +67,7 @@ function summary({ enabled, url, afterSeconds, movedBefore, archives, spans, byt
     foreign(url),
     ` has ${size(Number(bytes))} in ${content}.`,
     before ? ` The hours before ${before} UTC have moved.` : null,
+    ...storage.warnings.map((warning) => ` ${sentence(warning)}`),
   ];
 }
 

@@ -67,6 +67,9 @@ pub(super) fn render(status: &ColdResponse) -> String {
         (None, _) => {
             "cold tier  off; `spandrel cold on URL` archives hours in an object store\n".to_owned()
         }
+        _ if status.read_only => {
+            "cold tier  read-only; this cluster never writes to the store\n".to_owned()
+        }
         (Some(_), false) => "cold tier  off; archives stay readable until they expire\n".to_owned(),
         (Some(_), true) => format!("cold tier  on; hours move after {}\n", after(status)),
     };
@@ -85,6 +88,9 @@ pub(super) fn render(status: &ColdResponse) -> String {
     out += &restores(status);
     if let Some(running) = status.progress {
         out += &format!("busy       {}\n", progress(running));
+    }
+    for warning in &status.warnings {
+        out += &format!("WARNING    {}\n", escape(warning));
     }
     for error in errors(status) {
         out += &format!("ERROR      {}\n", escape(&error));
