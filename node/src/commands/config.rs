@@ -12,8 +12,6 @@ use crate::config::{ConfigError, NodeSettings, NodeStartOptions};
 use crate::output::{print, warn};
 use crate::{container, link_streams, small_disk};
 
-const LONGER: &str = "A longer retention needs the cold tier: run `spandrel cold on URL`, and then `spandrel retention set`";
-
 /// Prints the effective settings in the format of `--config`, or reports an invalid one.
 ///
 /// # Errors
@@ -31,13 +29,7 @@ fn checked(args: NodeArgs) -> anyhow::Result<String> {
     let mut settings = options.as_settings();
     if let Err(error) = Retention(options.retention_seconds).check_for(options.shards) {
         if options.given_seeds.contains(&"retention") {
-            let is_long = options.retention_seconds > longest_retention(options.shards);
-            let advice = if is_long {
-                format!(". {LONGER}")
-            } else {
-                String::new()
-            };
-            bail!("--retention: {}{advice}", error.message);
+            bail!("--retention: {}", error.message);
         }
         warn(&[format!(
             "the default is too long, set --retention: {}",
@@ -79,7 +71,7 @@ pub(super) fn check_founding_retention(options: &NodeStartOptions) -> anyhow::Re
         retention = format_period(Duration::from_secs(options.retention_seconds)),
         longest = format_period(Duration::from_secs(longest)),
         shards = options.shards,
-        "the retention is longer than this many shards allow, so the record of which node holds which hour may fill up: lower --retention or --shards. {LONGER}"
+        "the retention is longer than this many shards allow, so the record of which node holds which hour may fill up: lower --retention or --shards, or turn on the cold tier with `spandrel cold on`"
     );
     Ok(())
 }
