@@ -50,8 +50,11 @@ impl ColumnScan {
         shards: Option<Arc<ShardSet>>,
         blocks: &[BlockInfo],
     ) -> Self {
+        // A block whose spans all start after the range is not scanned. It may have late spans of traces in the range, so
+        // its summaries give these as candidates.
         let scanned = blocks
             .iter()
+            .filter(|block| block.min_start < request.filter.to)
             .map(|block| (block.bucket, block.last_sequence));
         let scanned = scanned.collect();
         let mut blocks = blocks_in_range(blocks, request);

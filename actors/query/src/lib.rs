@@ -39,6 +39,7 @@ mod planned;
 mod port;
 mod reader;
 mod readers;
+mod removals;
 mod search;
 mod series;
 mod server;

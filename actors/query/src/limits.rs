@@ -136,3 +136,21 @@ pub const MAX_CACHED_REQUEST_BYTES: u64 = 1 << 20;
 /// Milliseconds that a query waits for the newest settings and for the manifests that they name. Both arrive within a
 /// round trip unless the node is cut off.
 pub const COLD_CATCH_UP_MS: u64 = 2_000;
+/// Milliseconds that a fetch waits for the archives if nodes have spans of the trace already.
+pub const COLD_BESIDE_HOT_MS: u64 = 1_000;
+/// Most bytes of the summaries that share a request: those of some dozen parts.
+pub const MAX_JOINED_SUMMARY_BYTES: u64 = MAX_CACHED_REQUEST_BYTES;
+/// Hours whose archives a search lists at a time: a week, about a millisecond.
+pub const LISTED_BUCKETS: u32 = 168;
+/// Archives whose value runs a search asks in its first step. Each further step takes four times as many.
+pub const FIRST_OPENED_ARCHIVES: usize = 4;
+/// Most archives of such a step. Their heads and groups are in memory together.
+pub const MAX_OPENED_ARCHIVES: usize = 64;
+/// Most parts whose summaries a search judges in one step: 30,000 traces or so.
+pub const MAX_SCANNED_PARTS: usize = 64;
+/// Most candidates in archives that are verified together: about half the traces of a page.
+pub const MAX_VERIFIED_TOGETHER: usize = 256;
+/// Credit in bytes for each archive, part or candidate that a search has yet to read.
+pub const PLANNED_ITEM_BYTES: usize = 128;
+/// Attempts of a query on one node while blocks are removed under it. Removals are at least a sync apart.
+pub const REMOVAL_ATTEMPTS: usize = 8;

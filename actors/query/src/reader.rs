@@ -12,11 +12,12 @@ use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::otlp::{RawContext, with_sampling_threshold};
 use spandrel_model::ports::TraceReader;
 use spandrel_model::verdict::CERTAIN;
-use spandrel_runtime::{Shared, Stage};
+use spandrel_runtime::{RemovalMark, Shared, Stage};
 use spandrel_storage::block::FragmentLocation;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::pieces::PieceWriter;
+use super::removals::block_removed;
 use super::{block_error, storage_error};
 
 /// The locations of a trace's spans.
@@ -52,17 +53,19 @@ pub(crate) struct PartsReader {
 
 struct Progress {
     parts: TraceParts,
+    located_at: RemovalMark,
     seen: HashSet<u64, FixedState>,
     pieces: PieceWriter,
 }
 
 impl PartsReader {
-    pub(crate) fn new(shared: Arc<Shared>, parts: TraceParts) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, parts: TraceParts, located_at: RemovalMark) -> Self {
         let seen = HashSet::default();
         Self {
             shared,
             progress: Some(Progress {
                 parts,
+                located_at,
                 seen,
                 pieces: PieceWriter::default(),
             }),
@@ -103,11 +106,12 @@ impl Progress {
                 visit_record(shared, &self.parts, lsn, &mut push)?;
             } else if let Some(fragment) = self.parts.fragments.pop_front() {
                 let mut push = |context: &RawContext<'_>, _, span: &[u8]| push(context, span);
-                shared
-                    .storage
-                    .blocks
-                    .visit(&fragment, &mut push)
-                    .map_err(block_error)?;
+                let visited = shared.storage.blocks.visit(&fragment, &mut push);
+                let removed = shared.storage.removals.since(self.located_at);
+                if removed.contains(&fragment.bucket) {
+                    return Err(block_removed());
+                }
+                visited.map_err(block_error)?;
             } else {
                 return Ok(self.pieces.rest());
             }

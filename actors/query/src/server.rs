@@ -23,6 +23,7 @@ use super::message::{Malformed, decode_part, decode_trace_id, malformed};
 use super::part::NodePart;
 use super::reader::PartsReader;
 use super::readers::{Chunks, ReaderOwner, Readers};
+use super::removals::Attempts;
 use super::trace::TracePart;
 use crate::coordinator::answer_ms;
 use crate::limits::{
@@ -47,6 +48,7 @@ pub struct QueryServer {
 }
 
 /// The sender of a query, with its tenant and the epoch of its shard map.
+#[derive(Clone)]
 struct Sender {
     from: NodeId,
     tenant: TenantId,
@@ -187,7 +189,13 @@ impl QueryServer {
                 Ok(Answer::Series(encode_series(opened)))
             }
             Question::Open(question) => {
-                let trace = self.open(sender, question).await?;
+                let mut attempts = Attempts::begin(&self.local.shared);
+                let trace = loop {
+                    let trace = self.open(sender.clone(), question.clone()).await;
+                    if trace.is_ok() || !attempts.must_repeat(true)? {
+                        break trace?;
+                    }
+                };
                 Ok(Answer::Trace(encode_trace(trace)))
             }
             Question::Pull(pull) => {
@@ -295,7 +303,7 @@ impl QueryServer {
             TracePart::Found(found) => found,
         };
         let probability = found.parts.probability;
-        let reader = PartsReader::new(Arc::clone(shared), found.parts.unmarked());
+        let reader = PartsReader::new(Arc::clone(shared), found.parts.unmarked(), found.located_at);
         let mut chunks = Chunks::open(Box::new(reader)).await?;
         let first = chunks.next().await?;
         let owner = ReaderOwner {

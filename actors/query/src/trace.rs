@@ -12,10 +12,11 @@ use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord};
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
-use spandrel_runtime::{AssemblerMessage, Shared, Stage};
+use spandrel_runtime::{AssemblerMessage, RemovalMark, Shared, Stage};
 use spandrel_storage::block::FragmentLocation;
 
 use super::reader::{TraceParts, distinct_spans, holds};
+use super::removals::Attempts;
 use super::{QueryPort, block_error, storage_error, stored_decision, stored_fragments};
 
 /// Records that are read before a response starts, so that it can say whether it is complete.
@@ -44,6 +45,8 @@ pub(crate) struct FoundPart {
     pub(crate) extent: Option<TraceExtent>,
     /// The locations of the spans, and the sampling probability to show on them.
     pub(crate) parts: TraceParts,
+    /// The locations are valid unless a block was removed after this.
+    pub(crate) located_at: RemovalMark,
 }
 
 /// The data about a trace in blocks and journal.
@@ -57,6 +60,24 @@ struct Stored {
 
 impl QueryPort {
     pub(crate) async fn look_up(
+        &self,
+        tenant: &TenantId,
+        trace_id: TraceId,
+        depth: Depth,
+    ) -> Result<TracePart, PortError> {
+        let mut attempts = Attempts::begin(&self.shared);
+        loop {
+            let mut found = self.look_up_once(tenant, trace_id, depth).await;
+            if let Ok(TracePart::Found(found)) = &mut found {
+                found.located_at = attempts.mark();
+            }
+            if !attempts.must_repeat(true)? {
+                return found;
+            }
+        }
+    }
+
+    async fn look_up_once(
         &self,
         tenant: &TenantId,
         trace_id: TraceId,
@@ -192,6 +213,7 @@ impl QueryPort {
             span_count: span_count.unwrap_or_default(),
             extent,
             parts,
+            located_at: RemovalMark::default(),
         }))
     }
 

@@ -1,15 +1,18 @@
 //! Checks candidates by their summaries and by columns, and names those whose spans must all be read. They are checked
 //! in groups, so that a page of a block is opened once for all of them.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use spandrel_assembler::{ResultFacts, Sampling, UnverifiedTrace};
+use spandrel_model::amount::counted;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{ShardId, SpanId, TraceId};
 use spandrel_model::limits::MAX_MATCHED_SPANS;
 use spandrel_model::predicate::{Answer, Predicate, Test};
 use spandrel_model::search::{FoundTrace, TraceState};
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::CERTAIN;
@@ -19,7 +22,7 @@ use spandrel_storage::block::{BlockError, FragmentLocation};
 use super::planned::PlannedSearch;
 use super::reader::TraceParts;
 use super::search::evaluation::{Facts, Pending};
-use super::sources::{Candidate, Key, Origin, judge_summary};
+use super::sources::{Candidate, Key, Origin, judge_summary, key};
 use super::{block_error, stored_fragments};
 
 /// The amount of data that a search has read.
@@ -32,6 +35,17 @@ pub(super) struct Inspected {
     pub(super) unreadable: Unreadable,
     /// Traces whose spans were needed but did not fit into memory.
     pub(super) too_large: Vec<TraceId>,
+}
+
+impl Inspected {
+    /// The reason of the missing part for traces that did not fit into memory.
+    pub(super) fn too_large_reason(&self) -> Option<String> {
+        let first = self.too_large.first()?;
+        let traces = counted(self.too_large.len() as u64, "trace", "traces");
+        Some(format!(
+            "no memory to read the spans of {traces}, the first being {first}: try later, or raise --memory"
+        ))
+    }
 }
 
 /// Records, fragments and pages that could not be read.
@@ -69,15 +83,37 @@ impl Unreadable {
 
 /// A candidate with its data from the blocks.
 #[derive(Debug)]
-struct Prepared {
+pub(super) struct Prepared {
     candidate: Candidate,
     fragments: Vec<FragmentLocation>,
     /// The newest one. `None` for live traces, and if it is gone, cannot be read or rules the trace out.
     summary: Option<Arc<TraceSummary>>,
-    matched: Vec<SpanId>,
+    pub(super) matched: Vec<SpanId>,
 }
 
 impl Prepared {
+    /// A trace in the archives, by its summary; `None` if that rules it out.
+    pub(super) fn of(summary: TraceSummary, request: &PlannedSearch) -> Option<Self> {
+        let (answer, summary) = (judge_summary(&summary, &request.plan), Arc::new(summary));
+        (answer != Answer::No).then(|| Self {
+            candidate: Candidate {
+                key: key(summary.start, summary.trace_id),
+                origin: Origin::Recent(Arc::clone(&summary)),
+                exact: answer == Answer::Yes,
+            },
+            fragments: Vec::new(),
+            summary: Some(summary),
+            matched: Vec::new(),
+        })
+    }
+
+    /// Whether its summary is not enough for its result.
+    pub(super) fn needs_pages(&self, request: &PlannedSearch) -> bool {
+        let plan = &request.plan;
+        let lists_spans = plan.span().is_some() || !plan.services.is_empty();
+        lists_spans || request.spans_per_set > 0 || self.needs_spans(request)
+    }
+
     /// Whether only all spans together can tell if the trace matches.
     fn needs_spans(&self, request: &PlannedSearch) -> bool {
         let is_truncated = self.summary.as_ref().is_some_and(|one| one.truncated);
@@ -86,7 +122,7 @@ impl Prepared {
 
     /// Whether the columns are searched for its matching spans. Details tell them too, so with details only a trace that
     /// may not match is worth it.
-    fn needs_columns(&self, request: &PlannedSearch) -> bool {
+    pub(super) fn needs_columns(&self, request: &PlannedSearch) -> bool {
         let is_told = request.spans_per_set > 0 && self.candidate.exact;
         self.summary.is_some() && !self.needs_spans(request) && !is_told
     }
@@ -195,22 +231,23 @@ fn read_summaries(
     Ok(())
 }
 
-/// Reads the spans that a result lists: those that meet the conditions, or without such conditions those of the
-/// services in the filter.
+/// The condition for the spans that a result lists: that of the search, or without one the services in the filter.
+pub(super) fn shown_predicate(plan: &SearchPlan) -> Option<Predicate> {
+    let services = plan.services.iter().cloned();
+    let services = services.map(|one| Test::Service(one).into());
+    let of_services = || (!plan.services.is_empty()).then(|| Predicate::Any(services.collect()));
+    plan.span().cloned().or_else(of_services)
+}
+
+/// Reads the spans that a result lists.
 fn read_matched(
     shared: &Shared,
     request: &PlannedSearch,
     prepared: &mut [Prepared],
     inspected: &mut Inspected,
 ) -> Result<(), PortError> {
-    let plan = &request.plan;
-    let predicate = if let Some(span) = plan.span() {
-        span.clone()
-    } else if plan.services.is_empty() {
+    let Some(predicate) = shown_predicate(&request.plan) else {
         return Ok(());
-    } else {
-        let services = plan.services.iter().cloned();
-        Predicate::Any(services.map(|one| Test::Service(one).into()).collect())
     };
     let mut wanted: Vec<&mut Prepared> = prepared
         .iter_mut()
@@ -239,7 +276,7 @@ fn read_matched(
     Ok(())
 }
 
-fn check_one(shared: &Shared, request: &PlannedSearch, prepared: Prepared) -> Checked {
+pub(super) fn check_one(shared: &Shared, request: &PlannedSearch, prepared: Prepared) -> Checked {
     let (needs_spans, has_matched) = (
         prepared.needs_spans(request),
         prepared.needs_columns(request),
@@ -271,15 +308,28 @@ fn check_one(shared: &Shared, request: &PlannedSearch, prepared: Prepared) -> Ch
         Facts::Matching(found) if request.spans_per_set == 0 => Checked::Found(Box::new(found)),
         facts => {
             let parts = TraceParts {
-                tenant: request.tenant.clone(),
-                shard: shared.storage.shard(&request.tenant, trace_id),
-                trace_id,
                 references: references.into(),
                 fragments: prepared.fragments.into(),
-                probability: CERTAIN,
+                ..stored_parts(shared, request, trace_id)
             };
             Checked::Pending(Box::new(Pending { parts, facts }))
         }
+    }
+}
+
+/// The parts of a trace, without any location yet.
+pub(super) fn stored_parts(
+    shared: &Shared,
+    request: &PlannedSearch,
+    trace_id: TraceId,
+) -> TraceParts {
+    TraceParts {
+        tenant: request.tenant.clone(),
+        shard: shared.storage.shard(&request.tenant, trace_id),
+        trace_id,
+        references: VecDeque::new(),
+        fragments: VecDeque::new(),
+        probability: CERTAIN,
     }
 }
 

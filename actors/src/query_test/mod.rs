@@ -1,6 +1,7 @@
 //! Queries over whole nodes.
 
 mod cluster;
+mod cold;
 mod generated;
 mod indexed_keys;
 mod large_trace;

@@ -21,7 +21,7 @@ use super::cluster::support::{ERRORS_ONLY, HOUR, pass};
 use super::cluster::{ALONE, Fault, TWICE, TestCluster, id, request, send_traces, tenant};
 use super::predicates::Numbers;
 
-const TRACES: u8 = 48;
+pub(super) const TRACES: u8 = 48;
 const QUERIES: usize = 120;
 const MILLI: u64 = UnixNanos::PER_MILLI;
 
@@ -32,7 +32,7 @@ fn query(text: &str) -> Spansets {
     }
 }
 
-fn search_for(text: &str, limit: usize) -> SearchRequest {
+pub(super) fn search_for(text: &str, limit: usize) -> SearchRequest {
     request(SearchFilter::of(query(text)), limit)
 }
 
@@ -53,7 +53,7 @@ async fn send(cluster: &TestCluster, trace: u8, spans: &[ResourceSpans]) {
 }
 
 /// The results of all pages.
-async fn pages(port: &dyn Query, mut request: SearchRequest) -> Vec<FoundTrace> {
+pub(super) async fn pages(port: &dyn Query, mut request: SearchRequest) -> Vec<FoundTrace> {
     let mut found = Vec::new();
     loop {
         let answer = port.search(request.clone()).await.unwrap();
@@ -148,7 +148,7 @@ async fn fill(cluster: &TestCluster, numbers: &mut Numbers) -> BTreeMap<u8, Vec<
     traces
 }
 
-fn random_request(numbers: &mut Numbers, first: UnixNanos) -> SearchRequest {
+pub(super) fn random_request(numbers: &mut Numbers, first: UnixNanos) -> SearchRequest {
     let mut query = query(&numbers.traceql(2, TRACES));
     if numbers.below(6) == 0 {
         query = query.with_services(&["cart".to_owned()]);
@@ -251,6 +251,27 @@ async fn a_trace_overlaps_a_range_hours_after_its_block() {
         }
         pass(12).await;
         cluster.flush().await;
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_span_matches_although_its_block_starts_after_the_range() {
+    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
+    for (number, note) in [(1, "early"), (2, "late")] {
+        cluster.nodes[&1].clock.jump(HOUR * 2 / 3);
+        let span = Span {
+            attributes: vec![text("shop.note", note)],
+            ..one_span(1, number, (now(&cluster), now(&cluster)))
+        };
+        send(&cluster, 1, &[of_service("shop", [span])]).await;
+        pass(12).await;
+        cluster.flush().await;
+    }
+    for (note, expected) in [("late", 1), ("other", 0)] {
+        let mut request = search_for(&format!(r#"{{span.shop.note="{note}"}}"#), 5);
+        request.filter.to = now(&cluster).minus(HOUR / 2);
+        assert_eq!(ids(&cluster.query(1), request).await.len(), expected);
     }
     cluster.stop().await;
 }

@@ -90,9 +90,10 @@ impl<'a> Probe<'a> {
         search.await.ok()?.ok()
     }
 
-    /// Whether a trace is known to match.
-    pub(super) async fn finds(&self, query: Spansets) -> bool {
-        let answer = self.search(query, 1).await;
-        answer.is_some_and(|answer| !answer.traces.is_empty())
+    /// Whether a trace matches; `None` if the search has failed or has not seen everything.
+    pub(super) async fn finds(&self, query: Spansets) -> Option<bool> {
+        let answer = self.search(query, 1).await?;
+        let is_found = !answer.traces.is_empty();
+        (is_found || answer.receipt.complete).then_some(is_found)
     }
 }

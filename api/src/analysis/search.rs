@@ -79,8 +79,11 @@ impl ResultPage {
             return;
         }
         let is_complete = self.receipt.complete && self.next_cursor.is_none();
+        let has_archives = self.receipt.cold.is_some();
         let found = match selection {
+            None | Some(Selection::All) if has_archives => Found::InArchives { count },
             None | Some(Selection::All) => Found::Traces { count, is_complete },
+            Some(_) if has_archives => return,
             Some(_) => Found::Selected,
         };
         self.hints

@@ -67,7 +67,7 @@ async fn meaning(probe: Probe<'_>, words: &str) -> Condition {
     // Messages and addresses have colons too, so `key:value` is a condition only if a span meets it.
     if let Some((key, value)) = words.split_once(':')
         && !words.contains(char::is_whitespace)
-        && probe.share(25).finds(Test::tag(key, value).into()).await
+        && probe.share(25).finds(Test::tag(key, value).into()).await == Some(true)
     {
         return Test::tag(key, value).into();
     }
@@ -76,11 +76,9 @@ async fn meaning(probe: Probe<'_>, words: &str) -> Condition {
         Test::Contains(words.to_owned()),
     );
     if looks_like_an_id(words) {
-        let is_part = !probe.finds(whole.clone().into()).await
-            && probe
-                .share(PART_SHARE_PERCENT)
-                .finds(part.clone().into())
-                .await;
+        let lacks_whole = probe.finds(whole.clone().into()).await == Some(false);
+        let probe = probe.share(PART_SHARE_PERCENT);
+        let is_part = lacks_whole && probe.finds(part.clone().into()).await == Some(true);
         return if is_part { part } else { whole }.into();
     }
     // Only a whole value can be found by its hash.

@@ -4,8 +4,11 @@
 //! how far its node had applied at the end of its work, and the coordinator catches up with that before it lists the
 //! archives. So a span that moves during a query is found in at least one tier.
 
+pub(crate) mod fetch;
 pub(crate) mod page;
+mod parts;
 pub(crate) mod reads;
+pub(crate) mod search;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,9 +16,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use spandrel_model::ids::TenantId;
+use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_raft::ClusterState;
-use spandrel_runtime::Shared;
+use spandrel_runtime::{ColdSettings, Shared};
 use spandrel_storage::archive::Request;
 use spandrel_storage::byte_cache::ByteCache;
 use tokio::sync::watch;
@@ -58,6 +61,21 @@ impl ColdAccess {
         self.reported.fetch_max(index, Ordering::Relaxed);
     }
 
+    fn settings(&self) -> Arc<ColdSettings> {
+        let state = Arc::clone(&self.cluster.borrow());
+        self.shared.cold.settings(&state)
+    }
+
+    /// Whether the cluster has a store, so that hours can move at any moment.
+    pub(crate) fn has_store(&self) -> bool {
+        self.settings().tier.is_some()
+    }
+
+    /// Whether an hour from `first` on has moved, as far as this node knows.
+    pub(crate) fn has_moved(&self, first: Bucket) -> bool {
+        has_moved(&self.settings(), first)
+    }
+
     /// The pieces of a request, if the cache has them all.
     fn cached(&self, request: &Request) -> Option<Vec<Bytes>> {
         let (object, mut cache) = (xxh3_128(request.object.as_bytes()), self.cache.lock());
@@ -98,6 +116,16 @@ impl ColdAccess {
         tenant: &TenantId,
         deadline: Instant,
     ) -> Option<ArchiveReader> {
+        self.open_from(tenant, Bucket(0), deadline).await
+    }
+
+    /// [`Self::open`] for a query that needs no archives unless an hour from `needed` on has moved.
+    pub(crate) async fn open_from(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+        needed: Bucket,
+        deadline: Instant,
+    ) -> Option<ArchiveReader> {
         let until = deadline.min(Instant::now() + Duration::from_millis(COLD_CATCH_UP_MS));
         let wanted = self.reported.load(Ordering::Relaxed);
         let mut cluster = self.cluster.clone();
@@ -105,8 +133,7 @@ impl ColdAccess {
         let is_behind = !matches!(tokio::time::timeout_at(until, caught_up).await, Ok(Ok(_)));
         let (state, cold) = (Arc::clone(&self.cluster.borrow()), &self.shared.cold);
         let (settings, first) = (cold.settings(&state), self.shared.hidden_before(tenant));
-        let oldest = settings.manifests.range(first..).next();
-        if !is_behind && oldest.is_none_or(|(bucket, _)| *bucket >= settings.moved_before()) {
+        if !is_behind && !has_moved(&settings, first.max(needed)) {
             return None;
         }
         let patience = until.saturating_duration_since(Instant::now());
@@ -123,4 +150,10 @@ impl ColdAccess {
             used: Mutex::default(),
         })
     }
+}
+
+/// Whether an hour from `first` on has archives that queries must read.
+fn has_moved(settings: &ColdSettings, first: Bucket) -> bool {
+    let oldest = settings.manifests.range(first..).next();
+    oldest.is_some_and(|(bucket, _)| *bucket < settings.moved_before())
 }

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use spandrel_model::evaluate::Projection;
+use spandrel_model::evaluate::{Condition, Projection};
+use spandrel_model::ids::{ShardId, TraceId};
 use spandrel_model::otlp::RawContext;
+use spandrel_storage::block::FoundFragment;
 use spandrel_storage::page::{
-    ContextHash, Contexts, EncodedPage, PageError, PageReader, PlacedFragment, read_context,
+    ContextHash, Contexts, EncodedPage, PageError, PageReader, PageRows, PlacedFragment,
+    read_context,
 };
 
 use super::reads::ColdFailure;
@@ -56,4 +59,36 @@ pub(crate) fn visit_fragments(
     is_whole
         .then_some(())
         .ok_or_else(|| ColdFailure::unreadable(NO_CONTEXT))
+}
+
+/// The fragments of a trace in a page.
+pub(crate) fn fragments_of(page: &EncodedPage, trace: (ShardId, TraceId)) -> &[PlacedFragment] {
+    let of = |fragment: &PlacedFragment| (fragment.head.shard, fragment.head.trace_id);
+    let first = page.fragments.partition_point(|one| of(one) < trace);
+    let end = page.fragments.partition_point(|one| of(one) <= trace);
+    page.fragments.get(first..end).unwrap_or_default()
+}
+
+/// The fragments with spans that meet a condition.
+pub(crate) fn matching_spans(
+    page: &EncodedPage,
+    condition: &Condition,
+) -> Result<Vec<FoundFragment>, ColdFailure> {
+    let (mut reader, mut contexts) = (PageReader::open(&page.bytes)?, contexts_of(page));
+    let rows = PageRows::new(&mut reader, &mut contexts).matching(condition)?;
+    if rows.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut matched = reader.span_ids(&rows)?.into_iter().zip(rows).peekable();
+    let found = page.fragments.iter().map(|placed| {
+        let end = placed.first_row.saturating_add(placed.rows);
+        let own = std::iter::from_fn(|| matched.next_if(|(_, row)| *row < end));
+        FoundFragment {
+            shard: placed.head.shard,
+            trace_id: placed.head.trace_id,
+            fragment: placed.head.fragment,
+            matched: own.map(|(id, _)| id).collect(),
+        }
+    });
+    Ok(found.filter(|one| !one.matched.is_empty()).collect())
 }

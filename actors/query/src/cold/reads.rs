@@ -97,6 +97,12 @@ impl ArchiveReader {
         &self.access.shared
     }
 
+    /// Continues the query of an earlier reader, within the same bound.
+    pub(crate) fn continuing(mut self, earlier: Option<Self>) -> Self {
+        self.used = earlier.map_or(self.used, |earlier| earlier.used);
+        self
+    }
+
     /// Reads pieces of an archive. Restored and cached ones do not count towards the bound.
     pub(crate) async fn read(
         &self,

@@ -36,6 +36,21 @@ fn place(found: &FoundTrace) -> Key {
     key(found.start, found.trace_id)
 }
 
+/// The position up to which all responses to a request with this cursor are complete.
+pub(super) fn least_reached(
+    reached: impl Iterator<Item = Reached>,
+    cursor: Option<Cursor>,
+) -> Reached {
+    let bounds = reached.filter_map(|reached| match reached {
+        Reached::End => None,
+        // Such a node has reached no further than the cursor.
+        Reached::Until(reached) => Some(reached.or(cursor)),
+    });
+    let least =
+        bounds.min_by_key(|reached| reached.map(|cursor| key(cursor.start, cursor.trace_id)));
+    least.map_or(Reached::End, Reached::Until)
+}
+
 /// Merges responses into one page of at most `limit` traces after the cursor, without duplicates.
 ///
 /// Each response is complete up to the position that its node has reached. Traces after the first of these positions
@@ -46,17 +61,11 @@ pub(super) fn merge_page(
     limit: usize,
     seen: &BTreeSet<TraceId>,
 ) -> Page {
-    let bound = answers.iter().filter_map(|answer| match answer.reached {
-        Reached::End => None,
-        // Such a node has reached no further than the cursor.
-        Reached::Until(reached) => Some(reached.or(cursor)),
-    });
-    let bound =
-        bound.min_by_key(|reached| reached.map(|cursor| key(cursor.start, cursor.trace_id)));
+    let bound = least_reached(answers.iter().map(|answer| answer.reached), cursor);
     let is_reached = |found: &FoundTrace| match bound {
-        None => true,
-        Some(None) => false,
-        Some(Some(bound)) => place(found) <= key(bound.start, bound.trace_id),
+        Reached::End => true,
+        Reached::Until(None) => false,
+        Reached::Until(Some(bound)) => place(found) <= key(bound.start, bound.trace_id),
     };
 
     let mut versions: BTreeMap<TraceId, Version> = BTreeMap::new();
@@ -86,11 +95,7 @@ pub(super) fn merge_page(
         start: last.start,
         trace_id: last.trace_id,
     });
-    let reached = match (is_cut, bound) {
-        (true, _) => Reached::Until(last),
-        (false, None) => Reached::End,
-        (false, Some(bound)) => Reached::Until(bound),
-    };
+    let reached = if is_cut { Reached::Until(last) } else { bound };
     Page { traces, reached }
 }
 

@@ -9,13 +9,17 @@ use hashbrown::HashSet;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, ShardId, TenantId, TraceId};
 use spandrel_model::otlp::{visit_spans, with_sampling_threshold};
-use spandrel_model::ports::TraceReader;
+use spandrel_model::ports::{TraceLookup, TraceReader};
+use spandrel_runtime::StoredTraces;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::pieces::PieceWriter;
 use super::super::plan::NodeStatus;
 use super::Coordinator;
-use super::trace::{HolderAnswer, Marks, TraceQuery};
+use super::holder_parts::HolderAnswer;
+use super::trace::{Marks, TraceQuery};
+use crate::removals::BLOCK_REMOVED;
+use crate::search::paid::Paid;
 
 /// One node's part of the trace.
 pub(super) struct Source {
@@ -38,6 +42,8 @@ pub(super) struct MergedReader {
     status: NodeStatus,
     seen: HashSet<u64, FixedState>,
     pieces: PieceWriter,
+    /// The credit for the pieces that were read ahead.
+    paid: Paid,
 }
 
 impl MergedReader {
@@ -57,6 +63,7 @@ impl MergedReader {
             status,
             seen: HashSet::default(),
             pieces: PieceWriter::default(),
+            paid: Paid::new(&question.coordinator.local().shared.pool),
         }
     }
 
@@ -68,6 +75,51 @@ impl MergedReader {
             }
         });
         walked.map_err(|error| PortError::new(ErrorClass::Corrupt, "peer", error.to_string()))
+    }
+
+    /// Reads all spans, as far as there is credit for them, and returns their number.
+    pub(super) async fn read_ahead(&mut self) -> Result<u32, PortError> {
+        let mut bytes = 0;
+        while !self.sources.is_empty() && self.paid.covers(bytes) {
+            bytes += self.read_piece().await?;
+        }
+        Ok(u32::try_from(self.seen.len()).unwrap_or(u32::MAX))
+    }
+
+    /// Reads the next piece of the first source, and returns its bytes.
+    async fn read_piece(&mut self) -> Result<usize, PortError> {
+        let Some(source) = self.sources.front_mut() else {
+            return Ok(0);
+        };
+        let node = source.node;
+        let error = match source.reader.next().await {
+            Ok(Some(piece)) => match self.add(&piece) {
+                Ok(()) => return Ok(piece.len()),
+                Err(error) => Some(error),
+            },
+            Ok(None) => None,
+            Err(error) => Some(error),
+        };
+        self.sources.pop_front();
+        match error {
+            Some(error) if error.code == BLOCK_REMOVED => self.look_up_again(error).await?,
+            Some(error) => self.replace(node, &error).await?,
+            None => {}
+        }
+        Ok(0)
+    }
+
+    /// Replaces all sources after a block has moved under one of them.
+    async fn look_up_again(&mut self, error: PortError) -> Result<(), PortError> {
+        let (coordinator, tenant) = (&self.coordinator, &self.tenant);
+        match coordinator.fetch_stored(tenant, self.trace_id).await? {
+            TraceLookup::Found(found) if found.complete => {
+                let (node, reader) = (coordinator.parts.node, found.reader);
+                self.sources = [Source { node, reader }].into();
+                Ok(())
+            }
+            _ => Err(error),
+        }
     }
 
     /// Queries other holders for the data that a node failed to send.
@@ -105,23 +157,10 @@ impl MergedReader {
 impl TraceReader for MergedReader {
     async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
         while !self.pieces.has_piece() {
-            let Some(source) = self.sources.front_mut() else {
+            if self.sources.is_empty() {
                 return Ok(self.pieces.rest());
-            };
-            let node = source.node;
-            let piece = source.reader.next().await;
-            let added = match piece {
-                Ok(Some(piece)) => self.add(&piece),
-                Ok(None) => {
-                    self.sources.pop_front();
-                    Ok(())
-                }
-                Err(error) => Err(error),
-            };
-            if let Err(error) = added {
-                self.sources.pop_front();
-                self.replace(node, &error).await?;
             }
+            self.read_piece().await?;
         }
         Ok(self.pieces.next())
     }

@@ -4,6 +4,7 @@
 //! The data of this node is queried without the links. A node that is alone in its cluster needs no plan. One that
 //! holds everything plans all the same, because others may be able to read data that it cannot.
 
+mod holder_parts;
 mod merge;
 #[cfg(test)]
 mod merge_test;
@@ -25,11 +26,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use spandrel_link::Link;
-use spandrel_model::error::PortError;
+use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, Query, TraceLookup};
 use spandrel_model::search::{
-    MissingPart, NamesAnswer, NamesRequest, Receipt, SearchAnswer, SearchRequest,
+    ColdReads, MissingPart, NamesAnswer, NamesRequest, Receipt, SearchAnswer, SearchRequest,
 };
 use spandrel_model::series::{SeriesAnswer, SeriesRequest};
 use spandrel_model::tenancy::Limit;
@@ -108,7 +109,12 @@ impl Query for Coordinator {
         let _turn = self.turn(&request.tenant, QUERY_QUEUE_MS).await?;
         let range = (request.from, request.to);
         let stale_map = self.stale_map(range).await;
+        let first = self
+            .scope(&self.state(), &request.tenant, None, range)
+            .first_bucket();
         let answer = self.list(request).await.map(|mut answer| {
+            // Names come from blocks alone. This tells the client that the range has archives, of which none was read.
+            answer.receipt.cold = self.cold.has_moved(first).then(ColdReads::default);
             add_missing_part(&mut answer.receipt, stale_map);
             answer
         });
@@ -147,7 +153,12 @@ impl Query for Coordinator {
         trace_id: TraceId,
     ) -> Result<DecisionView, PortError> {
         self.check_not_deleted(tenant)?;
-        self.promote_on_primary(tenant, trace_id).await
+        match self.promote_on_primary(tenant, trace_id).await {
+            Err(error) if error.class == ErrorClass::NotFound => {
+                self.earlier_keep(tenant, trace_id).await?.ok_or(error)
+            }
+            promoted => promoted,
+        }
     }
 }
 

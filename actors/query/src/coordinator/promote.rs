@@ -3,7 +3,8 @@
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, TraceId};
-use spandrel_model::ports::DecisionView;
+use spandrel_model::ports::{DecisionView, TraceLookup};
+use spandrel_model::search::TraceState;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::{Promote, query_request};
 use tokio::time::Instant;
@@ -15,6 +16,18 @@ use crate::limits::HOLDERS_RETRY_MS;
 use crate::message::decode_decision;
 
 impl Coordinator {
+    /// The decision on a kept trace that the journal has forgotten, from its blocks or archives.
+    pub(super) async fn earlier_keep(
+        &self,
+        tenant: &TenantId,
+        trace_id: TraceId,
+    ) -> Result<Option<DecisionView>, PortError> {
+        Ok(match self.fetch(tenant, trace_id).await? {
+            TraceLookup::Found(found) if found.state == TraceState::Kept => found.decision,
+            _ => None,
+        })
+    }
+
     /// Sends the request to the primary, and to the next one if the shard gets another primary meanwhile.
     pub(super) async fn promote_on_primary(
         &self,

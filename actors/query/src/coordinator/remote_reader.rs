@@ -13,8 +13,9 @@ use spandrel_runtime::wire::{PullTrace, TracePiece, query_request};
 
 use super::super::message::malformed;
 use super::Coordinator;
-use super::peer::invalid_answer;
+use super::peer::{PeerError, invalid_answer};
 use crate::limits::{HOLDERS_RETRY_MS, LOOKUP_TIMEOUT_MS, MAX_PEER_PIECE_BYTES};
+use crate::removals::BLOCK_REMOVED;
 
 /// Pulls the pieces of a trace from a reader that another node keeps for this one.
 pub(super) struct RemoteReader {
@@ -76,6 +77,9 @@ impl RemoteReader {
         let error = match answer {
             Ok(Answer::Piece(piece)) => return Ok(piece),
             Ok(_) => invalid_answer(self.node)(malformed("answer")()),
+            Err(PeerError::Refused { error, .. }) if error.code == BLOCK_REMOVED => {
+                return Err(error);
+            }
             Err(error) => error,
         };
         let code = "holders_unreachable";

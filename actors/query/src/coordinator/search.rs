@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use spandrel_link::{LinkClass, MAX_LINK_MESSAGE_BYTES};
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{NodeId, ShardId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, NodeId, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::{
     Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchRequest, add_missing,
 };
@@ -19,13 +19,17 @@ use tokio::time::Instant;
 use super::super::found::{Reached, SearchPart, unread_part};
 use super::super::message::malformed;
 use super::super::part::NodePart;
-use super::merge::{Found, Version, merge_page};
+use super::merge::{Found, Version, least_reached, merge_page};
 use super::peer::{PeerError, invalid_answer};
-use super::scatter::{Question, Reply, answer_ms, scatter};
+use super::scatter::{Question, Reply, Scattered, answer_ms, scatter};
 use super::{Coordinator, add_missing_part};
+use crate::cold;
+use crate::cold::reads::ArchiveReader;
+use crate::cold::search::HotPage;
 use crate::limits::{BULK_RESULTS, MAX_ANSWER_DETAIL_BYTES, RESULT_CREDIT_BYTES};
 use crate::message::{decode_search, encode_question};
 use crate::search::details::DetailBudget;
+use crate::sources::key;
 
 const TOO_MANY_DETAILS: &str = "not inspected: there is no memory for the spans of more results; \
     select fewer fields, or ask for fewer spans of each trace";
@@ -57,9 +61,8 @@ impl Coordinator {
             (self.local().first_arrival(&request.filter), range.1),
         );
         let mut status = self.status(&state);
-        if let Some(part) = self.local_part(&scope)? {
-            return self.find_alone(request, &part).await;
-        }
+        let (alone, first) = (self.local_part(&scope)?, scope.first_bucket());
+        let mut archives: Option<ArchiveReader> = None;
         let limit = request.limit;
         let mut progress = Progress {
             found: Vec::new(),
@@ -77,7 +80,23 @@ impl Coordinator {
                 request: request.clone(),
             };
             status.answered.clear();
-            let round = scatter(&scope, &mut status, deadline, &question).await;
+            let mut round = match &alone {
+                Some(part) => question.ask_alone(part, deadline).await?,
+                None => scatter(&scope, &mut status, deadline, &question).await,
+            };
+            let opened = self.cold.open_from(&request.tenant, first, deadline).await;
+            if let Some(reader) = opened {
+                let reader = reader.continuing(archives.take());
+                question
+                    .add_archives((&reader, first), &mut round.replies)
+                    .await;
+                archives = Some(reader);
+            } else if alone.is_some()
+                && archives.is_none()
+                && let Some(reply) = round.replies.pop()
+            {
+                return Ok(self.alone_answer(&request, reply.answer, round.missing));
+            }
             add_missing(&mut progress.receipt.missing, round.missing);
             let shared = &self.local().shared;
             let shard = |trace_id| shared.storage.shard(&request.tenant, trace_id);
@@ -96,22 +115,19 @@ impl Coordinator {
                 break;
             }
         }
+        let cold = &mut progress.receipt.cold;
+        *cold = cold.and(archives.map(|reader| reader.reads()));
         Ok(progress.answer(self.now()))
     }
 
-    /// Searches on this node, which holds everything.
-    async fn find_alone(
+    /// The answer of this node, which holds everything.
+    fn alone_answer(
         &self,
-        request: SearchRequest,
-        part: &NodePart,
-    ) -> Result<SearchAnswer, PortError> {
-        let (limit, filter) = (request.limit, request.filter.clone());
-        let found = self
-            .local()
-            .find_within(request, part, MAX_ANSWER_DETAIL_BYTES);
-        let SearchPart {
-            mut answer, damage, ..
-        } = found.await?;
+        request: &SearchRequest,
+        found: SearchPart,
+        mut damage: Vec<MissingPart>,
+    ) -> SearchAnswer {
+        let (limit, filter, mut answer) = (request.limit, &request.filter, found.answer);
         // A page that is not full has a next one only if its details have ended it.
         let cut = answer
             .next
@@ -119,14 +135,14 @@ impl Coordinator {
             .map(|last| {
                 unread_part(
                     self.parts.node,
-                    &filter,
+                    filter,
                     Some(last),
                     TOO_MANY_DETAILS.to_owned(),
                 )
             });
         add_missing_part(&mut answer.receipt, cut);
-        add_missing_part(&mut answer.receipt, damage);
-        Ok(answer)
+        add_missing_part(&mut answer.receipt, damage.pop());
+        answer
     }
 }
 
@@ -243,6 +259,59 @@ impl Question for SearchRound<'_> {
 }
 
 impl SearchRound<'_> {
+    /// Searches on this node, which holds everything.
+    async fn ask_alone(
+        &self,
+        part: &NodePart,
+        deadline: Instant,
+    ) -> Result<Scattered<SearchPart>, PortError> {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let left_ms = u64::try_from(left.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
+        let request = SearchRequest {
+            timeout_ms: left_ms,
+            ..self.request.clone()
+        };
+        let (node, local) = (self.coordinator.parts.node, self.coordinator.local());
+        let found = local.find_within(request, part, MAX_ANSWER_DETAIL_BYTES);
+        let (part, mut answer) = (part.clone(), found.await?);
+        Ok(Scattered {
+            missing: Vec::from_iter(answer.damage.take()),
+            replies: vec![Reply { node, part, answer }],
+        })
+    }
+
+    /// Searches the archives from the bucket `first` on, and adds their response to those of the nodes.
+    async fn add_archives(
+        &self,
+        (reader, first): (&ArchiveReader, Bucket),
+        replies: &mut Vec<Reply<SearchPart>>,
+    ) {
+        let traces = replies.iter().flat_map(|reply| &reply.answer.answer.traces);
+        let reached = replies.iter().map(|reply| reply.answer.reached);
+        let hot = HotPage {
+            keys: traces
+                .map(|found| key(found.start, found.trace_id))
+                .collect(),
+            reached: least_reached(reached, self.request.cursor),
+        };
+        let page = cold::search::search(reader, (self.request.clone(), first), hot).await;
+        for reply in replies.iter_mut() {
+            // A node that has more spans than the archives knows better.
+            let stands = |found: &FoundTrace| {
+                let archived = page.ruled_out.get(&found.trace_id);
+                archived.is_none_or(|spans| *spans < found.span_count)
+            };
+            reply.answer.answer.traces.retain(stands);
+        }
+        // As the first and a live response it wins among equals: a node may have lost a block during its search.
+        let reply = Reply {
+            node: self.coordinator.parts.node,
+            part: NodePart::all(reader.shared().storage.router.shards()),
+            answer: page.part,
+        };
+        replies.insert(0, reply);
+    }
+
     async fn ask_peer(
         &self,
         node: NodeId,

@@ -4,32 +4,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::future::join;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::ports::{
-    DecisionView, TraceAbsence, TraceAnswer, TraceExtent, TraceLookup, TraceReader,
-};
+use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{MissingPart, TraceState, add_missing};
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::StoredTraces;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::{OpenTrace, query_request};
+use tokio::time::Instant;
 
 use super::super::message::{encode_part, malformed};
 use super::super::part::NodePart;
 use super::super::plan::{NodeStatus, QueryScope};
 use super::super::reader::PartsReader;
 use super::super::trace::{FoundPart, TracePart};
+use super::holder_parts::{
+    HolderAnswer, HolderPart, NodeAnswers, cold_unreachable, doubting_replica, merge_absences,
+    missing_primary, overrule_doubtful_keeps,
+};
 use super::merged_reader::{MergedReader, Source};
 use super::peer::{PeerError, invalid_answer};
 use super::remote_reader::RemoteReader;
 use super::scatter::{Question, Scattered, scatter};
-use super::{Coordinator, holders_unreachable, lookup_deadline};
+use super::{Coordinator, lookup_deadline};
+use crate::limits::COLD_BESIDE_HOT_MS;
 use crate::message::{OpenedPart, OpenedTrace, decode_trace};
 
 /// A query for a trace has its id, but no time range.
-const ALL_TIMES: (UnixNanos, UnixNanos) = (UnixNanos(0), UnixNanos(u64::MAX));
+pub(super) const ALL_TIMES: (UnixNanos, UnixNanos) = (UnixNanos(0), UnixNanos(u64::MAX));
 
 pub(super) struct TraceQuery<'a> {
     pub(super) coordinator: &'a Coordinator,
@@ -44,29 +49,6 @@ pub(super) struct TraceQuery<'a> {
 pub(super) enum Marks {
     Shown,
     None,
-}
-
-/// One node's response.
-pub(super) enum HolderAnswer {
-    Found(HolderPart),
-    Absent(TraceAbsence),
-}
-
-/// One node's part of a trace.
-pub(super) struct HolderPart {
-    state: TraceState,
-    missing: Vec<MissingPart>,
-    decision: Option<DecisionView>,
-    /// It is kept by a verdict that may never have been committed.
-    is_in_doubt: bool,
-    span_count: u32,
-    extent: Option<TraceExtent>,
-    /// In units of 2^-32.
-    probability: u64,
-    /// It comes from the replica that was queried for live traces, which has the latest state.
-    is_live: bool,
-    /// Returns spans without the sampling mark.
-    pub(super) reader: Box<dyn TraceReader>,
 }
 
 impl Coordinator {
@@ -84,6 +66,7 @@ impl Coordinator {
         trace_id: TraceId,
         marks: Marks,
     ) -> Result<TraceLookup, PortError> {
+        let deadline = lookup_deadline();
         // This comes first because it may update the shard map.
         let contact = self.stale_map(ALL_TIMES).await;
         let state = self.state();
@@ -93,10 +76,13 @@ impl Coordinator {
             ..self.scope(&state, tenant, Some(shard), ALL_TIMES)
         };
         let mut status = self.status(&state);
-        if let (Some(part), None) = (self.local_part(&scope)?, &contact) {
+        let alone = self.local_part(&scope)?.filter(|_| contact.is_none());
+        if let Some(part) = alone.as_ref().filter(|_| !self.cold.has_store()) {
             let depth = part.depth(shard);
             let found = self.local().look_up(tenant, trace_id, depth).await?;
-            return Ok(self.answer_alone(found, marks));
+            if !self.cold.has_store() {
+                return Ok(self.answer_alone(found, marks));
+            }
         }
         let question = TraceQuery {
             coordinator: self,
@@ -105,43 +91,42 @@ impl Coordinator {
             shard,
             marks,
         };
-        let scattered = question.ask_holders(&scope, &mut status).await;
-        let mut missing = scattered.missing;
-        missing.extend(contact);
-        if marks == Marks::None && !missing.is_empty() {
-            return Err(holders_unreachable(self.parts.node, tenant, &missing));
+        let trace = (tenant, shard, trace_id);
+        let ask = question.ask_nodes(&scope, alone, &mut status);
+        let (mut hot, early) = join(ask, self.cold.locate_early(trace)).await;
+        hot.missing.extend(contact);
+        if marks == Marks::None && !hot.missing.is_empty() {
+            return Err(hot.unreachable(self.parts.node, tenant));
         }
-        let mut parts = Vec::new();
-        let mut absences = Vec::new();
-        let primary = state.shard(shard).map(|record| record.primary);
-        let mut primary_answered = false;
-        for reply in scattered.replies {
-            primary_answered |= Some(reply.node) == primary && reply.part.live.contains(shard);
-            match reply.answer {
-                HolderAnswer::Found(part) => parts.push((reply.node, part)),
-                HolderAnswer::Absent(absence) => absences.push(absence),
-            }
+        let soon = Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS);
+        let has_spans = hot.parts.iter().any(|(_, part)| part.has_spans);
+        let deadline = if has_spans { soon } else { deadline.max(soon) };
+        let cold = self.cold.fetch(trace, early, deadline).await;
+        if hot.is_misleading_without(&cold) {
+            return Err(cold_unreachable(tenant, &cold.missing));
         }
-        if parts.is_empty() {
-            // A follower may get the last acknowledged spans some moments after its primary, so only the primary can
-            // rule the trace out.
-            if let Some(primary) = primary.filter(|_| !primary_answered) {
-                missing.push(missing_primary(primary, shard, &status));
+        hot.parts
+            .extend(cold.found.map(|found| (self.parts.node, found.into())));
+        if hot.parts.is_empty() {
+            hot.missing.extend(hot.silent_primary.take());
+            if !hot.missing.is_empty() {
+                return Err(hot.unreachable(self.parts.node, tenant));
             }
-            if !missing.is_empty() {
-                return Err(holders_unreachable(self.parts.node, tenant, &missing));
-            }
-            return Ok(TraceLookup::Absent(merge_absences(absences)));
+            return Ok(TraceLookup::Absent(merge_absences(hot.absences)));
         }
+        let NodeAnswers {
+            mut parts,
+            absences,
+            mut missing,
+            ..
+        } = hot;
+        missing.extend(cold.missing);
         overrule_doubtful_keeps(&mut parts, absences);
-        let mut kept = parts
-            .iter()
-            .filter(|(_, part)| part.state == TraceState::Kept);
-        if marks == Marks::Shown && kept.clone().all(|(_, part)| part.is_in_doubt) {
-            let live = kept.find(|(_, part)| part.is_live);
-            missing.extend(live.map(|(node, _)| missing_commit(*node, shard)));
+        if marks == Marks::Shown {
+            missing.extend(doubting_replica(&parts).map(|node| missing_commit(node, shard)));
         }
-        Ok(TraceLookup::Found(question.merge(parts, missing, status)))
+        let answer = question.merge(parts, missing, status).await;
+        answer.map(TraceLookup::Found)
     }
 
     fn answer_alone(&self, found: TracePart, marks: Marks) -> TraceLookup {
@@ -165,23 +150,11 @@ impl Coordinator {
                     decision: found.decision,
                     span_count: found.span_count,
                     extent: found.extent,
-                    reader: Box::new(PartsReader::new(shared, parts)),
+                    reader: Box::new(PartsReader::new(shared, parts, found.located_at)),
                     is_cold: false,
                 })
             }
         }
-    }
-}
-
-/// The missing part for a primary that did not answer.
-fn missing_primary(primary: NodeId, shard: ShardId, status: &NodeStatus) -> MissingPart {
-    let reason = status.failed.get(&primary).cloned();
-    MissingPart {
-        node: primary,
-        shards: vec![shard],
-        from: ALL_TIMES.0,
-        to: ALL_TIMES.1,
-        reason: reason.unwrap_or_else(|| "the shard's primary did not answer".to_owned()),
     }
 }
 
@@ -198,56 +171,6 @@ fn missing_commit(node: NodeId, shard: ShardId) -> MissingPart {
     }
 }
 
-/// Merges the responses of nodes without the trace: the newest drop, or else the latest of the times since which they
-/// would know it.
-fn merge_absences(absences: Vec<TraceAbsence>) -> TraceAbsence {
-    let mut since = UnixNanos(0);
-    let mut dropped: Option<DecisionView> = None;
-    for absence in absences {
-        match absence {
-            TraceAbsence::Unknown { retained_since } => since = since.max(retained_since),
-            TraceAbsence::Dropped(decision) => {
-                let is_newer = dropped
-                    .as_ref()
-                    .is_none_or(|known| known.decided_at < decision.decided_at);
-                if is_newer {
-                    dropped = Some(decision);
-                }
-            }
-        }
-    }
-    dropped.map_or(
-        TraceAbsence::Unknown {
-            retained_since: since,
-        },
-        TraceAbsence::Dropped,
-    )
-}
-
-/// A former primary may have replayed a keep that was never committed. That is so if its successor has dropped the trace
-/// since, or has not decided it yet: then the part gets that state.
-fn overrule_doubtful_keeps(parts: &mut [(NodeId, HolderPart)], mut absences: Vec<TraceAbsence>) {
-    let in_state = |state| parts.iter().filter(move |(_, part)| part.state == state);
-    let is_open = in_state(TraceState::Open).any(|(_, part)| part.is_live);
-    let drops = in_state(TraceState::Dropped).filter_map(|(_, part)| part.decision.clone());
-    absences.extend(drops.map(TraceAbsence::Dropped));
-    let newest = merge_absences(absences);
-    for (_, part) in parts
-        .iter_mut()
-        .filter(|(_, part)| part.is_in_doubt && !part.is_live)
-    {
-        let kept_at = part.decision.as_ref().map(|keep| keep.decided_at);
-        (part.state, part.decision) = match &newest {
-            TraceAbsence::Dropped(drop) if Some(drop.decided_at) > kept_at => {
-                (TraceState::Dropped, Some(drop.clone()))
-            }
-            _ if is_open => (TraceState::Open, None),
-            _ => continue,
-        };
-        part.probability = CERTAIN;
-    }
-}
-
 impl TraceQuery<'_> {
     pub(super) async fn ask_holders(
         &self,
@@ -257,17 +180,53 @@ impl TraceQuery<'_> {
         scatter(scope, status, lookup_deadline(), self).await
     }
 
+    /// Queries this node if it holds everything, which is then the part `alone`, and else the holders.
+    async fn ask_nodes(
+        &self,
+        scope: &QueryScope<'_>,
+        alone: Option<NodePart>,
+        status: &mut NodeStatus,
+    ) -> NodeAnswers {
+        let mut answers = NodeAnswers::default();
+        if let Some(part) = alone {
+            match self.ask_local(&part).await {
+                Ok(answer) => answers.add(scope.me, answer),
+                Err(error) => answers.fail(scope.me, self.shard, error),
+            }
+            return answers;
+        }
+        let scattered = self.ask_holders(scope, status).await;
+        answers.missing = scattered.missing;
+        let mut primary = scope.state.shard(self.shard).map(|record| record.primary);
+        for reply in scattered.replies {
+            primary.take_if(|node| *node == reply.node && reply.part.live.contains(self.shard));
+            answers.add(reply.node, reply.answer);
+        }
+        answers.silent_primary = primary.map(|node| missing_primary(node, self.shard, status));
+        answers
+    }
+
+    async fn ask_local(&self, part: &NodePart) -> Result<HolderAnswer, PortError> {
+        let (local, depth) = (self.coordinator.local(), part.depth(self.shard));
+        Ok(
+            match local.look_up(self.tenant, self.trace_id, depth).await? {
+                TracePart::Absent(absence) => HolderAnswer::Absent(absence),
+                TracePart::Found(found) => HolderAnswer::Found(self.local(part, found)),
+            },
+        )
+    }
+
     pub(super) fn scope<'a>(&self, state: &'a spandrel_raft::ClusterState) -> QueryScope<'a> {
         self.coordinator
             .scope(state, self.tenant, Some(self.shard), ALL_TIMES)
     }
 
-    fn merge(
+    async fn merge(
         &self,
         mut parts: Vec<(NodeId, HolderPart)>,
         mut missing: Vec<MissingPart>,
         status: NodeStatus,
-    ) -> TraceAnswer {
+    ) -> Result<TraceAnswer, PortError> {
         // A keep is final. Otherwise the live version has the latest state, then the one with the newest decision.
         parts.sort_by_key(|(node, part)| {
             let decided_at = part.decision.as_ref().map(|decision| decision.decided_at);
@@ -288,6 +247,9 @@ impl TraceQuery<'_> {
             Marks::None => CERTAIN,
         };
         let span_count = parts.iter().map(|(_, part)| part.span_count).max();
+        let is_cold = parts.iter().any(|(_, part)| part.is_cold);
+        let with_spans = parts.iter().filter(|(_, part)| part.has_spans);
+        let is_in_both_tiers = is_cold && with_spans.count() > 1;
         let extents = parts.iter().map(|(_, part)| part.extent);
         let extent = extents.reduce(|all, one| Some(all?.joined(one?))).flatten();
         let mut sources = Vec::with_capacity(parts.len());
@@ -298,17 +260,22 @@ impl TraceQuery<'_> {
                 reader: part.reader,
             });
         }
-        let reader = MergedReader::new(self, sources, probability, status);
-        TraceAnswer {
+        let mut reader = MergedReader::new(self, sources, probability, status);
+        let mut span_count = span_count.unwrap_or_default();
+        if is_in_both_tiers {
+            // A node does not count the spans that had moved before its own arrived.
+            span_count = span_count.max(reader.read_ahead().await?);
+        }
+        Ok(TraceAnswer {
             state,
             complete: missing.is_empty(),
             missing,
             decision,
-            span_count: span_count.unwrap_or_default(),
+            span_count,
             extent,
             reader: Box::new(reader),
-            is_cold: false,
-        }
+            is_cold,
+        })
     }
 
     async fn ask_peer(
@@ -344,6 +311,8 @@ impl TraceQuery<'_> {
             probability: found.probability,
             is_in_doubt: found.is_in_doubt,
             is_live: part.live.contains(self.shard),
+            has_spans: !found.first.bytes.is_empty() || !found.first.last,
+            is_cold: false,
             reader: Box::new(RemoteReader {
                 coordinator: self.coordinator.clone(),
                 node,
@@ -368,7 +337,13 @@ impl TraceQuery<'_> {
             probability: found.parts.probability,
             is_in_doubt: found.is_in_doubt,
             is_live: part.live.contains(self.shard),
-            reader: Box::new(PartsReader::new(shared, found.parts.unmarked())),
+            has_spans: !found.parts.references.is_empty() || !found.parts.fragments.is_empty(),
+            is_cold: false,
+            reader: Box::new(PartsReader::new(
+                shared,
+                found.parts.unmarked(),
+                found.located_at,
+            )),
         }
     }
 }
@@ -405,13 +380,9 @@ impl Question for TraceQuery<'_> {
             let answer = self.ask_peer(node, part, left).await;
             return answer.map_err(|error| error.to_string());
         }
-        let local = self.coordinator.local();
-        let depth = part.depth(self.shard);
-        let found = local.look_up(self.tenant, self.trace_id, depth).await;
-        Ok(match found.map_err(|error| error.to_string())? {
-            TracePart::Absent(absence) => HolderAnswer::Absent(absence),
-            TracePart::Found(found) => HolderAnswer::Found(self.local(part, found)),
-        })
+        self.ask_local(part)
+            .await
+            .map_err(|error| error.to_string())
     }
 }
 
@@ -427,72 +398,5 @@ impl StoredTraces for Coordinator {
         trace_id: TraceId,
     ) -> Result<TraceLookup, PortError> {
         self.fetch_with_marks(tenant, trace_id, Marks::None).await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-    use spandrel_model::search::TraceState::{Dropped, Kept, Open};
-    use spandrel_model::verdict::{Trigger, Verdict};
-
-    use super::*;
-
-    struct NoSpans;
-
-    #[async_trait]
-    impl TraceReader for NoSpans {
-        async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
-            Ok(None)
-        }
-    }
-
-    fn part(state: TraceState, decided_at: u64) -> HolderPart {
-        let decision = DecisionView {
-            verdict: if state == Kept {
-                Verdict::Keep
-            } else {
-                Verdict::Drop
-            },
-            policy: String::new(),
-            limited_by: String::new(),
-            trigger: Trigger::Idle,
-            policy_version: 1,
-            probability: 1.0,
-            decided_at: UnixNanos(decided_at),
-            recoverable_until: None,
-        };
-        HolderPart {
-            state,
-            missing: Vec::new(),
-            decision: (state != Open).then_some(decision),
-            is_in_doubt: false,
-            span_count: 1,
-            extent: None,
-            probability: CERTAIN,
-            is_live: true,
-            reader: Box::new(NoSpans),
-        }
-    }
-
-    /// A primary journals a keep, loses its shard before the commit, and is restarted.
-    #[test]
-    fn a_keep_that_was_never_committed_is_not_shown() {
-        for (is_in_doubt, live, expected) in [
-            (true, part(Dropped, 9), Dropped),
-            (true, part(Open, 0), Open),
-            (true, part(Dropped, 1), Kept),
-            (true, part(Kept, 5), Kept),
-            (false, part(Dropped, 9), Kept),
-        ] {
-            let former = HolderPart {
-                is_in_doubt,
-                is_live: false,
-                ..part(Kept, 5)
-            };
-            let mut parts = [(NodeId(1), former), (NodeId(2), live)];
-            overrule_doubtful_keeps(&mut parts, Vec::new());
-            assert_eq!(parts[0].1.state, expected);
-        }
     }
 }

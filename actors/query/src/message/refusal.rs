@@ -4,12 +4,14 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_runtime::wire::QueryRefusal;
 
 use super::cut;
+use crate::removals::BLOCK_REMOVED;
 
 /// The code of a query whose series pass a limit. Unlike other refusals it is final: no other node is asked.
 pub(crate) const SERIES_LIMIT: &str = "series_limit";
 
 /// Codes that are accepted from a node; others become `peer`.
-const CODES: [&str; 13] = [
+const CODES: [&str; 14] = [
+    BLOCK_REMOVED,
     "busy",
     "corrupt_frame",
     "epoch",

@@ -28,6 +28,7 @@ pub(crate) use self::set::merge_names;
 use super::found::NamesPart;
 use super::needles::oldest_needed;
 use super::part::NodePart;
+use super::removals::Attempts;
 use super::sources::visit_unindexed;
 use super::{QueryPort, storage_error};
 use crate::limits::{MAX_NAME_FRAME_BYTES, MAX_NAME_FRAMES};
@@ -50,6 +51,21 @@ impl QueryPort {
         part: &NodePart,
     ) -> Result<NamesPart, PortError> {
         let _credit = self.credit(&request.tenant)?;
+        let mut attempts = Attempts::begin(&self.shared);
+        loop {
+            let listed = self.list_once(request.clone(), part).await;
+            let is_sound = listed.as_ref().is_ok_and(|listed| listed.damage.is_none());
+            if !attempts.must_repeat(!is_sound)? {
+                return listed;
+            }
+        }
+    }
+
+    async fn list_once(
+        &self,
+        request: NamesRequest,
+        part: &NodePart,
+    ) -> Result<NamesPart, PortError> {
         let live = self
             .ask_shards(part, |depth, reply| {
                 let range = (request.from, request.to);

@@ -93,10 +93,7 @@ impl Progress {
                 format!("{verdicts}: a search reads at most {MAX_SEARCH_FRAME_BYTES} bytes of them")
             }
         });
-        let too_large = self.inspected.too_large.first().map(|first| {
-            let traces = counted(self.inspected.too_large.len() as u64, "trace", "traces");
-            format!("no memory to read the spans of {traces}, the first being {first}: try later, or raise --memory")
-        });
+        let too_large = self.inspected.too_large_reason();
         let joined = (!self.joined.is_empty()).then(|| {
             let reason = "it got its replicas recently, and dropped traces are not copied: \
                  those from before are left out until the recovery window has passed";

@@ -4,8 +4,8 @@
 mod answer;
 pub(crate) mod details;
 pub(crate) mod evaluation;
-mod paid;
-mod whole;
+pub(crate) mod paid;
+pub(crate) mod whole;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,6 +34,7 @@ use super::needles::live_traces;
 use super::part::NodePart;
 use super::plan::first_bucket;
 use super::planned::PlannedSearch;
+use super::removals::Attempts;
 use super::sources::{self, Batch, Candidate, Key, Origin, Wanted, after};
 use super::verify::{Checked, Inspected, check};
 use super::{QueryPort, storage_error};
@@ -121,6 +122,27 @@ impl QueryPort {
         detail_bytes: usize,
     ) -> Result<SearchPart, PortError> {
         let _credit = self.credit(&request.tenant)?;
+        let (mut attempts, began) = (Attempts::begin(&self.shared), Instant::now());
+        loop {
+            let used_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            let request = SearchRequest {
+                timeout_ms: request.timeout_ms.saturating_sub(used_ms),
+                ..request.clone()
+            };
+            let found = self.find_once(request, part, detail_bytes).await;
+            let is_sound = found.as_ref().is_ok_and(|found| found.damage.is_none());
+            if !attempts.must_repeat(!is_sound)? {
+                return found;
+            }
+        }
+    }
+
+    async fn find_once(
+        &self,
+        request: SearchRequest,
+        part: &NodePart,
+        detail_bytes: usize,
+    ) -> Result<SearchPart, PortError> {
         let request = PlannedSearch::new(request);
         let whole = part.stored.len() == usize::from(self.shared.storage.router.shards());
         let (started, timeout) = (Instant::now(), request.timeout_ms);

@@ -57,15 +57,32 @@ impl WholeReader {
         shared: &Shared,
         traces: impl Iterator<Item = &'a TraceParts>,
     ) -> Option<WholeTrace> {
+        self.next_from(shared, traces, |group, traces, projection| {
+            group.read(shared, traces, projection);
+        })
+    }
+
+    /// [`Self::next`] for traces whose spans `read` adds to a group.
+    pub(crate) fn next_from<'a, T: 'a>(
+        &mut self,
+        shared: &Shared,
+        traces: impl Iterator<Item = &'a T>,
+        read: impl Fn(&mut Group<'_>, &[&T], &Projection),
+    ) -> Option<WholeTrace> {
         if self.ahead.is_empty() {
-            let traces: Vec<&TraceParts> = traces.take(self.together).collect();
-            self.read_ahead(shared, &traces);
+            let traces: Vec<&T> = traces.take(self.together).collect();
+            self.read_ahead(shared, &traces, read);
         }
         self.ahead.pop_front()
     }
 
     /// Reads as many of the first traces as fit.
-    fn read_ahead(&mut self, shared: &Shared, mut traces: &[&TraceParts]) {
+    fn read_ahead<T>(
+        &mut self,
+        shared: &Shared,
+        mut traces: &[&T],
+        read: impl Fn(&mut Group<'_>, &[&T], &Projection),
+    ) {
         while !traces.is_empty() {
             self.paid = Paid::new(&shared.pool);
             let mut group = Group {
@@ -75,7 +92,7 @@ impl WholeReader {
                 paid: &mut self.paid,
                 fits: true,
             };
-            group.read(shared, traces, &self.projection);
+            read(&mut group, traces, &self.projection);
             if group.fits {
                 if group.bytes < MAX_GROUP_BYTES / 4 {
                     self.together = (self.together * 2).min(SEARCH_GROUP);
@@ -90,7 +107,7 @@ impl WholeReader {
 }
 
 /// Traces that are being read together.
-struct Group<'a> {
+pub(crate) struct Group<'a> {
     traces: Vec<WholeTrace>,
     /// The memory for their spans and for evaluating them.
     bytes: usize,
@@ -178,13 +195,23 @@ impl Group<'_> {
         }
     }
 
+    /// Counts a fragment of a trace that cannot be read.
+    pub(crate) fn note_unreadable(&mut self, trace: usize) {
+        self.traces[trace].unreadable += 1;
+    }
+
     /// Returns false if the trace has the span already, or if it does not fit.
-    fn push(&mut self, trace: usize, context: &RawContext<'_>, span: &[u8]) -> bool {
+    pub(crate) fn push(&mut self, trace: usize, context: &RawContext<'_>, span: &[u8]) -> bool {
         self.traces[trace].seen.insert(xxh3_64(span)) && self.push_distinct(trace, context, span)
     }
 
     /// Returns false if the span does not fit.
-    fn push_distinct(&mut self, trace: usize, context: &RawContext<'_>, span: &[u8]) -> bool {
+    pub(crate) fn push_distinct(
+        &mut self,
+        trace: usize,
+        context: &RawContext<'_>,
+        span: &[u8],
+    ) -> bool {
         let most = match self.traces.len() {
             1 => MAX_EVALUATION_BYTES,
             _ => MAX_GROUP_BYTES,

@@ -31,7 +31,7 @@ pub(super) async fn hint(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
     for (scope, key) in unlisted {
         // The list lacks the keys of dropped traces and of some recent spans.
         let is_elsewhere = is_listed(&known, (Scope::Unscoped, key));
-        if is_elsewhere || !probe.finds(Test::Exists(key.to_owned()).into()).await {
+        if is_elsewhere || !probe.finds(Test::Exists(key.to_owned()).into()).await? {
             missing.insert((scope, key));
         }
     }
@@ -64,7 +64,7 @@ async fn are_present(probe: Probe<'_>, wanted: &BTreeSet<(Scope, &str)>) -> bool
         .collect();
     for &(scope, key) in scoped.into_iter().take(MAX_HINT_PROBES) {
         let present = Test::Field(Field::Attribute(scope, key.to_owned()), Check::Present);
-        if !probe.share(50).finds(present.into()).await {
+        if probe.share(50).finds(present.into()).await != Some(true) {
             return false;
         }
     }

@@ -68,6 +68,9 @@ pub(super) enum Found {
     Traces { count: usize, is_complete: bool },
     /// Only a selection of the traces, which says nothing about the conditions.
     Selected,
+    /// This many traces, in a range with archives. Lists of names lack those of archives, and each probe would repeat the
+    /// requests to the cold store.
+    InArchives { count: usize },
 }
 
 /// The hints for a search that has not filled its first page.
@@ -88,6 +91,10 @@ pub(super) async fn for_search(
     };
     let (count, is_complete) = match found {
         Found::Traces { count, is_complete } => (count, is_complete),
+        Found::InArchives { count } => {
+            let statement = Statement::Search(search.clone());
+            return Vec::from_iter(parts::hint(&statement).filter(|_| count == 0));
+        }
         Found::Selected => match probe.search(search.clone(), request.limit).await {
             Some(all) if all.traces.len() < request.limit => {
                 (all.traces.len(), all.receipt.complete)
@@ -131,6 +138,10 @@ pub(super) async fn for_series(
         for_hints(budget),
     );
     let statement = Statement::Metrics(request.query.clone());
+    if answer.receipt.cold.is_some() {
+        // See `Found::InArchives`.
+        return Vec::from_iter(parts::hint(&statement).filter(|_| is_blank));
+    }
     if (is_blank || is_ungrouped)
         && let Some(hint) = missing_name(probe.share(50), &statement).await
     {

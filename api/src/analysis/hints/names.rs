@@ -43,7 +43,7 @@ async fn operation_of_any_service(
     let Test::Operation(name) = test else {
         return None;
     };
-    if probe.finds(test.clone().into()).await {
+    if probe.finds(test.clone().into()).await? {
         return None;
     }
     let services = probe

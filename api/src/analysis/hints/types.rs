@@ -34,7 +34,7 @@ pub(super) async fn for_conditions(probe: Probe<'_>, conditions: &[Predicate]) -
     while let Some(one) = mistyped.pop() {
         // A key without the other type takes all the time that it gets.
         let share = 100 / u32::try_from(mistyped.len() + 1).unwrap_or(1);
-        if probe.share(share).finds(one.has_other_type.into()).await {
+        if probe.share(share).finds(one.has_other_type.into()).await == Some(true) {
             // The filter of a policy cannot use `any.`.
             let advice = match &one.instead {
                 Predicate::Test(Test::Number(_)) => {
@@ -66,7 +66,7 @@ pub(super) async fn for_query(probe: Probe<'_>, query: &Statement) -> Vec<Hint> 
             |part: &&Predicate| tests(part).iter().all(|test| Mistyped::of(test).is_none());
         let others = filter.conjuncts().into_iter().filter(is_safe);
         let missed = Predicate::all_of(others.chain([&one.is_missed]));
-        if probe.finds(missed.into()).await {
+        if probe.finds(missed.into()).await == Some(true) {
             let same_key = |other: &&Mistyped<'_>| attribute(other.test) == attribute(one.test);
             let all = mistyped.iter().map(|(_, other)| other).filter(same_key);
             let better = all.fold(query.clone(), |query, other| {

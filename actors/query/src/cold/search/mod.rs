@@ -1,0 +1,316 @@
+//! A search in the archives, whose result the coordinator merges like that of a node.
+//!
+//! The search goes from the newest start to older ones. It lists hours, opens their archives by the value runs, scans
+//! the remaining parts for candidates, and verifies these on all their parts. It ends as soon as nothing unread can
+//! come before the end of the page, which the nodes may have filled already.
+//!
+//! A trace whose hour has moved can have late spans in an hour that has not. Nodes then see only these spans. So the
+//! search reads the archives of such hours too, for such traces alone, and its verdict replaces that of the nodes.
+
+mod listing;
+mod scan;
+mod verify;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use spandrel_model::evaluate::Condition;
+use spandrel_model::ids::{Bucket, TraceId, UnixNanos};
+use spandrel_model::search::{Cursor, FoundTrace, Receipt, SearchAnswer, SearchRequest};
+use spandrel_model::shard_set::ShardSet;
+use spandrel_storage::archive::ArchiveEntry;
+use spandrel_storage::values::{Lookup, ValueHasher};
+
+use self::scan::Unscanned;
+use super::reads::{ArchiveReader, ColdFailure};
+use crate::found::{Reached, SearchPart, unread_part};
+use crate::limits::{
+    FIRST_OPENED_ARCHIVES, MAX_ANSWER_DETAIL_BYTES, PLANNED_ITEM_BYTES, QUERY_CREDIT_BYTES,
+};
+use crate::plan::first_bucket;
+use crate::planned::PlannedSearch;
+use crate::search::details::DetailBudget;
+use crate::search::paid::Paid;
+use crate::sources::{Key, after, key};
+use crate::verify::Inspected;
+
+/// The results of the nodes in the same round.
+pub(crate) struct HotPage {
+    pub(crate) keys: BTreeSet<Key>,
+    /// The least position that a node has reached. Later results wait for the next page in any case.
+    pub(crate) reached: Reached,
+}
+
+/// The result of a search in the archives.
+pub(crate) struct ColdPage {
+    pub(crate) part: SearchPart,
+    /// The traces that lie in both tiers and do not match as a whole, each with the number of its spans in the archives.
+    pub(crate) ruled_out: BTreeMap<TraceId, u32>,
+}
+
+/// The request, with what the steps on other threads need of it.
+struct Wanted {
+    request: PlannedSearch,
+    /// The condition by which pages are scanned.
+    condition: Option<Condition>,
+    /// Its values, which the value runs lead to.
+    lookup: Lookup,
+    moved_before: Bucket,
+}
+
+/// The reason why a trace is verified.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lead {
+    /// A part or the query names it.
+    Named,
+    /// A node has found it. That is final unless the trace lies in both tiers.
+    FoundByNode,
+}
+
+/// Invariant: each matching trace that is not in `found` is in `candidates`, or starts no later than the latest start
+/// of something that is unlisted, unopened or unscanned, or is named in `failures`.
+struct Search<'a> {
+    reader: &'a ArchiveReader,
+    wanted: Arc<Wanted>,
+    hot: HotPage,
+    /// The buckets whose archives are not listed yet. The newest come first.
+    unlisted: Range<Bucket>,
+    /// The latest start in the newest moved archives, once they are listed.
+    latest_moved: Option<UnixNanos>,
+    /// Archives by their latest start, with the shards to read.
+    unopened: BTreeMap<(UnixNanos, u128), (ArchiveEntry, ShardSet)>,
+    /// Parts by their latest start.
+    unscanned: BTreeMap<(UnixNanos, u128, usize), Unscanned>,
+    candidates: BTreeMap<Key, Lead>,
+    /// The verified traces with several parts, which other parts may name again.
+    seen: BTreeSet<TraceId>,
+    found: BTreeMap<Key, FoundTrace>,
+    ruled_out: BTreeMap<TraceId, u32>,
+    details: DetailBudget,
+    /// The first result whose details did not fit.
+    cut: Option<Key>,
+    /// The number of archives and of parts that the next step takes. They grow, so a page that is soon full costs few
+    /// requests, and a long search runs many at once.
+    widths: (usize, usize),
+    verified: usize,
+    inspected: Inspected,
+    /// The times in which something is left out, by the reason.
+    failures: BTreeMap<String, (UnixNanos, UnixNanos)>,
+    /// Archives were in the range.
+    is_in_range: bool,
+}
+
+/// Searches the archives for the traces that belong on a page. `first` is the first bucket that may have some.
+pub(crate) async fn search(
+    reader: &ArchiveReader,
+    (request, first): (SearchRequest, Bucket),
+    hot: HotPage,
+) -> ColdPage {
+    let mut search = Search::new(reader, (request, first), hot);
+    let stopped = search.run().await.err();
+    search.answer(first, stopped)
+}
+
+/// The position before all traces with this start.
+fn before(start: UnixNanos) -> Key {
+    key(start, TraceId([0; 16]))
+}
+
+fn cursor_before((Reverse(start), trace_id): Key) -> Cursor {
+    let earlier = u128::from_be_bytes(trace_id.0).saturating_sub(1);
+    let trace_id = TraceId(earlier.to_be_bytes());
+    Cursor { start, trace_id }
+}
+
+impl<'a> Search<'a> {
+    fn new(
+        reader: &'a ArchiveReader,
+        (request, first): (SearchRequest, Bucket),
+        hot: HotPage,
+    ) -> Self {
+        let request = PlannedSearch::new(request);
+        let predicate = request.plan.span().cloned();
+        let hasher = ValueHasher::new(&request.tenant);
+        let wanted = Wanted {
+            condition: predicate.as_ref().map(Condition::new),
+            lookup: Lookup::of(&predicate.unwrap_or_default(), &hasher),
+            moved_before: reader.buckets.end,
+            request,
+        };
+        let hours = reader.shared().cold.catalogue.hours();
+        let oldest = hours.range(first.max(reader.buckets.start)..).next();
+        let mut search = Self {
+            reader,
+            wanted: Arc::new(wanted),
+            hot,
+            unlisted: oldest.map_or(reader.buckets.end, |(bucket, _)| *bucket)..reader.buckets.end,
+            latest_moved: None,
+            unopened: BTreeMap::new(),
+            unscanned: BTreeMap::new(),
+            candidates: BTreeMap::new(),
+            seen: BTreeSet::new(),
+            found: BTreeMap::new(),
+            ruled_out: BTreeMap::new(),
+            details: DetailBudget::new(reader.shared(), MAX_ANSWER_DETAIL_BYTES),
+            cut: None,
+            widths: (FIRST_OPENED_ARCHIVES, 1),
+            verified: 0,
+            inspected: Inspected::default(),
+            failures: BTreeMap::new(),
+            is_in_range: false,
+        };
+        search.name_ids();
+        search
+    }
+
+    /// Makes the ids of a query its only candidates. Their starts are not known before their summaries are read.
+    fn name_ids(&mut self) {
+        let ids = self.wanted.request.plan.ids.as_ref();
+        if let Some((ids, latest)) = ids.zip(self.latest_unlisted()) {
+            let named = ids.iter().map(|id| (key(latest, *id), Lead::Named));
+            self.candidates = named.collect();
+            self.unlisted.end = self.unlisted.start;
+        }
+    }
+
+    async fn run(&mut self) -> Result<(), ColdFailure> {
+        let pool = &self.reader.shared().pool;
+        let (mut credit, mut paid, mut stopped) = (None, Paid::new(pool), None);
+        while let Some(next) = self.next().filter(|next| self.is_on_page(*next)) {
+            credit = credit.or_else(|| pool.try_take(QUERY_CREDIT_BYTES));
+            let items = self.unopened.len() + self.unscanned.len() + self.candidates.len();
+            if credit.is_none() || !paid.covers((items + self.seen.len()) * PLANNED_ITEM_BYTES) {
+                return Err(ColdFailure::Memory);
+            }
+            if self.candidates.contains_key(&next) {
+                self.verify().await?;
+            } else if let Some(failure) = stopped {
+                return Err(failure);
+            } else {
+                // After a stop, the candidates that are ready may still be verified from the cache.
+                stopped = self.read_on(next.0.0).await.err();
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the next step for whatever has this latest start.
+    async fn read_on(&mut self, latest: UnixNanos) -> Result<(), ColdFailure> {
+        if self.latest_unlisted() == Some(latest) {
+            self.list().await;
+            Ok(())
+        } else if self.latest_unopened() == Some(latest) {
+            self.open().await
+        } else {
+            self.scan().await
+        }
+    }
+
+    fn latest_unopened(&self) -> Option<UnixNanos> {
+        self.unopened.keys().next_back().map(|at| at.0)
+    }
+
+    /// The position before which all candidates are known; `None` if all are.
+    fn frontier(&self) -> Option<Key> {
+        let unscanned = self.unscanned.keys().next_back().map(|at| at.0);
+        let unread = [self.latest_unlisted(), self.latest_unopened(), unscanned];
+        unread.into_iter().flatten().max().map(before)
+    }
+
+    /// The position before which all results are known; `None` if all are.
+    fn next(&self) -> Option<Key> {
+        let candidate = self.candidates.keys().next().copied();
+        candidate.into_iter().chain(self.frontier()).min()
+    }
+
+    /// The last position that can be on the page; `None` while the page has room.
+    fn page_end(&self) -> Option<Key> {
+        let request = &self.wanted.request;
+        let mut keys = Vec::from_iter(self.hot.keys.iter().chain(self.found.keys()).copied());
+        keys.sort_unstable();
+        keys.dedup();
+        let reached = match self.hot.reached {
+            Reached::End => None,
+            Reached::Until(cursor) => {
+                let position = |cursor: Cursor| key(cursor.start, cursor.trace_id);
+                let cursor = cursor.or(request.cursor);
+                Some(cursor.map_or(before(UnixNanos(u64::MAX)), position))
+            }
+        };
+        let last = keys.get(request.limit.saturating_sub(1)).copied();
+        [last, reached, self.cut].into_iter().flatten().min()
+    }
+
+    fn is_on_page(&self, position: Key) -> bool {
+        self.page_end().is_none_or(|end| position <= end)
+    }
+
+    /// Notes that traces with these starts may be left out.
+    fn fail(&mut self, (from, to): (UnixNanos, UnixNanos), reason: &dyn std::fmt::Display) {
+        let known = self.failures.entry(reason.to_string());
+        let times = known.or_insert((from, to));
+        *times = (times.0.min(from), times.1.max(to));
+    }
+
+    /// The range of the request.
+    fn range(&self) -> (UnixNanos, UnixNanos) {
+        let filter = &self.wanted.request.filter;
+        (filter.from, filter.to)
+    }
+
+    fn reached(&self) -> Reached {
+        let request = &self.wanted.request;
+        let Some(next) = self.next().into_iter().chain(self.cut).min() else {
+            return Reached::End;
+        };
+        let cursor = cursor_before(next);
+        let has_advanced = cursor.start < request.filter.to
+            && after(request.cursor, key(cursor.start, cursor.trace_id));
+        Reached::Until(has_advanced.then_some(cursor).or(request.cursor))
+    }
+
+    fn answer(mut self, first: Bucket, stopped: Option<ColdFailure>) -> ColdPage {
+        let (reader, (from, to), reached) = (self.reader, self.range(), self.reached());
+        let bucket_nanos = reader.shared().storage.bucket_nanos;
+        let needed = self.page_end().map(|end| end.0.0);
+        let needed = needed.map_or(first, |start| first_bucket(start, bucket_nanos).max(first));
+        if let Some(reason) = self.inspected.too_large_reason() {
+            self.fail((from, to), &reason);
+        }
+        let mut missing = reader.unknown_archives(needed, (from, to));
+        for (reason, times) in &self.failures {
+            // A trace that lasts into the range may start before it.
+            let times = (times.0.max(from), times.1.min(to));
+            let times = if times.0 < times.1 { times } else { (from, to) };
+            reader.add_missing(&mut missing, times, reason);
+        }
+        if let (Some(failure), Reached::Until(last)) = (&stopped, reached) {
+            let (node, filter) = (reader.shared().node, &self.wanted.request.filter);
+            missing.push(unread_part(node, filter, last, failure.to_string()));
+        }
+        let receipt = Receipt {
+            // The coordinator learns from this whether another round may find more.
+            complete: stopped.is_none(),
+            cold: (self.is_in_range || !missing.is_empty()).then(Default::default),
+            missing,
+            inspected_spans: self.inspected.spans,
+            inspected_bytes: self.inspected.bytes,
+            ..Receipt::empty(from, to)
+        };
+        let answer = SearchAnswer {
+            traces: self.found.into_values().collect(),
+            next: None,
+            receipt,
+        };
+        ColdPage {
+            part: SearchPart {
+                answer,
+                reached,
+                damage: None,
+            },
+            ruled_out: self.ruled_out,
+        }
+    }
+}
