@@ -117,6 +117,15 @@ pub const TRACE_PIECE_BYTES: usize = (1 << 20) - (64 << 10);
 /// Nanoseconds before and after the range of a query for series in which it looks for the other spans of a trace: a day.
 /// Without the bound, each trace would cost a lookup in every block of the retention.
 pub const SERIES_TRACE_REACH_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
+/// Most bytes of pages that a query for series reads with one request. The bound then ends at its bytes, not at its
+/// requests.
+pub const SERIES_COLD_REQUEST_BYTES: u64 = 1 << 20;
+/// Bytes after which it counts what it has read, before it sends further requests.
+pub const SERIES_COLD_ROUND_BYTES: u64 = 8 << 20;
+/// Reasons for unread archives that a node lists in the receipt of such a query: people read them.
+pub const MAX_SERIES_COLD_REASONS: usize = 8;
+/// Counts of a node's cells in one query, if hours move meanwhile. A move takes seconds for each block.
+pub const SERIES_ATTEMPTS: u32 = 3;
 /// Most blocks that a query for series reads on one node: it keeps their files open, and a node opens 256 otherwise.
 pub const MAX_SERIES_BLOCKS: usize = 256;
 /// Requests to the cold store that one query sends: a few seconds, and a tenth of a cent at the prices of S3.

@@ -25,6 +25,7 @@ use super::reader::PartsReader;
 use super::readers::{Chunks, ReaderOwner, Readers};
 use super::removals::Attempts;
 use super::trace::TracePart;
+use crate::cold::ColdAccess;
 use crate::coordinator::answer_ms;
 use crate::limits::{
     HOLDERS_RETRY_MS, MAX_PEER_QUERIES, MAX_PEER_QUERIES_WAITING, MAX_PEER_QUERY_MS,
@@ -34,6 +35,7 @@ use crate::message::{
     decode_names_request, decode_request, decode_series_request, encode_decision, encode_names,
     encode_refusal, encode_search, encode_series, encode_trace,
 };
+use crate::series::ColdShare;
 
 /// The handler of [`PeerService::Query`]. Cheap to clone.
 #[derive(Clone)]
@@ -42,6 +44,8 @@ pub struct QueryServer {
     node: NodeId,
     cluster: watch::Receiver<Arc<ClusterState>>,
     readers: Arc<Readers>,
+    /// Reads the archives of the cells that this node counts for series.
+    cold: Arc<ColdAccess>,
     /// Limits the queries that run or wait.
     admitted: Arc<Semaphore>,
     running: Arc<Semaphore>,
@@ -115,6 +119,7 @@ impl QueryServer {
         cluster: watch::Receiver<Arc<ClusterState>>,
     ) -> Self {
         Self {
+            cold: Arc::new(ColdAccess::new(&local.shared, cluster.clone())),
             local,
             node,
             cluster,
@@ -242,7 +247,12 @@ impl QueryServer {
             timeout_ms: answer_ms(deadline.saturating_duration_since(Instant::now())),
             ..asked.request
         };
-        let counted = self.local.count(request, asked.cells).await;
+        self.cold.note_applied(asked.applied_index);
+        let cold = ColdShare {
+            access: &self.cold,
+            sharers: asked.sharers,
+        };
+        let counted = self.local.count(request, asked.cells, cold).await;
         let counted = counted.map_err(|error| match error.class {
             ErrorClass::Invalid => PortError {
                 code: SERIES_LIMIT,

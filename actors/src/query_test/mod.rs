@@ -9,6 +9,8 @@ mod predicates;
 mod queries;
 mod series;
 mod series_cluster;
+mod series_cold;
+mod series_limits;
 mod server;
 mod traceql;
 mod value_index;

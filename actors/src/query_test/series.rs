@@ -23,7 +23,7 @@ use super::cluster::{copy_blocks, tenant};
 /// The time at which the clocks of tests begin.
 pub(super) const BEGIN: UnixNanos = UnixNanos(1_800_000_000 * UnixNanos::PER_SECOND);
 /// Conditions that every span meets: one that runs on columns, and one that needs whole traces.
-const ALL_SPANS: [&str; 2] = ["{}", "{} | count() > 0"];
+pub(super) const ALL_SPANS: [&str; 2] = ["{}", "{} | count() > 0"];
 
 /// A request for one value over all times of a test.
 pub(super) fn instant(text: &str) -> SeriesRequest {

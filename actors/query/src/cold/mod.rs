@@ -3,6 +3,8 @@
 //! Invariant: a node removes a block only after it has applied the settings that name its archives. Each answer says
 //! how far its node had applied at the end of its work, and the coordinator catches up with that before it lists the
 //! archives. So a span that moves during a query is found in at least one tier.
+//!
+//! Series differ: each node reads the archives of the cells that it counts (`series::archives`).
 
 pub(crate) mod fetch;
 pub(crate) mod page;

@@ -73,6 +73,8 @@ pub(super) struct Used {
     archives: BTreeSet<u128>,
     requests: u64,
     bytes: u64,
+    /// The requests and bytes of the bound that belong to other nodes, or that an earlier attempt has used.
+    withheld: (u64, u64),
     failures: u64,
     last_failure: Option<ColdFailure>,
 }
@@ -83,7 +85,7 @@ pub(crate) struct ArchiveReader {
     pub(crate) tenant: TenantId,
     /// The moved hours that the tenant keeps.
     pub(crate) buckets: Range<Bucket>,
-    pub(super) settings: Arc<ColdSettings>,
+    pub(crate) settings: Arc<ColdSettings>,
     /// The moved hours whose manifests the catalogue lacks, ascending. It may have outdated ones.
     pub(crate) lagging: Vec<Bucket>,
     /// Other nodes have newer settings, so later hours may have moved too.
@@ -101,6 +103,15 @@ impl ArchiveReader {
     pub(crate) fn continuing(mut self, earlier: Option<Self>) -> Self {
         self.used = earlier.map_or(self.used, |earlier| earlier.used);
         self
+    }
+
+    /// Leaves it one of so many equal shares of the bound, less the `earlier` reads of that share.
+    pub(crate) fn share_bound(&self, shares: u32, earlier: ColdReads) {
+        let others = |all: u64| all - all / u64::from(shares.max(1));
+        self.used.lock().withheld = (
+            others(MAX_COLD_REQUESTS) + earlier.requests,
+            others(MAX_COLD_BYTES) + earlier.bytes,
+        );
     }
 
     /// Reads pieces of an archive. Restored and cached ones do not count towards the bound.
@@ -233,7 +244,11 @@ impl Used {
         if let Some(failure) = self.last_failure.as_ref().filter(|_| has_failed) {
             return Err(failure.clone());
         }
-        if self.requests >= MAX_COLD_REQUESTS || self.bytes + bytes > MAX_COLD_BYTES {
+        let used = (
+            self.requests + self.withheld.0,
+            self.bytes + self.withheld.1,
+        );
+        if used.0 >= MAX_COLD_REQUESTS || used.1 + bytes > MAX_COLD_BYTES {
             return Err(ColdFailure::Bound);
         }
         self.add(bytes);

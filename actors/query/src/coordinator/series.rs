@@ -2,6 +2,8 @@
 //!
 //! Sums cannot be told apart once they are added. So the cells of a node go to another one only after it has failed or its
 //! answer was discarded, and never because it is late.
+//!
+//! Each node reads the archives of its own cells, and gets an equal share of the query's bound for that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::evaluate::{check_series, finish};
-use spandrel_model::ids::NodeId;
+use spandrel_model::ids::{Bucket, NodeId};
 use spandrel_model::limits::MAX_EXEMPLARS;
 use spandrel_model::search::{MissingPart, Receipt, add_missing};
 use spandrel_model::series::{SeriesAnswer, SeriesRequest};
@@ -22,7 +24,7 @@ use super::{Coordinator, add_missing_part, answer_ms};
 use crate::limits::{MAX_SERIES_FRAME_BYTES, SERIES_ANSWER_FACTOR};
 use crate::missing::missing_parts;
 use crate::plan::{Missing, NodeStatus, QueryScope};
-use crate::series::{CellPlan, Cells, Lack, SeriesPart, Sums, lacks, needs_traces};
+use crate::series::{CellPlan, Cells, ColdShare, Lack, SeriesPart, Sums, lacks, needs_traces};
 
 /// Why a node has not counted its cells.
 pub(super) enum Failure {
@@ -50,8 +52,8 @@ struct Counted {
 }
 
 enum Reply {
-    /// A node has counted its cells, or has failed.
-    Sums(NodeId, Cells, Box<Result<SeriesPart, Failure>>),
+    /// A node has counted its cells, or has failed. The number is its divisor of the bound for archives.
+    Sums(NodeId, (Cells, u32), Box<Result<SeriesPart, Failure>>),
     /// A witness has told whether something is missing.
     Missing(Vec<MissingPart>),
 }
@@ -63,6 +65,8 @@ struct Gathering<'a> {
     scope: &'a QueryScope<'a>,
     deadline: Instant,
     status: NodeStatus,
+    /// The whole range is in past hours that have moved.
+    is_cold: bool,
     running: FuturesUnordered<BoxFuture<'a, Reply>>,
     counted: Counted,
 }
@@ -107,7 +111,7 @@ impl Coordinator {
         let scope = self.scope(&state, &request.tenant, None, (from, to.plus(1)));
         let all = Cells::all(shared.storage.router.shards());
         if self.local_part(&scope)?.is_some() {
-            let mut part = self.count_here(request, all, deadline).await?;
+            let mut part = self.count_here(request, (all, 1), deadline).await?;
             add_missing_part(&mut part.receipt, part.damage);
             return Ok(Counted {
                 sums: part.sums,
@@ -115,7 +119,10 @@ impl Coordinator {
                 is_split: false,
             });
         }
+        let current = Bucket::containing(self.now(), scope.bucket_nanos);
+        let first_hot = shared.cold.settings(&state).moved_before().min(current);
         let gathering = Gathering {
+            is_cold: to <= first_hot.start(scope.bucket_nanos),
             coordinator: self,
             request,
             scope: &scope,
@@ -134,14 +141,17 @@ impl Coordinator {
     async fn count_here(
         &self,
         request: &SeriesRequest,
-        cells: Cells,
+        (cells, sharers): (Cells, u32),
         deadline: Instant,
     ) -> Result<SeriesPart, PortError> {
         let request = SeriesRequest {
             timeout_ms: answer_ms(deadline.saturating_duration_since(Instant::now())),
             ..request.clone()
         };
-        self.local().count(request, cells).await
+        let access = &self.cold;
+        self.local()
+            .count(request, cells, ColdShare { access, sharers })
+            .await
     }
 
     /// Counts cells on a node, which may be this one.
@@ -149,13 +159,17 @@ impl Coordinator {
         &self,
         node: NodeId,
         request: &SeriesRequest,
-        cells: &Cells,
+        (cells, sharers): (&Cells, u32),
         deadline: Instant,
     ) -> Result<SeriesPart, Failure> {
         if node != self.parts.node {
-            return self.count_on_peer(node, request, cells, deadline).await;
+            return self
+                .count_on_peer(node, request, (cells, sharers), deadline)
+                .await;
         }
-        let part = self.count_here(request, cells.clone(), deadline).await?;
+        let part = self
+            .count_here(request, (cells.clone(), sharers), deadline)
+            .await?;
         // A replica that has left its shard meanwhile may have discarded open traces before they were listed.
         let state = self.state();
         let is_in_sync = |shard| state.shard(shard).is_some_and(|it| it.isr.contains(&node));
@@ -196,7 +210,7 @@ impl Coordinator {
         })
     }
 
-    /// What the values stand for, unless they count every span that was sent.
+    /// Explains the values, unless they count every span that was sent.
     fn notes(&self, request: &SeriesRequest, counted: &Counted) -> Vec<String> {
         let (shared, tenant) = (&self.local().shared, &request.tenant);
         let (settings, limits) = (shared.settings.load(), shared.quotas.last_limits());
@@ -229,13 +243,17 @@ impl Coordinator {
 impl Gathering<'_> {
     /// Each call ends by the deadline, and so does this.
     async fn run(mut self, cells: &Cells) -> Result<Counted, PortError> {
-        self.ask(CellPlan::new(self.scope, &self.status, cells));
+        self.ask(self.plan(cells), 1);
         while let Some(reply) = self.running.next().await {
             match reply {
-                Reply::Sums(node, cells, sums) => match *sums {
-                    Ok(part) if self.replaces_damaged(node, &cells, part.damage.as_ref()) => {}
+                Reply::Sums(node, (cells, sharers), sums) => match *sums {
+                    Ok(part)
+                        if self.replaces_damaged(node, (&cells, sharers), part.damage.as_ref()) => {
+                    }
                     Ok(part) => self.add(node, &cells, part)?,
-                    Err(Failure::OfNode(reason)) => self.replace_failed(node, &cells, reason),
+                    Err(Failure::OfNode(reason)) => {
+                        self.replace_failed(node, (&cells, sharers), reason)
+                    }
                     Err(Failure::OfQuery(error)) => return Err(error),
                 },
                 Reply::Missing(parts) => add_missing(&mut self.counted.receipt.missing, parts),
@@ -244,13 +262,25 @@ impl Gathering<'_> {
         Ok(self.counted)
     }
 
-    fn ask(&mut self, plan: CellPlan) {
+    fn plan(&self, cells: &Cells) -> CellPlan {
+        if self.is_cold {
+            CellPlan::compact(self.scope, &self.status, cells)
+        } else {
+            CellPlan::new(self.scope, &self.status, cells)
+        }
+    }
+
+    /// The nodes of the plan divide one of `shares` equal shares of the bound for archives.
+    fn ask(&mut self, plan: CellPlan, shares: u32) {
+        let sharers = shares.saturating_mul(u32::try_from(plan.asks.len()).unwrap_or(u32::MAX));
         self.note_missing(&plan.missing);
         let (coordinator, request, deadline) = (self.coordinator, self.request, self.deadline);
         for (node, cells) in plan.asks {
             let ask = async move {
-                let reply = coordinator.count_on(node, request, &cells, deadline).await;
-                Reply::Sums(node, cells, Box::new(reply))
+                let reply = coordinator
+                    .count_on(node, request, (&cells, sharers), deadline)
+                    .await;
+                Reply::Sums(node, (cells, sharers), Box::new(reply))
             };
             self.running.push(ask.boxed());
         }
@@ -272,21 +302,24 @@ impl Gathering<'_> {
         *is_split |= !cells.listed.is_empty();
         sums.merge(part.sums)?;
         for lack in lacks(self.scope, &self.status, node, cells) {
-            self.ask_witness(lack);
+            self.ask_witness(lack, part.edition);
         }
         Ok(())
     }
 
     /// Asks whether the terms that a node lacks can matter; the sums of the witness are not used. Otherwise one change of
     /// replicas would make a day of queries incomplete, because spans may start that long after they arrive.
-    fn ask_witness(&mut self, lack: Lack) {
+    ///
+    /// The witness reads no archives, because the node has counted those of its `edition`.
+    fn ask_witness(&mut self, lack: Lack, edition: u64) {
         let (coordinator, request, deadline) = (self.coordinator, self.request, self.deadline);
         let ask = async move {
             if let Some(node) = lack.witness
                 && let Ok(part) = coordinator
-                    .count_on(node, request, &lack.cells, deadline)
+                    .count_on(node, request, (&lack.cells, 0), deadline)
                     .await
                 && part.receipt.inspected_spans == 0
+                && part.edition == edition
                 && part.receipt.complete
                 && part.damage.is_none()
             {
@@ -297,14 +330,14 @@ impl Gathering<'_> {
         self.running.push(ask.boxed());
     }
 
-    fn replace_failed(&mut self, node: NodeId, cells: &Cells, reason: String) {
+    fn replace_failed(&mut self, node: NodeId, (cells, sharers): (&Cells, u32), reason: String) {
         tracing::debug!(node = node.0, reason, "a holder did not count its cells");
         self.status.failed.insert(node, reason);
         if Instant::now() >= self.deadline {
             return self.note_missing(&[(node, cells.into())].into());
         }
         metrics::counter!("spandrel_query_failovers_total", "reason" => "failed").increment(1);
-        self.ask(CellPlan::new(self.scope, &self.status, cells));
+        self.ask(self.plan(cells), sharers);
     }
 
     /// If a node cannot read some of its data, asks others for all its cells, provided that they hold them and that time
@@ -312,7 +345,7 @@ impl Gathering<'_> {
     fn replaces_damaged(
         &mut self,
         node: NodeId,
-        cells: &Cells,
+        (cells, sharers): (&Cells, u32),
         damage: Option<&MissingPart>,
     ) -> bool {
         let Some(damage) = damage else {
@@ -320,7 +353,7 @@ impl Gathering<'_> {
         };
         let is_first = self.status.damaged.insert(node, damage.clone()).is_none();
         let left = self.deadline.saturating_duration_since(Instant::now());
-        let plan = CellPlan::new(self.scope, &self.status, cells);
+        let plan = self.plan(cells);
         let is_better = |(other, cells): (&NodeId, &Cells)| {
             !self.status.damaged.contains_key(other)
                 && lacks(self.scope, &self.status, *other, cells).is_empty()
@@ -331,7 +364,7 @@ impl Gathering<'_> {
             && plan.asks.iter().all(is_better);
         if is_replaced {
             metrics::counter!("spandrel_query_failovers_total", "reason" => "damaged").increment(1);
-            self.ask(plan);
+            self.ask(plan, sharers);
         }
         is_replaced
     }

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use spandrel_link::LinkClass;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{NodeId, TraceId};
+use spandrel_model::ids::{Bucket, NodeId, TraceId};
 use spandrel_model::ports::TraceReader;
 use spandrel_model::series::SeriesRequest;
 use spandrel_runtime::Stage;
@@ -40,13 +40,17 @@ impl Coordinator {
         &self,
         node: NodeId,
         request: &SeriesRequest,
-        cells: &Cells,
+        (cells, sharers): (&Cells, u32),
         deadline: Instant,
     ) -> Result<SeriesPart, Failure> {
+        let state = self.state();
+        let has_moved = self.local().shared.cold.settings(&state).moved_before() > Bucket(0);
         let asked = CellsRequest {
             request: request.clone(),
             cells: cells.clone(),
             ticket: self.ticket(),
+            sharers,
+            applied_index: if has_moved { state.applied_index } else { 0 },
         };
         let read = async {
             let opened = self.open_sums(node, &asked, deadline).await?;
@@ -75,6 +79,7 @@ impl Coordinator {
             sums: shared.compute(Stage::Query, opened.bytes, decode).await?,
             receipt: opened.receipt,
             damage: opened.damage,
+            edition: opened.edition,
         })
     }
 

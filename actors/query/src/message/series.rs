@@ -6,7 +6,7 @@ use spandrel_model::evaluate::Accumulator;
 use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_ACCUMULATOR_ENCODING_BYTES, MAX_EXEMPLARS};
 use spandrel_model::query::Statement;
-use spandrel_model::search::{MissingPart, Receipt};
+use spandrel_model::search::{ColdReads, MissingPart, Receipt};
 use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::traceql::parse_from_peer;
@@ -28,6 +28,10 @@ pub(crate) struct CellsRequest {
     pub(crate) cells: Cells,
     /// Takes the place of a trace id when the rest of the response is pulled.
     pub(crate) ticket: TraceId,
+    /// The node may use the bound for archives divided by this. With 0 it reads none.
+    pub(crate) sharers: u32,
+    /// The settings by which the cells were planned. They may have released the holders of moved hours.
+    pub(crate) applied_index: u64,
 }
 
 /// The first message of a response.
@@ -35,6 +39,7 @@ pub(crate) struct CellsRequest {
 pub(crate) struct OpenedSums {
     pub(crate) receipt: Receipt,
     pub(crate) damage: Option<MissingPart>,
+    pub(crate) edition: u64,
     pub(crate) is_weighted: bool,
     pub(crate) is_journal_sampled: bool,
     /// The length of the encoded sums.
@@ -49,6 +54,8 @@ pub(crate) fn encode_series_request(asked: &CellsRequest) -> SeriesQuestion {
         request,
         cells,
         ticket,
+        sharers,
+        applied_index,
     } = asked;
     let listed = cells.listed.iter().map(|(bucket, shards)| BucketCells {
         bucket: bucket.0,
@@ -63,6 +70,8 @@ pub(crate) fn encode_series_request(asked: &CellsRequest) -> SeriesQuestion {
         live: encode_shards(&cells.live),
         listed: listed.collect(),
         ticket: Bytes::copy_from_slice(&ticket.0),
+        cold_sharers: *sharers,
+        applied_index: *applied_index,
     }
 }
 
@@ -95,6 +104,8 @@ pub(crate) fn decode_series_request(
         request,
         cells: decode_cells(&question, shards).ok_or_else(malformed("cells"))?,
         ticket: decode_trace_id(&question.ticket)?,
+        sharers: question.cold_sharers,
+        applied_index: question.applied_index,
     })
 }
 
@@ -123,6 +134,12 @@ pub(crate) fn encode_series(opened: OpenedSums) -> wire::SeriesAnswer {
         bytes: opened.bytes as u64,
         first: Some(opened.first),
         reader: opened.reader,
+        cold: opened.receipt.cold.map(|reads| wire::SeriesColdReads {
+            archives: reads.archives,
+            requests: reads.requests,
+            bytes: reads.bytes,
+        }),
+        cold_edition: opened.edition,
     }
 }
 
@@ -136,7 +153,15 @@ pub(crate) fn decode_series(
     let bytes = usize::try_from(answer.bytes).ok();
     Ok(OpenedSums {
         damage: decode_damage(answer.receipt.as_mut())?,
-        receipt: decode_receipt(answer.receipt, from, to.plus(1))?,
+        receipt: Receipt {
+            cold: answer.cold.map(|reads| ColdReads {
+                archives: reads.archives,
+                requests: reads.requests,
+                bytes: reads.bytes,
+            }),
+            ..decode_receipt(answer.receipt, from, to.plus(1))?
+        },
+        edition: answer.cold_edition,
         is_weighted: answer.is_weighted,
         is_journal_sampled: answer.is_journal_sampled,
         bytes: bytes

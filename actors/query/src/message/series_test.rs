@@ -31,9 +31,16 @@ fn a_question_has_its_query_and_cells() {
         request: series_request(),
         cells,
         ticket: TraceId([9; 16]),
+        sharers: 0,
+        applied_index: 0,
     };
     let decode = |question| decode_series_request(question, TenantId::default(), 8);
     assert_eq!(decode(question()).as_ref(), Ok(&asked));
+    let asked = CellsRequest {
+        sharers: 3,
+        applied_index: 8,
+        ..asked
+    };
     assert_eq!(decode(encode_series_request(&asked)), Ok(asked));
 }
 

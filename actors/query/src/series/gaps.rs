@@ -2,11 +2,12 @@
 
 use spandrel_model::amount::counted;
 use spandrel_model::ids::ShardId;
-use spandrel_model::search::MissingPart;
+use spandrel_model::search::{MissingPart, add_missing};
 use spandrel_model::shard_set::ShardSet;
 
-use super::scan::{Scan, Starts};
-use crate::limits::{MAX_SERIES_BLOCKS, MAX_SERIES_FRAME_BYTES};
+use super::scan::{Scan, Starts, hull};
+use crate::cold::reads::ColdFailure;
+use crate::limits::{MAX_SERIES_BLOCKS, MAX_SERIES_COLD_REASONS, MAX_SERIES_FRAME_BYTES};
 
 /// The starts of the spans that are missing, by reason.
 #[derive(Debug, Default)]
@@ -18,11 +19,15 @@ pub(super) struct Gaps {
     unreadable_parts: u64,
     divided: Option<Starts>,
     divided_shards: ShardSet,
+    moved: Option<Starts>,
+    cold: Vec<(ColdFailure, Starts)>,
+    /// Parts for archives that this node does not know of.
+    pub(super) unknown: Vec<MissingPart>,
 }
 
 fn widen(gap: &mut Option<Starts>, starts: Option<Starts>) {
     let both = gap.take().into_iter().chain(starts);
-    *gap = both.reduce(|a, b| *a.start().min(b.start())..=*a.end().max(b.end()));
+    *gap = both.reduce(hull);
 }
 
 impl Gaps {
@@ -53,7 +58,33 @@ impl Gaps {
         self.divided_shards.insert(shard);
     }
 
+    /// Notes spans whose block was removed, or whose archives were replaced, while the scan relied on them.
+    pub(super) fn moved(&mut self, starts: Starts) {
+        widen(&mut self.moved, Some(starts));
+    }
+
+    /// Notes archived spans that are left out. If there are many reasons, the last one stands for the rest.
+    pub(super) fn cold(&mut self, starts: Starts, failure: ColdFailure) {
+        let same = self.cold.iter().position(|(known, _)| *known == failure);
+        match self
+            .cold
+            .get_mut(same.unwrap_or(MAX_SERIES_COLD_REASONS - 1))
+        {
+            Some((_, known)) => *known = hull(known.clone(), starts),
+            None => self.cold.push((failure, starts)),
+        }
+    }
+
+    pub(super) fn has_unreadable(&self) -> bool {
+        self.unreadable.is_some()
+    }
+
     pub(super) fn add(&mut self, other: Self) {
+        widen(&mut self.moved, other.moved);
+        for (failure, starts) in other.cold {
+            self.cold(starts, failure);
+        }
+        self.unknown.extend(other.unknown);
         widen(&mut self.late, other.late);
         widen(&mut self.beyond_journal_limit, other.beyond_journal_limit);
         widen(&mut self.beyond_block_limit, other.beyond_block_limit);
@@ -88,9 +119,12 @@ impl Gaps {
             ..part
         });
         let blocks = format!(
-            "a query counts the newest {MAX_SERIES_BLOCKS} hours of its range: ask for a shorter one"
+            "a query counts the newest {MAX_SERIES_BLOCKS} hours on a node's disk: ask for a shorter range"
         );
+        let moved = "these hours moved to the cold tier during the query, \
+             so some of their spans may be missing or count twice: repeat the query";
         let missing = [
+            part(self.moved, moved.to_owned()),
             part(self.beyond_block_limit, blocks),
             part(self.late, late.to_owned()),
             part(self.beyond_journal_limit, journal),
@@ -102,6 +136,11 @@ impl Gaps {
             "blocks, pages, frames or traces",
         );
         let damage = part(self.unreadable, format!("{unreadable} cannot be read"));
-        (missing.into_iter().flatten().collect(), damage)
+        let mut missing = Vec::from_iter(missing.into_iter().flatten());
+        for (failure, starts) in self.cold {
+            missing.extend(part(Some(starts), failure.to_string()));
+        }
+        add_missing(&mut missing, self.unknown);
+        (missing, damage)
     }
 }

@@ -23,10 +23,21 @@ use crate::limits::{
     STEP_FRAMES, STEP_TRACES,
 };
 
-/// The traces that were counted whole, which the scan of pages must skip.
+/// The live traces that later scans must not count again.
 pub(super) struct CountedTraces {
+    /// The traces that were counted whole.
     pub(super) traces: HashSet<TraceId, FixedState>,
-    pub(super) memory: Memory,
+    /// All live traces, and the hashes of their spans. Both are empty unless archives are read.
+    pub(super) listed: HashSet<TraceId, FixedState>,
+    pub(super) spans: HashSet<u64, FixedState>,
+    memory: Memory,
+}
+
+impl CountedTraces {
+    fn pay(&mut self) -> Result<(), PortError> {
+        let ids = self.traces.allocation_size() + self.listed.allocation_size();
+        self.memory.resize(ids + self.spans.allocation_size())
+    }
 }
 
 /// A running scan of frames.
@@ -63,6 +74,8 @@ impl JournalScan {
             read_bytes: 0,
             counted: CountedTraces {
                 traces: HashSet::default(),
+                listed: HashSet::default(),
+                spans: HashSet::default(),
                 memory: Memory::new(&scan.shared, 0)?,
             },
             tally: Tally::new(scan)?,
@@ -91,6 +104,12 @@ impl JournalScan {
         self.tally.sums.is_journal_sampled = self.factor.is_some();
         tally.gaps.add(self.live.gaps);
         tally.merge(self.tally)?;
+        if scan.archives.get().is_some() {
+            drop(self.memory);
+            self.counted.listed = self.live.traces.into_keys().collect();
+            self.counted.spans = self.seen;
+            self.counted.pay()?;
+        }
         Ok(self.counted)
     }
 
@@ -206,19 +225,22 @@ impl JournalScan {
         if scan.selections.of_traces.is_empty() {
             return Ok(());
         }
-        let keys = Vec::from_iter(traces.iter().map(|trace| (trace.shard, trace.trace_id)));
-        let CountedTraces {
-            traces: ids,
-            memory,
-        } = &mut self.counted;
-        ids.extend(keys.iter().map(|(_, trace_id)| *trace_id));
-        memory.resize(ids.allocation_size())?;
-        count_whole(
-            scan,
-            traces,
-            &locate(scan, &keys, &scan.surroundings())?,
-            &mut self.tally,
-        )
+        let (ids, gaps) = (traces.iter().map(|it| it.trace_id), &mut self.tally.gaps);
+        self.counted.traces.extend(ids);
+        self.counted.pay()?;
+        let (mut whole, mut keys) = (Vec::new(), Vec::new());
+        for trace in traces {
+            let key = (trace.shard, trace.trace_id);
+            match scan.archives.get() {
+                Some(list) if list.has_trace(scan, key, gaps)? => list.defer(scan, trace, gaps)?,
+                _ => {
+                    whole.push(trace);
+                    keys.push(key);
+                }
+            }
+        }
+        let stored = locate(scan, &keys, &scan.surroundings())?;
+        count_whole(scan, whole, &stored, &mut self.tally)
     }
 
     /// Counts the spans that the snapshot lacks of traces of which it has others.

@@ -9,6 +9,7 @@ use spandrel_storage::block::{Counting, ListedPage};
 use spandrel_storage::page::{Contexts, FragmentMark, PageReader, PageRows, PlacedFragment};
 
 use super::Memory;
+use super::gaps::Gaps;
 use super::pages::PageScan;
 use super::scan::Scan;
 use super::tally::{Fault, Tally, Weighed, verdict_weight};
@@ -16,7 +17,11 @@ use super::whole::{WholeTrace, count_whole, locate};
 use crate::limits::SERIES_ROW_BYTES;
 
 /// A fragment with its mark, if the page has marks.
-type Marked = (PlacedFragment, Option<FragmentMark>);
+pub(super) type Marked = (PlacedFragment, Option<FragmentMark>);
+
+/// Tells how the spans of the fragments with selected rows count.
+type CountingOf<'a> =
+    &'a mut dyn FnMut(&[Marked], &mut dyn SpanRows, &mut Gaps) -> Result<Counting, Fault>;
 
 /// The state of one core.
 pub(super) struct PageCounter {
@@ -90,12 +95,20 @@ impl PageCounter {
         };
         let (_, contexts) = self.contexts.insert(contexts);
         let mut rows = PageRows::new(reader, contexts);
-        open.count_spans(&mut rows, &mut self.tally)?;
+        let mut counting =
+            |wanted: &[Marked], _: &mut dyn SpanRows, _: &mut Gaps| open.counting(wanted);
+        count_spans(
+            open.scan,
+            &open.fragments,
+            &mut rows,
+            &mut self.tally,
+            &mut counting,
+        )?;
         open.count_traces(&mut rows, &mut self.tally)
     }
 }
 
-fn rows_of(fragment: &PlacedFragment) -> Range<usize> {
+pub(super) fn rows_of(fragment: &PlacedFragment) -> Range<usize> {
     let first = fragment.first_row as usize;
     first..first + fragment.rows as usize
 }
@@ -149,92 +162,115 @@ impl<'a> OpenPage<'a> {
         counting.map_err(Fault::unreadable)
     }
 
-    /// Counts for the aggregations that run on columns.
-    fn count_spans(&self, rows: &mut dyn SpanRows, tally: &mut Tally) -> Result<(), Fault> {
-        let conditions = &self.scan.selections.of_spans;
-        let selected = conditions.iter().map(|(_, condition)| condition.rows(rows));
-        let selected = selected.collect::<Result<Vec<_>, _>>()?;
-        let mut wanted = self.fragments.clone();
-        wanted.retain(|(fragment, _)| selected.iter().any(|rows| has_any(rows, fragment)));
-        if wanted.is_empty() {
-            return Ok(());
-        }
-        let traces = |row: usize| {
-            let at = wanted.partition_point(|(fragment, _)| rows_of(fragment).end <= row);
-            wanted
-                .get(at)
-                .map_or(TraceId([0; 16]), |one| one.0.head.trace_id)
-        };
-        let verdicts = self.verdicts(&wanted, rows.len())?;
-        let weighed = Weighed::new(self.scan, rows, verdicts, &traces)?;
-        for ((number, _), selected) in conditions.iter().zip(&selected) {
-            tally.add((self.scan, *number), rows, &weighed, (selected, 1.0))?;
-        }
-        Ok(())
-    }
-
-    /// For each row the weight of its verdict; 0 outside these fragments, and for a span that counts elsewhere.
-    fn verdicts(&self, fragments: &[Marked], rows: usize) -> Result<Vec<f64>, Fault> {
-        let counting = self.counting(fragments)?;
-        let mut weights = vec![0.0; rows];
-        for ((fragment, _), probability) in fragments.iter().zip(counting.probabilities) {
-            let of_fragment = weights.get_mut(rows_of(fragment)).unwrap_or_default();
-            of_fragment.fill(verdict_weight(self.scan, probability));
-        }
-        for row in counting.repeated {
-            if let Some(weight) = weights.get_mut(row as usize) {
-                *weight = 0.0;
-            }
-        }
-        Ok(weights)
-    }
-
     /// Counts for the aggregations that need whole traces.
     fn count_traces(&self, rows: &mut dyn SpanRows, tally: &mut Tally) -> Result<(), Fault> {
-        let candidates = self.candidates(rows)?;
+        let (scan, candidates) = (self.scan, candidates(self.pages, &self.fragments, rows)?);
         if candidates.is_empty() {
             return Ok(());
         }
         let key = |(fragment, _): &Marked| (fragment.head.shard, fragment.head.trace_id);
         let keys = Vec::from_iter(candidates.iter().map(|(marked, _)| key(marked)));
-        let located = locate(self.scan, &keys, &self.scan.surroundings())?;
-        let (mut wanted, mut stored) = (Vec::new(), Vec::new());
+        let located = locate(scan, &keys, &scan.surroundings())?;
+        let (mut wanted, mut places) = (Vec::new(), Vec::new());
         for ((marked, may_match_alone), fragments) in candidates.into_iter().zip(located) {
+            let archives = match scan.archives.get() {
+                Some(list) if list.has_trace(scan, key(&marked), &mut tally.gaps)? => Some(list),
+                _ => None,
+            };
             let is_wanted = match fragments.len() {
                 0 => return Err(Fault::unreadable("a trace of a page is not in the locator")),
-                1 => may_match_alone,
+                1 if archives.is_none() => may_match_alone,
                 _ => self.pages.claim(marked.0.head.trace_id)?,
             };
             if is_wanted {
                 wanted.push(marked);
+                places.push((fragments, archives));
+            }
+        }
+        let (mut traces, mut stored) = (Vec::new(), Vec::new());
+        let weighed = wanted.iter().zip(self.counting(&wanted)?.probabilities);
+        for ((marked, probability), (fragments, archives)) in weighed.zip(places) {
+            let trace = WholeTrace::new(key(marked), probability);
+            if let Some(list) = archives {
+                list.defer(scan, trace, &mut tally.gaps)?;
+            } else {
+                traces.push(trace);
                 stored.push(fragments);
             }
         }
-        let traces = wanted.iter().zip(self.counting(&wanted)?.probabilities);
-        let traces = traces.map(|(marked, probability)| WholeTrace::new(key(marked), probability));
-        count_whole(self.scan, traces.collect(), &stored, tally)
+        count_whole(scan, traces, &stored, tally)
     }
+}
 
-    /// The fragments with a span that may count, each with whether it may match if it is the whole trace.
-    fn candidates(&self, rows: &mut dyn SpanRows) -> Result<Vec<(Marked, bool)>, Fault> {
-        let mut found: Vec<Option<bool>> = vec![None; self.fragments.len()];
-        for (_, selection) in &self.scan.selections.of_traces {
-            let selected = selection.candidates.rows(rows)?;
-            if !selected.contains(&true) {
-                continue;
-            }
-            let needed = selection.needed.iter().map(|one| one.rows(rows));
-            let needed = needed.collect::<Result<Vec<_>, _>>()?;
-            for ((fragment, _), found) in self.fragments.iter().zip(&mut found) {
-                if has_any(&selected, fragment) {
-                    let has_all = needed.iter().all(|rows| has_any(rows, fragment));
-                    *found = (*found).max(Some(has_all));
-                }
+/// Counts some fragments of a page for the aggregations that run on columns.
+pub(super) fn count_spans(
+    scan: &Scan,
+    fragments: &[Marked],
+    rows: &mut dyn SpanRows,
+    tally: &mut Tally,
+    counting: CountingOf<'_>,
+) -> Result<(), Fault> {
+    let conditions = &scan.selections.of_spans;
+    let selected = conditions.iter().map(|(_, condition)| condition.rows(rows));
+    let selected = selected.collect::<Result<Vec<_>, _>>()?;
+    let mut wanted = fragments.to_vec();
+    wanted.retain(|(fragment, _)| selected.iter().any(|rows| has_any(rows, fragment)));
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let traces = |row: usize| {
+        let at = wanted.partition_point(|(fragment, _)| rows_of(fragment).end <= row);
+        wanted
+            .get(at)
+            .map_or(TraceId([0; 16]), |one| one.0.head.trace_id)
+    };
+    let counting = counting(&wanted, rows, &mut tally.gaps)?;
+    let verdicts = verdicts(scan, &wanted, counting, rows.len());
+    let weighed = Weighed::new(scan, rows, verdicts, &traces)?;
+    for ((number, _), selected) in conditions.iter().zip(&selected) {
+        tally.add((scan, *number), rows, &weighed, (selected, 1.0))?;
+    }
+    Ok(())
+}
+
+/// For each row the weight of its verdict; 0 outside these fragments, and for a span that counts elsewhere.
+fn verdicts(scan: &Scan, fragments: &[Marked], counting: Counting, rows: usize) -> Vec<f64> {
+    let mut weights = vec![0.0; rows];
+    for ((fragment, _), probability) in fragments.iter().zip(counting.probabilities) {
+        let of_fragment = weights.get_mut(rows_of(fragment)).unwrap_or_default();
+        of_fragment.fill(verdict_weight(scan, probability));
+    }
+    for row in counting.repeated {
+        if let Some(weight) = weights.get_mut(row as usize) {
+            *weight = 0.0;
+        }
+    }
+    weights
+}
+
+/// The fragments with a span that may count in a whole trace, each with whether it may match if it is the whole trace.
+pub(super) fn candidates(
+    pages: &PageScan,
+    fragments: &[Marked],
+    rows: &mut dyn SpanRows,
+) -> Result<Vec<(Marked, bool)>, Fault> {
+    let mut found: Vec<Option<bool>> = vec![None; fragments.len()];
+    for (_, selection) in &pages.scan.selections.of_traces {
+        let selected = selection.candidates.rows(rows)?;
+        if !selected.contains(&true) {
+            continue;
+        }
+        let needed = selection.needed.iter().map(|one| one.rows(rows));
+        let needed = needed.collect::<Result<Vec<_>, _>>()?;
+        for ((fragment, _), found) in fragments.iter().zip(&mut found) {
+            if has_any(&selected, fragment) {
+                let has_all = needed.iter().all(|rows| has_any(rows, fragment));
+                *found = (*found).max(Some(has_all));
             }
         }
-        let is_live = |one: &Marked| self.pages.live.traces.contains(&one.0.head.trace_id);
-        let found = self.fragments.iter().zip(found);
-        let found = found.filter_map(|(one, has_all)| Some((*one, has_all?)));
-        Ok(found.filter(|(one, _)| !is_live(one)).collect())
     }
+    let is_live = |one: &Marked| pages.live.traces.contains(&one.0.head.trace_id);
+    let found = fragments.iter().zip(found);
+    let found = found.filter_map(|(one, has_all)| Some((*one, has_all?)));
+    Ok(found.filter(|(one, _)| !is_live(one)).collect())
 }

@@ -16,7 +16,7 @@ use super::Memory;
 use super::gaps::Gaps;
 use super::journal::CountedTraces;
 use super::page::PageCounter;
-use super::scan::Scan;
+use super::scan::{Scan, overlap};
 use super::tally::Tally;
 use crate::limits::{
     FURTHER_CORES_CREDIT_SHARE, MAX_SERIES_BLOCKS, PAGES_PER_CORE, STEP_PAGE_SPANS, STEP_PAGES,
@@ -24,10 +24,20 @@ use crate::limits::{
 use crate::plan::first_bucket;
 use crate::storage_error;
 
+/// The blocks that a scan relies on.
+#[derive(Default)]
+pub(super) struct HeldBlocks {
+    /// The blocks of the snapshot, and those around it in which it looks for the other spans of traces.
+    pub(super) held: Vec<BlockInfo>,
+    /// Blocks that were removed and begun again while the snapshot was taken, so that it may have either.
+    pub(super) replaced: Vec<BlockInfo>,
+}
+
 /// A snapshot of the blocks, with the pages that may have spans that count.
 pub(super) struct PageList {
     pub(super) snapshot: Arc<BlockSnapshot>,
     pub(super) gaps: Gaps,
+    pub(super) blocks: HeldBlocks,
     /// By bucket and latest start. The last one is read first, so that a deadline cuts off the oldest spans.
     pages: Vec<ListedPage>,
     memory: Memory,
@@ -42,7 +52,15 @@ impl PageList {
         let Some(turn) = scan.turn(place).await else {
             return Ok(None);
         };
-        let blocks = scan.step(turn, blocks_in_range).await?;
+        let blocks = scan.step(turn, blocks_in_reach).await?.into_iter();
+        let (blocks, held): (Vec<_>, _) = blocks.partition(|block| {
+            block.unopenable.is_some()
+                || overlap(&(block.min_start..=block.max_start), &scan.starts)
+        });
+        let mut relied_on = HeldBlocks {
+            held,
+            ..HeldBlocks::default()
+        };
         let (store, tenant) = (&scan.shared.storage.blocks, &scan.request.tenant);
         let mut snapshot = BlockSnapshot::new(Arc::clone(store), tenant.clone());
         let lookup = Arc::new(Lookup::of(&scan.selections.any, &ValueHasher::new(tenant)));
@@ -62,8 +80,14 @@ impl PageList {
             let added;
             (added, snapshot) = scan.step(turn, add).await;
             match added {
-                Ok(listed) => pages.extend(listed),
-                // The bucket has expired meanwhile.
+                Ok((listed, now)) => {
+                    pages.extend(listed);
+                    match now {
+                        Some(id) if id != block.block_id => relied_on.replaced.push(block.clone()),
+                        _ => relied_on.held.push(block.clone()),
+                    }
+                }
+                // The bucket has expired or moved meanwhile.
                 Err(BlockError::NoBlock { .. }) => {}
                 Err(error) if block.unopenable.is_some() => {
                     gaps.unreadable(scan.starts.clone(), &error)
@@ -76,21 +100,22 @@ impl PageList {
         Ok(Some(Self {
             snapshot: Arc::new(snapshot),
             gaps,
+            blocks: relied_on,
             pages,
             memory,
         }))
     }
 }
 
-/// The blocks that the tenant may see and that may have spans of the range, oldest first.
-fn blocks_in_range(scan: &Scan) -> Result<Vec<BlockInfo>, PortError> {
-    let (storage, starts) = (&scan.shared.storage, &scan.starts);
+/// The blocks that the tenant may see and that may have spans for the query, oldest first.
+fn blocks_in_reach(scan: &Scan) -> Result<Vec<BlockInfo>, PortError> {
+    let (storage, starts) = (&scan.shared.storage, scan.reach());
     let oldest = scan.shared.hidden_before(&scan.request.tenant);
     let mut blocks = storage.blocks.buckets().map_err(storage_error)?;
     blocks.retain(|block| {
         let is_in_range = match block.unopenable {
-            None => block.min_start <= *starts.end() && *starts.start() <= block.max_start,
-            Some(_) => block.bucket >= first_bucket(*starts.start(), storage.bucket_nanos),
+            None => overlap(&(block.min_start..=block.max_start), &starts),
+            Some(_) => block.bucket >= first_bucket(*scan.starts.start(), storage.bucket_nanos),
         };
         is_in_range && block.bucket >= oldest
     });
@@ -98,12 +123,13 @@ fn blocks_in_range(scan: &Scan) -> Result<Vec<BlockInfo>, PortError> {
     Ok(blocks)
 }
 
+/// Returns the pages to read, and the id that the bucket's block has afterwards.
 fn add_block(
     scan: &Scan,
     snapshot: &mut BlockSnapshot,
     block: &BlockInfo,
     lookup: &Lookup,
-) -> Result<Vec<ListedPage>, BlockError> {
+) -> Result<(Vec<ListedPage>, Option<u64>), BlockError> {
     if let Some(reason) = block.unopenable.clone() {
         let bucket = block.bucket;
         return Err(BlockError::Unopenable { bucket, reason });
@@ -115,9 +141,11 @@ fn add_block(
         .as_ref()
         .is_some_and(|found| found.excludes_all(block.last_page))
     {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), Some(block.block_id)));
     }
-    snapshot.add(block.bucket, &scan.starts, found.as_ref())
+    let pages = snapshot.add(block.bucket, &scan.starts, found.as_ref())?;
+    let now = scan.shared.storage.blocks.block(block.bucket)?;
+    Ok((pages, now.map(|now| now.block_id)))
 }
 
 /// A scan of pages, which all its cores share.
@@ -157,17 +185,16 @@ impl PageScan {
     }
 
     /// Counts as many pages as the time allows, and adds them to `tally`.
-    pub(super) async fn run(self, tally: &mut Tally) -> Result<(), PortError> {
-        let pages = Arc::new(self);
+    pub(super) async fn run(self: &Arc<Self>, tally: &mut Tally) -> Result<(), PortError> {
         // One step alone, which shows how much memory a core needs.
-        let first = pages.work(PageCounter::new(&pages.scan)?, 1).await?;
-        let further = (1..pages.cores(&first)).map(|_| PageCounter::new(&pages.scan));
+        let first = self.work(PageCounter::new(&self.scan)?, 1).await?;
+        let further = (1..self.cores(&first)).map(|_| PageCounter::new(&self.scan));
         let further = further.collect::<Result<Vec<_>, _>>()?;
         let counters = std::iter::once(first).chain(further);
-        for counter in try_join_all(counters.map(|one| pages.work(one, usize::MAX))).await? {
+        for counter in try_join_all(counters.map(|one| self.work(one, usize::MAX))).await? {
             tally.merge(counter.tally)?;
         }
-        for page in pages.pages.lock().drain(..) {
+        for page in self.pages.lock().drain(..) {
             tally.gaps.out_of_time(page.starts);
         }
         Ok(())

@@ -60,13 +60,24 @@ fn recorded<'a>(scope: &QueryScope<'a>, cells: &Cells, shard: ShardId) -> Vec<Ce
 }
 
 impl CellPlan {
+    /// Spreads the work over the primaries.
     pub(crate) fn new(scope: &QueryScope<'_>, status: &NodeStatus, wanted: &Cells) -> Self {
+        Self::with(scope, status, wanted, false)
+    }
+
+    /// Asks few nodes. That is better for archives, whose pages have many shards, so that each node reads all of them.
+    pub(crate) fn compact(scope: &QueryScope<'_>, status: &NodeStatus, wanted: &Cells) -> Self {
+        Self::with(scope, status, wanted, true)
+    }
+
+    fn with(scope: &QueryScope<'_>, status: &NodeStatus, wanted: &Cells, is_compact: bool) -> Self {
         let mut plan = Self::default();
         for shard in wanted.part().stored.iter() {
             let cells = recorded(scope, wanted, shard);
             let rank = |node| status.rank(scope, node, shard);
             let live = wanted.live.contains(shard);
-            let live = live.then(|| plan.add_live(scope, wanted, shard, (&cells, &rank)));
+            let live =
+                live.then(|| plan.add_live(scope, wanted, (shard, is_compact), (&cells, &rank)));
             let live = live.flatten();
             let mut asked: BTreeSet<NodeId> = live.into_iter().collect();
             for cell in &cells {
@@ -83,18 +94,23 @@ impl CellPlan {
         plan
     }
 
-    /// Chooses the in-sync replica that holds the most cells, among equals the primary.
+    /// Chooses the in-sync replica that holds the most cells, among equals the primary or one that is asked already.
     fn add_live(
         &mut self,
         scope: &QueryScope<'_>,
         wanted: &Cells,
-        shard: ShardId,
+        (shard, is_compact): (ShardId, bool),
         (cells, rank): (&[Cell<'_>], &dyn Fn(NodeId) -> Option<Rank>),
     ) -> Option<NodeId> {
         let record = scope.state.shard(shard)?;
         let order = |&node: &NodeId| {
             let held = cells.iter().filter(|cell| cell.is_held_by(node)).count();
-            let distance = (node != record.primary, node != scope.me);
+            let is_preferred = if is_compact {
+                self.asks.contains_key(&node)
+            } else {
+                node == record.primary
+            };
+            let distance = (!is_preferred, node != scope.me);
             Some((rank(node)?, Reverse(held), distance, node))
         };
         let Some((.., node)) = record.isr.iter().filter_map(order).min() else {
@@ -139,36 +155,35 @@ pub(crate) struct Lack {
     pub(crate) cells: Cells,
     /// A holder of the terms. Nothing is missing if it has no spans of the query's range in these cells.
     pub(crate) witness: Option<NodeId>,
-    /// What the receipt says otherwise.
+    /// The parts for the receipt otherwise.
     pub(crate) parts: Vec<MissingPart>,
 }
 
-/// What a node lacks of its cells. Cells outside the query's range are grouped apart, because they are seldom missed.
+/// Finds the spans that a node lacks of its cells. Cells outside the query's range are grouped apart, because they are seldom missed.
 pub(crate) fn lacks(
     scope: &QueryScope<'_>,
     status: &NodeStatus,
     node: NodeId,
     cells: &Cells,
 ) -> Vec<Lack> {
-    let mut groups: BTreeMap<(Option<NodeId>, bool), (Cells, BTreeSet<Term>)> = BTreeMap::new();
+    let mut groups: BTreeMap<(Option<NodeId>, bool), Cells> = BTreeMap::new();
     for shard in cells.part().stored.iter() {
         for cell in recorded(scope, cells, shard) {
             let (bucket, nanos) = (cell.bucket, scope.bucket_nanos);
             let is_in_range = bucket.start(nanos) < scope.to && scope.from < bucket.end(nanos);
-            for (term, holders) in cell.terms.iter().filter(|(_, it)| !it.contains(&node)) {
+            for (_, holders) in cell.terms.iter().filter(|(_, it)| !it.contains(&node)) {
                 let is_good = |it: &NodeId| status.rank(scope, *it, shard) == Some(Rank::Good);
                 let good = holders.iter().copied().filter(is_good);
                 // The fewer terms a holder has, the fewer spans of other terms it has.
                 let witness = good.max_by_key(|holder| cell.lacking(*holder).count());
-                let (cells, terms) = groups.entry((witness, is_in_range)).or_default();
+                let cells = groups.entry((witness, is_in_range)).or_default();
                 cells.list(bucket, shard);
-                terms.insert(*term);
             }
         }
     }
-    let lacks = groups.into_iter().map(|((witness, _), (cells, terms))| {
+    let lacks = groups.into_iter().map(|((witness, _), cells)| {
         let missing = [(node, Missing::from(&cells))].into();
-        let parts = missing_parts(&missing, scope, &[(node, reason(node, &terms))].into());
+        let parts = missing_parts(&missing, scope, &[(node, reason(node))].into());
         Lack {
             cells,
             witness,
@@ -178,15 +193,10 @@ pub(crate) fn lacks(
     lacks.collect()
 }
 
-fn reason(node: NodeId, terms: &BTreeSet<Term>) -> String {
-    let number = |term: Option<&Term>| term.map_or(0, |term| term.0);
-    let terms = match (number(terms.first()), number(terms.last())) {
-        (first, last) if first < last => format!("some of the terms {first} to {last}"),
-        (only, _) => format!("term {only}"),
-    };
+fn reason(node: NodeId) -> String {
     format!(
-        "no node that answered holds all spans of these shards, and sums of several would overlap: node {} counted \
-         its spans, but lacks those of {terms}",
+        "these shards moved between nodes during these hours, and no node that answered has all their spans: node {} \
+         counted its own, and those that only other nodes have are left out, because their sums would overlap",
         node.0
     )
 }

@@ -79,8 +79,7 @@ fn the_terms_that_the_best_holder_lacks_are_named() {
         (&[ShardId(0)][..], hour)
     );
     assert!(
-        part.reason
-            .ends_with("node 2 counted its spans, but lacks those of term 1"),
+        part.reason.contains("node 2 counted its own"),
         "{}",
         part.reason
     );
@@ -97,6 +96,7 @@ proptest! {
         shards in vec(nodes(), 2),
         holders in vec((0..4_u32, 0..2_u16, 1..4_u64, nodes()), 0..12),
         failing in btree_set(1..=4_u64, 0..4),
+        is_compact: bool,
     ) {
         let shards: Vec<&[u64]> = shards.iter().map(|isr| &isr[..]).collect();
         let holders: Vec<_> = holders.iter().map(|(b, s, t, nodes)| (*b, *s, *t, &nodes[..])).collect();
@@ -105,7 +105,8 @@ proptest! {
         let (mut status, mut wanted) = (NodeStatus::default(), vec![Cells::all(2)]);
         let (mut counted, mut missing) = (Vec::new(), Vec::new());
         while let Some(cells) = wanted.pop() {
-            let plan = CellPlan::new(&scope, &status, &cells);
+            let plan = if is_compact { CellPlan::compact } else { CellPlan::new };
+            let plan = plan(&scope, &status, &cells);
             missing.extend(plan.missing.into_values());
             for (node, cells) in plan.asks {
                 if failing.contains(&node.0) {

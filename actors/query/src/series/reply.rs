@@ -50,6 +50,7 @@ impl SeriesPart {
         let opened = OpenedSums {
             receipt: self.receipt,
             damage: self.damage,
+            edition: self.edition,
             is_weighted,
             is_journal_sampled,
             bytes,

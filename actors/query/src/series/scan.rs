@@ -1,8 +1,7 @@
-//! What the steps of one query for series share, and how they take turns.
+//! The state that the steps of one query for series share, and their turns.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::series::SeriesRequest;
@@ -11,11 +10,22 @@ use spandrel_runtime::{ScanPermit, Shared, Stage};
 use tokio::time::{Instant, timeout_at};
 
 use super::Cells;
+use super::archives::ArchiveList;
 use super::selection::Selections;
 use crate::limits::SERIES_TRACE_REACH_NANOS;
 
 /// The starts of some spans.
 pub(super) type Starts = RangeInclusive<UnixNanos>;
+
+/// Whether two ranges have a time in common.
+pub(super) fn overlap(a: &Starts, b: &Starts) -> bool {
+    a.start() <= b.end() && b.start() <= a.end()
+}
+
+/// The smallest range that contains both.
+pub(super) fn hull(a: Starts, b: Starts) -> Starts {
+    *a.start().min(b.start())..=*a.end().max(b.end())
+}
 
 /// A running query.
 pub(super) struct Scan {
@@ -29,16 +39,24 @@ pub(super) struct Scan {
     pub(super) starts: Starts,
     /// No step begins after it.
     pub(super) deadline: Instant,
+    /// Set before any span is counted, if there are archives to read.
+    pub(super) archives: OnceLock<Arc<ArchiveList>>,
 }
 
 impl Scan {
-    pub(super) fn new(shared: Arc<Shared>, request: SeriesRequest, cells: Cells) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        request: SeriesRequest,
+        cells: Cells,
+        deadline: Instant,
+    ) -> Self {
         let (from, to) = request.steps.covered();
         Self {
             split: cells.split(),
             selections: Selections::new(&request.query),
             starts: from..=to,
-            deadline: Instant::now() + Duration::from_millis(request.timeout_ms),
+            deadline,
+            archives: OnceLock::new(),
             shared,
             request,
             cells,
@@ -49,6 +67,30 @@ impl Scan {
     pub(super) fn surroundings(&self) -> Starts {
         let (from, to) = (self.starts.start(), self.starts.end());
         from.minus(SERIES_TRACE_REACH_NANOS)..=to.plus(SERIES_TRACE_REACH_NANOS)
+    }
+
+    /// Whether an aggregation needs whole traces.
+    pub(super) fn needs_traces(&self) -> bool {
+        !self.selections.of_traces.is_empty()
+    }
+
+    /// The starts of the spans that the query may read.
+    pub(super) fn reach(&self) -> Starts {
+        if self.needs_traces() {
+            self.surroundings()
+        } else {
+            self.starts.clone()
+        }
+    }
+
+    /// The starts whose counts may be wrong without the spans that have these. Outside the range, those can belong to any
+    /// trace within it.
+    pub(super) fn affected(&self, starts: Starts) -> Starts {
+        if overlap(&starts, &self.starts) {
+            starts
+        } else {
+            self.starts.clone()
+        }
     }
 
     /// Waits for a place of the tenant; `None` at the deadline.

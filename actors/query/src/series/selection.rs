@@ -8,9 +8,9 @@ use spandrel_model::search_plan::SearchPlan;
 
 /// The aggregations of a query, each with its position in the query.
 pub(super) struct Selections {
-    /// Those that need one span at a time, so that they run on columns.
+    /// The aggregations that need one span at a time, so that they run on columns.
     pub(super) of_spans: Vec<(usize, Condition)>,
-    /// Those that need whole traces.
+    /// The aggregations that need whole traces.
     pub(super) of_traces: Vec<(usize, TraceSelection)>,
     /// Every span that counts for some aggregation meets it.
     pub(super) any: Predicate,

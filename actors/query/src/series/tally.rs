@@ -6,13 +6,14 @@ use spandrel_model::evaluate::{
     Accumulator, MessageRows, RowsError, SeriesError, SpanRows, upstream_weights,
 };
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::search::Receipt;
+use spandrel_model::search::{ColdReads, Receipt};
 use spandrel_model::series::SeriesRequest;
 use spandrel_runtime::Shared;
 
 use super::gaps::Gaps;
 use super::scan::{Scan, Starts};
 use super::{Memory, SeriesPart};
+use crate::cold::reads::ColdFailure;
 
 /// The accumulators of a query, with the credit for them.
 #[derive(Debug)]
@@ -68,6 +69,8 @@ impl Sums {
 pub(super) enum Fault {
     /// They cannot be read. The query goes on, and its receipt says so.
     Unreadable(String),
+    /// They are in archives that were not read. The receipt says so too.
+    Cold(ColdFailure),
     /// The query fails.
     Fatal(PortError),
 }
@@ -81,6 +84,12 @@ impl Fault {
 impl From<PortError> for Fault {
     fn from(error: PortError) -> Self {
         Self::Fatal(error)
+    }
+}
+
+impl From<ColdFailure> for Fault {
+    fn from(failure: ColdFailure) -> Self {
+        Self::Cold(failure)
     }
 }
 
@@ -213,6 +222,7 @@ impl Tally {
         match done {
             Ok(()) => {}
             Err(Fault::Unreadable(reason)) => self.gaps.unreadable(starts.clone(), &reason),
+            Err(Fault::Cold(failure)) => self.gaps.cold(starts.clone(), failure),
             Err(Fault::Fatal(error)) => return Err(error),
         }
         Ok(())
@@ -225,7 +235,12 @@ impl Tally {
         self.sums.merge(other.sums)
     }
 
-    pub(super) fn into_part(self, scan: &Scan, index_watermark: UnixNanos) -> SeriesPart {
+    pub(super) fn into_part(
+        self,
+        scan: &Scan,
+        index_watermark: UnixNanos,
+        (cold, edition): (Option<ColdReads>, u64),
+    ) -> SeriesPart {
         let (missing, damage) = self.gaps.into_parts(scan);
         SeriesPart {
             sums: self.sums,
@@ -235,9 +250,11 @@ impl Tally {
                 missing,
                 inspected_spans: self.inspected_spans,
                 inspected_bytes: self.inspected_bytes,
+                cold,
                 ..Receipt::empty(*scan.starts.start(), scan.starts.end().plus(1))
             },
             damage,
+            edition,
         }
     }
 }

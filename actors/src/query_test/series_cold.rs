@@ -1,0 +1,441 @@
+//! Time series over both tiers: each span counts once, wherever its hour is, or the receipt names the hour.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use opentelemetry_proto::tonic::trace::v1::Span;
+use prost::Message;
+use spandrel_link::{Caller, IncomingCall, LinkClass, PeerHandler, PeerService};
+use spandrel_model::ids::{Bucket, NodeId};
+use spandrel_model::policy::KEEP_ALL_POLICY;
+use spandrel_model::series::{SeriesAnswer, SeriesRequest, Steps};
+use spandrel_model::settings::Restore;
+use spandrel_model::tenancy::Author;
+use spandrel_query::limits::MAX_COLD_REQUESTS;
+use spandrel_runtime::wire::query_answer::Answer;
+use spandrel_runtime::wire::query_request::Question;
+use spandrel_runtime::wire::{self, QueryAnswer, QueryRequest, SeriesQuestion};
+use spandrel_runtime::{Clock, MemoryStore};
+use spandrel_storage::archive::shards_to_read;
+use spandrel_test_spans::text;
+
+use super::cluster::support::cold::{URL, finished, manifests, move_now, turn_on};
+use super::cluster::support::members::{Cluster, move_shards, stop_all};
+use super::cluster::support::{HOUR, TestClock, TestNode, pass, start};
+use super::cluster::{copy_blocks, tenant};
+use super::series::{ALL_SPANS, BEGIN, assert_spans, complete, instant, raw, send_raw, sum};
+use crate::Node;
+use crate::membership::NodeStart;
+
+const COUNT: &str = "{} | count_over_time()";
+const CHILDREN: &str = "{ name = \"span 1\" } > {} | count_over_time()";
+/// Keeps a quarter of the traces, among them all that [`varied`] makes.
+const SAMPLED: &str = "policies:\n  - {name: some, type: probabilistic, sampling_percentage: 25}\n";
+const QUERIES: [&str; 7] = [
+    "{} | count_over_time() by (name, resource.service.name)",
+    "{} | count_over_time() with(extrapolate=false)",
+    "{ span.order = \"2-2\" } | max_over_time(duration)",
+    "{} | quantile_over_time(duration, 0.5) by (rootName)",
+    "{ name = \"span 1\" } > {} | sum_over_time(duration) by (span.order)",
+    "{} | compare({ name = \"span 2\" })",
+    "{} | count() > 1 | compare({ span.order = \"2-2\" })",
+];
+
+async fn one_node(policy: &str) -> (Cluster, TestNode, Arc<MemoryStore>) {
+    let cluster = Cluster::new();
+    let mut options = cluster.options(1, NodeStart::Found);
+    options.seed.policy_yaml = policy.to_owned();
+    let node = Node::start(options, cluster.environment(1)).await.unwrap();
+    turn_on(&node).await;
+    let (node, store) = (cluster.test_node(node), cluster.stores.at(URL));
+    (cluster, node, store)
+}
+
+async fn three_nodes() -> (Cluster, [TestNode; 3]) {
+    let cluster = Cluster::new();
+    let nodes = cluster.three().await;
+    move_shards(&nodes[0], 1, &[1, 2, 3]).await;
+    turn_on(&nodes[0]).await;
+    let nodes = nodes.map(|node| cluster.test_node(node));
+    (cluster, nodes)
+}
+
+/// A span that starts some hours after the beginning, and that a sampler keeps.
+fn varied(trace: u8, id: u64, hour: u64) -> Span {
+    let start = BEGIN.plus(hour * HOUR).0;
+    let halved = if trace.is_multiple_of(2) { "th:8;" } else { "" };
+    Span {
+        start_time_unix_nano: start,
+        end_time_unix_nano: start + 1_000_000 * (u64::from(trace) + id),
+        trace_state: format!("ot={halved}rv:ffffffffffffff"),
+        attributes: vec![text("order", format!("{trace}-{id}"))],
+        ..raw(trace, id)
+    }
+}
+
+async fn send(node: &TestNode, spans: &[(u8, u64)]) {
+    send_raw(node, spans.iter().map(|(trace, id)| raw(*trace, *id))).await;
+}
+
+async fn store(nodes: &[&TestNode]) {
+    pass(12).await;
+    for node in nodes {
+        node.flush().await;
+    }
+}
+
+/// Adds fragments to the blocks of a node, as a replay or a copy from another replica does.
+async fn add_to_blocks(node: &TestNode, spans: &[(u8, u64)]) {
+    let dir = tempfile::tempdir().unwrap();
+    let other = start(dir.path(), &TestClock::new(), KEEP_ALL_POLICY).await;
+    send(&other, &[(200, 1)]).await;
+    store(&[&other]).await;
+    other
+        .node
+        .shared
+        .storage
+        .remove_blocks(&|_, _| true)
+        .unwrap();
+    send(&other, spans).await;
+    store(&[&other]).await;
+    copy_blocks(&other, node);
+    other.node.stop().await;
+}
+
+/// Keeps a node from removing its block of the first hour, or lets it.
+fn pin_block(node: &TestNode, is_pinned: bool) {
+    let first = u64::from(Bucket::containing(BEGIN, HOUR).0);
+    let copied = &node.node.shared.copy_progress.bucket_being_copied;
+    copied.store(if is_pinned { first } else { u64::MAX }, Ordering::Relaxed);
+}
+
+fn blocks(node: &TestNode) -> usize {
+    node.node.shared.storage.blocks.buckets().unwrap().len()
+}
+
+async fn ask(node: &TestNode, text: &str) -> SeriesAnswer {
+    complete(&*node.node.query(), instant(text)).await
+}
+
+/// The answers to [`QUERIES`] without their receipts.
+async fn answers(node: &TestNode) -> Vec<String> {
+    let mut answers = Vec::new();
+    for text in QUERIES {
+        let request = SeriesRequest {
+            steps: Steps::range(BEGIN, BEGIN.plus(3 * HOUR), Some(HOUR)).unwrap(),
+            exemplars: 100,
+            ..instant(text)
+        };
+        let answer = complete(&*node.node.query(), request).await;
+        assert!(sum(&answer) > 0.0, "{text}");
+        let values = (answer.series, answer.is_estimate, answer.notes);
+        answers.push(format!("{text}: {values:?}"));
+    }
+    answers
+}
+
+async fn restore_all(node: &TestNode, to_hour: u64) {
+    let restore = Restore {
+        from: BEGIN,
+        to: BEGIN.plus(to_hour * HOUR),
+        tenant: None,
+        until: BEGIN,
+    };
+    let cold = node.node.cold();
+    let author = Author::default();
+    cold.start_restore(&author, restore, 86_400).await.unwrap();
+    assert_eq!(finished(&node.node).await.error, None);
+}
+
+/// Two hours of traces. The first one has a late span and a repeated one in the second hour.
+async fn two_hours(cluster: &Cluster, nodes: &[&TestNode]) {
+    let spans = |traces: std::ops::Range<u8>, hour| {
+        traces.flat_map(move |trace| [varied(trace, 1, hour), varied(trace, 2, hour)])
+    };
+    send_raw(nodes[0], spans(1..9, 0)).await;
+    store(nodes).await;
+    cluster.clock.jump(HOUR - 600 * 1_000_000_000);
+    pass(5).await;
+    cluster.clock.jump(600 * 1_000_000_000);
+    pass(5).await;
+    send_raw(
+        nodes[0],
+        spans(9..17, 1).chain([varied(1, 2, 0), varied(1, 3, 1)]),
+    )
+    .await;
+    store(nodes).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn series_are_the_same_from_blocks_archives_and_restored_copies() {
+    let (cluster, node, objects) = one_node(SAMPLED).await;
+    two_hours(&cluster, &[&node]).await;
+    let hot = answers(&node).await;
+    let counted = ask(&node, COUNT).await;
+    assert_eq!((sum(&counted), counted.receipt.cold), (196.0, None));
+
+    pin_block(&node, true);
+    move_now(&node.node).await;
+    assert_eq!(blocks(&node), 1);
+    assert_eq!(answers(&node).await, hot, "one hour is in both tiers");
+    let reads = ask(&node, COUNT).await.receipt.cold.unwrap();
+    assert_eq!(reads.archives, 1, "a block needs no archive");
+
+    pin_block(&node, false);
+    move_now(&node.node).await;
+    assert_eq!(blocks(&node), 0);
+    assert_eq!(answers(&node).await, hot, "moved");
+    let rare = ask(&node, "{ span.order = \"none\" } | rate()").await;
+    assert_eq!(
+        rare.receipt.inspected_spans, 0,
+        "the value run rules all out"
+    );
+
+    objects.is_absent.store(true, Ordering::Relaxed);
+    let absent = node.node.query().series(instant(COUNT)).await.unwrap();
+    let [missing] = &absent.receipt.missing[..] else {
+        panic!("{absent:?}");
+    };
+    assert!(missing.reason.contains("cannot be reached"), "{missing:?}");
+    assert_eq!((missing.from, missing.to), (BEGIN, BEGIN.plus(HOUR + 1)));
+    assert_eq!((sum(&absent), absent.receipt.complete), (0.0, false));
+    let later = SeriesRequest {
+        steps: Steps::instant(BEGIN.plus(2 * HOUR), BEGIN.plus(3 * HOUR)),
+        ..instant(COUNT)
+    };
+    complete(&*node.node.query(), later).await;
+
+    objects.is_absent.store(false, Ordering::Relaxed);
+    restore_all(&node, 2).await;
+    objects.is_absent.store(true, Ordering::Relaxed);
+    assert_eq!(answers(&node).await, hot, "restored");
+    assert_eq!(node.node.shared.scans.pool.used(), 0);
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_current_hour_goes_on_beside_its_archives() {
+    let (cluster, node, objects) = one_node(KEEP_ALL_POLICY).await;
+    let check = async |spans, children: u32, when| {
+        assert_spans(&*node.node.query(), spans, when).await;
+        let counted = sum(&ask(&node, CHILDREN).await);
+        assert_eq!(counted, f64::from(children), "{when}");
+    };
+    send(&node, &[(1, 1), (1, 2), (2, 1), (2, 2), (3, 2)]).await;
+    store(&[&node]).await;
+    move_now(&node.node).await;
+    check(5, 2, "moved").await;
+    send(&node, &[(1, 2), (1, 3), (3, 1), (4, 1)]).await;
+    check(8, 4, "with new, late and repeated spans in the journal").await;
+    store(&[&node]).await;
+    check(8, 4, "and in a new block").await;
+    add_to_blocks(&node, &[(1, 1), (2, 1), (2, 2)]).await;
+    check(8, 4, "after a replay").await;
+    move_now(&node.node).await;
+    let (_, manifest) = manifests(&node.node, &objects).pop_first().unwrap();
+    assert_eq!((manifest.of(&tenant()).len(), blocks(&node)), (2, 0));
+    check(8, 4, "in two archives of one hour").await;
+
+    // The journal forgets the traces, so that they are decided and stored again.
+    cluster.clock.jump(5 * HOUR);
+    pass(60).await;
+    send(&node, &[(1, 3), (1, 4), (2, 1)]).await;
+    check(9, 5, "open again").await;
+    store(&[&node]).await;
+    check(9, 5, "in a later hour").await;
+    move_now(&node.node).await;
+    check(9, 5, "which has moved too").await;
+    cluster.clock.jump(8 * 24 * HOUR);
+    pass(60).await;
+    check(0, 0, "expired").await;
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn fragments_of_one_archive_that_share_spans_count_once() {
+    let (cluster, node, _) = one_node(KEEP_ALL_POLICY).await;
+    send(&node, &[(1, 1), (1, 2), (2, 1)]).await;
+    store(&[&node]).await;
+    add_to_blocks(&node, &[(1, 2), (1, 3), (2, 1)]).await;
+    move_now(&node.node).await;
+    assert_spans(&*node.node.query(), 4, "on two pages").await;
+
+    cluster.clock.jump(HOUR);
+    send(&node, &[(3, 1), (3, 2)]).await;
+    store(&[&node]).await;
+    send(&node, &[(3, 2), (3, 3)]).await;
+    store(&[&node]).await;
+    cluster.clock.jump(2 * HOUR);
+    pass(30).await;
+    move_now(&node.node).await;
+    assert_spans(&*node.node.query(), 7, "on a page that a seal has merged").await;
+    node.node.stop().await;
+}
+
+/// The query waits for its turn, so that the block goes between any two of its steps.
+#[tokio::test(start_paused = true)]
+async fn a_block_that_moves_during_the_query_counts_once() {
+    let (_cluster, node, _) = one_node(KEEP_ALL_POLICY).await;
+    let (scans, other) = (&node.node.shared.scans, "other".parse().unwrap());
+    let place = scans.place(&other).await;
+    let _busy = scans.turn(&place).await;
+    let (query, mut sent) = (node.node.query(), 0);
+    for spans in ALL_SPANS {
+        for steps_before in 0..6 {
+            sent += 1;
+            send(&node, &[(1, 1), (1, 1 + sent)]).await;
+            store(&[&node]).await;
+            let request = instant(&format!("{spans} | count_over_time()"));
+            let mut turn = scans.turn(&place).await;
+            let moving = async {
+                for _ in 0..steps_before {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                    // The next turn is requested before this one ends, so the query gets exactly one.
+                    (turn, ()) =
+                        tokio::join!(biased; scans.turn(&place), async move { drop(turn) });
+                }
+                move_now(&node.node).await;
+                drop(turn);
+            };
+            let (answer, ()) = tokio::join!(biased; complete(&*query, request), moving);
+            let expected = f64::from(u32::try_from(sent).unwrap() + 1);
+            assert_eq!(
+                (sum(&answer), blocks(&node)),
+                (expected, 0),
+                "{spans} after {steps_before} steps"
+            );
+        }
+    }
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn three_nodes_give_the_same_series_before_during_and_after_a_move() {
+    let (cluster, nodes) = three_nodes().await;
+    let [one, two, three] = &nodes;
+    two_hours(&cluster, &[one, two, three]).await;
+    let (hot, count) = (answers(one).await, sum(&ask(one, COUNT).await));
+    assert_eq!(count, 49.0);
+
+    pin_block(two, true);
+    one.node
+        .cold()
+        .start_move(&Author::default(), 0)
+        .await
+        .unwrap();
+    while one.node.cold().status().await.progress.is_some() {
+        assert_spans(&*three.node.query(), 49, "during the move").await;
+        tokio::time::sleep(Duration::from_millis(150)).await;
+    }
+    assert_eq!(nodes.each_ref().map(blocks), [0, 1, 0]);
+    assert!(!one.node.cluster().holders.is_empty());
+    assert_eq!(answers(three).await, hot, "with records of holders");
+    move_shards(&one.node, 2, &[1, 2, 3]).await;
+    pass(2).await;
+    assert_eq!(answers(three).await, hot, "on the node with a block");
+
+    pin_block(two, false);
+    cluster.clock.jump(4 * HOUR);
+    pass(30).await;
+    move_now(&one.node).await;
+    let second = Bucket::containing(BEGIN.plus(HOUR), HOUR);
+    assert_eq!(one.node.cluster().holders.range(..=second).count(), 0);
+    assert_eq!(answers(three).await, hot, "without records of holders");
+    let reads = ask(three, COUNT).await.receipt.cold.unwrap();
+    assert!(reads.archives >= 2 && reads.requests >= 2, "{reads:?}");
+    stop_all(nodes.map(|node| node.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn archives_of_differing_replicas_count_each_span_once() {
+    let (cluster, nodes) = three_nodes().await;
+    let [one, two, three] = &nodes;
+    send(one, &[(1, 1), (1, 2), (2, 1)]).await;
+    store(&[one, two, three]).await;
+    add_to_blocks(two, &[(1, 2), (1, 3)]).await;
+    add_to_blocks(three, &[(1, 3), (1, 4)]).await;
+    move_now(&one.node).await;
+    let (_, manifest) = manifests(&one.node, &cluster.stores.at(URL))
+        .pop_first()
+        .unwrap();
+    let shard = one
+        .node
+        .shared
+        .storage
+        .shard(&tenant(), super::cluster::id(1));
+    let shards = shards_to_read(manifest.of(&tenant()));
+    assert_eq!(shards.iter().filter(|it| it.contains(shard)).count(), 3);
+    assert_spans(&*two.node.query(), 5, "in three archives").await;
+    assert_eq!(sum(&ask(two, CHILDREN).await), 3.0);
+    stop_all(nodes.map(|node| node.node)).await;
+}
+
+/// Asks as a coordinator that leaves the node so many requests.
+async fn count_within(node: &TestNode, requests: u64) -> wire::SeriesAnswer {
+    let steps = instant(COUNT).steps;
+    let question = SeriesQuestion {
+        query: COUNT.to_owned(),
+        first: steps.first.0,
+        step: steps.step,
+        count: 1,
+        live: vec![0, 1, 2, 3],
+        ticket: vec![1; 16].into(),
+        cold_sharers: u32::try_from(MAX_COLD_REQUESTS / requests).unwrap(),
+        ..SeriesQuestion::default()
+    };
+    let request = QueryRequest {
+        tenant: tenant().to_string(),
+        timeout_ms: 10_000,
+        question: Some(Question::Series(question)),
+        ..QueryRequest::default()
+    };
+    let (reply, answer) = tokio::sync::oneshot::channel();
+    node.node.query_server().deliver(IncomingCall {
+        from: Caller::Node(NodeId(1)),
+        service: PeerService::Query,
+        class: LinkClass::Bulk,
+        request: request.encode_to_vec().into(),
+        reply,
+    });
+    match QueryAnswer::decode(answer.await.unwrap().unwrap())
+        .unwrap()
+        .answer
+    {
+        Some(Answer::Series(answer)) => answer,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_bound_leaves_out_the_oldest_hours_unless_they_are_restored() {
+    let (cluster, node, _) = one_node(KEEP_ALL_POLICY).await;
+    for (trace, hour) in (1..).zip(0..5) {
+        assert_eq!(
+            Bucket::containing(cluster.clock.now(), HOUR).start(HOUR),
+            BEGIN.plus(hour * HOUR)
+        );
+        send_raw(&node, [varied(trace, 1, hour)]).await;
+        store(&[&node]).await;
+        cluster.clock.jump(HOUR);
+    }
+    move_now(&node.node).await;
+    for (restored, spans, from_hour) in [(None, 2, 0), (Some(0), 3, 1)] {
+        if let Some(to_hour) = restored {
+            restore_all(&node, to_hour).await;
+        }
+        let answer = count_within(&node, 2).await;
+        let (receipt, reads) = (answer.receipt.unwrap(), answer.cold.unwrap());
+        assert_eq!((receipt.inspected_spans, reads.requests), (spans, 2));
+        let [missing] = &receipt.missing[..] else {
+            panic!("{receipt:?}");
+        };
+        let hours = (BEGIN.0 + from_hour * HOUR, BEGIN.0 + 2 * HOUR + 1);
+        assert_eq!((missing.from, missing.to), hours);
+        assert!(missing.reason.contains("spandrel cold restore"));
+    }
+    restore_all(&node, 2).await;
+    let receipt = count_within(&node, 2).await.receipt.unwrap();
+    assert_eq!((receipt.inspected_spans, receipt.missing), (5, vec![]));
+    node.node.stop().await;
+}
