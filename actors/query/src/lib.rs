@@ -7,7 +7,8 @@
 //! | `port` | one node's part of a response, for both |
 //! | `trace`, `search`, `names`, `dropped` | the queries over one node's data |
 //! | `series` | the sums of time series over some cells of one node, and which node gets which cells |
-//! | `planned`, `index_use`, `sources`, `live`, `needles`, `columns`, `verify` | where a search finds candidates, and how it checks them; `search` reads and evaluates whole traces |
+//! | `planned`, `index_use`, `sources`, `live`, `needles`, `columns`, `verify` | where a search finds candidates, and how it checks them; `search` evaluates whole traces |
+//! | `whole`, `paid` | read whole traces, and pay for memory that grows, for searches and series |
 //! | `cold` | reads the archives of moved hours, on the coordinator, after the nodes have answered |
 //! | `message` | the protobuf messages between coordinator and server |
 //!
@@ -30,6 +31,7 @@ mod message;
 mod missing;
 mod names;
 mod needles;
+mod paid;
 mod part;
 mod pieces;
 mod plan;
@@ -46,6 +48,7 @@ mod server;
 mod sources;
 mod trace;
 mod verify;
+mod whole;
 
 pub use coordinator::{Coordinator, CoordinatorParts};
 pub use found::{Reached, SearchPart};

@@ -128,7 +128,7 @@ impl Prepared {
     }
 }
 
-/// What summaries and columns tell of a candidate.
+/// The result of checking a candidate on summaries and columns.
 pub(super) enum Checked {
     /// It does not match.
     No,

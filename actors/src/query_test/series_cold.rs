@@ -103,11 +103,26 @@ async fn add_to_blocks(node: &TestNode, spans: &[(u8, u64)]) {
     other.node.stop().await;
 }
 
-/// Keeps a node from removing its block of the first hour, or lets it.
-fn pin_block(node: &TestNode, is_pinned: bool) {
-    let first = u64::from(Bucket::containing(BEGIN, HOUR).0);
-    let copied = &node.node.shared.copy_progress.bucket_being_copied;
-    copied.store(if is_pinned { first } else { u64::MAX }, Ordering::Relaxed);
+/// Lets the first two hours be archived, and then count as moved while their blocks stay: the store is absent.
+async fn interrupt_move(cluster: &Cluster, node: &TestNode) {
+    cluster.clock.jump(3 * HOUR);
+    pass(30).await;
+    let (cold, objects) = (node.node.cold(), cluster.stores.at(URL));
+    assert_eq!(manifests(&node.node, &objects).len(), 2);
+    cold.start_move(&Author::default(), 0).await.unwrap();
+    objects.is_absent.store(true, Ordering::Relaxed);
+    assert!(finished(&node.node).await.error.is_some());
+}
+
+/// Removes a node's block of the first hour, and brings the store back.
+fn remove_first_block(cluster: &Cluster, node: &TestNode) {
+    let is_first = |bucket, _| bucket == Bucket::containing(BEGIN, HOUR);
+    node.node.shared.storage.remove_blocks(&is_first).unwrap();
+    cluster
+        .stores
+        .at(URL)
+        .is_absent
+        .store(false, Ordering::Relaxed);
 }
 
 fn blocks(node: &TestNode) -> usize {
@@ -138,7 +153,7 @@ async fn answers(node: &TestNode) -> Vec<String> {
 async fn restore_all(node: &TestNode, to_hour: u64) {
     let restore = Restore {
         from: BEGIN,
-        to: BEGIN.plus(to_hour * HOUR),
+        to: BEGIN.plus(to_hour * HOUR + 1),
         tenant: None,
         until: BEGIN,
     };
@@ -155,10 +170,8 @@ async fn two_hours(cluster: &Cluster, nodes: &[&TestNode]) {
     };
     send_raw(nodes[0], spans(1..9, 0)).await;
     store(nodes).await;
-    cluster.clock.jump(HOUR - 600 * 1_000_000_000);
-    pass(5).await;
-    cluster.clock.jump(600 * 1_000_000_000);
-    pass(5).await;
+    cluster.clock.jump(HOUR);
+    pass(10).await;
     send_raw(
         nodes[0],
         spans(9..17, 1).chain([varied(1, 2, 0), varied(1, 3, 1)]),
@@ -175,14 +188,18 @@ async fn series_are_the_same_from_blocks_archives_and_restored_copies() {
     let counted = ask(&node, COUNT).await;
     assert_eq!((sum(&counted), counted.receipt.cold), (196.0, None));
 
-    pin_block(&node, true);
-    move_now(&node.node).await;
-    assert_eq!(blocks(&node), 1);
-    assert_eq!(answers(&node).await, hot, "one hour is in both tiers");
+    interrupt_move(&cluster, &node).await;
+    assert_eq!(blocks(&node), 2);
+    assert_eq!(
+        answers(&node).await,
+        hot,
+        "in both tiers, without the store"
+    );
+    remove_first_block(&cluster, &node);
+    assert_eq!(answers(&node).await, hot, "one hour in each tier");
     let reads = ask(&node, COUNT).await.receipt.cold.unwrap();
     assert_eq!(reads.archives, 1, "a block needs no archive");
 
-    pin_block(&node, false);
     move_now(&node.node).await;
     assert_eq!(blocks(&node), 0);
     assert_eq!(answers(&node).await, hot, "moved");
@@ -318,32 +335,31 @@ async fn three_nodes_give_the_same_series_before_during_and_after_a_move() {
     let (hot, count) = (answers(one).await, sum(&ask(one, COUNT).await));
     assert_eq!(count, 49.0);
 
-    pin_block(two, true);
-    one.node
-        .cold()
-        .start_move(&Author::default(), 0)
-        .await
-        .unwrap();
-    while one.node.cold().status().await.progress.is_some() {
+    interrupt_move(&cluster, one).await;
+    assert_eq!(nodes.each_ref().map(blocks), [2, 2, 2]);
+    assert_eq!(
+        answers(three).await,
+        hot,
+        "in both tiers, without the store"
+    );
+    remove_first_block(&cluster, one);
+    assert_eq!(answers(three).await, hot, "removed on the primary");
+
+    let cold = one.node.cold();
+    cold.start_move(&Author::default(), 0).await.unwrap();
+    while cold.status().await.progress.is_some() {
         assert_spans(&*three.node.query(), 49, "during the move").await;
         tokio::time::sleep(Duration::from_millis(150)).await;
     }
-    assert_eq!(nodes.each_ref().map(blocks), [0, 1, 0]);
-    assert!(!one.node.cluster().holders.is_empty());
-    assert_eq!(answers(three).await, hot, "with records of holders");
-    move_shards(&one.node, 2, &[1, 2, 3]).await;
-    pass(2).await;
-    assert_eq!(answers(three).await, hot, "on the node with a block");
-
-    pin_block(two, false);
-    cluster.clock.jump(4 * HOUR);
-    pass(30).await;
-    move_now(&one.node).await;
+    assert_eq!(nodes.each_ref().map(blocks), [0, 0, 0]);
     let second = Bucket::containing(BEGIN.plus(HOUR), HOUR);
     assert_eq!(one.node.cluster().holders.range(..=second).count(), 0);
     assert_eq!(answers(three).await, hot, "without records of holders");
     let reads = ask(three, COUNT).await.receipt.cold.unwrap();
-    assert!(reads.archives >= 2 && reads.requests >= 2, "{reads:?}");
+    assert!(
+        reads.archives > 2,
+        "the reads of all nodes are added: {reads:?}"
+    );
     stop_all(nodes.map(|node| node.node)).await;
 }
 

@@ -46,22 +46,29 @@ fn commit_span(node: &TestNode, start: UnixNanos) {
 async fn the_newest_blocks_count_and_the_receipt_names_the_older_ones() {
     let cluster = Cluster::new();
     let node = cluster.test_node(cluster.found().await);
-    let most = u32::try_from(MAX_SERIES_BLOCKS).unwrap();
-    for hour in 0..u64::from(most) + 2 {
+    for hour in 0..3 {
         commit_span(&node, BEGIN.plus(hour * HOUR));
     }
-    let answer = node
-        .node
-        .query()
+    node.node.stop().await;
+    // Damaged blocks count towards the limit too, and are much cheaper to make.
+    let first = Bucket::containing(BEGIN, HOUR).0 + 3;
+    for bucket in (first..).take(MAX_SERIES_BLOCKS - 1) {
+        let name = format!("blocks/bucket-{bucket}.block.1.corrupt");
+        std::fs::write(cluster.data_dir(1).join(name), "").unwrap();
+    }
+    let node = cluster.test_node(cluster.restart(1).await);
+    let query = node.node.query();
+    let answer = query
         .series(instant("{} | count_over_time()"))
         .await
         .unwrap();
-    let [missing] = &answer.receipt.missing[..] else {
+    let [older, damaged] = &answer.receipt.missing[..] else {
         panic!("{answer:?}");
     };
-    assert_eq!(sum(&answer), f64::from(most));
-    assert_eq!((missing.from, missing.to), (BEGIN, BEGIN.plus(HOUR + 1)));
-    assert!(missing.reason.contains("newest 256 hours"));
+    assert_eq!(sum(&answer), 1.0);
+    assert_eq!((older.from, older.to), (BEGIN, BEGIN.plus(HOUR + 1)));
+    assert!(older.reason.contains("newest 256 hours"), "{older:?}");
+    assert!(damaged.reason.starts_with("255 blocks"), "{damaged:?}");
     node.node.stop().await;
 }
 

@@ -24,8 +24,8 @@ use super::parts::{PartPiece, Place, fullest};
 use super::reads::{ArchiveReader, ColdFailure};
 use super::{ColdAccess, has_moved};
 use crate::limits::COLD_REQUESTS_AT_ONCE;
+use crate::paid::Paid;
 use crate::pieces::PieceWriter;
-use crate::search::paid::Paid;
 
 const ALL_TIMES: (UnixNanos, UnixNanos) = (UnixNanos(0), UnixNanos(u64::MAX));
 /// The memory for the hash of a span in a set that may be half empty.

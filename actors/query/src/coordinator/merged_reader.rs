@@ -18,8 +18,8 @@ use super::super::plan::NodeStatus;
 use super::Coordinator;
 use super::holder_parts::HolderAnswer;
 use super::trace::{Marks, TraceQuery};
+use crate::paid::Paid;
 use crate::removals::BLOCK_REMOVED;
-use crate::search::paid::Paid;
 
 /// One node's part of the trace.
 pub(super) struct Source {

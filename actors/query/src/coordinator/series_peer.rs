@@ -19,7 +19,8 @@ use crate::message::{
     CellsRequest, OpenedSums, SERIES_LIMIT, decode_series, decode_sums, encode_series_request,
     malformed,
 };
-use crate::series::{Cells, Memory, SeriesPart, Sums};
+use crate::paid::Paid;
+use crate::series::{Cells, SeriesPart, Sums};
 
 impl From<PeerError> for Failure {
     fn from(error: PeerError) -> Self {
@@ -64,7 +65,7 @@ impl Coordinator {
             accumulators: Vec::new(),
             is_weighted: opened.is_weighted,
             is_journal_sampled: opened.is_journal_sampled,
-            memory: Memory::new(shared, 0)?,
+            memory: Paid::for_series(shared, 0)?,
         };
         let decode = move || {
             let _memory = memory;
@@ -115,8 +116,8 @@ impl Coordinator {
         node: NodeId,
         asked: &CellsRequest,
         opened: &OpenedSums,
-    ) -> Result<(Bytes, Memory), Failure> {
-        let memory = Memory::new(&self.local().shared, opened.bytes)?;
+    ) -> Result<(Bytes, Paid), Failure> {
+        let memory = Paid::for_series(&self.local().shared, opened.bytes)?;
         let mut reader = RemoteReader {
             coordinator: self.clone(),
             node,

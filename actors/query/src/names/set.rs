@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::search::{Name, NamesKind};
 
-/// Where a name is listed once, the last of these that any source gives is its scope or type. `string` comes before the
+/// A name that is listed once gets the last of these scopes or types that any source gives. `string` comes before the
 /// other types, because sources without types report all values as that.
 const PRECEDENCE: [&str; 6] = ["resource", "span", "string", "bool", "double", "int"];
 

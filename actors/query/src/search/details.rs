@@ -4,8 +4,8 @@ use spandrel_model::query::{Field, Value};
 use spandrel_model::search::{FoundSpan, FoundSpanset, FoundTrace, ServiceCount, SpanDetails};
 use spandrel_runtime::Shared;
 
-use super::paid::Paid;
 use crate::limits::{MAX_SERVICE_COUNT_BYTES, MAX_TRACE_DETAIL_BYTES};
+use crate::paid::Paid;
 
 /// The memory for the details of one answer.
 pub(crate) struct DetailBudget {

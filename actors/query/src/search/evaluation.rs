@@ -9,10 +9,10 @@ use spandrel_model::search::{FoundTrace, SpanDetails, TraceState};
 use spandrel_runtime::{Shared, TraceSpans, describe};
 
 use super::details::shorten;
-use super::whole::WholeTrace;
 use crate::planned::PlannedSearch;
 use crate::reader::TraceParts;
 use crate::verify::Inspected;
+use crate::whole::WholeTrace;
 
 /// The fields that a result shows. Their values come from there and not from the spans, because summaries and the index
 /// rule traces out by them: they are derived from corrected times, and from one choice among several roots.
@@ -24,7 +24,7 @@ pub(crate) struct Pending {
     pub(crate) facts: Facts,
 }
 
-/// What is known of a candidate before its spans are read.
+/// The facts about a candidate before its spans are read.
 pub(crate) enum Facts {
     /// It matches, and lacks only its details.
     Matching(FoundTrace),

@@ -4,8 +4,6 @@
 mod answer;
 pub(crate) mod details;
 pub(crate) mod evaluation;
-pub(crate) mod paid;
-pub(crate) mod whole;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,7 +22,6 @@ use spandrel_storage::block::BlockInfo;
 use tokio::time::Instant;
 
 use self::details::DetailBudget;
-use self::whole::WholeReader;
 use super::columns::{ColumnScan, stored_candidates};
 use super::dropped::{DroppedRound, DroppedScan, DroppedView, recently_joined};
 use super::found::SearchPart;
@@ -39,6 +36,7 @@ use super::sources::{self, Batch, Candidate, Key, Origin, Wanted, after};
 use super::verify::{Checked, Inspected, check};
 use super::{QueryPort, storage_error};
 use crate::limits::{MAX_SHARD_CANDIDATES, SEARCH_GROUP};
+use crate::whole::WholeReader;
 
 /// Candidates beyond the page's limit that a round takes from each source.
 const ROUND_SPARE: usize = 30;
@@ -427,7 +425,7 @@ impl Progress {
         live: &mut LiveScan<'_>,
         merged: &mut std::vec::IntoIter<Candidate>,
     ) -> Group {
-        // Where few candidates match, groups that only fill the page would decode the same pages again and again.
+        // With few matches among the candidates, groups that only fill the page would decode the same pages again and again.
         let per_result = (self.evaluated + 1).div_ceil(self.found.len() + 1);
         let room = ((self.request.limit - self.found.len()) * per_result).min(SEARCH_GROUP);
         let of_spans = self.request.plan.span().is_some();

@@ -13,10 +13,10 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId, TraceId};
 use spandrel_storage::journal::FrameId;
 
-use super::Memory;
 use super::gaps::Gaps;
 use super::scan::{Scan, Starts};
 use crate::limits::{MAX_SERIES_FRAME_BYTES, PROBED_FRAMES, PROBED_FRAMES_OF_SHARD};
+use crate::paid::Paid;
 use crate::storage_error;
 
 /// 2^64 divided by the golden ratio: its multiples are as evenly spread as those of any number.
@@ -53,7 +53,7 @@ pub(super) struct LiveFrames {
     /// The raw bytes of some frames, from which those of all are estimated.
     probed: BTreeMap<FrameId, usize>,
     is_sample: bool,
-    memory: Memory,
+    memory: Paid,
 }
 
 impl LiveFrames {
@@ -66,7 +66,7 @@ impl LiveFrames {
             ruled_out: None,
             probed: BTreeMap::new(),
             is_sample: scan.selections.of_traces.is_empty(),
-            memory: Memory::new(&scan.shared, 0)?,
+            memory: Paid::for_series(&scan.shared, 0)?,
         })
     }
 

@@ -13,15 +13,15 @@ use spandrel_storage::block::BlockSnapshot;
 use spandrel_storage::journal::{Frame, FrameSpan};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Memory;
 use super::frames::{LiveFrames, WantedFrame};
 use super::scan::Scan;
 use super::tally::{Fault, Tally};
-use super::whole::{WholeTrace, count_whole, locate};
+use super::whole::{WeighedTrace, count_whole, locate};
 use crate::limits::{
     MAX_SERIES_FRAME_BYTES, SERIES_FRAME_TOLERANCE, SERIES_ROW_BYTES, STEP_FRAME_BYTES,
     STEP_FRAMES, STEP_TRACES,
 };
+use crate::paid::Paid;
 
 /// The live traces that later scans must not count again.
 pub(super) struct CountedTraces {
@@ -30,7 +30,7 @@ pub(super) struct CountedTraces {
     /// All live traces, and the hashes of their spans. Both are empty unless archives are read.
     pub(super) listed: HashSet<TraceId, FixedState>,
     pub(super) spans: HashSet<u64, FixedState>,
-    memory: Memory,
+    memory: Paid,
 }
 
 impl CountedTraces {
@@ -50,12 +50,12 @@ pub(super) struct JournalScan {
     seen: HashSet<u64, FixedState>,
     /// Traces that are needed whole or that have stored spans, by the rank of their last frame. They are counted in
     /// batches, because their stored spans share pages.
-    held: BTreeMap<(u64, TraceId), WholeTrace>,
+    held: BTreeMap<(u64, TraceId), WeighedTrace>,
     held_bytes: usize,
     read_bytes: usize,
     counted: CountedTraces,
     tally: Tally,
-    memory: Memory,
+    memory: Paid,
 }
 
 impl JournalScan {
@@ -76,10 +76,10 @@ impl JournalScan {
                 traces: HashSet::default(),
                 listed: HashSet::default(),
                 spans: HashSet::default(),
-                memory: Memory::new(&scan.shared, 0)?,
+                memory: Paid::for_series(&scan.shared, 0)?,
             },
             tally: Tally::new(scan)?,
-            memory: Memory::new(&scan.shared, 0)?,
+            memory: Paid::for_series(&scan.shared, 0)?,
         })
     }
 
@@ -141,7 +141,7 @@ impl JournalScan {
         let ready = held.take_while(|((last, _), _)| next.is_none_or(|next| last < next));
         let (mut count, mut bytes) = (0, 0);
         for (_, trace) in ready {
-            (count, bytes) = (count + 1, bytes + trace.spans.bytes());
+            (count, bytes) = (count + 1, bytes + trace.whole.spans.bytes());
             if count == STEP_TRACES || bytes >= STEP_FRAME_BYTES {
                 return Some(count);
             }
@@ -153,8 +153,8 @@ impl JournalScan {
     fn step(&mut self, scan: &Scan) -> Result<(), PortError> {
         if let Some(ready) = self.batch() {
             let traces = std::iter::from_fn(|| self.held.pop_first()).take(ready);
-            let traces: Vec<WholeTrace> = traces.map(|(_, trace)| trace).collect();
-            self.held_bytes -= traces.iter().map(WholeTrace::memory_bytes).sum::<usize>();
+            let traces: Vec<WeighedTrace> = traces.map(|(_, trace)| trace).collect();
+            self.held_bytes -= traces.iter().map(WeighedTrace::memory_bytes).sum::<usize>();
             let counted = self.count_held(scan, traces);
             return self.tally.tolerate(counted, &scan.starts);
         }
@@ -180,7 +180,7 @@ impl JournalScan {
             .filter_map(|(shard, lsn)| frame.find(*shard, *lsn));
         let records = records.filter(|record| frame.tenant(*record) == Some(&scan.request.tenant));
         let records: Vec<usize> = records.collect();
-        let _memory = Memory::new(&scan.shared, frame_memory(&frame, &records))?;
+        let _memory = Paid::for_series(&scan.shared, frame_memory(&frame, &records))?;
         let (mut rows, mut owners) = (MessageRows::default(), Vec::new());
         for span in records.iter().flat_map(|record| frame.spans(*record)) {
             if let Some(probability) = self.sort(scan, &span)? {
@@ -212,13 +212,13 @@ impl JournalScan {
         let is_stored = trace.is_stored == Some(true);
         if is_stored || !scan.selections.of_traces.is_empty() {
             let held = self.held.entry((trace.ranks.1, span.trace_id));
-            let held = held.or_insert_with(|| WholeTrace::new(key, trace.probability));
+            let held = held.or_insert_with(|| WeighedTrace::new(key, trace.probability));
             self.held_bytes += held.push(&span.context, span.bytes);
         }
         Ok((!is_stored).then_some(trace.probability))
     }
 
-    fn count_held(&mut self, scan: &Scan, traces: Vec<WholeTrace>) -> Result<(), Fault> {
+    fn count_held(&mut self, scan: &Scan, traces: Vec<WeighedTrace>) -> Result<(), Fault> {
         if !scan.selections.of_spans.is_empty() {
             self.count_unstored(scan, &traces)?;
         }
@@ -244,7 +244,7 @@ impl JournalScan {
     }
 
     /// Counts the spans that the snapshot lacks of traces of which it has others.
-    fn count_unstored(&mut self, scan: &Scan, traces: &[WholeTrace]) -> Result<(), Fault> {
+    fn count_unstored(&mut self, scan: &Scan, traces: &[WeighedTrace]) -> Result<(), Fault> {
         let (mut stored, mut fragments) = (Vec::new(), Vec::new());
         for trace in traces {
             let listed = self.live.traces.get(&trace.trace_id);
@@ -261,7 +261,7 @@ impl JournalScan {
         let hashes: HashSet<u64, FixedState> = hashes.collect();
         let (mut rows, mut owners) = (MessageRows::default(), Vec::new());
         for trace in stored {
-            for (context, span) in trace.spans.iter() {
+            for (context, span) in trace.whole.spans.iter() {
                 if !hashes.contains(&xxh3_64(span)) {
                     rows.push(&context, span);
                     owners.push((trace.trace_id, trace.probability));

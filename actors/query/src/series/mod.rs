@@ -19,7 +19,6 @@ mod cells;
 mod frames;
 mod gaps;
 mod journal;
-mod memory;
 mod page;
 mod pages;
 mod plan;
@@ -54,7 +53,6 @@ use crate::plan::first_bucket;
 
 pub(crate) use archives::ColdShare;
 pub(crate) use cells::Cells;
-pub(crate) use memory::Memory;
 pub(crate) use plan::{CellPlan, Lack, lacks};
 pub(crate) use selection::needs_traces;
 pub(crate) use tally::Sums;

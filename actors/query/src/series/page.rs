@@ -8,13 +8,13 @@ use spandrel_model::ids::{Bucket, TraceId};
 use spandrel_storage::block::{Counting, ListedPage};
 use spandrel_storage::page::{Contexts, FragmentMark, PageReader, PageRows, PlacedFragment};
 
-use super::Memory;
 use super::gaps::Gaps;
 use super::pages::PageScan;
 use super::scan::Scan;
 use super::tally::{Fault, Tally, Weighed, verdict_weight};
-use super::whole::{WholeTrace, count_whole, locate};
+use super::whole::{WeighedTrace, count_whole, locate};
 use crate::limits::SERIES_ROW_BYTES;
+use crate::paid::Paid;
 
 /// A fragment with its mark, if the page has marks.
 pub(super) type Marked = (PlacedFragment, Option<FragmentMark>);
@@ -28,7 +28,7 @@ pub(super) struct PageCounter {
     pub(super) tally: Tally,
     /// The resources and scopes of the block that was read last.
     contexts: Option<(Bucket, Contexts)>,
-    memory: Memory,
+    memory: Paid,
 }
 
 /// A page that is being counted.
@@ -45,7 +45,7 @@ impl PageCounter {
         Ok(Self {
             tally: Tally::new(scan)?,
             contexts: None,
-            memory: Memory::new(&scan.shared, 0)?,
+            memory: Paid::for_series(&scan.shared, 0)?,
         })
     }
 
@@ -83,7 +83,7 @@ impl PageCounter {
             return Ok(());
         }
         let bytes = reader.raw_bytes() + reader.span_count() as usize * SERIES_ROW_BYTES;
-        let _memory = Memory::new(&open.scan.shared, bytes)?;
+        let _memory = Paid::for_series(&open.scan.shared, bytes)?;
         let own = open.fragments.iter().map(|(one, _)| u64::from(one.rows));
         self.tally.inspected_spans += own.sum::<u64>();
         let contexts = match self.contexts.take() {
@@ -190,7 +190,7 @@ impl<'a> OpenPage<'a> {
         let (mut traces, mut stored) = (Vec::new(), Vec::new());
         let weighed = wanted.iter().zip(self.counting(&wanted)?.probabilities);
         for ((marked, probability), (fragments, archives)) in weighed.zip(places) {
-            let trace = WholeTrace::new(key(marked), probability);
+            let trace = WeighedTrace::new(key(marked), probability);
             if let Some(list) = archives {
                 list.defer(scan, trace, &mut tally.gaps)?;
             } else {

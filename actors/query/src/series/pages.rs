@@ -12,7 +12,6 @@ use spandrel_runtime::ScanPermit;
 use spandrel_storage::block::{BlockError, BlockInfo, BlockSnapshot, ListedPage};
 use spandrel_storage::values::{Lookup, ValueHasher};
 
-use super::Memory;
 use super::gaps::Gaps;
 use super::journal::CountedTraces;
 use super::page::PageCounter;
@@ -21,6 +20,7 @@ use super::tally::Tally;
 use crate::limits::{
     FURTHER_CORES_CREDIT_SHARE, MAX_SERIES_BLOCKS, PAGES_PER_CORE, STEP_PAGE_SPANS, STEP_PAGES,
 };
+use crate::paid::Paid;
 use crate::plan::first_bucket;
 use crate::storage_error;
 
@@ -40,7 +40,7 @@ pub(super) struct PageList {
     pub(super) blocks: HeldBlocks,
     /// By bucket and latest start. The last one is read first, so that a deadline cuts off the oldest spans.
     pages: Vec<ListedPage>,
-    memory: Memory,
+    memory: Paid,
 }
 
 impl PageList {
@@ -65,7 +65,7 @@ impl PageList {
         let mut snapshot = BlockSnapshot::new(Arc::clone(store), tenant.clone());
         let lookup = Arc::new(Lookup::of(&scan.selections.any, &ValueHasher::new(tenant)));
         let (mut pages, mut gaps) = (Vec::new(), Gaps::default());
-        let mut memory = Memory::new(&scan.shared, 0)?;
+        let mut memory = Paid::for_series(&scan.shared, 0)?;
         let (older, newest) = blocks.split_at(blocks.len().saturating_sub(MAX_SERIES_BLOCKS));
         for block in older {
             gaps.beyond_block_limit(block.min_start..=block.max_start);
@@ -155,10 +155,10 @@ pub(super) struct PageScan {
     /// Live traces that were counted whole.
     pub(super) live: CountedTraces,
     /// Traces with several fragments that were counted whole, and the credit for that set.
-    several: Mutex<(HashSet<TraceId, FixedState>, Memory)>,
+    several: Mutex<(HashSet<TraceId, FixedState>, Paid)>,
     /// The pages that no core has taken yet.
     pages: Mutex<Vec<ListedPage>>,
-    _memory: Memory,
+    _memory: Paid,
 }
 
 impl PageScan {
@@ -168,7 +168,7 @@ impl PageScan {
         live: CountedTraces,
     ) -> Result<Self, PortError> {
         Ok(Self {
-            several: Mutex::new((HashSet::default(), Memory::new(&scan.shared, 0)?)),
+            several: Mutex::new((HashSet::default(), Paid::for_series(&scan.shared, 0)?)),
             scan,
             snapshot: list.snapshot,
             live,

@@ -8,15 +8,16 @@ use spandrel_model::error::PortError;
 use spandrel_model::ports::TraceReader;
 use spandrel_runtime::{Shared, Stage};
 
-use super::{Memory, SeriesPart};
+use super::SeriesPart;
 use crate::limits::TRACE_PIECE_BYTES;
 use crate::message::{OpenedSums, encode_sums};
+use crate::paid::Paid;
 use crate::readers::Chunks;
 
 /// Encoded sums that are read piece by piece, with the credit for them.
 struct SumsReader {
     rest: Bytes,
-    _memory: Memory,
+    _memory: Paid,
 }
 
 #[async_trait]

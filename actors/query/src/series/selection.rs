@@ -1,8 +1,8 @@
 //! Prepares the conditions that select the spans of each aggregation.
 
-use spandrel_model::evaluate::{Condition, TraceQuery};
+use spandrel_model::evaluate::{Condition, Projection, TraceQuery};
 use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::query::{Aggregation, Field, Join, MetricsQuery, Sides, Spansets};
+use spandrel_model::query::{Aggregation, Field, Function, Join, MetricsQuery, Sides, Spansets};
 use spandrel_model::search::SearchFilter;
 use spandrel_model::search_plan::SearchPlan;
 
@@ -14,6 +14,8 @@ pub(super) struct Selections {
     pub(super) of_traces: Vec<(usize, TraceSelection)>,
     /// Every span that counts for some aggregation meets it.
     pub(super) any: Predicate,
+    /// The parts of spans that whole traces need; `None` for all.
+    pub(super) projection: Option<Projection>,
 }
 
 /// Selects spans from whole traces.
@@ -43,6 +45,7 @@ impl Selections {
             of_spans,
             of_traces,
             any: Predicate::Any(any).normalized(),
+            projection: projection(query),
         }
     }
 }
@@ -60,6 +63,25 @@ impl TraceSelection {
             needed: needed.map(|one| Condition::new(&one)).collect(),
         }
     }
+}
+
+fn projection(query: &MetricsQuery) -> Option<Projection> {
+    let mut stages = Vec::new();
+    for aggregation in query
+        .aggregations()
+        .into_iter()
+        .filter(|one| needs_traces(one))
+    {
+        // It reports every attribute.
+        if matches!(aggregation.function, Function::Compare(_)) {
+            return None;
+        }
+        stages.extend([
+            aggregation.spans.clone(),
+            Spansets::Select(aggregation.fields()),
+        ]);
+    }
+    Some(Projection::of(&Spansets::Pipeline(stages)))
 }
 
 /// Whether an aggregation depends on other spans of a trace than the one that it counts.

@@ -10,10 +10,11 @@ use spandrel_model::search::{ColdReads, Receipt};
 use spandrel_model::series::SeriesRequest;
 use spandrel_runtime::Shared;
 
+use super::SeriesPart;
 use super::gaps::Gaps;
 use super::scan::{Scan, Starts};
-use super::{Memory, SeriesPart};
 use crate::cold::reads::ColdFailure;
+use crate::paid::Paid;
 
 /// The accumulators of a query, with the credit for them.
 #[derive(Debug)]
@@ -24,7 +25,7 @@ pub(crate) struct Sums {
     pub(crate) is_weighted: bool,
     /// A sample of a journal stands for all of it.
     pub(crate) is_journal_sampled: bool,
-    pub(crate) memory: Memory,
+    pub(crate) memory: Paid,
 }
 
 impl Sums {
@@ -36,7 +37,7 @@ impl Sums {
             accumulators: aggregations.map(empty).collect(),
             is_weighted: false,
             is_journal_sampled: false,
-            memory: Memory::new(shared, 0)?,
+            memory: Paid::for_series(shared, 0)?,
         };
         sums.pay().map(|()| sums)
     }

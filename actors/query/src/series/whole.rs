@@ -1,60 +1,54 @@
 //! Counts whole traces, for aggregations with structure, pipelines or fields of the trace.
 
-use foldhash::fast::FixedState;
-use hashbrown::HashSet;
 use spandrel_model::evaluate::{SpanRows, add_trace_columns};
 use spandrel_model::ids::{ShardId, TraceId};
 use spandrel_model::otlp::RawContext;
-use spandrel_runtime::TraceSpans;
 use spandrel_storage::block::FragmentLocation;
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::Memory;
 use super::scan::{Scan, Starts};
 use super::tally::{Fault, Tally, Weighed, verdict_weight};
-use crate::limits::{EVALUATION_BYTES_PER_BYTE, EVALUATION_BYTES_PER_SPAN};
+use crate::limits::EVALUATION_BYTES_PER_SPAN;
+use crate::paid::{Paid, no_memory_for_series};
+use crate::whole::{Group, WholeTrace};
 
-/// The distinct spans of a trace that were read so far.
+/// A trace with the probability of its verdict, and the spans that were read so far.
 #[derive(Debug)]
-pub(super) struct WholeTrace {
+pub(super) struct WeighedTrace {
     pub(super) shard: ShardId,
     pub(super) trace_id: TraceId,
     pub(super) probability: u64,
-    pub(super) spans: TraceSpans,
-    hashes: HashSet<u64, FixedState>,
+    pub(super) whole: WholeTrace,
 }
 
-impl WholeTrace {
+impl WeighedTrace {
     pub(super) fn new((shard, trace_id): (ShardId, TraceId), probability: u64) -> Self {
         Self {
             shard,
             trace_id,
             probability,
-            spans: TraceSpans::default(),
-            hashes: HashSet::default(),
+            whole: WholeTrace::default(),
         }
     }
 
     /// Adds a span unless it has it, and returns by how much [`Self::memory_bytes`] has grown.
     pub(super) fn push(&mut self, context: &RawContext<'_>, span: &[u8]) -> usize {
         let before = self.memory_bytes();
-        if self.hashes.insert(xxh3_64(span)) {
-            self.spans.push(context, span);
-        }
+        self.whole.push(context, span);
         self.memory_bytes() - before
     }
 
-    /// Its memory, with the unused half of a buffer that grows, and with the columns of its evaluation.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.spans.bytes() * EVALUATION_BYTES_PER_BYTE
-            + self.spans.len() * EVALUATION_BYTES_PER_SPAN
+        self.whole.memory_bytes(EVALUATION_BYTES_PER_SPAN)
     }
 
     fn count(&self, scan: &Scan, tally: &mut Tally) -> Result<(), Fault> {
         let queries = scan.selections.of_traces.iter();
         let set_bytes = queries.map(|(_, one)| one.query.bytes_per_span()).max();
-        let _sets = Memory::new(&scan.shared, self.spans.len() * set_bytes.unwrap_or(0))?;
-        let mut rows = self.spans.rows();
+        let _sets = Paid::for_series(
+            &scan.shared,
+            self.whole.spans.len() * set_bytes.unwrap_or(0),
+        )?;
+        let mut rows = self.whole.spans.rows();
         let traces = |_| self.trace_id;
         for (number, selection) in &scan.selections.of_traces {
             let sets = selection.query.evaluate(&mut rows)?;
@@ -88,51 +82,39 @@ pub(super) fn locate(
     found.map_err(Fault::unreadable)
 }
 
-/// Adds the spans of its `stored` fragments to each trace, and counts it. A trace that lacks a fragment does not count,
-/// because its structure would be wrong.
+/// Adds the spans of its `stored` fragments to each trace, and counts it.
 pub(super) fn count_whole(
     scan: &Scan,
-    mut traces: Vec<WholeTrace>,
+    traces: Vec<WeighedTrace>,
     stored: &[Vec<FragmentLocation>],
     tally: &mut Tally,
 ) -> Result<(), Fault> {
-    let (lacking, _memory) = read_stored(scan, &mut traces, stored)?;
-    for (trace, lacking) in traces.iter().zip(&lacking) {
-        if *lacking == 0 {
-            trace.count(scan, tally)?;
-        }
-    }
-    if lacking.iter().any(|spans| *spans > 0) {
-        return Err(Fault::unreadable("a fragment of a trace is damaged"));
-    }
-    Ok(())
+    count_group(scan, traces, tally, |group| {
+        group.read_stored(&scan.shared, stored, scan.selections.projection.as_ref());
+        Ok(())
+    })
 }
 
-/// Returns how many stored spans of each trace could not be read, and the credit for the others.
-fn read_stored(
+/// Counts traces once `read` has added their other spans. A trace that lacks a fragment does not count, because its
+/// structure would be wrong.
+pub(super) fn count_group(
     scan: &Scan,
-    traces: &mut [WholeTrace],
-    stored: &[Vec<FragmentLocation>],
-) -> Result<(Vec<u32>, Memory), Fault> {
-    let owners = stored.iter().enumerate();
-    let owners = owners.flat_map(|(at, fragments)| std::iter::repeat_n(at, fragments.len()));
-    let (owners, fragments) = (Vec::from_iter(owners), stored.concat());
-    let mut unread: Vec<u32> = fragments.iter().map(|fragment| fragment.rows).collect();
-    let (mut memory, mut bytes, mut paid) = (Memory::new(&scan.shared, 0)?, 0, Ok(()));
-    let mut add = |at: usize, context: &RawContext<'_>, _, span: &[u8]| {
-        let trace = owners.get(at).and_then(|owner| traces.get_mut(*owner));
-        if let (Some(trace), Some(unread), Ok(())) = (trace, unread.get_mut(at), &paid) {
-            *unread = unread.saturating_sub(1);
-            bytes += trace.push(context, span);
-            paid = memory.resize(bytes);
+    mut traces: Vec<WeighedTrace>,
+    tally: &mut Tally,
+    read: impl FnOnce(&mut Group<'_>) -> Result<(), Fault>,
+) -> Result<(), Fault> {
+    let mut paid = Paid::for_series(&scan.shared, 0)?;
+    let begun = traces.iter_mut().map(|one| std::mem::take(&mut one.whole));
+    let bytes = (EVALUATION_BYTES_PER_SPAN, usize::MAX);
+    let mut group = Group::new(begun.collect(), bytes, &mut paid);
+    read(&mut group)?;
+    let read = group.into_traces().ok_or_else(no_memory_for_series)?;
+    let mut outcome = Ok(());
+    for (trace, whole) in traces.into_iter().zip(read) {
+        match whole.unreadable {
+            0 => WeighedTrace { whole, ..trace }.count(scan, tally)?,
+            _ => outcome = Err(Fault::unreadable("a fragment of a trace is damaged")),
         }
-    };
-    let read = scan.shared.storage.blocks.visit_all(&fragments, &mut add);
-    paid?;
-    read.map_err(Fault::unreadable)?;
-    let mut unread = unread.into_iter();
-    let lacking = stored
-        .iter()
-        .map(|of_trace| unread.by_ref().take(of_trace.len()).sum());
-    Ok((lacking.collect(), memory))
+    }
+    outcome
 }

@@ -29,10 +29,10 @@ use crate::found::{Reached, SearchPart, unread_part};
 use crate::limits::{
     FIRST_OPENED_ARCHIVES, MAX_ANSWER_DETAIL_BYTES, PLANNED_ITEM_BYTES, QUERY_CREDIT_BYTES,
 };
+use crate::paid::Paid;
 use crate::plan::first_bucket;
 use crate::planned::PlannedSearch;
 use crate::search::details::DetailBudget;
-use crate::search::paid::Paid;
 use crate::sources::{Key, after, key};
 use crate::verify::Inspected;
 

@@ -18,9 +18,9 @@ use crate::cold::parts::{PartPiece, PartPieces, Place, PlaceKey, fullest};
 use crate::cold::reads::ColdFailure;
 use crate::limits::{COLD_REQUESTS_AT_ONCE, MAX_VERIFIED_TOGETHER};
 use crate::search::evaluation::{Facts, Pending};
-use crate::search::whole::{Group, WholeReader};
 use crate::sources::{Key, after, key};
 use crate::verify::{Checked, Inspected, Prepared, check_one, shown_predicate, stored_parts};
+use crate::whole::{Group, WholeReader};
 
 /// A candidate with its parts.
 struct Trace {

@@ -18,7 +18,7 @@ use crate::cold::reads::{ArchiveReader, ColdFailure};
 use crate::series::gaps::Gaps;
 use crate::series::scan::{Scan, Starts, overlap};
 use crate::series::tally::Fault;
-use crate::series::whole::WholeTrace;
+use crate::series::whole::WeighedTrace;
 
 /// An archive with spans that the blocks of this node may lack.
 pub(super) struct ListedArchive {
@@ -149,7 +149,7 @@ impl ArchiveList {
     pub(in crate::series) fn defer(
         &self,
         scan: &Scan,
-        trace: WholeTrace,
+        trace: WeighedTrace,
         gaps: &mut Gaps,
     ) -> Result<(), Fault> {
         let key = (trace.shard, trace.trace_id);

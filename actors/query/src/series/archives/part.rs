@@ -4,22 +4,23 @@ use std::collections::BTreeMap;
 
 use spandrel_model::evaluate::SpanRows;
 use spandrel_model::ids::{Lsn, ShardId, TraceId, UnixNanos};
+use spandrel_model::otlp::RawContext;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_storage::block::Counting;
 use spandrel_storage::page::{EncodedPage, FragmentMark, PageReader, PageRows, PlacedFragment};
 
 use super::list::{ArchiveList, Place};
 use super::scattered::{Scattered, SpanHashes, absorb, order};
-use crate::cold::page::{contexts_of, visit_fragments};
+use crate::cold::page::{contexts_of, fragments_of, visit_fragments};
 use crate::cold::reads::ColdFailure;
 use crate::limits::SERIES_ROW_BYTES;
-use crate::series::Memory;
+use crate::paid::Paid;
 use crate::series::gaps::Gaps;
 use crate::series::page::{Marked, candidates, count_spans, rows_of};
 use crate::series::pages::PageScan;
 use crate::series::scan::{Scan, Starts, hull, overlap};
 use crate::series::tally::{Fault, Tally};
-use crate::series::whole::{WholeTrace, count_whole, locate};
+use crate::series::whole::{WeighedTrace, count_group, locate};
 
 /// The probability with which the trace of each fragment was kept, by its summary.
 pub(super) type Probabilities = BTreeMap<(ShardId, TraceId, Lsn), u64>;
@@ -55,7 +56,7 @@ impl OpenPart<'_> {
         }
         let fragments = self.own_fragments(&marks.unwrap_or_default(), summaries);
         let bytes = reader.raw_bytes() + reader.span_count() as usize * SERIES_ROW_BYTES;
-        let _memory = Memory::new(&self.scan().shared, bytes)?;
+        let _memory = Paid::for_series(&self.scan().shared, bytes)?;
         let spans = fragments.iter().map(|(one, _)| u64::from(one.rows));
         tally.inspected_spans += spans.sum::<u64>();
         tally.inspected_bytes += self.page.bytes.len() as u64;
@@ -93,11 +94,9 @@ impl OpenPart<'_> {
         own
     }
 
-    /// Whether the page has another fragment of the same trace. Its fragments are sorted by their traces.
+    /// Whether the page has another fragment of the same trace.
     fn has_sibling(&self, fragment: &PlacedFragment) -> bool {
-        let (all, trace) = (&self.page.fragments, trace_of(fragment));
-        let first = all.partition_point(|one| trace_of(one) < trace);
-        all.get(first + 1).is_some_and(|one| trace_of(one) == trace)
+        fragments_of(self.page, trace_of(fragment)).len() > 1
     }
 
     /// The shards and starts of the newer archives' parts that may repeat spans of this one. Equal spans start at the
@@ -178,7 +177,7 @@ impl OpenPart<'_> {
         let elsewhere: SpanHashes = hashes.into_iter().flatten().collect();
         places.push(own.clone());
         let counted = (order(own, fragment, mark.is_original), elsewhere);
-        let trace = WholeTrace::new(trace, mark.probability);
+        let trace = WeighedTrace::new(trace, mark.probability);
         Ok(Some(Scattered::fragment(trace, places, starts, counted)))
     }
 
@@ -197,7 +196,7 @@ impl OpenPart<'_> {
         let (located, mut single) = (locate(scan, &keys, &surroundings)?, Vec::new());
         for (((fragment, mark), may_match_alone), stored) in candidates.into_iter().zip(located) {
             let key = trace_of(&fragment);
-            let trace = WholeTrace::new(key, mark.unwrap_or_default().probability);
+            let trace = WeighedTrace::new(key, mark.unwrap_or_default().probability);
             let mut places = self
                 .list
                 .places(scan, key, &surroundings, &mut tally.gaps)?;
@@ -226,21 +225,19 @@ impl OpenPart<'_> {
 
     fn count_single(
         &self,
-        single: Vec<(PlacedFragment, WholeTrace)>,
+        single: Vec<(PlacedFragment, WeighedTrace)>,
         tally: &mut Tally,
     ) -> Result<(), Fault> {
-        let (scan, (fragments, mut traces)): (_, (Vec<_>, Vec<_>)) =
-            (self.scan(), single.into_iter().unzip());
-        let (mut memory, mut bytes, mut paid) = (Memory::new(&scan.shared, 0)?, 0, Ok(()));
-        let fragments = Vec::from_iter(&fragments);
-        visit_fragments(self.page, &fragments, None, &mut |at, context, span| {
-            if let (Some(trace), Ok(())) = (traces.get_mut(at), &paid) {
-                bytes += trace.push(context, span);
-                paid = memory.resize(bytes);
-            }
-        })?;
-        paid?;
-        let stored = vec![Vec::new(); traces.len()];
-        count_whole(scan, traces, &stored, tally)
+        let (fragments, traces): (Vec<_>, Vec<_>) = single.into_iter().unzip();
+        let (scan, fragments) = (self.scan(), Vec::from_iter(&fragments));
+        count_group(scan, traces, tally, |group| {
+            let mut push = |at, context: &RawContext<'_>, span: &[u8]| {
+                group.push_distinct(at, context, span);
+            };
+            let projection = scan.selections.projection.as_ref();
+            Ok(visit_fragments(
+                self.page, &fragments, projection, &mut push,
+            )?)
+        })
     }
 }

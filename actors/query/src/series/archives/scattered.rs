@@ -13,10 +13,10 @@ use super::list::Place;
 use crate::cold::page::visit_fragments;
 use crate::cold::reads::ColdFailure;
 use crate::limits::{MAX_GROUP_BYTES, STEP_TRACES};
-use crate::series::Memory;
+use crate::paid::Paid;
 use crate::series::scan::{Scan, Starts};
 use crate::series::tally::{Fault, Tally};
-use crate::series::whole::{WholeTrace, count_whole, locate};
+use crate::series::whole::{WeighedTrace, count_whole, locate};
 
 /// The order in which archived fragments count a span that they share: the rank of the archive, whether it is no
 /// original, its part, and its first row.
@@ -30,7 +30,7 @@ pub(super) type SpanHashes = HashSet<u64, FixedState>;
 
 /// A trace, or one of its fragments.
 pub(super) struct Scattered {
-    trace: WholeTrace,
+    trace: WeighedTrace,
     /// The parts that were not read yet.
     places: Vec<Place>,
     /// The starts of the spans that are missing if it cannot be counted.
@@ -41,7 +41,7 @@ pub(super) struct Scattered {
 
 impl Scattered {
     /// A trace for the aggregations that need it whole.
-    pub(super) fn whole(trace: WholeTrace, places: Vec<Place>, starts: Starts) -> Self {
+    pub(super) fn whole(trace: WeighedTrace, places: Vec<Place>, starts: Starts) -> Self {
         Self {
             trace,
             places,
@@ -52,7 +52,7 @@ impl Scattered {
 
     /// A fragment for the other aggregations. `elsewhere` has the spans that the journal and the blocks have.
     pub(super) fn fragment(
-        trace: WholeTrace,
+        trace: WeighedTrace,
         places: Vec<Place>,
         starts: Starts,
         (order, elsewhere): (Order, SpanHashes),
@@ -80,7 +80,7 @@ impl Scattered {
 pub(super) struct Backlog {
     traces: Vec<Scattered>,
     bytes: usize,
-    memory: Memory,
+    memory: Paid,
 }
 
 impl Backlog {
@@ -88,7 +88,7 @@ impl Backlog {
         Ok(Self {
             traces: Vec::new(),
             bytes: 0,
-            memory: Memory::new(&scan.shared, 0)?,
+            memory: Paid::for_series(&scan.shared, 0)?,
         })
     }
 
@@ -141,7 +141,7 @@ impl Backlog {
             .parts
             .get(place.part)
             .map_or(0, |it| it.raw_bytes);
-        let _memory = Memory::new(
+        let _memory = Paid::for_series(
             &scan.shared,
             usize::try_from(raw_bytes).unwrap_or(usize::MAX),
         )?;
@@ -179,7 +179,7 @@ impl Backlog {
             let Some((_, elsewhere)) = fragment else {
                 continue;
             };
-            for (context, span) in trace.spans.iter() {
+            for (context, span) in trace.whole.spans.iter() {
                 let hash = xxh3_64(span);
                 if !elsewhere.contains(&hash) && !live.contains(&hash) {
                     rows.push(&context, span);

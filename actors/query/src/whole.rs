@@ -11,20 +11,39 @@ use spandrel_runtime::{Shared, TraceSpans};
 use spandrel_storage::block::FragmentLocation;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::paid::Paid;
 use crate::limits::{
     EVALUATION_BYTES_PER_BYTE, EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES, MAX_GROUP_BYTES,
     SEARCH_GROUP,
 };
+use crate::paid::Paid;
 use crate::reader::{TraceParts, visit_record};
 
 /// The spans of a trace.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct WholeTrace {
     pub(crate) spans: TraceSpans,
     /// The number of its records and fragments that cannot be read.
     pub(crate) unreadable: u64,
     seen: HashSet<u64, FixedState>,
+}
+
+impl WholeTrace {
+    /// Adds a span unless it has it.
+    pub(crate) fn push(&mut self, context: &RawContext<'_>, span: &[u8]) {
+        if self.is_new(span) {
+            self.spans.push(context, span);
+        }
+    }
+
+    /// Returns true the first time that it sees a span.
+    fn is_new(&mut self, span: &[u8]) -> bool {
+        self.seen.insert(xxh3_64(span))
+    }
+
+    /// Its memory, with the unused half of a buffer that grows, and with so many bytes for evaluating each span.
+    pub(crate) fn memory_bytes(&self, span_bytes: usize) -> usize {
+        self.spans.bytes() * EVALUATION_BYTES_PER_BYTE + self.spans.len() * span_bytes
+    }
 }
 
 /// Reads the traces of one search in their order.
@@ -85,13 +104,12 @@ impl WholeReader {
     ) {
         while !traces.is_empty() {
             self.paid = Paid::new(&shared.pool);
-            let mut group = Group {
-                traces: traces.iter().map(|_| WholeTrace::default()).collect(),
-                bytes: 0,
-                span_bytes: self.span_bytes,
-                paid: &mut self.paid,
-                fits: true,
+            let most_bytes = match traces.len() {
+                1 => MAX_EVALUATION_BYTES,
+                _ => MAX_GROUP_BYTES,
             };
+            let empty = traces.iter().map(|_| WholeTrace::default()).collect();
+            let mut group = Group::new(empty, (self.span_bytes, most_bytes), &mut self.paid);
             read(&mut group, traces, &self.projection);
             if group.fits {
                 if group.bytes < MAX_GROUP_BYTES / 4 {
@@ -112,14 +130,66 @@ pub(crate) struct Group<'a> {
     /// The memory for their spans and for evaluating them.
     bytes: usize,
     span_bytes: usize,
+    most_bytes: usize,
     paid: &'a mut Paid,
     /// False once a span was left out for lack of memory.
     fits: bool,
 }
 
-impl Group<'_> {
+impl<'a> Group<'a> {
+    /// A group that pays for the spans that it adds to these traces.
+    pub(crate) fn new(
+        traces: Vec<WholeTrace>,
+        (span_bytes, most_bytes): (usize, usize),
+        paid: &'a mut Paid,
+    ) -> Self {
+        Self {
+            traces,
+            bytes: 0,
+            span_bytes,
+            most_bytes,
+            paid,
+            fits: true,
+        }
+    }
+
+    /// The traces; `None` if a span did not fit.
+    pub(crate) fn into_traces(self) -> Option<Vec<WholeTrace>> {
+        self.fits.then_some(self.traces)
+    }
+
+    /// Adds the `stored` fragments of each trace.
+    pub(crate) fn read_stored(
+        &mut self,
+        shared: &Shared,
+        stored: &[Vec<FragmentLocation>],
+        projection: Option<&Projection>,
+    ) {
+        let (mut single, mut others) = (Vec::new(), Vec::new());
+        for (trace, (fragments, whole)) in stored.iter().zip(&self.traces).enumerate() {
+            let is_single = fragments.len() == 1 && whole.spans.is_empty();
+            let list = if is_single { &mut single } else { &mut others };
+            list.extend(fragments.iter().map(|one| (trace, one.clone())));
+        }
+        if let Some(projection) = projection {
+            self.read_projected(shared, single.clone(), projection);
+            single.retain(|(trace, _)| self.traces[*trace].spans.is_empty());
+        }
+        let (owners, fragments): (Vec<_>, Vec<_>) = single.into_iter().chain(others).unzip();
+        if self.fits {
+            self.read_fragments(shared, &owners, &fragments);
+        }
+    }
+
     fn read(&mut self, shared: &Shared, traces: &[&TraceParts], projection: &Projection) {
-        self.read_projected(shared, traces, projection);
+        let single = traces.iter().enumerate().filter_map(|(trace, parts)| {
+            let is_single = parts.references.is_empty() && parts.fragments.len() == 1;
+            Some((
+                trace,
+                parts.fragments.front().filter(|_| is_single)?.clone(),
+            ))
+        });
+        self.read_projected(shared, single.collect(), projection);
         if !self.fits {
             return;
         }
@@ -149,15 +219,13 @@ impl Group<'_> {
 
     /// Reads only what the query needs of the traces that are one fragment, because that has no span twice. A trace stays
     /// empty if this fails.
-    fn read_projected(&mut self, shared: &Shared, traces: &[&TraceParts], projection: &Projection) {
-        let single = traces.iter().enumerate().filter_map(|(trace, parts)| {
-            let is_single = parts.references.is_empty() && parts.fragments.len() == 1;
-            Some((
-                trace,
-                parts.fragments.front().filter(|_| is_single)?.clone(),
-            ))
-        });
-        let (owners, fragments): (Vec<usize>, Vec<FragmentLocation>) = single.unzip();
+    fn read_projected(
+        &mut self,
+        shared: &Shared,
+        single: Vec<(usize, FragmentLocation)>,
+        projection: &Projection,
+    ) {
+        let (owners, fragments): (Vec<usize>, Vec<FragmentLocation>) = single.into_iter().unzip();
         let blocks = &shared.storage.blocks;
         let _ = blocks.visit_projected(&fragments, projection, &mut |at, context, _, span| {
             self.push_distinct(owners[at], context, span);
@@ -179,7 +247,8 @@ impl Group<'_> {
         let mut added = vec![0_u32; fragments.len()];
         // This skips damage and stops at other errors. A fragment that lacks spans then is read again, to learn why.
         let _ = blocks.visit_all(fragments, &mut |at, context, _, span| {
-            added[at] += u32::from(self.push(owners[at], context, span));
+            added[at] += 1;
+            self.push(owners[at], context, span);
         });
         for ((fragment, &trace), added) in fragments.iter().zip(owners).zip(added) {
             if added >= fragment.rows || !self.fits {
@@ -190,7 +259,7 @@ impl Group<'_> {
             });
             if let Err(error) = read {
                 self.traces[trace].unreadable += 1;
-                tracing::warn!(%error, trace = %fragment.trace_id, "fragment left out of a search");
+                tracing::warn!(%error, trace = %fragment.trace_id, "fragment left out of a query");
             }
         }
     }
@@ -202,7 +271,7 @@ impl Group<'_> {
 
     /// Returns false if the trace has the span already, or if it does not fit.
     pub(crate) fn push(&mut self, trace: usize, context: &RawContext<'_>, span: &[u8]) -> bool {
-        self.traces[trace].seen.insert(xxh3_64(span)) && self.push_distinct(trace, context, span)
+        self.traces[trace].is_new(span) && self.push_distinct(trace, context, span)
     }
 
     /// Returns false if the span does not fit.
@@ -212,19 +281,14 @@ impl Group<'_> {
         context: &RawContext<'_>,
         span: &[u8],
     ) -> bool {
-        let most = match self.traces.len() {
-            1 => MAX_EVALUATION_BYTES,
-            _ => MAX_GROUP_BYTES,
-        };
         let trace = &mut self.traces[trace];
         if !self.fits {
             return false;
         }
-        let before = trace.spans.bytes();
+        let before = trace.memory_bytes(self.span_bytes);
         trace.spans.push(context, span);
-        let added = trace.spans.bytes() - before;
-        self.bytes += added * EVALUATION_BYTES_PER_BYTE + self.span_bytes;
-        self.fits = self.bytes <= most && self.paid.covers(self.bytes);
+        self.bytes += trace.memory_bytes(self.span_bytes) - before;
+        self.fits = self.bytes <= self.most_bytes && self.paid.covers(self.bytes);
         self.fits
     }
 }
