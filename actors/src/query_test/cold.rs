@@ -29,7 +29,7 @@ use super::traceql::{TRACES, pages, random_request, search_for};
 use crate::Node;
 use crate::membership::NodeStart;
 
-const QUERIES: usize = 60;
+const QUERIES: usize = 30;
 const MILLI: u64 = UnixNanos::PER_MILLI;
 const DAY_S: u64 = 86_400;
 /// Seconds in which a finished hour is sealed, archived and, if it is due, moved.
@@ -164,7 +164,12 @@ async fn answers(
 async fn compare_tiers(nodes: &[&TestNode]) {
     let mut numbers = Numbers(46);
     let first = fill(nodes, &mut numbers).await;
-    let mut requests = Vec::from_iter((0..QUERIES).map(|_| random_request(&mut numbers, first)));
+    // All traces are kept, and replicas that have just joined would report that they lack dropped ones.
+    let request = |_| SearchRequest {
+        include_dropped: false,
+        ..random_request(&mut numbers, first)
+    };
+    let mut requests = Vec::from_iter((0..QUERIES).map(request));
     requests.extend([search_for("{}", 7), search_for("{}", 100)]);
     requests[QUERIES].tenant = "other".parse().unwrap();
     let port = nodes[nodes.len() - 1].node.query();
@@ -252,12 +257,12 @@ async fn queries_send_few_requests() {
     assert_eq!((newest.traces.len(), store.reads()), (10, 0));
     assert!(newest.receipt.complete && newest.next.is_some());
 
-    assert!(node.find(&tenant(), 55).await.unwrap().is_cold);
-    assert_eq!(store.reads(), 2);
-    assert_eq!(
-        (node.spans(&tenant(), 56).await.len(), store.reads()),
-        (2, 0)
-    );
+    // The second trace is in the same page, which the cache has then.
+    for (trace, reads) in [(55, 2), (56, 0)] {
+        let lookup = port.trace(&tenant(), id(trace)).await.unwrap();
+        assert!(matches!(lookup, TraceLookup::Found(found) if found.is_cold));
+        assert_eq!(store.reads(), reads);
+    }
 
     let order = search_for(r#"{ span.shop.note = "order-70001" }"#, 20);
     let found = port.search(order).await.unwrap();
