@@ -26,6 +26,7 @@
 extern crate self as spandrel_actors;
 
 mod admin;
+pub mod archive_scan;
 mod backlogs;
 mod cold;
 pub mod controller;

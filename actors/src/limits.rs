@@ -127,6 +127,13 @@ pub const COLD_CALL_MS: u64 = 2_000;
 pub const COLD_POLL_MS: u64 = 50;
 /// Milliseconds of silence after which a move or restore goes on without a node: longer than most restarts.
 pub const COLD_SILENCE_MS: u64 = 15_000;
+/// Heads that a scan of archives reads at once. They are small, so the latency of the store limits it.
+pub const SCAN_HEADS_AT_ONCE: usize = 16;
+/// Parts that a scan of archives reads ahead, each with two requests and usually under a megabyte.
+pub const SCAN_PARTS_AT_ONCE: usize = 8;
+/// Most spans that a scan of archives remembers to recognise duplicates, at about 50 bytes each. It needs those of the
+/// pages whose times overlap, so this allows for minutes of a large cluster's traffic.
+pub const SCAN_REMEMBERED_SPANS: usize = 32_000_000;
 /// Milliseconds for which the status shows the error of a move or restore: long enough for the command to read it.
 pub const COLD_OUTCOME_MS: u64 = 60_000;
 /// Moves and restores whose outcome a node remembers: operators may start one through each of several nodes.

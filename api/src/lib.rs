@@ -3,7 +3,7 @@
 //!
 //! **Order.** `serve` puts the protocols (`otlp`, `native`, `grpc`, `tempo`, `jaeger`) on the listeners of `server`. No
 //! protocol imports another, and `server` imports none. `analysis` computes answers from the ports without HTTP. Below
-//! lie `wire`, [`dto`] and `input`, which the client shares. ARCHITECTURE.md has the table, and a test guards it.
+//! lie `wire`, [`dto`] and `input`, which the client and the reader of [`files`] share. ARCHITECTURE.md has the table, and a test guards it.
 //!
 //! **API boundary.** This crate calls the ports `Ingest`, `Query`, `Admin` and `Access` of the model and knows nothing behind
 //! them. It must never import storage, raft, actors or their libraries.
@@ -21,6 +21,7 @@
 mod analysis;
 pub mod client;
 pub mod dto;
+pub mod files;
 mod grpc;
 mod input;
 mod jaeger;

@@ -235,6 +235,13 @@ pub const MAX_QUERY_MESSAGE_BYTES: usize = 256 << 10;
 pub const MAX_CLIENT_ANSWER_BYTES: usize = 16 << 20;
 /// Largest trace that the client accepts, in bytes. A trace has at most 5 MB, plus late spans and contexts.
 pub const MAX_CLIENT_TRACE_BYTES: usize = 256 << 20;
+/// Most bytes of one resource's spans, or of one trace of Jaeger, in a file. Their resource may come after them, so they
+/// are in memory together.
+pub const MAX_FILE_PIECE_BYTES: usize = 256 << 20;
+/// Most objects and arrays around the spans of a file. The known forms have up to three.
+pub const MAX_FILE_WRAPPERS: usize = 8;
+/// Most bytes of a field's name that the reader of files keeps. The known names have up to 14.
+pub const MAX_FILE_NAME_BYTES: usize = 64;
 /// Milliseconds of silence after which the leader that a node of version 0.1.0 names has lost its leadership: a majority
 /// would have elected another one by then.
 pub const LEADER_SILENT_MS: u64 = 3_000;

@@ -18,8 +18,8 @@ pub use node::{
     StartArgs,
 };
 pub use query::{
-    KindChoice, NamesArgs, OrderChoice, QueryArgs, QueryCommand, RangeArgs, SearchArgs,
-    StatusChoice, TraceArgs,
+    ConditionArgs, KindChoice, NamesArgs, OrderChoice, QueryArgs, QueryCommand, RangeArgs,
+    SearchArgs, StatusChoice, TraceArgs,
 };
 
 use crate::commands::{Command, TenantSource};

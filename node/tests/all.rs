@@ -14,3 +14,4 @@ mod documents;
 mod policies;
 mod searching;
 mod spellings;
+mod transfer;

@@ -1,7 +1,7 @@
 //! The manual: its links lead somewhere, and its reference of commands is that of the program.
 
 use clap::{Arg, Args, Command, CommandFactory};
-use spandrel_node::cli::{Cli, ClientArgs, NodeArgs, RangeArgs, SearchArgs};
+use spandrel_node::cli::{Cli, ClientArgs, ConditionArgs, NodeArgs, RangeArgs, SearchArgs};
 
 use crate::architecture::{assert_none, files_ending, root};
 
@@ -79,6 +79,7 @@ fn reference() -> String {
     let shared = [
         SharedOptions::of::<NodeArgs>("Node settings"),
         SharedOptions::of::<SearchArgs>("Search options"),
+        SharedOptions::of::<ConditionArgs>("Conditions"),
         SharedOptions::of::<RangeArgs>("Time range"),
         SharedOptions::of::<ClientArgs>("Client options"),
     ];

@@ -78,10 +78,43 @@ impl ClientError {
         self.refusal()?.retry_after_ms
     }
 
+    /// Whether the same call may succeed later. Follows the OTLP specification for gRPC ("failures"): some codes are
+    /// always retryable, `RESOURCE_EXHAUSTED` and others only with a retry time.
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::Connect { .. } | Self::Timeout { .. } => true,
+            Self::Refused(detail) => {
+                let code = detail.code.as_str();
+                detail.retry_after_ms.is_some()
+                    || matches!(
+                        code,
+                        "unavailable"
+                            | "aborted"
+                            | "cancelled"
+                            | "deadlineexceeded"
+                            | "outofrange"
+                            | "dataloss"
+                    )
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether the node, or a proxy in front of it, refuses the request for its size.
+    #[must_use]
+    pub fn is_too_large(&self) -> bool {
+        match self {
+            Self::Refused(detail) => detail.code == "too_large",
+            Self::Protocol { message, .. } => message.starts_with("status 413"),
+            _ => false,
+        }
+    }
+
     pub(super) fn connect(addr: &str, error: &dyn std::error::Error) -> Self {
         let message = innermost(error);
         let advice = if message.contains("refused") {
-            "is a node running there? start one with `spandrel node start`, or name another with --addr or SPANDREL_ADDR (of the demo: --endpoint)"
+            "is a node running there? start one with `spandrel node start`, or name another with --addr or SPANDREL_ADDR (for sending spans: --endpoint)"
         } else if message.contains("lookup") || message.contains("resolve") {
             "the name is not known: check --addr or SPANDREL_ADDR"
         } else if message.contains("CaUsedAsEndEntity") {

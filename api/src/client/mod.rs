@@ -34,7 +34,7 @@ pub use options::{
     ClientOptions, Credentials, NamesParameters, SearchOptions, SearchParameters, SeriesParameters,
     address_flag,
 };
-pub use query::TraceReply;
+pub use query::{TraceReply, is_complete_up_to_cursor};
 
 /// The metadata key of the tenant.
 const TENANT_KEY: &str = "x-scope-orgid";

@@ -14,6 +14,7 @@ use crate::dto::{
     Decision, OperationsResponse, SearchResponse, ServicesResponse, TagValuesResponse,
     TagsResponse, TraceHead,
 };
+use crate::input::cursor::PageCursor;
 use crate::input::tag::{literal, read_tag};
 use crate::input::trace_id::{TRACE_ID_RULE, parse_trace_id};
 use crate::limits::{MAX_CLIENT_ANSWER_BYTES, MAX_CLIENT_TRACE_BYTES, SEARCH_LEVEL};
@@ -47,6 +48,19 @@ impl TraceReply {
     pub fn json(&self) -> String {
         crate::wire::otlp_json::trace_document(&self.head, &self.traces_data)
     }
+}
+
+/// Whether a page of the newest traces lacks nothing that its next pages do not cover. A search that ends at its deadline
+/// or at the bound of the cold tier names the older times as missing, and its cursor leads there.
+#[must_use]
+pub fn is_complete_up_to_cursor(page: &SearchResponse) -> bool {
+    let receipt = &page.receipt;
+    let cursor = page.next_cursor.as_deref().map(PageCursor::decode);
+    let Some(Ok(cursor)) = cursor.filter(|_| !receipt.missing.is_empty()) else {
+        return receipt.complete;
+    };
+    let end = cursor.after.start.max(cursor.from).plus(1);
+    receipt.missing.iter().all(|part| part.to.0 <= end)
 }
 
 /// The level of conditions that a node must understand to answer the search.
@@ -361,6 +375,46 @@ mod tests {
         assert_eq!(level(|options| options.contains.push("a".to_owned())), 2);
         assert_eq!(level(|options| options.spans_per_set = Some(1)), 2);
         assert_eq!(level(|options| options.without_hints = true), 0);
+    }
+
+    #[test]
+    fn only_times_behind_the_cursor_may_be_missing() {
+        use spandrel_model::ids::{TraceId, UnixNanos};
+        use spandrel_model::search::Cursor;
+
+        use crate::input::time::Instant;
+
+        let cursor = PageCursor {
+            from: UnixNanos(10),
+            to: UnixNanos(90),
+            after: Cursor {
+                start: UnixNanos(50),
+                trace_id: TraceId([1; 16]),
+            },
+            order: crate::input::query::SearchOrder::Newest,
+            min_duration: None,
+        };
+        let covers = |ends: &[u64], has_cursor: bool| {
+            let missing = ends.iter().map(|end| crate::dto::MissingPart {
+                node: "1".to_owned(),
+                shards: Vec::new(),
+                from: Instant(UnixNanos(10)),
+                to: Instant(UnixNanos(*end)),
+                reason: String::new(),
+            });
+            let mut receipt: crate::dto::Receipt = proto::Receipt::default().into();
+            (receipt.complete, receipt.missing) = (ends.is_empty(), missing.collect());
+            is_complete_up_to_cursor(&SearchResponse {
+                traces: Vec::new(),
+                next_cursor: has_cursor.then(|| cursor.encode()),
+                receipt,
+                query: String::new(),
+                hints: Vec::new(),
+                suggestions: Vec::new(),
+            })
+        };
+        assert!(covers(&[], false) && covers(&[], true) && covers(&[51, 20], true));
+        assert!(!covers(&[51], false) && !covers(&[51, 52], true));
     }
 
     #[test]

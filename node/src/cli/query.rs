@@ -90,9 +90,9 @@ pub enum QueryCommand {
     },
 }
 
-/// Conditions of a search.
+/// Conditions on traces.
 #[derive(Debug, Clone, Args)]
-pub struct SearchArgs {
+pub struct ConditionArgs {
     /// TraceQL, such as '{ status = error }'; the other conditions join it by "and"
     #[arg(short, long, value_name = "TRACEQL")]
     pub query: Option<String>,
@@ -133,6 +133,14 @@ pub struct SearchArgs {
     /// Maximum duration of the trace
     #[arg(long, value_parser = parse_period)]
     pub max_duration: Option<Duration>,
+}
+
+/// A search.
+#[derive(Debug, Clone, Args)]
+pub struct SearchArgs {
+    /// The conditions.
+    #[command(flatten)]
+    pub conditions: ConditionArgs,
     /// When it started.
     #[command(flatten)]
     pub range: RangeArgs,

@@ -22,6 +22,7 @@ mod setting;
 mod tail;
 pub mod tenant;
 pub mod token;
+pub mod transfer;
 
 use std::sync::Arc;
 
@@ -47,6 +48,10 @@ pub enum Command {
     Cluster(cli::ClusterCommand),
     /// Find and show traces, or compute series from their spans
     Query(cli::QueryArgs),
+    /// Write traces to files of Parquet or OTLP
+    Export(transfer::export::ExportArgs),
+    /// Send the traces in files of OTLP, Tempo, Grafana or Jaeger, and keep them
+    Import(transfer::import::ImportArgs),
     /// Show, check and change what is kept
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
@@ -102,6 +107,8 @@ impl Command {
     fn scope(&mut self) -> Scope<'_> {
         match self {
             Self::Query(_)
+            | Self::Export(_)
+            | Self::Import(_)
             | Self::Demo(_)
             | Self::Cluster(_)
             | Self::Config(_)
@@ -133,6 +140,8 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
         Command::Node(command) => node::run(command, clock).await,
         Command::Cluster(command) => cluster::run(command),
         Command::Query(command) => query::run(command).await,
+        Command::Export(args) => transfer::export::run(args).await,
+        Command::Import(args) => transfer::import::run(args).await,
         Command::Tenant(command) => tenant::run(command).await,
         Command::Token(command) => token::run(command).await,
         Command::Sampling(command) => sampling::run(command).await,

@@ -229,7 +229,7 @@ async fn send(
         tally.refused += 1;
         tally.last_refusal = error.to_string();
         shared.progress.refused.fetch_add(1, Ordering::Relaxed);
-        if attempt == MAX_ATTEMPTS || !is_retryable(&error) || *shared.stop.borrow() {
+        if attempt == MAX_ATTEMPTS || !error.is_retryable() || *shared.stop.borrow() {
             break;
         }
         let wait = error
@@ -241,28 +241,6 @@ async fn send(
     }
     tally.abandoned += spans;
     Ok(())
-}
-
-/// Follows the OTLP specification for gRPC ("failures"): some codes are always retryable, `RESOURCE_EXHAUSTED` and
-/// others only with a retry time.
-fn is_retryable(error: &ClientError) -> bool {
-    match error {
-        ClientError::Connect { .. } | ClientError::Timeout { .. } => true,
-        ClientError::Refused(detail) => {
-            let code = detail.code.as_str();
-            detail.retry_after_ms.is_some()
-                || matches!(
-                    code,
-                    "unavailable"
-                        | "aborted"
-                        | "cancelled"
-                        | "deadlineexceeded"
-                        | "outofrange"
-                        | "dataloss"
-                )
-        }
-        _ => false,
-    }
 }
 
 fn history_error(options: &DemoOptions, source: std::io::Error) -> DemoError {

@@ -18,6 +18,7 @@ const ROOMS: &[(&str, &[&str], &[&str])] = &[
     ("dto", &["input", "limits"], HTTP),
     ("analysis", &["dto", "input", "limits"], HTTP),
     ("wire", &["dto", "input", "limits"], &["axum"]),
+    ("files", &["wire", "limits"], HTTP),
     ("client", &["wire", "dto", "input", "limits"], &["axum"]),
     (
         "server",

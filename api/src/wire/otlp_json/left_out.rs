@@ -4,6 +4,8 @@
 #[derive(Debug, Default)]
 pub(crate) struct LeftOut {
     values: u64,
+    /// Values in the place of a span, or of a message with spans.
+    pub(super) for_spans: u64,
     first: String,
 }
 
@@ -13,6 +15,11 @@ impl LeftOut {
             self.first = why();
         }
         self.values += 1;
+    }
+
+    /// The number of omitted values, the number of those that stood for spans, and the reason for the first one.
+    pub(crate) fn into_parts(self) -> (u64, u64, String) {
+        (self.values, self.for_spans, self.first)
     }
 
     /// The message for the client; empty if no value was omitted.

@@ -255,6 +255,7 @@ impl ValueSeed<'_, '_> {
         if self.field.holds_spans && !self.element {
             return Err(E::custom(format_args!("`{name}` cannot be {got}")));
         }
+        self.out.left_out.for_spans += u64::from(self.field.holds_spans);
         self.out
             .left_out
             .note(|| format!("`{name}` cannot be {got}"));

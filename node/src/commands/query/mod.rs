@@ -18,8 +18,8 @@ use self::found::{render_notes, render_traces};
 pub(super) use self::typed::with_place;
 use super::{connect, print_json, tail};
 use crate::cli::{
-    ClientArgs, KindChoice, NamesArgs, OrderChoice, QueryArgs, QueryCommand, RangeArgs, SearchArgs,
-    StatusChoice, TraceArgs,
+    ClientArgs, ConditionArgs, KindChoice, NamesArgs, OrderChoice, QueryArgs, QueryCommand,
+    RangeArgs, SearchArgs, StatusChoice, TraceArgs,
 };
 use crate::output::{colour, print, receipt_line, table, width};
 use crate::waterfall::{Drawing, Heading, draw};
@@ -253,6 +253,17 @@ fn show(head: &[&str], rows: &[Vec<String>], receipt: &Receipt) -> anyhow::Resul
 pub(super) fn parameters(args: &SearchArgs) -> anyhow::Result<SearchParameters> {
     let (from, to) = range(&args.range)?;
     Ok(SearchParameters {
+        from,
+        to,
+        limit: Some(args.limit),
+        cursor: args.cursor.clone(),
+        include_dropped: args.include_dropped,
+        ..condition_parameters(&args.conditions)
+    })
+}
+
+pub(super) fn condition_parameters(args: &ConditionArgs) -> SearchParameters {
+    SearchParameters {
         services: args.service.clone(),
         operation: args.operation.clone(),
         status: args.status.map(|status| match status {
@@ -263,19 +274,20 @@ pub(super) fn parameters(args: &SearchArgs) -> anyhow::Result<SearchParameters> 
         tags: args.tag.clone(),
         min_duration_ms: args.min_duration.map(milliseconds),
         max_duration_ms: args.max_duration.map(milliseconds),
-        from,
-        to,
-        limit: Some(args.limit),
-        cursor: args.cursor.clone(),
-        include_dropped: args.include_dropped,
-    })
+        ..SearchParameters::default()
+    }
 }
 
 pub(super) fn options(args: &SearchArgs) -> SearchOptions {
+    let mut options = condition_options(&args.conditions);
+    options.spans_per_set = args.spans;
+    options
+}
+
+pub(super) fn condition_options(args: &ConditionArgs) -> SearchOptions {
     let mut options = SearchOptions::default();
     options.query.clone_from(&args.query);
     options.contains.clone_from(&args.contains);
-    options.spans_per_set = args.spans;
     options.values.clone_from(&args.value);
     options.existing_keys.clone_from(&args.exists);
     options.kind = args.kind.map(|kind| match kind {
@@ -304,7 +316,7 @@ fn names(args: &NamesArgs) -> anyhow::Result<NamesParameters> {
     })
 }
 
-fn range(args: &RangeArgs) -> anyhow::Result<(Option<UnixNanos>, Option<UnixNanos>)> {
+pub(super) fn range(args: &RangeArgs) -> anyhow::Result<(Option<UnixNanos>, Option<UnixNanos>)> {
     let instant = |flag: &str, given: &Option<String>| {
         let instant = given.as_deref().map(|text| parse_time(text, now()));
         let instant = instant.transpose();
