@@ -80,12 +80,7 @@ impl<'r> PageValues<'r> {
 
     /// Adds only the entries of an attribute's maps.
     pub(crate) fn add_entries(&mut self, name: &str, value: RawValue<'_>) {
-        let mut is_entry = false;
-        value.visit_leaves(name, &mut |name, value| {
-            if std::mem::replace(&mut is_entry, true) {
-                self.add_single(name, value);
-            }
-        });
+        value.visit_inner(name, &mut |name, value| self.add_single(name, value));
     }
 
     pub(crate) fn add_status_message(&mut self, message: &[u8]) {

@@ -123,6 +123,16 @@ pub(crate) fn pairs(message: &[u8], wanted: u32) -> impl Iterator<Item = RawPair
     repeated(message, wanted).map_while(RawPair::read)
 }
 
+/// The `Link` messages of a `Span` message.
+pub fn links_of(span: &[u8]) -> impl Iterator<Item = &[u8]> {
+    repeated(span, number::SPAN_LINKS)
+}
+
+/// Each trace id in a `Link` message. A valid one has exactly one.
+pub fn linked_traces(link: &[u8]) -> impl Iterator<Item = &[u8]> {
+    repeated(link, number::LINK_TRACE_ID)
+}
+
 /// The time of an `Event` message.
 pub(crate) fn event_time(event: &[u8]) -> u64 {
     let times = fields(event).filter(|(number, _)| *number == number::EVENT_TIME);

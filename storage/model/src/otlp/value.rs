@@ -105,6 +105,11 @@ impl<'a> RawValue<'a> {
     /// Inner maps and arrays are visited too, so that their keys are known.
     pub fn visit_leaves(self, key: &str, visit: &mut dyn FnMut(&str, RawValue<'a>)) {
         visit(key, self);
+        self.visit_inner(key, visit);
+    }
+
+    /// [`Self::visit_leaves`] without the attribute itself.
+    pub fn visit_inner(self, key: &str, visit: &mut dyn FnMut(&str, RawValue<'a>)) {
         if matches!(self, Self::List(_) | Self::Map(_)) {
             self.visit_entries(&mut Cow::Borrowed(key), visit);
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use spandrel_model::otlp::{RawSpan, RawValue, visit_all_attributes};
+use spandrel_model::otlp::{RawSpan, RawValue, linked_traces, links_of, visit_all_attributes};
 
 use super::reader::PageReader;
 use crate::page::error::{PageError, corrupt};
@@ -10,12 +10,6 @@ use crate::page::field::{self, Step, ValueKind};
 use crate::page::search::nested::visit_nested;
 use crate::page::values::any_entry;
 use crate::values::PageValues;
-use crate::wire::{Field, Wire};
-
-/// `Span.links`.
-const SPAN_LINKS: u64 = 13;
-/// `Span.Link.trace_id`.
-const LINK_TRACE_ID: u64 = 1;
 
 impl PageReader<'_> {
     /// Adds all attributes of the spans, their events and links, most of them once, and their status messages and the
@@ -52,7 +46,9 @@ impl PageReader<'_> {
             })?;
         }
         if self.head.place(field::LINK).is_some() {
-            self.visit_entries(field::LINK, &mut |link| add_link(values, link))?;
+            self.visit_entries(field::LINK, &mut |link| {
+                linked_traces(link).for_each(|trace| values.add_link(trace))
+            })?;
         }
         for step in self.nested_columns() {
             self.visit_entries(step, &mut |message| {
@@ -67,7 +63,9 @@ impl PageReader<'_> {
                 let _ =
                     visit_all_attributes(span, &mut |key, value| values.add_attribute(key, value));
                 values.add_status_message(RawSpan::read(span).status_message);
-                contents(span, SPAN_LINKS).for_each(|link| add_link(values, link));
+                links_of(span)
+                    .flat_map(linked_traces)
+                    .for_each(|trace| values.add_link(trace));
             })?;
         }
         Ok(())
@@ -102,17 +100,4 @@ impl PageReader<'_> {
         });
         visited.map(drop).ok_or_else(|| corrupt("values column"))
     }
-}
-
-fn add_link(values: &mut PageValues<'_>, link: &[u8]) {
-    contents(link, LINK_TRACE_ID).for_each(|trace_id| values.add_link(trace_id));
-}
-
-/// The contents of each occurrence of a field.
-fn contents(message: &[u8], wanted: u64) -> impl Iterator<Item = &[u8]> {
-    let mut wire = Wire::new(message);
-    std::iter::from_fn(move || wire.field()).filter_map(move |field| match field {
-        (number, Field::Bytes(content)) if number == wanted => Some(content),
-        _ => None,
-    })
 }
