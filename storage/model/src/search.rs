@@ -218,7 +218,7 @@ pub struct Receipt {
     /// Dropped traces whose spans arrived before this instant are no longer known. 0 when none is missing or the
     /// search did not include dropped traces.
     pub dropped_since: UnixNanos,
-    /// The reads of the cold tier; `None` if no archive was in range. Only a coordinator reads archives.
+    /// The reads of the cold tier; `None` if no archive was in range.
     pub cold: Option<ColdReads>,
 }
 
