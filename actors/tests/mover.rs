@@ -239,8 +239,11 @@ async fn another_store_must_have_every_archive() {
         let refused = cold.turn_on(&author, Some(URL), None).await.unwrap_err();
         assert!(refused.message.contains(lacking), "{refused}");
     }
-    *copy.objects.lock() = all;
+    // An object that both stores lack cannot be copied, and must not tie the cluster to the old one.
+    own.objects.lock().retain(|name, _| !name.ends_with(".0"));
+    *copy.objects.lock() = own.objects.lock().clone();
     turn_on(&node.node).await;
+    *copy.objects.lock() = all;
     let second = cluster.join(2).await;
     pass(5).await;
     assert_eq!(second.cold().status().await.archived.spans, 16);

@@ -70,11 +70,7 @@ impl ColdNode {
 
     async fn adopt_and_download(&self) -> Result<(), ColdError> {
         self.adopt().await?;
-        match self.download().await {
-            // The status and the queries name it.
-            Err(error) if error.is_about_one_object() => Ok(()),
-            outcome => outcome,
-        }
+        self.download_readable().await
     }
 
     /// Adopts the store, unless that is done.

@@ -82,12 +82,19 @@ fn all_objects(head: &Head) -> impl Iterator<Item = BodyObject> {
     head.objects().chain([BodyObject { name, bytes }])
 }
 
-/// The first object of an archive that a sorted list lacks, or has with another size.
-pub(super) fn missing_object(head: &Head, listed: &[ListedObject]) -> Option<String> {
-    let mut objects =
-        all_objects(head).map(|BodyObject { name, bytes }| ListedObject { name, bytes });
-    let missing = objects.find(|object| listed.binary_search(object).is_err());
+/// The objects of an archive that a sorted list lacks, or has with another size.
+pub(super) fn missing_objects(
+    head: &Head,
+    listed: &[ListedObject],
+) -> impl Iterator<Item = String> {
+    let objects = all_objects(head).map(|BodyObject { name, bytes }| ListedObject { name, bytes });
+    let missing = objects.filter(|object| listed.binary_search(object).is_err());
     missing.map(|object| object.name)
+}
+
+/// The first of them.
+pub(super) fn missing_object(head: &Head, listed: &[ListedObject]) -> Option<String> {
+    missing_objects(head, listed).next()
 }
 
 impl ColdNode {

@@ -21,6 +21,14 @@ impl ColdNode {
         outcome
     }
 
+    /// [`Self::download`] for work that goes on without a missing or damaged object. The status and the queries name that.
+    pub(super) async fn download_readable(&self) -> Result<(), ColdError> {
+        match self.download().await {
+            Err(error) if error.is_about_one_object() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
     async fn download_all(&self) -> Result<(), ColdError> {
         self.with_catalogue(|_| Ok(())).await?;
         let (settings, cold) = (self.settings(), &self.shared.cold);

@@ -18,16 +18,17 @@ impl ColdNode {
         if self.expired(self.shared.env.now()).await?.is_empty() {
             return Ok(());
         }
-        let now = self.agreed_time().await?;
+        let (now, mut outcome) = (self.agreed_time().await?, Ok(()));
         for (bucket, tenants) in self.expired(now).await? {
             // Deleting months takes a while, in which a retention may become longer or the store be taken over.
             let own = self.own_store().await?;
             if !self.member.settings.leads() || !self.contact.is_fresh().await {
                 return Err(ColdError::Later("this node is no longer the leader"));
             }
-            self.expire_hour(&own, bucket, tenants, now).await?;
+            // A full store takes no new manifest, and the later hours are what makes room for it.
+            outcome = outcome.and(self.expire_hour(&own, bucket, tenants, now).await);
         }
-        Ok(())
+        outcome
     }
 
     /// Empties the folders of deleted tenants, also of objects that no manifest names. It looks again a day later, because

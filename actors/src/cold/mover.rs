@@ -191,8 +191,14 @@ impl ColdNode {
         blocks.retain(|block| all || block.bucket < self.settings().moved_before());
         progress.begin(blocks.iter().map(|block| block.bytes).sum());
         for block in &blocks {
-            if block.unopenable.is_none() {
-                self.move_block(block.bucket).await?;
+            if block.unopenable.is_none()
+                && let Err(error) = self.move_block(block.bucket).await
+            {
+                // Later hours may be archived already, so that they can go although the store is full.
+                if self.is_store_failing().await {
+                    return Err(error);
+                }
+                first_error.get_or_insert(error);
             }
             progress.advance(block.bytes);
         }
@@ -299,6 +305,9 @@ impl ColdNode {
             _ => self.due(bucket, &known, pass),
         };
         if !only(&coverage.lacking, &due).is_empty() {
+            if !is_moved {
+                self.check_room(block)?;
+            }
             let source = self.source_of(block, source).await?;
             if source.block.version() != census.version {
                 census = self.count(&source).await?;
@@ -318,6 +327,10 @@ impl ColdNode {
                 self.verify(&store, &census, &mut coverage, &mut intact)
                     .await?;
             }
+        }
+        if coverage.damaged.is_some() {
+            // The archives on which a damaged block relied may have proved broken.
+            self.remember(self.basis(bucket, census.version), bucket, &coverage);
         }
         if pass == Pass::Urgent && !coverage.lacking.is_empty() {
             return Err(ColdError::Later(
@@ -365,12 +378,34 @@ impl ColdNode {
     ) -> Result<(Coverage, KnownBlock), ColdError> {
         let basis = self.basis(bucket, census.version);
         let coverage = self.coverage(bucket, census).await?;
+        let known = self.remember(basis, bucket, &coverage);
+        Ok((coverage, known))
+    }
+
+    fn remember(&self, basis: Basis, bucket: Bucket, coverage: &Coverage) -> KnownBlock {
         let fault = coverage.damaged.as_ref().map(|tenant| {
             let reason = format!("a page of tenant `{tenant}` is damaged. The block stays until it expires, unless another node has these spans");
             self.fault(bucket, &reason)
         });
-        let known = self.mover.remember(bucket, basis, &coverage.lacking, fault);
-        Ok((coverage, known))
+        self.mover.remember(bucket, basis, &coverage.lacking, fault)
+    }
+
+    /// Refuses a second copy of a block on this node's own disk if that would come near the reserve.
+    fn check_room(&self, block: &BlockInfo) -> Result<(), ColdError> {
+        if self
+            .settings()
+            .tier
+            .as_ref()
+            .is_some_and(|tier| tier.url.is_some())
+        {
+            return Ok(());
+        }
+        let (free, reserve) = self.free_and_reserve();
+        if free.saturating_sub(2 * reserve) >= block.bytes {
+            return Ok(());
+        }
+        let reason = "the store lies in the data directory, whose disk has no room for a second copy of an hour. Hours are archived only when they move: name a store on another disk, or shorten `--after`";
+        Err(ColdError::Node(reason.to_owned()))
     }
 
     fn fault(&self, bucket: Bucket, reason: &dyn std::fmt::Display) -> String {

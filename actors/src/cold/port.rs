@@ -152,7 +152,7 @@ impl Cold for ColdPort {
             .map_or(Ok(()), |tenant| state.check_tenant(tenant))?;
         restore.until = node.shared.env.now().plus(seconds * UnixNanos::PER_SECOND);
         let update = Update::named(&*state, &restore.name(), Some(&restore))?;
-        node.download().await?;
+        node.download_readable().await?;
         if node.restored_objects(vec![restore]).await?.is_empty() {
             let message = "no moved archive has spans of this time and tenant. Hours that have not moved need no restore: `spandrel cold status` shows which have";
             return Err(PortError::invalid("from", message));

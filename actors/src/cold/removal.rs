@@ -35,11 +35,11 @@ impl ColdNode {
         let shared = Arc::clone(&self.shared);
         let remove = move || {
             let storage = &shared.storage;
-            // A replay from older checkpoints would store more of the moved traces again.
-            let written = storage.checkpoints.write(&storage.journal);
-            written.map_err(|error| error.to_string())?;
-            let removed = storage.remove_blocks(&|one, its| (one, its) == (bucket, version));
-            removed.map_err(|error| error.to_string())
+            // A replay from older checkpoints stores more of the moved traces again, which a full disk is worth.
+            if let Err(error) = storage.checkpoints.write(&storage.journal) {
+                tracing::warn!(%error, "the checkpoints were not written before a block was removed");
+            }
+            storage.remove_blocks(&|one, its| (one, its) == (bucket, version))
         };
         let removed = self.shared.block(Stage::Archive, remove).await;
         let failed = |error| ColdError::Node(format!("a moved block was not removed: {error}"));

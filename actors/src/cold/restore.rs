@@ -49,7 +49,7 @@ impl ColdNode {
             return Ok(());
         }
         if !cold.lagging(&self.settings()).is_empty() {
-            self.download().await?;
+            self.download_readable().await?;
         }
         let mut objects = self.restored_objects(restores.clone()).await?;
         let wanted = objects

@@ -8,11 +8,11 @@ use spandrel_raft::ClusterState;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::wire::cold_answer::Body as Answer;
 use spandrel_runtime::wire::cold_request::Body as Request;
-use spandrel_runtime::{Store, wire};
+use spandrel_runtime::{Store, StoreError, wire};
 use spandrel_storage::archive::names;
 
 use super::ColdNode;
-use super::coverage::missing_object;
+use super::coverage::missing_objects;
 use super::error::ColdError;
 use crate::limits::{COLD_CALL_MS, COLD_PROBE_MS};
 
@@ -107,14 +107,29 @@ impl ColdNode {
             for (tenant, archives) in &manifest.tenants {
                 let listed = store.list(&names::day_folder(tenant, bucket)).await?;
                 for entry in archives {
-                    let missing = missing_object(&*self.head(store, entry).await?, &listed);
-                    if missing.is_some() {
-                        return Ok(missing);
+                    let missing: Vec<String> = match self.head(store, entry).await {
+                        Ok(head) => missing_objects(&head, &listed).collect(),
+                        Err(error) if error.is_about_one_object() => vec![names::head(&entry.id)],
+                        Err(error) => return Err(error),
+                    };
+                    for name in missing {
+                        if !self.is_lost(&name).await {
+                            return Ok(Some(name));
+                        }
+                        tracing::warn!(object = name, "the old store lacks an object too");
                     }
                 }
             }
         }
         Ok(None)
+    }
+
+    /// Whether the present store works and lacks an object, which no copy can have then.
+    async fn is_lost(&self, name: &str) -> bool {
+        match self.own_store().await {
+            Ok(own) => matches!(own.store.get(name, 0).await, Err(StoreError::NotFound(_))),
+            Err(_) => false,
+        }
     }
 
     async fn probe_on_all_nodes(&self, url: &str) -> Result<(), PortError> {

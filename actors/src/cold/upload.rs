@@ -53,12 +53,15 @@ impl ColdNode {
             Arc::clone(&self.shared.storage.blocks),
             source.block.bucket(),
         );
-        self.with_catalogue(move |catalogue| {
-            let has_block = |bucket| !matches!(blocks.block(bucket), Ok(None));
-            catalogue.set_census((bucket, &census), &has_block)?;
-            Ok(census)
-        })
-        .await
+        let saved = census.clone();
+        let save = self.with_catalogue(move |catalogue| {
+            catalogue.set_census((bucket, &saved), &|bucket| blocks.has_file(bucket))
+        });
+        // It only saves counting again, and must not keep a full disk from being freed.
+        if let Err(error) = save.await {
+            tracing::warn!(bucket = bucket.0, %error, "the count of a block was not saved");
+        }
+        Ok(census)
     }
 
     /// Writes an archive for each tenant, and adds them to the manifest. A tenant whose pages cannot be read does not

@@ -5,6 +5,7 @@
 //!   refused URL, a request's URL or a response's body.
 //! - Only an object that a working store lacks is `NotFound`. A missing bucket or directory is a failure.
 
+mod bounded;
 mod cloud;
 mod directory;
 mod error;
@@ -22,6 +23,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 use spandrel_runtime::{ColdStore, ColdStores, ListedObject, StoreAddress, StoreError};
 
+use self::bounded::Bounded;
 use self::directory::Directory;
 use self::location::{Location, Service};
 
@@ -31,13 +33,19 @@ pub struct ObjectStores;
 
 impl ColdStores for ObjectStores {
     fn open(&self, address: StoreAddress<'_>) -> Result<Arc<dyn ColdStore>, StoreError> {
-        Ok(Arc::new(match address {
-            StoreAddress::Directory(path) => OpenStore::Directory(Directory::own(path)),
+        let directory = match address {
+            StoreAddress::Directory(path) => Directory::own(path),
             StoreAddress::Url(url) => match Location::parse(url)? {
-                Location::Directory(path) => OpenStore::Directory(Directory::given(&path)),
-                Location::Bucket(bucket) => OpenStore::Cloud(bucket.service, cloud::open(&bucket)?),
+                Location::Directory(path) => Directory::given(&path),
+                Location::Bucket(bucket) => {
+                    let objects = cloud::open(&bucket)?;
+                    return Ok(Arc::new(OpenStore::Cloud(bucket.service, objects)));
+                }
             },
-        }))
+        };
+        Ok(Arc::new(Bounded::new(Arc::new(OpenStore::Directory(
+            directory,
+        )))))
     }
 }
 
