@@ -145,7 +145,7 @@ pub const MAX_CACHED_REQUEST_BYTES: u64 = 1 << 20;
 /// Milliseconds that a query waits for the newest settings and for the manifests that they name. Both arrive within a
 /// round trip unless the node is cut off.
 pub const COLD_CATCH_UP_MS: u64 = 2_000;
-/// Milliseconds that a fetch waits for the archives if nodes have spans of the trace already.
+/// Milliseconds that a fetch waits for a catalogue that lags if nodes have spans of the trace already.
 pub const COLD_BESIDE_HOT_MS: u64 = 1_000;
 /// Most bytes of the summaries that share a request: those of some dozen parts.
 pub const MAX_JOINED_SUMMARY_BYTES: u64 = MAX_CACHED_REQUEST_BYTES;

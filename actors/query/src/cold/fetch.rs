@@ -97,16 +97,18 @@ impl ColdAccess {
         self.shared.block(Stage::Query, locate).await
     }
 
-    /// Reads a trace, after the work on blocks. `early` is used if nothing has moved or changed since.
+    /// Reads a trace, after the work on blocks. `early` is used if nothing has moved or changed since. It waits for the
+    /// catalogue until `caught_up`, and for the parts that the catalogue names until `deadline`.
     pub(crate) async fn fetch(
         self: &Arc<Self>,
         trace: (&TenantId, ShardId, TraceId),
         early: Option<Location>,
-        deadline: Instant,
+        (caught_up, deadline): (Instant, Instant),
     ) -> ColdLookup {
-        let Some(reader) = self.open(trace.0, deadline).await else {
+        let Some(mut reader) = self.open(trace.0, caught_up).await else {
             return ColdLookup::default();
         };
+        reader.deadline = deadline;
         let is_valid = |early: &Location| {
             early.buckets == reader.buckets
                 && Arc::ptr_eq(&early.hours, &self.shared.cold.catalogue.hours())

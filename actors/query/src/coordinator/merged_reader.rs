@@ -9,15 +9,14 @@ use hashbrown::HashSet;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, ShardId, TenantId, TraceId};
 use spandrel_model::otlp::{visit_spans, with_sampling_threshold};
-use spandrel_model::ports::{TraceLookup, TraceReader};
-use spandrel_runtime::StoredTraces;
+use spandrel_model::ports::TraceReader;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::pieces::PieceWriter;
 use super::super::plan::NodeStatus;
-use super::Coordinator;
 use super::holder_parts::HolderAnswer;
 use super::trace::{Marks, TraceQuery};
+use super::{Coordinator, lookup_deadline};
 use crate::paid::Paid;
 use crate::removals::BLOCK_REMOVED;
 
@@ -111,21 +110,21 @@ impl MergedReader {
 
     /// Replaces all sources after a block has moved under one of them.
     async fn look_up_again(&mut self, error: PortError) -> Result<(), PortError> {
-        let (coordinator, tenant) = (&self.coordinator, &self.tenant);
-        match coordinator.fetch_stored(tenant, self.trace_id).await? {
-            TraceLookup::Found(found) if found.complete => {
-                let (node, reader) = (coordinator.parts.node, found.reader);
-                self.sources = [Source { node, reader }].into();
-                Ok(())
-            }
-            _ => Err(error),
-        }
+        self.sources.clear();
+        self.status.answered.clear();
+        self.add_sources(&error).await
     }
 
-    /// Queries other holders for the data that a node failed to send.
+    /// Finds other sources for the data that a node failed to send.
     async fn replace(&mut self, node: NodeId, error: &PortError) -> Result<(), PortError> {
         self.status.answered.remove(&node);
         self.status.failed.insert(node, error.to_string());
+        self.add_sources(error).await
+    }
+
+    /// Queries the holders that have not answered, and then the archives, to which the hour may have moved meanwhile.
+    /// Returns `error` if spans may be missing.
+    async fn add_sources(&mut self, error: &PortError) -> Result<(), PortError> {
         let coordinator = self.coordinator.clone();
         let question = TraceQuery {
             coordinator: &coordinator,
@@ -149,6 +148,18 @@ impl MergedReader {
                 });
             }
         }
+        let (trace, deadline) = ((&self.tenant, self.shard, self.trace_id), lookup_deadline());
+        let cold = coordinator
+            .cold
+            .fetch(trace, None, (deadline, deadline))
+            .await;
+        if !cold.missing.is_empty() {
+            return Err(error.clone());
+        }
+        self.sources.extend(cold.found.map(|found| Source {
+            node: coordinator.parts.node,
+            reader: Box::new(found),
+        }));
         Ok(())
     }
 }

@@ -28,11 +28,8 @@ use crate::cold::reads::ArchiveReader;
 use crate::cold::search::HotPage;
 use crate::limits::{BULK_RESULTS, MAX_ANSWER_DETAIL_BYTES, RESULT_CREDIT_BYTES};
 use crate::message::{decode_search, encode_question};
-use crate::search::details::DetailBudget;
+use crate::search::details::{DetailBudget, TOO_MANY_DETAILS};
 use crate::sources::key;
-
-const TOO_MANY_DETAILS: &str = "not inspected: there is no memory for the spans of more results; \
-    select fewer fields, or ask for fewer spans of each trace";
 
 /// The query of one round.
 struct SearchRound<'a> {

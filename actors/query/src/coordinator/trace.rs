@@ -100,8 +100,9 @@ impl Coordinator {
         }
         let soon = Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS);
         let has_spans = hot.parts.iter().any(|(_, part)| part.has_spans);
-        let deadline = if has_spans { soon } else { deadline.max(soon) };
-        let cold = self.cold.fetch(trace, early, deadline).await;
+        let deadline = deadline.max(soon);
+        let caught_up = if has_spans { soon } else { deadline };
+        let cold = self.cold.fetch(trace, early, (caught_up, deadline)).await;
         if hot.is_misleading_without(&cold) {
             return Err(cold_unreachable(tenant, &cold.missing));
         }

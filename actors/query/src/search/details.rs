@@ -7,6 +7,10 @@ use spandrel_runtime::Shared;
 use crate::limits::{MAX_SERVICE_COUNT_BYTES, MAX_TRACE_DETAIL_BYTES};
 use crate::paid::Paid;
 
+/// The reason why a page ends early when the details of the next result do not fit.
+pub(crate) const TOO_MANY_DETAILS: &str = "not inspected: there is no memory for the spans of more results; \
+    select fewer fields, or ask for fewer spans of each trace";
+
 /// The memory for the details of one answer.
 pub(crate) struct DetailBudget {
     used: usize,

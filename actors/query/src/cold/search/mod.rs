@@ -4,8 +4,9 @@
 //! the remaining parts for candidates, and verifies these on all their parts. It ends as soon as nothing unread can
 //! come before the end of the page, which the nodes may have filled already.
 //!
-//! A trace whose hour has moved can have late spans in an hour that has not. Nodes then see only these spans. So the
-//! search reads the archives of such hours too, for such traces alone, and its verdict replaces that of the nodes.
+//! A trace whose hour has moved can have late spans in an hour that has not. Nodes then see only these spans. Once
+//! that hour is archived, the search reads it too, for such traces alone, and its verdict replaces that of the nodes. Until
+//! then each tier judges its own spans.
 
 mod listing;
 mod scan;
@@ -32,7 +33,7 @@ use crate::limits::{
 use crate::paid::Paid;
 use crate::plan::first_bucket;
 use crate::planned::PlannedSearch;
-use crate::search::details::DetailBudget;
+use crate::search::details::{DetailBudget, TOO_MANY_DETAILS};
 use crate::sources::{Key, after, key};
 use crate::verify::Inspected;
 
@@ -286,9 +287,13 @@ impl<'a> Search<'a> {
             let times = if times.0 < times.1 { times } else { (from, to) };
             reader.add_missing(&mut missing, times, reason);
         }
+        // Results of older traces may have used up the details, and another round would end at the same place.
+        let is_stuck = self.cut.is_some() && reached == Reached::Until(self.wanted.request.cursor);
+        let stopped = stopped.map(|failure| failure.to_string());
+        let stopped = stopped.or(is_stuck.then(|| TOO_MANY_DETAILS.to_owned()));
         if let (Some(failure), Reached::Until(last)) = (&stopped, reached) {
             let (node, filter) = (reader.shared().node, &self.wanted.request.filter);
-            missing.push(unread_part(node, filter, last, failure.to_string()));
+            missing.push(unread_part(node, filter, last, failure.clone()));
         }
         let receipt = Receipt {
             // The coordinator learns from this whether another round may find more.

@@ -191,14 +191,15 @@ impl Batch {
                 .unknown
                 .iter()
                 .any(|one| one.bucket < wanted.moved_before);
-            if is_unknown && request.plan.ids.is_some() {
-                self.fail_anywhere(ColdFailure::Lagging);
-            }
             let places = Place::all_of(&located);
             let moved = places
                 .iter()
                 .filter(|one| one.bucket() < wanted.moved_before);
             let moved = moved.count();
+            // An archive without a head may also have replaced the one that named the candidate.
+            if is_unknown && (request.plan.ids.is_some() || lead == Lead::Named && moved == 0) {
+                self.fail_anywhere(ColdFailure::Lagging);
+            }
             let is_in_both_tiers = moved < places.len();
             if moved > 0 && (is_in_both_tiers || lead == Lead::Named) {
                 parts.extend(places.iter().map(Place::key));
