@@ -69,8 +69,10 @@ impl Server {
             .unwrap();
         let (addr, filer) = (addrs[0], addrs[1]);
         let is_ready = async || {
-            let refuses_strangers = http::get(addr, "/cold/ready", "*/*").await?.status == 403;
-            Ok(refuses_strangers && create_bucket(filer).await?)
+            // Until the server listens, both requests fail.
+            let unsigned = http::get(addr, "/cold/ready", "*/*").await;
+            let refuses_strangers = unsigned.is_ok_and(|answer| answer.status == 403);
+            Ok(refuses_strangers && create_bucket(filer).await.unwrap_or(false))
         };
         let ready = wait_until("the S3 server", SETTLE_DEADLINE, is_ready).await;
         assert!(
