@@ -15,6 +15,7 @@ use spandrel_storage::journal::FrameId;
 
 use super::gaps::Gaps;
 use super::scan::{Scan, Starts};
+use super::whole::locate;
 use crate::limits::{MAX_SERIES_FRAME_BYTES, PROBED_FRAMES, PROBED_FRAMES_OF_SHARD};
 use crate::paid::Paid;
 use crate::storage_error;
@@ -54,6 +55,17 @@ pub(super) struct LiveFrames {
     probed: BTreeMap<FrameId, usize>,
     is_sample: bool,
     memory: Paid,
+}
+
+/// Whether the blocks may have spans of a live trace in a cell that this node counts.
+fn is_counted_in_part(scan: &Scan, shard: ShardId, trace: &LiveTrace) -> bool {
+    let Ok(stored) = locate(scan, &[(shard, trace.trace_id)], &scan.starts) else {
+        return true;
+    };
+    stored
+        .iter()
+        .flatten()
+        .any(|one| scan.cells.contains(one.bucket, shard))
 }
 
 impl LiveFrames {
@@ -96,8 +108,10 @@ impl LiveFrames {
         for (shard, mut traces) in lists {
             traces.retain(|trace| {
                 let is_own = scan.cells.contains(trace.bucket, shard);
-                // The node that counts the cell may not have the trace.
-                if !is_own && scan.cells.live.contains(shard) {
+                // The node that counts the cell may not have the trace, or may have these spans in another cell.
+                if !is_own
+                    && (scan.cells.live.contains(shard) || is_counted_in_part(scan, shard, trace))
+                {
                     self.gaps.divided(trace.starts.0..=trace.starts.1, shard);
                 }
                 is_own

@@ -207,7 +207,14 @@ impl JournalScan {
         let key = (trace.shard, span.trace_id);
         if trace.is_stored.is_none() {
             let stored = self.snapshot.locate(key, &trace.starts);
-            trace.is_stored = Some(!stored.map_err(Fault::unreadable)?.is_empty());
+            let stored = stored.map_err(Fault::unreadable)?;
+            if !stored
+                .iter()
+                .all(|one| scan.cells.contains(one.bucket, one.shard))
+            {
+                self.tally.gaps.divided(trace.starts.clone(), trace.shard);
+            }
+            trace.is_stored = Some(!stored.is_empty());
         }
         let is_stored = trace.is_stored == Some(true);
         if is_stored || !scan.selections.of_traces.is_empty() {
