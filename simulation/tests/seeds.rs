@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::process::Command;
 
 use parking_lot::Mutex;
+use spandrel_simulation::{ColdEvent, Fired};
 
 /// Runs of a single node, in every build. A seed that once failed and was fixed stays here.
 const SEEDS: [u64; 12] = [1, 2, 3, 4, 5, 6, 7, 8, 31, 32, 33, 34];
@@ -37,6 +38,13 @@ const CLUSTER_SEEDS: [u64; 30] = [
 ];
 /// Runs of a single node with its large plan.
 const LARGE_SEEDS: [u64; 3] = [6, 26, 102];
+/// Runs of a single node with the cold tier. The first runs twice. 3 catches the patch `block-removed-before-manifest`,
+/// and 21 `block-removed-without-read-back`.
+const COLD_SEEDS: [u64; 4] = [3, 3, 6, 21];
+/// Runs of three nodes with the cold tier:
+/// - 13: the checker took the credit of a slow request to the store for leaked.
+/// - 20: two nodes counted a trace whose late span waited for its page, and the receipt did not say so.
+const COLD_CLUSTER_SEEDS: [u64; 2] = [13, 20];
 /// Seeds that run twice.
 const REPEATED: [u64; 3] = [2, 5, 31];
 /// The run with the defect. In this run the clients notice the loss; in others the start already reports lost frames.
@@ -147,6 +155,44 @@ fn large_plans_keep_the_promises() {
             run.seed, run.report
         );
     }
+}
+
+#[test]
+fn no_kept_span_is_lost_between_the_tiers() {
+    let alone = replay_all(COLD_SEEDS, &["--alone", "--cold"]);
+    let clusters = replay_all(COLD_CLUSTER_SEEDS, &["--cold"]);
+
+    for runs in [&alone, &clusters] {
+        let mut fired = Fired::default();
+        for run in runs {
+            assert!(
+                run.passed,
+                "cold seed {} breaks a promise:\n{}",
+                run.seed, run.report
+            );
+            fired.add_report(&run.report);
+        }
+        // Only the families, because a change of the product shifts the single faults. A soak demands each.
+        for family in [
+            "store-",
+            "crash-at-",
+            "move-by-",
+            "block-moved",
+            "holders-released",
+            "cold-fetch",
+            "archive-expired",
+        ] {
+            let mut events =
+                ColdEvent::all().filter(|event| event.describe().0.starts_with(family));
+            assert!(
+                events.any(|event| fired.of(event) > 0),
+                "no {family}: {fired}"
+            );
+        }
+    }
+    let repeated = alone.iter().filter(|run| run.seed == COLD_SEEDS[0]);
+    let ends: Vec<&str> = repeated.map(Run::last_line).collect();
+    assert_eq!(ends[0], ends[1], "two runs of one seed differ");
 }
 
 #[test]

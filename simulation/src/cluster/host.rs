@@ -26,7 +26,7 @@ use crate::check::{
     violation,
 };
 use crate::client::Client;
-use crate::cold::{ProcessStore, operate, search_meanwhile};
+use crate::cold::{ProcessStore, SLOW_MS, operate, search_meanwhile};
 use crate::disk::{ProcessDisk, ProcessDiskParts};
 use crate::faults::FaultKind;
 use crate::operators::set_tiers;
@@ -293,9 +293,11 @@ async fn check(
     }
     check_all(&fleet.world, query, Phase::Settled).await?;
     search_is_exact(&fleet.world, query).await?;
-    // Credit may be in flight at this moment. Leaked credit is still missing a second later.
+    // Credit may be in flight at this moment. Leaked credit is still missing a second later, or once a slow store has
+    // answered.
     if credit_is_held_by_entries(&node.credit()).is_err() {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        let slow_ms = fleet.world.plan.cold.as_ref().map_or(0, |_| SLOW_MS);
+        tokio::time::sleep(Duration::from_millis(1_000 + slow_ms)).await;
     }
     credit_is_held_by_entries(&node.credit())
 }

@@ -27,7 +27,7 @@ pub(crate) use alone::{age_alone, check_aged};
 pub use event::ColdEvent;
 pub(crate) use operator::operate;
 pub(crate) use plan::ColdPlan;
-pub(crate) use process_store::ProcessStore;
+pub(crate) use process_store::{ProcessStore, SLOW_MS};
 pub(crate) use store::SimulatedStore;
 
 /// Milliseconds for which faults strike after a skip of the clocks: four rounds of sweeper and mover.

@@ -31,7 +31,7 @@ const CRASH_OPERATIONS: u64 = 60;
 /// Most milliseconds from a point to its crash: about a round of the Raft group.
 const CRASH_MS: u64 = 60;
 /// Most milliseconds of a slow request.
-const SLOW_MS: u64 = 5_000;
+pub(crate) const SLOW_MS: u64 = 5_000;
 /// Most milliseconds by which a write is late.
 const LATE_MS: u64 = 30_000;
 
