@@ -87,6 +87,11 @@ async fn cluster_with_traffic(cluster: &Cluster, halted: &Halted) -> Vec<TestNod
     pass(120).await;
     nodes[0].find(&tenant, 1).await;
     nodes[0].node.access("").access().await;
+    crate::support::cold::turn_on(&nodes[0].node).await;
+    // Nothing is so old, so the blocks stay for the other services.
+    let cold = nodes[0].node.cold();
+    cold.start_move(&Default::default(), 86_400).await.unwrap();
+    crate::support::cold::finished(&nodes[0].node).await;
     nodes
 }
 

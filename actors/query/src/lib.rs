@@ -35,8 +35,6 @@ mod paid;
 mod part;
 mod pieces;
 mod plan;
-#[cfg(test)]
-mod plan_test;
 mod planned;
 mod port;
 mod reader;

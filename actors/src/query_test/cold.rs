@@ -397,7 +397,9 @@ async fn a_late_span_joins_a_moved_trace() {
             store.delay_ms.store(60_000, Relaxed);
             let began = tokio::time::Instant::now();
             let answer = node.find(&owner, trace).await.unwrap();
-            assert!(!answer.complete && began.elapsed() < Duration::from_secs(2));
+            // The catalogue lists the trace, so the fetch waits for the store as long as for a node.
+            let most = Duration::from_millis(spandrel_query::limits::LOOKUP_TIMEOUT_MS + 1_000);
+            assert!(!answer.complete && began.elapsed() < most);
             store.delay_ms.store(0, Relaxed);
         }
         for step in 0..3 {

@@ -5,7 +5,7 @@ use std::fs::File;
 use serde_json::{Value, json};
 use spandrel_test_spans::{of_service, text};
 
-use super::spans::{TIMES, plain, span};
+use super::spans::{TIMES, plain, rich, span};
 use super::{ONLY_ERRORS, Site, totals};
 use crate::access::{fails, succeeds};
 
@@ -98,4 +98,18 @@ fn an_import_needs_to_send_and_to_read() {
     assert_eq!(printed, "imported 1 trace with 1 span");
     site.export("out", &format!("--format otlp --token {read} {TIMES}"), 1);
     assert_eq!(site.spans_in("out/tenant=shop").len(), 1);
+}
+
+#[test]
+fn spans_that_the_cluster_has_are_not_stored_again() {
+    let site = Site::start(&[]);
+    // The same spans are other bytes once they have been JSON.
+    site.send([rich()]);
+    site.write("spans.json", [plain(1..=3), rich()]);
+    let (_, warnings) = succeeds(&mut site.command("import spans.json"));
+    assert!(
+        warnings.contains("1 span was in the cluster already"),
+        "{warnings}"
+    );
+    site.export("traces", TIMES, 4);
 }

@@ -7,7 +7,7 @@ use spandrel_raft::state::NodeState::{self, Down, Up};
 
 use super::{CellPlan, Cells, lacks};
 use crate::plan::NodeStatus;
-use crate::plan_test::{cluster, scope};
+use crate::plan::plan_test::{cluster, scope};
 
 const NODES: [(u64, NodeState); 4] = [(1, Up), (2, Up), (3, Up), (4, Down)];
 

@@ -116,7 +116,11 @@ pub async fn run(command: ColdCommand) -> anyhow::Result<()> {
             let (client, age) = (connect(&args).await?, older_than.as_deref().unwrap_or("0s"));
             let started = client.start_cold_move(age).await?;
             let status = wait(&client, &args, "moving", started).await?;
-            answer(&args, &status, &status::moved(&status))
+            let mut text = status::moved(&status);
+            if older_than.is_none() {
+                text += "traces that were still open are not in the store: repeat the command once they are decided\n";
+            }
+            answer(&args, &status, &text)
         }
         ColdCommand::Restore {
             from,

@@ -46,7 +46,7 @@ pub(super) fn restores(status: &ColdResponse) -> String {
         let whose = tenant.map_or("all tenants".to_owned(), |name| {
             format!("tenant `{}`", escape(name))
         });
-        format!("restored   {from} to {to} of {whose}, until {until}\n")
+        format!("restore    {from} to {to} of {whose}, until {until}\n")
     });
     lines.collect()
 }

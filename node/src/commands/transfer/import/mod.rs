@@ -1,6 +1,7 @@
 //! `spandrel import`.
 
 mod files;
+mod known;
 mod report;
 mod sender;
 
@@ -88,10 +89,12 @@ async fn clients(args: &ImportArgs) -> anyhow::Result<(Client, Client)> {
     let exports = connect(&sending).await;
     let exports = exports.context("name the node's address for OTLP/gRPC with --endpoint")?;
     match exports.export(bytes::Bytes::new()).await {
-        Err(error) if !error.is_retryable() => Err(error).with_context(|| {
-            let addr = exports.addr();
-            format!("spans cannot be sent to {addr}; that takes the address of OTLP/gRPC in --endpoint, and an admin token or --send-token")
-        }),
+        Err(error) if !error.is_retryable() => {
+            let (addr, error) = (exports.addr(), anyhow::Error::from(error));
+            bail!(
+                "spans cannot be sent to {addr}: {error:#}. Sending takes the address of OTLP/gRPC in --endpoint, and an admin token or --send-token"
+            )
+        }
         _ => Ok((queries, exports)),
     }
 }

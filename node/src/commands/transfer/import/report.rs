@@ -20,6 +20,8 @@ pub(super) struct Report {
     unpromoted_traces: u64,
     /// Traces that a policy had kept with a probability below 1.
     pub(super) sampled_traces: u64,
+    /// Spans that were not sent, because the cluster had them.
+    pub(super) known_spans: u64,
 }
 
 impl Report {
@@ -87,6 +89,12 @@ impl Report {
             );
             let values = counted(self.lost_values, "value was", "values were");
             warn(&[format!("{hidden} not shown; {values} left out in all")]);
+        }
+        if self.known_spans > 0 {
+            let spans = counted(self.known_spans, "span was", "spans were");
+            warn(&[format!(
+                "{spans} in the cluster already, and not sent again"
+            )]);
         }
         if self.sampled_traces > 0 {
             let traces = counted(self.sampled_traces, "trace", "traces");

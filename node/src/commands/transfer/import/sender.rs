@@ -13,6 +13,7 @@ use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::{RawSpan, TracesDataWriter, visit_spans};
 use tokio::time::Instant;
 
+use super::known::KnownSpans;
 use super::report::Report;
 use crate::commands::transfer::limits::{
     FIRST_PAUSE, PROMOTION_DELAY, PROMOTIONS_AT_ONCE, UNKNOWN_TRACE_TRIES, UNPROMOTED_TRACES,
@@ -28,6 +29,7 @@ pub(super) struct Sender {
     waiting: BTreeMap<TraceId, bool>,
     due: Option<Instant>,
     promoted: BTreeSet<TraceId>,
+    known: KnownSpans,
     accepted_spans: u64,
     /// The size in bytes of the smallest request that was too large for the node or a proxy.
     too_large: usize,
@@ -42,6 +44,7 @@ impl Sender {
             waiting: BTreeMap::new(),
             due: None,
             promoted: BTreeSet::new(),
+            known: KnownSpans::default(),
             accepted_spans: 0,
             too_large: usize::MAX,
         }
@@ -61,7 +64,22 @@ impl Sender {
 
     /// Sends a request, in smaller ones if the node demands that.
     pub(super) async fn send(&mut self, request: Bytes, report: &mut Report) -> anyhow::Result<()> {
-        let mut unsent = vec![request];
+        let is_new = |id: &TraceId| !self.waiting.contains_key(id) && !self.promoted.contains(id);
+        let new = trace_ids(&request)?
+            .into_iter()
+            .flatten()
+            .filter(is_new)
+            .collect();
+        self.known
+            .look_up(&self.queries, &self.retries, new)
+            .await?;
+        let (request, known) = self.known.remove_from(request)?;
+        if !known.is_empty() {
+            // They are promoted all the same, because their trace may be open or dropped.
+            self.note_sent(&known, 0);
+            report.known_spans += known.len() as u64;
+        }
+        let mut unsent = Vec::from_iter(Some(request).filter(|request| !request.is_empty()));
         while let Some(request) = unsent.pop() {
             let ids = trace_ids(&request)?;
             if request.len() >= self.too_large && ids.len() > 1 {

@@ -9,9 +9,9 @@ use spandrel_model::search::MissingPart;
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::{HolderKey, NodeAddresses, NodeRecord, NodeState, ShardRecord};
 
-use super::missing::missing_parts;
-use super::part::NodePart;
-use super::plan::{NodeStatus, QueryScope, ScatterPlan, first_bucket};
+use crate::missing::missing_parts;
+use crate::part::NodePart;
+use crate::plan::{NodeStatus, QueryScope, ScatterPlan, first_bucket};
 
 const HOUR: u64 = 3_600 * UnixNanos::PER_SECOND;
 

@@ -1,6 +1,9 @@
 //! Plans which node is queried for which data, from the shard map, the holders of older data and the state of the
 //! nodes. Pure.
 
+#[cfg(test)]
+pub(crate) mod plan_test;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
