@@ -27,7 +27,19 @@ impl ColdNode {
         if copied.load(Ordering::Relaxed) == u64::from(bucket.0) {
             return Ok(());
         }
+        self.raise_marks(bucket).await;
         self.remove(bucket, Some(counted)).await
+    }
+
+    /// Has every shard say where its replay begins, which it otherwise does twice a second. A restart just after a move
+    /// would store the last traces again.
+    async fn raise_marks(&self, bucket: Bucket) {
+        for assembler in self.assemblers.iter() {
+            let (reply, has_ticked) = oneshot::channel();
+            let _ = assembler.cast(AssemblerMessage::Tick);
+            let _ = assembler.cast(AssemblerMessage::WaitsForPage(bucket, reply));
+            let _ = has_ticked.await;
+        }
     }
 
     /// Removes the file of a bucket in this version, or without one the files that cannot be opened.
