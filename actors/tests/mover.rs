@@ -88,6 +88,16 @@ async fn an_hour_is_archived_then_moved_and_then_deleted() {
     assert!(!node.node.cluster().holders.contains_key(&bucket));
     assert_eq!(archived_spans(&node.node, &store, &tenant), sent);
 
+    // An interrupted upload has left an object in a day without archives.
+    let earlier = spandrel_model::ids::Bucket(bucket.0 - 48);
+    let remains = format!(
+        "{}/{}-{:032x}.0",
+        names::day_folder(&tenant, earlier),
+        earlier.0,
+        1
+    );
+    store.objects.lock().insert(remains, "spans".into());
+
     hours_later(&cluster, 3_648 * 24).await;
     assert_eq!(archived_spans(&node.node, &store, &tenant), sent);
     hours_later(&cluster, 24).await;

@@ -13,6 +13,19 @@ use super::error::ColdError;
 use super::{ColdNode, OwnStore};
 use crate::limits::{DOWNLOADS_AT_ONCE, SECOND_LOOK_SECONDS};
 
+/// Deletes the objects of earlier buckets in a folder, including those of interrupted or replaced archives.
+async fn delete_before(own: &OwnStore, folder: &str, before: Bucket) -> Result<(), ColdError> {
+    let mut objects = own.store.list(folder).await?;
+    objects
+        .retain(|object| names::bucket_and_hash(&object.name).is_some_and(|(of, _)| of < before));
+    // Heads go first: a cluster that starts from the store takes each head for a whole archive.
+    objects.sort_by_key(|object| names::archive_of_head(&object.name).is_none());
+    for object in objects {
+        own.store.delete(&object.name).await?;
+    }
+    Ok(())
+}
+
 impl ColdNode {
     pub(super) async fn expire(&self) -> Result<(), ColdError> {
         if self.expired(self.shared.env.now()).await?.is_empty() {
@@ -29,6 +42,36 @@ impl ColdNode {
             outcome = outcome.and(self.expire_hour(&own, bucket, tenants, now).await);
         }
         outcome
+    }
+
+    /// Deletes expired objects in days of which no manifest names an archive of their tenant: an upload was interrupted
+    /// there, or a write has landed late. Unless `is_thorough`, it saves the lists of tenants that have archives.
+    pub(super) async fn sweep(&self, is_thorough: bool) -> Result<(), ColdError> {
+        let archived = self.with_catalogue(|catalogue| catalogue.tenants()).await?;
+        let archived: BTreeMap<TenantId, Bucket> = archived.into_iter().collect();
+        let folders = self.own_store().await?.store.folders("").await?;
+        let mut tenants = Vec::from_iter(
+            folders
+                .iter()
+                .filter_map(|folder| names::tenant_of_folder(folder)),
+        );
+        tenants.retain(|tenant| is_thorough || !archived.contains_key(tenant));
+        if tenants.is_empty() {
+            return Ok(());
+        }
+        let (now, store) = (self.agreed_time().await?, self.store()?);
+        for tenant in tenants {
+            let last = names::day_folder(&tenant, self.first_kept(&tenant, now));
+            let days = store.folders(&names::tenant_folder(&tenant)).await?;
+            for day in days.iter().filter(|day| **day <= last) {
+                let own = self.own_store().await?;
+                if !self.member.settings.leads() || !self.contact.is_fresh().await {
+                    return Err(ColdError::Later("this node is no longer the leader"));
+                }
+                delete_before(&own, day, self.first_kept(&tenant, now)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Empties the folders of deleted tenants, also of objects that no manifest names. It looks again a day later, because
@@ -115,16 +158,8 @@ impl ColdNode {
     ) -> Result<(), ColdError> {
         tenants.retain(|tenant| bucket < self.first_kept(tenant, now));
         for tenant in &tenants {
-            let mut objects = own.store.list(&names::day_folder(tenant, bucket)).await?;
-            // This includes objects that no manifest names, of interrupted or replaced archives.
-            objects.retain(|object| {
-                names::bucket_and_hash(&object.name).is_some_and(|(of, _)| of <= bucket)
-            });
-            // Heads go first: a cluster that starts from the store takes each head for a whole archive.
-            objects.sort_by_key(|object| names::archive_of_head(&object.name).is_none());
-            for object in objects {
-                own.store.delete(&object.name).await?;
-            }
+            let (folder, before) = (names::day_folder(tenant, bucket), Bucket(bucket.0 + 1));
+            delete_before(own, &folder, before).await?;
         }
         self.change_manifest(own, bucket, &|manifest| {
             for tenant in &tenants {

@@ -2,7 +2,7 @@
 //! restores, and has expired archives deleted.
 
 use spandrel_model::ids::{Bucket, UnixNanos};
-use spandrel_model::settings::{ClusterSetting, Restore, Update};
+use spandrel_model::settings::{ClusterSetting, ColdDay, Restore, Update};
 
 use super::ColdNode;
 use super::error::ColdError;
@@ -13,6 +13,8 @@ use super::saved::Saved;
 pub(super) struct Leading {
     /// The Raft index and the part of an hour at which it last found nothing to expire.
     checked: Option<(u64, u64)>,
+    /// The hour in which it last looked for expired objects that no manifest names.
+    swept: Option<Bucket>,
     /// The settings that are in the store, and the Raft index and the hour at which these were last found current.
     pub(super) saved: Option<Saved>,
     pub(super) saved_at: Option<(u64, Bucket)>,
@@ -52,8 +54,20 @@ impl ColdNode {
                 // A damaged manifest must not keep a deleted tenant in the store.
                 let expired = self.expire().await;
                 self.empty_deleted_tenants().await.and(expired)?;
+                self.sweep_when_due().await?;
             }
             self.leading.lock().checked = check;
+        }
+        Ok(())
+    }
+
+    async fn sweep_when_due(&self) -> Result<(), ColdError> {
+        let (swept, hour) = (self.leading.lock().swept, self.current_bucket());
+        if swept != Some(hour) {
+            let is_new_day =
+                swept.is_none_or(|swept| ColdDay::name_of(swept) != ColdDay::name_of(hour));
+            self.sweep(is_new_day).await?;
+            self.leading.lock().swept = Some(hour);
         }
         Ok(())
     }
