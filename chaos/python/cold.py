@@ -1,6 +1,6 @@
 """Measures the cold tier with a node of its own and a directory as the store: for the table of docs/benchmarks.md.
 
-usage: cold.py cost|months [--binary PATH] [--spans N] [--hours N] [--faketime LIBRARY]
+usage: cold.py cost|months [--binary PATH] [--spans N] [--hours N] [--every N] [--faketime LIBRARY]
        cost    takes spans in a past hour, and archives them beside exports: processor time, bytes, the p99 of exports,
                and then the requests of fetches and searches
        months  fills and moves many hours: the fetch of a hot trace before and after, and an order id in a week
@@ -43,6 +43,7 @@ class Site:
     def __init__(self, binary: str, directory: str, faketime: str) -> None:
         self.binary, self.faketime = binary, faketime
         self.root = pathlib.Path(directory)
+        (self.root / "store").mkdir()
         self.connection = http.client.HTTPConnection(HOST, timeout=120)
         self.pid = 0
 
@@ -91,7 +92,8 @@ class Site:
     @contextmanager
     def node(self, env: dict[str, str] | None = None) -> Iterator[None]:
         command = [self.binary, "node", "start", "--data-dir", str(self.root / "data"), "--keep-all"]
-        with subprocess.Popen([*command, "--retention", "100d"], stderr=subprocess.DEVNULL, env=env) as process:
+        quiet = subprocess.DEVNULL
+        with subprocess.Popen([*command, "--retention", "100d"], stdout=quiet, stderr=quiet, env=env) as process:
             try:
                 self.pid = process.pid
                 wait_until(lambda: process.poll() is not None or self.is_ready())
@@ -162,7 +164,7 @@ def cost(site: Site, spans: int) -> None:
         order, ids = site.order_id((4, 2)), site.trace_ids((4, 2))
 
         def exports(seed: int, seconds: int) -> str:
-            return json.dumps(site.demo(seed, "--rate", EXPORT_RATE, "--duration", f"{seconds}s"))
+            return json.dumps(site.demo(seed, "--rate", EXPORT_RATE, "--duration", f"{seconds}s")["latencyMs"])
 
         # Archiving takes about half a core, so it lasts as long as these exports.
         seconds = max(5, round(spans * 3e-6))
@@ -195,10 +197,10 @@ def cost(site: Site, spans: int) -> None:
         print(f"series: {time.perf_counter() - began:.2f} s, complete {receipt['complete']}, {receipt.get('cold')}")
 
 
-def months(site: Site, hours: int, spans: int) -> None:
+def months(site: Site, hours: int, every: int, spans: int) -> None:
     with site.node({**site.set_back(hours + 2), "FAKETIME_NO_CACHE": "1"}):
         site.command("cold", "on", f"file://{site.root}/store", "--after", "1h")
-        for ago in range(hours + 2, 2, -1):
+        for ago in (ago for ago in range(hours + 2, 2, -1) if ago <= 170 or ago % every == 3 % every):
             site.demo(ago, "--rate", 0, "--spans", spans, env=site.set_back(ago))
             site.flush()
             if ago % 24 == 3:
@@ -226,15 +228,16 @@ def main() -> None:
     parser.add_argument("what", choices=["cost", "months"])
     parser.add_argument("--binary", default="target/release/spandrel")
     parser.add_argument("--faketime", default=FAKETIME)
-    parser.add_argument("--spans", type=int, help="3 million for `cost`; for `months` 500 an hour")
+    parser.add_argument("--spans", type=int, help="3 million for `cost`; for `months` 200 an hour")
     parser.add_argument("--hours", type=int, default=90 * 24)
+    parser.add_argument("--every", type=int, default=1, help="before the last week, fill only one in so many hours")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         site = Site(arguments.binary, directory, arguments.faketime)
         if arguments.what == "cost":
             cost(site, arguments.spans or 3_000_000)
         else:
-            months(site, arguments.hours, arguments.spans or 500)
+            months(site, arguments.hours, arguments.every, arguments.spans or 200)
 
 
 if __name__ == "__main__":
