@@ -51,3 +51,5 @@ pub const REWRITE_CHUNK_BYTES: usize = 1 << 20;
 pub const SALVAGE_WINDOW_BYTES: usize = 4 << 20;
 /// Bytes of recovered frames that are written in one transaction: redb holds about as much in memory.
 pub const SALVAGE_COMMIT_BYTES: usize = 8 << 20;
+/// Decoded records of verdicts that a reader keeps for its next lookups: 250 KB each at most.
+pub const MAX_DECODED_VERDICT_RECORDS: usize = 8;

@@ -269,7 +269,10 @@ proptest! {
                 }
             }
         }
+        let mut reader = journal.verdict_reader();
         for ((shard, tenant, trace), verdict) in &newest {
+            let found = reader.up_to(ShardId(*shard), tenant, *trace, Lsn(u64::MAX)).unwrap();
+            prop_assert_eq!(found.as_ref(), Some(verdict));
             prop_assert!(journal.maybe_decided(ShardId(*shard), tenant, *trace));
             let found = journal.verdict(ShardId(*shard), tenant, *trace).unwrap();
             prop_assert_eq!(found.as_ref(), Some(verdict));

@@ -31,7 +31,7 @@ pub use env::buggify::{Buggify, Site};
 pub use env::cold_store::{ColdStore, ColdStores, ListedObject, StoreAddress, StoreError};
 pub use env::memory_store::{MemoryStore, MemoryStores};
 pub use env::{BlockingMode, Clock, Env};
-pub use messages::assembler_message::{AssemblerMessage, Generation, ShardRole};
+pub use messages::assembler_message::{AssemblerMessage, Generation, LookedUp, ShardRole};
 pub use messages::shard_commit::{RecordSpans, ReplicaRecord, ShardCommit};
 pub use messages::wire;
 pub use quotas::Quotas;

@@ -145,6 +145,10 @@ pub const REPEATED_JOURNAL_BYTES: u64 = 256 << 20;
 pub const REPEATED_VERDICTS_MS: u64 = 120_000;
 /// Traces of one shard that wait for a recall of their earlier spans: some 300 KB of memory.
 pub const MAX_RECALLS: usize = 1_024;
+/// Traces whose earlier verdicts are looked up in one piece of blocking work: some milliseconds.
+pub const LOOKUP_TRACES: usize = 256;
+/// Threads of a node that look up earlier verdicts at once. Commits need threads of the same pool.
+pub const LOOKUP_THREADS: usize = 4;
 /// Milliseconds between two attempts to read a verdict from a failing disk.
 pub const UNREADABLE_PAUSE_MS: u64 = 1_000;
 /// Attempts to recall the earlier spans of a trace: holders may be down.

@@ -1,11 +1,16 @@
 //! Looks up verdicts: the decisions about traces, which are known as long as the journal holds their slices.
 
+use std::collections::VecDeque;
+
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::verdict::VerdictRecord;
 
 use super::error::{Corruption, JournalError};
+use super::frame::Frame;
 use super::journal::Journal;
+use super::record::FrameId;
 use super::slice::verdict_index::trace_hash;
+use crate::limits::MAX_DECODED_VERDICT_RECORDS;
 
 impl Journal {
     /// Whether the trace may have a verdict. Reads only memory, one cache line per slice. Never returns false for a
@@ -49,40 +54,97 @@ impl Journal {
         trace: TraceId,
         last: Lsn,
     ) -> Result<Option<VerdictRecord>, JournalError> {
+        self.verdict_reader().up_to(shard, tenant, trace, last)
+    }
+
+    /// A reader for the verdicts about many traces.
+    #[must_use]
+    pub fn verdict_reader(&self) -> VerdictReader<'_> {
+        VerdictReader {
+            journal: self,
+            decoded: VecDeque::new(),
+        }
+    }
+}
+
+/// Looks up verdicts, and keeps the records that it decoded last. A record has up to a thousand verdicts in columns,
+/// which are decoded together, and traces that began together are decided in the same few records.
+pub struct VerdictReader<'a> {
+    journal: &'a Journal,
+    /// The frame, the number of the record in it, and its verdicts; the oldest first.
+    decoded: VecDeque<(FrameId, usize, Vec<VerdictRecord>)>,
+}
+
+impl VerdictReader<'_> {
+    /// As [`Journal::verdict_up_to`].
+    ///
+    /// # Errors
+    /// As [`Journal::verdict`].
+    pub fn up_to(
+        &mut self,
+        shard: ShardId,
+        tenant: &TenantId,
+        trace: TraceId,
+        last: Lsn,
+    ) -> Result<Option<VerdictRecord>, JournalError> {
+        let journal = self.journal;
         // The journal may contain a repeated verdict after newer ones, so the newest is the one with the highest
         // `input_lsn`.
         let mut newest: Option<VerdictRecord> = None;
-        for slice in self.held_slices().iter().rev() {
+        for slice in journal.held_slices().iter().rev() {
             let hash = slice.hash(shard, tenant, trace);
             let positions = slice.verdict_positions(shard, hash);
             let positions = positions.map_err(|error| error.during("look a verdict up"))?;
             for (id, index) in positions {
-                let frame = match self.frame(id) {
+                let frame = match journal.frame(id) {
                     Err(JournalError::Gone { .. }) => continue,
                     read => read?,
                 };
-                let found = frame
-                    .verdict_at(index as usize)
+                let Some((record, index)) = frame.locate_verdict(index as usize) else {
+                    continue;
+                };
+                let head = frame.records()[record];
+                if head.shard != shard || head.lsn > last || journal.is_discarded(shard, head.lsn) {
+                    continue;
+                }
+                let verdicts = self
+                    .decoded(id, &frame, record)
                     .map_err(|error| Corruption {
                         slice: slice.id,
                         frame: Some(id),
                         lost: Vec::new(),
                         reason: error.to_string(),
                     })?;
-                if let Some((_, verdict)) = found.filter(|(head, verdict)| {
-                    head.shard == shard
-                        && verdict.tenant == *tenant
+                let known = newest.as_ref().map(|newest| newest.input_lsn);
+                let found = verdicts.get(index).filter(|verdict| {
+                    verdict.tenant == *tenant
                         && verdict.trace_id == trace
-                        && head.lsn <= last
-                        && !self.is_discarded(shard, head.lsn)
-                }) {
-                    let known = newest.as_ref().map(|newest| newest.input_lsn);
-                    if known < Some(verdict.input_lsn) {
-                        newest = Some(verdict);
-                    }
-                }
+                        && known < Some(verdict.input_lsn)
+                });
+                newest = found.cloned().or(newest);
             }
         }
         Ok(newest)
+    }
+
+    fn decoded(
+        &mut self,
+        id: FrameId,
+        frame: &Frame,
+        record: usize,
+    ) -> Result<&[VerdictRecord], JournalError> {
+        let mut kept = self.decoded.iter();
+        let place = match kept.position(|kept| (kept.0, kept.1) == (id, record)) {
+            Some(place) => place,
+            None => {
+                let verdicts = frame.verdicts(record)?;
+                if self.decoded.len() == MAX_DECODED_VERDICT_RECORDS {
+                    self.decoded.pop_front();
+                }
+                self.decoded.push_back((id, record, verdicts));
+                self.decoded.len() - 1
+            }
+        };
+        Ok(&self.decoded[place].2)
     }
 }

@@ -42,7 +42,8 @@ pub enum AssemblerMessage {
     Committed(Vec<ShardCommit>),
     /// All records up to this one are committed, including replayed ones.
     CommittedUpTo(Lsn),
-    Confirmed(TenantId, TraceId, Option<Box<EarlierVerdict>>),
+    /// A batch of lookups in the journal has ended.
+    LookedUp(Box<LookedUp>),
     Tick,
     /// The new role of this node, and its generation.
     Role(ShardRole, Generation),
@@ -106,3 +107,12 @@ impl ractor::Message for AssemblerMessage {}
 
 /// Bounded because messages are moved several times on their way through a mailbox.
 const _: () = assert!(size_of::<AssemblerMessage>() <= MAX_MESSAGE_BYTES);
+
+/// The results of lookups of earlier verdicts.
+#[derive(Debug, Default)]
+pub struct LookedUp {
+    /// Traces with their earlier verdict, if they have one.
+    pub answers: Vec<(TenantId, TraceId, Option<EarlierVerdict>)>,
+    /// Traces whose verdict could not be read from the disk.
+    pub unreadable: Vec<(TenantId, TraceId)>,
+}

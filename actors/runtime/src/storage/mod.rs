@@ -16,12 +16,12 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 use spandrel_assembler::EarlierVerdict;
 use spandrel_model::error::ErrorClass;
-use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::verdict::Verdict;
 use spandrel_storage::block::{BlockError, BlockInfo, BlockStore, BlockVersion};
 use spandrel_storage::index::IndexStore;
-use spandrel_storage::journal::Journal;
+use spandrel_storage::journal::{Journal, VerdictReader};
 use spandrel_storage::values::ValueIndex;
 
 use checkpoints::Checkpoints;
@@ -144,11 +144,12 @@ impl Storage {
     /// The decision on a trace, by journal and blocks. Reads from the disk.
     pub fn earlier_decision(
         &self,
+        verdicts: &mut VerdictReader<'_>,
         shard: ShardId,
         tenant: &TenantId,
         trace_id: TraceId,
     ) -> Result<Option<EarlierVerdict>, Unreadable> {
-        let found = self.journal.verdict(shard, tenant, trace_id);
+        let found = verdicts.up_to(shard, tenant, trace_id, Lsn(u64::MAX));
         let found = found.map_err(|error| Unreadable {
             is_damage: error.class() == ErrorClass::Corrupt,
             reason: error.to_string(),

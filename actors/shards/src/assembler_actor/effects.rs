@@ -1,13 +1,10 @@
 //! Performs what the state asks for: verdicts to the writer, lookups in the journal.
 
-use std::sync::Arc;
-
 use ractor::ActorRef;
 use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole};
 
 use super::AssemblerState;
-use crate::journal_decided::earlier;
 use crate::limits::RECORD_VERDICTS;
 use crate::writer::WriterMessage;
 
@@ -18,7 +15,7 @@ impl AssemblerState {
             return;
         };
         self.recall(&writer, myself);
-        self.query_journal(myself);
+        self.look_up(myself);
     }
 
     /// Sends the verdicts of a shard that is led here to the writer.
@@ -57,26 +54,5 @@ impl AssemblerState {
             && verdicts.iter().skip(self.pending_verdicts).all(can_wait);
         self.pending_verdicts = verdicts.len();
         waits
-    }
-
-    /// Looks up earlier verdicts about traces in the journal. The journal of a follower is ahead of its assembler,
-    /// which gets nearly all these verdicts a moment later. So a follower waits for one more message, and then asks
-    /// only about traces that are still open.
-    pub(super) fn query_journal(&mut self, myself: &ActorRef<AssemblerMessage>) {
-        let mut asked = std::mem::take(&mut self.unqueried);
-        if self.role == ShardRole::Follower {
-            std::mem::swap(&mut self.unqueried, &mut self.effects.confirm);
-        } else {
-            asked.append(&mut self.effects.confirm);
-        }
-        asked.retain(|(tenant, trace_id)| self.state.is_unconfirmed(tenant, *trace_id));
-        for (tenant, trace_id) in asked {
-            let (shared, shard, myself) = (Arc::clone(&self.shared), self.shard, myself.clone());
-            self.shared.spawn_job("assembler", async move {
-                let found = earlier(&shared, &myself, shard, &tenant, trace_id).await;
-                let found = found.map(Box::new);
-                let _ = myself.cast(AssemblerMessage::Confirmed(tenant, trace_id, found));
-            });
-        }
     }
 }

@@ -2,6 +2,7 @@
 
 mod dropped;
 mod effects;
+mod lookups;
 mod recalls;
 
 use std::collections::VecDeque;
@@ -15,7 +16,7 @@ use spandrel_assembler::{
 };
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::Credit;
-use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId, UnixNanos};
+use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::VerdictRecord;
 use spandrel_runtime::{
@@ -27,16 +28,18 @@ use tokio::sync::oneshot;
 use crate::journal_decided::JournalDecided;
 use crate::limits::{ASSEMBLER_TICK_MS, CHECKED_PER_MESSAGE, LOST_SHARD_MS, MESSAGES_PER_TIMING};
 use crate::writer::WriterMessage;
+use lookups::{LookupThreads, Lookups};
 
 pub(crate) struct Assembler;
 
-/// The actors that assemblers call. They start later, because they call the assemblers too.
+/// Everything that the assemblers of a node share. The actors that they call start later, because they call the assemblers too.
 #[derive(Default)]
 pub(crate) struct Connections {
     /// Journals the verdicts.
     pub(crate) writer: OnceLock<ActorRef<WriterMessage>>,
     /// Fetches spans that other nodes hold.
     pub(crate) cluster: OnceLock<Arc<dyn StoredTraces>>,
+    lookup_threads: LookupThreads,
 }
 
 pub(crate) struct AssemblerArguments {
@@ -73,9 +76,7 @@ pub(crate) struct AssemblerState {
     recalls: VecDeque<(Recall, u32)>,
     /// A recall is running.
     recalling: bool,
-    /// Traces of a followed shard about which the last message found a possible verdict in the journal: see
-    /// [`Self::query_journal`].
-    unqueried: Vec<(TenantId, TraceId)>,
+    lookups: Lookups,
     /// The number of messages so far.
     handled: u64,
     /// Messages since the last check of the invariants.
@@ -126,7 +127,7 @@ impl Actor for Assembler {
             empty_waiters: Vec::new(),
             recalls: VecDeque::new(),
             recalling: false,
-            unqueried: Vec::new(),
+            lookups: Lookups::default(),
             handled: u64::from(arguments.shard.0),
             unchecked: 0,
         })
@@ -184,13 +185,7 @@ impl AssemblerState {
                     .for_each(|commit| self.committed(commit, &step));
             }
             AssemblerMessage::CommittedUpTo(lsn) => self.state.commit_up_to(lsn),
-            AssemblerMessage::Confirmed(tenant, trace_id, found) => {
-                let node = self.shared.node.0;
-                tracing::trace!(node, trace = %trace_id, ?found, "looked up an earlier verdict");
-                let found = found.map(|found| *found);
-                self.state
-                    .confirm(&tenant, trace_id, found, &step, &mut self.effects);
-            }
+            AssemblerMessage::LookedUp(results) => self.looked_up(*results, &step),
             AssemblerMessage::Tick => self.tick(&step),
             AssemblerMessage::Role(role, generation) => {
                 self.generation = generation;

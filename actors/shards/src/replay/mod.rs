@@ -79,11 +79,12 @@ impl VerdictHistory for ReplayDecided<'_> {
         if last_input.is_none() && !journal.maybe_decided(shard, tenant, trace_id) {
             return PriorVerdict::None;
         }
-        match self
-            .shared
-            .storage
-            .earlier_decision(shard, tenant, trace_id)
-        {
+        match self.shared.storage.earlier_decision(
+            &mut journal.verdict_reader(),
+            shard,
+            tenant,
+            trace_id,
+        ) {
             Ok(Some(earlier)) => PriorVerdict::Decided(Box::new(earlier)),
             // The actor asks again until the verdict can be read.
             Err(error) if !error.is_damage => PriorVerdict::Ask,

@@ -259,7 +259,7 @@ impl EncodedFrame {
         self.kinds
     }
 
-    /// The traces of its verdicts, in the order of [`Frame::verdict_at`].
+    /// The traces of its verdicts, in the order of [`Frame::locate_verdict`].
     pub(crate) fn verdict_keys(&self) -> &[VerdictKey] {
         &self.verdicts
     }

@@ -191,27 +191,22 @@ impl Frame {
         Ok(verdicts)
     }
 
-    /// The verdict at `index`, counted over all records of the frame, and its shard.
-    pub(crate) fn verdict_at(
-        &self,
-        mut index: usize,
-    ) -> Result<Option<(RecordHead, VerdictRecord)>, InvalidFrame> {
-        for (head, body) in self.heads.iter().zip(&self.bodies) {
-            let Body::Verdicts { groups, bytes } = body else {
+    /// The record of the verdict at `index`, which counts over all records of the frame, and its index in that record.
+    pub(crate) fn locate_verdict(&self, mut index: usize) -> Option<(usize, usize)> {
+        for (record, body) in self.bodies.iter().enumerate() {
+            let Body::Verdicts { groups, .. } = body else {
                 continue;
             };
             let count = groups.iter().map(|(_, count)| count).sum();
             if index < count {
-                let verdicts = self.decode_verdicts(groups, *bytes)?;
-                let verdict = verdicts.into_iter().nth(index);
-                return Ok(verdict.map(|verdict| (*head, verdict)));
+                return Some((record, index));
             }
             index -= count;
         }
-        Ok(None)
+        None
     }
 
-    /// The traces of the frame's verdicts, in the order of [`Self::verdict_at`].
+    /// The traces of the frame's verdicts, in the order of [`Self::locate_verdict`].
     pub(crate) fn verdict_keys(&self) -> Result<Vec<VerdictKey>, InvalidFrame> {
         let mut keys = Vec::new();
         for (head, body) in self.heads.iter().zip(&self.bodies) {
