@@ -17,6 +17,9 @@ use crate::process::data_dir;
 
 /// Most milliseconds between two kills of a restart storm.
 const STORM_MS: u64 = 1_500;
+/// Milliseconds after the start of a node within which the others may still take it out of the in-sync sets, because they
+/// have missed it. The loss of another disk would then be a second fault.
+const REJOIN_MS: u64 = 1_000;
 /// Most disk operations until the power fails.
 const POWER_OPERATIONS: u64 = 3_000;
 /// Bytes of a page of redb.
@@ -242,10 +245,13 @@ impl Driver {
 
     /// Starts a postponed fault that removes data, once the other nodes have all of it.
     pub(super) fn begin_postponed(&mut self, state: &ClusterState) {
-        let here = self.here();
+        let (here, now) = (self.here(), self.fleet.world.elapsed_ms());
+        let has_rejoined = |place: &usize| {
+            self.serves(*place) && self.fleet.places()[*place].now.started_ms + REJOIN_MS <= now
+        };
         let waits = self.postponed.is_empty()
             || !self.leaving.is_empty()
-            || !here.iter().all(|place| self.serves(*place))
+            || !here.iter().all(has_rejoined)
             || self.fleet.incomplete_reason(state, here.len()).is_some();
         if waits {
             return;

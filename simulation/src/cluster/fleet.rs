@@ -63,6 +63,8 @@ pub(super) struct ProcessState {
     pub(super) store: Option<ProcessStore>,
     stop: Arc<Notify>,
     pub(super) settings: Option<Settings>,
+    /// Time at which the node had started, in milliseconds.
+    pub(super) started_ms: u64,
     /// Queries only the node's own data.
     alone: Option<Arc<dyn Query>>,
     orders: Option<mpsc::UnboundedSender<Order>>,
@@ -203,6 +205,7 @@ impl Fleet {
         let mut places = self.places();
         let here = &mut places[place];
         here.now.settings = Some(node.settings().clone());
+        here.now.started_ms = self.world.elapsed_ms();
         here.now.alone = Some(node.query_local());
         here.now.orders = Some(orders);
         here.has_started = true;
