@@ -29,6 +29,11 @@ impl Budget {
         }
     }
 
+    /// Half of the remaining time, for a step that must leave time for those after it.
+    pub(super) fn half(self) -> Self {
+        self.share(50)
+    }
+
     pub(super) fn deadline(self) -> Instant {
         self.deadline
     }

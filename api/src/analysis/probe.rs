@@ -47,6 +47,12 @@ impl<'a> Probe<'a> {
         Self { budget, ..self }
     }
 
+    /// The same with [`Budget::half`].
+    pub(super) fn half(self) -> Self {
+        let budget = self.budget.half();
+        Self { budget, ..self }
+    }
+
     pub(super) async fn names(
         &self,
         kind: NamesKind,

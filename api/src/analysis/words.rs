@@ -18,6 +18,8 @@ use crate::limits::{READING_TIMEOUT_MS, SERVICE_LOOKBACK_NANOS};
 /// The share of the remaining time in which an id is looked for as a part of a text, in percent. That reads all spans,
 /// and an id that no trace has must not take long.
 const PART_SHARE_PERCENT: u32 = 25;
+/// The share in which words with a colon are looked for as `key:value`, in percent. Two more probes may follow.
+const TAG_SHARE_PERCENT: u32 = 25;
 
 /// Replaces the words of a search by what they mean in its range.
 pub(crate) async fn resolve_search(
@@ -61,13 +63,17 @@ async fn resolve(probe: Probe<'_>, conditions: &mut Conditions) {
 }
 
 async fn meaning(probe: Probe<'_>, words: &str) -> Condition {
-    if is_service(probe.share(50), words).await {
+    if is_service(probe.half(), words).await {
         return Condition::Service(words.to_owned());
     }
     // Messages and addresses have colons too, so `key:value` is a condition only if a span meets it.
     if let Some((key, value)) = words.split_once(':')
         && !words.contains(char::is_whitespace)
-        && probe.share(25).finds(Test::tag(key, value).into()).await == Some(true)
+        && probe
+            .share(TAG_SHARE_PERCENT)
+            .finds(Test::tag(key, value).into())
+            .await
+            == Some(true)
     {
         return Test::tag(key, value).into();
     }

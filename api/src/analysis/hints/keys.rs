@@ -64,7 +64,7 @@ async fn are_present(probe: Probe<'_>, wanted: &BTreeSet<(Scope, &str)>) -> bool
         .collect();
     for &(scope, key) in scoped.into_iter().take(MAX_HINT_PROBES) {
         let present = Test::Field(Field::Attribute(scope, key.to_owned()), Check::Present);
-        if probe.share(50).finds(present.into()).await != Some(true) {
+        if probe.half().finds(present.into()).await != Some(true) {
             return false;
         }
     }

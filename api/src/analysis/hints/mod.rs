@@ -104,11 +104,11 @@ pub(super) async fn for_search(
     };
     let statement = Statement::Search(search.clone());
     if count == 0
-        && let Some(hint) = missing_name(probe.share(50), &statement).await
+        && let Some(hint) = missing_name(probe.half(), &statement).await
     {
         return vec![hint];
     }
-    let mut hints = types::for_query(probe.share(50), &statement).await;
+    let mut hints = types::for_query(probe.half(), &statement).await;
     if is_complete {
         hints.extend(apart::hint(probe, search, count, request.limit).await);
     }
@@ -143,11 +143,11 @@ pub(super) async fn for_series(
         return Vec::from_iter(parts::hint(&statement).filter(|_| is_blank));
     }
     if (is_blank || is_ungrouped)
-        && let Some(hint) = missing_name(probe.share(50), &statement).await
+        && let Some(hint) = missing_name(probe.half(), &statement).await
     {
         return vec![hint];
     }
-    let mut hints = types::for_query(probe.share(50), &statement).await;
+    let mut hints = types::for_query(probe.half(), &statement).await;
     if is_blank && hints.is_empty() {
         hints.extend(other_text(probe, &statement).await);
     }

@@ -23,7 +23,7 @@ pub(crate) async fn differences(
     selection: &Selection,
     budget: Budget,
 ) -> Result<DifferencesResponse, PortError> {
-    let (sample, condition) = surveyor.selected(selection, budget.share(50)).await?;
+    let (sample, condition) = surveyor.selected(selection, budget.half()).await?;
     let (selected, others): (Vec<&Sampled>, Vec<&Sampled>) = sample
         .traces
         .iter()

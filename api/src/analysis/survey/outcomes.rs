@@ -19,7 +19,7 @@ pub(crate) async fn outcomes(
     budget: Budget,
 ) -> Result<OutcomesResponse, PortError> {
     let filter = &surveyor.request.filter;
-    let kept = surveyor.sample(filter, budget.share(50)).await?;
+    let kept = surveyor.sample(filter, budget.half()).await?;
     let with_dropped = SearchRequest {
         include_dropped: true,
         ..surveyor.request.clone()

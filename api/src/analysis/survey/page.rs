@@ -31,7 +31,7 @@ pub(crate) async fn search_selected(
             let least = match min_duration {
                 Some(least) => least,
                 None => {
-                    let (least, receipt) = surveyor.slow_nanos(budget.share(50)).await?;
+                    let (least, receipt) = surveyor.slow_nanos(budget.half()).await?;
                     surveyed = Some(receipt);
                     least
                 }

@@ -47,7 +47,7 @@ impl Surveyor<'_> {
         let has_selected = known.is_some() && *selection == Selection::Failed;
         let mut sample = match known {
             Some(known) => Sample::clone(&known),
-            None => self.sample(filter, budget.share(50)).await?,
+            None => self.sample(filter, budget.half()).await?,
         };
         let condition = selection.condition();
         let condition = condition.unwrap_or_else(|| Condition::slow(&sample));
