@@ -1,7 +1,7 @@
 //! Formats the results of a search: traces, their matching spans, and hints.
 
 use spandrel_api::dto::{
-    FoundTrace, MatchedSpan, NamedValues, SearchResponse, SpanSet, Suggestion,
+    FoundTrace, MatchedSpan, NamedValues, Receipt, SearchResponse, SpanSet, Suggestion,
 };
 use spandrel_api::time::{format_duration, format_instant, ms_to_nanos};
 use spandrel_model::amount::counted;
@@ -112,12 +112,24 @@ pub(super) fn render_notes(found: &SearchResponse) -> String {
         let cut = format!("{} was cut by {limits}", trace.trace_id);
         out.push_str(&format!("{}\n", escape(&cut)));
     }
-    out.push_str(&render_hints(&found.hints, &found.suggestions));
-    out.push_str(&receipt_line(&found.receipt));
+    out.push_str(&with_receipt(
+        &render_hints(&found.hints, &found.suggestions),
+        &found.receipt,
+    ));
     if let Some(cursor) = &found.next_cursor {
         out.push_str(&format!("more with --cursor {cursor}\n"));
     }
     out
+}
+
+/// Hints and the receipt. An incomplete one comes first, because it is the likelier reason for a result that lacks something.
+pub(super) fn with_receipt(hints: &str, receipt: &Receipt) -> String {
+    let line = receipt_line(receipt);
+    if receipt.complete {
+        format!("{hints}{line}")
+    } else {
+        format!("{line}{hints}")
+    }
 }
 
 /// A line for each hint, and below it the command with the query that it proposes.
@@ -159,6 +171,19 @@ mod tests {
             "    and 2 more",
         ];
         assert_eq!(text.lines().skip(2).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn an_incomplete_receipt_comes_before_the_hints() {
+        let notes = |complete| {
+            let receipt = json!({
+                "complete": complete, "from": "0", "to": "0", "indexWatermark": "0", "missing": [],
+                "inspectedSpans": "0", "inspectedBytes": "0",
+            });
+            with_receipt("a hint\n", &serde_json::from_value(receipt).unwrap())
+        };
+        assert!(notes(true).starts_with("a hint\ncomplete"));
+        assert!(notes(false).starts_with("INCOMPLETE") && notes(false).ends_with("\na hint\n"));
     }
 
     #[test]

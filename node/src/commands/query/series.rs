@@ -9,10 +9,10 @@ use spandrel_api::dto::{Sample, Series, SeriesResponse};
 use spandrel_api::time::{format_duration, ms_to_nanos};
 use spandrel_model::amount::format_period;
 
-use super::found::{plain, render_hints};
+use super::found::{plain, render_hints, with_receipt};
 use crate::cli::{OrderChoice, QueryArgs};
 use crate::commands::answer;
-use crate::output::{receipt_line, table};
+use crate::output::table;
 use crate::waterfall::escape;
 
 /// The label of a histogram that has the upper bound of a bucket.
@@ -40,7 +40,10 @@ pub(super) async fn show(
 }
 
 fn render(found: &SeriesResponse) -> String {
-    let notes = render_hints(&found.hints, &found.suggestions) + &receipt_line(&found.receipt);
+    let notes = with_receipt(
+        &render_hints(&found.hints, &found.suggestions),
+        &found.receipt,
+    );
     let samples = found.series.iter().flat_map(|series| &series.samples);
     let times = samples.map(|sample| sample.time.0.0);
     let Some((first, last)) = times.clone().min().zip(times.max()) else {
