@@ -7,6 +7,7 @@ use std::time::Duration;
 use metrics::{counter, gauge};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_cluster::placement::has_enough_without;
+use spandrel_model::amount::SECONDS_PER_DAY;
 use spandrel_model::ids::UnixNanos;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{AssemblerMessage, DiskRoom, Gauges, Shared, Site};
@@ -23,7 +24,6 @@ use crate::tenants::{Shares, StorageLimits, TokenExpiries};
 
 /// Rounds between two trims: a trim checks every slice.
 const TRIM_EVERY_ROUNDS: u64 = 5;
-const DAY_SECONDS: u64 = 86_400;
 
 /// The usual reserve of a disk of this size, in bytes.
 #[must_use]
@@ -155,9 +155,7 @@ impl HousekeeperState {
         let Ok(space) = shared.env.disk.space(&options.data_dir) else {
             return;
         };
-        let reserve = options
-            .disk_reserve_bytes
-            .unwrap_or(default_reserve_bytes(space.total));
+        let reserve = options.reserve_bytes(space.total);
         let (free, dir) = (space.free, options.data_dir.display());
         let room = DiskRoom::of(free, space.total, reserve, self.room);
         let before = std::mem::replace(&mut self.room, room);
@@ -210,7 +208,10 @@ impl HousekeeperState {
         let blocks = shared.storage.blocks.buckets().unwrap_or_default();
         let bytes: u64 = blocks.iter().map(|block| block.bytes).sum();
         gauge!("spandrel_disk_bytes", "kind" => "blocks").set(bytes as f64);
-        let tomorrow = shared.env.now().plus(DAY_SECONDS * UnixNanos::PER_SECOND);
+        let tomorrow = shared
+            .env
+            .now()
+            .plus(SECONDS_PER_DAY * UnixNanos::PER_SECOND);
         let state = self.arguments.cluster.borrow().clone();
         let expiry = self.tokens.next_seconds(&state, shared.env.now());
         gauge!("spandrel_token_expiry_seconds").set(expiry);

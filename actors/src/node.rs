@@ -24,6 +24,7 @@ use spandrel_shards::{Recovered, Shards, replay};
 use crate::admin::AdminPort;
 use crate::cold::{ColdNode, ColdPort, Founding};
 use crate::credit_account::CreditAccount;
+use crate::housekeeping::default_reserve_bytes;
 use crate::identity::{Identity, RandomIds, StartIds};
 use crate::membership::{Contact, Member, NodeStart};
 use crate::opening::{guard_disk, open_storage};
@@ -66,6 +67,14 @@ pub struct NodeOptions {
     pub addresses: NodeAddresses,
     /// The node's zone; may be empty.
     pub zone: String,
+}
+
+impl NodeOptions {
+    /// The reserve in force on a disk of this size, in bytes.
+    pub(crate) fn reserve_bytes(&self, disk_bytes: u64) -> u64 {
+        self.disk_reserve_bytes
+            .unwrap_or(default_reserve_bytes(disk_bytes))
+    }
 }
 
 /// A node cannot start.

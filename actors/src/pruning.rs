@@ -101,11 +101,12 @@ impl Expiry<'_> {
 
     /// Writes a block again without its expired tenants, if it has any. Returns the number of removed spans.
     fn prune(&self, bucket: Bucket) -> Result<u64, BlockError> {
-        let is_expired = |tenant: &TenantId| {
-            let first = self.kept_from.get(tenant).copied().unwrap_or_default();
-            bucket < first || self.is_over(bucket, self.retentions.of(tenant))
-        };
-        let blocks = &self.shared.storage.blocks;
+        let (blocks, bucket_nanos) = (
+            &self.shared.storage.blocks,
+            self.shared.storage.bucket_nanos,
+        );
+        let is_expired =
+            |tenant: &TenantId| bucket < self.retentions.first_kept(tenant, self.now, bucket_nanos);
         let remove = || blocks.remove_tenants(bucket, &is_expired);
         self.shared.measured(Stage::Seal, remove)
     }

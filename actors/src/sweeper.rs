@@ -122,7 +122,7 @@ fn seal_one(shared: &Shared, now: UnixNanos) {
 /// Removes buckets whose last possible trace is older than every retention: never early, at most one bucket late.
 fn expire(shared: &Shared, state: &ClusterState) {
     let before = shared.expired_before(state);
-    match shared.storage.remove_blocks(&|bucket, _| bucket < before) {
+    match shared.storage.expire_blocks(before) {
         Ok(expired) if expired.is_empty() => {}
         Ok(expired) => {
             counter!("spandrel_blocks_expired_total").increment(expired.len() as u64);

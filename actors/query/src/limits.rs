@@ -136,19 +136,13 @@ pub const MAX_COLD_BYTES: u64 = 512 << 20;
 pub const COLD_REQUESTS_AT_ONCE: usize = spandrel_runtime::limits::STORE_QUERY_REQUESTS;
 /// Failed requests after which a query sends no more. Each may take seconds, and the store is probably absent.
 pub const MAX_COLD_FAILURES: u64 = 16;
-/// Bytes of a node's cache of what it has read from the cold store: the pages of some dozen traces that people look at.
-pub const COLD_CACHE_BYTES: usize = 16 << 20;
-/// Most bytes of a single piece that is cached: a search reads a page again for each group of its candidates.
-pub const MAX_CACHED_PIECE_BYTES: u64 = 4 << 20;
-/// Most bytes of a request for several pieces that is cached, so that a scan displaces little at a time.
-pub const MAX_CACHED_REQUEST_BYTES: u64 = 1 << 20;
 /// Milliseconds that a query waits for the newest settings and for the manifests that they name. Both arrive within a
 /// round trip unless the node is cut off.
 pub const COLD_CATCH_UP_MS: u64 = 2_000;
 /// Milliseconds that a fetch waits for a catalogue that lags if nodes have spans of the trace already.
 pub const COLD_BESIDE_HOT_MS: u64 = 1_000;
 /// Most bytes of the summaries that share a request: those of some dozen parts.
-pub const MAX_JOINED_SUMMARY_BYTES: u64 = MAX_CACHED_REQUEST_BYTES;
+pub const MAX_JOINED_SUMMARY_BYTES: u64 = spandrel_runtime::limits::MAX_CACHED_REQUEST_BYTES;
 /// Hours whose archives a search lists at a time: a week, about a millisecond.
 pub const LISTED_BUCKETS: u32 = 168;
 /// Archives whose value runs a search asks in its first step. Each further step takes four times as many.

@@ -141,6 +141,12 @@ pub const STORE_USUAL_OBJECT_BYTES: u64 = 16 << 20;
 pub const STORE_LIST_MS: u64 = 120_000;
 /// Requests to the cold store that the queries of a node run at once.
 pub const STORE_QUERY_REQUESTS: usize = 16;
+/// Bytes of a node's cache of what it has read from the cold store: the pages of some dozen traces that people look at.
+pub const COLD_CACHE_BYTES: usize = 16 << 20;
+/// Most bytes of a single piece that is cached: a search reads a page again for each group of its candidates.
+pub const MAX_CACHED_PIECE_BYTES: u64 = 4 << 20;
+/// Most bytes of a request for several pieces that is cached, so that a scan displaces little at a time.
+pub const MAX_CACHED_REQUEST_BYTES: u64 = 1 << 20;
 /// Removals of blocks that a node remembers for its running queries: more than the blocks that it can have.
 pub const REMEMBERED_REMOVALS: usize = 16_384;
 /// Moved hours whose bytes by tenant are counted in one round of the sweeper: a week of manifests, each read from the

@@ -114,7 +114,7 @@ impl ColdNode {
         &self,
         own: &OwnStore,
     ) -> Result<(std::sync::Arc<ClusterState>, ColdTier), ColdError> {
-        let state = self.member.settings.linearizable().await?;
+        let state = self.newest_state().await?;
         let tier = ColdTier::in_force(&*state).ok_or(ColdError::Off)?;
         if (&tier.url, tier.owner) != (&own.tier.url, own.tier.owner) {
             return Err(ColdError::Later("the cold tier has changed meanwhile"));

@@ -115,13 +115,9 @@ impl ColdNode {
 
     /// Whether the cluster has another manifest for an hour by now.
     async fn has_replaced(&self, bucket: Bucket, number: u64) -> bool {
-        self.member
-            .settings
-            .linearizable()
-            .await
-            .is_ok_and(|state| {
-                self.shared.cold.settings(&state).manifests.get(&bucket) != Some(&number)
-            })
+        self.newest_state().await.is_ok_and(|state| {
+            self.shared.cold.settings(&state).manifests.get(&bucket) != Some(&number)
+        })
     }
 
     async fn download_lacking(&self) -> Result<(), ColdError> {

@@ -15,6 +15,11 @@ pub(super) enum ColdError {
         "the store has no object `owner`, so it is not the one that this cluster wrote to: check that its directory is mounted, or that bucket and prefix exist"
     )]
     NoOwner,
+    /// With the id of this cluster.
+    #[error(
+        "the store's object `owner` is damaged, so this cluster does not write to the store. If no other cluster uses it, replace the object's content with the line `{0:016x}`; otherwise use another directory or prefix"
+    )]
+    DamagedOwner(u64),
     #[error(
         "the store belongs to cluster {0:016x}, so this cluster does not write to it: use another directory or prefix. If that cluster has taken the store over, this one keeps its blocks, and archives nothing"
     )]
@@ -82,7 +87,7 @@ impl From<ColdError> for PortError {
                 Self::invalid("url", message)
             }
             ColdError::Off | ColdError::ReadOnly => Self::invalid("cold", message),
-            ColdError::Store(_) | ColdError::NoOwner => {
+            ColdError::Store(_) | ColdError::NoOwner | ColdError::DamagedOwner(_) => {
                 Self::unavailable("cold_unreachable", message, PRESSURE_RETRY_MS)
             }
             _ => Self::unavailable("cold", message, PRESSURE_RETRY_MS),

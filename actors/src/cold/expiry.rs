@@ -7,21 +7,31 @@ use futures_util::future::try_join_all;
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
 use spandrel_model::settings::{ClusterSetting, Update};
 use spandrel_model::tenancy::DeletedTenant;
+use spandrel_runtime::{ListedObject, Store};
 use spandrel_storage::archive::names;
 
 use super::error::ColdError;
 use super::{ColdNode, OwnStore};
 use crate::limits::{DOWNLOADS_AT_ONCE, SECOND_LOOK_SECONDS};
 
-/// Deletes the objects of earlier buckets in a folder, including those of interrupted or replaced archives.
-async fn delete_before(own: &OwnStore, folder: &str, before: Bucket) -> Result<(), ColdError> {
-    let mut objects = own.store.list(folder).await?;
+/// Deletes the objects in a folder whose buckets `is_gone` accepts, including those of interrupted or replaced archives. It
+/// gets `None` for an object that belongs to no archive.
+async fn delete_in(
+    store: &Store,
+    folder: &str,
+    is_gone: &(dyn Fn(Option<Bucket>) -> bool + Sync),
+) -> Result<(), ColdError> {
+    let mut objects = store.list(folder).await?;
     objects
-        .retain(|object| names::bucket_and_hash(&object.name).is_some_and(|(of, _)| of < before));
+        .retain(|object| is_gone(names::bucket_and_hash(&object.name).map(|(bucket, _)| bucket)));
     // Heads go first: a cluster that starts from the store takes each head for a whole archive.
-    objects.sort_by_key(|object| names::archive_of_head(&object.name).is_none());
-    for object in objects {
-        own.store.delete(&object.name).await?;
+    let is_head = |object: &ListedObject| names::archive_of_head(&object.name).is_some();
+    let (heads, bodies): (Vec<_>, Vec<_>) = objects.into_iter().partition(is_head);
+    for objects in [heads, bodies] {
+        for objects in objects.chunks(DOWNLOADS_AT_ONCE) {
+            let deletions = objects.iter().map(|object| store.delete(&object.name));
+            try_join_all(deletions.collect::<Vec<_>>()).await?;
+        }
     }
     Ok(())
 }
@@ -33,15 +43,21 @@ impl ColdNode {
         }
         let (now, mut outcome) = (self.agreed_time().await?, Ok(()));
         for (bucket, tenants) in self.expired(now).await? {
-            // Deleting months takes a while, in which a retention may become longer or the store be taken over.
-            let own = self.own_store().await?;
-            if !self.member.settings.leads() || !self.contact.is_fresh().await {
-                return Err(ColdError::Later("this node is no longer the leader"));
-            }
+            let own = self.store_of_leader().await?;
             // A full store takes no new manifest, and the later hours are what makes room for it.
             outcome = outcome.and(self.expire_hour(&own, bucket, tenants, now).await);
         }
         outcome
+    }
+
+    /// The store for the next deletions. Deleting months takes a while, in which a retention may become longer or the store
+    /// be taken over.
+    async fn store_of_leader(&self) -> Result<OwnStore, ColdError> {
+        let own = self.own_store().await?;
+        if !self.is_leader().await {
+            return Err(ColdError::Later("this node is no longer the leader"));
+        }
+        Ok(own)
     }
 
     /// Deletes expired objects in days of which no manifest names an archive of their tenant: an upload was interrupted
@@ -64,11 +80,9 @@ impl ColdNode {
             let last = names::day_folder(&tenant, self.first_kept(&tenant, now));
             let days = store.folders(&names::tenant_folder(&tenant)).await?;
             for day in days.iter().filter(|day| **day <= last) {
-                let own = self.own_store().await?;
-                if !self.member.settings.leads() || !self.contact.is_fresh().await {
-                    return Err(ColdError::Later("this node is no longer the leader"));
-                }
-                delete_before(&own, day, self.first_kept(&tenant, now)).await?;
+                let store = self.store_of_leader().await?.store;
+                let first = self.first_kept(&tenant, now);
+                delete_in(&store, day, &|of| of.is_some_and(|of| of < first)).await?;
             }
         }
         Ok(())
@@ -103,14 +117,7 @@ impl ColdNode {
         // Day by day, which bounds each list. The last one shows what lies between the days.
         for folder in days.iter().chain([&whole]) {
             let store = self.own_store().await?.store;
-            let mut objects = store.list(folder).await?;
-            objects.retain(|object| {
-                names::bucket_and_hash(&object.name).is_none_or(|(bucket, _)| bucket < before)
-            });
-            for objects in objects.chunks(DOWNLOADS_AT_ONCE) {
-                let deletions = objects.iter().map(|object| store.delete(&object.name));
-                try_join_all(deletions.collect::<Vec<_>>()).await?;
-            }
+            delete_in(&store, folder, &|of| of.is_none_or(|of| of < before)).await?;
         }
         Ok(())
     }
@@ -158,8 +165,8 @@ impl ColdNode {
     ) -> Result<(), ColdError> {
         tenants.retain(|tenant| bucket < self.first_kept(tenant, now));
         for tenant in &tenants {
-            let (folder, before) = (names::day_folder(tenant, bucket), Bucket(bucket.0 + 1));
-            delete_before(own, &folder, before).await?;
+            let folder = names::day_folder(tenant, bucket);
+            delete_in(&own.store, &folder, &|of| of.is_some_and(|of| of <= bucket)).await?;
         }
         self.change_manifest(own, bucket, &|manifest| {
             for tenant in &tenants {

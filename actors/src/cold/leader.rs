@@ -8,7 +8,7 @@ use super::ColdNode;
 use super::error::ColdError;
 use super::saved::Saved;
 
-/// What the leader remembers between rounds.
+/// The state that the leader keeps between rounds.
 #[derive(Debug, Default)]
 pub(super) struct Leading {
     /// The Raft index and the part of an hour at which it last found nothing to expire.
@@ -24,9 +24,14 @@ pub(super) struct Leading {
 const CHECKS_PER_HOUR: u64 = 60;
 
 impl ColdNode {
-    /// One round. Like the sweeper, a node that is cut off does nothing.
+    /// Whether this node leads and is not cut off. Otherwise it may not know that a retention is longer again.
+    pub(super) async fn is_leader(&self) -> bool {
+        self.member.settings.leads() && self.contact.is_fresh().await
+    }
+
+    /// One round.
     pub(super) async fn lead(&self) -> Result<(), ColdError> {
-        if !self.member.settings.leads() || !self.contact.is_fresh().await {
+        if !self.is_leader().await {
             // The next leader may change the store.
             *self.leading.lock() = Leading::default();
             return Ok(());

@@ -30,7 +30,7 @@ impl ColdNode {
         let (mut garbage, mut proposed) = (Vec::new(), None);
         let mut error = ColdError::Later("other nodes keep changing the manifests");
         for _ in 0..=COLD_CHANGE_ATTEMPTS {
-            let state = self.member.settings.linearizable().await?;
+            let state = self.newest_state().await?;
             let tier = ColdTier::in_force(&*state).ok_or(ColdError::Off)?;
             if (&tier.url, tier.owner) != (&own.tier.url, own.tier.owner) {
                 return Err(ColdError::Later("the cluster has another store now"));
@@ -123,7 +123,7 @@ impl ColdNode {
     pub(super) async fn raise_moved_before(&self, to: Bucket) -> Result<(), ColdError> {
         let mut outcome = Ok(());
         for _ in 0..COLD_CHANGE_ATTEMPTS {
-            let state = self.member.settings.linearizable().await?;
+            let state = self.newest_state().await?;
             let tier = ColdTier::in_force(&*state).filter(|tier| tier.is_enabled);
             let mut tier = tier.ok_or(ColdError::Off)?;
             if tier.moved_before >= to {

@@ -52,7 +52,7 @@ use spandrel_model::ids::Bucket;
 use spandrel_model::settings::{ClusterSetting, ColdTier};
 use spandrel_pages::Pages;
 use spandrel_raft::ClusterState;
-use spandrel_runtime::{AssemblerMessage, ColdSettings, Shared, Stage, Store};
+use spandrel_runtime::{AssemblerMessage, ColdSettings, Shared, Stage, Store, StoreError};
 use spandrel_storage::archive::{ArchiveError, Catalogue};
 
 use crate::limits::{COLD_CREDIT_WAIT_MS, COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, COLD_ROUND_MS};
@@ -217,6 +217,11 @@ impl ColdNode {
         self.member.settings.state()
     }
 
+    /// The state with every change that the cluster had made before the call.
+    async fn newest_state(&self) -> Result<Arc<ClusterState>, ColdError> {
+        Ok(self.member.settings.linearizable().await?)
+    }
+
     fn settings(&self) -> Arc<ColdSettings> {
         self.shared.cold.settings(&self.state())
     }
@@ -246,8 +251,15 @@ impl ColdNode {
     async fn check_owner(&self, store: &Store) -> Result<(), ColdError> {
         let settings = self.settings();
         let previous = settings.tier.as_ref().map(|tier| tier.owner);
-        match store.owner().await? {
-            Some(owner) if owner == self.state().cluster_id || settings.is_read_only => Ok(()),
+        let cluster = self.state().cluster_id;
+        let owner = match store.owner().await {
+            Err(StoreError::WrongBytes(_)) if !settings.is_read_only => {
+                return Err(ColdError::DamagedOwner(cluster));
+            }
+            owner => owner?,
+        };
+        match owner {
+            Some(owner) if owner == cluster || settings.is_read_only => Ok(()),
             Some(owner) if Some(owner) == previous => Err(ColdError::Later(ADOPTING)),
             Some(owner) => Err(ColdError::OtherOwner(owner)),
             None => Err(ColdError::NoOwner),

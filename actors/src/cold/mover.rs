@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use spandrel_model::ids::Bucket;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Stage;
-use spandrel_storage::archive::{ArchiveError, ArchiveSource};
+use spandrel_storage::archive::{ArchiveError, ArchiveId, ArchiveSource};
 use spandrel_storage::block::{BlockError, BlockInfo, BlockVersion, Census};
 use tokio::time::Instant;
 
@@ -31,7 +31,7 @@ pub(super) struct Mover {
     blocks: Mutex<BTreeMap<Bucket, KnownBlock>>,
 }
 
-/// What the mover has found out about a block.
+/// The mover's findings about a block.
 #[derive(Debug, Clone)]
 struct KnownBlock {
     /// The findings hold while this is unchanged.
@@ -54,12 +54,29 @@ struct Basis {
     is_vouched: bool,
 }
 
+/// A block while it is handled.
+struct BlockJob<'a> {
+    block: &'a BlockInfo,
+    /// Read once: an hour that moves meanwhile must not lose its block unverified.
+    is_moved: bool,
+    census: Census,
+    coverage: Coverage,
+    /// The archives that were just read back.
+    intact: BTreeSet<ArchiveId>,
+}
+
+impl BlockJob<'_> {
+    fn is_removable(&self) -> bool {
+        self.is_moved && self.coverage.is_complete()
+    }
+}
+
 /// The shards that a pass over the blocks archives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pass {
-    /// Those of which this node is the first holder.
+    /// The shards of which this node is the first holder.
     Own,
-    /// Also those that the nodes before it have left for too long.
+    /// Also the shards that the nodes before it have left for too long.
     Overdue,
     /// All, because an operator waits.
     Urgent,
@@ -145,7 +162,10 @@ impl ColdNode {
                         first_error.get_or_insert(error);
                     }
                     Err(error) => {
-                        if matches!(error, ColdError::Store(_) | ColdError::NoOwner) {
+                        if matches!(
+                            error,
+                            ColdError::Store(_) | ColdError::NoOwner | ColdError::DamagedOwner(_)
+                        ) {
                             self.mover.restart_turns();
                         }
                         return Err(error);
@@ -276,71 +296,97 @@ impl ColdNode {
         block: &BlockInfo,
         pass: Pass,
     ) -> Result<(), ColdError> {
-        let (bucket, mut source) = (block.bucket, None);
-        let mut census = match self
-            .with_catalogue(move |catalogue| catalogue.census(bucket))
-            .await?
-        {
-            Some(census) if census.version == block.version() && census.damaged.is_empty() => {
-                census
-            }
-            _ => self.count(source.insert(self.freeze(block).await?)).await?,
+        let bucket = block.bucket;
+        let (census, source) = self.census_of(block).await?;
+        let (coverage, known) = self.assess(bucket, &census).await?;
+        let mut job = BlockJob {
+            block,
+            is_moved: self.is_moved(bucket),
+            census,
+            coverage,
+            intact: BTreeSet::new(),
         };
-        let (mut coverage, known) = self.assess(bucket, &census).await?;
-        // Read once: an hour that moves during the steps below must not lose its block unverified.
-        let (is_moved, mut intact) = (self.is_moved(bucket), BTreeSet::new());
-        if is_moved && coverage.is_complete() || pass == Pass::Urgent {
-            self.verify(
-                &self.own_store().await?.store,
-                &census,
-                &mut coverage,
-                &mut intact,
-            )
-            .await?;
+        if job.is_removable() || pass == Pass::Urgent {
+            self.verify_job(&mut job).await?;
         }
-        let due = match pass {
-            Pass::Urgent => ShardSet::all(self.state().shards),
-            // Every holder finds a broken archive at the same time, and none may wait with a block that looks covered.
-            _ if known.waiting.is_empty() => ShardSet::all(self.state().shards),
-            _ => self.due(bucket, &known, pass),
+        // Every holder finds a broken archive at the same time, and none may wait with a block that looks covered.
+        let due = if pass == Pass::Urgent || known.waiting.is_empty() {
+            ShardSet::all(self.state().shards)
+        } else {
+            self.due(bucket, &known, pass)
         };
-        if !only(&coverage.lacking, &due).is_empty() {
-            if !is_moved {
-                self.check_room(block)?;
-            }
-            let source = self.source_of(block, source).await?;
-            if source.block.version() != census.version {
-                census = self.count(&source).await?;
-                (coverage, _) = self.assess(bucket, &census).await?;
-            }
-            let store = self.own_store().await?;
-            self.archive(&store, &source, only(&coverage.lacking, &due), &mut intact)
-                .await?;
-            let (covered, _) = self.assess(bucket, &census).await?;
-            coverage = covered;
-            if let Some(known) = self.mover.blocks.lock().get_mut(&bucket) {
-                known.archived_at = Some(Instant::now());
-            }
-            if is_moved && coverage.is_complete() {
-                // A cluster that has taken the store over during the upload may not know of these archives.
-                let store = self.own_store().await?.store;
-                self.verify(&store, &census, &mut coverage, &mut intact)
-                    .await?;
-            }
+        if !only(&job.coverage.lacking, &due).is_empty() {
+            self.archive_shards(&mut job, &due, source).await?;
         }
-        if coverage.damaged.is_some() {
+        if job.coverage.damaged.is_some() {
             // The archives on which a damaged block relied may have proved broken.
-            self.remember(self.basis(bucket, census.version), bucket, &coverage);
+            self.remember(
+                self.basis(bucket, job.census.version),
+                bucket,
+                &job.coverage,
+            );
         }
-        if pass == Pass::Urgent && !coverage.lacking.is_empty() {
+        if pass == Pass::Urgent && !job.coverage.lacking.is_empty() {
             return Err(ColdError::Later(
                 "the archives of an hour have changed meanwhile",
             ));
         }
-        if is_moved && self.is_moved(bucket) && coverage.is_complete() {
-            self.remove_block(bucket, census.version).await?;
+        if job.is_removable() && self.is_moved(bucket) {
+            self.remove_block(bucket, job.census.version).await?;
         }
         Ok(())
+    }
+
+    /// The saved count of a block if it still holds, or else a new one with the block that was counted.
+    async fn census_of(
+        &self,
+        block: &BlockInfo,
+    ) -> Result<(Census, Option<Arc<ArchiveSource>>), ColdError> {
+        let bucket = block.bucket;
+        let saved = self.with_catalogue(move |catalogue| catalogue.census(bucket));
+        let holds =
+            |census: &Census| census.version == block.version() && census.damaged.is_empty();
+        if let Some(census) = saved.await?.filter(holds) {
+            return Ok((census, None));
+        }
+        let source = self.freeze(block).await?;
+        Ok((self.count(&source).await?, Some(source)))
+    }
+
+    /// Archives the spans of some shards that no archive covers.
+    async fn archive_shards(
+        &self,
+        job: &mut BlockJob<'_>,
+        shards: &ShardSet,
+        counted: Option<Arc<ArchiveSource>>,
+    ) -> Result<(), ColdError> {
+        let bucket = job.block.bucket;
+        if !job.is_moved {
+            self.check_room(job.block)?;
+        }
+        let source = self.source_of(job.block, counted).await?;
+        if source.block.version() != job.census.version {
+            job.census = self.count(&source).await?;
+            (job.coverage, _) = self.assess(bucket, &job.census).await?;
+        }
+        let (store, spans) = (self.own_store().await?, only(&job.coverage.lacking, shards));
+        self.archive(&store, &source, spans, &mut job.intact)
+            .await?;
+        (job.coverage, _) = self.assess(bucket, &job.census).await?;
+        if let Some(known) = self.mover.blocks.lock().get_mut(&bucket) {
+            known.archived_at = Some(Instant::now());
+        }
+        if job.is_removable() {
+            // A cluster that has taken the store over during the upload may not know of these archives.
+            self.verify_job(job).await?;
+        }
+        Ok(())
+    }
+
+    async fn verify_job(&self, job: &mut BlockJob<'_>) -> Result<(), ColdError> {
+        let store = self.own_store().await?.store;
+        self.verify(&store, &job.census, &mut job.coverage, &mut job.intact)
+            .await
     }
 
     /// The block to archive. The runs that it was counted with may be older than the index is now.

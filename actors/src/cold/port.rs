@@ -49,6 +49,10 @@ impl Cold for ColdPort {
         let (probed, own, others) = join3(probe, node.own_storage(), node.ask_storage()).await;
         let others: Vec<_> = others.into_iter().map(|(_, storage)| storage).collect();
         let is_reachable = matches!(probed, Some(Ok(())));
+        let other_owner = match probed {
+            Some(Err(ColdError::OtherOwner(owner))) => Some(owner),
+            _ => None,
+        };
         let store_error = probed.and_then(Result::err).map(|error| error.to_string());
         let node_error = [&own].into_iter().chain(&others).find_map(|storage| {
             Some(format!(
@@ -65,7 +69,9 @@ impl Cold for ColdPort {
             url: tier.map(|tier| node.shared.cold.shown_url(tier.url.as_deref())),
             after_seconds: tier.map_or(0, |tier| tier.after_seconds),
             is_reachable,
-            error: store_error.or(command_error).or(node_error),
+            other_owner,
+            error: store_error.or(command_error.clone()).or(node_error),
+            command_error,
             progress,
             moved_before: moved_before.map(|bucket| bucket.start(node.shared.storage.bucket_nanos)),
             archived: node.archived(),
@@ -95,12 +101,7 @@ impl Cold for ColdPort {
         let (node, shared) = (&self.0, &self.0.shared);
         node.check_writable()?;
         node.work.check_idle()?;
-        let state = node
-            .member
-            .settings
-            .linearizable()
-            .await
-            .map_err(ColdError::from)?;
+        let state = node.newest_state().await?;
         let tier = ColdTier::in_force(&*state).filter(|tier| tier.is_enabled);
         node.probe(tier.ok_or(ColdError::Off)?.url.as_deref())
             .await?;
@@ -139,12 +140,7 @@ impl Cold for ColdPort {
                 "a restore can last at most 3650d",
             ));
         }
-        let state = node
-            .member
-            .settings
-            .linearizable()
-            .await
-            .map_err(ColdError::from)?;
+        let state = node.newest_state().await?;
         ColdTier::in_force(&*state).ok_or(ColdError::Off)?;
         restore
             .tenant

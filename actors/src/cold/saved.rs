@@ -66,7 +66,7 @@ impl ColdNode {
     pub(super) async fn save_settings(&self) -> Result<(), ColdError> {
         let mut written = None;
         for _ in 0..COLD_CHANGE_ATTEMPTS {
-            let state = self.member.settings.linearizable().await?;
+            let state = self.newest_state().await?;
             let (saved, bytes) = self.to_save(&state)?;
             if written.as_ref() == Some(&saved) {
                 self.leading.lock().saved = written;

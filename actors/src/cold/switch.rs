@@ -1,5 +1,6 @@
 //! Turns the cold tier on and off, and changes its store.
 
+use spandrel_model::amount::SECONDS_PER_DAY;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::Bucket;
 use spandrel_model::settings::{ClusterSetting, ColdTier, Update, VERSION_0_2, longest_retention};
@@ -16,8 +17,6 @@ use super::coverage::missing_objects;
 use super::error::ColdError;
 use crate::limits::{COLD_CALL_MS, COLD_PROBE_MS};
 
-const SECONDS_PER_DAY: u64 = 86_400;
-
 impl ColdNode {
     pub(super) async fn turn_on(
         &self,
@@ -25,12 +24,7 @@ impl ColdNode {
         url: Option<&str>,
         after_seconds: Option<u64>,
     ) -> Result<(), PortError> {
-        let state = self
-            .member
-            .settings
-            .linearizable()
-            .await
-            .map_err(ColdError::from)?;
+        let state = self.newest_state().await?;
         let before = ColdTier::in_force(&*state);
         let mut tier = before.clone().unwrap_or(ColdTier {
             url: None,
@@ -156,12 +150,7 @@ impl ColdNode {
     }
 
     pub(super) async fn turn_off(&self, author: &Author) -> Result<(), PortError> {
-        let state = self
-            .member
-            .settings
-            .linearizable()
-            .await
-            .map_err(ColdError::from)?;
+        let state = self.newest_state().await?;
         let Some(mut tier) = ColdTier::in_force(&*state).filter(|tier| tier.is_enabled) else {
             return Ok(());
         };

@@ -1,14 +1,13 @@
 //! The use of this node's disk, for the status and the metrics: bytes by tier, growth, and how long the room lasts.
 
 use metrics::gauge;
+use spandrel_model::amount::SECONDS_PER_DAY;
 use spandrel_model::cold::{ArchiveTotals, NodeStorage};
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_storage::block::BlockInfo;
 
 use super::ColdNode;
-use crate::housekeeping::default_reserve_bytes;
 
-const SECONDS_PER_DAY: u64 = 86_400;
 /// The growth is that of so many whole hours before the current one.
 const GROWTH_HOURS: u32 = 24;
 
@@ -49,11 +48,7 @@ impl ColdNode {
     pub(super) fn free_and_reserve(&self) -> (u64, u64) {
         let space = self.shared.env.disk.space(&self.options.data_dir);
         space.map_or((0, 0), |space| {
-            let reserve = self.options.disk_reserve_bytes;
-            (
-                space.free,
-                reserve.unwrap_or(default_reserve_bytes(space.total)),
-            )
+            (space.free, self.options.reserve_bytes(space.total))
         })
     }
 

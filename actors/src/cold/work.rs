@@ -116,7 +116,7 @@ impl ColdNode {
             errors.push(format!("the settings are not in the store: {error}"));
         }
         // The status that reports the end should count the archives of the last node too.
-        if self.member.settings.linearizable().await.is_ok() {
+        if self.newest_state().await.is_ok() {
             let _ = self.download().await;
         }
         errors
@@ -176,11 +176,11 @@ impl ColdNode {
         progress: &Progress,
     ) -> Result<(), ColdError> {
         // This also brings the manifests of the nodes before it.
-        let state = self.member.settings.linearizable().await?;
+        let state = self.newest_state().await?;
         if state.applied_index < request.applied {
             return Err(ColdError::Later("this node does not know the command yet"));
         }
-        // Errors from before an outage ended would fail the command. Those that still hold come back with the next round.
+        // Errors of an outage that has ended would be shown after the command. Lasting ones come back with the next round.
         self.errors.lock().clear();
         match request.task() {
             ColdTask::Move => self.move_now(false, progress).await,

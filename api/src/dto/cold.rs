@@ -50,8 +50,12 @@ pub struct ColdResponse {
     pub after_seconds: u64,
     /// The store has just answered the responding node, and is the cluster's own.
     pub reachable: bool,
+    /// The id of the cluster that the store names as its owner, in hexadecimal; null unless that is another cluster.
+    pub other_owner: Option<String>,
     /// The reason why the store or the work of a node fails, with advice.
     pub error: Option<String>,
+    /// The reason why the last move or restore through the responding node has failed, for a minute after its end.
+    pub command_error: Option<String>,
     /// A move or restore that was started through the responding node is running.
     pub busy: bool,
     /// Traces that were received before this time are read from archives; null while nothing has moved.
@@ -180,7 +184,9 @@ impl From<cold::ColdStatus> for ColdResponse {
             url: status.url,
             after_seconds: status.after_seconds,
             reachable: status.is_reachable,
+            other_owner: status.other_owner.map(|id| format!("{id:016x}")),
             error: status.error,
+            command_error: status.command_error,
             busy: status.progress.is_some(),
             moved_before: status.moved_before.map(Instant),
             archives: status.archived.archives,

@@ -11,6 +11,7 @@ async fn the_status_has_its_fields() {
     let node = Node::start(Fake::default()).await;
     let expected = json!({
         "enabled": true, "url": "file:///srv/cold", "afterSeconds": 604_800, "reachable": true, "error": null,
+        "otherOwner": null, "commandError": null,
         "busy": false, "movedBefore": "1970-01-01T01:00:00Z", "archives": 24, "spans": "91000", "bytes": "8200000",
         "waitingHours": 2, "progress": null, "restores": [], "readOnly": false, "warnings": [], "node": "1",
         "nodes": [{

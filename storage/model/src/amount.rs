@@ -12,6 +12,9 @@ pub struct InvalidAmount {
     pub rule: &'static str,
 }
 
+/// Seconds in a day.
+pub const SECONDS_PER_DAY: u64 = 86_400;
+
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 const PERIOD: InvalidAmount = InvalidAmount {

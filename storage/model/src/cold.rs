@@ -22,8 +22,12 @@ pub struct ColdStatus {
     pub after_seconds: u64,
     /// The store has just answered this node, and is the cluster's own.
     pub is_reachable: bool,
+    /// The id of the cluster that the store names as its owner, if that is another one.
+    pub other_owner: Option<u64>,
     /// The reason why the store or the work of a node fails, with advice.
     pub error: Option<String>,
+    /// The reason why the last move or restore through this node has failed, for a while after its end.
+    pub command_error: Option<String>,
     /// The progress of the move or restore that was started through this node, while it runs.
     pub progress: Option<ColdProgress>,
     /// Queries read the archives for traces that were received before this time.

@@ -213,7 +213,7 @@ fn check_set_aside(damaged: &[u8]) {
         assert_eq!(opens, [true, false]);
         assert_eq!(fetch(&store, "a", 6).len(), 3);
     }
-    let expired = open().expire(Bucket(4)).unwrap();
+    let expired = open().remove(&|bucket, _| bucket < Bucket(4)).unwrap();
     assert_eq!(expired.len(), 2);
     assert_eq!(RealDisk.list(dir.path()).unwrap().len(), 0);
 }
@@ -240,7 +240,7 @@ fn expiry_removes_damaged_files_too() {
         .pop()
         .unwrap();
     assert_eq!(location.bucket, Bucket(1));
-    let expired = store.expire(Bucket(4)).unwrap();
+    let expired = store.remove(&|bucket, _| bucket < Bucket(4)).unwrap();
     let buckets: Vec<u32> = expired.iter().map(|info| info.bucket.0).collect();
     assert_eq!(buckets, [1, 3, 2]);
     assert!(matches!(

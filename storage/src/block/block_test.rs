@@ -343,7 +343,7 @@ fn the_cache_of_an_expired_block_is_not_used_for_a_new_one() {
     store.commit(&write(5, "a", 0..10)).unwrap();
     check(&store, 3);
     let old = located(&store, "a", 3);
-    store.expire(Bucket(6)).unwrap();
+    store.remove(&|bucket, _| bucket < Bucket(6)).unwrap();
     assert!(matches!(
         store.newest_summary(&old),
         Err(BlockError::NoBlock { .. })

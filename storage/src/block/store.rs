@@ -216,6 +216,14 @@ impl BlockStore {
             .collect()
     }
 
+    /// The oldest bucket with a file, even one that cannot be opened.
+    #[must_use]
+    pub fn first_bucket(&self) -> Option<Bucket> {
+        let blocks = self.blocks.read();
+        let unopenable = blocks.unopenable.keys().map(|(bucket, _)| bucket);
+        blocks.files.keys().chain(unopenable).min().copied()
+    }
+
     /// Whether a bucket has a file, even one that cannot be opened.
     #[must_use]
     pub fn has_file(&self, bucket: Bucket) -> bool {
@@ -476,19 +484,11 @@ impl BlockStore {
         })
     }
 
-    /// Removes the files of all buckets before `before`, including damaged ones. Current readers can continue.
+    /// Removes the files that `is_gone` accepts. It gets the version of a block, or none for a file that cannot be opened.
+    /// A block that is being written stays, and current readers can continue.
     ///
     /// # Errors
     /// When a file cannot be removed; earlier ones are gone, and another call continues.
-    pub fn expire(&self, before: Bucket) -> Result<Vec<BlockInfo>, BlockError> {
-        self.remove(&|bucket, _| bucket < before)
-    }
-
-    /// Removes the files that `is_gone` accepts, as [`Self::expire`] does. It gets the version of a block, or none for a
-    /// file that cannot be opened. A block that is being written stays.
-    ///
-    /// # Errors
-    /// As [`Self::expire`].
     pub fn remove(
         &self,
         is_gone: &dyn Fn(Bucket, Option<BlockVersion>) -> bool,

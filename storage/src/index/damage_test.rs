@@ -320,7 +320,10 @@ fn only_old_buckets_expire() {
             .unwrap();
     }
     let bytes = store.bytes();
-    assert_eq!(store.expire(Bucket(5)).unwrap(), [Bucket(3), Bucket(4)]);
+    assert_eq!(
+        store.remove(&|bucket| bucket < Bucket(5)).unwrap(),
+        [Bucket(3), Bucket(4)]
+    );
     assert_eq!(store.bytes(), bytes / 3);
     assert_eq!(files(dir.path(), "segment").len(), 1);
     assert_eq!(find(&store, Bucket(4), "cart").unwrap(), []);

@@ -159,14 +159,6 @@ impl IndexStore {
         })
     }
 
-    /// Removes the indexes of all buckets before `before`, and returns these buckets.
-    ///
-    /// # Errors
-    /// [`IndexError::Io`].
-    pub fn expire(&self, before: Bucket) -> Result<Vec<Bucket>, IndexError> {
-        self.remove(&|bucket| bucket < before)
-    }
-
     /// Removes the indexes of the buckets that `is_gone` accepts, and returns these buckets.
     ///
     /// # Errors

@@ -295,9 +295,10 @@ impl ValueIndex {
         self.publish(bucket, Some(&before), block, merged)
     }
 
-    /// Removes the indexes of all buckets before `before`.
-    pub fn expire(&self, before: Bucket) {
-        self.remove(&|bucket| bucket < before);
+    /// The buckets with an index.
+    #[must_use]
+    pub fn buckets(&self) -> Vec<Bucket> {
+        self.blocks.read().keys().copied().collect()
     }
 
     /// Removes the indexes of the buckets that `is_gone` accepts.

@@ -179,10 +179,10 @@ fn the_index_of_a_replaced_block_is_removed() {
     fill(&index, 1, 3, 1);
     assert_eq!(index.coverage(Bucket(1), 2), ValueCoverage::default());
     assert_eq!(check(&index, 1, 3, &|_| true), 1);
-    index.expire(Bucket(2));
+    index.remove(&|bucket| bucket < Bucket(2));
     assert_eq!(index.coverage(Bucket(1), 3), ValueCoverage::default());
     assert_eq!(check(&index, 2, 5, &|_| true), 40);
-    index.expire(Bucket(3));
+    index.remove(&|bucket| bucket < Bucket(3));
     assert_eq!((files(&disk), index.bytes()), (0, 0));
 }
 

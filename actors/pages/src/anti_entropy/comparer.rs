@@ -13,11 +13,11 @@ use spandrel_model::ids::{Bucket, NodeId, ShardId, UnixNanos};
 use spandrel_raft::Settings;
 use spandrel_runtime::limits::PAGE_MAX_AGE_MS;
 use spandrel_runtime::{AssemblerMessage, Shared, Site, Stage};
-use spandrel_storage::block::{BlockError, Inventory, PagePlace, Slice};
+use spandrel_storage::block::{BlockError, BlockVersion, Inventory, PagePlace, Slice};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::inventory_cache::{BlockVersion, InventoryCache};
+use super::inventory_cache::InventoryCache;
 use super::peer::{Peer, PeerError};
 use super::server::waits_for_page;
 use crate::limits::{
@@ -192,9 +192,7 @@ impl ComparerState {
     /// The inventory of a bucket, if the block has not changed since.
     fn current_inventory(&self, bucket: Bucket) -> Option<Arc<Inventory>> {
         let block = self.arguments.shared.storage.blocks.block(bucket).ok()??;
-        self.arguments
-            .inventories
-            .current(bucket, BlockVersion::of(&block))
+        self.arguments.inventories.current(bucket, block.version())
     }
 
     /// Buckets that are due for a comparison, newest first: other nodes should hold them too, and no more pages are
@@ -267,7 +265,7 @@ impl ComparerState {
             Ok(Some(block)) => {
                 self.counting = Some(Counting {
                     bucket,
-                    version: BlockVersion::of(&block),
+                    version: block.version(),
                     after: PagePlace::default(),
                     inventory: Inventory::default(),
                 });
@@ -307,8 +305,7 @@ impl ComparerState {
         let shared = &self.arguments.shared;
         let (mut counting, next, block) = shared.block(Stage::Copy, step).await;
         let spans = counting.inventory.spans_read - before;
-        let is_same =
-            matches!(block, Ok(Some(block)) if BlockVersion::of(&block) == counting.version);
+        let is_same = matches!(block, Ok(Some(block)) if block.version() == counting.version);
         let is_large = counting.inventory.tallies.len() > MAX_INVENTORY_SLICES;
         let inventory = match next {
             Err(error) => {

@@ -6,30 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::ids::Bucket;
-use spandrel_storage::block::{BlockInfo, Inventory};
+use spandrel_storage::block::{BlockVersion, Inventory};
 use tokio::time::Instant;
 
 use crate::limits::{INVENTORY_MAX_AGE_MS, MAX_CACHED_INVENTORIES};
-
-/// Identifies the state of a block that was counted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct BlockVersion {
-    block_id: u64,
-    last_sequence: u64,
-    spans: u64,
-    sealed: bool,
-}
-
-impl BlockVersion {
-    pub(super) fn of(block: &BlockInfo) -> Self {
-        Self {
-            block_id: block.block_id,
-            last_sequence: block.last_sequence,
-            spans: block.spans,
-            sealed: block.sealed,
-        }
-    }
-}
 
 /// Shared by the comparer, which counts, and the server, which responds to other nodes.
 #[derive(Debug, Default)]
@@ -122,9 +102,8 @@ mod tests {
         let inventories = InventoryCache::default();
         let version = BlockVersion {
             block_id: 1,
-            last_sequence: 1,
+            last_page: 1,
             spans: 5,
-            sealed: true,
         };
         inventories.insert(Bucket(2), version, Ok(Arc::default()));
         tokio::time::advance(Duration::from_secs(60)).await;
@@ -140,9 +119,8 @@ mod tests {
         let inventories = InventoryCache::default();
         let version = |block_id, spans| BlockVersion {
             block_id,
-            last_sequence: 1,
+            last_page: 1,
             spans,
-            sealed: true,
         };
         inventories.request(Bucket(1));
         inventories.request(Bucket(2));

@@ -16,28 +16,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{ColdSettings, Shared};
-use spandrel_storage::archive::Request;
-use spandrel_storage::byte_cache::ByteCache;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use xxhash_rust::xxh3::xxh3_128;
 
 use self::reads::ArchiveReader;
-use crate::limits::{
-    COLD_CACHE_BYTES, COLD_CATCH_UP_MS, MAX_CACHED_PIECE_BYTES, MAX_CACHED_REQUEST_BYTES,
-};
-
-/// The memory of an entry of the cache besides its piece.
-const CACHE_ENTRY_BYTES: usize = 256;
-
-/// The hash of an object's name, and the offset of a piece in it. Objects are named by their content, so an entry is never
-/// outdated.
-type PieceKey = (u128, u64);
+use crate::limits::COLD_CATCH_UP_MS;
 
 /// The state that the queries of a coordinator share for reading archives.
 pub(crate) struct ColdAccess {
@@ -45,7 +32,6 @@ pub(crate) struct ColdAccess {
     cluster: watch::Receiver<Arc<ClusterState>>,
     /// The highest applied index that another node has reported.
     reported: AtomicU64,
-    cache: Mutex<ByteCache<PieceKey, Bytes>>,
 }
 
 impl ColdAccess {
@@ -54,7 +40,6 @@ impl ColdAccess {
             shared: Arc::clone(shared),
             cluster,
             reported: AtomicU64::new(0),
-            cache: Mutex::new(ByteCache::new(COLD_CACHE_BYTES)),
         }
     }
 
@@ -76,37 +61,6 @@ impl ColdAccess {
     /// Whether an hour from `first` on has moved, as far as this node knows.
     pub(crate) fn has_moved(&self, first: Bucket) -> bool {
         has_moved(&self.settings(), first)
-    }
-
-    /// The pieces of a request, if the cache has them all.
-    fn cached(&self, request: &Request) -> Option<Vec<Bytes>> {
-        let (object, mut cache) = (xxh3_128(request.object.as_bytes()), self.cache.lock());
-        let mut offset = request.range.start;
-        let pieces = (0..request.piece_count()).map(|_| {
-            let piece = cache.get((object, offset))?;
-            offset += piece.len() as u64;
-            Some(piece)
-        });
-        let pieces: Option<Vec<Bytes>> = pieces.collect();
-        pieces.filter(|_| offset == request.range.end)
-    }
-
-    fn keep(&self, request: &Request, pieces: &[Bytes]) {
-        let most = match pieces {
-            [_] => MAX_CACHED_PIECE_BYTES,
-            _ => MAX_CACHED_REQUEST_BYTES,
-        };
-        if request.bytes() > most {
-            return;
-        }
-        let (object, mut offset) = (xxh3_128(request.object.as_bytes()), request.range.start);
-        for piece in pieces {
-            // A slice would keep the whole response in memory.
-            let (copy, bytes) = (Bytes::copy_from_slice(piece), piece.len());
-            let mut cache = self.cache.lock();
-            cache.insert((object, offset), copy, bytes + CACHE_ENTRY_BYTES);
-            offset += bytes as u64;
-        }
     }
 
     /// Opens a tenant's archives for one query, whose requests end at `deadline`. `None` if no hour that the tenant

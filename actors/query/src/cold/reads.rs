@@ -125,7 +125,7 @@ impl ArchiveReader {
         }
         let credit = self.shared().pool.try_take(request.bytes());
         let credit = credit.ok_or(ColdFailure::Memory)?;
-        let pieces = match self.access.cached(request) {
+        let pieces = match self.shared().cold.pieces.get(request) {
             Some(pieces) => pieces,
             None => self.request(request).await?,
         };
@@ -156,7 +156,7 @@ impl ArchiveReader {
         let read = tokio::time::timeout_at(self.deadline, read).await;
         let read = read.map_err(|_| ColdFailure::Time)?;
         if let Ok(read) = &read {
-            self.access.keep(request, &read.pieces);
+            self.shared().cold.pieces.keep(request, &read.pieces);
         }
         let mut used = self.used.lock();
         if !is_counted && !read.as_ref().is_ok_and(|read| read.is_restored) {

@@ -38,7 +38,8 @@ impl DetailBudget {
     }
 }
 
-/// Leaves out the last services, spans and sets, until the details have at most [`MAX_TRACE_DETAIL_BYTES`].
+/// Leaves out the last services, spans and sets, until the details have at most [`MAX_TRACE_DETAIL_BYTES`]. The evaluator has
+/// bounded the values, but names and keys can be long too.
 pub(crate) fn shorten(details: &mut SpanDetails) {
     let mut room = MAX_SERVICE_COUNT_BYTES;
     keep_first(&mut details.services, &mut room, of_service);

@@ -1,6 +1,7 @@
-//! What the mover and the queries share of the cold tier: its settings, its store, the node's catalogue, and the
-//! restored archives.
+//! The parts of the cold tier that the mover and the queries share: its settings, its store, the node's catalogue, the
+//! restored archives, and the cache of pieces.
 
+mod piece_cache;
 mod read_only;
 pub(crate) mod store;
 
@@ -23,6 +24,7 @@ use crate::limits::STORE_QUERY_REQUESTS;
 use crate::settings::derived::Derived;
 use crate::shared::Shared;
 use crate::status::stage::Stage;
+use piece_cache::PieceCache;
 use read_only::ReadOnlyStore;
 use store::Store;
 
@@ -55,6 +57,7 @@ impl ColdSettings {
 pub struct Archives {
     pub catalogue: Catalogue,
     pub restored: RestoredObjects,
+    pub pieces: PieceCache,
     env: Env,
     /// The directory of the store that has no URL.
     own_store: PathBuf,
@@ -74,6 +77,7 @@ impl Archives {
         Self {
             catalogue: Catalogue::new(Arc::clone(&env.disk), &dir),
             restored: RestoredObjects::new(Arc::clone(&env.disk), &dir.join("restored")),
+            pieces: PieceCache::new(),
             env: env.clone(),
             own_store: dir.join("store"),
             own_manifests: dir.join("hours"),

@@ -111,6 +111,23 @@ impl Storage {
         Bucket::containing(at.minus(retention), self.bucket_nanos)
     }
 
+    /// [`Self::remove_blocks`] for the buckets before this one. It takes no lock of a writer unless there is something to
+    /// remove.
+    pub fn expire_blocks(&self, before: Bucket) -> Result<Vec<BlockInfo>, BlockError> {
+        let indexed = self.index.buckets().into_iter().map(|(bucket, ..)| bucket);
+        let mut derived = indexed
+            .chain(self.values.buckets())
+            .chain(self.recent.buckets());
+        let has_expired = self
+            .blocks
+            .first_bucket()
+            .is_some_and(|first| first < before);
+        if !has_expired && derived.all(|bucket| self.blocks.has_file(bucket)) {
+            return Ok(Vec::new());
+        }
+        self.remove_blocks(&|bucket, _| bucket < before)
+    }
+
     /// Removes the blocks that `is_gone` accepts, and all that was derived from blocks that no longer exist. A crash or an
     /// indexer may have left that behind.
     pub fn remove_blocks(

@@ -111,6 +111,11 @@ impl RecentSummaries {
         self.buckets.write().retain(|bucket, _| !is_gone(*bucket));
     }
 
+    /// The buckets that have had summaries.
+    pub(super) fn buckets(&self) -> Vec<Bucket> {
+        self.buckets.read().keys().copied().collect()
+    }
+
     /// Visits every summary with its sequence number.
     pub fn visit(&self, mut visit: impl FnMut(u64, &Arc<TraceSummary>)) {
         let buckets = self.buckets.read();

@@ -13,6 +13,7 @@ use spandrel_api::time::{format_instant, now, parse_time};
 use super::scope::{SHOW_TENANT, Scope};
 use super::{answer, connect, print_json};
 use crate::cli::ClientArgs;
+use crate::output::warn;
 use crate::progress::ProgressLine;
 use crate::waterfall::escape;
 
@@ -147,7 +148,8 @@ fn instant(flag: &str, text: &str) -> anyhow::Result<String> {
     Ok(format_instant(at))
 }
 
-/// Waits for the end of the work that has begun with `status`, and fails with its error.
+/// Waits for the end of the work that has begun with `status`, and fails with its error. Other errors of the cold tier are
+/// only warnings.
 async fn wait(
     client: &Client,
     args: &ClientArgs,
@@ -170,7 +172,8 @@ async fn wait(
         }
     }
     line.clear();
-    let Some(error) = &status.error else {
+    let Some(error) = &status.command_error else {
+        warn(status.error.as_slice());
         return Ok(status);
     };
     if args.json {

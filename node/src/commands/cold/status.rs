@@ -74,10 +74,10 @@ pub(super) fn render(status: &ColdResponse) -> String {
         (Some(_), true) => format!("cold tier  on; hours move after {}\n", after(status)),
     };
     if status.url.is_some() {
-        let state = if status.reachable {
-            "reachable"
-        } else {
-            "NOT REACHABLE"
+        let state = match (status.reachable, &status.other_owner) {
+            (true, _) => "reachable",
+            (false, Some(_)) => "OWNED BY ANOTHER CLUSTER",
+            (false, None) => "NOT REACHABLE",
         };
         out += &format!("store      {}, {state}\n", url(status));
         out += &format!("archived   {}\n", archived(status));
@@ -152,6 +152,16 @@ mod tests {
     use spandrel_model::ids::NodeId;
 
     use super::*;
+
+    #[test]
+    fn a_store_that_was_taken_over_is_not_called_unreachable() {
+        let text = render(&ColdResponse::from(ColdStatus {
+            url: Some("file:///srv/cold".to_owned()),
+            other_owner: Some(7),
+            ..ColdStatus::default()
+        }));
+        assert!(text.contains("cold, OWNED BY ANOTHER CLUSTER\n"), "{text}");
+    }
 
     #[test]
     fn the_status_tells_unknown_from_never_and_names_each_error_once() {

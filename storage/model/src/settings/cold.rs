@@ -9,12 +9,10 @@ use super::{
     ClusterSetting, Kind, StoredSettings, VERSION_0_2, from_json, invalid, longest_retention,
     to_json,
 };
-use crate::amount::format_period;
+use crate::amount::{SECONDS_PER_DAY, format_period};
 use crate::error::PortError;
 use crate::ids::{Bucket, TenantId, UnixNanos};
 use crate::limits::{MAX_RESTORES, MAX_STORE_URL_BYTES, MIN_RETENTION_SECONDS};
-
-const SECONDS_PER_DAY: u64 = 86_400;
 
 /// The store of a cluster, and when hours move there. It stays once it was set, because archives outlast `cold off`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,11 +26,14 @@ use crate::values::{HashedPages, Lookup, PageHashes, ValueHasher};
 /// The id of every week in the value index.
 const BLOCK_ID: u64 = 1;
 
+/// Archives, each with the numbers of some of its parts.
+type FoundParts = Vec<(Arc<Head>, Vec<usize>)>;
+
 /// The places where a trace may be. A part is named in vain about once in 2^40 / (its traces) lookups.
 #[derive(Debug, Clone, Default)]
 pub struct LocatedTrace {
     /// The archives, oldest first, each with the parts that have the hash of the id.
-    pub found: Vec<(Arc<Head>, Vec<usize>)>,
+    pub found: FoundParts,
     /// The archives whose ids the catalogue lacks.
     pub unknown: Vec<ArchiveId>,
 }
@@ -45,24 +48,53 @@ impl Catalogue {
         (tenant, shard, trace): (&TenantId, ShardId, TraceId),
         buckets: Range<Bucket>,
     ) -> Result<LocatedTrace, ArchiveError> {
-        let hasher = ValueHasher::new(tenant);
-        let lookup = Lookup::under_any_key(hasher, vec![vec![hasher.link(&trace.0)]]);
         self.reading(|files, transaction| {
             let mut unknown = lacking_in(transaction, Some(tenant))?;
             unknown.retain(|id| buckets.contains(&id.bucket));
-            let mut found = Vec::new();
-            for id in self.candidates(files, transaction, &lookup, &buckets)? {
-                let is_wanted = id.tenant == *tenant && buckets.contains(&id.bucket);
-                if is_wanted
-                    && is_read(transaction, &id, shard)?
-                    && let Some(head) = self.head_in(transaction, &id)?
-                {
-                    let parts = parts_with_id(transaction, &head, &lookup)?;
-                    found.extend((!parts.is_empty()).then_some((head, parts)));
-                }
-            }
+            let found = self.find(files, transaction, (tenant, shard, trace), &buckets)?;
             Ok(LocatedTrace { found, unknown })
         })
+    }
+
+    /// [`LocatedTrace::found`] for each of many traces, in one transaction.
+    ///
+    /// # Errors
+    /// When the catalogue cannot be read.
+    pub fn locate_all(
+        &self,
+        tenant: &TenantId,
+        traces: &[(ShardId, TraceId)],
+        buckets: Range<Bucket>,
+    ) -> Result<Vec<FoundParts>, ArchiveError> {
+        self.reading(|files, transaction| {
+            let find = |&(shard, trace): &(ShardId, TraceId)| {
+                self.find(files, transaction, (tenant, shard, trace), &buckets)
+            };
+            traces.iter().map(find).collect()
+        })
+    }
+
+    fn find(
+        &self,
+        files: &Files,
+        transaction: &ReadTransaction,
+        (tenant, shard, trace): (&TenantId, ShardId, TraceId),
+        buckets: &Range<Bucket>,
+    ) -> Result<FoundParts, BlockError> {
+        let hasher = ValueHasher::new(tenant);
+        let lookup = Lookup::under_any_key(hasher, vec![vec![hasher.link(&trace.0)]]);
+        let mut found = Vec::new();
+        for id in self.candidates(files, transaction, &lookup, buckets)? {
+            let is_wanted = id.tenant == *tenant && buckets.contains(&id.bucket);
+            if is_wanted
+                && is_read(transaction, &id, shard)?
+                && let Some(head) = self.head_in(transaction, &id)?
+            {
+                let parts = parts_with_id(transaction, &head, &lookup)?;
+                found.extend((!parts.is_empty()).then_some((head, parts)));
+            }
+        }
+        Ok(found)
     }
 
     /// The archives that the directory names for a hash, and those that it does not cover.

@@ -132,6 +132,21 @@ fn a_trace_twice_in_one_write_has_one_original() {
 }
 
 #[test]
+fn a_repaired_page_does_not_count_beside_its_replacement() {
+    let store = Arc::new(open(&SimulatedDisk::new(1), 1));
+    let write = write(5, "a", 0..2);
+    store.commit(&write).unwrap();
+    let damaged = snapshot(&store).1[0].page;
+    store.commit_over(&write, &[damaged].into()).unwrap();
+    let (snapshot, mut pages) = snapshot(&store);
+    let at = pages.iter().position(|page| page.page == damaged).unwrap();
+    let damaged = pages.remove(at);
+    let counting = snapshot.counting(&damaged, &fragments(&snapshot, &damaged));
+    assert!(counting.unwrap_err().is_damage());
+    assert_eq!(counts(&(snapshot, pages)).values().sum::<usize>(), 6);
+}
+
+#[test]
 fn a_snapshot_shows_no_later_commit() {
     let store = Arc::new(open(&SimulatedDisk::new(1), 1));
     store.commit(&write(5, "a", 0..2)).unwrap();

@@ -104,15 +104,41 @@ impl ArchiveList {
     pub(super) fn places(
         &self,
         scan: &Scan,
-        (shard, trace_id): (ShardId, TraceId),
+        trace: (ShardId, TraceId),
         starts: &Starts,
         gaps: &mut Gaps,
     ) -> Result<Vec<Place>, ColdFailure> {
+        let mut places = self.places_of_all(scan, &[trace], starts, gaps)?;
+        Ok(places.pop().unwrap_or_default())
+    }
+
+    /// [`Self::places`] for each of many traces.
+    pub(super) fn places_of_all(
+        &self,
+        scan: &Scan,
+        traces: &[(ShardId, TraceId)],
+        starts: &Starts,
+        gaps: &mut Gaps,
+    ) -> Result<Vec<Vec<Place>>, ColdFailure> {
         self.has_located.store(true, Ordering::Relaxed);
         let (catalogue, tenant) = (&scan.shared.cold.catalogue, &scan.request.tenant);
-        let located = catalogue.locate((tenant, shard, trace_id), self.buckets.clone())?;
+        let found = catalogue.locate_all(tenant, traces, self.buckets.clone())?;
+        let places = traces.iter().zip(found).map(|(&(shard, _), found)| {
+            let mut places = self.listed(shard, found);
+            places.retain(|place| overlap(place.starts(), starts));
+            let is_own = |place: &Place| scan.cells.contains(place.head.entry.id.bucket, shard);
+            if !places.iter().all(is_own) {
+                gaps.divided(scan.starts.clone(), shard);
+            }
+            places
+        });
+        Ok(places.collect())
+    }
+
+    /// The found parts of the archives in which the scan reads a shard.
+    fn listed(&self, shard: ShardId, found: Vec<(Arc<Head>, Vec<usize>)>) -> Vec<Place> {
         let mut places = Vec::new();
-        for (head, parts) in located.found {
+        for (head, parts) in found {
             let rank = self.ranks.get(&head.entry.id).copied();
             let has_shard = |one: &ListedArchive| one.shards.contains(shard);
             if let Some(rank) = rank.filter(|rank| self.archives.get(*rank).is_some_and(has_shard))
@@ -125,12 +151,7 @@ impl ArchiveList {
                 places.extend(parts.into_iter().map(place));
             }
         }
-        places.retain(|place| overlap(place.starts(), starts));
-        let is_own = |place: &Place| scan.cells.contains(place.head.entry.id.bucket, shard);
-        if !places.iter().all(is_own) {
-            gaps.divided(scan.starts.clone(), shard);
-        }
-        Ok(places)
+        places
     }
 
     /// Whether a trace of the journal or the blocks has archived spans too.

@@ -194,12 +194,13 @@ impl OpenPart<'_> {
         let (scan, surroundings) = (self.scan(), self.scan().surroundings());
         let keys = Vec::from_iter(candidates.iter().map(|((one, _), _)| trace_of(one)));
         let (located, mut single) = (locate(scan, &keys, &surroundings)?, Vec::new());
-        for (((fragment, mark), may_match_alone), stored) in candidates.into_iter().zip(located) {
+        let archived = self
+            .list
+            .places_of_all(scan, &keys, &surroundings, &mut tally.gaps)?;
+        let located = candidates.into_iter().zip(located).zip(archived);
+        for ((((fragment, mark), may_match_alone), stored), mut places) in located {
             let key = trace_of(&fragment);
             let trace = WeighedTrace::new(key, mark.unwrap_or_default().probability);
-            let mut places = self
-                .list
-                .places(scan, key, &surroundings, &mut tally.gaps)?;
             places.retain(|place| place.key() != self.place.key());
             if places.is_empty() && stored.is_empty() && !self.has_sibling(&fragment) {
                 single.extend(may_match_alone.then_some((fragment, trace)));

@@ -79,7 +79,8 @@ impl TraceQuery {
     }
 }
 
-/// A copy of a value that uses up some room. What does not fit is replaced by an ellipsis.
+/// A copy of a value that uses up some room; an ellipsis replaces the rest. Values are cut while they are copied, because
+/// a resource's large value would otherwise be allocated for each span.
 fn within(value: &Value, room: &mut usize) -> Value {
     *room = room.saturating_sub(size_of::<Value>());
     match value {
