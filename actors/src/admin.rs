@@ -16,6 +16,7 @@ use spandrel_runtime::disk_hang::DISK_HANGS;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{Gauges, Shared};
 
+use crate::counts::CountsNode;
 use crate::membership::Member;
 use crate::tenants::Changes;
 
@@ -24,6 +25,7 @@ pub(crate) struct AdminPort {
     pub(crate) member: Member,
     pub(crate) changes: Changes,
     pub(crate) pages: Pages,
+    pub(crate) counts: Arc<CountsNode>,
     pub(crate) query: QueryPort,
 }
 
@@ -123,6 +125,8 @@ impl Admin for AdminPort {
             FlushError::Failed(error) => {
                 PortError::unavailable("flush", error.to_string(), PRESSURE_RETRY_MS)
             }
-        })
+        })?;
+        let saved = self.counts.flush(&self.query.shards).await;
+        saved.map_err(|error| PortError::unavailable("flush", error.to_string(), PRESSURE_RETRY_MS))
     }
 }

@@ -2,7 +2,7 @@
 
 use spandrel_runtime::{Gauges, Shared};
 
-/// The credit pool and its use, in bytes. Requests and queries hold everything that the entries do not.
+/// The credit pool and its use, in bytes. Requests and queries hold everything that entries and counts do not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CreditAccount {
     /// Size of the pool.
@@ -13,6 +13,8 @@ pub struct CreditAccount {
     pub used: u64,
     /// Credit that the shards hold for their entries.
     pub held_by_entries: u64,
+    /// Credit for the table of counts and the totals.
+    pub held_by_counts: u64,
     /// Memory that the entries take.
     pub entry_bytes: u64,
 }
@@ -25,6 +27,7 @@ impl CreditAccount {
             peak: pool.peak(),
             used: pool.used(),
             held_by_entries: Gauges::total(&gauges.entry_credit),
+            held_by_counts: shared.counts.credit_bytes(),
             entry_bytes: Gauges::total(&gauges.entry_bytes),
         }
     }

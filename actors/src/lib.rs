@@ -30,6 +30,7 @@ pub mod archive_scan;
 mod backlogs;
 mod cold;
 pub mod controller;
+mod counts;
 mod credit_account;
 mod housekeeping;
 mod identity;

@@ -147,3 +147,19 @@ pub const ADOPTION_READS: usize = 3;
 pub const ADOPTION_ATTEMPTS: u32 = 8;
 /// Faults of an adoption that the status names. The log has all.
 pub const NAMED_ADOPTION_FAULTS: usize = 20;
+/// Milliseconds between two saves of the counts, and between two copies from a member. A crash loses so much.
+pub const COUNTS_SAVE_MS: u64 = 5_000;
+/// Milliseconds between two saves while nothing is counted. The gap after a crash begins at the last save.
+pub const COUNTS_IDLE_SAVE_MS: u64 = 60_000;
+/// Milliseconds between two checks whether the table of counts fills up, or a member has come back.
+pub const COUNTS_CHECK_MS: u64 = 1_000;
+/// Milliseconds that another node has to answer a call about counts.
+pub const COUNTS_CALL_MS: u64 = 2_000;
+/// Milliseconds for which a flush or a stop waits for the assemblers, and a stop for the last save.
+pub const COUNTS_BARRIER_MS: u64 = 5_000;
+/// Bytes of records in one message: half of what the links carry.
+pub const COUNTS_PART_BYTES: usize = 512 << 10;
+/// Most bytes of the sheets of all nodes. Their file takes up to twice as much.
+pub const MAX_COUNTS_BYTES: u64 = 1 << 30;
+/// On a small disk they take at most one in this many bytes.
+pub const COUNTS_DISK_SHARE: u64 = 40;

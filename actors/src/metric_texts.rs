@@ -175,6 +175,14 @@ const GAUGES: &[(&str, &str)] = &[
         "1 while this node's work for the cold tier fails",
     ),
     (
+        "spandrel_counts_bytes",
+        "Bytes of the file with the service statistics of all nodes",
+    ),
+    (
+        "spandrel_counts_failing",
+        "1 while this node cannot save its service statistics",
+    ),
+    (
         "spandrel_cold_local_bytes",
         "Bytes of this node's catalogue of the archives, and of its restored archives",
     ),

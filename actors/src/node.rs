@@ -23,6 +23,7 @@ use spandrel_shards::{Recovered, Shards, replay};
 
 use crate::admin::AdminPort;
 use crate::cold::{ColdNode, ColdPort, Founding};
+use crate::counts::CountsNode;
 use crate::credit_account::CreditAccount;
 use crate::housekeeping::default_reserve_bytes;
 use crate::identity::{Identity, RandomIds, StartIds};
@@ -104,6 +105,7 @@ pub struct Node {
     pub(crate) options: Arc<NodeOptions>,
     pub(crate) callers: Arc<Callers>,
     pub(crate) cold: Arc<ColdNode>,
+    pub(crate) counts: Arc<CountsNode>,
     /// The result of the recovery.
     pub recovery: Recovery,
 }
@@ -192,7 +194,7 @@ impl Node {
             supervisor,
             options,
             recovered,
-            recovery,
+            (recovery, founding.is_some()),
         )
         .await
         .map_err(|error| start_error("start the actors")(&error))
@@ -291,6 +293,7 @@ impl Node {
             member: self.member.clone(),
             changes: self.changes(),
             pages: self.pages.clone(),
+            counts: Arc::clone(&self.counts),
             query: self.query_port(),
         })
     }
@@ -366,14 +369,16 @@ impl Node {
         CreditAccount::of(&self.shared)
     }
 
-    /// Stops the node: other nodes take over its shards, and accepted spans become durable. No pages are built; traces
+    /// Stops the node: other nodes take over its shards, and accepted spans and their counts become durable. No pages are built; traces
     /// that wait for one stay in the journal.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         async move {
             self.member.step_down().await;
             self.shards.drain().await;
+            let is_settled = self.counts.settle(self.shards.assemblers()).await;
             let _ = self.supervisor.cast(Stop);
             let _ = self.supervisor.wait(Some(Duration::from_secs(5))).await;
+            self.counts.stop(is_settled).await;
             self.member.close().await;
             self.shared.end_jobs().await;
         }

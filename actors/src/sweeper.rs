@@ -70,7 +70,8 @@ impl Actor for Sweeper {
             if let Some(state) = state {
                 expire(&shared, &state);
                 let space = shared.env.disk.space(&data_dir);
-                let free = space.map_or(0, |space| space.free);
+                let (free, total) = space.map_or((0, u64::MAX), |it| (it.free, it.total));
+                crate::counts::expire(&shared, &state, total);
                 if let Err(error) = pruned.prune_one(&shared, &state, free) {
                     tracing::error!(%error, "expired tenants not removed from a block");
                 }

@@ -21,6 +21,7 @@ pub mod block;
 mod bloom;
 pub mod byte_cache;
 mod compression;
+pub mod counts;
 pub mod disk;
 pub mod guard;
 pub mod index;

@@ -53,3 +53,17 @@ pub const SALVAGE_WINDOW_BYTES: usize = 4 << 20;
 pub const SALVAGE_COMMIT_BYTES: usize = 8 << 20;
 /// Decoded records of verdicts that a reader keeps for its next lookups: 250 KB each at most.
 pub const MAX_DECODED_VERDICT_RECORDS: usize = 8;
+/// Bytes of the page cache of the counts. Saves touch few pages, and the system caches the file for queries.
+pub const COUNTS_CACHE_BYTES: usize = 2 << 20;
+/// Bytes of a sheet of counts, compressed or not. Within the bounds of its rows it has less than half of that.
+pub const MAX_SHEET_BYTES: usize = 32 << 20;
+/// The zstd level of sheets: the current ones are written again every few seconds.
+pub const SHEET_LEVEL: i32 = 1;
+/// Minutes after the end of an hour at which its sum is written. Nearly all its spans have arrived by then.
+pub const SUM_AFTER_MINUTES: u32 = 2;
+/// Sums of hours in one save, each of 60 sheets: those of 10,000 tenants are written within half an hour.
+pub const MAX_SUMS_PER_SAVE: usize = 64;
+/// Sheets that one transaction deletes: it delays the next save.
+pub const MAX_EXPIRED_SHEETS: usize = 4_096;
+/// Gaps of an origin beyond which the oldest are joined: people read them in receipts.
+pub const MAX_COUNT_GAPS: usize = 64;

@@ -44,7 +44,10 @@ fn plain(batch: &SpanBatch, span: &SpanHeader) -> String {
     let texts = [span.name, span.trace_state, context.service].map(|text| batch.text(text));
     let attributes = (texts_of(span.attributes), texts_of(context.attributes));
     let bytes = (span.span.len, span.hash, context.stored_bytes());
-    format!("{ids:?} {times:?} {texts:?} {attributes:?} {bytes:?}")
+    let it = span.target;
+    let names = [context.version, it.name, it.namespace].map(|text| batch.text(text));
+    let target = (it.kind, it.is_poll, it.is_placeholder, names);
+    format!("{ids:?} {times:?} {texts:?} {attributes:?} {bytes:?} {target:?}")
 }
 
 /// The spans of each record.

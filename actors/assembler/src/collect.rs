@@ -11,8 +11,9 @@ use spandrel_model::limits::{
 };
 use spandrel_model::policy::Upstream;
 
+use super::counting::NewSpan;
 use super::entry::{Entry, NO_CLASS, Phase, Row, RowInsertion};
-use super::state::{Applied, ShardState, Step};
+use super::state::{Applied, Arrival, ShardState, Step};
 use crate::limits::FREE_CONTEXT_BYTES;
 use crate::settings::CompiledSettings;
 
@@ -26,7 +27,7 @@ impl ShardState {
     pub(super) fn add(
         &mut self,
         slot: u32,
-        lsn: Lsn,
+        (lsn, arrival): (Lsn, Arrival),
         batch: &SpanBatch,
         rows: &[u32],
         step: &Step<'_>,
@@ -73,6 +74,14 @@ impl ShardState {
                     applied.spans += 1;
                     applied.conflicts += 1;
                 }
+            }
+            match arrival {
+                Arrival::Own => self.counting.new_spans.push(NewSpan {
+                    slot,
+                    row_of_entry: entry.span_count() - 1,
+                    row_of_batch: row,
+                }),
+                Arrival::Other | Arrival::Repeated => entry.calls.lacks_children = true,
             }
             entry.add_reference(lsn);
             entry.start = entry.start.min(span.start);

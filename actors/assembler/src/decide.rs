@@ -217,7 +217,7 @@ impl ShardState {
         }
     }
 
-    /// Decides all entries that are due, and marks kept ones as ready for their page.
+    /// Decides all entries that are due, marks kept ones as ready for their page, and settles their calls.
     pub fn tick(&mut self, step: &Step<'_>, effects: &mut Effects) {
         if self.repeated_late_spans.low_water().is_some() {
             self.repeated_late_spans
@@ -243,6 +243,7 @@ impl ShardState {
                 Phase::LateDropped(_) if idle || old => self.extend_drop(slot, step, effects),
                 _ => {}
             }
+            self.settle_if_due(slot, idle, old);
         }
     }
 

@@ -8,6 +8,8 @@ use spandrel_model::limits::MAX_SUMMARY_CLASSES;
 use spandrel_model::policy::{LeafBits, Upstream};
 use spandrel_model::verdict::VerdictRecord;
 
+use super::calls::Calls;
+
 /// Number of rows up to which duplicates are found by comparing all rows; a larger entry has a hash table.
 const LINEAR_ROWS: usize = 24;
 /// Rows that are allocated at once while an entry is small.
@@ -149,6 +151,8 @@ pub(crate) struct Entry {
     /// Number of `attributes()` whose keys are not standard ones.
     pub(crate) added_values: u8,
     pub(crate) rows: Vec<Row>,
+    /// The spans that this process has counted, and whose edges are not settled.
+    pub(crate) calls: Calls,
     /// Hash table over `rows`, if there are more than [`LINEAR_ROWS`].
     row_table: Option<Box<HashTable<u32>>>,
     /// Numbers of the classes, followed by those of the attributes. One allocation has less unused room than two.
@@ -192,6 +196,7 @@ impl Entry {
             added_keys: AddedKeys::default(),
             added_values: 0,
             rows: Vec::new(),
+            calls: Calls::default(),
             row_table: None,
             symbols: Vec::new(),
             class_count: 0,
@@ -376,7 +381,8 @@ impl Entry {
             }
             Phase::Kept(kept) => size_of::<Kept>() + kept.record.references.len() * 8,
         };
-        ENTRY_BASE_BYTES + (rows + table + symbols + references + phase) as u64
+        let parts = rows + table + symbols + references + phase;
+        ENTRY_BASE_BYTES + parts as u64 + self.calls.memory_bytes()
     }
 }
 

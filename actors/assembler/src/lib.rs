@@ -10,7 +10,9 @@
 
 #![allow(missing_docs)] // internal to the node; comments would repeat most names
 
+mod calls;
 mod collect;
+mod counting;
 mod decide;
 mod delays;
 mod early;

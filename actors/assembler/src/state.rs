@@ -11,6 +11,7 @@ use spandrel_model::summary::{AttributeText, SpanClass};
 use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 
+use super::counting::Counting;
 use super::entry::{Entry, EntrySize, Phase};
 use super::late_keeps::LateKeeps;
 use super::repeated_late_spans::RepeatedLateSpans;
@@ -116,6 +117,17 @@ impl HeldRecords {
     }
 }
 
+/// The way in which a record of spans has come to this replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// This process has numbered it, and so counts its spans.
+    Own,
+    /// Another node has numbered it, or an earlier process.
+    Other,
+    /// It repeats spans for joining replicas.
+    Repeated,
+}
+
 #[derive(Debug, Clone, Copy)]
 pub struct ShardOptions {
     pub shard: ShardId,
@@ -146,6 +158,7 @@ pub struct ShardState {
     table: HashTable<u32>,
     pub(crate) classes: Symbols<SpanClass>,
     pub(crate) attributes: Symbols<AttributeText>,
+    pub(crate) counting: Counting,
     pub(crate) tenants: Vec<TenantId>,
     pub(crate) entry_bytes: u64,
     pub(crate) live: usize,
@@ -171,6 +184,7 @@ impl ShardState {
             table: HashTable::new(),
             classes: Symbols::new(seed),
             attributes: Symbols::new(seed.rotate_left(17)),
+            counting: Counting::new(seed.rotate_left(34)),
             tenants: Vec::new(),
             entry_bytes: 0,
             live: 0,
@@ -236,7 +250,8 @@ impl ShardState {
     /// Memory of the entries and symbols in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        self.entry_bytes + self.classes.bytes() + self.attributes.bytes()
+        let symbols = self.classes.bytes() + self.attributes.bytes() + self.counting.names.bytes();
+        self.entry_bytes + symbols
     }
 
     /// Number of entries that are not kept.
@@ -333,8 +348,9 @@ impl ShardState {
         slot
     }
 
-    /// Removes an entry and releases its symbols.
+    /// Removes an entry, counts its last edges and releases its symbols.
     pub(crate) fn remove(&mut self, slot: u32) {
+        self.settle(slot);
         let Some(entry) = self.slots[slot as usize].take() else {
             return;
         };
@@ -390,7 +406,21 @@ impl ShardState {
         step: &Step<'_>,
         effects: &mut Effects,
     ) -> Applied {
-        self.apply_as(false, lsn, batch, rows, step, effects)
+        self.apply_as(Arrival::Other, lsn, batch, rows, step, effects)
+    }
+
+    /// Applies a record that this process has numbered, and counts its new spans.
+    pub fn apply_own(
+        &mut self,
+        lsn: Lsn,
+        batch: &SpanBatch,
+        rows: &[u32],
+        step: &Step<'_>,
+        effects: &mut Effects,
+    ) -> Applied {
+        let applied = self.apply_as(Arrival::Own, lsn, batch, rows, step, effects);
+        self.count_new_spans(batch);
+        applied
     }
 
     /// Applies spans that record `lsn` repeats for joining replicas. An existing entry gets a reference to the record.
@@ -403,19 +433,19 @@ impl ShardState {
         step: &Step<'_>,
         effects: &mut Effects,
     ) -> Applied {
-        self.apply_as(true, lsn, batch, rows, step, effects)
+        self.apply_as(Arrival::Repeated, lsn, batch, rows, step, effects)
     }
 
     fn apply_as(
         &mut self,
-        repeated: bool,
+        arrival: Arrival,
         lsn: Lsn,
         batch: &SpanBatch,
         rows: &[u32],
         step: &Step<'_>,
         effects: &mut Effects,
     ) -> Applied {
-        let mut applied = Applied::default();
+        let (mut applied, repeated) = (Applied::default(), arrival == Arrival::Repeated);
         // A decision that these spans cause covers this record.
         self.advance(lsn);
         if repeated {
@@ -460,7 +490,7 @@ impl ShardState {
             } else if let Some(entry) = self.slots[slot as usize].as_mut() {
                 entry.repeated_only = false;
             }
-            let outcome = self.add(slot, lsn, batch, mine, step);
+            let outcome = self.add(slot, (lsn, arrival), batch, mine, step);
             applied.spans += outcome.spans;
             applied.duplicates += outcome.duplicates;
             applied.conflicts += outcome.conflicts;
@@ -504,7 +534,8 @@ impl ShardState {
                     effects,
                 )
             });
-            self.add(slot, self.applied.next(), batch, &[row], step);
+            let record = (self.applied.next(), Arrival::Other);
+            self.add(slot, record, batch, &[row], step);
         }
     }
 

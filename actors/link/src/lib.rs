@@ -71,11 +71,13 @@ pub enum PeerService {
     Tenants = 8,
     /// Moves and restores of the cold tier, and the use of a node's disk.
     Cold = 9,
+    /// Copies of the counts of services.
+    Counts = 10,
 }
 
 impl PeerService {
     /// Every service.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Raft,
         Self::Shards,
         Self::Query,
@@ -85,6 +87,7 @@ impl PeerService {
         Self::Inventory,
         Self::Tenants,
         Self::Cold,
+        Self::Counts,
     ];
 
     /// The first protocol version with this service.
@@ -94,7 +97,7 @@ impl PeerService {
             Self::Raft | Self::Shards | Self::Query | Self::Membership => 1,
             Self::Copies | Self::Pages | Self::Inventory => 2,
             Self::Tenants => 4,
-            Self::Cold => 5,
+            Self::Cold | Self::Counts => 5,
         }
     }
 

@@ -157,3 +157,7 @@ pub const MAX_VERIFIED_TOGETHER: usize = 256;
 pub const PLANNED_ITEM_BYTES: usize = 128;
 /// Attempts of a query on one node while blocks are removed under it. Removals are at least a sync apart.
 pub const REMOVAL_ATTEMPTS: usize = 8;
+/// Bytes of rows of counts that a query adds up before another one gets a turn: some milliseconds.
+pub const COUNTS_STEP_BYTES: usize = 2 << 20;
+/// Minutes before its range in which the map looks for services. Calls to one that has died since are no external ones.
+pub const KNOWN_SERVICE_MINUTES: u32 = 24 * 60;

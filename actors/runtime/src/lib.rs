@@ -8,6 +8,7 @@
 
 mod admission;
 mod cold;
+mod counts;
 mod env;
 pub mod limits;
 mod messages;
@@ -27,6 +28,7 @@ pub use admission::pressure::Pressure;
 pub use admission::scans::{ScanPermit, Scans};
 pub use cold::store::Store;
 pub use cold::{Archives, ColdSettings, ReadPieces};
+pub use counts::{Counts, Losses, OwnRecord};
 pub use env::buggify::{Buggify, Site};
 pub use env::cold_store::{ColdStore, ColdStores, ListedObject, StoreAddress, StoreError};
 pub use env::memory_store::{MemoryStore, MemoryStores};

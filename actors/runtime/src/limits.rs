@@ -152,3 +152,11 @@ pub const REMEMBERED_REMOVALS: usize = 16_384;
 /// Moved hours whose bytes by tenant are counted in one round of the sweeper: a week of manifests, each read from the
 /// catalogue.
 pub const ARCHIVED_HOURS_COUNTED_AT_ONCE: usize = 168;
+/// Most bytes of the table of counts and of the totals for Prometheus, half for each: some ten thousand series.
+pub const MAX_COUNTS_MEMORY_BYTES: u64 = 16 << 20;
+/// On a small node they take at most one in this many bytes of credit.
+pub const COUNTS_CREDIT_SHARE: u64 = 8;
+/// Milliseconds without a copy of a node's counts after which receipts name it: three rounds.
+pub const COUNTS_SILENT_MS: u64 = 15_000;
+/// Milliseconds after a range in which lost counts may belong to it: spans arrive after they have ended.
+pub const COUNTS_GAP_REACH_MS: u64 = 300_000;

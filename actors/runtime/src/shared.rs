@@ -14,6 +14,7 @@ use crate::admission::fair_shares::FairShares;
 use crate::admission::pressure::Pressure;
 use crate::admission::scans::Scans;
 use crate::cold::Archives;
+use crate::counts::Counts;
 use crate::env::Env;
 use crate::env::jobs::Jobs;
 use crate::quotas::Quotas;
@@ -31,6 +32,8 @@ pub struct Shared {
     pub storage: Storage,
     /// The archives of the cold tier.
     pub cold: Archives,
+    /// The statistics of services and the edges between them.
+    pub counts: Counts,
     pub settings: SettingsInForce,
     /// Memory for requests, trace entries and queries.
     pub pool: Arc<CreditPool>,
@@ -59,6 +62,7 @@ impl Shared {
         Self {
             gauges: Gauges::new(storage.router.shards()),
             cold: Archives::new(&env, data_dir),
+            counts: Counts::new(&env, node, data_dir, &pool),
             settings: SettingsInForce::new(settings),
             pressure: Pressure::default(),
             copy_progress: CopyProgress::default(),

@@ -18,6 +18,7 @@ pub struct PeerRouter {
     inventory: Slot,
     tenants: Slot,
     cold: Slot,
+    counts: Slot,
 }
 
 type Slot = RwLock<Option<Arc<dyn PeerHandler>>>;
@@ -51,6 +52,7 @@ impl PeerRouter {
             PeerService::Inventory => &self.inventory,
             PeerService::Tenants => &self.tenants,
             PeerService::Cold => &self.cold,
+            PeerService::Counts => &self.counts,
         }
     }
 }

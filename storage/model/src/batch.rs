@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::ids::{SpanId, TenantId, TraceId, UnixNanos};
 use crate::limits::UNKNOWN_SERVICE;
 use crate::otlp::RawContext;
+use crate::services::Target;
 
 /// A range of bytes of [`SpanBatch::buffer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -165,6 +166,8 @@ pub struct Context {
     pub scope_schema_url: Slice,
     /// Text of the resource's `service.name`; empty when absent.
     pub service: Slice,
+    /// Text of the resource's `service.version`, not checked for UTF-8; empty when absent.
+    pub version: Slice,
     /// The attributes of interest of the resource, and those of the scope that have added keys.
     pub attributes: Run,
 }
@@ -215,6 +218,8 @@ pub struct SpanHeader {
     pub hash: u64,
     /// The span's attributes of interest, and those of its events and links that have added keys.
     pub attributes: Run,
+    /// The other end of its call.
+    pub target: Target,
 }
 
 /// Spans of one tenant that arrived in one request.

@@ -36,6 +36,7 @@ pub mod routing;
 pub mod search;
 pub mod search_plan;
 pub mod series;
+pub mod services;
 pub mod settings;
 pub mod shard_set;
 pub mod span_tree;

@@ -15,6 +15,7 @@ use crate::search::{
     MissingPart, NamesAnswer, NamesRequest, SearchAnswer, SearchRequest, TraceState,
 };
 use crate::series::{SeriesAnswer, SeriesRequest};
+use crate::services::{MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest};
 use crate::settings::{ClusterSetting, Stored, StoredSettings, Update};
 use crate::tenancy::{Author, Limit};
 use crate::verdict::{Trigger, Verdict};
@@ -240,6 +241,24 @@ pub trait Query: Send + Sync {
     /// As [`Query::search`].
     async fn names(&self, request: NamesRequest) -> Result<NamesAnswer, PortError>;
 
+    /// Adds up calls, errors and durations of all spans, also of those that were dropped.
+    ///
+    /// # Errors
+    /// As [`Query::search`]; `Invalid` for too many steps; `Unavailable` when the counts cannot be read in time.
+    async fn statistics(&self, request: StatisticsRequest) -> Result<StatisticsAnswer, PortError>;
+
+    /// Adds up the calls between services, queues, databases and outside hosts.
+    ///
+    /// # Errors
+    /// As [`Query::statistics`].
+    async fn service_map(&self, request: MapRequest) -> Result<MapAnswer, PortError>;
+
+    /// The counters of this node alone, for Prometheus.
+    ///
+    /// # Errors
+    /// As [`Query::search`].
+    async fn service_totals(&self, tenant: &TenantId) -> Result<ServiceTotals, PortError>;
+
     /// The hashes that attribute rules may have stored for a text.
     fn stored_forms(&self, tenant: &TenantId, text: &str) -> Vec<String>;
 
@@ -368,7 +387,7 @@ pub trait Admin: Send + Sync {
     /// `Invalid` when too many are valid; `Unavailable`.
     async fn create_join_token(&self) -> Result<NewJoinToken, PortError>;
 
-    /// Writes kept traces to blocks and the index immediately, without waiting for full pages.
+    /// Writes kept traces to blocks and the index immediately, without waiting for full pages, and saves the counts.
     ///
     /// # Errors
     /// `Unavailable` when the disk fails.

@@ -67,6 +67,16 @@ pub enum BlockError {
 }
 
 impl BlockError {
+    /// Its text without the word "block", for the other stores that use this type.
+    pub(crate) fn cause(&self) -> String {
+        match self {
+            Self::Corrupt { part } => format!("it is damaged: {part}"),
+            Self::Io(error) => error.to_string(),
+            Self::Database(error) => error.to_string(),
+            other => other.to_string(),
+        }
+    }
+
     /// True when stored bytes are damaged, so that a retry cannot succeed.
     #[must_use]
     pub fn is_damage(&self) -> bool {

@@ -45,5 +45,5 @@ pub use store::{BlockInfo, BlockOptions, BlockStore};
 pub use write::commit::BlockWrite;
 
 pub(crate) use copies::export::page_of;
-pub(crate) use error::panic_as_damage;
+pub(crate) use error::{corrupt, panic_as_damage};
 pub(crate) use write::commit::durable;

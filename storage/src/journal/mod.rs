@@ -27,7 +27,7 @@ mod slice;
 mod store;
 mod upkeep;
 mod walk;
-mod wire;
+pub(crate) mod wire;
 
 /// Suffix of a damaged file that was set aside.
 const SET_ASIDE: &str = ".corrupt";

@@ -4,6 +4,7 @@
 //! The data of this node is queried without the links. A node that is alone in its cluster needs no plan. One that
 //! holds everything plans all the same, because others may be able to read data that it cannot.
 
+mod counts;
 mod holder_parts;
 mod merge;
 #[cfg(test)]
@@ -33,6 +34,9 @@ use spandrel_model::search::{
     ColdReads, MissingPart, NamesAnswer, NamesRequest, Receipt, SearchAnswer, SearchRequest,
 };
 use spandrel_model::series::{SeriesAnswer, SeriesRequest};
+use spandrel_model::services::{
+    MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
+};
 use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -120,6 +124,25 @@ impl Query for Coordinator {
         });
         self.observe("names", started);
         answer
+    }
+
+    async fn statistics(&self, request: StatisticsRequest) -> Result<StatisticsAnswer, PortError> {
+        let started = self.now();
+        let answer = self.add_up_spans(request).await;
+        self.observe("statistics", started);
+        answer
+    }
+
+    async fn service_map(&self, request: MapRequest) -> Result<MapAnswer, PortError> {
+        let started = self.now();
+        let answer = self.add_up_edges(request).await;
+        self.observe("map", started);
+        answer
+    }
+
+    async fn service_totals(&self, tenant: &TenantId) -> Result<ServiceTotals, PortError> {
+        let _turn = self.turn(tenant, QUERY_QUEUE_MS).await?;
+        Ok(self.local().shared.counts.totals.lock().of(tenant))
     }
 
     fn stored_forms(&self, tenant: &TenantId, text: &str) -> Vec<String> {

@@ -101,6 +101,11 @@ pub enum AssemblerMessage {
     ),
     /// Decides traces early until about this many bytes are free.
     DecideEarly(u64),
+    /// The response says that all earlier records are counted; with `settles`, the edges of open traces too.
+    Counted {
+        settles: bool,
+        reply: oneshot::Sender<()>,
+    },
 }
 
 impl ractor::Message for AssemblerMessage {}

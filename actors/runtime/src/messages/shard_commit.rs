@@ -8,6 +8,8 @@ use spandrel_model::credit::Credit;
 use spandrel_model::ids::Lsn;
 use spandrel_model::verdict::VerdictRecord;
 
+use crate::counts::OwnRecord;
+
 /// A committed record for its shard's assembler.
 pub struct ShardCommit {
     pub lsn: Lsn,
@@ -41,6 +43,8 @@ pub enum ReplicaRecord {
         credit: Credit,
         /// Covers the frame's bytes until their last reader is done.
         request: Arc<Credit>,
+        /// Present if this process has numbered the record.
+        own: Option<OwnRecord>,
     },
     Verdicts {
         records: Arc<[VerdictRecord]>,

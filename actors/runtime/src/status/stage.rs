@@ -24,16 +24,18 @@ pub enum Stage {
     Copy,
     /// Counting blocks and writing archives for the cold tier, and keeping the catalogue.
     Archive,
+    /// Saving and copying the counts of services. The counting itself is a part of `Assemble`.
+    Count,
 }
 
 /// One counter per stage, looked up once.
-pub(crate) struct StageCounters([Counter; 10]);
+pub(crate) struct StageCounters([Counter; 11]);
 
 impl StageCounters {
     pub(crate) fn new() -> Self {
         let names = [
             "scan", "frame", "commit", "assemble", "page", "index", "seal", "query", "copy",
-            "archive",
+            "archive", "count",
         ];
         Self(names.map(|stage| counter!("spandrel_stage_cpu_nanoseconds_total", "stage" => stage)))
     }

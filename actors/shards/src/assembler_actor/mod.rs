@@ -20,8 +20,8 @@ use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::VerdictRecord;
 use spandrel_runtime::{
-    AssemblerMessage, Generation, RecordSpans, ReplicaRecord, ShardCommit, ShardRole, Shared,
-    Stage, StoredTraces,
+    AssemblerMessage, Generation, OwnRecord, RecordSpans, ReplicaRecord, ShardCommit, ShardRole,
+    Shared, Stage, StoredTraces,
 };
 use tokio::sync::oneshot;
 
@@ -109,8 +109,10 @@ impl Actor for Assembler {
     async fn pre_start(
         &self,
         _: ActorRef<AssemblerMessage>,
-        arguments: AssemblerArguments,
+        mut arguments: AssemblerArguments,
     ) -> Result<AssemblerState, ActorProcessingErr> {
+        let table = Arc::clone(&arguments.shared.counts.table);
+        arguments.state.count_into(table);
         Ok(AssemblerState {
             shared: arguments.shared,
             shard: arguments.shard,
@@ -262,6 +264,12 @@ impl AssemblerState {
                 };
                 let _ = reply.send(promotion);
             }
+            AssemblerMessage::Counted { settles, reply } => {
+                if settles {
+                    self.state.settle_all();
+                }
+                let _ = reply.send(());
+            }
             AssemblerMessage::DecideEarly(bytes) => {
                 self.state.free_memory(bytes, &step, &mut self.effects);
             }
@@ -361,12 +369,13 @@ impl AssemblerState {
                 spans,
                 credit,
                 request,
+                own,
             } => {
                 let scanned = Step {
                     settings: &spans.settings,
                     ..*step
                 };
-                self.apply(lsn, &spans, &scanned);
+                self.apply(lsn, &spans, own, &scanned);
                 drop(request);
                 self.credit.join(credit);
             }
@@ -384,7 +393,7 @@ impl AssemblerState {
         }
     }
 
-    fn apply(&mut self, lsn: Lsn, spans: &RecordSpans, step: &Step<'_>) {
+    fn apply(&mut self, lsn: Lsn, spans: &RecordSpans, own: Option<OwnRecord>, step: &Step<'_>) {
         let (batch, rows, repeated) = (&spans.batch, spans.rows(), spans.repeated);
         let node = self.shared.node.0;
         if tracing::enabled!(tracing::Level::TRACE) {
@@ -396,6 +405,10 @@ impl AssemblerState {
         let (state, effects) = (&mut self.state, &mut self.effects);
         let applied = if repeated {
             state.apply_repeated(lsn, batch, rows, step, effects)
+        } else if let Some(own) = own {
+            let applied = state.apply_own(lsn, batch, rows, step, effects);
+            own.counted();
+            applied
         } else {
             state.apply(lsn, batch, rows, step, effects)
         };

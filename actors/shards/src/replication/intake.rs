@@ -452,6 +452,7 @@ impl Decoded {
                     spans,
                     credit,
                     request: Arc::clone(&request),
+                    own: None,
                 };
                 records.insert(number, record);
             }

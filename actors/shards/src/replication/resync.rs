@@ -290,6 +290,7 @@ async fn offer(
     let part = Part {
         shard: log.shard,
         spans,
+        own: None,
         credit: growth,
         request: Arc::new(request),
         ticket,

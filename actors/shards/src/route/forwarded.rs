@@ -200,6 +200,7 @@ impl ForwardedSpans {
                     credit,
                     request: Arc::clone(&request),
                     ticket: ticket.clone(),
+                    own: None,
                 };
                 parts.push((number, part));
             }

@@ -146,6 +146,7 @@ impl Dispatcher {
             credit: growth.split(part.growth),
             request: Arc::clone(&request.request),
             ticket: ticket.clone(),
+            own: None,
         });
         let append = append.collect();
         drop(ticket);

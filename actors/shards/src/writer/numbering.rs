@@ -60,7 +60,8 @@ impl WriterState {
             for (head, part) in heads.iter_mut().zip(frame.parts) {
                 if let Some(primary) = self.shards.led_mut(head.shard) {
                     head.term = primary.term;
-                    head.lsn = primary.number(Record::Spans(part));
+                    let record = Record::Spans(part).owned(&self.shared.counts.losses);
+                    head.lsn = primary.number(record);
                 }
             }
             match frame.encoded.numbered(frame.received_at, &heads) {
@@ -131,7 +132,7 @@ impl WriterState {
             }
         }
         let (term, content, followers) = (primary.term, record.content(), primary.live());
-        let lsn = primary.number(record);
+        let lsn = primary.number(record.owned(&self.shared.counts.losses));
         let item = BuildItem {
             shard,
             term,

@@ -8,7 +8,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, NodeId, ShardId, Term, UnixNanos};
 use spandrel_model::verdict::{Trigger, VerdictRecord};
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
-use spandrel_runtime::{RecordSpans, ReplicaRecord, ShardCommit};
+use spandrel_runtime::{Losses, OwnRecord, RecordSpans, ReplicaRecord, ShardCommit};
 use spandrel_storage::journal::{EncodedFrame, RecordHead};
 use tokio::sync::oneshot;
 
@@ -43,6 +43,16 @@ impl Record {
             Self::Spans(part) => part.shard,
             Self::Verdicts(shard, ..) => *shard,
         }
+    }
+
+    /// The record as this process numbers it: with the duty to count its spans, unless they are repeated.
+    pub(super) fn owned(mut self, losses: &Losses) -> Self {
+        if let Self::Spans(part) = &mut self
+            && !part.spans.repeated
+        {
+            part.own = Some(losses.own(part.spans.batch.received_at));
+        }
+        self
     }
 
     pub(super) fn into_spans(self) -> Option<Part> {
@@ -99,6 +109,7 @@ impl Record {
                     spans: part.spans,
                     credit: part.credit,
                     request: part.request,
+                    own: part.own,
                 };
                 (record, Some(part.ticket))
             }
@@ -138,6 +149,8 @@ pub(crate) struct Part {
     /// Pays for the bytes of the request while they are in use.
     pub(crate) request: Arc<Credit>,
     pub(crate) ticket: Ticket,
+    /// The duty to count the spans, from their numbering on.
+    pub(crate) own: Option<OwnRecord>,
 }
 
 impl Part {

@@ -19,6 +19,7 @@ mod rewrite;
 mod rules;
 mod scan;
 mod scoped;
+mod target_keys;
 mod text;
 mod threshold;
 mod times;

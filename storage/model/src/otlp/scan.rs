@@ -196,6 +196,7 @@ impl<'r> Scan<'r> {
             resource,
             resource_schema_url: schema_url,
             service: walked.service,
+            version: walked.version,
             attributes: self.run_since(attributes_before),
             ..Context::default()
         };

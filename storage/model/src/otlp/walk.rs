@@ -1,6 +1,7 @@
 //! Walks one span, resource or scope: checks its whole structure and reads the header without copying.
 
 use super::report::RejectReason;
+use super::target_keys::TargetKeys;
 use super::value::{Value, parts_of, walk_any_value, walk_key_value};
 use super::wire::{Reader, WireFault, low_i32};
 use super::{SERVICE_NAME, number};
@@ -59,6 +60,8 @@ pub(super) struct WalkedSpan {
 pub(super) struct WalkedContext {
     /// For a resource: the text of `service.name`.
     pub(super) service: Slice,
+    /// For a resource: the text of `service.version`.
+    pub(super) version: Slice,
     /// True when the message may need a rewrite.
     pub(super) rewrite: bool,
     /// Why all of its spans are rejected.
@@ -95,6 +98,7 @@ impl Walker<'_> {
         let (mut attribute_count, mut event_count, mut link_count) = (0_usize, 0_usize, 0_usize);
         let mut rewrite = false;
         let mut fault = None;
+        let mut target = TargetKeys::default();
         let mut rest = message;
         while !rest.is_empty() {
             let (number, field) = rest.field()?;
@@ -110,6 +114,7 @@ impl Walker<'_> {
                 number::SPAN_ATTRIBUTES => {
                     attribute_count += 1;
                     let found = self.attribute(field.bytes()?)?;
+                    target.note(found.key.rest(), &found.value);
                     if found.rewrite {
                         rewrite = true;
                     } else if let Err(reason) = self.report(&found, attributes) {
@@ -157,6 +162,7 @@ impl Walker<'_> {
             flags,
             hash: 0,
             attributes: Run::default(),
+            target: target.target(SpanKind::from_wire(kind), link_count > 0),
         };
         check_text(name)?;
         check_text(trace_state)?;
@@ -196,6 +202,11 @@ impl Walker<'_> {
                     if let (SERVICE_NAME, Value::Text(text)) = (found.key.rest(), found.value) {
                         walked.rewrite |= self.is_longer(text, MAX_NAME_BYTES);
                         service.get_or_insert(text);
+                    }
+                    if let (b"service.version", Value::Text(text)) = (found.key.rest(), found.value)
+                        && walked.version.is_empty()
+                    {
+                        walked.version = text.slice();
                     }
                     if let Err(reason) = self.report(&found, attributes) {
                         walked.add_fault(reason);

@@ -204,10 +204,5 @@ impl Files {
 
 /// Converts an error. The catalogue shares the type of the block store, whose texts speak of a block.
 fn failed(error: &BlockError) -> ArchiveError {
-    ArchiveError::Catalogue(match error {
-        BlockError::Corrupt { part } => format!("it is damaged: {part}"),
-        BlockError::Io(error) => error.to_string(),
-        BlockError::Database(error) => error.to_string(),
-        other => other.to_string(),
-    })
+    ArchiveError::Catalogue(error.cause())
 }

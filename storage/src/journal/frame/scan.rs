@@ -14,6 +14,7 @@ use spandrel_model::batch::{
 };
 use spandrel_model::ids::{Lsn, ShardId, SpanId, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::interest::Interests;
+use spandrel_model::services::{Target, TargetKind};
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -25,7 +26,7 @@ use crate::limits::MAX_SCAN_BYTES;
 use crate::wire::Wire;
 
 /// Version of the format that this code writes.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 /// Size of version, fingerprint of the interests, and seal.
 const HEADER_BYTES: usize = 17;
 /// The tag before a group of spans that arrived together. No [`RecordKind`] has this number.
@@ -46,6 +47,15 @@ mod shape {
     /// The trace id is the same as in the row before.
     pub(super) const SAME_TRACE: u8 = 1 << 5;
     pub(super) const PARENT: u8 = 1 << 6;
+    /// A target follows the attributes.
+    pub(super) const TARGET: u8 = 1 << 7;
+}
+
+/// The first byte of a target: its kind, and flags.
+mod target {
+    pub(super) const KIND: u8 = 0b11;
+    pub(super) const POLL: u8 = 1 << 2;
+    pub(super) const PLACEHOLDER: u8 = 1 << 3;
 }
 
 /// The types of attribute values.
@@ -155,6 +165,7 @@ impl ScanWriter {
                 }
                 let context = batch.context(span);
                 put_text(&mut self.out, batch.bytes(context.service));
+                put_text(&mut self.out, batch.bytes(context.version));
                 put_varint(&mut self.out, context.stored_bytes() as u64);
                 put_attributes(&mut self.out, batch, context.attributes);
             }
@@ -164,6 +175,8 @@ impl ScanWriter {
         let mut shape = span.kind as u8 | (span.status as u8) << shape::STATUS_SHIFT;
         shape |= if same_trace { shape::SAME_TRACE } else { 0 };
         shape |= if has_parent { shape::PARENT } else { 0 };
+        let has_target = span.target != Target::default();
+        shape |= if has_target { shape::TARGET } else { 0 };
         out.push(shape);
         if !same_trace {
             out.extend_from_slice(&span.trace_id.0);
@@ -181,6 +194,9 @@ impl ScanWriter {
         put_text(out, batch.bytes(span.name));
         put_text(out, batch.bytes(span.trace_state));
         put_attributes(out, batch, span.attributes);
+        if has_target {
+            put_target(out, batch, &span.target);
+        }
     }
 
     /// Finishes the scan and binds it to the frame with this checksum; empty when there is none.
@@ -214,6 +230,19 @@ fn seal(scan: &[u8], frame: u64) -> u64 {
 fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     put_varint(out, text.len() as u64);
     out.extend_from_slice(text);
+}
+
+fn put_target(out: &mut Vec<u8>, batch: &SpanBatch, of_span: &Target) {
+    let mut first = of_span.kind as u8;
+    first |= if of_span.is_poll { target::POLL } else { 0 };
+    first |= if of_span.is_placeholder {
+        target::PLACEHOLDER
+    } else {
+        0
+    };
+    out.push(first);
+    put_text(out, batch.bytes(of_span.name));
+    put_text(out, batch.bytes(of_span.namespace));
 }
 
 fn put_attributes(out: &mut Vec<u8>, batch: &SpanBatch, run: Run) {
@@ -372,7 +401,7 @@ impl ScanReader<'_> {
             std::cmp::Ordering::Less => {}
             std::cmp::Ordering::Greater => return None,
             std::cmp::Ordering::Equal => {
-                let service = self.text()?;
+                let (service, version) = (self.text()?, self.text()?);
                 let resource = Slice {
                     offset: ABSENT,
                     len: self.reader.varint_u32()?,
@@ -381,6 +410,7 @@ impl ScanReader<'_> {
                 batch.contexts.push(Context {
                     resource,
                     service,
+                    version,
                     attributes,
                     ..Context::default()
                 });
@@ -421,6 +451,26 @@ impl ScanReader<'_> {
             flags,
             hash,
             attributes: self.read_attributes(&mut batch.attributes)?,
+            target: match shape & shape::TARGET {
+                0 => Target::default(),
+                _ => self.read_target()?,
+            },
+        })
+    }
+
+    fn read_target(&mut self) -> Option<Target> {
+        let first = self.reader.byte()?;
+        Some(Target {
+            kind: match first & target::KIND {
+                0 => TargetKind::None,
+                1 => TargetKind::Queue,
+                2 => TargetKind::Database,
+                _ => TargetKind::Peer,
+            },
+            name: self.text()?,
+            namespace: self.text()?,
+            is_poll: first & target::POLL != 0,
+            is_placeholder: first & target::PLACEHOLDER != 0,
         })
     }
 

@@ -1,0 +1,292 @@
+//! The calls of a trace whose edges depend on other spans, and their settling.
+//!
+//! A server's caller is the service of its parent. A client calls an external peer only if no span answers it, and a
+//! consumer counts only if no consumer below it does. Spans arrive in any order, so these wait in their entry until the
+//! trace has ended. A verdict would be too early, because an error keeps a trace before its other spans arrive.
+
+use std::hash::Hasher;
+
+use foldhash::fast::FoldHasher;
+use spandrel_model::batch::{SpanKind, StatusCode};
+use spandrel_model::services::limits::MAX_COUNTED_NAME_BYTES;
+use spandrel_model::services::{EdgeKind, Minute, OTHER, RowKey, Subject, TenantCounter};
+use spandrel_model::summary::SpanClass;
+
+use super::entry::Entry;
+use super::state::ShardState;
+use super::symbols::{Symbol, Symbols};
+
+/// Calls that are allocated at once while an entry is small.
+const CALLS_STEP: usize = 4;
+/// Number of calls from which the allocation doubles instead.
+const MANY_CALLS: usize = 16;
+
+/// The name of a service, a queue or a peer.
+#[derive(Debug)]
+pub(crate) struct Name(Box<[u8]>);
+
+impl Name {
+    /// Enough of a name for the table, which cuts it at a character.
+    pub(crate) fn cut(name: &[u8]) -> &[u8] {
+        &name[..name.len().min(MAX_COUNTED_NAME_BYTES + 4)]
+    }
+
+    /// Takes a reference to a name.
+    pub(crate) fn retain(names: &mut Symbols<Self>, name: &[u8]) -> u32 {
+        let number = names.intern(Self::cut(name));
+        names.retain(number);
+        number
+    }
+}
+
+impl Symbol for Name {
+    type Borrowed<'a> = &'a [u8];
+
+    fn hash(name: &[u8], hasher: &mut FoldHasher<'_>) {
+        hasher.write(name);
+    }
+
+    fn matches(&self, name: &[u8]) -> bool {
+        *self.0 == *name
+    }
+
+    fn own(name: &[u8]) -> Self {
+        Self(name.into())
+    }
+
+    fn borrow(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn text_bytes(&self) -> usize {
+        self.0.len()
+    }
+}
+
+/// A span that waits for settling. Each of its names holds a reference to a symbol.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Call {
+    pub(crate) parent: [u8; 8],
+    pub(crate) nanos: u64,
+    /// Its row in the entry.
+    pub(crate) row: u32,
+    pub(crate) minute: Minute,
+    /// Its service, if its row has no class.
+    pub(crate) service: u32,
+    /// Its queue or peer.
+    pub(crate) target: u32,
+    pub(crate) kind: SpanKind,
+    /// False for a span that is listed only for the edges of others.
+    pub(crate) has_edge: bool,
+    pub(crate) is_error: bool,
+    /// Settling has found the parent of this server.
+    pub(crate) has_caller: bool,
+}
+
+impl Call {
+    pub(crate) const NO_NAME: u32 = u32::MAX;
+
+    fn key(&self) -> (u64, SpanKind) {
+        (u64::from_ne_bytes(self.parent), self.kind)
+    }
+}
+
+/// The calls of an entry.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Calls {
+    list: Vec<Call>,
+    /// The last tick found the entry idle, and no call has come since.
+    is_idle: bool,
+    /// The entry was settled because of its age.
+    was_old: bool,
+    /// The trace has spans that the list lacks: they were counted elsewhere, or settled before their parents came.
+    pub(crate) lacks_children: bool,
+}
+
+impl Calls {
+    /// Adds a call, and returns the growth of the memory in bytes.
+    pub(crate) fn push(&mut self, call: Call) -> u64 {
+        let before = self.memory_bytes();
+        if self.list.len() == self.list.capacity() && self.list.len() < MANY_CALLS {
+            self.list.reserve_exact(CALLS_STEP);
+        }
+        self.list.push(call);
+        self.is_idle = false;
+        self.memory_bytes() - before
+    }
+
+    /// Whether the last call has this parent and kind.
+    pub(crate) fn ends_with(&self, parent: [u8; 8], kind: SpanKind) -> bool {
+        let last = self.list.last();
+        last.is_some_and(|last| (last.parent, last.kind) == (parent, kind))
+    }
+
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        (self.list.capacity() * size_of::<Call>()) as u64
+    }
+}
+
+impl ShardState {
+    /// Settles an entry that is idle and has a root, or that has become old.
+    pub(super) fn settle_if_due(&mut self, slot: u32, is_idle: bool, is_old: bool) {
+        let Some(entry) = self.slots[slot as usize].as_mut() else {
+            return;
+        };
+        let becomes_old = is_old && !entry.calls.was_old;
+        entry.calls.is_idle = is_idle || becomes_old;
+        entry.calls.was_old |= is_old;
+        if (is_idle && entry.has_root) || becomes_old {
+            self.settle(slot);
+        }
+    }
+
+    /// Settles all entries, because the node stops.
+    pub fn settle_all(&mut self) {
+        for slot in (0..).take(self.slots.len()) {
+            self.settle(slot);
+        }
+    }
+
+    /// Counts the edges of an entry's calls, and empties the list. External peers count only if the entry has waited for
+    /// children and would have them all.
+    pub(super) fn settle(&mut self, slot: u32) {
+        let entry = self.slots[slot as usize].as_mut();
+        let Some(entry) = entry.filter(|entry| !entry.calls.list.is_empty()) else {
+            return;
+        };
+        self.entry_bytes -= entry.calls.memory_bytes();
+        let mut calls = std::mem::take(&mut entry.calls.list);
+        calls.sort_unstable_by_key(Call::key);
+        if let Some(table) = &self.counting.table {
+            let mut table = table.lock();
+            let mut settling = Settling {
+                entry,
+                classes: &self.classes,
+                names: &self.counting.names,
+                counter: table.of(&self.tenants[entry.tenant as usize]),
+            };
+            settling.count_callers(&mut calls);
+            let has_orphans = settling.count_rest(&calls);
+            entry.calls.lacks_children |= has_orphans;
+        }
+        let names = calls.iter().flat_map(|call| [call.service, call.target]);
+        for name in names.filter(|name| *name != Call::NO_NAME) {
+            self.counting.names.release(name);
+        }
+    }
+}
+
+/// The settling of one entry. Its functions take the calls sorted by [`Call::key`].
+struct Settling<'a, 't> {
+    entry: &'a Entry,
+    classes: &'a Symbols<SpanClass>,
+    names: &'a Symbols<Name>,
+    counter: TenantCounter<'t>,
+}
+
+impl<'a> Settling<'a, '_> {
+    fn class(&self, row: u32) -> Option<&'a SpanClass> {
+        let position = self.entry.rows[row as usize].class;
+        let number = self.entry.classes().get(usize::from(position))?;
+        self.classes.get(*number)
+    }
+
+    fn name(&self, number: u32) -> &'a [u8] {
+        self.names.get(number).map_or(&[], |name| &name.0)
+    }
+
+    fn count(&mut self, call: &Call, kind: EdgeKind, other: &[u8], has_failed: bool) {
+        let service = match self.class(call.row) {
+            Some(class) => class.service.as_bytes(),
+            None => self.name(call.service),
+        };
+        let (sheet, key) = (
+            (Subject::Edges, call.minute),
+            RowKey::of_edge(service, kind, other),
+        );
+        let is_error = call.is_error || has_failed;
+        self.counter.count(sheet, key, call.nanos, is_error);
+    }
+
+    /// The place of the first child of a row that has this kind.
+    fn child(&self, calls: &[Call], row: u32, kind: SpanKind) -> Option<usize> {
+        let id = self.entry.rows[row as usize].span_id;
+        let key = (u64::from_ne_bytes(id), kind);
+        let first = calls.partition_point(|call| call.key() < key);
+        let is_child = calls.get(first).is_some_and(|call| call.key() == key);
+        is_child.then_some(first)
+    }
+
+    /// Counts the servers whose parents the entry has.
+    fn count_callers(&mut self, calls: &mut [Call]) {
+        if !calls.iter().any(|call| call.kind == SpanKind::Server) {
+            return;
+        }
+        for at in 0..calls.len() {
+            let parent = calls[at];
+            if parent.service != Call::NO_NAME {
+                let has_failed = parent.kind == SpanKind::Client && parent.is_error;
+                self.count_servers(calls, parent.row, |this| {
+                    (this.name(parent.service), has_failed)
+                });
+            }
+        }
+        for row in 0..self.entry.span_count() {
+            self.count_servers(calls, row, |this| match this.class(row) {
+                Some(class) => {
+                    let shape = (class.kind, class.status);
+                    let has_failed = shape == (SpanKind::Client, StatusCode::Error);
+                    (class.service.as_bytes(), has_failed)
+                }
+                None => (OTHER.as_bytes(), false),
+            });
+        }
+    }
+
+    /// Counts the servers below a row, unless a row with the same id has. `caller` gives the row's service, and whether
+    /// it is a failed client.
+    fn count_servers(
+        &mut self,
+        calls: &mut [Call],
+        row: u32,
+        caller: impl FnOnce(&Self) -> (&'a [u8], bool),
+    ) {
+        let first = self.child(calls, row, SpanKind::Server);
+        let Some(first) = first.filter(|first| !calls[*first].has_caller) else {
+            return;
+        };
+        let (key, (service, has_failed)) = (calls[first].key(), caller(self));
+        for call in calls[first..]
+            .iter_mut()
+            .take_while(|call| call.key() == key)
+        {
+            call.has_caller = true;
+            if call.has_edge {
+                self.count(call, EdgeKind::FromService, service, has_failed);
+            }
+        }
+    }
+
+    /// Counts consumers, external peers, and servers without a parent. Returns whether there were such servers.
+    fn count_rest(&mut self, calls: &[Call]) -> bool {
+        let entry = self.entry;
+        let knows_children = entry.calls.is_idle && !entry.calls.lacks_children && !entry.partial;
+        let mut has_orphans = false;
+        for call in calls.iter().filter(|call| call.has_edge) {
+            let lacks = |kind| self.child(calls, call.row, kind).is_none();
+            let kind = match call.kind {
+                SpanKind::Server if !call.has_caller => EdgeKind::FromUnknown,
+                SpanKind::Consumer if lacks(SpanKind::Consumer) => EdgeKind::FromQueue,
+                SpanKind::Client
+                    if knows_children && lacks(SpanKind::Server) && lacks(SpanKind::Client) =>
+                {
+                    EdgeKind::ToExternal
+                }
+                _ => continue,
+            };
+            has_orphans |= kind == EdgeKind::FromUnknown;
+            self.count(call, kind, self.name(call.target), false);
+        }
+        has_orphans
+    }
+}

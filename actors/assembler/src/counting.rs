@@ -1,0 +1,177 @@
+//! Counts the new spans of records that this process has numbered, before any decision about their traces.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use spandrel_model::batch::{SpanBatch, SpanHeader, SpanKind, StatusCode};
+use spandrel_model::limits::UNKNOWN_SERVICE;
+use spandrel_model::services::{
+    CountTable, EdgeKind, Minute, RowKey, Subject, TargetKind, TenantCounter, UNNAMED,
+};
+
+use super::calls::{Call, Name};
+use super::entry::{Entry, NO_CLASS};
+use super::state::ShardState;
+use super::symbols::Symbols;
+
+/// A new span of the record that is being applied.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NewSpan {
+    pub(crate) slot: u32,
+    pub(crate) row_of_entry: u32,
+    pub(crate) row_of_batch: u32,
+}
+
+/// The part of a shard's state that counts.
+pub(crate) struct Counting {
+    /// The table of the node. A replay has none.
+    pub(crate) table: Option<Arc<Mutex<CountTable>>>,
+    /// The names in the calls of entries.
+    pub(crate) names: Symbols<Name>,
+    /// Empty between two records.
+    pub(crate) new_spans: Vec<NewSpan>,
+    /// Room for the name of a database.
+    database: Vec<u8>,
+}
+
+impl Counting {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            table: None,
+            names: Symbols::new(seed),
+            new_spans: Vec::new(),
+            database: Vec::new(),
+        }
+    }
+}
+
+/// A span with the names that are counted.
+struct Named<'a> {
+    span: &'a SpanHeader,
+    service: &'a [u8],
+    /// The queue, the database or the peer.
+    target: &'a [u8],
+    minute: Minute,
+}
+
+impl ShardState {
+    /// Sets the table that own records count into.
+    pub fn count_into(&mut self, table: Arc<Mutex<CountTable>>) {
+        self.counting.table = Some(table);
+    }
+
+    /// Counts the new spans of a record with one lock, and lists those whose edges depend on other spans.
+    pub(super) fn count_new_spans(&mut self, batch: &SpanBatch) {
+        let Counting {
+            table: Some(table),
+            names,
+            new_spans,
+            database,
+        } = &mut self.counting
+        else {
+            return self.counting.new_spans.clear();
+        };
+        let received = Minute::containing(batch.received_at);
+        let mut table = table.lock();
+        let mut counter = table.of(&batch.tenant);
+        for new in new_spans.drain(..) {
+            let span = &batch.spans[new.row_of_batch as usize];
+            let Some(context) = batch.contexts.get(span.context as usize) else {
+                continue;
+            };
+            let named = Named {
+                span,
+                service: or(batch.bytes(context.service), UNKNOWN_SERVICE),
+                target: target_name(batch, span, database),
+                minute: Minute::of_span(span.start, received),
+            };
+            if !span.target.is_placeholder {
+                let operation = batch.bytes(span.name);
+                named.count(&mut counter, operation, batch.bytes(context.version));
+            }
+            if let Some(entry) = self.slots[new.slot as usize].as_mut() {
+                self.entry_bytes += named.list(entry, new.row_of_entry, names);
+            }
+        }
+    }
+}
+
+impl Named<'_> {
+    /// Counts the span, and its edge if no other span can change that.
+    fn count(&self, counter: &mut TenantCounter<'_>, operation: &[u8], version: &[u8]) {
+        let span = self.span;
+        let (nanos, is_error) = (span.end.since(span.start), span.status == StatusCode::Error);
+        let key = RowKey::of_span([self.service, operation, version], span);
+        counter.count((Subject::Spans, self.minute), key, nanos, is_error);
+        let edge = match (span.kind, span.target.kind) {
+            (SpanKind::Producer, _) => EdgeKind::ToQueue,
+            (SpanKind::Client, TargetKind::Database) => EdgeKind::ToDatabase,
+            (SpanKind::Server, _) if span.parent_span_id.is_zero() => EdgeKind::FromUser,
+            _ => return,
+        };
+        let key = RowKey::of_edge(self.service, edge, self.target);
+        counter.count((Subject::Edges, self.minute), key, nanos, is_error);
+    }
+
+    /// Lists the span in its entry if settling needs it: for its own edge, as a child that takes its parent's edge, or
+    /// as a parent whose row has no class. Returns the growth of the entry in bytes.
+    fn list(&self, entry: &mut Entry, row: u32, names: &mut Symbols<Name>) -> u64 {
+        let span = self.span;
+        let has_parent = !span.parent_span_id.is_zero();
+        let (has_edge, is_child) = match span.kind {
+            SpanKind::Server => (has_parent, has_parent),
+            SpanKind::Client => (span.target.kind == TargetKind::Peer, has_parent),
+            SpanKind::Consumer => (!span.target.is_poll, has_parent),
+            _ => (false, false),
+        };
+        let has_edge = has_edge && !span.target.is_placeholder;
+        let has_class = entry.rows[row as usize].class != NO_CLASS;
+        let parent = span.parent_span_id.0;
+        if !has_edge && has_class && (!is_child || entry.calls.ends_with(parent, span.kind)) {
+            return 0;
+        }
+        let mut symbol = |name: &[u8], is_needed: bool| {
+            if is_needed {
+                Name::retain(names, name)
+            } else {
+                Call::NO_NAME
+            }
+        };
+        entry.calls.push(Call {
+            parent,
+            nanos: span.end.since(span.start),
+            row,
+            minute: self.minute,
+            service: symbol(self.service, !has_class),
+            target: symbol(self.target, has_edge && span.kind != SpanKind::Server),
+            kind: span.kind,
+            has_edge,
+            is_error: span.status == StatusCode::Error,
+            has_caller: false,
+        })
+    }
+}
+
+fn or<'a>(name: &'a [u8], default: &'static str) -> &'a [u8] {
+    if name.is_empty() {
+        default.as_bytes()
+    } else {
+        name
+    }
+}
+
+/// The name of the other end of a span's call.
+fn target_name<'a>(batch: &'a SpanBatch, span: &SpanHeader, room: &'a mut Vec<u8>) -> &'a [u8] {
+    let name = batch.bytes(span.target.name);
+    match span.kind {
+        SpanKind::Producer | SpanKind::Consumer => or(name, UNNAMED),
+        _ if span.target.namespace.is_empty() => name,
+        _ => {
+            room.clear();
+            room.extend_from_slice(Name::cut(name));
+            room.push(b'/');
+            room.extend_from_slice(Name::cut(batch.bytes(span.target.namespace)));
+            room
+        }
+    }
+}

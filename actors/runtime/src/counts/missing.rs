@@ -1,0 +1,129 @@
+//! The periods in which the counts of a store may be too low.
+
+use spandrel_model::ids::{NodeId, UnixNanos};
+use spandrel_model::search::{MissingPart, add_missing};
+use spandrel_raft::ClusterState;
+use spandrel_raft::state::NodeState;
+use spandrel_storage::counts::{Gap, GapCause, Origin, Overview};
+
+use super::Counts;
+use crate::limits::COUNTS_GAP_REACH_MS;
+
+const BEFORE_COUNTING: &str =
+    "the node did not count yet, or its earlier counts were lost with their file";
+const NOT_COPIED: &str =
+    "the latest counts of the node have not been copied: it does not answer, or cannot save them";
+const NOT_SAVED: &str = "this node cannot save its counts: its log says why";
+const NO_SPACE: &str = "these counts were deleted to keep their store within its size";
+
+fn reason(cause: GapCause) -> &'static str {
+    match cause {
+        GapCause::Crashed => "the node ended without saving its last counts",
+        GapCause::LostShard => "the node lost the lead of a shard while spans were in flight",
+        GapCause::Disk => "the node could not write its counts, or they were damaged",
+        GapCause::OldVersion => "the node ran version 0.1, which does not count",
+        GapCause::Removed => "the node was removed before its last counts were copied",
+    }
+}
+
+fn part(node: NodeId, from: UnixNanos, to: UnixNanos, reason: &str) -> MissingPart {
+    MissingPart {
+        node,
+        shards: Vec::new(),
+        from,
+        to: to.max(from.plus(1)),
+        reason: reason.to_owned(),
+    }
+}
+
+/// The origins of a node.
+fn origins_of(overview: &Overview, node: NodeId) -> impl Iterator<Item = &Origin> {
+    let origins = overview.origins.values();
+    origins.filter(move |origin| origin.node == node)
+}
+
+/// The origin that a node has written last.
+fn latest(overview: &Overview, node: NodeId) -> Option<&Origin> {
+    origins_of(overview, node).max_by_key(|origin| origin.began)
+}
+
+impl Counts {
+    /// The gaps of former members that did not stop cleanly, unless an origin has noted them. They end now.
+    pub fn removals(&self, state: &ClusterState, now: UnixNanos) -> Vec<Gap> {
+        let overview = self.store.overview();
+        let is_noted = |node: NodeId| {
+            let mut gaps = overview.origins.values().flat_map(|origin| &origin.gaps);
+            gaps.any(|gap| (gap.node, gap.cause) == (node, GapCause::Removed))
+        };
+        let gone = overview.origins.values().filter(|origin| {
+            !state.nodes.contains_key(&origin.node)
+                && !origin.is_closed
+                && latest(&overview, origin.node) == Some(origin)
+                && !is_noted(origin.node)
+        });
+        let gap = |origin: &Origin| Gap {
+            node: origin.node,
+            from: origin.saved_at,
+            to: now,
+            cause: GapCause::Removed,
+        };
+        gone.map(gap).collect()
+    }
+
+    /// The periods in which nodes received spans that may be missing in a range. A span is received after it has started,
+    /// so periods soon after the range count too.
+    pub fn missing(
+        &self,
+        (state, me): (&ClusterState, NodeId),
+        (from, to): (UnixNanos, UnixNanos),
+        now: UnixNanos,
+    ) -> Vec<MissingPart> {
+        // The unsaved gaps come first: a save moves them to the overview.
+        let (unsaved, removals) = (self.losses.unsaved(), self.removals(state, now));
+        let overview = self.store.overview();
+        let saved = overview.origins.values().flat_map(|origin| &origin.gaps);
+        let gaps = saved.chain(&unsaved).chain(&removals);
+        let gaps = gaps.map(|gap| part(gap.node, gap.from, gap.to, reason(gap.cause)));
+        let beginnings = overview.origins.values().filter(|origin| origin.has_past);
+        let beginnings = beginnings.map(|origin| {
+            let earlier = origins_of(&overview, origin.node).filter(|it| it.began < origin.began);
+            let since = earlier.map(|earlier| earlier.saved_at).max();
+            part(
+                origin.node,
+                since.unwrap_or_default(),
+                origin.began,
+                BEFORE_COUNTING,
+            )
+        });
+        let silent = state
+            .nodes
+            .iter()
+            .filter(|(node, _)| !self.is_current(**node));
+        let silent = silent.filter_map(|(node, record)| {
+            let origin = latest(&overview, *node);
+            let has_stopped =
+                record.state == NodeState::Down && origin.is_some_and(|it| it.is_closed);
+            let since = origin.map_or(UnixNanos(0), |origin| origin.saved_at);
+            let reason = if *node == me { NOT_SAVED } else { NOT_COPIED };
+            (!has_stopped).then(|| part(*node, since.min(now), now, reason))
+        });
+        let reach = to.plus(COUNTS_GAP_REACH_MS * UnixNanos::PER_MILLI);
+        let parts = gaps.chain(beginnings).chain(silent);
+        let mut parts: Vec<_> = parts.filter(|it| it.from < reach && it.to > from).collect();
+        if from < overview.hours_from.start() {
+            parts.push(part(
+                me,
+                from,
+                to.min(overview.hours_from.start()),
+                NO_SPACE,
+            ));
+        }
+        parts.sort_by_key(|part| (part.from, part.node));
+        let mut missing = Vec::new();
+        add_missing(&mut missing, parts);
+        for part in &mut missing {
+            part.from = part.from.max(from);
+        }
+        missing
+    }
+}

@@ -1,0 +1,136 @@
+//! Copies from each member the records of all origins that this node lacks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use prost::Message;
+use spandrel_link::{LinkClass, PeerService};
+use spandrel_model::ids::NodeId;
+use spandrel_model::services::Minute;
+use spandrel_runtime::Stage;
+use spandrel_runtime::wire::counts_request::Body;
+use spandrel_runtime::wire::{self, CountsPart, CountsPull, CountsRequest, CountsRevision};
+use spandrel_storage::counts::{Copied, Overview, Partial, Piece};
+use tokio::time::Instant;
+
+use super::CountsNode;
+use crate::limits::{COUNTS_CALL_MS, COUNTS_CHECK_MS, COUNTS_SAVE_MS};
+
+impl CountsNode {
+    /// Pulls from one member after the other, so that a record is not fetched twice. A member that has become reachable
+    /// is asked within a second.
+    pub(super) async fn keep_mirroring(self: Arc<Self>) {
+        let mut round = Instant::now();
+        loop {
+            let is_due = round.elapsed() >= Duration::from_millis(COUNTS_SAVE_MS);
+            if is_due {
+                round = Instant::now();
+            }
+            for node in self.reachable() {
+                if is_due || !self.shared.counts.is_current(node) {
+                    self.pull(node).await;
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(COUNTS_CHECK_MS)).await;
+        }
+    }
+
+    /// Asks the other nodes to pull now, and waits for them briefly.
+    pub(super) async fn announce(&self) {
+        let body = || Body::Announcement(wire::CountsAnnouncement {});
+        let calls = self.reachable().into_iter();
+        join_all(calls.map(|node| self.call(node, body()))).await;
+    }
+
+    fn reachable(&self) -> Vec<NodeId> {
+        let peers = Arc::clone(&self.member.link.peers().borrow());
+        let since = PeerService::Counts.since();
+        let peers = peers
+            .iter()
+            .filter(|(_, it)| it.connected && it.version >= since);
+        peers.map(|(node, _)| *node).collect()
+    }
+
+    async fn call(&self, node: NodeId, body: Body) -> Option<Bytes> {
+        let request = Bytes::from(CountsRequest { body: Some(body) }.encode_to_vec());
+        let (link, deadline) = (&self.member.link, Duration::from_millis(COUNTS_CALL_MS));
+        let called = link.call(
+            node,
+            PeerService::Counts,
+            LinkClass::Bulk,
+            request,
+            deadline,
+        );
+        let called = called.await;
+        called
+            .inspect_err(|error| tracing::debug!(%error, "counts not copied"))
+            .ok()
+    }
+
+    /// Copies until this node has all that the member has. Receipts name the member while that fails.
+    pub(super) async fn pull(&self, node: NodeId) -> Option<()> {
+        let (counts, mut partial) = (&self.shared.counts, Partial::default());
+        loop {
+            let (overview, began) = (counts.store.overview(), Instant::now());
+            // A store that has never opened could keep nothing.
+            overview.origins.get(&overview.own)?;
+            let answer = self.call(node, Body::Pull(request(&overview, &partial)));
+            let part = CountsPart::decode(answer.await?).ok()?;
+            let (has_more, is_current, own) = (part.has_more, part.is_current, overview.own);
+            if !part.pieces.is_empty() {
+                let (shared, copied) = (Arc::clone(&self.shared), copied(part)?);
+                let add = move || {
+                    let added = shared.counts.store.add_copied(own, copied, &mut partial);
+                    added.map(|()| partial)
+                };
+                let added = self.shared.block(Stage::Count, add).await;
+                partial = added
+                    .inspect_err(|error| tracing::debug!(%error, "counts not copied"))
+                    .ok()?;
+            }
+            if !has_more {
+                if is_current && counts.store.overview().own == own {
+                    counts.note_current(node, began);
+                }
+                return Some(());
+            }
+        }
+    }
+}
+
+fn request(overview: &Overview, partial: &Partial) -> CountsPull {
+    let known = overview.revisions.iter();
+    let known = known.map(|(&origin, &revision)| CountsRevision {
+        origin,
+        revision: if origin == overview.own {
+            u64::MAX
+        } else {
+            revision
+        },
+    });
+    let (origin, revision) = partial.key;
+    CountsPull {
+        known: known.collect(),
+        begun: Some(CountsRevision { origin, revision }),
+        begun_bytes: partial.bytes.len() as u64,
+    }
+}
+
+fn copied(part: CountsPart) -> Option<Copied> {
+    let piece = |piece: wire::CountsPiece| {
+        let record = piece.record?;
+        Some(Piece {
+            key: (record.origin, record.revision),
+            offset: usize::try_from(piece.offset).ok()?,
+            bytes: piece.content,
+            is_last: piece.is_last,
+        })
+    };
+    Some(Copied {
+        pieces: part.pieces.into_iter().map(piece).collect::<Option<_>>()?,
+        has_more: part.has_more,
+        kept_from: (Minute(part.minutes_from), Minute(part.hours_from)),
+    })
+}

@@ -1,0 +1,123 @@
+//! Saves the counts of this node, and mirrors those of all others, so that any node answers for the cluster.
+
+mod mirror;
+mod saver;
+mod server;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use metrics::gauge;
+use ractor::ActorRef;
+use spandrel_link::PeerService;
+use spandrel_model::ids::{Lsn, ShardId, TenantId};
+use spandrel_raft::ClusterState;
+use spandrel_runtime::{AssemblerMessage, Shared};
+use spandrel_storage::counts::{CountsError, Expiry};
+use tokio::sync::{Mutex, oneshot};
+
+use crate::limits::{COUNTS_BARRIER_MS, COUNTS_DISK_SHARE, MAX_COUNTS_BYTES};
+use crate::membership::Member;
+use saver::SaverState;
+use server::CountsServer;
+
+/// The work of a node for the counts.
+pub(crate) struct CountsNode {
+    shared: Arc<Shared>,
+    member: Member,
+    /// Held during a save.
+    saver: Mutex<SaverState>,
+}
+
+impl CountsNode {
+    /// Opens the store and marks it as in use, which must be durable before a span is counted. A node whose store fails
+    /// takes spans all the same, and tries again.
+    pub(crate) async fn start(
+        shared: Arc<Shared>,
+        member: Member,
+        is_from_cold: bool,
+    ) -> Arc<Self> {
+        // A cold store has the traces of an earlier cluster, but not its counts.
+        let has_past = is_from_cold || has_taken_spans(&shared);
+        let node = Arc::new(Self {
+            saver: Mutex::new(SaverState::new(shared.env.now(), has_past)),
+            shared,
+            member,
+        });
+        // The saver logs its errors.
+        let _ = node.save().await;
+        let server = Arc::new(CountsServer(Arc::downgrade(&node)));
+        node.member.router.set(PeerService::Counts, server);
+        node.shared
+            .spawn_job("counts", Arc::clone(&node).keep_saving());
+        node.shared
+            .spawn_job("counts", Arc::clone(&node).keep_mirroring());
+        node
+    }
+
+    /// Saves the counts of all acknowledged spans, and lets the other nodes copy them.
+    pub(crate) async fn flush(
+        &self,
+        assemblers: &[ActorRef<AssemblerMessage>],
+    ) -> Result<(), CountsError> {
+        wait_for(assemblers, false).await;
+        self.save().await?;
+        self.announce().await;
+        Ok(())
+    }
+
+    /// Counts the edges of all open traces, before the assemblers stop. Returns false if one of them did not answer.
+    pub(crate) async fn settle(&self, assemblers: &[ActorRef<AssemblerMessage>]) -> bool {
+        wait_for(assemblers, true).await
+    }
+
+    /// Saves for the last time, after the actors have stopped. The node may never come back, so the others copy now.
+    pub(crate) async fn stop(&self, is_settled: bool) {
+        let patience = Duration::from_millis(COUNTS_BARRIER_MS);
+        if let Ok(Ok(())) = tokio::time::timeout(patience, self.save_last(is_settled)).await {
+            self.announce().await;
+        }
+    }
+}
+
+/// Whether the journal has had records, or blocks exist.
+fn has_taken_spans(shared: &Shared) -> bool {
+    let storage = &shared.storage;
+    let mut shards = (0..storage.router.shards()).map(ShardId);
+    shards.any(|shard| storage.journal.last_lsn(shard) > Lsn(0))
+        || storage.blocks.buckets().is_ok_and(|all| !all.is_empty())
+}
+
+/// Waits until the assemblers have handled all earlier messages.
+async fn wait_for(assemblers: &[ActorRef<AssemblerMessage>], settles: bool) -> bool {
+    let answers = assemblers.iter().map(|assembler| {
+        let (reply, answer) = oneshot::channel();
+        let _ = assembler.cast(AssemblerMessage::Counted { settles, reply });
+        answer
+    });
+    let answers = tokio::time::timeout(Duration::from_millis(COUNTS_BARRIER_MS), join_all(answers));
+    answers.await.is_ok_and(|all| all.iter().all(Result::is_ok))
+}
+
+/// Deletes the counts that no tenant needs, or that exceed their part of a disk of this size. It blocks.
+pub(crate) fn expire(shared: &Shared, state: &ClusterState, disk_bytes: u64) {
+    let (now, bucket_nanos) = (shared.env.now(), shared.storage.bucket_nanos);
+    let retentions = shared.quotas.retentions(state, now);
+    let kept_from = |tenant: &TenantId| {
+        let first = retentions.first_kept(tenant, now, bucket_nanos);
+        first.start(bucket_nanos)
+    };
+    let expiry = Expiry {
+        now,
+        kept_from: &kept_from,
+        all_kept_from: shared.expired_before(state).start(bucket_nanos),
+        most_bytes: (disk_bytes / COUNTS_DISK_SHARE).min(MAX_COUNTS_BYTES),
+    };
+    // The saver opens a store that has failed, and logs if it cannot.
+    if let Err(error) = shared.counts.store.expire(&expiry) {
+        tracing::debug!(%error, "expired counts not removed");
+    }
+    #[allow(clippy::cast_precision_loss)] // a gauge
+    gauge!("spandrel_counts_bytes").set(shared.counts.store.file_bytes() as f64);
+}

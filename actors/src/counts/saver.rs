@@ -1,0 +1,188 @@
+//! Moves the counts of this node from its table to its store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics::gauge;
+use spandrel_link::PeerService;
+use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
+use spandrel_runtime::{Shared, Stage};
+use spandrel_storage::counts::{CountsError, Gap, GapCause, NewOrigin, Save};
+use tokio::time::Instant;
+
+use super::CountsNode;
+use crate::limits::{COUNTS_CHECK_MS, COUNTS_IDLE_SAVE_MS, COUNTS_SAVE_MS};
+
+/// The state between two saves.
+#[derive(Clone, Copy)]
+pub(super) struct SaverState {
+    started_at: UnixNanos,
+    has_past: bool,
+    /// The origin that this process has opened last.
+    origin: Option<u64>,
+    /// The time at which the table was last emptied.
+    taken_at: UnixNanos,
+    written_at: Option<Instant>,
+    is_failing: bool,
+    has_stopped: bool,
+}
+
+impl SaverState {
+    pub(super) fn new(now: UnixNanos, has_past: bool) -> Self {
+        Self {
+            started_at: now,
+            has_past,
+            origin: None,
+            taken_at: now,
+            written_at: None,
+            is_failing: false,
+            has_stopped: false,
+        }
+    }
+}
+
+impl CountsNode {
+    pub(super) async fn keep_saving(self: Arc<Self>) {
+        let (counts, mut last) = (&self.shared.counts, Instant::now());
+        loop {
+            tokio::time::sleep(Duration::from_millis(COUNTS_CHECK_MS)).await;
+            counts.adjust_credit();
+            let is_due = last.elapsed() >= Duration::from_millis(COUNTS_SAVE_MS);
+            if is_due || counts.table.lock().is_filling() {
+                last = Instant::now();
+                self.note_other_nodes();
+                let _ = self.save().await;
+            }
+        }
+    }
+
+    /// Notes the gaps of nodes that cannot do so themselves.
+    fn note_other_nodes(&self) {
+        let (counts, now) = (&self.shared.counts, self.shared.env.now());
+        let peers = Arc::clone(&self.member.link.peers().borrow());
+        let is_old = |version: u16| (1..PeerService::Counts.since()).contains(&version);
+        let old = peers
+            .iter()
+            .filter(|(_, it)| it.connected && is_old(it.version));
+        let old = old.map(|(node, _)| gap(*node, UnixNanos(0), now, GapCause::OldVersion));
+        for gap in old.chain(counts.removals(&self.member.settings.state(), now)) {
+            counts.losses.note(gap);
+        }
+    }
+
+    pub(super) async fn save(&self) -> Result<(), CountsError> {
+        self.save_as(None).await
+    }
+
+    /// Saves, and closes the origin if nothing can be missing. Otherwise the next start notes a gap.
+    pub(super) async fn save_last(&self, is_settled: bool) -> Result<(), CountsError> {
+        let is_whole = is_settled && !self.shared.counts.losses.has_uncounted();
+        self.save_as(Some(is_whole)).await
+    }
+
+    async fn save_as(&self, last: Option<bool>) -> Result<(), CountsError> {
+        let mut state = self.saver.lock().await;
+        if state.has_stopped {
+            return Ok(());
+        }
+        state.has_stopped = last.is_some();
+        let (shared, mut next, began) = (Arc::clone(&self.shared), *state, Instant::now());
+        let work = move || (save(&shared, &mut next, last == Some(true), began), next);
+        let (saved, next) = self.shared.block(Stage::Count, work).await;
+        match &saved {
+            Ok(()) => self.shared.counts.note_current(self.shared.node, began),
+            Err(error) if !state.is_failing => tracing::error!(%error, "the counts are not saved"),
+            Err(_) => {}
+        }
+        let is_failing = saved.is_err();
+        *state = SaverState { is_failing, ..next };
+        gauge!("spandrel_counts_failing").set(f64::from(u8::from(is_failing)));
+        self.shared.counts.adjust_credit();
+        saved
+    }
+}
+
+fn gap(node: NodeId, from: UnixNanos, to: UnixNanos, cause: GapCause) -> Gap {
+    Gap {
+        node,
+        from,
+        to,
+        cause,
+    }
+}
+
+/// Opens the store if necessary. The first time, notes what the process before may have lost.
+fn open(shared: &Shared, state: &mut SaverState) -> Result<(), CountsError> {
+    let counts = &shared.counts;
+    let new = NewOrigin {
+        id: shared.env.random_number(),
+        node: shared.node,
+        has_past: state.has_past || state.origin.is_some(),
+    };
+    counts.store.open(new, state.taken_at)?;
+    let overview = counts.store.overview();
+    match state.origin.replace(overview.own) {
+        None => {
+            let own = overview.origins.get(&overview.own);
+            if let Some(own) = own.filter(|own| !own.is_closed) {
+                let (from, to) = (own.saved_at, state.started_at.max(own.saved_at));
+                counts
+                    .losses
+                    .note(gap(shared.node, from, to, GapCause::Crashed));
+            }
+        }
+        Some(earlier) if earlier != overview.own => {
+            state.written_at = None;
+            counts.forget_current();
+        }
+        Some(_) => {}
+    }
+    Ok(())
+}
+
+/// Empties the table into the store and the totals. While the store does not open, the counts stay in the table.
+fn save(
+    shared: &Shared,
+    state: &mut SaverState,
+    closes: bool,
+    began: Instant,
+) -> Result<(), CountsError> {
+    open(shared, state)?;
+    let (counts, at) = (&shared.counts, shared.env.now());
+    let since = std::mem::replace(&mut state.taken_at, at);
+    let (taken, gaps) = (counts.table.lock().take(), counts.losses.unsaved());
+    // An idle node writes now and then, so that the gap after a crash begins late.
+    let idle = Duration::from_millis(COUNTS_IDLE_SAVE_MS);
+    let is_recent = state
+        .written_at
+        .is_some_and(|at| began.duration_since(at) < idle);
+    if !(taken.is_empty() && gaps.is_empty() && is_recent && !closes) {
+        let saved = counts.store.save(Save {
+            counts: &taken,
+            gaps: &gaps,
+            at,
+            closes,
+        });
+        if saved.is_err() && !taken.is_empty() {
+            counts
+                .losses
+                .note(gap(shared.node, since, at.max(since), GapCause::Disk));
+        }
+        saved?;
+        counts.losses.note_saved(&gaps);
+        state.written_at = Some(began);
+    }
+    let hidden = |tenant: &TenantId| {
+        shared
+            .hidden_before(tenant)
+            .start(shared.storage.bucket_nanos)
+    };
+    let mut totals = counts.totals.lock();
+    for (tenant, sheets) in &taken {
+        sheets
+            .iter()
+            .for_each(|counted| totals.add(tenant, counted, at));
+    }
+    totals.expire(at, hidden);
+    Ok(())
+}

@@ -1,0 +1,366 @@
+//! A bounded set of rows, in which a new row beyond a bound loses its names and never its count.
+
+use std::borrow::Cow;
+use std::hash::{BuildHasher, Hasher};
+
+use foldhash::fast::FixedState;
+use hashbrown::{HashMap, HashSet, HashTable};
+
+use super::keys::{OTHER, RowKey};
+use super::limits::MAX_COUNTED_NAME_BYTES;
+
+/// Bytes of a row besides its struct and texts: its places in the tables, and the allocator's rounding.
+const ROW_OVERHEAD_BYTES: usize = 64;
+
+/// The value of a row.
+pub trait Cell: Default {
+    /// The memory that it has allocated.
+    fn heap_bytes(&self) -> usize;
+}
+
+/// The bounds of [`Rows`].
+#[derive(Debug, Clone, Copy)]
+pub struct RowBounds {
+    /// Distinct second names of a service, beyond which a new row keeps only its service.
+    pub operations: u32,
+    /// Rows of a service, likewise.
+    pub of_service: u32,
+    /// All rows, likewise.
+    pub detailed: usize,
+    /// Bytes of all names, likewise. A quarter more is left for the names of services.
+    pub name_bytes: usize,
+    /// All rows, beyond which a new row keeps no name.
+    pub rows: usize,
+}
+
+/// The names that a new row may keep.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Detail {
+    /// None.
+    Nothing,
+    /// Its service, within the bounds.
+    Service,
+    /// All, within the bounds.
+    Full,
+    /// All: the row has passed the bounds before.
+    Stored,
+}
+
+/// A key with its value.
+#[derive(Debug)]
+pub struct Row<V> {
+    /// The three names, one after the other.
+    text: Box<[u8]>,
+    /// The ends of the first two.
+    ends: [u16; 2],
+    flags: u8,
+    /// The value.
+    pub value: V,
+}
+
+impl<V> Row<V> {
+    /// The key, whose names are UTF-8.
+    #[inline]
+    #[must_use]
+    pub fn key(&self) -> RowKey<'_> {
+        let (both, third) = self.text.split_at(usize::from(self.ends[1]));
+        let (first, second) = both.split_at(usize::from(self.ends[0]));
+        RowKey {
+            names: [first, second, third],
+            flags: self.flags,
+        }
+    }
+
+    /// One of the names.
+    #[must_use]
+    pub fn name(&self, place: usize) -> String {
+        String::from_utf8_lossy(self.key().names[place]).into_owned()
+    }
+}
+
+/// The use of the bounds by one service.
+#[derive(Debug, Default, Clone, Copy)]
+struct ServiceUse {
+    operations: u32,
+    rows: u32,
+}
+
+/// Rows in the order of their creation.
+///
+/// Invariants: `table` has the place of each row; `bytes` is the sum of their memory.
+#[derive(Debug)]
+pub struct Rows<V> {
+    bounds: RowBounds,
+    seed: FixedState,
+    rows: Vec<Row<V>>,
+    table: HashTable<u32>,
+    /// By the hash of the service.
+    services: HashMap<u64, ServiceUse, FixedState>,
+    /// The hashes of the pairs of service and second name.
+    operations: HashSet<u64, FixedState>,
+    name_bytes: usize,
+    bytes: usize,
+    has_folded: bool,
+}
+
+impl<V: Cell> Rows<V> {
+    /// No rows. Clients must not know `seed`, because they choose the names.
+    #[must_use]
+    pub fn new(bounds: RowBounds, seed: u64) -> Self {
+        let seed = FixedState::with_seed(seed);
+        Self {
+            bounds,
+            rows: Vec::new(),
+            table: HashTable::new(),
+            services: HashMap::with_hasher(seed.clone()),
+            operations: HashSet::with_hasher(seed.clone()),
+            seed,
+            name_bytes: 0,
+            bytes: 0,
+            has_folded: false,
+        }
+    }
+
+    /// Changes the row of a key, or the row that a bound puts in its place. Returns the growth of the memory in bytes.
+    #[inline]
+    pub fn update(
+        &mut self,
+        key: RowKey<'_>,
+        detail: Detail,
+        change: impl FnOnce(&mut V),
+    ) -> usize {
+        let before = self.bytes;
+        let place = match self.find(key) {
+            Some(place) => place,
+            None => self.admit(key, detail),
+        };
+        let value = &mut self.rows[place].value;
+        let held = value.heap_bytes();
+        change(value);
+        self.bytes = self.bytes + value.heap_bytes() - held;
+        self.bytes.saturating_sub(before)
+    }
+
+    #[inline]
+    fn find(&self, key: RowKey<'_>) -> Option<usize> {
+        let is_equal = |place: &u32| self.rows[*place as usize].key() == key;
+        let found = self.table.find(hash(&self.seed, key), is_equal);
+        found.map(|place| *place as usize)
+    }
+
+    /// Finds or creates the row of a key that has none as it is.
+    #[cold]
+    fn admit(&mut self, key: RowKey<'_>, detail: Detail) -> usize {
+        let clean = key.names.map(clean_name);
+        let mut key = RowKey {
+            names: clean.each_ref().map(|name| name.as_bytes()),
+            ..key
+        };
+        let allowed = match detail {
+            Detail::Stored => Detail::Full,
+            _ => self.room_for(key).min(detail),
+        };
+        for (needs, folded) in [(Detail::Full, 1..3), (Detail::Service, 0..1)] {
+            match self.find(key) {
+                Some(place) => return place,
+                None if allowed >= needs => return self.insert(key, V::default()),
+                None => {}
+            }
+            // A name that the span lacks stays empty.
+            for name in key.names[folded].iter_mut().filter(|name| !name.is_empty()) {
+                *name = OTHER.as_bytes();
+                self.has_folded = true;
+            }
+        }
+        let found = self.find(key);
+        found.unwrap_or_else(|| self.insert(key, V::default()))
+    }
+
+    fn room_for(&self, key: RowKey<'_>) -> Detail {
+        let (bounds, [service, operation, _]) = (&self.bounds, key.names);
+        if self.rows.len() >= bounds.rows || self.name_bytes >= bounds.name_bytes / 4 * 5 {
+            return Detail::Nothing;
+        }
+        let used = self.services.get(&self.seed.hash_one(service));
+        let used = used.copied().unwrap_or_default();
+        let is_known = || {
+            let pair = self.seed.hash_one((service, operation));
+            self.operations.contains(&pair)
+        };
+        let fits = self.rows.len() < bounds.detailed
+            && self.name_bytes < bounds.name_bytes
+            && used.rows < bounds.of_service
+            && (used.operations < bounds.operations || is_known());
+        if fits { Detail::Full } else { Detail::Service }
+    }
+
+    fn insert(&mut self, key: RowKey<'_>, value: V) -> usize {
+        let [service, operation, _] = key.names;
+        let pair = self.seed.hash_one((service, operation));
+        let used = self
+            .services
+            .entry(self.seed.hash_one(service))
+            .or_default();
+        used.rows += 1;
+        used.operations += u32::from(self.operations.insert(pair));
+        // Both fit: names are cut, and rows are bounded.
+        let ends = [service.len(), service.len() + operation.len()];
+        let ends = ends.map(|end| u16::try_from(end).unwrap_or(0));
+        let place = u32::try_from(self.rows.len()).unwrap_or(u32::MAX);
+        let text = key.names.concat().into_boxed_slice();
+        self.name_bytes += text.len();
+        // The vector of the rows doubles, so half of it may be unused.
+        self.bytes +=
+            text.len() + 2 * size_of::<Row<V>>() + ROW_OVERHEAD_BYTES + value.heap_bytes();
+        self.rows.push(Row {
+            text,
+            ends,
+            flags: key.flags,
+            value,
+        });
+        let (rows, seed) = (&self.rows, &self.seed);
+        let rehash = |place: &u32| hash(seed, rows[*place as usize].key());
+        self.table.insert_unique(hash(seed, key), place, rehash);
+        place as usize
+    }
+
+    /// Removes the rows whose values fail a test.
+    pub fn retain(&mut self, keeps: impl Fn(&V) -> bool) {
+        if self.rows.iter().all(|row| keeps(&row.value)) {
+            return;
+        }
+        let rows = std::mem::take(&mut self.rows);
+        (self.table, self.name_bytes, self.bytes) = (HashTable::new(), 0, 0);
+        self.services = HashMap::with_hasher(self.seed.clone());
+        self.operations = HashSet::with_hasher(self.seed.clone());
+        for mut row in rows.into_iter().filter(|row| keeps(&row.value)) {
+            let value = std::mem::take(&mut row.value);
+            self.insert(row.key(), value);
+        }
+    }
+
+    /// All rows.
+    #[must_use]
+    pub fn rows(&self) -> &[Row<V>] {
+        &self.rows
+    }
+
+    /// All rows.
+    #[must_use]
+    pub fn into_rows(self) -> Vec<Row<V>> {
+        self.rows
+    }
+
+    /// Their memory in bytes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a bound has replaced a name.
+    #[must_use]
+    pub fn has_folded(&self) -> bool {
+        self.has_folded
+    }
+}
+
+#[inline]
+fn hash(seed: &FixedState, key: RowKey<'_>) -> u64 {
+    let mut hasher = seed.build_hasher();
+    for name in key.names {
+        hasher.write(name);
+    }
+    hasher.write_u8(key.flags);
+    hasher.finish()
+}
+
+/// A name as rows have it: UTF-8, and cut at a character.
+pub(super) fn clean_name(name: &[u8]) -> Cow<'_, str> {
+    // A character that this splits begins beyond the limit.
+    let enough = name.len().min(MAX_COUNTED_NAME_BYTES + 4);
+    match String::from_utf8_lossy(&name[..enough]) {
+        Cow::Borrowed(text) => text[..text.floor_char_boundary(MAX_COUNTED_NAME_BYTES)].into(),
+        Cow::Owned(mut text) => {
+            text.truncate(text.floor_char_boundary(MAX_COUNTED_NAME_BYTES));
+            text.into()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::Tally;
+    use crate::services::limits::MINUTE_BOUNDS;
+
+    fn count(rows: &mut Rows<Tally>, names: [&[u8]; 3]) {
+        let key = RowKey { names, flags: 0 };
+        rows.update(key, Detail::Full, |tally| tally.record(1, false));
+    }
+
+    fn calls(rows: &Rows<Tally>, is_wanted: impl Fn(&Row<Tally>) -> bool) -> u64 {
+        let wanted = rows.rows().iter().filter(|row| is_wanted(row));
+        wanted.map(|row| row.value.calls()).sum()
+    }
+
+    #[test]
+    fn a_flood_of_operations_costs_only_its_service_detail() {
+        let mut rows = Rows::new(MINUTE_BOUNDS, 1);
+        for number in 0..10_000 {
+            count(
+                &mut rows,
+                [b"shop", format!("GET /{number}").as_bytes(), b"1.0"],
+            );
+        }
+        count(&mut rows, [b"shop", b"GET /7", b"2.0"]);
+        count(&mut rows, [b"pay", b"charge", b""]);
+        assert_eq!(rows.rows().len(), 503);
+        assert_eq!(calls(&rows, |row| row.name(0) == "shop"), 10_001);
+        assert_eq!(calls(&rows, |row| row.name(1) == OTHER), 9_500);
+        assert_eq!(calls(&rows, |row| row.name(2) == "2.0"), 1);
+        assert_eq!(calls(&rows, |row| row.name(1) == "charge"), 1);
+    }
+
+    #[test]
+    fn a_flood_of_long_services_keeps_the_total_and_the_bounds() {
+        let mut rows = Rows::new(MINUTE_BOUNDS, 1);
+        for number in 0..20_000 {
+            let name = format!("{number:x<300}");
+            count(&mut rows, [name.as_bytes(); 3]);
+        }
+        assert_eq!(calls(&rows, |_| true), 20_000);
+        assert!(calls(&rows, |row| row.name(0) == OTHER) > 15_000);
+        assert!(rows.memory_bytes() < 1 << 20, "{}", rows.memory_bytes());
+    }
+
+    #[test]
+    fn names_that_look_alike_share_a_row() {
+        let mut rows = Rows::new(MINUTE_BOUNDS, 1);
+        let long = "é".repeat(200);
+        for name in [
+            &b"a\xff"[..],
+            b"a\xfe",
+            long.as_bytes(),
+            &long.as_bytes()[..300],
+        ] {
+            count(&mut rows, [b"shop", name, b""]);
+        }
+        let rows = rows.rows().iter();
+        let rows: Vec<_> = rows.map(|row| (row.name(1), row.value.calls())).collect();
+        assert_eq!(rows, [("a\u{fffd}".to_owned(), 2), ("é".repeat(128), 2)]);
+    }
+
+    #[test]
+    fn removed_rows_free_their_places() {
+        let mut rows = Rows::new(MINUTE_BOUNDS, 1);
+        for number in (0..500).chain([3]) {
+            count(&mut rows, [b"shop", number.to_string().as_bytes(), b""]);
+        }
+        rows.retain(|tally| tally.calls() > 1);
+        count(&mut rows, [b"shop", b"new", b""]);
+        count(&mut rows, [b"shop", b"3", b""]);
+        let rows = rows.rows().iter();
+        let rows: Vec<_> = rows.map(|row| (row.name(1), row.value.calls())).collect();
+        assert_eq!(rows, [("3".to_owned(), 3), ("new".to_owned(), 1)]);
+    }
+}

@@ -1,0 +1,243 @@
+//! Adds rows of spans up to the series of a request.
+
+use super::answers::{
+    Grouping, KindFilter, StatisticsAnswer, StatisticsRequest, StatisticsSeries, StepValues,
+};
+use super::keys::{OTHER, RowKey};
+use super::limits::{MAX_STATISTICS_SERIES, QUERY_BOUNDS};
+use super::range::{CountRange, Minute};
+use super::rows::{Cell, Detail, Row, Rows, clean_name};
+use super::tally::Tally;
+use crate::search::Receipt;
+
+/// The sums of a series. Only the current step has a histogram, so rows must come in the order of time.
+#[derive(Debug, Default)]
+struct Group {
+    earlier: Tally,
+    points: Vec<(u32, StepValues)>,
+    step: u32,
+    current: Tally,
+}
+
+impl Group {
+    fn add(&mut self, step: u32, tally: &Tally) {
+        if step != self.step {
+            self.end_step();
+            self.step = step;
+        }
+        self.current.add(tally);
+    }
+
+    fn end_step(&mut self) {
+        if self.current.calls() > 0 {
+            let values = StepValues {
+                calls: self.current.calls(),
+                errors: self.current.errors(),
+                p95_ms: self.current.percentile_ms(95),
+            };
+            self.points.push((self.step, values));
+            self.earlier.add(&self.current);
+            self.current.clear();
+        }
+    }
+
+    fn calls(&self) -> u64 {
+        self.earlier.calls().saturating_add(self.current.calls())
+    }
+}
+
+impl Cell for Group {
+    fn heap_bytes(&self) -> usize {
+        let points = self.points.capacity() * size_of::<(u32, StepValues)>();
+        self.earlier.heap_bytes() + self.current.heap_bytes() + points
+    }
+}
+
+/// The series of a request while its sheets are read.
+#[derive(Debug)]
+pub struct StatisticsSums {
+    range: CountRange,
+    /// Sorted, and cut as stored names are.
+    services: Vec<Vec<u8>>,
+    operation: Option<Vec<u8>>,
+    kinds: Vec<KindFilter>,
+    by: Grouping,
+    limit: usize,
+    groups: Rows<Group>,
+    /// The first and the last sheet with a row that lost a name which the request asks for.
+    folded: Option<(Minute, Minute)>,
+}
+
+impl StatisticsSums {
+    /// No series yet. `seed` is that of [`Rows::new`].
+    #[must_use]
+    pub fn new(request: &StatisticsRequest, range: CountRange, seed: u64) -> Self {
+        let stored = |name: &String| clean_name(name.as_bytes()).as_bytes().to_vec();
+        let mut services: Vec<Vec<u8>> = request.services.iter().map(stored).collect();
+        services.sort_unstable();
+        Self {
+            range,
+            services,
+            operation: request.operation.as_ref().map(stored),
+            kinds: request.kinds.clone(),
+            by: request.by,
+            limit: request.limit.min(MAX_STATISTICS_SERIES),
+            groups: Rows::new(QUERY_BOUNDS, seed),
+            folded: None,
+        }
+    }
+
+    /// Whether a row of the sheet that begins at `minute` meets the conditions.
+    pub fn selects(&mut self, minute: Minute, key: RowKey<'_>) -> bool {
+        let has_kind = |filter: &KindFilter| match filter {
+            KindFilter::Kind(kind) => key.kind() == *kind,
+            KindFilter::Entry => key.is_entry(),
+        };
+        if !self.kinds.is_empty() && !self.kinds.iter().any(has_kind) {
+            return false;
+        }
+        let [service, operation, _] = key.names;
+        let listed = || self.services.binary_search_by(|it| it[..].cmp(service));
+        let has_service = self.services.is_empty() || listed().is_ok();
+        let has_operation = self.operation.as_ref().is_none_or(|it| it == operation);
+        let other = OTHER.as_bytes();
+        let may_match = (has_service || service == other) && (has_operation || operation == other);
+        let matches = has_service && has_operation;
+        if may_match && !matches {
+            self.folded = Some((self.folded.map_or(minute, |(first, _)| first), minute));
+        }
+        matches
+    }
+
+    /// Adds a selected row. No earlier step may follow.
+    pub fn add(&mut self, minute: Minute, key: RowKey<'_>, tally: &Tally) {
+        let key = key.reduced(self.by.operation, self.by.version, self.by.kind);
+        let step = self.range.step_of(minute);
+        let add = |group: &mut Group| group.add(step, tally);
+        self.groups.update(key, Detail::Full, add);
+    }
+
+    /// The first and the last sheet in which spans that the request asks for may have been counted as [`OTHER`].
+    #[must_use]
+    pub fn folded(&self) -> Option<(Minute, Minute)> {
+        self.folded
+    }
+
+    /// Its memory in bytes, with that of the answer's steps.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        let series = self.groups.rows().len().min(self.limit);
+        self.groups.memory_bytes() + series * self.range.steps() as usize * size_of::<StepValues>()
+    }
+
+    /// The busiest series.
+    #[must_use]
+    pub fn finish(self, mut receipt: Receipt) -> StatisticsAnswer {
+        let is_cut = self.groups.has_folded() || self.groups.rows().len() > self.limit;
+        let mut rows = self.groups.into_rows();
+        rows.sort_unstable_by(|one, other| {
+            let by_calls = other.value.calls().cmp(&one.value.calls());
+            by_calls.then_with(|| one.key().cmp(&other.key()))
+        });
+        rows.truncate(self.limit);
+        let calls = rows.iter().map(|row| row.value.calls());
+        receipt.inspected_spans = calls.fold(0, u64::saturating_add);
+        let (by, steps) = (self.by, self.range.steps());
+        StatisticsAnswer {
+            series: rows.into_iter().map(|row| series(row, by, steps)).collect(),
+            step_minutes: self.range.step,
+            is_cut,
+            receipt,
+        }
+    }
+}
+
+fn series(mut row: Row<Group>, by: Grouping, steps: u32) -> StatisticsSeries {
+    row.value.end_step();
+    let mut values = vec![StepValues::default(); steps as usize];
+    for (step, point) in &row.value.points {
+        if let Some(value) = values.get_mut(*step as usize) {
+            *value = *point;
+        }
+    }
+    StatisticsSeries {
+        service: row.name(0),
+        operation: by.operation.then(|| row.name(1)),
+        kind: by.kind.then(|| row.key().kind()),
+        version: by.version.then(|| row.name(2)),
+        tally: row.value.earlier,
+        steps: values,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{TenantId, UnixNanos};
+
+    const ROWS: [(u32, [&str; 3]); 5] = [
+        (10, ["pay", "charge", "1.0"]),
+        (11, ["pay", "charge", "2.0"]),
+        (11, ["shop", "GET", ""]),
+        (14, ["pay", "refund", "2.0"]),
+        (15, ["shop", OTHER, ""]),
+    ];
+
+    fn sums(change: impl FnOnce(&mut StatisticsRequest)) -> StatisticsSums {
+        let mut request = StatisticsRequest {
+            tenant: TenantId::default(),
+            from: UnixNanos(0),
+            to: UnixNanos(0),
+            services: Vec::new(),
+            kinds: Vec::new(),
+            operation: None,
+            by: Grouping::default(),
+            step_minutes: Some(2),
+            limit: 10,
+            timeout_ms: 1,
+        };
+        change(&mut request);
+        let (from, to, step) = (Minute(10), Minute(17), request.step_minutes);
+        let mut sums = StatisticsSums::new(&request, CountRange { from, to, step }, 1);
+        let mut tally = Tally::default();
+        tally.record(1_000_000, false);
+        for (minute, names) in ROWS {
+            let names = names.map(str::as_bytes);
+            let key = RowKey { names, flags: 2 };
+            if sums.selects(Minute(minute), key) {
+                sums.add(Minute(minute), key, &tally);
+            }
+        }
+        sums
+    }
+
+    #[test]
+    fn the_busiest_series_have_a_value_for_each_step() {
+        let answer = sums(|request| request.limit = 1).finish(Receipt::default());
+        let [pay] = &answer.series[..] else {
+            panic!("{answer:?}")
+        };
+        assert_eq!(
+            (&*pay.service, pay.tally.calls(), answer.is_cut),
+            ("pay", 3, true)
+        );
+        let steps = pay.steps.iter().map(|it| (it.calls, it.p95_ms.is_some()));
+        assert_eq!(
+            Vec::from_iter(steps),
+            [(2, true), (0, false), (1, true), (0, false)]
+        );
+    }
+
+    #[test]
+    fn a_condition_says_where_its_spans_may_have_lost_their_name() {
+        let of = |service: &str| {
+            let sums = sums(|request| {
+                request.services = vec![service.to_owned()];
+                request.operation = Some("charge".to_owned());
+            });
+            sums.folded()
+        };
+        assert_eq!(of("pay"), None);
+        assert_eq!(of("shop"), Some((Minute(15), Minute(15))));
+    }
+}
