@@ -1,5 +1,6 @@
 //! The protocols of Spandrel's clients: OTLP by gRPC and HTTP, the native HTTP and gRPC API with the web interface,
-//! Tempo's query API and Jaeger's remote sampling; and [`client`], a typed client. docs/api.md describes them for users.
+//! Tempo's query API, and Jaeger's remote sampling and dependencies; and [`client`], a typed client. docs/api.md
+//! describes them for users.
 //!
 //! **Order.** `serve` puts the protocols (`otlp`, `native`, `grpc`, `tempo`, `jaeger`) on the listeners of `server`. No
 //! protocol imports another, and `server` imports none. `analysis` computes answers from the ports without HTTP. Below

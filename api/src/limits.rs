@@ -120,6 +120,11 @@ pub const MAX_CONDITIONS: usize = 32;
 /// Longest text of one condition in bytes.
 pub const MAX_CONDITION_BYTES: usize = 4_096;
 
+/// Sweeps over the columns of the map that sort their rows. The number is odd, so the last one follows the callers.
+pub const MAP_SWEEPS: usize = 7;
+/// Milliseconds that Jaeger's dependencies look back by default: a day, as in Jaeger.
+pub const DEFAULT_DEPENDENCIES_LOOKBACK_MS: u64 = 24 * 3_600 * 1_000;
+
 /// Milliseconds that a query through Tempo's API may take. Grafana gives up after 30 s, and would show no partial answer.
 pub const TEMPO_TIMEOUT_MS: u64 = 25_000;
 /// Most traces of a search through Tempo's API, which has no cursor: ten times what Traces Drilldown asks for at most.
@@ -261,6 +266,8 @@ pub const MAX_ANALYSES: usize = 2;
 pub const ANALYSIS_WAIT_MS: u64 = 10_000;
 /// Responses above this many bytes are compressed for other machines. Below it, sending is faster than compressing.
 pub const GZIP_BYTES: usize = 64 << 10;
+/// Bytes of a streamed text that are written and compressed at a time: few enough for a network thread.
+pub const TEXT_PIECE_BYTES: usize = 64 << 10;
 /// Most rows of a comparison, of about 300 bytes each. Traces reach this many only if span names contain ids.
 pub const MAX_COMPARED_ROWS: usize = 20_000;
 /// Most spans per request for full spans: those that a page shows beside the outline.

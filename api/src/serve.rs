@@ -142,7 +142,8 @@ pub fn serve(
 pub fn native_rights() -> Vec<(&'static str, Right)> {
     let others = tempo::routes()
         .merge(grpc::routes())
-        .merge(jaeger::routes());
+        .merge(jaeger::dependencies::routes())
+        .merge(jaeger::sampling::routes());
     [native::routes().rights(), others.rights()].concat()
 }
 
@@ -150,7 +151,7 @@ pub fn native_rights() -> Vec<(&'static str, Right)> {
 #[must_use]
 pub fn otlp_rights() -> Vec<(&'static str, Right)> {
     let exports = otlp::http_routes().merge(otlp::grpc_routes());
-    [exports.rights(), jaeger::routes().rights()].concat()
+    [exports.rights(), jaeger::sampling::routes().rights()].concat()
 }
 
 /// Reads the setting of a node. The node serves its routes with and without the path, so the two must not overlap.
@@ -197,11 +198,12 @@ async fn queries(
         .into_router(&guard)
         .with_state(native.clone());
     let over_ports = |routes: Routes<_>| routes.into_router(&guard).with_state(Arc::clone(ports));
-    let http = native::with_fallbacks(http.merge(over_ports(tempo::routes())), native);
+    let foreign = over_ports(tempo::routes().merge(jaeger::dependencies::routes()));
+    let http = native::with_fallbacks(http.merge(foreign), native);
     let http = with_grpc(http, QUERY_SERVICE, proto::DESCRIPTORS).await?;
     Ok(http
         .merge(over_ports(grpc::routes()))
-        .merge(jaeger::router(Arc::clone(ports), &guard)))
+        .merge(jaeger::sampling::router(Arc::clone(ports), &guard)))
 }
 
 /// The routes of both OTLP ports. Each takes OTLP/gRPC and OTLP/HTTP, because programs often mix up the ports.
@@ -214,7 +216,7 @@ async fn exporters(
     let http = otlp::http_router(exports.clone(), Arc::clone(&ports.access), cors_origins);
     let both = http.merge(otlp::grpc_router(exports, &guard));
     let otlp = with_grpc(both, EXPORT_SERVICE, opentelemetry_proto::DESCRIPTORS).await?;
-    Ok(otlp.merge(jaeger::router(Arc::clone(ports), &guard)))
+    Ok(otlp.merge(jaeger::sampling::router(Arc::clone(ports), &guard)))
 }
 
 /// Adds gRPC's health and reflection services for one service to the other routes.

@@ -18,8 +18,8 @@ pub use node::{
     StartArgs,
 };
 pub use query::{
-    ConditionArgs, KindChoice, NamesArgs, OrderChoice, QueryArgs, QueryCommand, RangeArgs,
-    SearchArgs, StatusChoice, TraceArgs,
+    ConditionArgs, CountedKindChoice, GroupChoice, KindChoice, MapArgs, NamesArgs, OrderChoice,
+    QueryArgs, QueryCommand, RangeArgs, SearchArgs, StatisticsArgs, StatusChoice, TraceArgs,
 };
 
 use crate::commands::{Command, TenantSource};

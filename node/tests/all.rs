@@ -13,5 +13,6 @@ mod deploy;
 mod documents;
 mod policies;
 mod searching;
+mod services;
 mod spellings;
 mod transfer;

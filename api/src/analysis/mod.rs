@@ -11,6 +11,7 @@ pub(crate) mod probe;
 pub(crate) mod read;
 pub(crate) mod search;
 pub(crate) mod series;
+pub(crate) mod services;
 pub(crate) mod slots;
 mod slowest;
 pub(crate) mod survey;

@@ -8,6 +8,7 @@ use spandrel_model::series::SeriesAnswer;
 
 use super::budget::{Budget, in_time};
 use super::hints::{self, Hints};
+use super::services::counted;
 use super::words::resolve_series;
 use crate::input::series::SeriesInput;
 use crate::input::time::now;
@@ -36,7 +37,12 @@ impl ExplainedSeries {
         let budget = Budget::new(request.timeout_ms);
         let mut answer = in_time(request.timeout_ms, query.series(request.clone())).await?;
         let mut hints = Hints::default();
+        // Without a note and a weight, the series has counted every span itself.
+        let is_sampled = answer.is_estimate || !answer.notes.is_empty();
         hints.sentences.append(&mut answer.notes);
+        hints
+            .sentences
+            .extend(counted::note(&request.query).filter(|_| is_sampled));
         hints.extend(hints::for_series(query, &request, &answer, budget).await);
         Ok(Self {
             answer,

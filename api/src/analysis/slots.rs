@@ -78,12 +78,13 @@ impl<S: Send + 'static> Analysis<S> {
     }
 }
 
-async fn offloaded<T: Send + 'static>(
+/// Runs work that takes a while off the network threads.
+pub(crate) async fn offloaded<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, PortError> + Send + 'static,
 ) -> Result<T, PortError> {
     tokio::task::spawn_blocking(work)
         .await
-        .unwrap_or_else(|_| Err(PortError::internal("analysing the trace failed")))
+        .unwrap_or_else(|_| Err(PortError::internal("computing the answer failed")))
 }
 
 impl From<UnreadableSpans> for PortError {

@@ -60,6 +60,14 @@ pub enum ClientError {
         /// The address.
         addr: String,
     },
+    /// The node is too old for this call.
+    #[error("{addr} runs an older version that has no {feature}; upgrade it or ask another node")]
+    Unsupported {
+        /// The address.
+        addr: String,
+        /// The name of what it lacks.
+        feature: &'static str,
+    },
 }
 
 impl ClientError {

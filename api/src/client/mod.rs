@@ -14,6 +14,7 @@ mod options;
 mod query;
 mod raw_codec;
 mod series;
+mod services;
 mod tenants;
 mod transport;
 
@@ -31,8 +32,8 @@ use transport::Transport;
 pub use error::ClientError;
 pub use export::ExportReply;
 pub use options::{
-    ClientOptions, Credentials, NamesParameters, SearchOptions, SearchParameters, SeriesParameters,
-    address_flag,
+    ClientOptions, Credentials, MapParameters, NamesParameters, SearchOptions, SearchParameters,
+    SeriesParameters, StatisticsParameters, address_flag,
 };
 pub use query::{TraceReply, is_complete_up_to_cursor};
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::UnixNanos;
+use spandrel_model::services::KindFilter;
 
 /// How to reach a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,6 +125,44 @@ pub struct SeriesParameters {
     pub instant: bool,
     /// Most exemplars of the whole answer; `None` is 100.
     pub exemplars: Option<u32>,
+}
+
+/// The spans and the grouping of statistics. The default counts all spans of the last hour by service.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct StatisticsParameters {
+    /// Start of the range; `None` is an hour before `to`.
+    pub from: Option<UnixNanos>,
+    /// Its end; `None` is now.
+    pub to: Option<UnixNanos>,
+    /// Spans of any of these services; empty for all.
+    pub services: Vec<String>,
+    /// Spans that meet any of these conditions; empty for all.
+    pub kinds: Vec<KindFilter>,
+    /// Spans with this name.
+    pub operation: Option<String>,
+    /// One series for each name of spans.
+    pub by_operation: bool,
+    /// One series for each kind.
+    pub by_kind: bool,
+    /// One series for each `service.version`.
+    pub by_version: bool,
+    /// Adds the course of each series in steps of these whole minutes, at most 240 of them.
+    pub step: Option<Duration>,
+    /// Most series, 1 to 2,000; `None` is 200.
+    pub limit: Option<u32>,
+}
+
+/// The part of the map to read. The default is the whole map of the last hour.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct MapParameters {
+    /// Start of the range; `None` is an hour before `to`.
+    pub from: Option<UnixNanos>,
+    /// Its end; `None` is now.
+    pub to: Option<UnixNanos>,
+    /// Only the edges of this service, and those of its queues.
+    pub service: Option<String>,
 }
 
 /// The range and prefix of the names to list. The default lists those of the last hour.

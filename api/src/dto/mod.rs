@@ -7,6 +7,7 @@ mod compare;
 mod index;
 mod outline;
 mod query;
+mod services;
 mod session;
 mod survey;
 mod tenants;
@@ -36,6 +37,10 @@ pub use self::outline::{
 pub use self::query::{
     CompletionItem, Completions, Exemplar, MatchedSpan, NamedValues, QueryFault, Reading, Sample,
     Series, SeriesResponse, SpanSet, Suggestion,
+};
+pub use self::services::{
+    DurationBucket, MapEdge, MapNode, MapResponse, StatisticsResponse, StatisticsSeries,
+    StatisticsSteps,
 };
 pub use self::session::SessionResponse;
 pub use self::survey::{

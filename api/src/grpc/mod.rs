@@ -1,6 +1,7 @@
 //! gRPC `spandrel.v1.QueryService`, with the same calls as the HTTP API.
 
 mod input;
+mod services;
 
 use std::future::ready;
 use std::pin::Pin;
@@ -194,6 +195,7 @@ impl QueryService for Queries {
     type GetTraceStream = ReplyStream<proto::GetTraceResponse>;
     type SearchTracesStream = ReplyStream<proto::SearchTracesResponse>;
     type QuerySeriesStream = ReplyStream<proto::QuerySeriesResponse>;
+    type GetStatisticsStream = ReplyStream<proto::GetStatisticsResponse>;
 
     async fn get_trace(
         &self,
@@ -214,6 +216,20 @@ impl QueryService for Queries {
         request: Request<proto::QuerySeriesRequest>,
     ) -> Reply<Self::QuerySeriesStream> {
         reply(self.open_series(request).await)
+    }
+
+    async fn get_statistics(
+        &self,
+        request: Request<proto::GetStatisticsRequest>,
+    ) -> Reply<Self::GetStatisticsStream> {
+        reply(self.open_statistics(request).await)
+    }
+
+    async fn get_service_map(
+        &self,
+        request: Request<proto::GetServiceMapRequest>,
+    ) -> Reply<proto::GetServiceMapResponse> {
+        reply(self.service_map(request).await)
     }
 
     async fn list_services(

@@ -9,6 +9,7 @@ pub(crate) mod parameters;
 pub(crate) mod query;
 pub(crate) mod search_text;
 pub(crate) mod series;
+pub(crate) mod services;
 pub(crate) mod tag;
 pub mod time;
 pub mod trace_id;

@@ -12,6 +12,8 @@ use spandrel_model::search::{
     Cursor, NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchRequest,
 };
 use spandrel_model::series::SeriesRequest;
+use spandrel_model::services::limits::{MAX_STATISTICS_SERIES, MAX_STATISTICS_STEPS};
+use spandrel_model::services::{Minute, StatisticsRequest};
 use spandrel_model::traceql;
 
 use crate::input::conditions::Conditions;
@@ -20,6 +22,7 @@ use crate::input::error::InputError;
 use crate::input::parameters::Parameters;
 use crate::input::query::{NamesInput, SearchInput, SearchOrder, next_cursor};
 use crate::input::series::SeriesInput;
+use crate::input::services::StatisticsInput;
 use crate::input::time::{format_instant, parse_time};
 use crate::input::trace_id::parse_trace_id;
 use crate::limits::{
@@ -37,7 +40,7 @@ pub fn check_query_parameters(text: &str) {
     check_value(text);
 }
 
-/// Checks a query string as a search, as a query for series and as every kind of name listing.
+/// Checks a query string as a search, as a query for series, as statistics and as every kind of name listing.
 pub(crate) fn check_query(query: &str) {
     if let Some(search) = accepted(search(query)) {
         check_search(&search);
@@ -46,6 +49,15 @@ pub(crate) fn check_query(query: &str) {
     if let Some(series) = accepted(series(query)) {
         assert!(series.steps.is_valid() && series.exemplars <= MAX_EXEMPLARS);
         check_printed(&Statement::Metrics(series.query));
+    }
+    if let Some(request) = accepted(statistics(query)) {
+        let step = |minutes| u64::from(minutes) * Minute::NANOS;
+        let steps = request
+            .step_minutes
+            .map(|minutes| (request.to.0 - request.from.0).div_ceil(step(minutes)));
+        assert!(
+            steps <= Some(MAX_STATISTICS_STEPS.into()) && request.limit <= MAX_STATISTICS_SERIES
+        );
     }
     let service = query.to_owned();
     let kinds = [
@@ -125,6 +137,11 @@ fn search(query: &str) -> Result<SearchRequest, InputError> {
     let mut parameters = Parameters::parse(Some(query))?;
     let input = SearchInput::from_parameters(&mut parameters)?;
     Ok(input.into_request(TenantId::default(), NOW)?)
+}
+
+fn statistics(query: &str) -> Result<StatisticsRequest, PortError> {
+    let input = StatisticsInput::from_parameters(&mut Parameters::parse(Some(query))?)?;
+    input.into_request(TenantId::default(), NOW)
 }
 
 fn series(query: &str) -> Result<SeriesRequest, InputError> {

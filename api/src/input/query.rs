@@ -239,7 +239,7 @@ impl NamesInput {
     }
 }
 
-fn limit(given: Option<u64>, default: usize, most: usize) -> Result<usize, PortError> {
+pub(super) fn limit(given: Option<u64>, default: usize, most: usize) -> Result<usize, PortError> {
     let limit = in_range("limit", given.unwrap_or(default as u64), most as u64)?;
     Ok(usize::try_from(limit).unwrap_or(most))
 }
@@ -304,6 +304,7 @@ mod tests {
             "text",
             "spss",
             "step",
+            "by",
             "kind",
             "order",
             "minSpanDurationMs",
@@ -327,6 +328,8 @@ mod tests {
                 "a=b",
                 "a%3E%3D5",
                 "server",
+                "entry",
+                "version",
                 "a!%3D*b",
                 "a%3D~(",
                 "error%3Dtrue",

@@ -12,6 +12,8 @@ mod outline;
 mod pages;
 mod query;
 mod search;
+mod service_metrics;
+mod services;
 mod session;
 mod settings;
 mod spans;
@@ -119,6 +121,9 @@ fn traces() -> Routes<Native> {
         .add(READ, "/v1/query/complete", get(query::complete))
         .add(READ, "/v1/query/series", get(query::series))
         .add(READ, "/v1/services", get(names::services))
+        .add(READ, "/v1/services/statistics", get(services::statistics))
+        .add(READ, "/v1/services/map", get(services::map))
+        .add(READ, "/v1/services/metrics", get(services::metrics))
         .add(
             READ,
             "/v1/services/{service}/operations",
@@ -250,9 +255,11 @@ async fn wrong_method(method: Method, uri: Uri) -> ApiError {
     error
 }
 
+/// The content type of metrics.
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
 async fn metrics(State(native): State<Native>) -> impl IntoResponse {
-    let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    ([(CONTENT_TYPE, content_type)], (native.ports.metrics)())
+    ([(CONTENT_TYPE, PROMETHEUS_TEXT)], (native.ports.metrics)())
 }
 
 /// Path endings below `/v1/traces/` that read a whole trace for a page.
@@ -270,11 +277,13 @@ async fn observe(request: Request, next: Next) -> Response {
         }
         Some("traces/distribution" | "traces/differences" | "sampling/outcomes") => "survey",
         Some(rest) if rest.starts_with("traces/") => "trace",
+        Some("services/statistics" | "services/map" | "services/metrics") => "statistics",
         Some(rest) if rest.starts_with("services") || rest.starts_with("tags") => "names",
         Some("query/series") => "series",
         Some("query/read" | "query/complete") => "names",
         Some(_) => "admin",
         None if path.starts_with("/api/") || path.starts_with("/tempopb.") => "tempo",
+        None if path.starts_with("/jaeger/api/") => "jaeger",
         None if path.starts_with("/spandrel.v1.") => "query_grpc",
         None => "other",
     };

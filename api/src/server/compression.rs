@@ -1,6 +1,6 @@
 //! Compresses large responses to other machines.
 
-use std::io::Write;
+use std::io::{self, Write};
 
 use axum::body::Body;
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, VARY};
@@ -9,8 +9,9 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use futures_util::stream::{self, StreamExt};
 
-use crate::limits::GZIP_BYTES;
+use crate::limits::{GZIP_BYTES, TEXT_PIECE_BYTES};
 use crate::server::connection::Peer;
 
 /// A JSON response, compressed if the client accepts it.
@@ -20,12 +21,9 @@ pub(crate) struct JsonAnswer {
 }
 
 impl JsonAnswer {
-    /// Never compresses on loopback, where it takes longer than sending.
     pub(crate) fn to(request: &Parts) -> Self {
-        let peer = request.extensions.get::<Peer>();
-        let is_remote = peer.is_some_and(|Peer(peer)| !peer.ip().to_canonical().is_loopback());
         Self {
-            may_gzip: is_remote && takes_gzip(&request.headers),
+            may_gzip: may_gzip(request),
         }
     }
 
@@ -33,15 +31,63 @@ impl JsonAnswer {
     pub(crate) fn response(self, json: Vec<u8>) -> Response {
         let gzipped = (self.may_gzip && json.len() > GZIP_BYTES).then(|| gzip(&json));
         let is_gzipped = gzipped.is_some();
-        let mut response = Response::new(Body::from(gzipped.unwrap_or(json)));
-        let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        headers.insert(VARY, HeaderValue::from_static("accept-encoding"));
-        if is_gzipped {
-            headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-        }
-        response
+        response(
+            gzipped.unwrap_or(json).into(),
+            "application/json",
+            is_gzipped,
+        )
     }
+}
+
+/// A response whose text is written while it is sent, and compressed if the client accepts it.
+pub(crate) fn streamed(
+    request: &Parts,
+    content_type: &'static str,
+    texts: impl Iterator<Item = String> + Send + 'static,
+) -> Response {
+    let is_gzipped = may_gzip(request);
+    let mut encoder = is_gzipped.then(|| GzEncoder::new(Vec::new(), Compression::fast()));
+    let mut texts = texts.fuse();
+    let mut next = move || -> io::Result<Option<Vec<u8>>> {
+        let mut piece = Vec::new();
+        while piece.len() < TEXT_PIECE_BYTES
+            && let Some(text) = texts.next()
+        {
+            piece.extend_from_slice(text.as_bytes());
+        }
+        match &mut encoder {
+            _ if piece.is_empty() => encoder.take().map(GzEncoder::finish).transpose(),
+            None => Ok(Some(piece)),
+            Some(encoder) => {
+                encoder.write_all(&piece)?;
+                Ok(Some(std::mem::take(encoder.get_mut())))
+            }
+        }
+    };
+    // A fast reader never makes the stream wait, so it must give way to other requests by itself.
+    let pieces = stream::iter(std::iter::from_fn(move || next().transpose())).then(async |piece| {
+        tokio::task::yield_now().await;
+        piece
+    });
+    response(Body::from_stream(pieces), content_type, is_gzipped)
+}
+
+/// Never true on loopback, where compressing takes longer than sending.
+fn may_gzip(request: &Parts) -> bool {
+    let peer = request.extensions.get::<Peer>();
+    let is_remote = peer.is_some_and(|Peer(peer)| !peer.ip().to_canonical().is_loopback());
+    is_remote && takes_gzip(&request.headers)
+}
+
+fn response(body: Body, content_type: &'static str, is_gzipped: bool) -> Response {
+    let mut response = Response::new(body);
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert(VARY, HeaderValue::from_static("accept-encoding"));
+    if is_gzipped {
+        headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    }
+    response
 }
 
 fn gzip(json: &[u8]) -> Vec<u8> {
@@ -103,6 +149,25 @@ mod tests {
         }
     }
 
+    fn request_from(peer: &str) -> Parts {
+        let request = Request::builder().header(ACCEPT_ENCODING, "gzip");
+        let (mut parts, ()) = request.body(()).unwrap().into_parts();
+        parts.extensions.insert(Peer(peer.parse().unwrap()));
+        parts
+    }
+
+    #[tokio::test]
+    async fn a_streamed_text_is_one_gzip_member() {
+        for lines in [0, TEXT_PIECE_BYTES / 2] {
+            let texts = (0..lines).map(|line| format!("line {line}\n"));
+            let response = streamed(&request_from("192.0.2.1:9"), "text/plain", texts.clone());
+            assert_eq!(response.headers()[CONTENT_ENCODING], "gzip");
+            let body = response.into_body().collect().await.unwrap().to_bytes();
+            let read = io::read_to_string(flate2::read::GzDecoder::new(&*body)).unwrap();
+            assert_eq!(read, texts.collect::<String>());
+        }
+    }
+
     #[tokio::test]
     async fn long_responses_to_other_machines_are_gzipped() {
         let long = vec![b'1'; GZIP_BYTES + 1];
@@ -112,13 +177,7 @@ mod tests {
             ("127.0.0.1:9", long.clone(), false),
             ("[::ffff:127.0.0.1]:9", long.clone(), false),
         ] {
-            let (mut parts, ()) = Request::builder()
-                .header(ACCEPT_ENCODING, "gzip")
-                .body(())
-                .unwrap()
-                .into_parts();
-            parts.extensions.insert(Peer(peer.parse().unwrap()));
-            let response = JsonAnswer::to(&parts).response(json.clone());
+            let response = JsonAnswer::to(&request_from(peer)).response(json.clone());
             assert_eq!(
                 response.headers().contains_key(CONTENT_ENCODING),
                 is_gzipped,

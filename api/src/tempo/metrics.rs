@@ -10,6 +10,7 @@ use super::attributes::{attribute, attributes};
 use super::coverage::Coverage;
 use super::question::{Range, Source, count, statement};
 use crate::analysis::budget::in_time;
+use crate::analysis::services::counted;
 use crate::limits::DEFAULT_TEMPO_EXEMPLARS;
 use crate::wire::proto::tempo::{
     Exemplar, InstantSeries, PartialStatus, QueryInstantResponse, QueryRangeResponse, Sample,
@@ -38,7 +39,7 @@ pub(super) async fn range(
         DEFAULT_TEMPO_EXEMPLARS,
         MAX_EXEMPLARS,
     )?;
-    let (series, end) = split(compute(source, query, steps, exemplars).await?)?;
+    let (series, end) = explained(source, query, steps, exemplars).await?;
     Ok(QueryRangeResponse {
         series: series.iter().map(time_series).collect(),
         metrics: Some(end.metrics),
@@ -53,7 +54,7 @@ pub(super) async fn instant(
     range: Range,
 ) -> Result<QueryInstantResponse, PortError> {
     let steps = Steps::instant(range.start, range.end);
-    let (series, end) = split(compute(source, metrics_query(q)?, steps, 0).await?)?;
+    let (series, end) = explained(source, metrics_query(q)?, steps, 0).await?;
     let instant = |series: &Series| {
         Some(InstantSeries {
             labels: attributes(&series.labels),
@@ -94,6 +95,19 @@ pub(super) async fn compute(
         timeout_ms,
     };
     in_time(timeout_ms, source.query.series(request)).await
+}
+
+/// Computes series. Their message also says where exact figures are, if there are any.
+async fn explained(
+    source: &Source,
+    query: MetricsQuery,
+    steps: Steps,
+    exemplars: usize,
+) -> Result<(Vec<Series>, End), PortError> {
+    let exact = counted::note(&query);
+    let mut answer = compute(source, query, steps, exemplars).await?;
+    answer.notes.extend(exact);
+    split(answer)
 }
 
 /// The fields of a response after its series.

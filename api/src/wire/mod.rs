@@ -5,4 +5,5 @@ pub(crate) mod grpc;
 pub(crate) mod otlp_json;
 pub(crate) mod proto;
 pub(crate) mod query;
+mod services;
 mod tempo_json;

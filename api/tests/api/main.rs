@@ -21,6 +21,7 @@ mod proxied;
 mod proxied_client;
 mod queries;
 mod sampling;
+mod services;
 mod starting;
 mod support;
 mod survey;

@@ -222,9 +222,11 @@ async fn series_are_the_same_by_both_protocols() {
     let series = json!({"labels": {"p": 0.5}, "samples": [{"time": time, "value": 2.0}], "exemplars": [exemplar]});
     assert_eq!(answer["series"], json!([series]));
     let about = ["stepMs", "unit", "isEstimate", "hints", "query"].map(|name| &answer[name]);
+    let exact = answer["hints"][1].as_str().unwrap();
+    assert!(exact.contains("/v1/services/statistics"), "{exact}");
     assert_eq!(
         json!(about),
-        json!([60_000.0, "perSecond", true, ["a note"], q])
+        json!([60_000.0, "perSecond", true, ["a note", exact], q])
     );
 
     let mut parameters = SeriesParameters::default();

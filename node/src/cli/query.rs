@@ -61,6 +61,10 @@ pub enum QueryCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Show calls, errors and durations of all spans, counted before sampling
+    Statistics(StatisticsArgs),
+    /// Show the calls between services, queues, databases and outside hosts
+    Map(MapArgs),
     /// List services
     Services(NamesArgs),
     /// List the operations of a service
@@ -171,8 +175,8 @@ pub struct RangeArgs {
     /// Latest start, as --from [default: now]
     #[arg(long, allow_hyphen_values = true)]
     pub to: Option<String>,
-    /// Earliest start as a time before now, such as 15m
-    #[arg(long, value_parser = parse_period, conflicts_with = "from")]
+    /// Earliest start as a time before now, such as 15m; also spelled --last
+    #[arg(long, alias = "last", value_parser = parse_period, conflicts_with = "from")]
     pub since: Option<Duration>,
 }
 
@@ -209,6 +213,76 @@ pub enum StatusChoice {
     Ok,
     /// Without a status.
     Unset,
+}
+
+/// `spandrel query statistics`.
+#[derive(Debug, Clone, Args)]
+pub struct StatisticsArgs {
+    /// Only spans of this service; repeatable
+    #[arg(long)]
+    pub service: Vec<String>,
+    /// Only spans with this name
+    #[arg(long)]
+    pub operation: Option<String>,
+    /// Only spans of this kind, where `entry` means servers, consumers and roots; repeatable
+    #[arg(long, value_delimiter = ',')]
+    pub kind: Vec<CountedKindChoice>,
+    /// Split the row of a service by this field; repeatable
+    #[arg(long, value_delimiter = ',', value_name = "FIELD")]
+    pub by: Vec<GroupChoice>,
+    /// Maximum number of rows, 1 to 2000 [default: 200]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=2000))]
+    pub limit: Option<u32>,
+    /// The time range.
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// A kind of counted spans.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum CountedKindChoice {
+    /// A request or message that a service handles: a server, a consumer or a root.
+    Entry,
+    /// Inside an application.
+    Internal,
+    /// The server's side of a call.
+    Server,
+    /// The client's side of a call.
+    Client,
+    /// Puts a message on a queue.
+    Producer,
+    /// Takes a message from a queue.
+    Consumer,
+    /// Without a kind.
+    Unspecified,
+}
+
+/// A field by which statistics are split.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum GroupChoice {
+    /// The name of the span.
+    Operation,
+    /// Its kind.
+    Kind,
+    /// The `service.version` of its resource.
+    Version,
+}
+
+/// `spandrel query map`.
+#[derive(Debug, Clone, Args)]
+pub struct MapArgs {
+    /// Only the calls of this service, and those of its queues
+    #[arg(long)]
+    pub service: Option<String>,
+    /// The time range.
+    #[command(flatten)]
+    pub range: RangeArgs,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
 }
 
 /// The prefix, number and range of names to list.

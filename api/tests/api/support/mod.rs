@@ -2,6 +2,7 @@
 
 pub mod fake_access;
 mod fake_cold;
+pub mod fake_counts;
 mod fake_settings;
 pub mod http_client;
 mod node;
@@ -29,6 +30,9 @@ use spandrel_model::search::{
     SearchAnswer, SearchRequest, TraceState,
 };
 use spandrel_model::series::{SeriesAnswer, SeriesRequest};
+use spandrel_model::services::{
+    MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
+};
 use spandrel_model::settings::{ClusterSetting, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::{AccessMode, AccessRules, Author};
 use spandrel_model::verdict::{Trigger, Verdict};
@@ -37,6 +41,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::support::fake_access::FakeAccess;
+use crate::support::fake_counts::FakeCounts;
 use crate::support::fake_settings::FakeSettings;
 pub use crate::support::http_client::{Answer, send};
 pub use crate::support::node::Node;
@@ -83,6 +88,7 @@ pub struct Fake {
     /// If set, it answers searches, series and names.
     pub shop: Option<Shop>,
     pub names_fail: bool,
+    pub counts: FakeCounts,
     /// Dropped traces from before this instant are deleted.
     pub dropped_since: UnixNanos,
     pub access: Arc<FakeAccess>,
@@ -112,6 +118,7 @@ impl Default for Fake {
             stock: None,
             shop: None,
             names_fail: false,
+            counts: FakeCounts::default(),
             dropped_since: UnixNanos(0),
             access: Arc::default(),
             authors: Mutex::default(),
@@ -421,6 +428,18 @@ impl Query for Fake {
             }],
             receipt: receipt(),
         })
+    }
+
+    async fn statistics(&self, request: StatisticsRequest) -> Result<StatisticsAnswer, PortError> {
+        self.counts.statistics(request)
+    }
+
+    async fn service_map(&self, request: MapRequest) -> Result<MapAnswer, PortError> {
+        self.counts.map(request)
+    }
+
+    async fn service_totals(&self, _: &TenantId) -> Result<ServiceTotals, PortError> {
+        Ok(self.counts.totals.clone())
     }
 
     fn knows_key(&self, _: &TenantId, key: &str) -> bool {

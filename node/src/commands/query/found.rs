@@ -100,7 +100,7 @@ fn shown(text: &str) -> String {
     cut(&escape(text), MAX_VALUE_WIDTH)
 }
 
-fn duration(ms: f64) -> String {
+pub(super) fn duration(ms: f64) -> String {
     format_duration(ms_to_nanos(ms).unwrap_or(u64::MAX).into())
 }
 

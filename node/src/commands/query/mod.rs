@@ -2,6 +2,7 @@
 
 mod found;
 mod series;
+mod services;
 mod typed;
 
 use std::time::Duration;
@@ -39,6 +40,8 @@ pub async fn run(args: QueryArgs) -> anyhow::Result<()> {
         } => search(&args, order).await,
         QueryCommand::Trace(args) => trace(&args).await,
         QueryCommand::Promote { trace_id, client } => promote(&trace_id, &client).await,
+        QueryCommand::Statistics(args) => services::statistics(&args).await,
+        QueryCommand::Map(args) => services::map(&args).await,
         QueryCommand::Services(args) => services(&args).await,
         QueryCommand::Operations { service, names } => operations(&service, &names).await,
         QueryCommand::Tags { key, names } => tags(key.as_deref(), &names).await,

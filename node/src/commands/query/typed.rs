@@ -11,6 +11,8 @@ use crate::waterfall::{columns, escape};
 
 /// Length from which a subcommand is recognised in a word with two mistakes. A shorter word may have one.
 const LONG_NAME_BYTES: usize = 6;
+/// Length from which a mistake is recognised at all. Too many words differ from `map` in one letter.
+const SHORT_NAME_BYTES: usize = 4;
 
 pub(super) async fn run(args: QueryArgs) -> anyhow::Result<()> {
     if let Some(advice) = args.text.first().and_then(|word| meant_as_subcommand(word)) {
@@ -53,8 +55,10 @@ fn meant_as_subcommand(word: &str) -> Option<String> {
     let query = QueryCommand::augment_subcommands(Command::new("query"));
     let names = query.get_subcommands().map(Command::get_name);
     let distances = names.map(|name| (strsim::damerau_levenshtein(word, name), name));
-    let near = distances
-        .filter(|(distance, name)| *distance <= 1 + usize::from(name.len() >= LONG_NAME_BYTES));
+    let mistakes = |name: &str| {
+        usize::from(name.len() >= SHORT_NAME_BYTES) + usize::from(name.len() >= LONG_NAME_BYTES)
+    };
+    let near = distances.filter(|(distance, name)| *distance <= mistakes(name));
     let (distance, name) = near
         .min()
         .filter(|_| word.bytes().all(|byte| byte.is_ascii_lowercase()))?;
@@ -136,7 +140,7 @@ mod tests {
                 .unwrap()
                 .contains("before the options")
         );
-        for word in ["timeout", "KeyError", "cart", "{}", "trace=1", "no"] {
+        for word in ["timeout", "KeyError", "cart", "{}", "trace=1", "no", "sap"] {
             assert_eq!(meant_as_subcommand(word), None, "{word}");
         }
     }

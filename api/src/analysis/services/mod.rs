@@ -1,0 +1,130 @@
+//! Service statistics and the map as the protocols answer them.
+
+pub(crate) mod counted;
+mod layout;
+
+use spandrel_model::error::PortError;
+use spandrel_model::ids::TenantId;
+use spandrel_model::ports::Query;
+use spandrel_model::services::{
+    MapAnswer, MapEdge, MapNode, NodeType, StatisticsAnswer, StatisticsSeries, StepValues, Tally,
+};
+
+use super::budget::in_time;
+use crate::dto;
+use crate::input::services::{MapInput, StatisticsInput};
+use crate::input::time::now;
+
+const MS_PER_MINUTE: u64 = 60_000;
+
+/// Checks the input and adds up the statistics.
+pub(crate) async fn statistics(
+    query: &dyn Query,
+    tenant: TenantId,
+    input: StatisticsInput,
+) -> Result<StatisticsAnswer, PortError> {
+    let request = input.into_request(tenant, now())?;
+    in_time(request.timeout_ms, query.statistics(request)).await
+}
+
+/// Checks the input and adds up the edges.
+pub(crate) async fn map(
+    query: &dyn Query,
+    tenant: TenantId,
+    input: MapInput,
+) -> Result<MapAnswer, PortError> {
+    let request = input.into_request(tenant, now())?;
+    in_time(request.timeout_ms, query.service_map(request)).await
+}
+
+/// The body of statistics.
+pub(crate) fn statistics_response(answer: StatisticsAnswer) -> dto::StatisticsResponse {
+    let step = answer.step_minutes;
+    let all = answer.series.into_iter();
+    dto::StatisticsResponse {
+        series: all.map(|one| series(one, step.is_some())).collect(),
+        step_ms: step.map(|minutes| u64::from(minutes) * MS_PER_MINUTE),
+        is_cut: answer.is_cut,
+        receipt: answer.receipt.into(),
+    }
+}
+
+fn series(series: StatisticsSeries, has_steps: bool) -> dto::StatisticsSeries {
+    let tally = &series.tally;
+    let [p50_ms, p95_ms, p99_ms] = percentiles(tally);
+    let bucket = |(up_to_ms, calls)| dto::DurationBucket { up_to_ms, calls };
+    dto::StatisticsSeries {
+        service: series.service,
+        operation: series.operation,
+        kind: series.kind.map(|kind| kind.as_str().to_owned()),
+        version: series.version,
+        calls: tally.calls(),
+        errors: tally.errors(),
+        mean_ms: tally.mean_ms().unwrap_or_default(),
+        p50_ms,
+        p95_ms,
+        p99_ms,
+        histogram: tally.histogram().map(bucket).collect(),
+        steps: has_steps.then(|| steps(&series.steps)),
+    }
+}
+
+fn steps(steps: &[StepValues]) -> dto::StatisticsSteps {
+    dto::StatisticsSteps {
+        calls: steps.iter().map(|step| step.calls).collect(),
+        errors: steps.iter().map(|step| step.errors).collect(),
+        p95_ms: steps.iter().map(|step| step.p95_ms.map(rounded)).collect(),
+    }
+}
+
+/// The 50th, 95th and 99th percentile. The port returns no series or edge without calls.
+fn percentiles(tally: &Tally) -> [f64; 3] {
+    [50, 95, 99].map(|percent| tally.percentile_ms(percent).map_or(0.0, rounded))
+}
+
+/// Rounds an estimate to four significant digits, or to a whole number. More digits would only triple the answer.
+fn rounded(estimate: f64) -> f64 {
+    let mut scale = 1.0;
+    while estimate * scale < 1e3 && scale < 1e9 {
+        scale *= 10.0;
+    }
+    (estimate * scale).round() / scale
+}
+
+/// The body of the map, with its layout.
+pub(crate) fn map_response(answer: MapAnswer) -> dto::MapResponse {
+    let node = |(node, place): (&MapNode, layout::Place)| dto::MapNode {
+        id: id(node),
+        r#type: node.node_type.as_str().to_owned(),
+        name: node.name.clone(),
+        column: place.column,
+        row: place.row,
+    };
+    let placed = layout::places(&answer.edges).into_iter();
+    dto::MapResponse {
+        nodes: placed.map(node).collect(),
+        edges: answer.edges.iter().map(edge).collect(),
+        is_cut: answer.is_cut,
+        receipt: answer.receipt.into(),
+    }
+}
+
+fn edge(edge: &MapEdge) -> dto::MapEdge {
+    let [p50_ms, p95_ms, p99_ms] = percentiles(&edge.tally);
+    dto::MapEdge {
+        from: id(&edge.from),
+        to: id(&edge.to),
+        calls: edge.tally.calls(),
+        errors: edge.tally.errors(),
+        p50_ms,
+        p95_ms,
+        p99_ms,
+    }
+}
+
+fn id(node: &MapNode) -> String {
+    match node.node_type {
+        NodeType::User | NodeType::Unknown => node.node_type.as_str().to_owned(),
+        named => format!("{}:{}", named.as_str(), node.name),
+    }
+}

@@ -1,0 +1,182 @@
+//! Unchecked input of service statistics and the map, by HTTP or gRPC, and its conversion to requests of the port.
+
+use std::time::Duration;
+
+use spandrel_model::amount::format_period;
+use spandrel_model::batch::SpanKind;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::services::limits::{
+    DEFAULT_STATISTICS_SERIES, MAX_STATISTICS_SERIES, MAX_STATISTICS_STEPS,
+};
+use spandrel_model::services::{Grouping, KindFilter, MapRequest, Minute, StatisticsRequest};
+
+use crate::input::parameters::Parameters;
+use crate::input::query::{RangeInput, check_text, limit, timeout_ms};
+use crate::limits::MAX_CONDITIONS;
+
+const KINDS: [KindFilter; 7] = [
+    KindFilter::Entry,
+    KindFilter::Kind(SpanKind::Server),
+    KindFilter::Kind(SpanKind::Client),
+    KindFilter::Kind(SpanKind::Internal),
+    KindFilter::Kind(SpanKind::Producer),
+    KindFilter::Kind(SpanKind::Consumer),
+    KindFilter::Kind(SpanKind::Unspecified),
+];
+
+/// The unchecked input of statistics.
+#[derive(Debug, Default)]
+pub(crate) struct StatisticsInput {
+    pub(crate) range: RangeInput,
+    pub(crate) services: Vec<String>,
+    pub(crate) kinds: Vec<String>,
+    pub(crate) operation: Option<String>,
+    pub(crate) by: Vec<String>,
+    /// Nanoseconds of a step.
+    pub(crate) step: Option<u64>,
+    pub(crate) limit: Option<u64>,
+    pub(crate) timeout_ms: Option<u64>,
+}
+
+impl StatisticsInput {
+    /// From the parameters of `GET /v1/services/statistics`.
+    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
+        Ok(Self {
+            range: RangeInput::from_parameters(parameters)?,
+            services: parameters.many("service"),
+            kinds: parameters.many("kind"),
+            operation: parameters.one("operation")?,
+            by: parameters.many("by"),
+            step: parameters.period("step")?,
+            limit: parameters.number("limit")?,
+            timeout_ms: parameters.number("timeoutMs")?,
+        })
+    }
+
+    /// Checks the input.
+    pub(crate) fn into_request(
+        self,
+        tenant: TenantId,
+        now: UnixNanos,
+    ) -> Result<StatisticsRequest, PortError> {
+        for (field, values) in [("service", &self.services), ("kind", &self.kinds)] {
+            if values.len() > MAX_CONDITIONS {
+                let message = format!("`{field}` may be given at most {MAX_CONDITIONS} times");
+                return Err(PortError::invalid(field, message));
+            }
+        }
+        for service in &self.services {
+            check_text("service", service)?;
+        }
+        if let Some(operation) = &self.operation {
+            check_text("operation", operation)?;
+        }
+        let (from, to) = self.range.until(now)?;
+        let step = self.step.map(|step| step_minutes(step, to.0 - from.0));
+        let kinds = self.kinds.iter().map(|word| kind(word));
+        Ok(StatisticsRequest {
+            tenant,
+            from,
+            to,
+            services: self.services,
+            kinds: kinds.collect::<Result<_, _>>()?,
+            operation: self.operation,
+            by: grouping(&self.by)?,
+            step_minutes: step.transpose()?,
+            limit: limit(self.limit, DEFAULT_STATISTICS_SERIES, MAX_STATISTICS_SERIES)?,
+            timeout_ms: timeout_ms(self.timeout_ms)?,
+        })
+    }
+}
+
+/// The value of the parameter `kind` for a condition.
+pub(crate) fn kind_word(filter: KindFilter) -> &'static str {
+    match filter {
+        KindFilter::Entry => "entry",
+        KindFilter::Kind(kind) => kind.as_str(),
+    }
+}
+
+fn kind(word: &str) -> Result<KindFilter, PortError> {
+    let known = KINDS.into_iter().find(|one| kind_word(*one) == word);
+    known.ok_or_else(|| {
+        let words = KINDS.map(kind_word).join(", ");
+        let message = format!("`kind` must be one of {words}; repeat it for several");
+        PortError::invalid("kind", message)
+    })
+}
+
+fn grouping(words: &[String]) -> Result<Grouping, PortError> {
+    let mut by = Grouping::default();
+    for word in words {
+        match word.as_str() {
+            "operation" => by.operation = true,
+            "kind" => by.kind = true,
+            "version" => by.version = true,
+            _ => {
+                let message = "`by` must be operation, kind or version; repeat it for several. Series always differ by \
+                    service, and other fields need a TraceQL query such as `{} | rate() by (span.region)`";
+                return Err(PortError::invalid("by", message));
+            }
+        }
+    }
+    Ok(by)
+}
+
+/// Checks a step against the length of the range, both in nanoseconds.
+fn step_minutes(step: u64, range: u64) -> Result<u32, PortError> {
+    if !step.is_multiple_of(Minute::NANOS) {
+        let message = "`step` must be whole minutes, such as 1m, 15m or 1h, because spans are counted by the minute";
+        return Err(PortError::invalid("step", message));
+    }
+    let (steps, most) = (range.div_ceil(step), u64::from(MAX_STATISTICS_STEPS));
+    if steps > most {
+        let least = format_period(Duration::from_secs(
+            60 * range.div_ceil(most * Minute::NANOS),
+        ));
+        let message = format!(
+            "the range has {steps} steps, but may have at most {most}: use a `step` of at least {least}, or a shorter range"
+        );
+        return Err(PortError::invalid("step", message).with_limit(format!("{most} steps")));
+    }
+    Ok(u32::try_from(step / Minute::NANOS).unwrap_or(u32::MAX))
+}
+
+/// The unchecked input of the map.
+#[derive(Debug, Default)]
+pub(crate) struct MapInput {
+    pub(crate) range: RangeInput,
+    pub(crate) service: Option<String>,
+    pub(crate) timeout_ms: Option<u64>,
+}
+
+impl MapInput {
+    /// From the parameters of `GET /v1/services/map`.
+    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
+        Ok(Self {
+            range: RangeInput::from_parameters(parameters)?,
+            service: parameters.one("service")?,
+            timeout_ms: parameters.number("timeoutMs")?,
+        })
+    }
+
+    /// Checks the input.
+    pub(crate) fn into_request(
+        self,
+        tenant: TenantId,
+        now: UnixNanos,
+    ) -> Result<MapRequest, PortError> {
+        if let Some(service) = &self.service {
+            check_text("service", service)?;
+        }
+        let (from, to) = self.range.until(now)?;
+        Ok(MapRequest {
+            tenant,
+            from,
+            to,
+            service: self.service,
+            timeout_ms: timeout_ms(self.timeout_ms)?,
+        })
+    }
+}

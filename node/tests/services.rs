@@ -1,0 +1,37 @@
+//! `spandrel query statistics` and `spandrel query map` on the demo's traffic.
+
+use serde_json::Value;
+
+use crate::access::{FOUNDS, MOST_POLLS, NO_TOKEN, Node, POLL_INTERVAL, ask, fails, succeeds};
+
+#[test]
+fn the_commands_show_the_counts_of_the_demo() {
+    let home = tempfile::tempdir().unwrap();
+    let node = Node::start(home.path(), "data", &FOUNDS);
+    let run = |line: &str| succeeds(&mut node.command(home.path(), line)).0;
+    assert!(run("query statistics").starts_with("no spans were counted"));
+    let traffic = "--spans 500 --rate 0 --seed 1 --grouping trace";
+    run(&format!(
+        "demo --endpoint http://{} {traffic}",
+        node.otlp[0]
+    ));
+
+    // An edge to a database is counted with its span, so it does not wait for the end of its trace.
+    let has_arrived = (0..MOST_POLLS).any(|_| {
+        assert_eq!(ask(&node.http, "POST /v1/admin/flush", NO_TOKEN).0, 200);
+        std::thread::sleep(POLL_INTERVAL);
+        run("query map --service auth-service").contains("database:redis/sessions")
+    });
+    assert!(has_arrived);
+    let map: Value = serde_json::from_str(&run("query map --last 15m --json")).unwrap();
+    assert!(map["nodes"][0]["column"] == 0 && map["edges"][0]["calls"].as_u64() > Some(0));
+
+    let table = run("query statistics --service api-gateway --kind entry --by kind,version");
+    let words = |line: usize| Vec::from_iter(table.lines().nth(line).unwrap().split_whitespace());
+    assert_eq!(words(0)[..4], ["SERVICE", "KIND", "VERSION", "CALLS"]);
+    assert_eq!(words(1)[..2], ["api-gateway", "server"]);
+    assert!(table.contains("\ncomplete from "), "{table}");
+    assert!(run("query statistics --limit 1").contains("raise --limit"));
+    let refused = fails(&mut node.command(home.path(), "query statistics --by colour"));
+    assert!(refused.contains("operation, kind, version"), "{refused}");
+}
