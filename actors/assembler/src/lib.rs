@@ -48,6 +48,8 @@ pub use view::{
 };
 
 #[cfg(test)]
+mod calls_test;
+#[cfg(test)]
 mod filters_test;
 #[cfg(test)]
 mod regressions_test;

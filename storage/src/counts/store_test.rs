@@ -1,1 +1,356 @@
+//! Tests of the store of the counts, on a simulated disk.
 
+use proptest::collection::vec;
+use proptest::prelude::*;
+use spandrel_model::ids::TenantId;
+use spandrel_model::services::{CountRange, CountTable, RowKey, Subject, Tally};
+
+use super::*;
+use crate::disk::SimulatedDisk;
+
+/// The first minute of a day.
+const DAY: u32 = 20_000 * 1_440;
+
+/// The minute after [`DAY`], the operation, and the nanoseconds of a span.
+type TestSpan = (u32, String, u64);
+
+fn tenant(name: &str) -> TenantId {
+    name.parse().unwrap()
+}
+
+fn at(minute: u32) -> UnixNanos {
+    Minute(DAY + minute).start()
+}
+
+fn open(disk: &SimulatedDisk, id: u64) -> CountStore {
+    let store = CountStore::new(Arc::new(disk.clone()), Path::new("/data/counts"), 7);
+    let (node, has_past) = (NodeId(id), false);
+    store.open(NewOrigin { id, node, has_past }, at(0)).unwrap();
+    store
+}
+
+fn new_store(id: u64) -> CountStore {
+    open(&SimulatedDisk::new(id), id)
+}
+
+fn try_save(
+    store: &CountStore,
+    name: &str,
+    now: u32,
+    spans: &[TestSpan],
+) -> Result<(), CountsError> {
+    let mut table = CountTable::new(1, 1 << 30);
+    for (minute, operation, nanos) in spans {
+        let names = [b"shop", operation.as_bytes(), b"1.0"];
+        let (sheet, key) = (
+            (Subject::Spans, Minute(DAY + minute)),
+            RowKey { names, flags: 2 },
+        );
+        table
+            .of(&tenant(name))
+            .count(sheet, key, *nanos, nanos % 2 == 1);
+    }
+    store.save(Save {
+        counts: &table.take(),
+        gaps: &[],
+        at: at(now),
+        closes: false,
+    })
+}
+
+/// Saves one span for each of these minutes.
+fn save(store: &CountStore, name: &str, now: u32, minutes: &[u32]) {
+    let spans = minutes.iter().map(|minute| (*minute, "GET".to_owned(), 5));
+    try_save(store, name, now, &Vec::from_iter(spans)).unwrap();
+}
+
+/// The sum over a range, and the number of sheets that were read.
+fn sum(store: &CountStore, name: &str, (from, to): (u32, u32)) -> (Tally, usize) {
+    let (from, to, step) = (Minute(DAY + from), Minute(DAY + to), None);
+    let (tenant, range) = (tenant(name), CountRange { from, to, step });
+    let ids = store
+        .plan((&tenant, Subject::Spans), range, Minute(0))
+        .unwrap();
+    let (mut sum, mut room) = (Tally::default(), Tally::default());
+    let mut visit = |_, rows: Option<&SheetRows>| {
+        let add = |_: RowKey<'_>, it: StoredTally<'_>| it.read(&mut room).map(|it| sum.add(it));
+        rows.unwrap().visit(add).unwrap();
+    };
+    store.read((&tenant, &ids), usize::MAX, &mut visit).unwrap();
+    (sum, ids.len())
+}
+
+fn calls(store: &CountStore, name: &str, range: (u32, u32)) -> u64 {
+    sum(store, name, range).0.calls()
+}
+
+/// Copies one part. Returns whether there are more.
+fn copy_part(from: &CountStore, to: &CountStore, partial: &mut Partial, bytes: usize) -> bool {
+    let (overview, begun) = (to.overview(), (partial.key, partial.bytes.len()));
+    let copied = from
+        .records_after(&overview.revisions, begun, bytes)
+        .unwrap();
+    let has_more = copied.has_more;
+    assert!(copied.pieces.iter().map(|it| it.bytes.len()).sum::<usize>() <= bytes);
+    to.add_copied(overview.own, copied, partial).unwrap();
+    has_more
+}
+
+fn copy(from: &CountStore, to: &CountStore, bytes: usize) {
+    let mut partial = Partial::default();
+    while copy_part(from, to, &mut partial, bytes) {}
+}
+
+/// Expires all that is due. The tenant `short` keeps nothing before the minute 60.
+fn expire(store: &CountStore, now: u32, most_bytes: u64) -> usize {
+    let kept_from = |it: &TenantId| at(if it.as_str() == "short" { 60 } else { 0 });
+    let expiry = Expiry {
+        now: at(now),
+        kept_from: &kept_from,
+        all_kept_from: at(0),
+        most_bytes,
+    };
+    let rounds = std::iter::repeat_with(|| store.expire(&expiry).unwrap());
+    rounds.take_while(|deleted| *deleted > 0).sum()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(12))]
+
+    /// Two origins count late spans, sum up hours, and are copied in small parts while they change.
+    #[test]
+    fn a_copy_of_a_copy_has_each_span_once(
+        steps in vec((0..2_usize, 0..25_u32, vec((0..=60_u32, 0..4_u8, 0..1_u64 << 40), 0..6), 0..4_u8), 1..25),
+        (from, length) in (0..300_u32, 0..300_u32),
+        bytes in 90..600_usize,
+    ) {
+        let stores = [new_store(1), new_store(2), new_store(3)];
+        let (mut now, mut partial, mut expected) = (60, Partial::default(), Tally::default());
+        for (origin, pause, spans, parts) in steps {
+            now += pause;
+            let spans = spans.into_iter().map(|(late, name, nanos)| (now - late, name.to_string(), nanos));
+            let spans: Vec<TestSpan> = spans.collect();
+            for (_, _, nanos) in spans.iter().filter(|it| (from..from + length).contains(&it.0)) {
+                expected.record(*nanos, nanos % 2 == 1);
+            }
+            try_save(&stores[origin], "a", now, &spans).unwrap();
+            for _ in 0..parts {
+                copy_part(&stores[0], &stores[1], &mut partial, bytes);
+            }
+            copy(&stores[1], &stores[2], 1 << 20);
+        }
+        copy(&stores[0], &stores[1], bytes);
+        copy(&stores[1], &stores[2], bytes);
+        copy(&stores[2], &stores[0], bytes);
+        for store in &stores {
+            prop_assert_eq!(&sum(store, "a", (from, from + length)).0, &expected);
+            prop_assert_eq!(calls(store, "b", (0, 1_000)), 0);
+        }
+        prop_assert_eq!(&stores[0].overview().origins, &stores[2].overview().origins);
+        prop_assert_eq!(stores[0].overview().bytes, stores[2].overview().bytes);
+    }
+
+    #[test]
+    fn arbitrary_rows_cause_no_panic(raw in vec(prop_oneof![0..4_u8, any::<u8>()], 0..80)) {
+        let (mut room, mut sum) = (Tally::default(), Tally::default());
+        SheetRows::unchecked(raw).visit(|_, tally| tally.read(&mut room).map(|it| sum.add(it)));
+        prop_assert_eq!(sum.percentile_ms(99).is_some(), sum.calls() > 0);
+    }
+}
+
+#[test]
+fn a_whole_hour_is_read_from_its_sum_which_gets_late_spans_too() {
+    let store = new_store(1);
+    save(&store, "a", 59, &[0, 30, 59]);
+    assert_eq!(sum(&store, "a", (0, 60)).1, 3);
+    save(&store, "a", 62, &[61]);
+    save(&store, "a", 70, &[58]);
+    let (tally, sheets) = sum(&store, "a", (0, 120));
+    assert_eq!((tally.calls(), sheets), (5, 2));
+    assert_eq!(calls(&store, "a", (1, 59)), 2);
+}
+
+#[test]
+fn minutes_go_after_a_day_unless_their_origin_left_no_sum() {
+    let (gone, store) = (new_store(1), new_store(2));
+    save(&gone, "a", 10, &[10]);
+    copy(&gone, &store, 1 << 20);
+    save(&store, "a", 200, &[10, 20, 130]);
+    save(&store, "short", 200, &[10, 70]);
+    assert_eq!(expire(&store, 200, u64::MAX), 2);
+    assert_eq!(
+        (
+            calls(&store, "short", (0, 180)),
+            store.overview().minutes_from
+        ),
+        (1, Minute(0))
+    );
+    assert_eq!(expire(&store, 27 * 60, u64::MAX), 2);
+    assert_eq!(store.overview().minutes_from, Minute(DAY + 60));
+    assert_eq!(calls(&store, "a", (0, 180)), 4);
+    // and: a new node learns which minutes it cannot have
+    let new = new_store(3);
+    copy(&store, &new, 1 << 20);
+    assert_eq!(
+        (calls(&new, "a", (0, 180)), new.overview().minutes_from),
+        (4, Minute(DAY + 60))
+    );
+}
+
+#[test]
+fn a_full_store_loses_minutes_before_it_loses_hours() {
+    let store = new_store(1);
+    save(&store, "a", 300, &Vec::from_iter((0..300).step_by(10)));
+    expire(&store, 300, store.overview().bytes / 2);
+    assert!(store.overview().minutes_from > Minute(DAY));
+    assert_eq!(
+        (calls(&store, "a", (0, 300)), store.overview().hours_from),
+        (30, Minute(0))
+    );
+    expire(&store, 300, 0);
+    assert_eq!(
+        (calls(&store, "a", (0, 300)), store.overview().hours_from),
+        (6, Minute(DAY + 240))
+    );
+}
+
+#[test]
+fn a_save_is_whole_or_absent_after_a_loss_of_power() {
+    for operations in 0.. {
+        let disk = SimulatedDisk::new(operations);
+        let store = open(&disk, 1);
+        save(&store, "a", 10, &[10]);
+        disk.fail_power_after(operations);
+        let spans = [(10, "GET".to_owned(), 5), (11, "PUT".to_owned(), 5)];
+        let is_saved = try_save(&store, "a", 11, &spans).is_ok();
+        disk.power_loss();
+        drop(store);
+        let store = open(&disk, 2);
+        let saved_at = store.overview().origins[&1].saved_at;
+        let expected = if is_saved || saved_at == at(11) { 3 } else { 1 };
+        assert_eq!(calls(&store, "a", (0, 60)), expected, "{operations}");
+        if is_saved {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_damaged_file_is_set_aside_and_its_counts_come_back_from_a_copy() {
+    let (disk, mirror) = (SimulatedDisk::new(1), new_store(2));
+    let store = open(&disk, 1);
+    save(&store, "a", 10, &[10]);
+    copy(&store, &mirror, 1 << 20);
+    drop(store);
+    assert!(disk.flip(Path::new("/data/counts/counts.redb"), 0, 0xff));
+    let store = open(&disk, 3);
+    assert_eq!((store.overview().own, calls(&store, "a", (0, 60))), (3, 0));
+    assert!(
+        disk.len_of(Path::new("/data/counts/counts.damaged"))
+            .is_some()
+    );
+    let late = mirror
+        .records_after(&[(1, 1)].into(), ((0, 0), 0), 1 << 20)
+        .unwrap();
+    assert!(store.add_copied(1, late, &mut Partial::default()).is_err());
+    copy(&mirror, &store, 1 << 20);
+    assert_eq!(calls(&store, "a", (0, 60)), 1);
+}
+
+#[test]
+fn a_full_list_of_gaps_still_covers_each_of_them() {
+    let gap = |number: u32| Gap {
+        node: NodeId(u64::from(number % 3)),
+        from: at(2 * number),
+        to: at(2 * number + 1),
+        cause: GapCause::Crashed,
+    };
+    let mut gaps = Vec::new();
+    (0..200).for_each(|number| gap(number).add_to(&mut gaps));
+    assert_eq!(
+        (gaps.len(), gaps.last()),
+        (crate::limits::MAX_COUNT_GAPS, Some(&gap(199)))
+    );
+    for one in (0..200).map(gap) {
+        assert!(
+            gaps.iter()
+                .any(|it| it.node == one.node && it.from <= one.from && one.to <= it.to)
+        );
+    }
+}
+
+/// Returns a golden file. With `UPDATE_GOLDEN`, a missing one is written first.
+fn golden(name: &str, record: &[u8]) -> Vec<u8> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/golden")
+        .join(name);
+    #[allow(clippy::disallowed_methods)] // asks for a new golden file
+    if std::env::var_os("UPDATE_GOLDEN").is_some() && !path.exists() {
+        std::fs::write(&path, record).unwrap();
+    }
+    std::fs::read(path).unwrap()
+}
+
+#[test]
+fn records_of_version_1_are_read_and_every_damaged_byte_is_noticed() {
+    let store = new_store(1);
+    let spans = [
+        (5, "GET", 1_000),
+        (5, "GET", 9_001),
+        (5, "PUT é", 40_000_000),
+    ];
+    try_save(
+        &store,
+        "a",
+        6,
+        &spans.map(|(minute, name, nanos)| (minute, name.to_owned(), nanos)),
+    )
+    .unwrap();
+    let copied = store
+        .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
+        .unwrap();
+    let sheet = golden("counts-sheet-1.bin", &copied.pieces[0].bytes);
+    let (mut rows, mut room) = (Vec::new(), Tally::default());
+    SheetRows::decode(&sheet).unwrap().visit(|key, tally| {
+        let (it, names) = (
+            tally.read(&mut room)?,
+            key.names.map(String::from_utf8_lossy),
+        );
+        let sums = (it.calls(), it.errors(), it.nanos(), it.window().0);
+        rows.push(format!("{} {} {sums:?}", names.join("|"), key.flags));
+        Some(())
+    });
+    assert_eq!(
+        rows,
+        [
+            "shop|GET|1.0 2 (2, 1, 10001, 1)",
+            "shop|PUT é|1.0 2 (1, 0, 40000000, 62)"
+        ]
+    );
+
+    let mut header = store.overview().origins[&1].clone();
+    let (node, cause) = (NodeId(4), GapCause::Removed);
+    Gap {
+        node,
+        from: at(1),
+        to: at(2),
+        cause,
+    }
+    .add_to(&mut header.gaps);
+    let origin = golden("counts-origin-1.bin", &header.encode());
+    assert_eq!(
+        (Origin::decode(&origin), header.encode()),
+        (Some(header), origin.clone())
+    );
+
+    for record in [sheet, origin] {
+        for at in 0..record.len() {
+            let mut damaged = record.clone();
+            damaged[at] ^= 1;
+            assert!(
+                SheetRows::decode(&damaged).is_none() && Origin::decode(&damaged).is_none(),
+                "{at}"
+            );
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Tests of counting: generated traces against a naive evaluation, and the cases in which edges are uncertain.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use opentelemetry_proto::tonic::trace::v1::{Span, Status};
+use parking_lot::Mutex;
+use spandrel_model::batch::SpanKind::{self, Client, Consumer, Internal, Producer, Server};
+use spandrel_model::otlp::{CUT_KEY, scan_request};
+use spandrel_model::services::{CountTable, Totals};
+use spandrel_model::splitmix;
+use spandrel_test_spans::{encoded, of_service, text};
+
+use crate::test_shard::{ERRORS_ONLY, TestShard};
+
+/// Longer than the default `idle`, and shorter than `max_age`.
+const IDLE_SECONDS: u64 = 15;
+const PEER: (&str, &str) = ("server.address", "psp");
+const DATABASE: (&str, &str) = ("db.system", "redis");
+const QUEUE: (&str, &str) = ("messaging.destination.name", "orders");
+const POLL: (&str, &str) = ("messaging.operation", "receive");
+
+#[derive(Debug, Clone)]
+struct Sent {
+    id: u64,
+    parent: u64,
+    service: &'static str,
+    name: u64,
+    kind: SpanKind,
+    attribute: Option<(&'static str, &'static str)>,
+    is_error: bool,
+}
+
+fn sent(id: u64, parent: u64, service: &'static str, kind: SpanKind) -> Sent {
+    Sent {
+        id,
+        parent,
+        service,
+        name: 0,
+        kind,
+        attribute: (kind == Client).then_some(PEER),
+        is_error: false,
+    }
+}
+
+/// Calls, errors and nanoseconds, by `from > to` for edges and by service for spans.
+type Sums = BTreeMap<String, (u64, u64, u128)>;
+
+struct CountingShard {
+    shard: TestShard,
+    table: Arc<Mutex<CountTable>>,
+    totals: Totals,
+}
+
+impl CountingShard {
+    fn new() -> Self {
+        let mut shard = TestShard::new(ERRORS_ONLY);
+        let table = Arc::new(Mutex::new(CountTable::new(1, 1 << 24)));
+        shard.state.count_into(Arc::clone(&table));
+        let totals = Totals::new(1, 1 << 24);
+        Self {
+            shard,
+            table,
+            totals,
+        }
+    }
+
+    /// Applies a record. A span takes as many nanoseconds as its id says.
+    fn apply(&mut self, spans: &[Sent], is_own: bool) {
+        let (shard, start) = (&mut self.shard, 1_800_000_000_000_000_000);
+        let resources = spans.iter().map(|span| {
+            let otlp = Span {
+                trace_id: vec![1; 16],
+                span_id: span.id.to_be_bytes().to_vec(),
+                parent_span_id: span.parent.to_be_bytes().to_vec(),
+                name: span.name.to_string(),
+                kind: span.kind as i32,
+                start_time_unix_nano: start,
+                end_time_unix_nano: start + span.id,
+                attributes: Vec::from_iter(span.attribute.map(|(key, value)| text(key, value))),
+                status: span.is_error.then(|| Status {
+                    code: 2,
+                    ..Status::default()
+                }),
+                ..Span::default()
+            };
+            of_service(span.service, [otlp])
+        });
+        let (request, tenant) = (Bytes::from(encoded(resources)), shard.tenant.clone());
+        let batch = scan_request(request, tenant, shard.now, shard.settings.rules())
+            .unwrap()
+            .batch;
+        let (lsn, rows) = (shard.next_lsn, Vec::from_iter((0..).take(spans.len())));
+        shard.next_lsn = lsn.next();
+        shard.step(|state, step, effects| {
+            if is_own {
+                state.apply_own(lsn, &batch, &rows, step, effects)
+            } else {
+                state.apply(lsn, &batch, &rows, step, effects)
+            }
+        });
+        shard.confirm();
+        shard.commit();
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        self.shard.wait(seconds);
+        self.shard.commit();
+    }
+
+    /// The spans and the edges so far.
+    fn sums(&mut self) -> (Sums, Sums) {
+        for (tenant, sheets) in self.table.lock().take() {
+            for counted in sheets {
+                self.totals.add(&tenant, &counted, self.shard.now);
+            }
+        }
+        let totals = self.totals.of(&self.shard.tenant);
+        let (mut spans, mut edges) = (Sums::new(), Sums::new());
+        for span in totals.spans {
+            let it = span.tally;
+            add(
+                &mut spans,
+                span.service,
+                (it.calls(), it.errors(), it.nanos()),
+            );
+        }
+        for edge in totals.edges {
+            let (it, name) = (edge.tally, format!("{} > {}", edge.from.name, edge.to.name));
+            add(&mut edges, name, (it.calls(), it.errors(), it.nanos()));
+        }
+        (spans, edges)
+    }
+
+    fn edges(&mut self) -> Vec<String> {
+        self.sums().1.into_keys().collect()
+    }
+}
+
+fn add(sums: &mut Sums, name: String, (calls, errors, nanos): (u64, u64, u128)) {
+    let sum = sums.entry(name).or_default();
+    *sum = (sum.0 + calls, sum.1 + errors, sum.2 + nanos);
+}
+
+/// The table of the manual, span by span.
+fn naive(trace: &[Sent]) -> (Sums, Sums) {
+    let (mut spans, mut edges) = (Sums::new(), Sums::new());
+    for span in trace {
+        let of = |is_error: bool| (1, u64::from(is_error), u128::from(span.id));
+        add(&mut spans, span.service.to_owned(), of(span.is_error));
+        let has_child = |kind| {
+            trace
+                .iter()
+                .any(|it| it.parent == span.id && it.kind == kind)
+        };
+        let parent = trace.iter().find(|it| it.id == span.parent);
+        let queue = if span.attribute == Some(QUEUE) {
+            "orders"
+        } else {
+            "(unnamed)"
+        };
+        let (from, to) = match (span.kind, span.attribute) {
+            (Producer, _) => (span.service, queue),
+            (Consumer, it) if it != Some(POLL) && !has_child(Consumer) => (queue, span.service),
+            (Client, Some(DATABASE)) => (span.service, "redis"),
+            (Client, Some(PEER)) if !has_child(Client) && !has_child(Server) => {
+                (span.service, "psp")
+            }
+            (Server, _) if span.parent == 0 => ("user", span.service),
+            (Server, _) => (parent.map_or("unknown", |it| it.service), span.service),
+            _ => continue,
+        };
+        let failed_caller = parent.is_some_and(|it| it.kind == Client && it.is_error);
+        let is_error = span.is_error || (span.kind == Server && failed_caller);
+        add(&mut edges, format!("{from} > {to}"), of(is_error));
+    }
+    (spans, edges)
+}
+
+/// A trace in which some parents are missing. A large one has more classes than an entry lists.
+fn generated(random: &mut impl FnMut(u64) -> usize) -> Vec<Sent> {
+    let size = [3, 12, 40, 400][random(4)];
+    let span = |id: u64| Sent {
+        id,
+        parent: match random(12) {
+            _ if id == 1 => 0,
+            0 => 1_000_000,
+            _ => 1 + random(id - 1) as u64,
+        },
+        service: ["shop", "pay", "mail"][random(3)],
+        name: random(size) as u64,
+        kind: [Internal, Server, Server, Client, Client, Producer, Consumer][random(7)],
+        attribute: [
+            None,
+            Some(PEER),
+            Some(PEER),
+            Some(DATABASE),
+            Some(QUEUE),
+            Some(POLL),
+        ][random(6)],
+        is_error: random(20) == 0,
+    };
+    (1..=size).map(span).collect()
+}
+
+#[test]
+fn spans_in_any_order_and_with_repeats_count_as_a_naive_evaluation_does() {
+    for seed in 0..150 {
+        let mut state = seed;
+        let mut random = |bound: u64| usize::try_from(splitmix::next(&mut state) % bound).unwrap();
+        let trace = generated(&mut random);
+        let mut arrivals = trace.clone();
+        arrivals.extend(trace.iter().filter(|_| random(5) == 0).cloned());
+        for at in 1..arrivals.len() {
+            arrivals.swap(at, random(at as u64 + 1));
+        }
+        let mut shard = CountingShard::new();
+        for record in arrivals.chunks(arrivals.len().div_ceil(1 + random(4))) {
+            shard.apply(record, true);
+            shard.wait(1);
+        }
+        shard.wait(IDLE_SECONDS);
+        assert_eq!(shard.sums(), naive(&trace), "seed {seed}");
+        assert_eq!(shard.shard.state.counting.names.bytes(), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_new_primary_knows_earlier_parents_but_counts_no_external_peer() {
+    let mut shard = CountingShard::new();
+    shard.apply(
+        &[sent(2, 1, "shop", Client), sent(5, 4, "mail", Server)],
+        false,
+    );
+    let own = [
+        sent(1, 0, "shop", Internal),
+        sent(3, 2, "pay", Server),
+        sent(4, 1, "shop", Client),
+    ];
+    shard.apply(&own, true);
+    shard.wait(IDLE_SECONDS);
+    assert_eq!(shard.edges(), ["shop > pay"]);
+    assert_eq!(shard.sums().0.values().map(|it| it.0).sum::<u64>(), 3);
+}
+
+#[test]
+fn a_stop_counts_servers_and_leaves_out_peers_that_may_still_answer() {
+    let mut shard = CountingShard::new();
+    shard.apply(
+        &[sent(3, 2, "pay", Server), sent(4, 3, "pay", Client)],
+        true,
+    );
+    shard.wait(1);
+    assert_eq!(shard.edges(), [""; 0]);
+    shard.shard.step(|state, _, _| state.settle_all());
+    assert_eq!(shard.edges(), ["unknown > pay"]);
+}
+
+#[test]
+fn a_trace_without_a_root_is_settled_when_it_is_old() {
+    let mut shard = CountingShard::new();
+    shard.apply(
+        &[sent(3, 2, "pay", Server), sent(4, 3, "pay", Client)],
+        true,
+    );
+    shard.wait(IDLE_SECONDS);
+    assert_eq!(shard.edges(), [""; 0]);
+    shard.wait(3_600);
+    assert_eq!(shard.edges(), ["pay > psp", "unknown > pay"]);
+}
+
+#[test]
+fn a_client_that_arrives_after_its_server_was_settled_is_no_external_call() {
+    for is_kept in [false, true] {
+        let mut shard = CountingShard::new();
+        let server = Sent {
+            is_error: is_kept,
+            ..sent(3, 2, "pay", Server)
+        };
+        shard.apply(&[sent(1, 0, "shop", Internal), server], true);
+        shard.wait(IDLE_SECONDS);
+        shard.apply(&[sent(2, 1, "shop", Client)], true);
+        shard.wait(IDLE_SECONDS);
+        assert_eq!(shard.edges(), ["unknown > pay"], "{is_kept}");
+    }
+}
+
+#[test]
+fn a_placeholder_is_not_counted() {
+    let mut shard = CountingShard::new();
+    let attribute = Some((CUT_KEY, "trace_spans"));
+    let placeholder = Sent {
+        attribute,
+        ..sent(3, 2, "pay", Server)
+    };
+    shard.apply(&[sent(2, 0, "shop", Client), placeholder], true);
+    shard.wait(IDLE_SECONDS);
+    let (spans, edges) = shard.sums();
+    assert_eq!(
+        (Vec::from_iter(spans.into_keys()), edges),
+        (vec!["shop".to_owned()], Sums::new())
+    );
+}
