@@ -15,7 +15,7 @@ use super::library::{Library, RESOURCES, ResourceIndex};
 use super::options::{Grouping, Shape};
 use super::outbox::{Outbox, Pending};
 use super::plan::LinkTarget;
-use super::release;
+use super::release::{self, Payment};
 use super::services::{INSTANCES, Service};
 use super::template::LinkTo;
 
@@ -263,14 +263,7 @@ impl Generator {
             _ => Outcome::Healthy,
         };
         let library = Arc::clone(&self.library);
-        let is_faulty = outcome == Outcome::Failed
-            && self.is_released()
-            && self.rng.random_bool(release::FAILURE_SHARE);
-        let number = if is_faulty {
-            library.choose_faulty(&mut self.rng)
-        } else {
-            library.choose(outcome, &mut self.rng)
-        };
+        let number = self.choose(&library, outcome);
         let template = library.trace(number);
         let mut instance = self.instance();
         let took = instance.moment(template.duration_us) - instance.start;
@@ -304,6 +297,22 @@ impl Generator {
             self.messages.pop_back();
         }
         self.messages.push_front(message);
+    }
+
+    /// Chooses the template of a trace. Once the release runs, it causes most failures and delays its share of payments.
+    fn choose(&mut self, library: &Library, outcome: Outcome) -> usize {
+        if !self.is_released() {
+            return library.choose(outcome, &mut self.rng);
+        }
+        if outcome == Outcome::Failed && self.rng.random_bool(release::FAILURE_SHARE) {
+            return library.choose_faulty(&mut self.rng);
+        }
+        let number = library.choose(outcome, &mut self.rng);
+        let is_ordinary = library.trace(number).payment == Some(Payment::Ordinary);
+        if is_ordinary && self.rng.random_bool(release::TRAFFIC_SHARE) {
+            return library.choose_delayed(outcome, &mut self.rng);
+        }
+        number
     }
 
     fn is_released(&self) -> bool {
@@ -340,7 +349,7 @@ impl Generator {
             let service = span.service as usize;
             let mut pod = usize::from((pods >> (service * 5)).to_le_bytes()[0]) % INSTANCES;
             if let (Service::Payment, Some(payment)) = (span.service, template.payment) {
-                pod = payment.instance(pod, self.is_released());
+                pod = payment.instance(pod);
             }
             let resource = service * INSTANCES + pod;
             let target = |target: &LinkTarget| match target {

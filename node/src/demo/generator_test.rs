@@ -395,11 +395,13 @@ struct Paid {
     is_new: bool,
     /// Whether the payment used the second provider.
     is_second: bool,
+    /// The duration of the payment service's server span; 0 without one.
+    payment_nanos: u64,
 }
 
 /// Most failures must have one cause that can be found: a version of one service, from some minute on.
 #[test]
-fn new_release_fails_with_one_provider() {
+fn new_release_is_slower_and_fails_with_one_provider() {
     let shape = Shape {
         nanos_per_span: Some(4_000_000.0),
         ..shape(Grouping::Trace)
@@ -432,10 +434,14 @@ fn new_release_fails_with_one_provider() {
                     has_failed: false,
                     is_new: false,
                     is_second: false,
+                    payment_nanos: 0,
                 });
                 trace.has_failed |= is_error(&span);
                 trace.is_new |= is_new;
                 trace.is_second |= is_second;
+                if span.name == "POST /payments" {
+                    trace.payment_nanos = span.end_time_unix_nano - span.start_time_unix_nano;
+                }
             }
         }
         if batch.due > released.plus(release::AFTER_NANOS) {
@@ -455,6 +461,14 @@ fn new_release_fails_with_one_provider() {
         count(&|trace| trace.is_new && trace.is_second && !trace.has_failed),
         0
     );
+    let [old, new] = [false, true].map(|is_new| {
+        let paid = traces.values().filter(|trace| trace.is_new == is_new);
+        let mut nanos: Vec<u64> = paid.map(|trace| trace.payment_nanos).collect();
+        nanos.retain(|nanos| *nanos > 0);
+        nanos.sort_unstable();
+        nanos[nanos.len() / 2]
+    });
+    assert!(new * 2 > old * 3, "medians of {old} and {new} ns");
     let share = count(&|trace| trace.has_failed) as f64 / traces.len() as f64;
     assert!((0.01..0.03).contains(&share), "{share}");
 }

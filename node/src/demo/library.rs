@@ -5,6 +5,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::flows::{self, Flow, Outcome};
 use super::outbox::Pending;
+use super::plan::TracePlan;
 use super::services::{INSTANCES, Scope, Service};
 use super::template::{SpanTemplate, TraceTemplate};
 
@@ -56,6 +57,8 @@ pub(super) struct Library {
     stock: Vec<Vec<usize>>,
     /// Variants of checkouts that fail because of the payment service's new release.
     faulty: Vec<usize>,
+    /// Variants of checkouts that the release makes slower, for each outcome.
+    delayed: Vec<Vec<usize>>,
 }
 
 impl Library {
@@ -66,23 +69,29 @@ impl Library {
             traces: Vec::new(),
             stock: Vec::new(),
             faulty: Vec::new(),
+            delayed: Vec::new(),
         };
         for flow in Flow::ALL {
-            for outcome in [Outcome::Healthy, Outcome::Slow, Outcome::Failed] {
+            for outcome in Outcome::ALL {
                 let variants = match outcome {
                     Outcome::Healthy => HEALTHY_VARIANTS,
                     Outcome::Slow | Outcome::Failed => RARE_VARIANTS,
                 };
                 let numbers = (0..variants)
-                    .map(|_| library.add(flow, outcome, &mut rng))
+                    .map(|_| library.add(&flow.plan(outcome, &mut rng)))
                     .collect();
                 library.stock.push(numbers);
             }
         }
         for _ in 0..RARE_VARIANTS {
-            let plan = flows::faulty_checkout(&mut rng);
-            library.traces.push(TraceTemplate::of(&plan, None));
-            library.faulty.push(library.traces.len() - 1);
+            let number = library.add(&flows::faulty_checkout(&mut rng));
+            library.faulty.push(number);
+        }
+        for outcome in Outcome::ALL {
+            let numbers = (0..RARE_VARIANTS)
+                .map(|_| library.add(&flows::delayed_checkout(outcome, &mut rng)))
+                .collect();
+            library.delayed.push(numbers);
         }
         library
     }
@@ -107,6 +116,12 @@ impl Library {
         self.faulty[rng.next_u32() as usize % self.faulty.len()]
     }
 
+    /// Chooses a random checkout with this outcome that the release makes slower.
+    pub(super) fn choose_delayed(&self, outcome: Outcome, rng: &mut ChaCha8Rng) -> usize {
+        let variants = &self.delayed[outcome as usize];
+        variants[rng.next_u32() as usize % variants.len()]
+    }
+
     /// The template of a trace.
     pub(super) fn trace(&self, number: usize) -> &TraceTemplate {
         &self.traces[number]
@@ -117,13 +132,12 @@ impl Library {
         &self.traces[pending.trace].spans[pending.span]
     }
 
-    fn add(&mut self, flow: Flow, outcome: Outcome, rng: &mut ChaCha8Rng) -> usize {
-        let plan = flow.plan(outcome, rng);
+    fn add(&mut self, plan: &TracePlan) -> usize {
         let follow_up = plan.follow_up.as_deref().map(|plan| {
             self.traces.push(TraceTemplate::of(plan, None));
             self.traces.len() - 1
         });
-        self.traces.push(TraceTemplate::of(&plan, follow_up));
+        self.traces.push(TraceTemplate::of(plan, follow_up));
         self.traces.len() - 1
     }
 }

@@ -27,7 +27,7 @@ enum FaultyCall {
 
 pub(super) fn plan(outcome: Outcome, payment: Payment, rng: &mut ChaCha8Rng) -> TracePlan {
     let spot = match rng.random_range(0..10) {
-        _ if payment == Payment::Faulty => FaultyCall::Provider,
+        _ if matches!(payment, Payment::Delayed | Payment::Faulty) => FaultyCall::Provider,
         0..6 => FaultyCall::Provider,
         6..9 => FaultyCall::Stock,
         _ => FaultyCall::Insert,
@@ -237,7 +237,7 @@ fn pay(
     );
     planner.describe(payment, text("payment.provider", kind.provider()));
     planner.describe(payment, text("app.order.id", order_id()));
-    planner.work(payment, 1_900);
+    planner.work(payment, 1_900 + kind.delay_us());
     if planner.rng.random_bool(0.5) {
         score(planner, payment);
     }
@@ -268,7 +268,7 @@ fn pay(
         planner.work(charge, 50_000);
         let failure = match kind {
             Payment::Faulty => release_failure(),
-            Payment::Ordinary | Payment::Spared => provider_failure(planner),
+            Payment::Ordinary | Payment::Delayed | Payment::Spared => provider_failure(planner),
         };
         planner.fail(charge, &failure);
     }

@@ -21,6 +21,11 @@ pub(super) enum Outcome {
     Failed,
 }
 
+impl Outcome {
+    /// All outcomes, in the order of their numbers.
+    pub(super) const ALL: [Self; 3] = [Self::Healthy, Self::Slow, Self::Failed];
+}
+
 /// The kinds of traces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Flow {
@@ -85,6 +90,11 @@ impl Flow {
 /// A checkout that fails because of the payment service's new release.
 pub(super) fn faulty_checkout(rng: &mut ChaCha8Rng) -> TracePlan {
     checkout::plan(Outcome::Failed, Payment::Faulty, rng)
+}
+
+/// A checkout that the payment service's new release makes slower.
+pub(super) fn delayed_checkout(outcome: Outcome, rng: &mut ChaCha8Rng) -> TracePlan {
+    checkout::plan(outcome, Payment::Delayed, rng)
 }
 
 /// A random number of microseconds between two thirds and four thirds of `typical`.
