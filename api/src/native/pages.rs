@@ -52,8 +52,11 @@ pub(super) fn unknown(native: &Native, uri: &Uri, headers: &HeaderMap) -> Option
 pub(super) fn without_final_slash(uri: &Uri) -> Option<Redirect> {
     let (parent, name) = uri.path().strip_suffix('/')?.rsplit_once('/')?;
     let is_page = match parent {
-        "" => ["compare", "cluster", "policies", "limits", "login"].contains(&name),
-        _ => parent == "/trace" && !name.is_empty(),
+        "" => [
+            "compare", "services", "map", "cluster", "policies", "limits", "login",
+        ]
+        .contains(&name),
+        _ => ["/trace", "/services"].contains(&parent) && !name.is_empty(),
     };
     let query = uri
         .query()

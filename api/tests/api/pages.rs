@@ -5,12 +5,15 @@ use http::{Request, StatusCode};
 use crate::support::{Fake, KEPT, Node, send};
 
 /// The path of each page.
-pub(crate) fn paths() -> [String; 7] {
+pub(crate) fn paths() -> [String; 10] {
     let trace = format!("/trace/{KEPT}");
     [
         "/",
         &trace,
         "/compare",
+        "/services",
+        "/services/eu%2Fpay",
+        "/map",
         "/cluster",
         "/policies",
         "/limits",

@@ -1,8 +1,9 @@
 //! The pages of the web interface, as bytes to serve: every file of `web/`, embedded plain and gzipped by `build.rs`.
 //! Debug builds read plain files from disk, so that saving and reloading shows a change.
 //!
-//! `web/` has a folder for each page and `lib/` for what they share: plain modules without a framework, and no build
-//! step. Types are JSDoc. After `npm ci` in this crate, `npm run check`, `npm run lint` and `npm test` check the pages.
+//! `web/` has a folder for each page and `lib/` for what they share; `counts/` serves the pages of services and the
+//! map. All are plain modules without a framework, and there is no build step.
+//! Types are JSDoc. After `npm ci` in this crate, `npm run check`, `npm run lint` and `npm test` check the pages.
 //!
 //! May depend on: nothing. Must never: know of requests, of the API's answers or of spans.
 
@@ -44,9 +45,9 @@ pub fn asset(path: &str) -> Option<Asset> {
     Some(disk::asset(path, file.content_type).unwrap_or_else(|| embedded(file)))
 }
 
-/// A page by its name: `search`, `trace`, `compare`, `cluster`, `sampling`, `limits`, `login` or `unknown`. Its
-/// addresses begin with `root`, such as `/traces` or `..`, which must contain no character that has a meaning in
-/// HTML.
+/// A page by its name: `search`, `trace`, `compare`, `services`, `service`, `map`, `cluster`, `sampling`, `limits`,
+/// `login` or `unknown`. Its addresses begin with `root`, such as `/traces` or `..`, which must contain no character
+/// that has a meaning in HTML.
 #[must_use]
 pub fn page(name: &str, root: &str) -> Option<Asset> {
     let path = format!("{name}.html");
@@ -141,7 +142,7 @@ mod tests {
             }
             count += 1;
         }
-        assert_eq!(count, 8);
+        assert_eq!(count, 11);
     }
 
     #[test]

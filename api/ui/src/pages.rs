@@ -1,10 +1,13 @@
 // The list of pages, and how a page is assembled. build.rs and debug builds share this file.
 
 /// Pages: their file and title. Each has a script `NAME/main.js` and a style sheet `NAME/page.css`.
-const PAGES: [(&str, &str); 8] = [
+const PAGES: [(&str, &str); 11] = [
     ("search", "Search"),
     ("trace", "Trace"),
     ("compare", "Compare"),
+    ("services", "Services"),
+    ("service", "Service"),
+    ("map", "Map"),
     ("cluster", "Cluster"),
     ("sampling", "Sampling"),
     ("limits", "Limits"),

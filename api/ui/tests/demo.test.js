@@ -1,3 +1,4 @@
+import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setStage } from "./support/stage.js";
 import { waitFor } from "./support/wait.js";
@@ -30,4 +31,33 @@ test("an incident: the first page names the cause, one click opens the span that
     });
     await selected.getByText("POST /v1/charges").waitFor();
     await page.getByText("Failed first in").waitFor();
+  }));
+
+/** Whether enough calls of the faulty release are counted that its figures do not depend on chance. */
+async function isReleaseCounted() {
+  const query = "last=15m&service=payment-service&kind=entry&by=version";
+  const answer = await fetch(`${stage.programs[0].url}/v1/services/statistics?${query}`);
+  const { series } = await answer.json();
+  return series.some(({ version, calls }) => version === "2.4.1" && calls >= 300);
+}
+
+test("after a deploy: three clicks show the faulty version, and a fourth its failed traces", () =>
+  stage.withPage(async (page) => {
+    await waitFor("the counts of the demo's release", isReleaseCounted, HISTORY_MS);
+    await page.goto("/limits");
+    for (const name of ["Services", "payment-service", "By version"]) {
+      await page.getByRole("link", { name, exact: true }).click();
+    }
+    const pair = page.getByRole("table", { name: "Old and new version" });
+    assert.equal(await pair.getByLabel("Old version").inputValue(), "2.4.0");
+    assert.equal(await pair.getByLabel("New version").inputValue(), "2.4.1");
+    for (const name of [/^Errors/, /^p50/]) {
+      const change = pair.getByRole("row", { name }).getByRole("cell").last();
+      assert.match(await change.locator(".error").innerText(), /^(×|from 0)/);
+    }
+
+    await pair.getByRole("link", { name: "failed traces of payment-service 2.4.1" }).click();
+    const traces = page.getByRole("region", { name: "Traces" }).getByRole("link");
+    await traces.filter({ hasText: "in payment-service POST /v1/charges" }).first().waitFor();
+    assert.match(await page.getByLabel("Query in TraceQL").inputValue(), /version = "2\.4\.1"/);
   }));

@@ -7,6 +7,7 @@ import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { violations } from "./support/accessibility.js";
 import { DESKTOP, PHONE } from "./support/browser.js";
+import { deploy } from "./support/counts.js";
 import { withQuery } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { checkout, clockAhead } from "./support/traces.js";
@@ -31,6 +32,12 @@ const PAGES = {
   ],
   trace: [`/trace/${a.traceId}`, (page) => page.getByRole("heading", { name: "Resource" })],
   compare: [`/compare?a=${a.traceId}&b=${b.traceId}`, (page) => page.getByRole("treegrid")],
+  services: ["/services", (page) => page.getByRole("rowheader")],
+  service: [
+    "/services/shop?by=version",
+    (page) => page.getByRole("table", { name: "Old and new version" }),
+  ],
+  map: ["/map", (page) => page.getByRole("table", { name: "Edges" })],
   cluster: ["/cluster", (page) => page.getByRole("heading", { name: "The node is up" })],
   sampling: ["/policies", (page) => page.getByRole("rowheader")],
   limits: ["/limits", (page) => page.getByRole("rowheader")],
@@ -40,7 +47,10 @@ const PAGES = {
 /** The browser reports the status of the unknown page as an error. */
 const NOT_FOUND = { expected: /status of 404 .*\/no\/such\/page\)$/ };
 
-const stage = setStage({ spans: [...a.spans, ...b.spans, ...clockAhead().spans] });
+const stage = setStage({
+  spans: [...a.spans, ...b.spans, ...clockAhead().spans, ...deploy()],
+  isCounted: true,
+});
 
 async function open(page, name) {
   const [path, content] = PAGES[name];

@@ -11,6 +11,7 @@ import { freePorts } from "./support/program.js";
 import { setStage } from "./support/stage.js";
 import { checkout, paidCheckout } from "./support/traces.js";
 import { setUpTwoTeams } from "./support/two_teams.js";
+import { waitFor } from "./support/wait.js";
 
 const skip = !NGINX && "nginx is missing: install it";
 
@@ -122,6 +123,18 @@ describe("two teams behind nginx", { skip }, () => {
       await download;
       await follow("Compare");
       await assertOfShop(page, page.getByRole("treegrid"));
+      await waitFor("the counts", async () => {
+        const token = proxy.tokens.shop.read;
+        return (await proxy.ask("GET", "/v1/services/statistics", { token })).text.includes(
+          "calls",
+        );
+      });
+      await follow("Services");
+      await assertOfShop(page, page.getByRole("rowheader"));
+      await page.getByRole("rowheader").getByRole("link").first().click();
+      await assertOfShop(page, page.getByRole("table", { name: "Operations" }));
+      await follow("On the map");
+      await assertOfShop(page, page.getByRole("link", { name: "Whole map" }));
       await follow("Sampling");
       await assertOfShop(page, page.getByText(/^In the last hour/));
       await follow("Limits");

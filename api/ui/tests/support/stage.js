@@ -1,14 +1,15 @@
 import { after, before } from "node:test";
 import { startBrowser, withPage } from "./browser.js";
+import { flush } from "./counts.js";
 import { send } from "./otlp.js";
 import { startProgram } from "./program.js";
 
 /**
  * The common environment of the tests in a file: a browser and a cluster of `nodes`. Both start before the first test
- * and stop after the last one, even if the start fails. `spans` are sent before the first test. The other options are
- * those of `startProgram`.
+ * and stop after the last one, even if the start fails. `spans` are sent before the first test; with `isCounted`,
+ * their statistics are saved by then too. The other options are those of `startProgram`.
  */
-export function setStage({ nodes = 1, spans = [], ...options } = {}) {
+export function setStage({ nodes = 1, spans = [], isCounted = false, ...options } = {}) {
   const programs = [];
   let browser;
   const clear = () => Promise.all([browser?.close(), ...programs.map((program) => program.stop())]);
@@ -17,6 +18,7 @@ export function setStage({ nodes = 1, spans = [], ...options } = {}) {
       programs.push(await startProgram({ ...options, joins: programs[0] }));
     }
     await send(programs[0], spans);
+    if (isCounted) await flush(programs[0]);
   };
   before(async () => {
     const open = async () => {

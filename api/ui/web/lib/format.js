@@ -52,6 +52,16 @@ export function duration(nanos) {
 }
 
 /**
+ * A round duration, such as `5 min`.
+ * @param {number} milliseconds
+ */
+export function stepText(milliseconds) {
+  return duration(milliseconds * 1e6)
+    .replace(/\.0+ s$/, " s")
+    .replace(/ 0 (s|min)$/, "");
+}
+
+/**
  * The value of a field, an aggregate or a label.
  * @param {import("./types.js").Value | undefined} value
  */

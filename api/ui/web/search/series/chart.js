@@ -17,18 +17,32 @@ const REACH = 7;
 /** Most values beside the pointer. */
 const TIP_ROWS = 8;
 
-/** @type {Chart | null} */
-let shown = null;
-matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => shown?.paint());
-const resizing = new ResizeObserver(() => shown?.paint());
+/**
+ * The charts by their plots. A plot that leaves the page changes its size, and is then forgotten.
+ * @type {Map<Element, Chart>}
+ */
+const shown = new Map();
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
+  for (const chart of shown.values()) chart.paint();
+});
+const resizing = new ResizeObserver((entries) => {
+  for (const { target } of entries) {
+    shown.get(target)?.paint();
+    if (target.isConnected) continue;
+    shown.delete(target);
+    resizing.unobserve(target);
+  }
+});
 
 export class Chart {
   /**
    * @param {import("./grid.js").Steps} steps
    * @param {boolean} isOnAxis whether the values of exemplars have the unit of the axis
    * @param {Zoom} zoom
+   * @param {number} [height] of the figure, in pixels
    */
-  constructor(steps, isOnAxis, zoom) {
+  constructor(steps, isOnAxis, zoom, height = HEIGHT) {
+    this.height = height;
     this.steps = steps;
     this.isOnAxis = isOnAxis;
     this.zoom = zoom;
@@ -58,11 +72,10 @@ export class Chart {
       hidden: true,
     });
     this.plot = element("div", { class: "plot" }, this.canvas, this.cursor, this.link, this.tip);
-    this.plot.style.height = `${HEIGHT + STRIP}px`;
+    this.plot.style.height = `${this.height + STRIP}px`;
     this.node = element("div", { class: "chart" }, this.values, this.plot, this.times);
     this.listen();
-    shown = this;
-    resizing.disconnect();
+    shown.set(this.plot, this);
     resizing.observe(this.plot);
   }
 
@@ -96,7 +109,7 @@ export class Chart {
     );
     const labels = figure.ticks.map(({ height, text }) => {
       const label = element("span", {}, text);
-      label.style.top = `${(1 - height) * HEIGHT}px`;
+      label.style.top = `${(1 - height) * this.height}px`;
       return label;
     });
     fill(this.values, ...labels);
@@ -114,17 +127,17 @@ export class Chart {
     const width = this.plot.clientWidth;
     if (!figure || width === 0) return;
     canvas.width = Math.round(width * devicePixelRatio);
-    canvas.height = Math.round((HEIGHT + STRIP) * devicePixelRatio);
+    canvas.height = Math.round((this.height + STRIP) * devicePixelRatio);
     const context = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
     context.scale(devicePixelRatio, devicePixelRatio);
     const style = getComputedStyle(canvas);
     const open = this.xOf(this.openFrom());
     context.fillStyle = style.getPropertyValue("--raised");
-    context.fillRect(open, 0, width - open, HEIGHT);
+    context.fillRect(open, 0, width - open, this.height);
     context.fillStyle = style.getPropertyValue("--line");
     for (const { height } of figure.ticks)
-      context.fillRect(0, Math.round((1 - height) * HEIGHT), width, 1);
-    figure.paint(context, width, HEIGHT, this.steps.count);
+      context.fillRect(0, Math.round((1 - height) * this.height), width, 1);
+    figure.paint(context, width, this.height, this.steps.count);
     context.globalAlpha = 1;
     this.paintExemplars(context, figure);
     this.drawTimes(width);
@@ -146,7 +159,9 @@ export class Chart {
       const height = this.isOnAxis ? figure.heightOf(exemplar.value) : Number.NaN;
       // At the edge of the axis, an exemplar beyond it would show a wrong value.
       const y =
-        height >= 0 && height <= 1 ? Math.max((1 - height) * HEIGHT, 4) : HEIGHT + STRIP / 2;
+        height >= 0 && height <= 1
+          ? Math.max((1 - height) * this.height, 4)
+          : this.height + STRIP / 2;
       return { x: this.xOf(Date.parse(exemplar.time)), y, exemplar };
     });
     context.lineWidth = 1.5;
@@ -161,7 +176,7 @@ export class Chart {
 
   /** @param {number} width */
   drawTimes(width) {
-    const ticks = timeTicks(this.from, this.to, Math.max(3, width / TIME_WIDTH));
+    const ticks = timeTicks(this.from, this.to, Math.max(5, width / TIME_WIDTH));
     const labels = ticks.map(({ time, text }) => {
       const x = this.xOf(time);
       if (x > width - 12) return null;
@@ -233,7 +248,7 @@ export class Chart {
    * @param {number} y
    */
   aboutStep(figure, step, y) {
-    const pointed = 1 - y / HEIGHT;
+    const pointed = 1 - y / this.height;
     const present = figure.columns
       .map((column, at) => ({ column, height: figure.placeOf(at, step) }))
       .filter(({ height }) => !Number.isNaN(height))

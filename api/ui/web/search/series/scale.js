@@ -2,7 +2,7 @@
 
 import { duration } from "../../lib/format.js";
 
-/** @typedef {import("../../lib/types.js").SeriesAnswer["unit"]} Unit */
+/** @typedef {import("../../lib/types.js").SeriesAnswer["unit"] | "share"} Unit */
 
 const PLAIN = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
@@ -22,6 +22,7 @@ const PERIODS = [
 export function amount(value, unit, isShort = false) {
   if (Number.isNaN(value)) return "–";
   if (unit === "seconds") return duration(value * 1e9);
+  if (unit === "share") return `${PLAIN.format(value * 100)} %`;
   const size = Math.abs(value);
   const isExtreme = size >= 1e15 || (size > 0 && size < 1e-4);
   const format = size < 1000 ? PLAIN : isShort ? SHORT : WHOLE;

@@ -1,7 +1,7 @@
 // The answer to a metrics query: a chart with its legend and tables, or a comparison.
 
 import { element, fill, foreign, oneLine } from "../../lib/dom.js";
-import { count, duration } from "../../lib/format.js";
+import { count, stepText } from "../../lib/format.js";
 import { fromArchives, missing } from "../../lib/receipt.js";
 import { Chart, swatch } from "./chart.js";
 import { comparison, isComparison } from "./comparison.js";
@@ -74,10 +74,7 @@ class View {
     this.values = new Fold("Values as a table");
     this.exemplars = new Fold("Exemplars");
     const what = this.isHistogram ? "Histogram" : `${count(this.lines.length)} series`;
-    const step = duration(answer.stepMs * 1e6)
-      .replace(/\.0+ s$/, " s")
-      .replace(/ 0 (s|min)$/, "");
-    this.title = `${what}, in steps of ${step}`;
+    this.title = `${what}, in steps of ${stepText(answer.stepMs)}`;
   }
 
   nodes() {

@@ -1,0 +1,57 @@
+// Names of services and their parts, and the addresses of their pages.
+
+import { address, parameters } from "../lib/address.js";
+import { element, foreign, oneLine } from "../lib/dom.js";
+
+/** The name under which a node counts what exceeds its bounds. */
+export const OTHER = "(other)";
+export const ABOUT_OTHER = `${OTHER} sums up the spans whose names exceeded a node's limit on distinct names. No search can select them.`;
+
+/** Names that browsers and proxies leave alone in a path. They would resolve `..`, for example, even if it is encoded. */
+const PLAIN = /^\w[\w.:@-]*$/;
+
+/** The parameters of the time range, which links between these pages keep. */
+function range() {
+  const query = parameters();
+  return { last: query.get("last"), from: query.get("from"), to: query.get("to") };
+}
+
+/** @param {string} name */
+export function serviceAddress(name) {
+  if (PLAIN.test(name)) return address(`/services/${name}`, range());
+  return address("/services/-", { name, ...range() });
+}
+
+/** The service that the address of this page names. */
+export function namedService() {
+  const last = location.pathname.slice(location.pathname.lastIndexOf("/") + 1);
+  try {
+    return parameters().get("name") || decodeURIComponent(last);
+  } catch {
+    // A typed address may have a `%` that encodes nothing.
+    return last;
+  }
+}
+
+/** @param {string} [service] the one in focus */
+export function mapAddress(service) {
+  return address("/map", { service, ...range() });
+}
+
+/**
+ * A name on one line. The style sheet may shorten it, so its title has all of it.
+ * @param {string} name
+ * @param {string} [href]
+ */
+export function nameOf(name, href) {
+  const text = oneLine(name);
+  return element(href ? "a" : "span", { class: "name", title: text, href }, foreign(text));
+}
+
+/** @param {string | undefined} version */
+export function versionText(version) {
+  return version || "(no version)";
+}
+
+/** Sorts `v2` before `v10`. */
+export const byName = new Intl.Collator("en", { numeric: true }).compare;

@@ -1,0 +1,210 @@
+// The common part of the pages of counts: the time range, the requests, and the line that says what they cover.
+
+import { address, here, parameters, setParameters } from "../lib/address.js";
+import { ask, isAbort, message } from "../lib/api.js";
+import { copy } from "../lib/clipboard.js";
+import { byId, element, fill, inputById } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
+import { startFrame } from "../lib/frame.js";
+import { listen } from "../lib/keys.js";
+import { missing } from "../lib/receipt.js";
+import { Query } from "../search/query.js";
+import { TimeRange } from "../search/range.js";
+import { lengthOf, Period, stepFor } from "./period.js";
+
+/** @typedef {import("../lib/types.js").Receipt} Receipt */
+/** @typedef {import("./types.js").Statistics} Statistics */
+/** @typedef {Record<string, string | null | undefined>} Values */
+
+/** The most series that a node returns. */
+const MAX_SERIES = "2000";
+const CAVEAT = " Percentiles are estimates, and links find only kept traces.";
+
+/** The requests of one drawing of a page. They run one after the other, and later ones get the range of the first. */
+export class Reading {
+  /**
+   * @param {URLSearchParams} range
+   * @param {AbortSignal} signal
+   */
+  constructor(range, signal) {
+    this.range = range;
+    this.signal = signal;
+    /** @type {Receipt[]} */
+    this.receipts = [];
+  }
+
+  /**
+   * @template {{ receipt: Receipt }} Answer
+   * @param {string} path
+   * @param {Values} values
+   * @param {string[]} [by]
+   * @returns {Promise<Answer>}
+   */
+  async ask(path, values, by = []) {
+    const [first] = this.receipts;
+    const query = new URLSearchParams(first ? { from: first.from, to: first.to } : this.range);
+    for (const [name, value] of Object.entries(values)) query.append(name, value ?? "");
+    for (const field of by) query.append("by", field);
+    /** @type {Answer} */
+    const answer = await ask(address(path, query), { signal: this.signal });
+    this.signal.throwIfAborted();
+    this.receipts.push(answer.receipt);
+    return answer;
+  }
+
+  /**
+   * @param {Values} values
+   * @param {string[]} [by]
+   * @returns {Promise<Statistics>}
+   */
+  statistics(values, by) {
+    return this.ask("/v1/services/statistics", { limit: MAX_SERIES, ...values }, by);
+  }
+
+  /**
+   * @param {string | null} service
+   * @returns {Promise<import("./types.js").ServiceMap>}
+   */
+  map(service) {
+    return this.ask("/v1/services/map", { service });
+  }
+
+  /**
+   * The parameter `step` that divides the range into at most `most` steps.
+   * @param {number} most
+   */
+  async step(most) {
+    const known = lengthOf(this.range);
+    if (known) return stepFor(known, most);
+    const { receipt } = await this.statistics({ limit: "1" });
+    // The step may widen the range further.
+    this.receipts = [];
+    return stepFor(Date.parse(receipt.to) - Date.parse(receipt.from), most);
+  }
+
+  /** @param {{ receipt: Receipt, stepMs?: number }} answer */
+  period(answer) {
+    return new Period(answer, !this.range.has("to"));
+  }
+}
+
+export class CountsPage {
+  /** @param {(reading: Reading) => Promise<string>} draw fills the page, and returns the sentence above it */
+  constructor(draw) {
+    this.draw = draw;
+    this.running = new AbortController();
+    /** @type {Receipt | undefined} */
+    this.receipt = undefined;
+    byId("bar").append(...this.controls());
+    byId("bar").after(periodForm());
+    this.range = new TimeRange(new Query(parameters()), () => {
+      const { last, from, to } = this.range.query;
+      this.go({ last, from, to });
+    });
+  }
+
+  controls() {
+    const button = (/** @type {string} */ text, /** @type {() => void} */ click) =>
+      element("button", { type: "button", class: "action", click }, text);
+    return [
+      button("Refresh", () => this.run()),
+      button("Copy link", () => this.copyLink()),
+      element("select", { id: "range", "aria-label": "Time range" }),
+    ];
+  }
+
+  /** @param {import("../lib/keys.js").Key[]} [keys] */
+  start(keys = []) {
+    startFrame();
+    addEventListener("popstate", () => this.run());
+    listen([
+      ...keys,
+      { keys: ["r"], does: "count again", press: () => this.run() },
+      { keys: ["y"], does: "copy the link, with fixed times", press: () => this.copyLink() },
+    ]);
+    this.run();
+  }
+
+  /**
+   * Changes parameters with a new entry in the browser's history, and draws the page again.
+   * @param {Record<string, string | null>} changes
+   */
+  go(changes) {
+    history.pushState(null, "", location.href);
+    setParameters(changes);
+    this.run();
+  }
+
+  copyLink() {
+    const query = parameters();
+    if (this.receipt) {
+      query.delete("last");
+      query.set("from", this.receipt.from);
+      query.set("to", this.receipt.to);
+    }
+    copy(here(query));
+  }
+
+  async run() {
+    this.running.abort();
+    this.running = new AbortController();
+    const query = new Query(parameters());
+    this.range.draw(query);
+    const reading = new Reading(query.range(), this.running.signal);
+    const content = byId("content");
+    content.classList.add("waiting");
+    this.receipt = undefined;
+    try {
+      const summary = await this.draw(reading);
+      const lacks = new Set(reading.receipts.map(missing).filter((text) => text !== null));
+      const errors = [...lacks].map((text) => element("span", { class: "error" }, ` ${text}`));
+      fill(byId("summary"), summary, CAVEAT, ...errors);
+      [this.receipt] = reading.receipts;
+      content.hidden = false;
+    } catch (error) {
+      if (isAbort(error) || reading.signal.aborted) return;
+      fill(byId("summary"), element("span", { class: "error" }, sentence(message(error))));
+      // The figures on the page would answer another question.
+      content.hidden = true;
+    }
+    content.classList.remove("waiting");
+  }
+}
+
+/** The form that `TimeRange` opens for other times. */
+function periodForm() {
+  const time = (/** @type {string} */ id) =>
+    element("input", { id, type: "datetime-local", step: 1, required: true });
+  return element(
+    "form",
+    { id: "period", hidden: true },
+    element("label", {}, "From ", time("period-from")),
+    element("label", {}, "to ", time("period-to")),
+    element("span", { class: "soft" }, "UTC"),
+    element("button", { type: "submit", class: "boxed" }, "Show"),
+  );
+}
+
+/**
+ * Connects the field `filter` with the parameter of that name.
+ * @param {() => void} changed
+ * @returns {import("../lib/keys.js").Key}
+ */
+export function startFilter(changed) {
+  const field = inputById("filter");
+  const restore = () => {
+    field.value = parameters().get("filter") ?? "";
+  };
+  restore();
+  addEventListener("popstate", restore);
+  field.addEventListener("input", () => {
+    setParameters({ filter: field.value });
+    changed();
+  });
+  return { keys: ["f"], does: "filter by name", press: () => field.focus() };
+}
+
+/** @param {string} name */
+export function passesFilter(name) {
+  return name.toLowerCase().includes(inputById("filter").value.trim().toLowerCase());
+}
