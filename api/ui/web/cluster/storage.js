@@ -33,11 +33,14 @@ import { count, counted, sentence, size } from "../lib/format.js";
 
 /** Slower than the rest of the page, because each answer costs a request to the store. */
 const REFRESH_MS = 15_000;
+/** A request that has failed is repeated sooner. */
+const RETRY_MS = 2000;
 const UNKNOWN = "not known yet";
 
 /** @param {(failure: string | null) => void} report gets the error of the cold tier after each answer */
 export async function followStorage(report) {
   for (;;) {
+    let pauseMs = REFRESH_MS;
     try {
       /** @type {Storage} */
       const storage = await ask(address("/v1/cluster/storage"));
@@ -48,8 +51,9 @@ export async function followStorage(report) {
       if (isAbort(error)) return;
       fill(byId("cold"), `The storage is not known: ${message(error)}`);
       fill(byId("disks"));
+      pauseMs = RETRY_MS;
     }
-    await pause(REFRESH_MS);
+    await pause(pauseMs);
     while (document.hidden) await pause(1000);
   }
 }
