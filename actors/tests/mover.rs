@@ -119,10 +119,12 @@ async fn blocks_stay_while_the_store_is_absent_or_not_ours() {
     let status = cold.status().await;
     assert_eq!((status.is_reachable, status.own.waiting_hours), (false, 1));
     assert!(status.error.unwrap().contains("cannot be reached"));
+    assert_eq!((status.other_owner, status.command_error), (None, None));
 
     store.is_absent.store(false, Ordering::Relaxed);
     for (other, reason) in [
         (None, "mounted"),
+        (Some("00000000000000f"), "`owner` is damaged"),
         (Some("00000000000000ff"), "cluster 00000000000000ff"),
     ] {
         store.objects.lock().clear();
@@ -136,6 +138,16 @@ async fn blocks_stay_while_the_store_is_absent_or_not_ours() {
         assert_eq!(store.objects.lock().len(), usize::from(other.is_some()));
         assert!(has_blocks(&node.node).await);
     }
+    assert_eq!(cold.status().await.other_owner, Some(0xff));
+
+    // The advice for a damaged object names its right content.
+    store
+        .objects
+        .lock()
+        .insert(names::OWNER.to_owned(), "?".into());
+    let refused = cold.turn_on(&Author::default(), None, None).await;
+    let line = std::str::from_utf8(&owner).unwrap().trim();
+    assert!(refused.unwrap_err().message.contains(line));
 
     store.objects.lock().insert(names::OWNER.to_owned(), owner);
     move_now(&node.node).await;
@@ -222,7 +234,7 @@ async fn one_of_three_replicas_archives_and_all_remove_their_blocks() {
     let [first, second, third] = nodes;
     third.node.stop().await;
     pass(5).await;
-    let error = try_move(&first.node).await.error.unwrap();
+    let error = try_move(&first.node).await.command_error.unwrap();
     assert!(error.contains("node 3: it does not answer"), "{error}");
     stop_all([first.node, second.node]).await;
 }

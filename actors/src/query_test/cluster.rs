@@ -364,6 +364,12 @@ impl TestCluster {
     }
 }
 
+/// The port for queries of a node that has no pieces of archives in its cache.
+pub(super) fn uncached(node: &TestNode) -> Arc<dyn Query> {
+    node.node.shared.cold.pieces.clear();
+    node.node.query()
+}
+
 /// Copies the blocks of one node to another.
 pub(super) fn copy_blocks(from: &TestNode, to: &TestNode) {
     let (from, to) = (&from.node.shared, &to.node.shared);

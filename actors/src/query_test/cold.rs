@@ -23,7 +23,7 @@ use spandrel_test_spans::encoded;
 use super::cluster::support::cold::{finished, move_now, turn_on};
 use super::cluster::support::members::{Cluster, stop_all};
 use super::cluster::support::{HOUR, Sent, TestNode, apply, pass, span};
-use super::cluster::{id, read, tenant};
+use super::cluster::{id, read, tenant, uncached};
 use super::predicates::Numbers;
 use super::traceql::{TRACES, pages, random_request, search_for};
 use crate::Node;
@@ -172,7 +172,7 @@ async fn compare_tiers(nodes: &[&TestNode]) {
     let mut requests = Vec::from_iter((0..QUERIES).map(request));
     requests.extend([search_for("{}", 7), search_for("{}", 100)]);
     requests[QUERIES].tenant = "other".parse().unwrap();
-    let port = nodes[nodes.len() - 1].node.query();
+    let port = uncached(nodes[nodes.len() - 1]);
     let (hot, fetched) = answers(&*port, &requests).await;
     assert!(hot.iter().map(Vec::len).sum::<usize>() > 4 * QUERIES);
     assert_eq!(hot[QUERIES].len(), 9);
@@ -235,7 +235,7 @@ async fn keep(node: &TestNode, traces: Range<u8>) {
 }
 
 async fn refusal(node: &TestNode, trace: u8) -> PortError {
-    let lookup = node.node.query().trace(&tenant(), id(trace)).await;
+    let lookup = uncached(node).trace(&tenant(), id(trace)).await;
     lookup.map(drop).unwrap_err()
 }
 
@@ -248,7 +248,7 @@ async fn queries_send_few_requests() {
     }
     move_now(&node.node).await;
     keep(&node, 200..210).await;
-    let port = node.node.query();
+    let port = uncached(&node);
     store.reads();
 
     assert!(!node.find(&tenant(), 200).await.unwrap().is_cold);
@@ -303,7 +303,7 @@ async fn a_slow_store_ends_a_search_where_its_cursor_continues() {
     };
     let (mut found, mut incomplete) = (Vec::new(), 0);
     loop {
-        let answer = node.node.query().search(request.clone()).await.unwrap();
+        let answer = uncached(&node).search(request.clone()).await.unwrap();
         found.extend(answer.traces.iter().map(|one| one.trace_id));
         request.cursor = answer.next;
         let Some(cursor) = answer.next else {
@@ -363,21 +363,13 @@ async fn unreadable_archives_are_named() {
         assert!(error.message.contains(reason), "{error}");
         assert!(node.find(&tenant(), 9).await.unwrap().complete);
         assert!(node.find(&tenant(), 8).await.is_none());
-        let answer = node
-            .node
-            .query()
-            .search(search_for("{}", 10))
-            .await
-            .unwrap();
+        let answer = uncached(&node).search(search_for("{}", 10)).await.unwrap();
         assert_eq!((answer.traces.len(), answer.receipt.complete), (1, false));
         assert!(answer.receipt.missing[0].reason.contains(reason));
         store.store.is_absent.store(false, Relaxed);
         store.store.objects.lock().clone_from(&intact);
     }
-    assert_eq!(
-        pages(&*node.node.query(), search_for("{}", 2)).await.len(),
-        5
-    );
+    assert_eq!(pages(&*uncached(&node), search_for("{}", 2)).await.len(), 5);
     node.node.stop().await;
 }
 
@@ -388,7 +380,7 @@ async fn a_late_span_joins_a_moved_trace() {
         .await
         .unwrap();
     keep_and_move(&node, 1..4).await;
-    let (port, owner) = (node.node.query(), tenant());
+    let (port, owner) = (uncached(&node), tenant());
     let kept = port.promote(&owner, id(3)).await.unwrap();
     // The journal knows the first trace when its late span arrives, and has forgotten the second.
     for trace in [1, 2] {

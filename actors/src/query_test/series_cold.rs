@@ -23,7 +23,7 @@ use spandrel_test_spans::text;
 use super::cluster::support::cold::{URL, finished, manifests, move_now, turn_on};
 use super::cluster::support::members::{Cluster, move_shards, stop_all};
 use super::cluster::support::{HOUR, TestClock, TestNode, pass, start};
-use super::cluster::{copy_blocks, tenant};
+use super::cluster::{copy_blocks, tenant, uncached};
 use super::series::{ALL_SPANS, BEGIN, assert_spans, complete, instant, raw, send_raw, sum};
 use crate::Node;
 use crate::membership::NodeStart;
@@ -130,7 +130,7 @@ fn blocks(node: &TestNode) -> usize {
 }
 
 async fn ask(node: &TestNode, text: &str) -> SeriesAnswer {
-    complete(&*node.node.query(), instant(text)).await
+    complete(&*uncached(node), instant(text)).await
 }
 
 /// The answers to [`QUERIES`] without their receipts.
@@ -142,7 +142,7 @@ async fn answers(node: &TestNode) -> Vec<String> {
             exemplars: 100,
             ..instant(text)
         };
-        let answer = complete(&*node.node.query(), request).await;
+        let answer = complete(&*uncached(node), request).await;
         assert!(sum(&answer) > 0.0, "{text}");
         let values = (answer.series, answer.is_estimate, answer.notes);
         answers.push(format!("{text}: {values:?}"));
@@ -210,7 +210,7 @@ async fn series_are_the_same_from_blocks_archives_and_restored_copies() {
     );
 
     objects.is_absent.store(true, Ordering::Relaxed);
-    let absent = node.node.query().series(instant(COUNT)).await.unwrap();
+    let absent = uncached(&node).series(instant(COUNT)).await.unwrap();
     let [missing] = &absent.receipt.missing[..] else {
         panic!("{absent:?}");
     };
@@ -221,7 +221,7 @@ async fn series_are_the_same_from_blocks_archives_and_restored_copies() {
         steps: Steps::instant(BEGIN.plus(2 * HOUR), BEGIN.plus(3 * HOUR)),
         ..instant(COUNT)
     };
-    complete(&*node.node.query(), later).await;
+    complete(&*uncached(&node), later).await;
 
     objects.is_absent.store(false, Ordering::Relaxed);
     restore_all(&node, 2).await;
@@ -235,7 +235,7 @@ async fn series_are_the_same_from_blocks_archives_and_restored_copies() {
 async fn the_current_hour_goes_on_beside_its_archives() {
     let (cluster, node, objects) = one_node(KEEP_ALL_POLICY).await;
     let check = async |spans, children: u32, when| {
-        assert_spans(&*node.node.query(), spans, when).await;
+        assert_spans(&*uncached(&node), spans, when).await;
         let counted = sum(&ask(&node, CHILDREN).await);
         assert_eq!(counted, f64::from(children), "{when}");
     };
@@ -276,7 +276,7 @@ async fn fragments_of_one_archive_that_share_spans_count_once() {
     store(&[&node]).await;
     add_to_blocks(&node, &[(1, 2), (1, 3), (2, 1)]).await;
     move_now(&node.node).await;
-    assert_spans(&*node.node.query(), 4, "on two pages").await;
+    assert_spans(&*uncached(&node), 4, "on two pages").await;
 
     cluster.clock.jump(HOUR);
     send(&node, &[(3, 1), (3, 2)]).await;
@@ -286,7 +286,7 @@ async fn fragments_of_one_archive_that_share_spans_count_once() {
     cluster.clock.jump(2 * HOUR);
     pass(30).await;
     move_now(&node.node).await;
-    assert_spans(&*node.node.query(), 7, "on a page that a seal has merged").await;
+    assert_spans(&*uncached(&node), 7, "on a page that a seal has merged").await;
     node.node.stop().await;
 }
 
@@ -297,7 +297,7 @@ async fn a_block_that_moves_during_the_query_counts_once() {
     let (scans, other) = (&node.node.shared.scans, "other".parse().unwrap());
     let place = scans.place(&other).await;
     let _busy = scans.turn(&place).await;
-    let (query, mut sent) = (node.node.query(), 0);
+    let (query, mut sent) = (uncached(&node), 0);
     for spans in ALL_SPANS {
         for steps_before in 0..6 {
             sent += 1;
@@ -348,7 +348,7 @@ async fn three_nodes_give_the_same_series_before_during_and_after_a_move() {
     let cold = one.node.cold();
     cold.start_move(&Author::default(), 0).await.unwrap();
     while cold.status().await.progress.is_some() {
-        assert_spans(&*three.node.query(), 49, "during the move").await;
+        assert_spans(&*uncached(three), 49, "during the move").await;
         tokio::time::sleep(Duration::from_millis(150)).await;
     }
     assert_eq!(nodes.each_ref().map(blocks), [0, 0, 0]);
@@ -382,7 +382,7 @@ async fn archives_of_differing_replicas_count_each_span_once() {
         .shard(&tenant(), super::cluster::id(1));
     let shards = shards_to_read(manifest.of(&tenant()));
     assert_eq!(shards.iter().filter(|it| it.contains(shard)).count(), 3);
-    assert_spans(&*two.node.query(), 5, "in three archives").await;
+    assert_spans(&*uncached(two), 5, "in three archives").await;
     assert_eq!(sum(&ask(two, CHILDREN).await), 3.0);
     stop_all(nodes.map(|node| node.node)).await;
 }
@@ -407,6 +407,7 @@ async fn count_within(node: &TestNode, requests: u64) -> wire::SeriesAnswer {
         ..QueryRequest::default()
     };
     let (reply, answer) = tokio::sync::oneshot::channel();
+    node.node.shared.cold.pieces.clear();
     node.node.query_server().deliver(IncomingCall {
         from: Caller::Node(NodeId(1)),
         service: PeerService::Query,

@@ -23,6 +23,11 @@ impl PieceCache {
         Self(Mutex::new(ByteCache::new(COLD_CACHE_BYTES)))
     }
 
+    /// Forgets all pieces, so that the next query reads the store.
+    pub fn clear(&self) {
+        *self.0.lock() = ByteCache::new(COLD_CACHE_BYTES);
+    }
+
     /// The pieces of a request, if the cache has them all.
     pub fn get(&self, request: &Request) -> Option<Vec<Bytes>> {
         let (object, mut cache) = (xxh3_128(request.object.as_bytes()), self.0.lock());
