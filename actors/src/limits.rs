@@ -159,6 +159,8 @@ pub const COUNTS_CALL_MS: u64 = 2_000;
 pub const COUNTS_BARRIER_MS: u64 = 5_000;
 /// Bytes of records in one message: half of what the links carry.
 pub const COUNTS_PART_BYTES: usize = 512 << 10;
+/// Such messages from one member before the next member gets a turn.
+pub const COUNTS_PARTS_PER_TURN: u32 = 16;
 /// Most bytes of the sheets of all nodes. Their file takes up to twice as much.
 pub const MAX_COUNTS_BYTES: u64 = 1 << 30;
 /// On a small disk they take at most one in this many bytes.

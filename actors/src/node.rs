@@ -23,7 +23,7 @@ use spandrel_shards::{Recovered, Shards, replay};
 
 use crate::admin::AdminPort;
 use crate::cold::{ColdNode, ColdPort, Founding};
-use crate::counts::CountsNode;
+use crate::counts::{Beginning, CountsNode};
 use crate::credit_account::CreditAccount;
 use crate::housekeeping::default_reserve_bytes;
 use crate::identity::{Identity, RandomIds, StartIds};
@@ -188,13 +188,14 @@ impl Node {
                 return Err(error);
             }
         };
+        let is_from_cold = founding.is_some();
         start_actors(
             shared,
             member.clone(),
             supervisor,
             options,
             recovered,
-            (recovery, founding.is_some()),
+            (recovery, Beginning { boot, is_from_cold }),
         )
         .await
         .map_err(|error| start_error("start the actors")(&error))
@@ -373,6 +374,9 @@ impl Node {
     /// that wait for one stay in the journal.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         async move {
+            if self.cluster().nodes.len() > 1 {
+                self.shards.prepare_handover().await;
+            }
             self.member.step_down().await;
             self.shards.drain().await;
             let is_settled = self.counts.settle(self.shards.assemblers()).await;

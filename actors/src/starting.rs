@@ -12,7 +12,7 @@ use spandrel_shards::{Recovered, ShardParts, Shards};
 
 use crate::cold::{ColdNode, ColdServer};
 use crate::controller::Controller;
-use crate::counts::CountsNode;
+use crate::counts::{Beginning, CountsNode};
 use crate::housekeeping::{Housekeeper, HousekeeperArguments};
 use crate::membership::Member;
 use crate::node::{Node, NodeOptions};
@@ -81,7 +81,7 @@ pub(crate) async fn start_actors(
     supervisor: ActorRef<Stop>,
     options: Arc<NodeOptions>,
     recovered: Vec<Recovered>,
-    (recovery, is_from_cold): (Recovery, bool),
+    (recovery, beginning): (Recovery, Beginning),
 ) -> Result<Node, ractor::SpawnErr> {
     let cell = || supervisor.get_cell();
     if recovery.lost_frames > 0 || recovery.lost_slices > 0 {
@@ -91,7 +91,7 @@ pub(crate) async fn start_actors(
             .store(true, Ordering::Relaxed);
         shared.storage.checkpoints.lose_records();
     }
-    let counts = CountsNode::start(Arc::clone(&shared), member.clone(), is_from_cold).await;
+    let counts = CountsNode::start(Arc::clone(&shared), member.clone(), beginning).await;
     let parts = ShardParts {
         shared: Arc::clone(&shared),
         link: Arc::clone(&member.link),

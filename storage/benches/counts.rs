@@ -69,6 +69,7 @@ fn save_minute(store: &CountStore, services: &[String], minute: Minute, random: 
             counts,
             gaps: &[],
             at,
+            boot: 1,
             closes: true,
         })
         .unwrap();

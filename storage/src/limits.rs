@@ -65,5 +65,7 @@ pub const SUM_AFTER_MINUTES: u32 = 2;
 pub const MAX_SUMS_PER_SAVE: usize = 64;
 /// Sheets that one transaction deletes: it delays the next save.
 pub const MAX_EXPIRED_SHEETS: usize = 4_096;
+/// Nanoseconds for which a damaged store of counts stays for inspection: a day. It may have names of deleted tenants.
+pub const DAMAGED_COUNTS_NANOS: u64 = 86_400 * 1_000_000_000;
 /// Gaps of an origin beyond which the oldest are joined: people read them in receipts.
 pub const MAX_COUNT_GAPS: usize = 64;

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::assembler_actor::{Assembler, AssemblerArguments, Connections};
 use crate::ingest::IngestPort;
-use crate::limits::DRAIN_MS;
+use crate::limits::{DRAIN_MS, PAUSE_DEADLINE_MS};
 use crate::replay::Recovered;
 use crate::replication::{Intake, Keeper, KeeperArguments};
 use crate::route::Dispatcher;
@@ -140,13 +140,24 @@ impl Shards {
         })
     }
 
+    /// Takes no more spans, and briefly waits until those in flight are committed. Otherwise the next primaries would
+    /// inherit them: their clients would have to repeat them, and no node would count them.
+    pub fn prepare_handover(&self) -> BoxFuture<'static, ()> {
+        let _ = self.writer.cast(WriterMessage::RefuseSpans);
+        self.drain_within(PAUSE_DEADLINE_MS)
+    }
+
     /// Waits until all accepted spans are durable, for [`DRAIN_MS`] at most.
     pub fn drain(&self) -> BoxFuture<'static, ()> {
+        self.drain_within(DRAIN_MS)
+    }
+
+    fn drain_within(&self, millis: u64) -> BoxFuture<'static, ()> {
         let writer = self.writer.clone();
         async move {
             let (done, drained) = oneshot::channel();
             if writer.cast(WriterMessage::Drain(done)).is_ok() {
-                let _ = tokio::time::timeout(Duration::from_millis(DRAIN_MS), drained).await;
+                let _ = tokio::time::timeout(Duration::from_millis(millis), drained).await;
             }
         }
         .boxed()

@@ -16,24 +16,36 @@ use spandrel_storage::counts::{Copied, Overview, Partial, Piece};
 use tokio::time::Instant;
 
 use super::CountsNode;
-use crate::limits::{COUNTS_CALL_MS, COUNTS_CHECK_MS, COUNTS_SAVE_MS};
+use crate::limits::{COUNTS_CALL_MS, COUNTS_CHECK_MS, COUNTS_PARTS_PER_TURN, COUNTS_SAVE_MS};
+
+/// The result of a turn of copying.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pulled {
+    All,
+    Part,
+}
 
 impl CountsNode {
     /// Pulls from one member after the other, so that a record is not fetched twice. A member that has become reachable
-    /// is asked within a second.
+    /// is asked within a second. Members with much to copy take turns.
     pub(super) async fn keep_mirroring(self: Arc<Self>) {
-        let mut round = Instant::now();
+        let (mut round, mut unfinished) = (Instant::now(), Vec::new());
         loop {
             let is_due = round.elapsed() >= Duration::from_millis(COUNTS_SAVE_MS);
             if is_due {
                 round = Instant::now();
             }
+            let begun = std::mem::take(&mut unfinished);
             for node in self.reachable() {
-                if is_due || !self.shared.counts.is_current(node) {
-                    self.pull(node).await;
+                let is_wanted =
+                    is_due || begun.contains(&node) || !self.shared.counts.is_current(node);
+                if is_wanted && self.pull(node).await == Some(Pulled::Part) {
+                    unfinished.push(node);
                 }
             }
-            tokio::time::sleep(Duration::from_millis(COUNTS_CHECK_MS)).await;
+            if unfinished.is_empty() {
+                tokio::time::sleep(Duration::from_millis(COUNTS_CHECK_MS)).await;
+            }
         }
     }
 
@@ -69,10 +81,12 @@ impl CountsNode {
             .ok()
     }
 
-    /// Copies until this node has all that the member has. Receipts name the member while that fails.
-    pub(super) async fn pull(&self, node: NodeId) -> Option<()> {
+    /// Copies what the member has, or some parts of it. Receipts name the member until this node has it all.
+    pub(super) async fn pull(&self, node: NodeId) -> Option<Pulled> {
         let (counts, mut partial) = (&self.shared.counts, Partial::default());
-        loop {
+        let mut parts = 0;
+        while parts < COUNTS_PARTS_PER_TURN || !partial.bytes.is_empty() {
+            parts += 1;
             let (overview, began) = (counts.store.overview(), Instant::now());
             // A store that has never opened could keep nothing.
             overview.origins.get(&overview.own)?;
@@ -94,9 +108,10 @@ impl CountsNode {
                 if is_current && counts.store.overview().own == own {
                     counts.note_current(node, began);
                 }
-                return Some(());
+                return Some(Pulled::All);
             }
         }
+        Some(Pulled::Part)
     }
 }
 

@@ -22,6 +22,15 @@ use crate::membership::Member;
 use saver::SaverState;
 use server::CountsServer;
 
+/// The facts of a node's start that say whether counts may be missing.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Beginning {
+    /// The number of the start.
+    pub(crate) boot: u64,
+    /// The cluster is founded from a cold store, which has earlier traces but not their counts.
+    pub(crate) is_from_cold: bool,
+}
+
 /// The work of a node for the counts.
 pub(crate) struct CountsNode {
     shared: Arc<Shared>,
@@ -36,12 +45,11 @@ impl CountsNode {
     pub(crate) async fn start(
         shared: Arc<Shared>,
         member: Member,
-        is_from_cold: bool,
+        beginning: Beginning,
     ) -> Arc<Self> {
-        // A cold store has the traces of an earlier cluster, but not its counts.
-        let has_past = is_from_cold || has_taken_spans(&shared);
+        let has_past = beginning.is_from_cold || has_taken_spans(&shared);
         let node = Arc::new(Self {
-            saver: Mutex::new(SaverState::new(shared.env.now(), has_past)),
+            saver: Mutex::new(SaverState::new(shared.env.now(), beginning.boot, has_past)),
             shared,
             member,
         });

@@ -7,7 +7,7 @@ use metrics::gauge;
 use spandrel_link::PeerService;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_runtime::{Shared, Stage};
-use spandrel_storage::counts::{CountsError, Gap, GapCause, NewOrigin, Save};
+use spandrel_storage::counts::{CountsError, Gap, GapCause, NewOrigin, Origin, Save};
 use tokio::time::Instant;
 
 use super::CountsNode;
@@ -17,6 +17,7 @@ use crate::limits::{COUNTS_CHECK_MS, COUNTS_IDLE_SAVE_MS, COUNTS_SAVE_MS};
 #[derive(Clone, Copy)]
 pub(super) struct SaverState {
     started_at: UnixNanos,
+    boot: u64,
     has_past: bool,
     /// The origin that this process has opened last.
     origin: Option<u64>,
@@ -28,9 +29,10 @@ pub(super) struct SaverState {
 }
 
 impl SaverState {
-    pub(super) fn new(now: UnixNanos, has_past: bool) -> Self {
+    pub(super) fn new(now: UnixNanos, boot: u64, has_past: bool) -> Self {
         Self {
             started_at: now,
+            boot,
             has_past,
             origin: None,
             taken_at: now,
@@ -124,7 +126,11 @@ fn open(shared: &Shared, state: &mut SaverState) -> Result<(), CountsError> {
     match state.origin.replace(overview.own) {
         None => {
             let own = overview.origins.get(&overview.own);
-            if let Some(own) = own.filter(|own| !own.is_closed) {
+            // A process in between may have been unable to write the store, or may have been of version 0.1.
+            let may_lack = |own: &&Origin| {
+                !own.is_closed || (1..state.boot.saturating_sub(1)).contains(&own.boot)
+            };
+            if let Some(own) = own.filter(may_lack) {
                 let (from, to) = (own.saved_at, state.started_at.max(own.saved_at));
                 counts
                     .losses
@@ -161,6 +167,7 @@ fn save(
             counts: &taken,
             gaps: &gaps,
             at,
+            boot: state.boot,
             closes,
         });
         if saved.is_err() && !taken.is_empty() {

@@ -31,7 +31,7 @@ impl PeerHandler for CountsServer {
             let answer = match request {
                 Body::Pull(pull) => node.part(pull).await,
                 Body::Announcement(_) => {
-                    let pulled = node.pull(from).await.map(|()| Bytes::new());
+                    let pulled = node.pull(from).await.map(|_| Bytes::new());
                     pulled.ok_or_else(|| "the counts were not copied".to_owned())
                 }
             };

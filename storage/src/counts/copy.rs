@@ -8,8 +8,8 @@ use spandrel_model::services::Minute;
 
 use super::schema::{RECORDS, Writer};
 use super::sheet::Sheet;
-use super::{CountStore, CountsError, Origin};
-use crate::block::BlockError;
+use super::{CountStore, CountsError, Gap, GapCause, Origin};
+use crate::block::{BlockError, corrupt};
 use crate::limits::MAX_SHEET_BYTES;
 
 /// Bytes that a piece takes in a message besides its content.
@@ -192,5 +192,17 @@ fn append(writer: &mut Writer<'_>, key: (u64, u64), record: &[u8]) -> Result<(),
         revision,
         "a copied record of counts is damaged, and skipped"
     );
-    writer.skip(key)
+    writer.skip(key)?;
+    // Its minute is not known.
+    let own = writer.overview.origins.get(&writer.overview.own).cloned();
+    let mut own = own.ok_or_else(|| corrupt("the own origin"))?;
+    let of = writer.overview.origins.get(&origin);
+    let gap = Gap {
+        node: of.map_or(own.node, |origin| origin.node),
+        from: of.map_or(UnixNanos(0), |origin| origin.began),
+        to: own.saved_at.plus(Minute::NANOS),
+        cause: GapCause::Disk,
+    };
+    gap.add_to(&mut own.gaps);
+    writer.put_header(own)
 }

@@ -11,7 +11,7 @@ use super::schema::{SHEETS, SheetKey, key_of};
 use super::sheet::SheetId;
 use super::{CountStore, CountsError, Origin};
 use crate::block::{BlockError, corrupt};
-use crate::limits::MAX_EXPIRED_SHEETS;
+use crate::limits::{DAMAGED_COUNTS_NANOS, MAX_EXPIRED_SHEETS};
 
 /// The terms of a deletion.
 #[derive(Clone, Copy)]
@@ -49,6 +49,10 @@ impl CountStore {
     /// When the disk fails.
     pub fn expire(&self, expiry: &Expiry<'_>) -> Result<usize, CountsError> {
         let (overview, hour) = (self.overview(), Minute::containing(expiry.now).hour());
+        let own = overview.origins.get(&overview.own);
+        if own.is_some_and(|own| expiry.now.since(own.began) > DAMAGED_COUNTS_NANOS) {
+            self.remove_set_aside();
+        }
         // Two hours more than queries read: their clock may differ.
         let by_age = hour.minus((MINUTE_HOURS + 2) * Minute::PER_HOUR);
         // The hours from here on may still change.

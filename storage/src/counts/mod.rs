@@ -164,6 +164,15 @@ impl CountStore {
         }
     }
 
+    fn remove_set_aside(&self) {
+        let aside = self.dir.join(SET_ASIDE);
+        if self.disk.allocated(&aside).is_ok_and(|bytes| bytes > 0)
+            && let Err(error) = self.disk.remove(&aside)
+        {
+            tracing::warn!(%error, "the damaged counts were not removed");
+        }
+    }
+
     /// Runs work on the database. After an error the store is closed, because redb must be opened again.
     fn using<T>(
         &self,

@@ -82,6 +82,8 @@ pub struct Origin {
     pub saved_at: UnixNanos,
     /// The node has counted nothing since: it has stopped cleanly, or not started yet.
     pub is_closed: bool,
+    /// The start of the node's process that has saved it; 0 before the first save.
+    pub boot: u64,
     /// The losses that the node knows.
     pub gaps: Vec<Gap>,
 }
@@ -94,6 +96,7 @@ impl Origin {
             has_past: new.has_past,
             saved_at: now,
             is_closed: true,
+            boot: 0,
             gaps: Vec::new(),
         }
     }
@@ -105,6 +108,7 @@ impl Origin {
             self.node.0,
             self.began.0,
             self.saved_at.0,
+            self.boot,
             self.gaps.len() as u64,
         ] {
             put_varint(&mut out, number);
@@ -130,6 +134,7 @@ impl Origin {
         let flags = reader.byte()?;
         let node = NodeId(reader.fitting_varint()?);
         let (began, saved_at) = (reader.fitting_varint()?, reader.fitting_varint()?);
+        let boot = reader.fitting_varint()?;
         let gaps = (0..reader.count(MIN_GAP_BYTES)?).map(|_| read_gap(&mut reader));
         Some(Self {
             node,
@@ -137,6 +142,7 @@ impl Origin {
             has_past: flags & 1 != 0,
             saved_at: UnixNanos(saved_at),
             is_closed: flags & 2 != 0,
+            boot,
             gaps: gaps.collect::<Option<_>>()?,
         })
     }

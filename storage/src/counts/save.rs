@@ -1,5 +1,7 @@
 //! Adds new counts to the sheets of the own origin, and sums up its hours.
 
+use std::collections::BTreeMap;
+
 use redb::ReadableTable;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::services::limits::{HOUR_BOUNDS, MINUTE_BOUNDS};
@@ -21,6 +23,8 @@ pub struct Save<'a> {
     pub gaps: &'a [Gap],
     /// The time before `counts` were taken.
     pub at: UnixNanos,
+    /// The number of the node's start.
+    pub boot: u64,
     /// The node will count nothing more.
     pub closes: bool,
 }
@@ -40,9 +44,7 @@ impl CountStore {
                 damaged: Vec::new(),
             };
             for (tenant, sheets) in save.counts {
-                sheets
-                    .iter()
-                    .try_for_each(|counted| saving.add(tenant, counted))?;
+                saving.add(tenant, sheets)?;
             }
             saving.sum_hours(Minute::containing(save.at).minus(SUM_AFTER_MINUTES).hour())?;
             let node = header.node;
@@ -55,7 +57,7 @@ impl CountStore {
             for gap in damaged.chain(save.gaps.iter().copied()) {
                 gap.add_to(&mut header.gaps);
             }
-            (header.saved_at, header.is_closed) = (save.at, save.closes);
+            (header.saved_at, header.boot, header.is_closed) = (save.at, save.boot, save.closes);
             writer.put_header(header)
         })
     }
@@ -69,20 +71,26 @@ struct Saving<'w, 't> {
 }
 
 impl Saving<'_, '_> {
-    fn add(&mut self, tenant: &TenantId, counted: &Counted) -> Result<(), BlockError> {
-        let id = SheetId {
-            minute: counted.minute,
-            is_hour: false,
-            subject: counted.subject,
-            origin: self.writer.overview.own,
-        };
-        self.merge(tenant, id, &counted.rows)?;
-        let sum = id.sum();
-        if self.writer.sheets.get(key_of(tenant, sum))?.is_some() {
-            return self.merge(tenant, sum, &counted.rows);
+    fn add(&mut self, tenant: &TenantId, sheets: &[Counted]) -> Result<(), BlockError> {
+        let mut sums: BTreeMap<SheetId, Vec<&Rows<Tally>>> = BTreeMap::new();
+        for counted in sheets {
+            let id = SheetId {
+                minute: counted.minute,
+                is_hour: false,
+                subject: counted.subject,
+                origin: self.writer.overview.own,
+            };
+            self.merge(tenant, id, &[&counted.rows])?;
+            sums.entry(id.sum()).or_default().push(&counted.rows);
         }
-        let open = (sum.minute.0, tenant.as_str(), sum.shape());
-        self.writer.open_hours.insert(open, ())?;
+        for (sum, new) in sums {
+            if self.writer.sheets.get(key_of(tenant, sum))?.is_some() {
+                self.merge(tenant, sum, &new)?;
+            } else {
+                let open = (sum.minute.0, tenant.as_str(), sum.shape());
+                self.writer.open_hours.insert(open, ())?;
+            }
+        }
         Ok(())
     }
 
@@ -91,7 +99,7 @@ impl Saving<'_, '_> {
         &mut self,
         tenant: &TenantId,
         id: SheetId,
-        new: &Rows<Tally>,
+        new: &[&Rows<Tally>],
     ) -> Result<(), BlockError> {
         let bounds = if id.is_hour {
             HOUR_BOUNDS
@@ -100,7 +108,7 @@ impl Saving<'_, '_> {
         };
         let mut rows = Rows::new(bounds, self.seed);
         self.load(tenant, id, &mut rows, Detail::Stored)?;
-        for row in new.rows() {
+        for row in new.iter().flat_map(|new| new.rows()) {
             rows.update(row.key(), Detail::Full, |sum| sum.add(&row.value));
         }
         self.put(tenant, id, &rows)

@@ -54,6 +54,7 @@ fn try_save(
         counts: &table.take(),
         gaps: &[],
         at: at(now),
+        boot: 1,
         closes: false,
     })
 }
@@ -255,6 +256,27 @@ fn a_damaged_file_is_set_aside_and_its_counts_come_back_from_a_copy() {
     assert!(store.add_copied(1, late, &mut Partial::default()).is_err());
     copy(&mirror, &store, 1 << 20);
     assert_eq!(calls(&store, "a", (0, 60)), 1);
+    expire(&store, 25 * 60, u64::MAX);
+    assert_eq!(disk.len_of(Path::new("/data/counts/counts.damaged")), None);
+}
+
+#[test]
+fn a_record_that_was_damaged_at_its_source_leaves_a_gap_in_the_copy() {
+    let (store, mirror) = (new_store(1), new_store(2));
+    save(&store, "a", 10, &[10]);
+    save(&mirror, "a", 11, &[]);
+    let mut copied = store
+        .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
+        .unwrap();
+    copied.pieces[0].bytes = copied.pieces[0].bytes.slice(1..);
+    mirror
+        .add_copied(2, copied, &mut Partial::default())
+        .unwrap();
+    let gaps = &mirror.overview().origins[&2].gaps;
+    assert!(
+        matches!(gaps[..], [gap] if gap.from <= at(10) && at(11) <= gap.to),
+        "{gaps:?}"
+    );
 }
 
 #[test]

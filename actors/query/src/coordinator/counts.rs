@@ -122,6 +122,9 @@ impl Coordinator {
         let mut reading = self.reading(&request.tenant, range, request.timeout_ms)?;
         let sums = EdgeSums::new(reading.shared.counts.seed);
         let mut sums = reading.add_up(Subject::Edges, range, sums).await?;
+        if request.service.is_some() && sums.has_lost_services() {
+            reading.note_missing((range.from, range.to), FOLDED);
+        }
         if sums.has_strangers() {
             let earlier = CountRange {
                 from: range.from.minus(KNOWN_SERVICE_MINUTES).hour(),

@@ -101,6 +101,8 @@ pub(crate) enum WriterMessage {
     Follow,
     /// Answer when all earlier records are committed.
     Drain(oneshot::Sender<()>),
+    /// The node stops: new spans are refused from now on, so that their senders offer them to the next primary.
+    RefuseSpans,
 }
 
 impl ractor::Message for WriterMessage {}
@@ -138,6 +140,7 @@ pub(crate) struct WriterState {
     resyncs: Resyncs,
     followed: FollowedShards,
     drains: Vec<oneshot::Sender<()>>,
+    refuses_spans: bool,
     /// Why the journal cannot be written any more.
     failed: Option<String>,
 }
@@ -171,6 +174,7 @@ impl Actor for Writer {
             resyncs: Resyncs::default(),
             followed: FollowedShards::default(),
             drains: Vec::new(),
+            refuses_spans: false,
             failed: None,
         };
         state.adopt(&myself, arguments.state).await?;
@@ -233,6 +237,7 @@ impl Actor for Writer {
                 state.followed.is_scheduled = false;
                 state.send_followed_commits();
             }
+            WriterMessage::RefuseSpans => state.refuses_spans = true,
             WriterMessage::Drain(reply) => {
                 state.queue.is_urgent = true;
                 state.drains.push(reply);

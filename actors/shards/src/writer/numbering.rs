@@ -75,7 +75,9 @@ impl WriterState {
     /// The followers that get a frame as the entry node built it: this node must lead all of its shards and accept spans
     /// for them now, and the shards must have the same followers, which read such frames.
     fn common_followers(&self, frame: &ForwardedFrame, full: &[NodeId]) -> Option<LiveSet> {
-        if full.contains(&self.shared.node) || self.shared.env.buggify.triggers(Site::SpansNotTaken)
+        if full.contains(&self.shared.node)
+            || self.refuses_spans
+            || self.shared.env.buggify.triggers(Site::SpansNotTaken)
         {
             return None;
         }
@@ -117,7 +119,8 @@ impl WriterState {
             return self.pauses.defer(record);
         }
         if let Record::Spans(part) = &record {
-            let refuses = self.shared.env.buggify.triggers(Site::SpansNotTaken);
+            let refuses =
+                self.refuses_spans || self.shared.env.buggify.triggers(Site::SpansNotTaken);
             if refuses || !primary.accepts_spans() {
                 return part.ticket.clone().refuse(shard);
             }

@@ -42,6 +42,16 @@ impl EdgeSums {
         !self.strangers.is_empty()
     }
 
+    /// Whether an edge has lost the name of a service, so that the edges of one service may lack it.
+    #[must_use]
+    pub fn has_lost_services(&self) -> bool {
+        let may_be_service = [EdgeKind::FromService as u8, EdgeKind::ToExternal as u8];
+        self.edges.rows().iter().map(|row| row.key()).any(|key| {
+            let is_other = |at: usize| key.names[at] == OTHER.as_bytes();
+            is_other(0) || (is_other(1) && may_be_service.contains(&key.flags))
+        })
+    }
+
     /// Notes the services of a row from before the range.
     pub fn note_earlier(&mut self, key: RowKey<'_>) {
         note_services(&mut self.strangers, key);
@@ -151,6 +161,16 @@ mod tests {
             "orders service:mail 1",
         ];
         assert_eq!(map(None), expected);
+    }
+
+    #[test]
+    fn a_folded_caller_may_be_any_service_and_a_folded_queue_is_none() {
+        let (mut sums, mut tally) = (EdgeSums::new(1), Tally::default());
+        tally.record(5, false);
+        sums.add(key("pay", EdgeKind::ToQueue, OTHER), &tally);
+        assert!(!sums.has_lost_services());
+        sums.add(key("pay", EdgeKind::FromService, OTHER), &tally);
+        assert!(sums.has_lost_services());
     }
 
     #[test]

@@ -35,7 +35,8 @@ pub(super) struct Budget {
 
 impl Budget {
     /// The names that new rows of a tenant may keep, which holds `held` bytes. Once half is used, only tenants below
-    /// their share of that half get all names, so a flood costs its own tenant's detail first.
+    /// their share of that half get all names, and from three quarters on the others get none. So a flood costs
+    /// its own tenant's detail first.
     #[inline]
     pub(super) fn detail(self, held: usize, tenants: usize) -> Detail {
         if self.used < self.bytes / 2 {
@@ -44,8 +45,10 @@ impl Budget {
             Detail::Nothing
         } else if held.saturating_mul(tenants) < self.bytes / 2 {
             Detail::Full
-        } else {
+        } else if self.used < self.bytes / 4 * 3 {
             Detail::Service
+        } else {
+            Detail::Nothing
         }
     }
 }
@@ -181,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_adds_no_names() {
+    fn a_flood_of_services_leaves_room_for_other_tenants() {
         let mut table = CountTable::new(1, BUDGET);
         for number in 0..60_000 {
             count(
@@ -191,8 +194,10 @@ mod tests {
                 [&number.to_string(), "GET", ""],
             );
         }
-        assert!(table.memory_bytes() < BUDGET + BUDGET / 10);
+        count(&mut table, "quiet", 0, ["pay", "charge", "1.0"]);
+        assert!(table.memory_bytes() < BUDGET);
         let taken = table.take();
+        assert_eq!(taken[1].1[0].rows.rows()[0].name(1), "charge");
         let rows = taken[0].1.iter().flat_map(|sheet| sheet.rows.rows());
         assert_eq!(rows.map(|row| row.value.calls()).sum::<u64>(), 60_000);
     }
