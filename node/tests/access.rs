@@ -102,7 +102,7 @@ pub(crate) fn fails(command: &mut Command) -> String {
 }
 
 /// The status and the whole answer to a request such as `GET /metrics`, with one more header.
-pub(crate) fn ask(addr: &str, request: &str, header: &str) -> (u16, String) {
+fn ask(addr: &str, request: &str, header: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(addr).unwrap();
     let empty = "content-type: application/x-protobuf\r\ncontent-length: 0";
     let request = format!("{request} HTTP/1.0\r\nhost: {addr}\r\n{header}\r\n{empty}\r\n\r\n");
@@ -113,7 +113,7 @@ pub(crate) fn ask(addr: &str, request: &str, header: &str) -> (u16, String) {
     (answer.split(' ').nth(1).unwrap().parse().unwrap(), answer)
 }
 
-pub(crate) const NO_TOKEN: &str = "user-agent: test";
+const NO_TOKEN: &str = "user-agent: test";
 
 /// With `remote`, everybody behind a proxy or a sidecar on the node's machine was an administrator.
 #[test]

@@ -1,11 +1,12 @@
 //! `spandrel query statistics` and `spandrel query map` on the demo's traffic.
 
 use serde_json::Value;
+use spandrel_api::client::{Client, ClientOptions};
 
-use crate::access::{FOUNDS, MOST_POLLS, NO_TOKEN, Node, POLL_INTERVAL, ask, fails, succeeds};
+use crate::access::{FOUNDS, MOST_POLLS, Node, POLL_INTERVAL, fails, succeeds};
 
-#[test]
-fn the_commands_show_the_counts_of_the_demo() {
+#[tokio::test]
+async fn the_commands_show_the_counts_of_the_demo() {
     let home = tempfile::tempdir().unwrap();
     let node = Node::start(home.path(), "data", &FOUNDS);
     let run = |line: &str| succeeds(&mut node.command(home.path(), line)).0;
@@ -16,10 +17,17 @@ fn the_commands_show_the_counts_of_the_demo() {
         node.otlp[0]
     ));
 
+    let options = ClientOptions {
+        addr: node.http.clone(),
+        timeout_ms: 60_000,
+        ..ClientOptions::default()
+    };
+    let client = Client::connect(options).await.unwrap();
+    client.flush().await.unwrap();
+
     // An edge to a database is counted with its span, so it does not wait for the end of its trace.
-    let has_arrived = (0..MOST_POLLS).any(|_| {
-        assert_eq!(ask(&node.http, "POST /v1/admin/flush", NO_TOKEN).0, 200);
-        std::thread::sleep(POLL_INTERVAL);
+    let has_arrived = (0..MOST_POLLS).any(|poll| {
+        std::thread::sleep(POLL_INTERVAL * u32::from(poll > 0));
         run("query map --service auth-service").contains("database:redis/sessions")
     });
     assert!(has_arrived);

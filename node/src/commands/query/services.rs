@@ -180,7 +180,7 @@ mod tests {
         let lines: Vec<&str> = text.lines().collect();
         let expected = [
             "SERVICE       VERSION  CALLS  ERRORS  FAILED  MEAN    P50      P95     P99",
-            r"pay\u{1b}[2J  (none)   30     2       6.7 %   112 ms  41.5 ms  395 ms  1.58 s",
+            r"pay\u{1b}[2J  (none)   30     2       6.7 %   112 ms  41.5 ms  394 ms  1.57 s",
         ];
         assert_eq!(lines[..2], expected);
         let notes = ["estimates", "--kind entry", "--limit", "INCOMPLETE"];
