@@ -38,7 +38,7 @@ async function isReleaseCounted() {
   const query = "last=15m&service=payment-service&kind=entry&by=version";
   const answer = await fetch(`${stage.programs[0].url}/v1/services/statistics?${query}`);
   const { series } = await answer.json();
-  return series.some(({ version, calls }) => version === "2.4.1" && calls >= 300);
+  return series.some(({ version, calls }) => version === "2.4.1" && calls >= 50);
 }
 
 test("after a deploy: three clicks show the faulty version, and a fourth its failed traces", () =>

@@ -6,7 +6,11 @@ import { spanId } from "./traces.js";
 
 /** Makes a node save its counts at once. */
 export async function flush(program) {
-  const answer = await fetch(`${program.url}/v1/admin/flush`, { method: "POST" });
+  const answer = await fetch(`${program.url}/v1/admin/flush`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: "{}",
+  });
   assert.ok(answer.ok, await answer.text());
 }
 
