@@ -4,6 +4,7 @@
 #![allow(clippy::cast_possible_truncation, clippy::panic, clippy::unwrap_used)]
 
 mod archive_damage;
+mod counts_damage;
 mod journal;
 mod journal_crash;
 mod journal_discarded;

@@ -11,9 +11,9 @@ use spandrel_model::limits::{
 };
 use spandrel_model::policy::Upstream;
 
-use super::counting::NewSpan;
+use super::counting::{Arrival, NewSpan};
 use super::entry::{Entry, NO_CLASS, Phase, Row, RowInsertion};
-use super::state::{Applied, Arrival, ShardState, Step};
+use super::state::{Applied, ShardState, Step};
 use crate::limits::FREE_CONTEXT_BYTES;
 use crate::settings::CompiledSettings;
 

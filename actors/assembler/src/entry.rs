@@ -8,7 +8,7 @@ use spandrel_model::limits::MAX_SUMMARY_CLASSES;
 use spandrel_model::policy::{LeafBits, Upstream};
 use spandrel_model::verdict::VerdictRecord;
 
-use super::calls::Calls;
+use super::counting::Calls;
 
 /// Number of rows up to which duplicates are found by comparing all rows; a larger entry has a hash table.
 const LINEAR_ROWS: usize = 24;

@@ -10,7 +10,6 @@
 
 #![allow(missing_docs)] // internal to the node; comments would repeat most names
 
-mod calls;
 mod collect;
 mod counting;
 mod decide;
@@ -47,8 +46,6 @@ pub use view::{
     UnverifiedTrace,
 };
 
-#[cfg(test)]
-mod calls_test;
 #[cfg(test)]
 mod filters_test;
 #[cfg(test)]

@@ -11,7 +11,7 @@ use spandrel_model::summary::{AttributeText, SpanClass};
 use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 
-use super::counting::Counting;
+use super::counting::{Arrival, Counting};
 use super::entry::{Entry, EntrySize, Phase};
 use super::late_keeps::LateKeeps;
 use super::repeated_late_spans::RepeatedLateSpans;
@@ -115,17 +115,6 @@ impl HeldRecords {
             Self::From(first) => lsn >= first,
         }
     }
-}
-
-/// The way in which a record of spans has come to this replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Arrival {
-    /// This process has numbered it, and so counts its spans.
-    Own,
-    /// Another node has numbered it, or an earlier process.
-    Other,
-    /// It repeats spans for joining replicas.
-    Repeated,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -409,20 +398,6 @@ impl ShardState {
         self.apply_as(Arrival::Other, lsn, batch, rows, step, effects)
     }
 
-    /// Applies a record that this process has numbered, and counts its new spans.
-    pub fn apply_own(
-        &mut self,
-        lsn: Lsn,
-        batch: &SpanBatch,
-        rows: &[u32],
-        step: &Step<'_>,
-        effects: &mut Effects,
-    ) -> Applied {
-        let applied = self.apply_as(Arrival::Own, lsn, batch, rows, step, effects);
-        self.count_new_spans(batch);
-        applied
-    }
-
     /// Applies spans that record `lsn` repeats for joining replicas. An existing entry gets a reference to the record.
     /// No entry is opened for a dropped trace, except for its late spans.
     pub fn apply_repeated(
@@ -436,7 +411,7 @@ impl ShardState {
         self.apply_as(Arrival::Repeated, lsn, batch, rows, step, effects)
     }
 
-    fn apply_as(
+    pub(super) fn apply_as(
         &mut self,
         arrival: Arrival,
         lsn: Lsn,

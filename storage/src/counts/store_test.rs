@@ -150,13 +150,6 @@ proptest! {
         prop_assert_eq!(&stores[0].overview().origins, &stores[2].overview().origins);
         prop_assert_eq!(stores[0].overview().bytes, stores[2].overview().bytes);
     }
-
-    #[test]
-    fn arbitrary_rows_cause_no_panic(raw in vec(prop_oneof![0..4_u8, any::<u8>()], 0..80)) {
-        let (mut room, mut sum) = (Tally::default(), Tally::default());
-        SheetRows::unchecked(raw).visit(|_, tally| tally.read(&mut room).map(|it| sum.add(it)));
-        prop_assert_eq!(sum.percentile_ms(99).is_some(), sum.calls() > 0);
-    }
 }
 
 #[test]

@@ -12,9 +12,9 @@ use spandrel_model::services::limits::MAX_COUNTED_NAME_BYTES;
 use spandrel_model::services::{EdgeKind, Minute, OTHER, RowKey, Subject, TenantCounter};
 use spandrel_model::summary::SpanClass;
 
-use super::entry::Entry;
-use super::state::ShardState;
-use super::symbols::{Symbol, Symbols};
+use crate::entry::Entry;
+use crate::state::ShardState;
+use crate::symbols::{Symbol, Symbols};
 
 /// Calls that are allocated at once while an entry is small.
 const CALLS_STEP: usize = 4;
@@ -128,7 +128,7 @@ impl Calls {
 
 impl ShardState {
     /// Settles an entry that is idle and has a root, or that has become old.
-    pub(super) fn settle_if_due(&mut self, slot: u32, is_idle: bool, is_old: bool) {
+    pub(crate) fn settle_if_due(&mut self, slot: u32, is_idle: bool, is_old: bool) {
         let Some(entry) = self.slots[slot as usize].as_mut() else {
             return;
         };
@@ -149,7 +149,7 @@ impl ShardState {
 
     /// Counts the edges of an entry's calls, and empties the list. External peers count only if the entry has waited for
     /// children and would have them all.
-    pub(super) fn settle(&mut self, slot: u32) {
+    pub(crate) fn settle(&mut self, slot: u32) {
         let entry = self.slots[slot as usize].as_mut();
         let Some(entry) = entry.filter(|entry| !entry.calls.list.is_empty()) else {
             return;

@@ -1,18 +1,36 @@
 //! Counts the new spans of records that this process has numbered, before any decision about their traces.
 
+mod calls;
+#[cfg(test)]
+mod calls_test;
+
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use spandrel_model::batch::{SpanBatch, SpanHeader, SpanKind, StatusCode};
+use spandrel_model::ids::Lsn;
 use spandrel_model::limits::UNKNOWN_SERVICE;
 use spandrel_model::services::{
     CountTable, EdgeKind, Minute, RowKey, Subject, TargetKind, TenantCounter, UNNAMED,
 };
 
-use super::calls::{Call, Name};
 use super::entry::{Entry, NO_CLASS};
-use super::state::ShardState;
+use super::state::{Applied, Effects, ShardState, Step};
 use super::symbols::Symbols;
+use calls::{Call, Name};
+
+pub(crate) use calls::Calls;
+
+/// The way in which a record of spans has come to this replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// This process has numbered it, and so counts its spans.
+    Own,
+    /// Another node has numbered it, or an earlier process.
+    Other,
+    /// It repeats spans for joining replicas.
+    Repeated,
+}
 
 /// A new span of the record that is being applied.
 #[derive(Debug, Clone, Copy)]
@@ -60,8 +78,22 @@ impl ShardState {
         self.counting.table = Some(table);
     }
 
+    /// Applies a record that this process has numbered, and counts its new spans.
+    pub fn apply_own(
+        &mut self,
+        lsn: Lsn,
+        batch: &SpanBatch,
+        rows: &[u32],
+        step: &Step<'_>,
+        effects: &mut Effects,
+    ) -> Applied {
+        let applied = self.apply_as(Arrival::Own, lsn, batch, rows, step, effects);
+        self.count_new_spans(batch);
+        applied
+    }
+
     /// Counts the new spans of a record with one lock, and lists those whose edges depend on other spans.
-    pub(super) fn count_new_spans(&mut self, batch: &SpanBatch) {
+    fn count_new_spans(&mut self, batch: &SpanBatch) {
         let Counting {
             table: Some(table),
             names,
