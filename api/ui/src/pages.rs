@@ -23,8 +23,8 @@ fn page_html(frame: &str, part: &str, name: &str, title: &str, hash: &str) -> St
         .replace(&here, &format!("{here} aria-current=\"page\""))
         .replace("{{name}}", name)
         .replace("{{title}}", title)
-        .replace("{{assets}}", &["{{root}}/ui/", hash].concat())
         .replace("{{part}}", part.trim_end())
+        .replace("{{assets}}", &["{{root}}/ui/", hash].concat())
 }
 
 /// The content type by the file extension; `None` for files that are not served on their own.
