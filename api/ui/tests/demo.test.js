@@ -17,8 +17,18 @@ async function isCauseKnown() {
   return `${first.key} = ${first.value}` === CAUSE && first.selectedShare > 0.6;
 }
 
+/** Whether enough calls of the faulty release are counted that its figures do not depend on chance. */
+async function isReleaseCounted() {
+  const query = "last=15m&service=payment-service&kind=entry&by=version";
+  const answer = await fetch(`${stage.programs[0].url}/v1/services/statistics?${query}`);
+  const { series } = await answer.json();
+  return series.some(({ version, calls }) => version === "2.4.1" && calls >= 50);
+}
+
 test("an incident: the first page names the cause, one click opens the span that failed", () =>
   stage.withPage(async (page) => {
+    // The counts come first, because polling for differences slows the node down.
+    await waitFor("the counts of the demo's release", isReleaseCounted, HISTORY_MS);
     await waitFor("the demo's history", isCauseKnown, HISTORY_MS);
     await page.goto("/");
     await page.getByRole("table").getByRole("button", { name: CAUSE }).waitFor();
@@ -32,14 +42,6 @@ test("an incident: the first page names the cause, one click opens the span that
     await selected.getByText("POST /v1/charges").waitFor();
     await page.getByText("Failed first in").waitFor();
   }));
-
-/** Whether enough calls of the faulty release are counted that its figures do not depend on chance. */
-async function isReleaseCounted() {
-  const query = "last=15m&service=payment-service&kind=entry&by=version";
-  const answer = await fetch(`${stage.programs[0].url}/v1/services/statistics?${query}`);
-  const { series } = await answer.json();
-  return series.some(({ version, calls }) => version === "2.4.1" && calls >= 50);
-}
 
 test("after a deploy: three clicks show the faulty version, and a fourth its failed traces", () =>
   stage.withPage(async (page) => {
