@@ -109,6 +109,8 @@ impl Client {
             tally.spans += span_count;
             tally.bytes += bytes;
         }
+        let fingerprints = request.spans.iter().map(|(_, span)| *span);
+        let attempt = world.history().send(fingerprints, world.now());
         let patience = Duration::from_millis(CREDIT_WAIT_MS);
         let body = (bytes, || request.bytes.clone());
         let result = self.ingest.send(&request.tenant, body, patience).await;
@@ -135,6 +137,7 @@ impl Client {
         match result {
             Err(error) if request.is_malformed && error.class == ErrorClass::Invalid => {
                 world.note(format!("client {client}: a malformed request is refused"));
+                world.history().acknowledge(attempt, world.now());
                 Ok(())
             }
             Ok(_) if request.is_malformed => {
@@ -154,6 +157,7 @@ impl Client {
                     world.violate(violation("answer", problem));
                 }
                 let now = world.now();
+                world.history().acknowledge(attempt, now);
                 let mut traces = world.traces();
                 for (trace, fingerprint) in &request.spans {
                     if let Some(span) = traces[*trace].spans.get_mut(fingerprint) {

@@ -48,6 +48,7 @@ mod counters;
 mod disk;
 mod events;
 mod faults;
+mod history;
 mod limits;
 pub mod message;
 mod minimize;

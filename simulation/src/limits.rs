@@ -4,6 +4,8 @@
 pub(crate) const EPOCH_SECONDS: u64 = 1_767_225_600;
 /// Events that a report of a failure shows.
 pub(crate) const REPORTED_EVENTS: usize = 50;
+/// Wrong counts that a report shows, and spans of each.
+pub(crate) const REPORTED_SPANS: usize = 5;
 /// Stack of the thread of a run in bytes: debug builds of deep futures need more than the default.
 pub(crate) const STACK_BYTES: usize = 64 << 20;
 /// Milliseconds that a request waits for credit, as at the edge of a real node.
@@ -41,3 +43,14 @@ pub(crate) const SEARCH_TIMEOUT_MS: u64 = 60_000;
 /// One in so many of the traces that are checked while spans arrive is followed by a query for series, which reads all
 /// spans of its tenant.
 pub(crate) const SERIES_SAMPLE_SHARE: usize = 8;
+/// Milliseconds within which a cluster acknowledges an export that no fault disturbs: four messages of at most 20 ms,
+/// and the waits for batches.
+pub(crate) const UNDISTURBED_MS: u64 = 150;
+/// Milliseconds after which a count survives a crash: a node saves every 5 s, and one whose save fails halts.
+pub(crate) const COUNTS_SAVED_MS: u64 = 5_500 + HALT_MS;
+/// Retries of a query for counts, [`LATE_MS`] apart: a node saves every 5 s, and the others copy every 5 s.
+pub(crate) const COUNTS_LATE_TRIES: u32 = 11;
+/// Milliseconds by which the clock of a node is wrong at most, either way.
+pub(crate) const MAX_CLOCK_ERROR_MS: u64 = 20_000;
+/// Bytes of a credit pool that no run fills.
+pub(crate) const AMPLE_CREDIT_BYTES: u64 = 32 << 20;

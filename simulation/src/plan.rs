@@ -6,6 +6,7 @@ use spandrel_model::ids::TenantId;
 use spandrel_model::policy::DEFAULT_POLICY;
 
 use crate::cold::ColdPlan;
+use crate::limits::AMPLE_CREDIT_BYTES;
 use crate::random::{Stream, stream};
 
 /// A retention that no run reaches: 30 days.
@@ -138,7 +139,7 @@ impl Plan {
             credit_bytes: if small_pool {
                 random.random_range(80_000..400_000)
             } else {
-                32 << 20
+                AMPLE_CREDIT_BYTES
             },
             bucket_seconds: random.random_range(20..120),
             window_seconds,
@@ -195,7 +196,7 @@ impl Plan {
             credit_bytes: if random.random_bool(0.3) {
                 random.random_range(200_000..1_500_000)
             } else {
-                32 << 20
+                AMPLE_CREDIT_BYTES
             },
             retention_seconds: retention.unwrap_or(LONG_RETENTION_SECONDS),
             idle_seconds,

@@ -23,24 +23,22 @@ use tokio::runtime::{Builder, RngSeed, Runtime};
 use tokio::sync::Notify;
 
 use crate::check::{
-    Phase, Violation, await_catalogue, check_all, check_trace, credit_is_held_by_entries,
-    credit_within_pool, everything_sent_is_counted, expired_traces_are_gone,
-    halts_after_failed_sync, is_pressed, retained_until, search_is_exact, series_are_plausible,
-    violation,
+    Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
+    credit_is_held_by_entries, credit_within_pool, everything_sent_is_counted,
+    expired_traces_are_gone, halts_after_failed_sync, is_pressed, retained_until, search_is_exact,
+    series_are_plausible, violation,
 };
 use crate::client::Client;
 use crate::cold::{ProcessStore, check_aged, operate, search_meanwhile};
 use crate::disk::{DiskFault, ProcessDisk, ProcessDiskParts};
 use crate::faults::FaultKind;
-use crate::limits::{DISK_RESERVE_BYTES, HALT_MS};
+use crate::limits::{AMPLE_CREDIT_BYTES, DISK_RESERVE_BYTES, HALT_MS};
 use crate::model::Tally;
 use crate::operators;
 use crate::plan::{Fault, Plan, ProcessPlan};
 use crate::random::{Stream, stream};
 use crate::world::World;
 
-/// Credit of a process in which searches run: each takes 4 MiB.
-const SEARCHING_CREDIT_BYTES: u64 = 32 << 20;
 /// Milliseconds between two checks of a trace while spans arrive.
 const SAMPLE_MS: u64 = 700;
 
@@ -132,6 +130,10 @@ pub(crate) fn run_process(world: &Arc<World>, number: u64, purpose: Purpose) -> 
                 Err(panic) => { world.violate(violation("answer", format!("the harness panicked: {panic}"))); End::Violated }
             },
         };
+        let has_stopped = matches!(purpose, Purpose::Faulty(plan) if plan.fault == Fault::Stop);
+        if !has_stopped || end != End::Planned {
+            world.record_failure(None);
+        }
         (end, world.clock.elapsed_nanos())
     });
     // From here on nothing reaches the disk, not even from a destructor.
@@ -192,6 +194,7 @@ fn process_disk(world: &Arc<World>, signals: &Arc<Signals>) -> ProcessDisk {
         canary: world.plan.canary,
         on_strike: Box::new(move |struck| {
             noting.note(format!("fault: {struck:?}"));
+            noting.record_failure(None);
             let kind = match struck {
                 DiskFault::Power => FaultKind::PowerLoss,
                 DiskFault::Sync(_) => FaultKind::FailedSync,
@@ -272,11 +275,12 @@ fn environment(
 }
 
 fn node_options(world: &World, purpose: Purpose) -> NodeOptions {
+    // Each search takes 4 MiB.
     let searches = !matches!(purpose, Purpose::Faulty(_));
     let options = options_of(&world.plan);
     NodeOptions {
         credit_bytes: if searches {
-            SEARCHING_CREDIT_BYTES
+            AMPLE_CREDIT_BYTES
         } else {
             options.credit_bytes
         },
@@ -334,7 +338,9 @@ async fn run_node(
         disk.fail_power_after(operations);
     }
     let env = environment(&world, (&disk, &store), &signals);
-    let node = match Node::start(node_options(&world, purpose), env).await {
+    let options = node_options(&world, purpose);
+    world.exemptions().had_small_pool |= options.credit_bytes < AMPLE_CREDIT_BYTES;
+    let node = match Node::start(options, env).await {
         Ok(node) => node,
         Err(error) => {
             world.note(format!("the start fails: {error}"));
@@ -403,7 +409,10 @@ async fn run_node(
             everything_sent_is_counted(&counters, &world.tally())?;
             settle(&world, &node).await?;
         }
-        Purpose::Checking => search_is_exact(&world, &query).await?,
+        Purpose::Checking => {
+            search_is_exact(&world, &query).await?;
+            counts_are_true(&world, &[query]).await?;
+        }
         Purpose::Ageing { until_ms } => {
             let left = Duration::from_millis(until_ms.saturating_sub(world.elapsed_ms()));
             let checks = async {
@@ -511,6 +520,7 @@ async fn settle(world: &Arc<World>, node: &Node) -> Result<(), Violation> {
     check_all(world, &query, Phase::Settled).await?;
     search_is_exact(world, &query).await?;
     credit_is_held_by_entries(&node.credit())?;
+    counts_are_true(world, &[node.query()]).await?;
     idle(world, &query).await?;
     check_all(world, &query, Phase::Settled).await?;
     expired_traces_are_gone(world, &query).await?;

@@ -13,9 +13,10 @@ use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Sta
 use prost::Message;
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
-use spandrel_model::ids::{TenantId, TraceId};
+use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_test_spans::pair;
 
+use crate::history::{History, SpanFacts};
 use crate::limits::{BATCH_MS, EPOCH_SECONDS, MAX_LARGE_REQUEST_SPANS, MAX_REQUEST_SPANS};
 use crate::model::{Fingerprint, NOTE, SpanRecord, TraceRecord, fingerprint};
 use crate::plan::{Plan, Size};
@@ -44,6 +45,7 @@ pub(crate) struct Request {
 pub(crate) struct Workload {
     pub(crate) tenants: Vec<TenantId>,
     pub(crate) traces: Vec<TraceRecord>,
+    pub(crate) history: History,
     /// What each client sends, in order.
     pub(crate) queues: Vec<VecDeque<Request>>,
 }
@@ -81,6 +83,7 @@ struct Generator<'a> {
     plan: &'a Plan,
     tenants: Vec<TenantId>,
     traces: Vec<TraceRecord>,
+    history: History,
     sent: Vec<Vec<Sent>>,
 }
 
@@ -96,6 +99,7 @@ impl Workload {
             plan,
             tenants: tenants.collect(),
             traces: Vec::new(),
+            history: History::default(),
             sent: (0..plan.clients).map(|_| Vec::new()).collect(),
         };
         for number in 0..plan.traces {
@@ -262,6 +266,17 @@ impl Generator<'_> {
             sent: false,
             acked_at: None,
         };
+        let facts = SpanFacts {
+            tenant: self.traces[trace].tenant.clone(),
+            trace,
+            service,
+            operation: span.name.clone(),
+            is_root: span.parent_span_id.is_empty(),
+            is_error: record.is_error,
+            start: UnixNanos(span.start_time_unix_nano),
+            nanos: span.end_time_unix_nano - span.start_time_unix_nano,
+        };
+        self.history.plan(key, facts);
         self.traces[trace].spans.insert(key, record);
         self.sent[client].push(Sent {
             at_ms,
@@ -278,7 +293,8 @@ impl Generator<'_> {
     }
 
     fn span(&mut self, start_ms: u64, length_ms: u64, fails: bool) -> Span {
-        let start = EPOCH_SECONDS * 1_000 * NANOS_PER_MILLI + start_ms * NANOS_PER_MILLI;
+        // A nanosecond off the virtual clock: a primary takes a time that equals the entry node's for a substitute.
+        let start = EPOCH_SECONDS * 1_000 * NANOS_PER_MILLI + start_ms * NANOS_PER_MILLI + 1;
         let number = self.random.random_range(0..12);
         let text = |value: String| Value::StringValue(value);
         let mut attributes = vec![
@@ -348,6 +364,7 @@ impl Generator<'_> {
         Workload {
             tenants: self.tenants,
             traces: self.traces,
+            history: self.history,
             queues,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use parking_lot::{Mutex, MutexGuard};
 use rand_chacha::ChaCha8Rng;
-use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_runtime::Clock;
 use spandrel_storage::disk::SimulatedDisk;
 use tokio::sync::Notify;
@@ -17,6 +17,7 @@ use crate::cold::SimulatedStore;
 use crate::counters::Counters;
 use crate::events::{EventLog, Printing};
 use crate::faults::{Cause, Fired};
+use crate::history::{Failure, History};
 use crate::model::{SpanRecord, Tally, TraceRecord};
 use crate::plan::{Canary, Plan};
 use crate::random::{Stream, stream};
@@ -40,6 +41,7 @@ pub(crate) struct World {
     pub(crate) store: SimulatedStore,
     pub(crate) tenants: Vec<TenantId>,
     traces: Mutex<Vec<TraceRecord>>,
+    history: Mutex<History>,
     queues: Mutex<Vec<VecDeque<Request>>>,
     clients: Mutex<ChaCha8Rng>,
     /// The node's counters over all processes.
@@ -72,6 +74,7 @@ impl World {
             store: SimulatedStore::new(plan.seed, plan.cold.clone()),
             tenants: workload.tenants,
             traces: Mutex::new(workload.traces),
+            history: Mutex::new(workload.history),
             queues: Mutex::new(workload.queues),
             clients: Mutex::new(stream(plan.seed, Stream::Clients)),
             counters: Counters::default(),
@@ -108,6 +111,16 @@ impl World {
 
     pub(crate) fn traces(&self) -> MutexGuard<'_, Vec<TraceRecord>> {
         self.traces.lock()
+    }
+
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock()
+    }
+
+    /// Records that the counts that a node has not saved and shared yet may be lost now.
+    pub(crate) fn record_failure(&self, node: Option<NodeId>) {
+        let at = self.now();
+        self.history().failures.push(Failure { node, at });
     }
 
     pub(crate) fn queues(&self) -> MutexGuard<'_, Vec<VecDeque<Request>>> {

@@ -6,9 +6,13 @@ use spandrel_actors::CreditAccount;
 
 use super::{Violation, violation};
 
+fn held(account: &CreditAccount) -> u64 {
+    account.held_by_entries + account.held_by_counts
+}
+
 /// Holds at any time.
 pub(crate) fn credit_within_pool(account: &CreditAccount) -> Result<(), Violation> {
-    if account.peak <= account.capacity && account.held_by_entries <= account.used {
+    if account.peak <= account.capacity && held(account) <= account.used {
         return Ok(());
     }
     Err(violation(
@@ -22,10 +26,11 @@ pub(crate) fn is_pressed(account: &CreditAccount) -> bool {
     account.peak.saturating_mul(4) >= account.capacity.saturating_mul(3)
 }
 
-/// Holds while no request and no query is in progress: the entries hold all credit in use, and no more than they need.
+/// Holds while no request and no query is in progress: entries and counts hold all credit in use, and the entries
+/// no more than they need.
 pub(crate) fn credit_is_held_by_entries(account: &CreditAccount) -> Result<(), Violation> {
     credit_within_pool(account)?;
-    if account.used == account.held_by_entries && account.held_by_entries <= account.entry_bytes {
+    if account.used == held(account) && account.held_by_entries <= account.entry_bytes {
         return Ok(());
     }
     Err(violation(
@@ -44,7 +49,8 @@ mod tests {
             capacity: 100,
             peak: 90,
             used: 40,
-            held_by_entries: 40,
+            held_by_entries: 30,
+            held_by_counts: 10,
             entry_bytes: 45,
         };
         assert_eq!(credit_is_held_by_entries(&sound), Ok(()));

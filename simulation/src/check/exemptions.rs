@@ -20,6 +20,8 @@ pub(crate) struct Exemptions {
     may_be_rotten: bool,
     /// Clocks of nodes have differed: the times of two decisions do not show which is the later one.
     pub(crate) clocks_differ: bool,
+    /// A node has run with little memory: it may have decided traces early, and counted spans without their names.
+    pub(crate) had_small_pool: bool,
 }
 
 impl Exemptions {

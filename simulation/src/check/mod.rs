@@ -10,6 +10,8 @@ mod credit;
 mod exemptions;
 mod halt;
 mod one_owner;
+mod p10_bounds;
+mod p10_counts;
 mod p1_durable;
 mod p2_one_decision;
 mod p2_recomputed;
@@ -46,6 +48,7 @@ pub(crate) use p5_search::{await_catalogue, search_is_exact};
 pub(crate) use p5_series::series_are_plausible;
 pub(crate) use p6_visible::visible_once_acknowledged;
 pub(crate) use p7_retention::{expired_traces_are_gone, gone_from, retained_until};
+pub(crate) use p10_counts::counts_are_true;
 pub(crate) use waits::WaitBounds;
 
 /// A promise that was broken.

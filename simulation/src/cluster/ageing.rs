@@ -25,8 +25,12 @@ impl Driver {
         if let Some(state) = self.fleet.newest() {
             self.record(spans_are_archived(&world, &state, &kept_spans(&world)));
         }
-        let mut here = self.here().into_iter();
-        here.try_for_each(|place| self.stage(place, Stage::Checking(place)))
+        let here = self.here();
+        for place in &here {
+            self.stage(*place, Stage::Checking(*place))?;
+        }
+        let first = here.first();
+        first.map_or(Ok(()), |place| self.stage(*place, Stage::Counting(*place)))
     }
 
     /// Waits until the archives of tenants whose traces have all expired are deleted.

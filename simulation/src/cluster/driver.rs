@@ -242,6 +242,7 @@ impl Driver {
         };
         if let Some(node) = node {
             self.fleet.forget(node);
+            self.fleet.world.record_failure(Some(node));
         }
     }
 
@@ -326,6 +327,10 @@ impl Driver {
             if here && leaves && !named && self.serves(place) {
                 self.fleet.stop(place);
                 self.fleet.forget(node);
+                // Another fault may keep its last counts from the others.
+                if !self.fleet.plan.is_sequential {
+                    self.fleet.world.record_failure(Some(node));
+                }
                 self.machines[place].presence = Presence::Gone;
                 if let Some(other) = self.here().first() {
                     self.fleet.move_clients(place, *other);
@@ -413,6 +418,7 @@ impl Driver {
         }
         if let Some(place) = here.first() {
             self.stage(*place, Stage::Comparing(*place))?;
+            self.stage(*place, Stage::Counting(*place))?;
         }
         self.move_by_age()?;
         let world = Arc::clone(&self.fleet.world);

@@ -154,6 +154,7 @@ impl Driver {
             }
             FaultKind::MemoryPressure if runs => {
                 fleet.places()[place].small_pool = Some(amount);
+                fleet.world.exemptions().had_small_pool = true;
                 self.end(place, self.now_ms() + RESTART_MS / 4);
             }
             _ => {}

@@ -39,6 +39,8 @@ pub(super) enum Stage {
     Checking(usize),
     /// The node at this place compares the replicas.
     Comparing(usize),
+    /// The node at this place compares the counts of all nodes.
+    Counting(usize),
     /// The node at this place is checked for expired traces.
     Expiring(usize),
     /// Hours are archived, move or expire while the store has faults. The node at this place also searches.
@@ -65,6 +67,7 @@ pub(super) struct ProcessState {
     pub(super) settings: Option<Settings>,
     /// Time at which the node had started, in milliseconds.
     pub(super) started_ms: u64,
+    query: Option<Arc<dyn Query>>,
     /// Queries only the node's own data.
     alone: Option<Arc<dyn Query>>,
     orders: Option<mpsc::UnboundedSender<Order>>,
@@ -81,6 +84,8 @@ pub(super) struct ProcessState {
     halted: bool,
     /// It has reached a point at which it is killed.
     pub(super) is_killed: bool,
+    /// It has stopped cleanly.
+    pub(super) has_stopped: bool,
     checked: bool,
     /// The settings at the last check.
     seen: Option<Arc<ClusterState>>,
@@ -206,6 +211,7 @@ impl Fleet {
         let here = &mut places[place];
         here.now.settings = Some(node.settings().clone());
         here.now.started_ms = self.world.elapsed_ms();
+        here.now.query = Some(node.query());
         here.now.alone = Some(node.query_local());
         here.now.orders = Some(orders);
         here.has_started = true;
@@ -267,6 +273,8 @@ impl Fleet {
 
     pub(super) fn record_disk_fault(&self, place: usize, fault: &DiskFault) {
         self.note(place, &format!("fault: {fault:?}"));
+        let node = self.places()[place].node;
+        self.world.record_failure(node);
         let has_started = self.places()[place].now.settings.is_some();
         self.fired(match fault {
             DiskFault::Power if has_started => FaultKind::PowerLoss,
@@ -344,9 +352,17 @@ impl Fleet {
     pub(super) fn kill(&self, place: usize) -> Result<(), Violation> {
         let mut places = self.places();
         let process = std::mem::take(&mut places[place].now);
+        let node = places[place].node;
         drop(places);
         if let Some(disk) = &process.disk {
             disk.kill();
+            // A stop does not wait long for the last save.
+            let fired = self.world.all_fired();
+            let delays = [FaultKind::SlowDisk, FaultKind::HungDisk, FaultKind::Pause];
+            let may_be_late = delays.iter().any(|kind| fired.of(*kind) > 0);
+            if !process.has_stopped || process.has_disk_fault || may_be_late {
+                self.world.record_failure(node);
+            }
         }
         if let Some(store) = &process.store {
             store.count_crash();
@@ -395,6 +411,13 @@ impl Fleet {
     pub(super) fn newest(&self) -> Option<Arc<ClusterState>> {
         let views = self.views().into_iter().map(|(_, state)| state);
         views.max_by_key(|state| state.applied_index)
+    }
+
+    /// The query ports of all running nodes.
+    pub(super) fn queries(&self) -> Vec<Arc<dyn Query>> {
+        let places = self.places();
+        let queries = places.iter().filter_map(|here| here.now.query.clone());
+        queries.collect()
     }
 
     /// Queries that read only one node's own data, by node.

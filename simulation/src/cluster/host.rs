@@ -21,9 +21,9 @@ use super::fleet::{Fleet, Order, Stage};
 use super::kernel::Kernel;
 use super::streams::{SimulatedLinks, address};
 use crate::check::{
-    Phase, Violation, await_catalogue, check_all, check_trace, credit_is_held_by_entries,
-    credit_within_pool, expired_traces_are_gone, is_pressed, search_is_exact, series_are_plausible,
-    violation,
+    Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
+    credit_is_held_by_entries, credit_within_pool, expired_traces_are_gone, is_pressed,
+    search_is_exact, series_are_plausible, violation,
 };
 use crate::client::Client;
 use crate::cold::{ProcessStore, SLOW_MS, operate, search_meanwhile};
@@ -136,6 +136,11 @@ async fn serve(
                     fleet.checked(place);
                     let _ = stages.changed().await;
                 }
+                Stage::Counting(turn) if turn == place => {
+                    counts_are_true(&fleet.world, &fleet.queries()).await?;
+                    fleet.checked(place);
+                    let _ = stages.changed().await;
+                }
                 Stage::Expiring(turn) if turn == place => {
                     fleet.note(place, "is asked for what has expired");
                     await_catalogue(&fleet.world, &query).await;
@@ -144,7 +149,11 @@ async fn serve(
                     fleet.checked(place);
                     let _ = stages.changed().await;
                 }
-                Stage::Settling | Stage::Checking(_) | Stage::Comparing(_) | Stage::Expiring(_) => {
+                Stage::Settling
+                | Stage::Checking(_)
+                | Stage::Comparing(_)
+                | Stage::Counting(_)
+                | Stage::Expiring(_) => {
                     let _ = stages.changed().await;
                 }
             }
@@ -160,6 +169,7 @@ async fn serve(
     }
     clients.abort_all();
     node.stop().await;
+    fleet.places()[place].now.has_stopped = true;
     fleet.note(place, "stopped");
     Ok(())
 }
@@ -176,6 +186,7 @@ async fn fold_state(fleet: &Fleet, place: usize, node: &Node) {
             place as u64,
             credit.used,
             credit.held_by_entries,
+            credit.held_by_counts,
             credit.entry_bytes,
             state.epoch,
             terms.sum(),

@@ -9,6 +9,7 @@ use spandrel_runtime::Site;
 
 use crate::check::WaitBounds;
 use crate::faults::FaultKind;
+use crate::limits::{AMPLE_CREDIT_BYTES, MAX_CLOCK_ERROR_MS};
 use crate::plan::{Canary, Extras, LONG_RETENTION_SECONDS, Plan, SHORT_RETENTION_SECONDS};
 use crate::random::{Stream, stream};
 
@@ -27,7 +28,7 @@ const KINDS_SHARE: f64 = 0.3;
 /// Most faults of a run.
 const MAX_FAULTS: usize = 12;
 /// Milliseconds by which a clock jumps at most, either way.
-const MAX_JUMP_MS: i64 = 20_000;
+const MAX_JUMP_MS: i64 = MAX_CLOCK_ERROR_MS.cast_signed();
 /// Milliseconds by which a clock is off at most.
 const MAX_SKEW_MS: i64 = 3_000;
 /// Milliseconds by which a clock that drifts gains or loses each second at most: six seconds while it lasts.
@@ -101,7 +102,7 @@ impl ClusterPlan {
         let mut node = Plan::of(seed);
         node.shards = *[4, 8, 8, 16].choose(&mut random).unwrap_or(&8);
         // A small pool is a fault of its own.
-        node.credit_bytes = 32 << 20;
+        node.credit_bytes = AMPLE_CREDIT_BYTES;
         node.processes = Vec::new();
         node.window_seconds = random.random_range(WINDOW_SECONDS);
         node.tenants = random.random_range(1..4);

@@ -1,0 +1,205 @@
+//! How often P10 allows a span to be counted, given its attempts, the failures of nodes, and the gaps that a receipt names.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use spandrel_model::ids::UnixNanos;
+use spandrel_model::search::MissingPart;
+
+use crate::history::{Attempt, Failure, History, SpanFacts};
+use crate::limits::UNDISTURBED_MS;
+
+/// The circumstances of a run. All durations are nanoseconds.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Circumstances {
+    /// A primary can lose a shard without a crash, and an entry node then offers spans again.
+    pub(super) is_cluster: bool,
+    /// Entry nodes have repeated spans without a reason.
+    pub(super) repeats_spans: bool,
+    /// The time without a new span for which a trace surely stays open; 0 if traces may be decided early.
+    pub(super) idle: u64,
+    /// The age until which that holds.
+    pub(super) max_age: u64,
+    /// The time after which a count survives a crash; `None` if disks have failed or were lost.
+    pub(super) saved_after: Option<u64>,
+    /// The most by which the clock of a node was wrong.
+    pub(super) clock_error: u64,
+}
+
+/// Judges the spans of one answer.
+pub(super) struct Bounds<'a> {
+    pub(super) run: Circumstances,
+    pub(super) history: &'a History,
+    pub(super) gaps: &'a [MissingPart],
+    /// Nanoseconds after its commit within which a span is counted: an edge waits for the rest of its trace.
+    pub(super) delay: u64,
+}
+
+impl Bounds<'_> {
+    /// A gap without a cause. Otherwise a receipt that names all time would excuse everything.
+    pub(super) fn needless_gap(&self) -> Option<&MissingPart> {
+        self.gaps.iter().find(|gap| {
+            let mut attempts = self.history.attempts().iter();
+            let is_cause = |one: &Attempt| {
+                self.is_disturbed(one) && self.touches(gap, one.sent_at, stored_by(one))
+            };
+            self.failures_in(gap).next().is_none() && !attempts.any(is_cause)
+        })
+    }
+
+    /// The least and the most counts of each span, which are in the order of their first attempts.
+    pub(super) fn of(&self, spans: &[(&SpanFacts, Vec<Attempt>)]) -> Vec<RangeInclusive<u64>> {
+        let open_until = self.open_until(spans);
+        let bounds = spans.iter().map(|(span, attempts)| {
+            self.least(attempts)..=self.most(attempts, open_until[&span.trace])
+        });
+        bounds.collect()
+    }
+
+    /// The time until which the first entry of each trace surely exists, and so recognises repeated spans.
+    fn open_until(&self, spans: &[(&SpanFacts, Vec<Attempt>)]) -> BTreeMap<usize, UnixNanos> {
+        let mut traces = BTreeMap::new();
+        for (span, attempts) in spans {
+            let first = attempts[0];
+            let idle_at = first.sent_at.plus(self.run.idle);
+            let old_at = first.sent_at.plus(self.run.max_age);
+            let (until, old_at) = traces.entry(span.trace).or_insert((idle_at, old_at));
+            if stored_by(&first) < *until {
+                *until = idle_at.min(*old_at);
+            }
+        }
+        let traces = traces.into_iter();
+        traces.map(|(trace, (until, _))| (trace, until)).collect()
+    }
+
+    /// Once, and again for each repetition that may have arrived after the entry was gone.
+    fn most(&self, attempts: &[Attempt], open_until: UnixNanos) -> u64 {
+        // An attempt without an acknowledgement may arrive after a later one, so the first can be a repetition too.
+        let is_late = |one: &&Attempt| stored_by(one) >= open_until;
+        let offers =
+            |one: &Attempt| 1 + u64::from(self.run.repeats_spans || self.is_disturbed(one));
+        let late: u64 = attempts.iter().filter(is_late).map(offers).sum();
+        late + u64::from(!attempts.iter().all(|one| is_late(&one)))
+    }
+
+    /// Once if it was acknowledged, unless its first arrival may lie in a gap whose cause can have affected it.
+    fn least(&self, attempts: &[Attempt]) -> u64 {
+        let Some(acked_at) = attempts.iter().filter_map(|one| one.acked_at).min() else {
+            return 0;
+        };
+        let (sent_at, counted_by) = (attempts[0].sent_at, acked_at.plus(self.delay));
+        let saved_by = self.run.saved_after.map(|after| counted_by.plus(after));
+        let mut earlier = attempts.iter().filter(|one| one.sent_at <= acked_at);
+        let is_disturbed = earlier.any(|one| self.is_disturbed(one));
+        let takes_it = |failure: &Failure| {
+            failure.at >= sent_at && saved_by.is_none_or(|saved_by| failure.at <= saved_by)
+        };
+        let is_excused = self.gaps.iter().any(|gap| {
+            self.touches(gap, sent_at, counted_by)
+                && (is_disturbed || self.failures_in(gap).any(takes_it))
+        });
+        u64::from(!is_excused)
+    }
+
+    /// Whether a primary may have lost its shard during the attempt.
+    fn is_disturbed(&self, attempt: &Attempt) -> bool {
+        let took = stored_by(attempt).since(attempt.sent_at);
+        self.run.is_cluster && took > UNDISTURBED_MS * UnixNanos::PER_MILLI
+    }
+
+    fn failures_in<'a>(&'a self, gap: &'a MissingPart) -> impl Iterator<Item = &'a Failure> {
+        self.history.failures.iter().filter(|failure| {
+            failure.node.is_none_or(|node| node == gap.node)
+                && self.touches(gap, failure.at, failure.at)
+        })
+    }
+
+    fn touches(&self, gap: &MissingPart, from: UnixNanos, to: UnixNanos) -> bool {
+        let error = self.run.clock_error;
+        gap.from.minus(error) <= to && from <= gap.to.plus(error)
+    }
+}
+
+/// The time by which the spans of an attempt have arrived, if they ever do.
+fn stored_by(attempt: &Attempt) -> UnixNanos {
+    attempt.acked_at.unwrap_or(UnixNanos(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::ids::{NodeId, TenantId};
+
+    use super::*;
+
+    const SECOND: u64 = UnixNanos::PER_SECOND;
+
+    /// The bounds of a span with attempts at these seconds, and whether a gap is needless. Node 1 crashes at second 20.
+    fn judge(
+        attempts: &[(u64, bool)],
+        gap: Option<(u64, u64, u64)>,
+    ) -> (RangeInclusive<u64>, bool) {
+        let (tenant, mut history) = (TenantId::default(), History::default());
+        let facts = SpanFacts {
+            tenant: tenant.clone(),
+            trace: 0,
+            service: "pay",
+            operation: String::new(),
+            is_root: true,
+            is_error: false,
+            start: UnixNanos(0),
+            nanos: 1,
+        };
+        history.plan(7, facts);
+        for (second, is_acked) in attempts {
+            let at = UnixNanos(second * SECOND);
+            let attempt = history.send([7].into_iter(), at);
+            if *is_acked {
+                history.acknowledge(attempt, at.plus(1));
+            }
+        }
+        history.failures.push(Failure {
+            node: Some(NodeId(1)),
+            at: UnixNanos(20 * SECOND),
+        });
+        let gap = gap.map(|(node, from, to)| MissingPart {
+            node: NodeId(node),
+            shards: Vec::new(),
+            from: UnixNanos(from * SECOND),
+            to: UnixNanos(to * SECOND),
+            reason: String::new(),
+        });
+        let bounds = Bounds {
+            run: Circumstances {
+                is_cluster: false,
+                repeats_spans: false,
+                idle: 3 * SECOND,
+                max_age: 10 * SECOND,
+                saved_after: Some(6 * SECOND),
+                clock_error: 0,
+            },
+            history: &history,
+            gaps: gap.as_slice(),
+            delay: 0,
+        };
+        let of_span = bounds.of(&history.sent(&tenant)).remove(0);
+        (of_span, bounds.needless_gap().is_some())
+    }
+
+    #[test]
+    fn only_a_late_repetition_may_count_again() {
+        assert_eq!(judge(&[(1, true)], None).0, 1..=1);
+        assert_eq!(judge(&[(1, true), (3, true)], None).0, 1..=1);
+        assert_eq!(judge(&[(1, true), (5, true)], None).0, 1..=2);
+        assert_eq!(judge(&[(1, false)], None).0, 0..=1);
+    }
+
+    #[test]
+    fn only_a_named_crash_soon_after_a_span_may_lose_it() {
+        assert_eq!(judge(&[(18, true)], Some((1, 15, 25))), (0..=1, false));
+        assert_eq!(judge(&[(18, true)], None), (1..=1, false));
+        assert_eq!(judge(&[(18, true)], Some((1, 19, 25))), (1..=1, false));
+        assert_eq!(judge(&[(22, true)], Some((1, 15, 25))), (1..=1, false));
+        assert_eq!(judge(&[(10, true)], Some((1, 0, 25))), (1..=1, false));
+        assert_eq!(judge(&[(18, true)], Some((2, 15, 25))), (1..=1, true));
+    }
+}
