@@ -6,6 +6,7 @@
 
 mod access;
 mod copies;
+mod counts;
 mod deletion;
 mod dropped;
 mod error_reserve;
