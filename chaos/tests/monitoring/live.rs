@@ -151,7 +151,8 @@ async fn prometheus_evaluates_every_alert_and_panel() {
     let _turn = crate::turn::beside_others().await;
     let certificates = tempfile::tempdir().unwrap();
     let nodes = start_nodes(certificates.path()).await;
-    let prometheus = Prometheus::start(&nodes.each_ref().map(|node| node.ports().http)).await;
+    let prometheus =
+        Prometheus::start(&nodes.each_ref().map(|node| node.ports().http), "/metrics").await;
 
     let rules = wait_until_quiet(&prometheus, &nodes).await;
 

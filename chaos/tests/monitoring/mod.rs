@@ -4,6 +4,7 @@ mod alert_cases;
 mod live;
 mod own_metrics;
 mod prometheus;
+mod service_graph;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -75,10 +76,11 @@ async fn export(node: &NodeProcess, spans: impl IntoIterator<Item = Span>) -> an
     Ok(())
 }
 
-/// Runs a command of the program, which must succeed.
-async fn run(program: &Path, arguments: &[&str]) {
+/// Runs a command of the program, which must succeed, and returns its output.
+async fn run(program: &Path, arguments: &[&str]) -> Vec<u8> {
     let mut command = tokio::process::Command::new(program);
     let output = command.args(arguments).output().await.unwrap();
     let complaint = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{arguments:?}: {complaint}");
+    output.stdout
 }

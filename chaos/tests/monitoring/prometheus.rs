@@ -22,13 +22,15 @@ pub(super) struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts it on a free port, and waits until it is ready.
-    pub(super) async fn start(nodes: &[SocketAddr]) -> Self {
+    /// Starts it on a free port, and waits until it is ready. It scrapes `route` of each node.
+    pub(super) async fn start(nodes: &[SocketAddr], route: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let config = json!({
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": [path(ALERTS)],
-            "scrape_configs": [{"job_name": "spandrel", "static_configs": [{"targets": nodes}]}],
+            "scrape_configs": [
+                {"job_name": "spandrel", "metrics_path": route, "static_configs": [{"targets": nodes}]},
+            ],
         });
         std::fs::write(directory.path().join("config.yaml"), config.to_string()).unwrap();
         let log = directory.path().join("log");
