@@ -10,7 +10,7 @@ use super::Counts;
 use crate::limits::COUNTS_GAP_REACH_MS;
 
 const BEFORE_COUNTING: &str =
-    "the node did not count yet, or its earlier counts were lost with their file";
+    "the node had not begun to count: it did so after its upgrade, or with a new file of counts";
 const NOT_COPIED: &str =
     "the latest counts of the node have not been copied: it does not answer, or cannot save them";
 const NOT_SAVED: &str = "this node cannot save its counts: its log says why";
@@ -83,6 +83,11 @@ impl Counts {
         let overview = self.store.overview();
         let saved = overview.origins.values().flat_map(|origin| &origin.gaps);
         let gaps = saved.chain(&unsaved).chain(&removals);
+        // The beginning of an upgraded node names the same period.
+        let gaps = gaps.filter(|gap| {
+            let is_upgrade = |origin: &Origin| origin.has_past && origin.began >= gap.to;
+            gap.cause != GapCause::OldVersion || !origins_of(&overview, gap.node).any(is_upgrade)
+        });
         let gaps = gaps.map(|gap| part(gap.node, gap.from, gap.to, reason(gap.cause)));
         let beginnings = overview.origins.values().filter(|origin| origin.has_past);
         let beginnings = beginnings.map(|origin| {

@@ -131,7 +131,8 @@ function incoming({ type, name }) {
 /** @param {MapNode} to */
 function outgoing({ type, name }) {
   if (type === "queue") return ["kind = producer", queue(name)];
-  return ["kind = client", type === "database" ? database(name) : peer(name)];
+  if (type === "database") return ["kind = client", database(name)];
+  return ["kind = client", "span:childCount = 0", peer(name)];
 }
 
 /** @param {string} name */

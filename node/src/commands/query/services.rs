@@ -100,7 +100,7 @@ fn series_row(series: &StatisticsSeries) -> Vec<String> {
 fn render_map(found: &MapResponse, asked: &MapParameters) -> String {
     if found.edges.is_empty() {
         let advice = if asked.service.is_some() {
-            "no calls of this service were counted; `spandrel query map` shows all services"
+            "no calls of this service were counted; `spandrel query map` shows all services, queues and databases"
         } else {
             "no calls were counted; they come from server, client, producer and consumer spans, some seconds after their trace has ended"
         };

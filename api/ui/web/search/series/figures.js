@@ -81,7 +81,7 @@ function trace(context, values, stepWidth, yOf) {
     const [x, y] = [(step + 0.5) * stepWidth, yOf(value)];
     if (Number.isFinite(values[step - 1])) context.lineTo(x, y);
     else if (Number.isFinite(values[step + 1])) context.moveTo(x, y);
-    else context.fillRect(x - 1.5, y - 1.5, 3, 3);
+    else context.fillRect(x - 2.5, Math.max(y - 2.5, 0), 5, 5);
   });
   context.stroke();
 }
