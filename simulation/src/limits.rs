@@ -46,6 +46,8 @@ pub(crate) const SERIES_SAMPLE_SHARE: usize = 8;
 /// Milliseconds within which a cluster acknowledges an export that no fault disturbs: four messages of at most 20 ms,
 /// and the waits for batches.
 pub(crate) const UNDISTURBED_MS: u64 = 150;
+/// Milliseconds for which a node of a cluster is paused at most.
+pub(crate) const LONGEST_PAUSE_MS: u64 = 5_000;
 /// Milliseconds after which a count survives a crash: a node saves every 5 s, and one whose save fails halts.
 pub(crate) const COUNTS_SAVED_MS: u64 = 5_500 + HALT_MS;
 /// Retries of a query for counts, [`LATE_MS`] apart: a node saves every 5 s, and the others copy every 5 s.

@@ -7,7 +7,7 @@ use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::MissingPart;
 
 use crate::history::{Attempt, Failure, History, SpanFacts};
-use crate::limits::UNDISTURBED_MS;
+use crate::limits::{LONGEST_PAUSE_MS, UNDISTURBED_MS};
 
 /// The circumstances of a run. All durations are nanoseconds.
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +41,9 @@ impl Bounds<'_> {
         self.gaps.iter().find(|gap| {
             let mut attempts = self.history.attempts().iter();
             let is_cause = |one: &Attempt| {
-                self.is_disturbed(one) && self.touches(gap, one.sent_at, stored_by(one))
+                // A paused primary numbers an offer when it wakes, although the next one has long taken the spans.
+                let numbered_by = stored_by(one).plus(LONGEST_PAUSE_MS * UnixNanos::PER_MILLI);
+                self.is_disturbed(one) && self.touches(gap, one.sent_at, numbered_by)
             };
             self.failures_in(gap).next().is_none() && !attempts.any(is_cause)
         })

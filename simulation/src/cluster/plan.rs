@@ -313,7 +313,7 @@ fn fault(random: &mut ChaCha8Rng, allowed: &[FaultKind], nodes: usize, until_ms:
     }
     let other = (place + random.random_range(1..nodes)) % nodes;
     let for_ms = match kind {
-        FaultKind::Pause => random.random_range(100..5_000),
+        FaultKind::Pause => random.random_range(100..crate::limits::LONGEST_PAUSE_MS),
         FaultKind::OldDisk => random.random_range(4_000..10_000),
         FaultKind::HungDisk => random.random_range(1_000..20_000),
         _ => random.random_range(200..12_000),
