@@ -138,6 +138,10 @@ def rate(arguments, directory, flags):
     print(json.dumps(report))
     spans = report["acknowledgedSpans"]
     print(f"cpu per span {node.cpu_seconds() / spans * 1e6:.2f} us")
+    for line in get("/metrics")[1].decode().splitlines():
+        if line.startswith("spandrel_stage_cpu_nanoseconds_total{"):
+            stage, nanos = line.split('stage="')[1].split('"')[0], float(line.rsplit(" ", 1)[1])
+            print(f"  {stage} {nanos / spans:.0f} ns")
     print(f"disk per sent span, journal included {disk_bytes(directory) / spans:.0f} B")
     for part in ("journal", "blocks", "index"):
         print(f"  {part} {disk_bytes(pathlib.Path(directory) / part) / spans:.1f} B")
