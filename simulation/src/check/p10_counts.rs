@@ -210,10 +210,8 @@ fn check_statistics(
 fn check_map(world: &World, tenant: &TenantId, answer: &MapAnswer) -> Result<(), String> {
     let mut counted = Vec::new();
     for edge in &answer.edges {
-        let caller = match (edge.from.node_type, &*edge.from.name) {
-            (_, OTHER) => OTHER,
-            (node_type, _) => caller(node_type == NodeType::User),
-        };
+        // A caller may have lost its name, but not its type.
+        let caller = caller(edge.from.node_type == NodeType::User);
         let facets = facets(&edge.tally);
         counted.extend(facets.map(|(facet, count)| ((&*edge.to.name, caller, facet), count)));
     }
