@@ -113,6 +113,7 @@ impl ShardState {
         }
         if applied.spans > 0 {
             entry.last_at = entry.last_at.max(step.now);
+            entry.calls.is_idle = false;
             if is_observed {
                 entry.bits |= policy.observe_filters(batch, rows, entry.bits);
             }

@@ -16,10 +16,10 @@ use crate::entry::Entry;
 use crate::state::ShardState;
 use crate::symbols::{Symbol, Symbols};
 
-/// Calls that are allocated at once while an entry is small.
-const CALLS_STEP: usize = 4;
+/// Calls that are allocated at once while an entry is small. Most traces need no second allocation.
+const CALLS_STEP: usize = 6;
 /// Number of calls from which the allocation doubles instead.
-const MANY_CALLS: usize = 16;
+const MANY_CALLS: usize = 18;
 
 /// The name of a service, a queue or a peer.
 #[derive(Debug)]
@@ -95,8 +95,8 @@ impl Call {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Calls {
     list: Vec<Call>,
-    /// The last tick found the entry idle, and no call has come since.
-    is_idle: bool,
+    /// A tick has found the entry idle, and no span has come since.
+    pub(crate) is_idle: bool,
     /// The entry was settled because of its age.
     was_old: bool,
     /// The trace has spans that the list lacks: they were counted elsewhere, or settled before their parents came.
@@ -111,7 +111,6 @@ impl Calls {
             self.list.reserve_exact(CALLS_STEP);
         }
         self.list.push(call);
-        self.is_idle = false;
         self.memory_bytes() - before
     }
 
@@ -129,7 +128,9 @@ impl Calls {
 impl ShardState {
     /// Settles an entry that is idle and has a root, or that has become old.
     pub(crate) fn settle_if_due(&mut self, slot: u32, is_idle: bool, is_old: bool) {
-        let Some(entry) = self.slots[slot as usize].as_mut() else {
+        // Most entries are neither, and a tick must not load their calls into the cache.
+        let entry = self.slots[slot as usize].as_mut();
+        let Some(entry) = entry.filter(|_| is_idle || is_old) else {
             return;
         };
         let becomes_old = is_old && !entry.calls.was_old;

@@ -150,9 +150,8 @@ fn naive(trace: &[Sent]) -> (Sums, Sums) {
         let of = |is_error: bool| (1, u64::from(is_error), u128::from(span.id));
         add(&mut spans, span.service.to_owned(), of(span.is_error));
         let has_child = |kind| {
-            trace
-                .iter()
-                .any(|it| it.parent == span.id && it.kind == kind)
+            let mut children = trace.iter().filter(|it| it.parent == span.id);
+            children.any(|it| it.kind == kind && (kind, it.attribute) != (Client, Some(DATABASE)))
         };
         let parent = trace.iter().find(|it| it.id == span.parent);
         let queue = if span.attribute == Some(QUEUE) {

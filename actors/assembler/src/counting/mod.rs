@@ -152,6 +152,7 @@ impl Named<'_> {
         let has_parent = !span.parent_span_id.is_zero();
         let (has_edge, is_child) = match span.kind {
             SpanKind::Server => (has_parent, has_parent),
+            SpanKind::Client if span.target.kind == TargetKind::Database => (false, false),
             SpanKind::Client => (span.target.kind == TargetKind::Peer, has_parent),
             SpanKind::Consumer => (!span.target.is_poll, has_parent),
             _ => (false, false),
