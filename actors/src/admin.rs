@@ -126,7 +126,6 @@ impl Admin for AdminPort {
                 PortError::unavailable("flush", error.to_string(), PRESSURE_RETRY_MS)
             }
         })?;
-        let saved = self.counts.flush(&self.query.shards).await;
-        saved.map_err(|error| PortError::unavailable("flush", error.to_string(), PRESSURE_RETRY_MS))
+        self.counts.flush(&self.query.shards).await
     }
 }

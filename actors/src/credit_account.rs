@@ -2,7 +2,7 @@
 
 use spandrel_runtime::{Gauges, Shared};
 
-/// The credit pool and its use, in bytes. Requests and queries hold everything that entries and counts do not.
+/// The credit pool and its use, in bytes. Requests and queries hold everything that entries, counts and the linker do not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CreditAccount {
     /// Size of the pool.
@@ -15,6 +15,8 @@ pub struct CreditAccount {
     pub held_by_entries: u64,
     /// Credit for the table of counts and the totals.
     pub held_by_counts: u64,
+    /// Credit for the jobs, announcements and links of the linker.
+    pub held_by_linker: u64,
     /// Memory that the entries take.
     pub entry_bytes: u64,
 }
@@ -28,6 +30,7 @@ impl CreditAccount {
             used: pool.used(),
             held_by_entries: Gauges::total(&gauges.entry_credit),
             held_by_counts: shared.counts.credit_bytes(),
+            held_by_linker: shared.flows.credit_bytes(),
             entry_bytes: Gauges::total(&gauges.entry_bytes),
         }
     }

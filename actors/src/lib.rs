@@ -9,6 +9,7 @@
 //! | [`membership`] | how a node joins, registers and leaves |
 //! | [`controller`] | the duties of the Raft leader: nodes that are down, voters, failover |
 //! | `tenants` | tokens, access, and the record of changes |
+//! | `linker` | keeps the traces that are linked to a failed one |
 //! | `housekeeping` | memory pressure, disk reserve, trimming of the journal |
 //! | `backlogs` | gauges of queues, undecided traces and the lag of the indexes |
 //! | `sweeper` | sealing and expiry of blocks |
@@ -36,6 +37,7 @@ mod housekeeping;
 mod identity;
 mod index_lag;
 pub mod limits;
+mod linker;
 pub mod membership;
 mod metric_texts;
 mod node;

@@ -165,3 +165,31 @@ pub const COUNTS_PARTS_PER_TURN: u32 = 16;
 pub const MAX_COUNTS_BYTES: u64 = 1 << 30;
 /// On a small disk they take at most one in this many bytes.
 pub const COUNTS_DISK_SHARE: u64 = 40;
+
+/// Milliseconds between two rounds of the linker, in which it takes new links and seeds.
+pub const LINKER_TICK_MS: u64 = 250;
+/// Rounds from one call with announcements to the next, and between two searches of the ring: one second.
+pub const LINKER_TICKS_PER_ANNOUNCEMENT: u64 = 4;
+/// Each of the linker's ring, announcements and jobs takes at most one part in this many of the credit pool.
+pub const LINKER_CREDIT_SHARE: u64 = 32;
+/// Most links in the ring, of 32 bytes each. At 5,000 links a second it reaches back 52 s.
+pub const MAX_RING_LINKS: usize = 262_144;
+/// Most announcements that a node remembers.
+pub const MAX_ANNOUNCEMENTS: usize = 65_536;
+/// Most jobs of a node. With the default `max_wait`, that is 18 failed producers a second.
+pub const MAX_LINKER_JOBS: usize = 16_384;
+/// Most announcements and most matches in one call, which then has about 400 KiB.
+pub const FLOW_NOTES_PER_CALL: usize = 2_048;
+/// Milliseconds for a call of the linker to another node.
+pub const LINKER_CALL_MS: u64 = 3_000;
+/// Most traces that a node's jobs read at once.
+pub const LINKER_READS_AT_ONCE: usize = 4;
+/// Most traces that a node's jobs ask for at once.
+pub const LINKER_ASKS_AT_ONCE: usize = 32;
+/// Most linked keeps that a primary works on at once. Each decodes a record of verdicts on a blocking thread.
+pub const LINKED_KEEPS_AT_ONCE: usize = 16;
+/// Milliseconds until a job asks again for an open trace, and for the first time for an unknown one.
+pub const LINKER_RETRY_MS: u64 = 2_000;
+/// Milliseconds for which a job waits for an unknown trace, for a node that does not answer, or for its turn. The last
+/// bounds how far back the keeps after a storm of failures reach in the journal.
+pub const LINKER_PATIENCE_MS: u64 = 60_000;

@@ -6,6 +6,8 @@ use spandrel_model::otlp::{ChangeReason, RejectReason};
 use spandrel_model::verdict::Trigger;
 use spandrel_shards::{DISK_RESERVE, FAIR_SHARE, LOW_PRIORITY, MEMORY};
 
+use crate::linker::{Direction, Outcome};
+
 /// The reasons for which a node refuses requests of any tenant.
 const REFUSALS: &[&str] = &[MEMORY, FAIR_SHARE, LOW_PRIORITY, DISK_RESERVE];
 
@@ -28,6 +30,10 @@ const PLAIN: &[(&str, &str)] = &[
     (
         "spandrel_failovers_total",
         "Shards that failed over to another replica",
+    ),
+    (
+        "spandrel_linker_jobs_shed_total",
+        "Failed traces whose neighbours the linker no longer looks for, because it has too many",
     ),
     (
         "spandrel_inventory_buckets_total",
@@ -379,6 +385,7 @@ pub fn describe_metrics() {
         "spandrel_policy_decisions_total",
         "Decided traces by the policy that decided; without a name when none keeps the trace"
     );
+    describe_flows();
     for query in ["search", "series", "trace", "names"] {
         let _ = histogram!("spandrel_query_seconds", "query" => query);
     }
@@ -396,4 +403,28 @@ pub fn describe_metrics() {
             }
         }
     }
+}
+
+fn describe_flows() {
+    describe_counter!(
+        "spandrel_linked_traces_total",
+        "Neighbours of failed traces that the linker has asked for, by direction and outcome"
+    );
+    for direction in Direction::ALL.map(Direction::as_str) {
+        for outcome in Outcome::ALL.map(Outcome::as_str) {
+            counter!("spandrel_linked_traces_total", "direction" => direction, "outcome" => outcome).increment(0);
+        }
+    }
+    describe_gauge!(
+        "spandrel_linker_jobs",
+        "Failed traces whose neighbours the linker looks for"
+    );
+    describe_counter!(
+        "spandrel_propagation_checked_total",
+        "Spans whose context propagation was checked, by tenant and check"
+    );
+    describe_counter!(
+        "spandrel_propagation_faults_total",
+        "Spans that failed a check of context propagation, by tenant and check"
+    );
 }

@@ -19,7 +19,7 @@ use spandrel_query::{Coordinator, CoordinatorParts, QueryPort, QueryServer};
 use spandrel_raft::state::NodeAddresses;
 use spandrel_raft::{ClusterSeed, ClusterState, Settings};
 use spandrel_runtime::{Env, Shared, StartPhase, compile};
-use spandrel_shards::{Recovered, Shards, replay};
+use spandrel_shards::{Shards, replay};
 
 use crate::admin::AdminPort;
 use crate::cold::{ColdNode, ColdPort, Founding};
@@ -30,7 +30,7 @@ use crate::identity::{Identity, RandomIds, StartIds};
 use crate::membership::{Contact, Member, NodeStart};
 use crate::opening::{guard_disk, open_storage};
 use crate::recovery::{Recovery, report_damage};
-use crate::starting::{Stop, start_actors, start_controller};
+use crate::starting::{Replayed, Stop, start_actors, start_controller};
 use crate::tenants::{AccessPort, Callers, Changes, Peers, TenantsPort};
 
 /// Options of [`Node::start`].
@@ -180,9 +180,8 @@ impl Node {
         let supervisor = start_controller(member, env)
             .await
             .map_err(|error| start_error("start the actors")(&error))?;
-        let recovered = Self::recover(member, &options, env, boot).await;
-        let (shared, recovered, recovery) = match recovered {
-            Ok(recovered) => recovered,
+        let replayed = match Self::recover(member, &options, env, boot).await {
+            Ok(replayed) => replayed,
             Err(error) => {
                 let _ = supervisor.cast(Stop);
                 return Err(error);
@@ -190,12 +189,11 @@ impl Node {
         };
         let is_from_cold = founding.is_some();
         start_actors(
-            shared,
+            replayed,
             member.clone(),
             supervisor,
             options,
-            recovered,
-            (recovery, Beginning { boot, is_from_cold }),
+            Beginning { boot, is_from_cold },
         )
         .await
         .map_err(|error| start_error("start the actors")(&error))
@@ -206,7 +204,7 @@ impl Node {
         options: &Arc<NodeOptions>,
         env: &Env,
         boot: u64,
-    ) -> Result<(Arc<Shared>, Vec<Recovered>, Recovery), StartError> {
+    ) -> Result<Replayed, StartError> {
         (env.start_phase)(StartPhase::Replaying);
         let state = member.settings.state();
         let compiled = compile(&state, &[]);
@@ -232,7 +230,11 @@ impl Node {
             lost_frames,
             lost_slices,
         };
-        Ok((shared, recovered, recovery))
+        Ok(Replayed {
+            shared,
+            shards: recovered,
+            recovery,
+        })
     }
 
     /// The port for spans.

@@ -14,6 +14,7 @@ use crate::cold::{ColdNode, ColdServer};
 use crate::controller::Controller;
 use crate::counts::{Beginning, CountsNode};
 use crate::housekeeping::{Housekeeper, HousekeeperArguments};
+use crate::linker;
 use crate::membership::Member;
 use crate::node::{Node, NodeOptions};
 use crate::recovery::Recovery;
@@ -75,14 +76,21 @@ pub(crate) async fn start_controller(
     Ok(supervisor)
 }
 
+/// The data of a node after the replay.
+pub(crate) struct Replayed {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) shards: Vec<Recovered>,
+    pub(crate) recovery: Recovery,
+}
+
 pub(crate) async fn start_actors(
-    shared: Arc<Shared>,
+    replayed: Replayed,
     member: Member,
     supervisor: ActorRef<Stop>,
     options: Arc<NodeOptions>,
-    recovered: Vec<Recovered>,
-    (recovery, beginning): (Recovery, Beginning),
+    beginning: Beginning,
 ) -> Result<Node, ractor::SpawnErr> {
+    let (shared, recovered, recovery) = (replayed.shared, replayed.shards, replayed.recovery);
     let cell = || supervisor.get_cell();
     if recovery.lost_frames > 0 || recovery.lost_slices > 0 {
         shared
@@ -178,5 +186,7 @@ pub(crate) async fn start_actors(
     node.shards.connect(Arc::new(node.coordinator()));
     let query_server = Arc::new(node.query_server());
     node.member.router.set(PeerService::Query, query_server);
+    let (shared, supervisor) = (Arc::clone(&node.shared), node.supervisor.get_cell());
+    linker::start(shared, node.coordinator(), &node.member, supervisor).await?;
     Ok(node)
 }

@@ -1,5 +1,8 @@
 //! The limits of the storage, each with its unit and reason.
 
+use spandrel_model::amount::SECONDS_PER_DAY;
+use spandrel_model::ids::UnixNanos;
+
 /// Decompression contexts that are kept for reuse, about 100 KB each: as many as queries and actors use at once on a
 /// common machine.
 pub const MAX_IDLE_DECOMPRESSORS: usize = 8;
@@ -66,6 +69,6 @@ pub const MAX_SUMS_PER_SAVE: usize = 64;
 /// Sheets that one transaction deletes: it delays the next save.
 pub const MAX_EXPIRED_SHEETS: usize = 4_096;
 /// Nanoseconds for which a damaged store of counts stays for inspection: a day. It may have names of deleted tenants.
-pub const DAMAGED_COUNTS_NANOS: u64 = 86_400 * 1_000_000_000;
+pub const DAMAGED_COUNTS_NANOS: u64 = SECONDS_PER_DAY * UnixNanos::PER_SECOND;
 /// Gaps of an origin beyond which the oldest are joined: people read them in receipts.
 pub const MAX_COUNT_GAPS: usize = 64;

@@ -9,17 +9,19 @@
 )]
 mod sealed_scan;
 
-use crate::support::{NOW, Numbers, batch, interests, request};
+use crate::support::{NOW, Numbers, all, batch, interests, request, scan};
 use bytes::Bytes;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::trace::v1::{Span, span::Link};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message;
 use spandrel_model::batch::{Attribute, AttributeValue, Context, Slice, SpanBatch, SpanHeader};
-use spandrel_model::ids::{Lsn, ShardId, Term, UnixNanos};
+use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::interest::Interests;
-use spandrel_model::otlp::{rescan, visit_spans};
+use spandrel_model::otlp::{link_targets, rescan, visit_spans};
 use spandrel_storage::journal::{EncodedFrame, Frame, FrameBatch, FrameBuilder};
+use spandrel_test_spans::{encoded, of_resource, text};
 
 /// An attribute as plain data, with its text if it has one.
 fn plain_attribute(batch: &SpanBatch, attribute: &Attribute) -> (u16, String) {
@@ -46,7 +48,9 @@ fn plain(batch: &SpanBatch, span: &SpanHeader) -> String {
     let bytes = (span.span.len, span.hash, context.stored_bytes());
     let it = span.target;
     let names = [context.version, it.name, it.namespace].map(|text| batch.text(text));
-    let target = (it.kind, it.is_poll, it.is_placeholder, names);
+    let linked = link_targets(batch.bytes(it.links));
+    let links = (it.links.is_empty(), Vec::from_iter(linked));
+    let target = (it.kind, it.is_poll, it.is_placeholder, names, links);
     format!("{ids:?} {times:?} {texts:?} {attributes:?} {bytes:?} {target:?}")
 }
 
@@ -287,4 +291,80 @@ fn a_frame_whose_scan_is_too_large_has_none() {
     assert!(common.raw_bytes() > 200_000, "{}", common.raw_bytes());
     assert!(!common.scan().is_empty());
     assert!(frame(5, &[2_000], &interests).scan().is_empty());
+}
+
+/// The file has the length of a frame as a u32, the frame, and its scan.
+#[test]
+fn a_scan_of_version_2_is_read_with_its_targets_and_links() {
+    let span = |kind: u8, attributes, targets: &[&[u8]]| Span {
+        trace_id: vec![1; 16],
+        span_id: vec![kind; 8],
+        name: "work".to_owned(),
+        kind: kind.into(),
+        start_time_unix_nano: NOW,
+        end_time_unix_nano: NOW + 5,
+        attributes,
+        links: Vec::from_iter(targets.iter().map(|target| Link {
+            trace_id: target.to_vec(),
+            span_id: vec![9; 8],
+            ..Link::default()
+        })),
+        ..Span::default()
+    };
+    let spans = [
+        span(2, vec![text("http.route", "/orders")], &[]),
+        span(
+            3,
+            vec![text("db.system", "redis"), text("db.namespace", "carts")],
+            &[],
+        ),
+        span(
+            5,
+            vec![text("messaging.destination.name", "orders")],
+            &[&[7; 16], &[], &[8; 16]],
+        ),
+    ];
+    let resource = vec![text("service.name", "mail"), text("service.version", "1.4")];
+    let batch = scan(
+        encoded([of_resource(resource, spans)]).into(),
+        "team-a",
+        NOW,
+    );
+    let (interests, mut builder) = (interests(), FrameBuilder::new(1).unwrap());
+    builder.scanned_with(&interests);
+    builder
+        .push_spans(ShardId(5), Term(3), Lsn(9), &batch, &all(&batch))
+        .unwrap();
+    let written = builder.finish().unwrap();
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/golden/journal-scan-2.bin"
+    );
+    #[allow(clippy::disallowed_methods)] // asks for a new golden file
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        let length = (written.bytes().len() as u32).to_le_bytes();
+        std::fs::write(
+            path,
+            [&length[..], written.bytes(), written.scan()].concat(),
+        )
+        .unwrap();
+    }
+    let mut golden = Bytes::from(std::fs::read(path).unwrap());
+    let length = u32::from_le_bytes(golden.split_to(4)[..].try_into().unwrap());
+    let frame = golden.split_to(length as usize);
+
+    // The seal depends on the compressed bytes, which may change with zstd.
+    assert_eq!((golden[0], &golden[17..]), (2, &written.scan()[17..]));
+    let (_, read) = EncodedFrame::parse_scanned(frame, &golden, &interests)
+        .unwrap()
+        .unwrap();
+    let read = &read.batches[0].batch;
+    let plain_spans =
+        |batch: &SpanBatch| Vec::from_iter(batch.spans.iter().map(|span| plain(batch, span)));
+    assert_eq!(plain_spans(read), plain_spans(&batch));
+    let targets = link_targets(read.bytes(read.spans[2].target.links));
+    assert_eq!(
+        Vec::from_iter(targets),
+        [TraceId([7; 16]), TraceId([8; 16])]
+    );
 }

@@ -28,17 +28,19 @@ use spandrel_model::splitmix;
 use spandrel_model::tenancy::TenantLimits;
 use spandrel_test_spans::{encoded, of_service, text};
 
+type Attribute = (&'static str, &'static str);
+
 const SHARDS: u16 = 64;
 const TRACES_PER_REQUEST: usize = 50;
 /// Ticks of half a second in a run.
 const TICKS: u64 = 60;
 const RUNS: usize = 5;
 const START: UnixNanos = UnixNanos(1_800_000_000 * UnixNanos::PER_SECOND);
-const DATABASE: (&str, &str) = ("db.system.name", "postgresql");
-const ROUTE: (&str, &str) = ("http.route", "/orders");
+const DATABASE: Attribute = ("db.system.name", "postgresql");
+const ROUTE: Attribute = ("http.route", "/orders");
 
 /// The spans of a trace in the order of their ends: id, parent, service, kind and attribute.
-const TRACE: [(u64, u64, &str, SpanKind, (&str, &str)); 12] = [
+const TRACE: [(u64, u64, &str, SpanKind, Attribute); 12] = [
     (4, 3, "cart", Client, DATABASE),
     (3, 2, "cart", Server, ROUTE),
     (7, 6, "payment", Client, ("server.address", "psp.example")),
@@ -48,7 +50,13 @@ const TRACE: [(u64, u64, &str, SpanKind, (&str, &str)); 12] = [
     (5, 12, "checkout", Client, ("server.address", "payment")),
     (9, 12, "checkout", Client, DATABASE),
     (10, 12, "checkout", Client, DATABASE),
-    (11, 12, "checkout", Producer, ("messaging.destination.name", "orders")),
+    (
+        11,
+        12,
+        "checkout",
+        Producer,
+        ("messaging.destination.name", "orders"),
+    ),
     (12, 1, "checkout", Internal, ("code.function", "place")),
     (1, 0, "checkout", Server, ROUTE),
 ];
@@ -156,7 +164,10 @@ fn run(counts: bool, traces_per_second: usize) -> (f64, u64) {
     }
     let bytes: u64 = shards.iter().map(ShardState::memory_bytes).sum();
     let traces: usize = shards.iter().map(ShardState::traces).sum();
-    (spent.as_nanos() as f64 / spans as f64, bytes / traces as u64)
+    (
+        spent.as_nanos() as f64 / spans as f64,
+        bytes / traces as u64,
+    )
 }
 
 fn main() {

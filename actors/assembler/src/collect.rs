@@ -7,7 +7,7 @@ use spandrel_model::ids::Lsn;
 use spandrel_model::interest::Listing;
 use spandrel_model::limits::{
     MAX_ADDED_VALUES, MAX_INDEXED_VALUE_BYTES, MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES,
-    MAX_VALUES_OF_ADDED_KEY, RESERVED_SERVICE_CLASSES, UNKNOWN_SERVICE,
+    MAX_VALUES_OF_ADDED_KEY, RESERVED_SERVICE_CLASSES,
 };
 use spandrel_model::policy::Upstream;
 
@@ -53,10 +53,7 @@ impl ShardState {
                 continue;
             };
             let context = batch.context(span);
-            let service = match batch.bytes(context.service) {
-                b"" => UNKNOWN_SERVICE.as_bytes(),
-                name => name,
-            };
+            let service = batch.service(&context);
             let class = self.class_position(
                 &mut entry,
                 service,
@@ -88,6 +85,7 @@ impl ShardState {
             entry.end = entry.end.max(span.end);
             entry.bytes += u64::from(span.span.len);
             entry.error_count += u32::from(span.status == StatusCode::Error);
+            entry.flow.note(span);
             let is_root = span.parent_span_id.is_zero();
             let earlier = span.start < entry.root_start;
             // A span without a parent takes precedence over one with a parent, then the earlier start.

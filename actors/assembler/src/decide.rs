@@ -69,7 +69,7 @@ impl ShardState {
         facts
     }
 
-    fn record(
+    pub(super) fn record(
         &self,
         entry: &Entry,
         facts: &TraceFacts<'_>,
@@ -128,7 +128,7 @@ impl ShardState {
         self.submit(slot, record, effects);
     }
 
-    fn submit(&mut self, slot: u32, record: VerdictRecord, effects: &mut Effects) {
+    pub(super) fn submit(&mut self, slot: u32, record: VerdictRecord, effects: &mut Effects) {
         effects.verdicts.push(record.clone());
         let Some(entry) = self.slots[slot as usize].as_ref() else {
             return;
@@ -187,7 +187,7 @@ impl ShardState {
 
     /// Decides a dropped trace again, with its late spans. Uses the readings of the rate limiters from the record of
     /// the drop, so that only new facts can change the decision.
-    fn redecide(&self, slot: u32, step: &Step<'_>) -> Option<VerdictRecord> {
+    pub(super) fn redecide(&self, slot: u32, step: &Step<'_>) -> Option<VerdictRecord> {
         let entry = self.slots[slot as usize].as_ref()?;
         let Phase::LateDropped(earlier) = &entry.phase else {
             return None;
@@ -205,7 +205,7 @@ impl ShardState {
 
     /// Adds the records of earlier spans to the entry: a kept trace needs them until it is in a block. The entry is
     /// partial if it has not seen all of these spans.
-    fn add_earlier_references(&mut self, slot: u32, record: &VerdictRecord) {
+    pub(super) fn add_earlier_references(&mut self, slot: u32, record: &VerdictRecord) {
         let held_records = self.held_records;
         if let Some(entry) = self.slots[slot as usize].as_mut() {
             let before = entry.memory_bytes();
@@ -224,6 +224,8 @@ impl ShardState {
                 .expire(step.now, self.first_reference());
         }
         self.late_keeps.expire(step.now);
+        self.count_departed(step);
+        self.offers_seeds = step.decides && step.settings.current().set().flows().is_some();
         for number in 0..self.slots.len() {
             let Some(entry) = self.slots[number].as_ref() else {
                 continue;
@@ -234,7 +236,10 @@ impl ShardState {
             let old = step.now.since(entry.opened_at) >= set.decision_max_age_ms() * millis;
             let slot = u32::try_from(number).unwrap_or(u32::MAX);
             match &entry.phase {
-                Phase::Kept(kept) if !kept.ready && (idle || old) => self.mark_ready(slot),
+                Phase::Kept(kept) if kept.ready || idle || old => {
+                    self.mark_ready(slot);
+                    self.offer_seed(slot);
+                }
                 _ if !step.decides => {}
                 Phase::Open if idle && entry.has_root => {
                     self.decide(slot, Trigger::Idle, step, effects);
@@ -422,6 +427,9 @@ impl ShardState {
             return Promotion::AlreadyKept(Box::new(earlier));
         }
         let (tenant, trace_id) = (earlier.tenant.clone(), earlier.trace_id);
+        if !step.decides {
+            return Promotion::Busy;
+        }
         if self.find(&tenant, trace_id).is_none() {
             self.insert_dropped(earlier, step);
         }
@@ -429,7 +437,7 @@ impl ShardState {
     }
 
     /// Adds an entry for a trace without any of its spans: the record refers to those in the journal.
-    fn insert_dropped(&mut self, record: VerdictRecord, step: &Step<'_>) -> u32 {
+    pub(super) fn insert_dropped(&mut self, record: VerdictRecord, step: &Step<'_>) -> u32 {
         let tenant = record.tenant.clone();
         let number = self.tenant_number(&tenant);
         let (trace_id, version, bucket) = (record.trace_id, record.policy_version, record.bucket);

@@ -9,6 +9,7 @@ use spandrel_model::policy::{LeafBits, Upstream};
 use spandrel_model::verdict::VerdictRecord;
 
 use super::counting::Calls;
+use super::flows::FlowFacts;
 
 /// Number of rows up to which duplicates are found by comparing all rows; a larger entry has a hash table.
 const LINEAR_ROWS: usize = 24;
@@ -146,6 +147,7 @@ pub(crate) struct Entry {
     pub(crate) repeated_only: bool,
     /// Some classes or values of standard keys did not fit.
     pub(crate) truncated: bool,
+    pub(crate) flow: FlowFacts,
     /// The added keys of which `attributes()` has all values: each span was scanned for them, and all values did fit.
     pub(crate) added_keys: AddedKeys,
     /// Number of `attributes()` whose keys are not standard ones.
@@ -193,6 +195,7 @@ impl Entry {
             partial: false,
             repeated_only: false,
             truncated: false,
+            flow: FlowFacts::default(),
             added_keys: AddedKeys::default(),
             added_values: 0,
             rows: Vec::new(),

@@ -16,6 +16,7 @@ mod decide;
 mod delays;
 mod early;
 mod entry;
+mod flows;
 mod found;
 mod late_keeps;
 pub mod limits;
@@ -31,6 +32,7 @@ mod view;
 
 pub use decide::Promotion;
 pub use entry::EntrySize;
+pub use flows::{FlowNews, Link, LinkedKeep, Linking, Seed};
 pub use found::{ResultFacts, Sampling, fraction};
 pub use listing::LiveTrace;
 pub use paging::{KeptTrace, PagedTrace, PagingBacklog, PagingScope};
@@ -48,6 +50,8 @@ pub use view::{
 
 #[cfg(test)]
 mod filters_test;
+#[cfg(test)]
+mod flows_test;
 #[cfg(test)]
 mod regressions_test;
 #[cfg(test)]

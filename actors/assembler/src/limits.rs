@@ -14,3 +14,7 @@ pub const MAX_LATE_KEEPS: usize = 64;
 /// Milliseconds for which a late keep is remembered: long enough for several failovers in a row. By then some primary
 /// has copied its spans to all replicas.
 pub const LATE_KEEP_MS: u64 = 60_000;
+
+/// Most spans of a trace that is kept because it is linked to a failed one. Larger ones are batch jobs, which many
+/// failures would each bring back.
+pub const MAX_LINKED_SPANS: u32 = 10_000;

@@ -158,6 +158,7 @@ impl ShardState {
         {
             kept.paging = true;
         }
+        self.offer_seed(slot);
         Some(taken)
     }
 

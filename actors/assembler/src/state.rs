@@ -13,6 +13,7 @@ use spandrel_model::verdict::{Verdict, VerdictRecord};
 
 use super::counting::{Arrival, Counting};
 use super::entry::{Entry, EntrySize, Phase};
+use super::flows::FlowNews;
 use super::late_keeps::LateKeeps;
 use super::repeated_late_spans::RepeatedLateSpans;
 use super::symbols::Symbols;
@@ -148,6 +149,9 @@ pub struct ShardState {
     pub(crate) classes: Symbols<SpanClass>,
     pub(crate) attributes: Symbols<AttributeText>,
     pub(crate) counting: Counting,
+    pub(crate) flow_news: FlowNews,
+    /// At the last tick, this node was the primary and its policy kept linked traces.
+    pub(crate) offers_seeds: bool,
     pub(crate) tenants: Vec<TenantId>,
     pub(crate) entry_bytes: u64,
     pub(crate) live: usize,
@@ -174,6 +178,8 @@ impl ShardState {
             classes: Symbols::new(seed),
             attributes: Symbols::new(seed.rotate_left(17)),
             counting: Counting::new(seed.rotate_left(34)),
+            flow_news: FlowNews::default(),
+            offers_seeds: false,
             tenants: Vec::new(),
             entry_bytes: 0,
             live: 0,
@@ -239,7 +245,7 @@ impl ShardState {
     /// Memory of the entries and symbols in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        let symbols = self.classes.bytes() + self.attributes.bytes() + self.counting.names.bytes();
+        let symbols = self.classes.bytes() + self.attributes.bytes() + self.counting.memory_bytes();
         self.entry_bytes + symbols
     }
 
@@ -525,6 +531,7 @@ impl ShardState {
     ) -> u32 {
         let bucket = Bucket::containing(batch.received_at, self.options.bucket_nanos);
         let version = step.settings.current().set().version();
+        self.counting.departed.forget(tenant_number, trace_id);
         let phase = match prior {
             PriorVerdict::None => Phase::Open,
             PriorVerdict::Ask => {

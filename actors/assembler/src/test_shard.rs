@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use opentelemetry_proto::tonic::trace::v1::span::Link;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use parking_lot::Mutex;
-use spandrel_model::batch::SpanBatch;
+use spandrel_model::batch::{SpanBatch, SpanKind};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::otlp::scan_request;
 use spandrel_model::policy::{Limiters, PolicySet};
@@ -21,6 +22,7 @@ use super::{
     Applied, Depth, EarlierVerdict, Effects, HitLimits, PagingScope, PriorVerdict, ShardOptions,
     ShardSearch, ShardState, Step, VerdictHistory,
 };
+use crate::counting::Arrival;
 use crate::settings::CompiledSettings;
 
 pub(crate) const SECOND: u64 = UnixNanos::PER_SECOND;
@@ -44,6 +46,9 @@ pub(crate) struct TestSpan {
     pub(crate) duration_ms: u64,
     pub(crate) error: bool,
     pub(crate) route: Option<&'static str>,
+    pub(crate) kind: SpanKind,
+    /// The traces that it has links to.
+    pub(crate) links: &'static [u8],
 }
 
 pub(crate) fn span(id: u64, parent: u64) -> TestSpan {
@@ -56,6 +61,8 @@ pub(crate) fn span(id: u64, parent: u64) -> TestSpan {
         duration_ms: 10,
         error: false,
         route: None,
+        kind: SpanKind::Unspecified,
+        links: &[],
     }
 }
 
@@ -149,6 +156,12 @@ impl TestShard {
                     span.parent.to_be_bytes().to_vec()
                 },
                 name: span.name.to_owned(),
+                kind: span.kind as i32,
+                links: Vec::from_iter(span.links.iter().map(|target| Link {
+                    trace_id: vec![*target; 16],
+                    span_id: vec![1; 8],
+                    ..Link::default()
+                })),
                 start_time_unix_nano: at(span.start_ms),
                 end_time_unix_nano: at(span.start_ms + span.duration_ms),
                 attributes: span
@@ -195,11 +208,18 @@ impl TestShard {
 
     /// Makes spans durable and applies them.
     pub(crate) fn send(&mut self, trace: u8, spans: &[TestSpan]) -> Applied {
+        self.send_as(Arrival::Other, trace, spans)
+    }
+
+    pub(crate) fn send_as(&mut self, arrival: Arrival, trace: u8, spans: &[TestSpan]) -> Applied {
         let batch = self.batch(trace, spans);
         let lsn = self.next_lsn;
         self.next_lsn = lsn.next();
         let rows: Vec<u32> = (0u32..).take(batch.spans.len()).collect();
-        self.step(|state, step, effects| state.apply(lsn, &batch, &rows, step, effects))
+        self.step(|state, step, effects| match arrival {
+            Arrival::Own => state.apply_own(lsn, &batch, &rows, step, effects),
+            _ => state.apply_as(arrival, lsn, &batch, &rows, step, effects),
+        })
     }
 
     /// Advances the clock and runs a tick.

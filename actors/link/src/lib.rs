@@ -73,11 +73,13 @@ pub enum PeerService {
     Cold = 9,
     /// Copies of the counts of services.
     Counts = 10,
+    /// Requests to keep linked traces, and the search for them.
+    Flows = 11,
 }
 
 impl PeerService {
     /// Every service.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Raft,
         Self::Shards,
         Self::Query,
@@ -88,6 +90,7 @@ impl PeerService {
         Self::Tenants,
         Self::Cold,
         Self::Counts,
+        Self::Flows,
     ];
 
     /// The first protocol version with this service.
@@ -97,7 +100,7 @@ impl PeerService {
             Self::Raft | Self::Shards | Self::Query | Self::Membership => 1,
             Self::Copies | Self::Pages | Self::Inventory => 2,
             Self::Tenants => 4,
-            Self::Cold | Self::Counts => 5,
+            Self::Cold | Self::Counts | Self::Flows => 5,
         }
     }
 

@@ -161,3 +161,11 @@ pub const REMOVAL_ATTEMPTS: usize = 8;
 pub const COUNTS_STEP_BYTES: usize = 2 << 20;
 /// Minutes before its range in which the map looks for services. Calls to one that has died since are no external ones.
 pub const KNOWN_SERVICE_MINUTES: u32 = 24 * 60;
+
+/// Attempts to keep a trace by request while a verdict on it is being written.
+pub const PROMOTION_TRIES: usize = 50;
+/// Milliseconds between these attempts: about a commit.
+pub const PROMOTION_PAUSE_MS: u64 = 20;
+/// Most bytes of journal since the first span of a trace that is kept as a linked one. Until its page is written, a
+/// restart replays them.
+pub const MAX_LINKED_JOURNAL_BYTES: u64 = 2 << 30;

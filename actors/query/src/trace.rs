@@ -18,11 +18,10 @@ use spandrel_storage::block::FragmentLocation;
 use super::reader::{TraceParts, distinct_spans, holds};
 use super::removals::Attempts;
 use super::{QueryPort, block_error, storage_error, stored_decision, stored_fragments};
+use crate::limits::{PROMOTION_PAUSE_MS, PROMOTION_TRIES};
 
 /// Records that are read before a response starts, so that it can say whether it is complete.
 const CHECKED_RECORDS: usize = 64;
-/// Attempts to promote a trace while its verdict is being written.
-const PROMOTION_TRIES: usize = 50;
 
 /// One node's response about a trace.
 #[derive(Debug)]
@@ -303,38 +302,41 @@ impl QueryPort {
             match promotion {
                 Promotion::AlreadyKept(record) => return Ok(self.decision(&record)),
                 Promotion::Decided | Promotion::Busy => {
-                    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+                    tokio::time::sleep(std::time::Duration::from_millis(PROMOTION_PAUSE_MS)).await;
                 }
-                Promotion::Absent => {
-                    let (journal, owner) =
-                        (Arc::clone(&self.shared.storage.journal), tenant.clone());
-                    let look = move || journal.verdict(shard, &owner, trace_id);
-                    let found = self
-                        .shared
-                        .block(Stage::Query, look)
-                        .await
-                        .map_err(storage_error)?;
-                    match found {
-                        Some(record) if self.is_recoverable(&record).await => {
-                            earlier = Some(Box::new(record));
-                        }
-                        Some(record) if record.verdict == Verdict::Keep => {
-                            return Ok(self.decision(&record));
-                        }
-                        _ => {
-                            let message = "the journal does not hold the trace any more";
-                            return Err(PortError::new(ErrorClass::NotFound, "unknown", message)
-                                .with_tenant(tenant));
-                        }
+                Promotion::Absent => match self.newest_verdict(tenant, trace_id).await? {
+                    Some(record) if self.is_recoverable(&record).await => {
+                        earlier = Some(Box::new(record));
                     }
-                }
+                    Some(record) if record.verdict == Verdict::Keep => {
+                        return Ok(self.decision(&record));
+                    }
+                    _ => {
+                        let message = "the journal does not hold the trace any more";
+                        return Err(PortError::new(ErrorClass::NotFound, "unknown", message)
+                            .with_tenant(tenant));
+                    }
+                },
             }
         }
         let message = "the trace's verdict is not durable yet";
         Err(PortError::unavailable("busy", message, PRESSURE_RETRY_MS))
     }
 
-    async fn is_recoverable(&self, record: &VerdictRecord) -> bool {
+    /// The newest verdict on a trace in the journal.
+    pub(crate) async fn newest_verdict(
+        &self,
+        tenant: &TenantId,
+        trace_id: TraceId,
+    ) -> Result<Option<VerdictRecord>, PortError> {
+        let shard = self.shared.storage.shard(tenant, trace_id);
+        let (journal, owner) = (Arc::clone(&self.shared.storage.journal), tenant.clone());
+        let look = move || journal.verdict(shard, &owner, trace_id);
+        let found = self.shared.block(Stage::Query, look).await;
+        found.map_err(storage_error)
+    }
+
+    pub(crate) async fn is_recoverable(&self, record: &VerdictRecord) -> bool {
         if record.verdict == Verdict::Keep {
             return false;
         }

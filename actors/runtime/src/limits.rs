@@ -160,3 +160,8 @@ pub const COUNTS_CREDIT_SHARE: u64 = 8;
 pub const COUNTS_SILENT_MS: u64 = 15_000;
 /// Milliseconds after a range in which lost counts may belong to it: spans arrive after they have ended.
 pub const COUNTS_GAP_REACH_MS: u64 = 300_000;
+
+/// Most links, and most seeds, that wait for the linker's next round: enough for 260,000 a second, in 3 MiB.
+pub const MAX_FLOW_INBOX: usize = 65_536;
+/// The waiting links take at most one part in this many of the credit pool's size.
+pub const FLOW_INBOX_SHARE: u64 = 64;

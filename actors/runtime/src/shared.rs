@@ -17,6 +17,7 @@ use crate::cold::Archives;
 use crate::counts::Counts;
 use crate::env::Env;
 use crate::env::jobs::Jobs;
+use crate::flow_inbox::FlowInbox;
 use crate::quotas::Quotas;
 use crate::settings::in_force::SettingsInForce;
 use crate::settings::rules_in_force::RulesInForce;
@@ -34,6 +35,7 @@ pub struct Shared {
     pub cold: Archives,
     /// The statistics of services and the edges between them.
     pub counts: Counts,
+    pub flows: FlowInbox,
     pub settings: SettingsInForce,
     /// Memory for requests, trace entries and queries.
     pub pool: Arc<CreditPool>,
@@ -63,6 +65,7 @@ impl Shared {
             gauges: Gauges::new(storage.router.shards()),
             cold: Archives::new(&env, data_dir),
             counts: Counts::new(&env, node, data_dir, &pool),
+            flows: FlowInbox::new(pool.capacity()),
             settings: SettingsInForce::new(settings),
             pressure: Pressure::default(),
             copy_progress: CopyProgress::default(),

@@ -11,10 +11,12 @@ use futures_util::future::join_all;
 use metrics::gauge;
 use ractor::ActorRef;
 use spandrel_link::PeerService;
+use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId, TenantId};
 use spandrel_raft::ClusterState;
+use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{AssemblerMessage, Shared};
-use spandrel_storage::counts::{CountsError, Expiry};
+use spandrel_storage::counts::Expiry;
 use tokio::sync::{Mutex, oneshot};
 
 use crate::limits::{COUNTS_BARRIER_MS, COUNTS_DISK_SHARE, MAX_COUNTS_BYTES};
@@ -68,11 +70,15 @@ impl CountsNode {
     pub(crate) async fn flush(
         &self,
         assemblers: &[ActorRef<AssemblerMessage>],
-    ) -> Result<(), CountsError> {
-        wait_for(assemblers, false).await;
-        self.save().await?;
+    ) -> Result<(), PortError> {
+        let is_counted = wait_for(assemblers, false).await;
+        let failed = |message| PortError::unavailable("flush", message, PRESSURE_RETRY_MS);
+        self.save()
+            .await
+            .map_err(|error| failed(error.to_string()))?;
         self.announce().await;
-        Ok(())
+        let busy = || failed("the shards are too busy to count their last spans".to_owned());
+        is_counted.then_some(()).ok_or_else(busy)
     }
 
     /// Counts the edges of all open traces, before the assemblers stop. Returns false if one of them did not answer.

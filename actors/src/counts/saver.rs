@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metrics::gauge;
+use metrics::{counter, gauge};
 use spandrel_link::PeerService;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
+use spandrel_model::services::{CountTable, PropagationCheck};
 use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::counts::{CountsError, Gap, GapCause, NewOrigin, Origin, Save};
 use tokio::time::Instant;
@@ -26,6 +27,16 @@ pub(super) struct SaverState {
     written_at: Option<Instant>,
     is_failing: bool,
     has_stopped: bool,
+}
+
+/// The place of a save in the life of the process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    Running,
+    /// The last save, which has all counts.
+    CleanStop,
+    /// The last save, when counts may be missing.
+    UncleanStop,
 }
 
 impl SaverState {
@@ -73,23 +84,33 @@ impl CountsNode {
     }
 
     pub(super) async fn save(&self) -> Result<(), CountsError> {
-        self.save_as(None).await
+        self.save_at(Occasion::Running).await
     }
 
     /// Saves, and closes the origin if nothing can be missing. Otherwise the next start notes a gap.
     pub(super) async fn save_last(&self, is_settled: bool) -> Result<(), CountsError> {
         let is_whole = is_settled && !self.shared.counts.losses.has_uncounted();
-        self.save_as(Some(is_whole)).await
+        let occasion = if is_whole {
+            Occasion::CleanStop
+        } else {
+            Occasion::UncleanStop
+        };
+        self.save_at(occasion).await
     }
 
-    async fn save_as(&self, last: Option<bool>) -> Result<(), CountsError> {
+    async fn save_at(&self, occasion: Occasion) -> Result<(), CountsError> {
         let mut state = self.saver.lock().await;
         if state.has_stopped {
             return Ok(());
         }
-        state.has_stopped = last.is_some();
+        state.has_stopped = occasion != Occasion::Running;
         let (shared, mut next, began) = (Arc::clone(&self.shared), *state, Instant::now());
-        let work = move || (save(&shared, &mut next, last == Some(true), began), next);
+        let work = move || {
+            (
+                save(&shared, &mut next, occasion == Occasion::CleanStop, began),
+                next,
+            )
+        };
         let (saved, next) = self.shared.block(Stage::Count, work).await;
         match &saved {
             Ok(()) => self.shared.counts.note_current(self.shared.node, began),
@@ -156,7 +177,12 @@ fn save(
     open(shared, state)?;
     let (counts, at) = (&shared.counts, shared.env.now());
     let since = std::mem::replace(&mut state.taken_at, at);
-    let (taken, gaps) = (counts.table.lock().take(), counts.losses.unsaved());
+    let taken = {
+        let mut table = counts.table.lock();
+        report_propagation(&table);
+        table.take()
+    };
+    let gaps = counts.losses.unsaved();
     // An idle node writes now and then, so that the gap after a crash begins late.
     let idle = Duration::from_millis(COUNTS_IDLE_SAVE_MS);
     let is_recent = state
@@ -192,4 +218,18 @@ fn save(
     }
     totals.expire(at, hidden);
     Ok(())
+}
+
+fn report_propagation(table: &CountTable) {
+    for (tenant, results) in table.propagation() {
+        for check in PropagationCheck::ALL {
+            let (checked, faulty) = results.of(check);
+            let labels = [
+                ("tenant", tenant.to_string()),
+                ("check", check.as_str().to_owned()),
+            ];
+            counter!("spandrel_propagation_checked_total", &labels).increment(checked);
+            counter!("spandrel_propagation_faults_total", &labels).increment(faulty);
+        }
+    }
 }

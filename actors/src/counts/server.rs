@@ -11,6 +11,7 @@ use spandrel_runtime::wire::{CountsPart, CountsPiece, CountsPull, CountsRequest,
 use spandrel_storage::counts::Piece;
 
 use super::CountsNode;
+use super::mirror::Pulled;
 use crate::limits::COUNTS_PART_BYTES;
 
 pub(super) struct CountsServer(pub(super) Weak<CountsNode>);
@@ -31,7 +32,11 @@ impl PeerHandler for CountsServer {
             let answer = match request {
                 Body::Pull(pull) => node.part(pull).await,
                 Body::Announcement(_) => {
-                    let pulled = node.pull(from).await.map(|_| Bytes::new());
+                    let mut pulled = Some(Pulled::Part);
+                    while pulled == Some(Pulled::Part) && !reply.is_closed() {
+                        pulled = node.pull(from).await;
+                    }
+                    let pulled = (pulled == Some(Pulled::All)).then(Bytes::new);
                     pulled.ok_or_else(|| "the counts were not copied".to_owned())
                 }
             };

@@ -19,6 +19,7 @@ pub struct PeerRouter {
     tenants: Slot,
     cold: Slot,
     counts: Slot,
+    flows: Slot,
 }
 
 type Slot = RwLock<Option<Arc<dyn PeerHandler>>>;
@@ -53,6 +54,7 @@ impl PeerRouter {
             PeerService::Tenants => &self.tenants,
             PeerService::Cold => &self.cold,
             PeerService::Counts => &self.counts,
+            PeerService::Flows => &self.flows,
         }
     }
 }

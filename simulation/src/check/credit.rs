@@ -7,7 +7,7 @@ use spandrel_actors::CreditAccount;
 use super::{Violation, violation};
 
 fn held(account: &CreditAccount) -> u64 {
-    account.held_by_entries + account.held_by_counts
+    account.held_by_entries + account.held_by_counts + account.held_by_linker
 }
 
 /// Holds at any time.
@@ -50,7 +50,8 @@ mod tests {
             peak: 90,
             used: 40,
             held_by_entries: 30,
-            held_by_counts: 10,
+            held_by_counts: 6,
+            held_by_linker: 4,
             entry_bytes: 45,
         };
         assert_eq!(credit_is_held_by_entries(&sound), Ok(()));

@@ -268,6 +268,15 @@ impl SpanBatch {
         std::str::from_utf8(slice.of(&self.buffer)).unwrap_or_default()
     }
 
+    /// The name of a context's service, or the default for one without a name.
+    #[must_use]
+    pub fn service(&self, context: &Context) -> &[u8] {
+        match self.bytes(context.service) {
+            b"" => UNKNOWN_SERVICE.as_bytes(),
+            name => name,
+        }
+    }
+
     /// The context of a span.
     #[must_use]
     pub fn context(&self, span: &SpanHeader) -> Context {
@@ -301,10 +310,7 @@ impl SpanBatch {
         let services = self
             .contexts
             .iter()
-            .map(|context| match self.text(context.service) {
-                "" => UNKNOWN_SERVICE,
-                name => name,
-            });
+            .map(|context| std::str::from_utf8(self.service(context)).unwrap_or(UNKNOWN_SERVICE));
         let counted = services.zip(counts).filter(|(_, count)| *count > 0);
         counted.collect()
     }

@@ -137,6 +137,16 @@ pub const MAX_POLICY_YAML_DEPTH: usize = 32;
 pub const MAX_POLICY_ALIAS_EVENTS: usize = 10_000;
 /// Deepest nesting of policies (`and` in `composite` in ...); evaluation recurses this deep.
 pub const MAX_POLICY_DEPTH: usize = 8;
+/// Most linked traces that one failed trace keeps in each direction: as many as a span has links.
+pub const MAX_FLOW_TRACES: u64 = 128;
+/// Most links between a failed trace and one that it keeps.
+pub const MAX_FLOW_HOPS: u64 = 8;
+/// Shortest `flows.max_wait` in milliseconds: nodes tell each other of failed traces once a second.
+pub const MIN_FLOW_WAIT_MS: u64 = 5_000;
+/// Longest `flows.max_wait` in milliseconds: a linked keep makes a restart replay the journal from its first span.
+pub const MAX_FLOW_WAIT_MS: u64 = 3_600_000;
+/// Most linked traces that a node asks for in a second: each takes a lookup in the journal and a commit.
+pub const MAX_FLOW_TRACES_PER_SECOND: u64 = 500;
 /// Most top-level policies of a file.
 pub const MAX_POLICIES: usize = 128;
 /// Most distinct conditions on spans and tiers of a policy file: one bit each of `policy::LeafBits`.

@@ -33,7 +33,7 @@ pub enum Trigger {
     Pressure = 4,
     /// A late span made the policy say keep.
     LateSpan = 5,
-    /// A user asked to keep the trace.
+    /// A user asked to keep the trace, or it is linked to a failed one.
     Promoted = 6,
 }
 
@@ -153,6 +153,9 @@ impl VerdictRecord {
 pub const NO_POLICY: u16 = u16::MAX;
 /// [`VerdictRecord::policy`] of a trace that a user promoted.
 pub const PROMOTED_POLICY: u16 = u16::MAX - 1;
+/// [`VerdictRecord::policy`] of a trace that is kept because it is linked to a failed one. Its probability is 0: the
+/// traces that were sampled already stand for it.
+pub const LINKED_POLICY: u16 = u16::MAX - 2;
 /// [`VerdictRecord::probability`] of a trace that is always kept.
 pub const CERTAIN: u64 = 1 << 32;
 

@@ -9,10 +9,13 @@ use std::hash::Hasher;
 use foldhash::fast::FoldHasher;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::services::limits::MAX_COUNTED_NAME_BYTES;
-use spandrel_model::services::{EdgeKind, Minute, OTHER, RowKey, Subject, TenantCounter};
+use spandrel_model::services::{
+    EdgeKind, Minute, OTHER, PropagationCheck, RowKey, Subject, TenantCounter,
+};
 use spandrel_model::summary::SpanClass;
 
-use crate::entry::Entry;
+use super::departed::PeerCall;
+use crate::entry::{Entry, Phase};
 use crate::state::ShardState;
 use crate::symbols::{Symbol, Symbols};
 
@@ -66,6 +69,7 @@ impl Symbol for Name {
 /// A span that waits for settling. Each of its names holds a reference to a symbol.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Call {
+    /// Zero unless the span decides about the edge of its parent.
     pub(crate) parent: [u8; 8],
     pub(crate) nanos: u64,
     /// Its row in the entry.
@@ -149,7 +153,7 @@ impl ShardState {
     }
 
     /// Counts the edges of an entry's calls, and empties the list. External peers count only if the entry has waited for
-    /// children and would have them all.
+    /// children and would have them all. Those of a trace that is written to its page early go on waiting.
     pub(crate) fn settle(&mut self, slot: u32) {
         let entry = self.slots[slot as usize].as_mut();
         let Some(entry) = entry.filter(|entry| !entry.calls.list.is_empty()) else {
@@ -165,9 +169,12 @@ impl ShardState {
                 classes: &self.classes,
                 names: &self.counting.names,
                 counter: table.of(&self.tenants[entry.tenant as usize]),
+                waiting: Vec::new(),
             };
             settling.count_callers(&mut calls);
             let has_orphans = settling.count_rest(&calls);
+            settling.check_propagation(&calls);
+            self.counting.departed.add(entry, settling.waiting);
             entry.calls.lacks_children |= has_orphans;
         }
         let names = calls.iter().flat_map(|call| [call.service, call.target]);
@@ -183,6 +190,8 @@ struct Settling<'a, 't> {
     classes: &'a Symbols<SpanClass>,
     names: &'a Symbols<Name>,
     counter: TenantCounter<'t>,
+    /// Calls of peers that may still answer.
+    waiting: Vec<PeerCall>,
 }
 
 impl<'a> Settling<'a, '_> {
@@ -196,11 +205,20 @@ impl<'a> Settling<'a, '_> {
         self.names.get(number).map_or(&[], |name| &name.0)
     }
 
-    fn count(&mut self, call: &Call, kind: EdgeKind, other: &[u8], has_failed: bool) {
-        let service = match self.class(call.row) {
+    fn service(&self, call: &Call) -> &'a [u8] {
+        match self.class(call.row) {
             Some(class) => class.service.as_bytes(),
             None => self.name(call.service),
-        };
+        }
+    }
+
+    /// Whether the entry has had all spans of its trace so far.
+    fn is_whole(&self) -> bool {
+        !self.entry.calls.lacks_children && !self.entry.partial
+    }
+
+    fn count(&mut self, call: &Call, kind: EdgeKind, other: &[u8], has_failed: bool) {
+        let service = self.service(call);
         let (sheet, key) = (
             (Subject::Edges, call.minute),
             RowKey::of_edge(service, kind, other),
@@ -270,8 +288,8 @@ impl<'a> Settling<'a, '_> {
 
     /// Counts consumers, external peers, and servers without a parent. Returns whether there were such servers.
     fn count_rest(&mut self, calls: &[Call]) -> bool {
-        let entry = self.entry;
-        let knows_children = entry.calls.is_idle && !entry.calls.lacks_children && !entry.partial;
+        let (entry, is_whole) = (self.entry, self.is_whole());
+        let is_paged = matches!(&entry.phase, Phase::Kept(kept) if kept.paging);
         let mut has_orphans = false;
         for call in calls.iter().filter(|call| call.has_edge) {
             let lacks = |kind| self.child(calls, call.row, kind).is_none();
@@ -279,8 +297,14 @@ impl<'a> Settling<'a, '_> {
                 SpanKind::Server if !call.has_caller => EdgeKind::FromUnknown,
                 SpanKind::Consumer if lacks(SpanKind::Consumer) => EdgeKind::FromQueue,
                 SpanKind::Client
-                    if knows_children && lacks(SpanKind::Server) && lacks(SpanKind::Client) =>
+                    if is_whole && lacks(SpanKind::Server) && lacks(SpanKind::Client) =>
                 {
+                    if !entry.calls.is_idle {
+                        let names = [self.service(call), self.name(call.target)];
+                        self.waiting
+                            .extend(is_paged.then(|| PeerCall::new(call, names)));
+                        continue;
+                    }
                     EdgeKind::ToExternal
                 }
                 _ => continue,
@@ -289,5 +313,23 @@ impl<'a> Settling<'a, '_> {
             self.count(call, kind, self.name(call.target), false);
         }
         has_orphans
+    }
+
+    /// Checks the servers and the root of a trace that has ended. An unfinished one would look broken.
+    fn check_propagation(&mut self, calls: &[Call]) {
+        let entry = self.entry;
+        if !(self.is_whole() && entry.calls.is_idle && entry.has_root) {
+            return;
+        }
+        for call in calls.iter().filter(|call| call.has_edge) {
+            let (check, is_sound) = match call.kind {
+                SpanKind::Server => (PropagationCheck::OrphanSpan, call.has_caller),
+                SpanKind::Consumer if call.row == entry.root_row => {
+                    (PropagationCheck::UnlinkedConsumer, entry.flow.has_links)
+                }
+                _ => continue,
+            };
+            self.counter.check(check, !is_sound);
+        }
     }
 }

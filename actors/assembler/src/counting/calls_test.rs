@@ -8,11 +8,11 @@ use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use parking_lot::Mutex;
 use spandrel_model::batch::SpanKind::{self, Client, Consumer, Internal, Producer, Server};
 use spandrel_model::otlp::{CUT_KEY, scan_request};
-use spandrel_model::services::{CountTable, Totals};
+use spandrel_model::services::{CountTable, PropagationCheck, Totals};
 use spandrel_model::splitmix;
 use spandrel_test_spans::{encoded, of_service, text};
 
-use crate::test_shard::{ERRORS_ONLY, TestShard};
+use crate::test_shard::{ERRORS_ONLY, EVERYTHING, TestShard};
 
 /// Longer than the default `idle`, and shorter than `max_age`.
 const IDLE_SECONDS: u64 = 15;
@@ -300,4 +300,56 @@ fn a_placeholder_is_not_counted() {
         (Vec::from_iter(spans.into_keys()), edges),
         (vec!["shop".to_owned()], Sums::new())
     );
+}
+
+#[test]
+fn a_flush_loses_no_external_peer_unless_the_trace_goes_on() {
+    for (goes_on, edges) in [(false, "shop > psp"), (true, "unknown > psp")] {
+        let mut shard = CountingShard::new();
+        let failed = Sent {
+            is_error: true,
+            ..sent(2, 1, "shop", Client)
+        };
+        shard.apply(&[sent(1, 0, "shop", Internal), failed], true);
+        let (state, now) = (&mut shard.shard.state, shard.shard.now);
+        let kept = state.collect_kept(now, EVERYTHING, &|_| "".into());
+        state.paged(&[kept[0].paged()]);
+        assert_eq!(state.traces(), 0);
+        shard.wait(1);
+        assert_eq!(shard.edges(), [""; 0]);
+        if goes_on {
+            shard.apply(&[sent(3, 2, "psp", Server)], true);
+        }
+        shard.wait(3_600);
+        assert_eq!(shard.edges(), [edges]);
+        assert_eq!(shard.shard.state.counting.memory_bytes(), 0);
+    }
+}
+
+#[test]
+fn propagation_is_checked_in_traces_that_have_ended() {
+    let checked = |spans: &[Sent]| {
+        let mut shard = CountingShard::new();
+        shard.apply(spans, true);
+        shard.wait(3_600);
+        let table = shard.table.lock();
+        let (_, results) = table.propagation().next().unwrap();
+        PropagationCheck::ALL.map(|check| results.of(check))
+    };
+    let (child, orphan) = (
+        sent(2, 1, "pay", Server),
+        sent(4, 3, "unknown_service:java", Server),
+    );
+    let root = sent(1, 0, "mail", Consumer);
+    assert_eq!(
+        checked(&[root, child, orphan.clone()]),
+        [(3, 1), (2, 1), (1, 1)]
+    );
+    assert_eq!(
+        checked(&[orphan]),
+        [(1, 1), (0, 0), (0, 0)],
+        "it has no root"
+    );
+    let queued = [sent(1, 0, "shop", Producer), sent(2, 1, "mail", Consumer)];
+    assert_eq!(checked(&queued), [(2, 0), (0, 0), (0, 0)]);
 }

@@ -3,6 +3,7 @@
 mod calls;
 #[cfg(test)]
 mod calls_test;
+mod departed;
 
 use std::sync::Arc;
 
@@ -11,13 +12,15 @@ use spandrel_model::batch::{SpanBatch, SpanHeader, SpanKind, StatusCode};
 use spandrel_model::ids::Lsn;
 use spandrel_model::limits::UNKNOWN_SERVICE;
 use spandrel_model::services::{
-    CountTable, EdgeKind, Minute, RowKey, Subject, TargetKind, TenantCounter, UNNAMED,
+    CountTable, EdgeKind, Minute, PropagationCheck, RowKey, Subject, TargetKind, TenantCounter,
+    UNNAMED,
 };
 
 use super::entry::{Entry, NO_CLASS};
 use super::state::{Applied, Effects, ShardState, Step};
 use super::symbols::Symbols;
 use calls::{Call, Name};
+use departed::Departed;
 
 pub(crate) use calls::Calls;
 
@@ -48,6 +51,7 @@ pub(crate) struct Counting {
     pub(crate) names: Symbols<Name>,
     /// Empty between two records.
     pub(crate) new_spans: Vec<NewSpan>,
+    pub(crate) departed: Departed,
     /// Room for the name of a database.
     database: Vec<u8>,
 }
@@ -58,8 +62,14 @@ impl Counting {
             table: None,
             names: Symbols::new(seed),
             new_spans: Vec::new(),
+            departed: Departed::default(),
             database: Vec::new(),
         }
+    }
+
+    /// Its memory in bytes, without the calls in entries.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.names.bytes() + self.departed.memory_bytes()
     }
 }
 
@@ -88,6 +98,7 @@ impl ShardState {
         effects: &mut Effects,
     ) -> Applied {
         let applied = self.apply_as(Arrival::Own, lsn, batch, rows, step, effects);
+        self.note_links(batch, step);
         self.count_new_spans(batch);
         applied
     }
@@ -99,6 +110,7 @@ impl ShardState {
             names,
             new_spans,
             database,
+            ..
         } = &mut self.counting
         else {
             return self.counting.new_spans.clear();
@@ -113,7 +125,7 @@ impl ShardState {
             };
             let named = Named {
                 span,
-                service: or(batch.bytes(context.service), UNKNOWN_SERVICE),
+                service: batch.service(context),
                 target: target_name(batch, span, database),
                 minute: Minute::of_span(span.start, received),
             };
@@ -135,6 +147,8 @@ impl Named<'_> {
         let (nanos, is_error) = (span.end.since(span.start), span.status == StatusCode::Error);
         let key = RowKey::of_span([self.service, operation, version], span);
         counter.count((Subject::Spans, self.minute), key, nanos, is_error);
+        let is_unnamed = self.service.starts_with(UNKNOWN_SERVICE.as_bytes());
+        counter.check(PropagationCheck::UnknownService, is_unnamed);
         let edge = match (span.kind, span.target.kind) {
             (SpanKind::Producer, _) => EdgeKind::ToQueue,
             (SpanKind::Client, TargetKind::Database) => EdgeKind::ToDatabase,
@@ -171,7 +185,7 @@ impl Named<'_> {
             }
         };
         entry.calls.push(Call {
-            parent,
+            parent: if is_child { parent } else { [0; 8] },
             nanos: span.end.since(span.start),
             row,
             minute: self.minute,
@@ -185,19 +199,11 @@ impl Named<'_> {
     }
 }
 
-fn or<'a>(name: &'a [u8], default: &'static str) -> &'a [u8] {
-    if name.is_empty() {
-        default.as_bytes()
-    } else {
-        name
-    }
-}
-
 /// The name of the other end of a span's call.
 fn target_name<'a>(batch: &'a SpanBatch, span: &SpanHeader, room: &'a mut Vec<u8>) -> &'a [u8] {
     let name = batch.bytes(span.target.name);
     match span.kind {
-        SpanKind::Producer | SpanKind::Consumer => or(name, UNNAMED),
+        SpanKind::Producer | SpanKind::Consumer if name.is_empty() => UNNAMED.as_bytes(),
         _ if span.target.namespace.is_empty() => name,
         _ => {
             room.clear();

@@ -6,6 +6,7 @@
 
 mod counts;
 mod holder_parts;
+mod linked;
 mod merge;
 #[cfg(test)]
 mod merge_test;

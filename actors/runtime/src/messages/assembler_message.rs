@@ -1,8 +1,8 @@
 //! Messages to a shard's assembler actor.
 
 use spandrel_assembler::{
-    Behind, Depth, Differs, EarlierVerdict, EntryView, KeptTrace, LiveNames, LiveTrace, MemoryHits,
-    PagedTrace, PagingScope, Promotion, Recall, ResyncTrace, ShardSearch, ShippedTrace,
+    Behind, Depth, Differs, EarlierVerdict, EntryView, KeptTrace, Linking, LiveNames, LiveTrace,
+    MemoryHits, PagedTrace, PagingScope, Promotion, Recall, ResyncTrace, ShardSearch, ShippedTrace,
 };
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
@@ -98,6 +98,13 @@ pub enum AssemblerMessage {
         TraceId,
         Option<Box<VerdictRecord>>,
         oneshot::Sender<Promotion>,
+    ),
+    /// A step towards keeping a trace that is linked to a failed one.
+    KeepLinked(
+        TenantId,
+        TraceId,
+        Option<Box<VerdictRecord>>,
+        oneshot::Sender<Linking>,
     ),
     /// Decides traces early until about this many bytes are free.
     DecideEarly(u64),

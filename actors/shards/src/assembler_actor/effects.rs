@@ -9,8 +9,11 @@ use crate::limits::RECORD_VERDICTS;
 use crate::writer::WriterMessage;
 
 impl AssemblerState {
-    /// Performs the effects other than verdicts: recalls and queries to the journal.
+    /// Performs the effects other than verdicts: news for the linker, recalls, and queries to the journal.
     pub(super) fn perform(&mut self, myself: &ActorRef<AssemblerMessage>) {
+        if let Some(news) = self.state.take_flow_news() {
+            self.shared.flows.add(news);
+        }
         let Some(writer) = self.connections.writer.get().cloned() else {
             return;
         };

@@ -148,7 +148,9 @@ impl Actor for Assembler {
             // A client waits for the result of a promotion.
             let sends = matches!(
                 message,
-                AssemblerMessage::Tick | AssemblerMessage::Promote(..)
+                AssemblerMessage::Tick
+                    | AssemblerMessage::Promote(..)
+                    | AssemblerMessage::KeepLinked(..)
             );
             state.handle(message);
             if sends || !state.verdicts_can_wait() {
@@ -263,6 +265,13 @@ impl AssemblerState {
                         .promote_dropped(*earlier, &step, &mut self.effects),
                 };
                 let _ = reply.send(promotion);
+            }
+            AssemblerMessage::KeepLinked(tenant, trace_id, checked, reply) => {
+                let (checked, effects) = (checked.map(|drop| *drop), &mut self.effects);
+                let _ = reply.send(
+                    self.state
+                        .keep_linked(&tenant, trace_id, checked, &step, effects),
+                );
             }
             AssemblerMessage::Counted { settles, reply } => {
                 if settles {

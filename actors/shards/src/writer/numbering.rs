@@ -75,10 +75,7 @@ impl WriterState {
     /// The followers that get a frame as the entry node built it: this node must lead all of its shards and accept spans
     /// for them now, and the shards must have the same followers, which read such frames.
     fn common_followers(&self, frame: &ForwardedFrame, full: &[NodeId]) -> Option<LiveSet> {
-        if full.contains(&self.shared.node)
-            || self.refuses_spans
-            || self.shared.env.buggify.triggers(Site::SpansNotTaken)
-        {
+        if full.contains(&self.shared.node) || !self.takes_spans() {
             return None;
         }
         let mut common: Option<LiveSet> = None;
@@ -96,6 +93,10 @@ impl WriterState {
         common.filter(|followers| self.shared.pressure.followers.read_numbered(followers))
     }
 
+    fn takes_spans(&self) -> bool {
+        !self.refuses_spans && !self.shared.env.buggify.triggers(Site::SpansNotTaken)
+    }
+
     /// Returns the nodes whose disks have no room for spans, of this node and its followers.
     fn full_nodes(&self) -> Vec<NodeId> {
         let mut full = self.shared.pressure.followers.with_full_disk();
@@ -108,6 +109,7 @@ impl WriterState {
     /// Numbers a record. Defers it while writes of its shard are paused; refuses it when this node does not lead the shard.
     fn number(&mut self, record: Record, full: &[NodeId], groups: &mut Vec<Group>) {
         let (me, shard) = (self.shared.node, record.shard());
+        let is_refused = matches!(record, Record::Spans(_)) && !self.takes_spans();
         let Some(primary) = self.shards.led_mut(shard) else {
             // Verdicts of a term that is over are dropped: the next primary decides.
             if let Record::Spans(part) = record {
@@ -119,9 +121,7 @@ impl WriterState {
             return self.pauses.defer(record);
         }
         if let Record::Spans(part) = &record {
-            let refuses =
-                self.refuses_spans || self.shared.env.buggify.triggers(Site::SpansNotTaken);
-            if refuses || !primary.accepts_spans() {
+            if is_refused || !primary.accepts_spans() {
                 return part.ticket.clone().refuse(shard);
             }
             let lacks_disk = full.contains(&me) || primary.has_follower_among(full);

@@ -133,10 +133,11 @@ impl Surveyor<'_> {
         let sampled = |found: FoundTrace| Sampled {
             stored,
             // If the sample includes dropped traces, the kept ones do not represent them.
-            sent: if self.request.include_dropped || found.probability <= 0.0 {
-                stored
-            } else {
-                stored / found.probability
+            sent: match found.probability {
+                _ if self.request.include_dropped => stored,
+                // No sampler chose a linked trace, so the sampled ones already stand for it.
+                ..=0.0 => 0.0,
+                probability => stored / probability,
             },
             found,
         };

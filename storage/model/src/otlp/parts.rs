@@ -3,8 +3,10 @@
 
 use super::number;
 use super::value::{RawValue, Value, walk_key_value};
-use super::wire::{Field, Reader, low_i32};
+use super::walk::parse_trace_id;
+use super::wire::{Field, Reader, low_i32, put_bytes_field};
 use crate::batch::{SpanKind, StatusCode};
+use crate::ids::TraceId;
 use crate::limits::UNKNOWN_SERVICE;
 
 /// The fields of a `Span` message that occur once.
@@ -131,6 +133,26 @@ pub fn links_of(span: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Each trace id in a `Link` message. A valid one has exactly one.
 pub fn linked_traces(link: &[u8]) -> impl Iterator<Item = &[u8]> {
     repeated(link, number::LINK_TRACE_ID)
+}
+
+/// The traces that the links of a `Span` message lead to. Links without a valid trace id are left out.
+pub fn link_targets(span: &[u8]) -> impl Iterator<Item = TraceId> {
+    links_of(span).filter_map(|link| parse_trace_id(single(link, number::LINK_TRACE_ID)))
+}
+
+/// The links of a `Span` message, as fields of such a message, with nothing but their trace ids. It is empty only if
+/// the span has no link.
+#[must_use]
+pub fn bare_links(span: &[u8]) -> Vec<u8> {
+    let (mut bare, mut link) = (Vec::new(), Vec::new());
+    for whole in links_of(span) {
+        link.clear();
+        if let Some(id) = parse_trace_id(single(whole, number::LINK_TRACE_ID)) {
+            put_bytes_field(&mut link, number::LINK_TRACE_ID, &id.0);
+        }
+        put_bytes_field(&mut bare, number::SPAN_LINKS, &link);
+    }
+    bare
 }
 
 /// The time of an `Event` message.

@@ -130,7 +130,7 @@ impl<'a> TargetKeys<'a> {
 
     /// The facts of a span of this kind.
     #[inline(always)]
-    pub(super) fn target(&self, kind: SpanKind, has_links: bool) -> Target {
+    pub(super) fn target(&self, kind: SpanKind, links: Slice) -> Target {
         let none = Best::default();
         let (kind, name, namespace) = match kind {
             SpanKind::Producer | SpanKind::Consumer => (TargetKind::Queue, self.queue, none),
@@ -148,7 +148,8 @@ impl<'a> TargetKeys<'a> {
             kind,
             name: name.slice(),
             namespace: namespace.slice(),
-            is_poll: self.operation.text == b"receive" && !self.shows_message && !has_links,
+            is_poll: self.operation.text == b"receive" && !self.shows_message && links.is_empty(),
+            links,
             is_placeholder: self.is_placeholder,
         }
     }
@@ -184,7 +185,7 @@ mod tests {
             keys.note(key.as_bytes(), &Value::Text(text));
             offset += value.len();
         }
-        let found = keys.target(kind, false);
+        let found = keys.target(kind, Slice::default());
         let text = |slice: Slice| String::from_utf8_lossy(slice.of(buffer.as_bytes()));
         let line = format!(
             "{:?} {} {}",

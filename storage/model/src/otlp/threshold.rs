@@ -19,13 +19,13 @@ const CERTAIN: u64 = crate::verdict::CERTAIN;
 /// The probability applies to the traces that Spandrel received, so it is multiplied by that of a threshold from the
 /// client. A decision by a hash of the trace id can keep a trace whose randomness is below the new threshold: a
 /// sufficient `rv` is then written too. Other members and subkeys stay; the changed member moves to the front, as W3C
-/// Trace Context requires.
+/// Trace Context requires. With the probability 0 no sampler has chosen the trace, so its threshold is removed.
 #[must_use]
 pub fn with_sampling_threshold(span: &[u8], probability_2_32: u64) -> Cow<'_, [u8]> {
     if probability_2_32 >= CERTAIN {
         return Cow::Borrowed(span);
     }
-    match rewritten(span, probability_2_32.max(1)) {
+    match rewritten(span, probability_2_32) {
         Ok(Some(bytes)) => Cow::Owned(bytes),
         Ok(None) | Err(_) => Cow::Borrowed(span),
     }
@@ -51,33 +51,39 @@ fn rewritten(span: &[u8], probability: u64) -> Result<Option<Vec<u8>>, WireFault
         return Ok(None);
     };
     let trace_id = TraceId(trace_id.try_into().unwrap_or([u8::MAX; 16]));
+    if probability == 0 && OtelState::parse(trace_state).threshold.is_none() {
+        return Ok(None);
+    }
     let trace_state = with_threshold(trace_state, trace_id, probability);
     put_bytes_field(&mut out, number::TRACE_STATE, trace_state.as_bytes());
     Ok(Some(out))
 }
 
 /// `probability` must be between 1 and 2^32 - 1.
-fn with_threshold(trace_state: &str, trace_id: TraceId, probability: u64) -> String {
-    let earlier = OtelState::parse(trace_state);
+fn threshold_subkeys(earlier: &OtelState, trace_id: TraceId, probability: u64) -> Vec<String> {
     let threshold = combined(earlier.threshold.unwrap_or(0), probability);
-    let mut text = format!("ot=th:{}", threshold_text(threshold));
-    let id_randomness = randomness_of(trace_id);
-    if earlier.randomness.is_none() && id_randomness < threshold {
+    let mut subkeys = vec![format!("th:{}", threshold_text(threshold))];
+    if earlier.randomness.is_none() && randomness_of(trace_id) < threshold {
         let randomness = derived_randomness(trace_id).max(threshold);
-        text.push_str(&format!(";rv:{randomness:014x}"));
+        subkeys.push(format!("rv:{randomness:014x}"));
     }
+    subkeys
+}
+
+fn with_threshold(trace_state: &str, trace_id: TraceId, probability: u64) -> String {
+    let mut subkeys = match probability {
+        0 => Vec::new(),
+        _ => threshold_subkeys(&OtelState::parse(trace_state), trace_id, probability),
+    };
     let ours = otel_member(trace_state).unwrap_or_default().split(';');
-    for subkey in ours.filter(|subkey| !subkey.is_empty() && !subkey.starts_with("th:")) {
-        text.push(';');
-        text.push_str(subkey);
-    }
-    for member in trace_state.split(',') {
-        if !member.trim().is_empty() && member_value(member).is_none() {
-            text.push(',');
-            text.push_str(member.trim());
-        }
-    }
-    text
+    let ours = ours.filter(|subkey| !subkey.is_empty() && !subkey.starts_with("th:"));
+    subkeys.extend(ours.map(str::to_owned));
+    let own = (!subkeys.is_empty()).then(|| format!("ot={}", subkeys.join(";")));
+    let others = trace_state.split(',');
+    let others =
+        others.filter(|member| !member.trim().is_empty() && member_value(member).is_none());
+    let members = own.as_deref().into_iter().chain(others.map(str::trim));
+    Vec::from_iter(members).join(",")
 }
 
 /// The threshold that corresponds to two sampling decisions in a row.
@@ -108,6 +114,8 @@ mod tests {
     fn thresholds_are_set_and_multiplied() {
         for (before, probability, after) in [
             ("", HALF, "ot=th:8"),
+            ("", 0, ""),
+            ("a=b,ot=th:8", 0, "a=b"),
             ("", CERTAIN / 100, "ot=th:fd70a3d8"),
             ("a=1, b=2", CERTAIN / 4, "ot=th:c,a=1,b=2"),
             (

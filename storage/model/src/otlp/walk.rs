@@ -99,8 +99,9 @@ impl Walker<'_> {
         let mut rewrite = false;
         let mut fault = None;
         let mut target = TargetKeys::default();
-        let mut rest = message;
+        let (mut rest, mut links) = (message, Slice::default());
         while !rest.is_empty() {
+            let before = rest;
             let (number, field) = rest.field()?;
             match number {
                 1 => trace_id = field.bytes()?,
@@ -125,7 +126,11 @@ impl Walker<'_> {
                     event_count += 1;
                     rewrite |= self.event(field.bytes()?, attributes)?;
                 }
-                13 => {
+                number::SPAN_LINKS => {
+                    if link_count == 0 {
+                        links.offset = before.slice().offset;
+                    }
+                    links.len = rest.slice().offset.saturating_sub(links.offset);
                     link_count += 1;
                     rewrite |= self.link(field.bytes()?, attributes)?;
                 }
@@ -162,7 +167,7 @@ impl Walker<'_> {
             flags,
             hash: 0,
             attributes: Run::default(),
-            target: target.target(SpanKind::from_wire(kind), link_count > 0),
+            target: target.target(SpanKind::from_wire(kind), links),
         };
         check_text(name)?;
         check_text(trace_state)?;
@@ -506,7 +511,7 @@ fn walk_strings(mut message: Reader<'_>, last: u32) -> Result<(), WireFault> {
 }
 
 /// Accepts 16 bytes, or 8 that are padded on the left; not all zero.
-fn parse_trace_id(bytes: &[u8]) -> Option<TraceId> {
+pub(super) fn parse_trace_id(bytes: &[u8]) -> Option<TraceId> {
     let id = match *bytes {
         [a, b, c, d, e, f, g, h] => [0, 0, 0, 0, 0, 0, 0, 0, a, b, c, d, e, f, g, h],
         _ => bytes.try_into().ok()?,

@@ -16,3 +16,5 @@ policies:
   - name: healthy
     type: throughput
     traces_per_second: 100   # per node; above it traces are sampled down to it
+
+flows: {}   # keep the producers and consumers that are linked to a failed trace

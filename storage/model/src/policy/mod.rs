@@ -11,6 +11,7 @@
 mod compile;
 mod decide;
 mod error;
+mod flows;
 mod import;
 mod limiters;
 mod other_types;
@@ -24,12 +25,14 @@ pub use decide::tiers::TierBits;
 pub use decide::upstream::Upstream;
 pub(crate) use decide::upstream::derived_randomness;
 pub use error::PolicyError;
+pub use flows::{Flows, LINKED};
 pub use import::{Import, import_collector};
 pub use limiters::Limiters;
+pub use limiters::bucket::Bucket as TokenBucket;
 pub use set::PolicySet;
 
 /// The policy of a new cluster: keep traces with errors and those slower than 1 s; keep up to 100 healthy traces a
-/// second per node, and sample them down to that rate when there are more.
+/// second per node, and sample them down to that rate when there are more; keep the traces that are linked to a failed one.
 pub const DEFAULT_POLICY: &str = include_str!("default.yaml");
 /// The policy of `--keep-all`: keep every trace.
 pub const KEEP_ALL_POLICY: &str = include_str!("keep_all.yaml");

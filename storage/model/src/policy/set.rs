@@ -14,6 +14,7 @@ use super::decide::leaf::{Leaf, LeafTest, SERVICE_KEY};
 use super::decide::priority::Priorities;
 use super::decide::tiers::TierBits;
 use super::error::PolicyError;
+use super::flows::{Flows, LINKED};
 use super::import::find::explain;
 use super::limiters::{LimiterSpec, Limiters};
 use super::other_types::Effect;
@@ -24,7 +25,7 @@ use crate::interest::Interests;
 use crate::limits::{MAX_DECISION_MS, MAX_POLICIES, MIN_DECISION_MS};
 use crate::predicate::Predicate;
 use crate::query::Field;
-use crate::verdict::{CERTAIN, LimiterReading, NO_POLICY, PROMOTED_POLICY, Verdict};
+use crate::verdict::{CERTAIN, LINKED_POLICY, LimiterReading, NO_POLICY, PROMOTED_POLICY, Verdict};
 
 /// Default of `decision.idle`: SDKs export every 5 s by default.
 const DEFAULT_IDLE_MS: u64 = 10_000;
@@ -49,6 +50,7 @@ pub struct PolicySet {
     limiters: Vec<LimiterSpec>,
     priorities: Priorities,
     tiers: TierBits,
+    flows: Option<Flows>,
     needs_version_0_2: bool,
     whole_keys: BTreeSet<String>,
 }
@@ -126,6 +128,7 @@ impl PolicySet {
         let mut compiler = Compiler::default();
         let policies = policies(&fields.required("policies")?, &mut compiler)?;
         let priorities = Priorities::parse(fields.optional("priorities"), &mut compiler)?;
+        let flows = flows(fields.optional("flows"), &policies)?;
         fields.finish("the policy file")?;
         Ok(Self {
             version,
@@ -135,7 +138,8 @@ impl PolicySet {
             max_age_ms,
             policies,
             tiers: TierBits::new(&compiler.leaves),
-            needs_version_0_2: compiler.mentions_tiers || compiler.has_traceql,
+            needs_version_0_2: compiler.mentions_tiers || compiler.has_traceql || flows.is_some(),
+            flows: flows.filter(|flows| flows.traces > 0),
             whole_keys: compiler.whole_keys,
             leaves: compiler.leaves,
             limiters: compiler.limiters,
@@ -156,12 +160,13 @@ impl PolicySet {
     }
 
     /// The name of a policy by its ordinal in a verdict: empty for [`NO_POLICY`] and for unknown ordinals, `promoted`
-    /// for [`PROMOTED_POLICY`].
+    /// for [`PROMOTED_POLICY`], `linked` for [`LINKED_POLICY`].
     #[must_use]
     pub fn policy_name(&self, ordinal: u16) -> &str {
         match ordinal {
             NO_POLICY => "",
             PROMOTED_POLICY => "promoted",
+            LINKED_POLICY => LINKED,
             _ => self
                 .policies
                 .get(usize::from(ordinal))
@@ -176,7 +181,14 @@ impl PolicySet {
             Role::Drop => format!("{}: drop {}", policy.name, policy.text),
             Role::Keep | Role::KeepWithinLimit => format!("{}: keep {}", policy.name, policy.text),
         };
-        self.policies.iter().map(line).collect()
+        let lines = self.policies.iter().map(line);
+        lines.chain(self.flows.map(Flows::describe)).collect()
+    }
+
+    /// The bounds for keeping linked traces; `None` if none are kept.
+    #[must_use]
+    pub fn flows(&self) -> Option<Flows> {
+        self.flows
     }
 
     /// The names of the policies with a condition that a value of another type can meet, such as the text `"503"` for a
@@ -367,7 +379,7 @@ impl PolicySet {
         self.priorities.is_low(tenant, self.tiers.of(tier))
     }
 
-    /// True when the file has the type `tier` or `traceql`, or the field `priorities.tiers`, which Spandrel 0.1 refuses.
+    /// True when the file has the type `tier` or `traceql`, or the field `priorities.tiers` or `flows`, which Spandrel 0.1 refuses.
     pub(crate) fn needs_version_0_2(&self) -> bool {
         self.needs_version_0_2
     }
@@ -471,6 +483,15 @@ fn decision_times(item: Option<Item<'_>>) -> Result<(u64, u64), PolicyError> {
         return Err(idle.unwrap_or(item).error(message));
     }
     Ok((idle_ms, max_age_ms))
+}
+
+fn flows(item: Option<Item<'_>>, policies: &[Policy]) -> Result<Option<Flows>, PolicyError> {
+    match item {
+        Some(item) if policies.iter().any(|policy| policy.name == LINKED) => Err(item.error(
+            format!("shows its traces as kept by `{LINKED}`: rename the policy of that name"),
+        )),
+        item => item.as_ref().map(Flows::parse).transpose(),
+    }
 }
 
 fn policies(list: &Item<'_>, compiler: &mut Compiler) -> Result<Vec<Policy>, PolicyError> {

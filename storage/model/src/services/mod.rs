@@ -9,6 +9,7 @@ mod answers;
 mod keys;
 pub mod limits;
 mod map;
+mod propagation;
 mod range;
 mod rows;
 mod statistics;
@@ -23,6 +24,7 @@ pub use answers::{
 };
 pub use keys::{EdgeKind, OTHER, RowKey, Subject, UNNAMED};
 pub use map::EdgeSums;
+pub use propagation::{Propagation, PropagationCheck};
 pub use range::{CountRange, Minute};
 pub use rows::{Cell, Detail, Row, RowBounds, Rows};
 pub use statistics::StatisticsSums;

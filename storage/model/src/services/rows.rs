@@ -143,7 +143,14 @@ impl<V: Cell> Rows<V> {
 
     #[inline]
     fn find(&self, key: RowKey<'_>) -> Option<usize> {
-        let is_equal = |place: &u32| self.rows[*place as usize].key() == key;
+        // Many names are empty, and `memcmp` can take a hundred cycles on the dangling pointer of an empty slice.
+        let is_same = |(own, name): (&[u8], &[u8])| {
+            own.len() == name.len() && (own.is_empty() || own == name)
+        };
+        let is_equal = |place: &u32| {
+            let own = self.rows[*place as usize].key();
+            own.flags == key.flags && own.names.into_iter().zip(key.names).all(is_same)
+        };
         let found = self.table.find(hash(&self.seed, key), is_equal);
         found.map(|place| *place as usize)
     }

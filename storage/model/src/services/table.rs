@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::keys::{RowKey, Subject};
 use super::limits::MINUTE_BOUNDS;
+use super::propagation::{Propagation, PropagationCheck};
 use super::range::Minute;
 use super::rows::{Detail, Rows};
 use super::tally::Tally;
@@ -24,6 +25,7 @@ pub struct Counted {
 struct TenantCounts {
     sheets: Vec<Counted>,
     bytes: usize,
+    propagation: Propagation,
 }
 
 /// The memory that tenants share for their rows.
@@ -100,6 +102,12 @@ impl CountTable {
         self.budget.used >= self.budget.bytes / 4
     }
 
+    /// The results of the checks of propagation since the table was emptied.
+    pub fn propagation(&self) -> impl Iterator<Item = (&TenantId, &Propagation)> {
+        let tenants = self.tenants.iter();
+        tenants.map(|(tenant, counts)| (tenant, &counts.propagation))
+    }
+
     /// Empties the table, and returns its counts.
     pub fn take(&mut self) -> Vec<(TenantId, Vec<Counted>)> {
         self.budget.used = 0;
@@ -121,6 +129,12 @@ pub struct TenantCounter<'a> {
 }
 
 impl TenantCounter<'_> {
+    /// Counts the result of a check of propagation.
+    #[inline]
+    pub fn check(&mut self, check: PropagationCheck, is_faulty: bool) {
+        self.counts.propagation.note(check, is_faulty);
+    }
+
     /// Counts a span or an edge with its duration.
     pub fn count(&mut self, sheet: (Subject, Minute), key: RowKey<'_>, nanos: u64, is_error: bool) {
         let sheets = &mut self.counts.sheets;

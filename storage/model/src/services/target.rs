@@ -17,7 +17,7 @@ pub enum TargetKind {
     Peer = 3,
 }
 
-/// The facts of a span that only counting needs. The texts are not checked for UTF-8.
+/// The facts of a span that only counting and the linker need. The texts are not checked for UTF-8.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Target {
     /// The meaning of `name`.
@@ -26,6 +26,8 @@ pub struct Target {
     pub name: Slice,
     /// The namespace of a database, if the span has one.
     pub namespace: Slice,
+    /// Fields of the `Span` message, from its first link to its last one. [`crate::otlp::link_targets`] reads them.
+    pub links: Slice,
     /// The span has asked a queue for messages, and shows none.
     pub is_poll: bool,
     /// The span stands for one that a limit has rejected, and is not counted.

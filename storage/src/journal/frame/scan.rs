@@ -14,6 +14,7 @@ use spandrel_model::batch::{
 };
 use spandrel_model::ids::{Lsn, ShardId, SpanId, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::interest::Interests;
+use spandrel_model::otlp::bare_links;
 use spandrel_model::services::{Target, TargetKind};
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -56,6 +57,8 @@ mod target {
     pub(super) const KIND: u8 = 0b11;
     pub(super) const POLL: u8 = 1 << 2;
     pub(super) const PLACEHOLDER: u8 = 1 << 3;
+    /// The links follow the names.
+    pub(super) const LINKS: u8 = 1 << 4;
 }
 
 /// The types of attribute values.
@@ -240,9 +243,14 @@ fn put_target(out: &mut Vec<u8>, batch: &SpanBatch, of_span: &Target) {
     } else {
         0
     };
+    let has_links = !of_span.links.is_empty();
+    first |= if has_links { target::LINKS } else { 0 };
     out.push(first);
     put_text(out, batch.bytes(of_span.name));
     put_text(out, batch.bytes(of_span.namespace));
+    if has_links {
+        put_text(out, &bare_links(batch.bytes(of_span.links)));
+    }
 }
 
 fn put_attributes(out: &mut Vec<u8>, batch: &SpanBatch, run: Run) {
@@ -469,6 +477,10 @@ impl ScanReader<'_> {
             },
             name: self.text()?,
             namespace: self.text()?,
+            links: match first & target::LINKS {
+                0 => Slice::default(),
+                _ => self.text()?,
+            },
             is_poll: first & target::POLL != 0,
             is_placeholder: first & target::PLACEHOLDER != 0,
         })

@@ -150,6 +150,7 @@ fn the_built_in_policies_are_described() {
             "errors: keep when a span's status is error",
             "slow: keep when it took at least 1000 ms",
             "healthy: keep up to 100 traces a second per node, above that sampled down to it",
+            "linked: keep up to 16 traces before and after a kept trace with an error, within 3 links and 900 s, up to 50 a second per node",
         ]
     );
     assert!(default.keys().is_empty());

@@ -6,7 +6,7 @@ use crate::ids::UnixNanos;
 ///
 /// Invariants: `thousandths` is at most `capacity`; `remainder` is below [`NANOS_PER_THOUSANDTH`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Bucket {
+pub struct Bucket {
     per_second: u64,
     /// In thousandths of a token.
     capacity: u64,
@@ -21,7 +21,8 @@ const NANOS_PER_THOUSANDTH: u64 = 1_000_000;
 
 impl Bucket {
     /// A full bucket with a rate in tokens per second and a capacity in tokens.
-    pub(crate) fn new(per_second: u64, capacity: u64) -> Self {
+    #[must_use]
+    pub fn new(per_second: u64, capacity: u64) -> Self {
         let capacity = capacity.saturating_mul(1_000);
         Self {
             per_second,
@@ -43,7 +44,7 @@ impl Bucket {
     }
 
     /// Refills up to `now`; does nothing when `now` is earlier than in the last call.
-    pub(crate) fn advance(&mut self, now: UnixNanos) {
+    pub fn advance(&mut self, now: UnixNanos) {
         let elapsed = now.since(self.advanced_to.unwrap_or(now));
         if self.advanced_to.is_some_and(|before| now <= before) {
             return;
@@ -54,6 +55,13 @@ impl Bucket {
         // Less than the divisor, so it fits.
         self.remainder = u64::try_from(gained % u128::from(NANOS_PER_THOUSANDTH)).unwrap_or(0);
         self.thousandths = self.thousandths.saturating_add(whole).min(self.capacity);
+    }
+
+    /// Takes one token if the bucket has it.
+    pub fn try_take_one(&mut self) -> bool {
+        let left = self.thousandths.checked_sub(1_000);
+        self.thousandths = left.unwrap_or(self.thousandths);
+        left.is_some()
     }
 
     /// Takes thousandths of a token, or all that is left.
