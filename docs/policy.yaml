@@ -118,6 +118,13 @@ policies:
     type: throughput
     traces_per_second: 100
 
+# Keep the producers and consumers that are linked to a failed trace (docs/queues.md). These are the defaults.
+flows:
+  traces: 16              # for one failed trace, in each direction
+  hops: 3
+  max_wait: 15m
+  traces_per_second: 50   # on each node
+
 # In which order a node that runs out of memory decides early: low first, errors always last.
 priorities:
   services: {load-test: low, pay: high}    # a service counts before the tenant, and the tenant before its tier
