@@ -442,6 +442,20 @@ async fn hourly_sums_agree_with_the_minutes_and_outlive_them() {
     };
     let (step, calls, tallies) = steps(&nodes[0], 30).await;
     assert_eq!((step, calls), (Some(30), vec![10, 30, 10, 0]));
+    for (minutes, advice) in [(240, None), (241, Some("2m")), (1_440, Some("6m"))] {
+        let request = StatisticsRequest {
+            from: BEGIN,
+            to: BEGIN.plus(minutes * HOUR / 60),
+            step_minutes: Some(1),
+            ..request(&nodes[0], &tenant)
+        };
+        let refusal = nodes[0].node.query().statistics(request).await.err();
+        let least = refusal.as_ref().and_then(|error| {
+            let (_, rest) = error.message.split_once("at least ")?;
+            rest.split(',').next()
+        });
+        assert_eq!((refusal.is_some(), least), (advice.is_some(), advice));
+    }
     let hours = (Some(60), vec![40, 10], tallies);
     for node in &nodes {
         assert_eq!(steps(node, 60).await, hours);

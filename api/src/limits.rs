@@ -120,6 +120,29 @@ pub const MAX_CONDITIONS: usize = 32;
 /// Longest text of one condition in bytes.
 pub const MAX_CONDITION_BYTES: usize = 4_096;
 
+/// Links between the requested trace of a flow and the furthest one by default, as far as linked traces are kept.
+pub const DEFAULT_FLOW_DEPTH: u64 = 3;
+/// Most such links. Each level takes a search.
+pub const MAX_FLOW_DEPTH: u64 = 8;
+/// Traces of a flow by default.
+pub const DEFAULT_FLOW_LIMIT: usize = 50;
+/// Most traces of a flow. Each is fetched whole.
+pub const MAX_FLOW_LIMIT: usize = 200;
+/// Most handovers of a flow, of about 300 bytes each: ten for each trace.
+pub const MAX_HANDOVERS: usize = 2_000;
+/// Links of one trace that a flow keeps, and as many again that lead to traces which it already has: 32 full batches.
+pub const MAX_FLOW_TRACE_LINKS: usize = 4_096;
+/// Bytes of the spans, links and names that one flow keeps, at 56 bytes for a span: three traces of 100,000 spans.
+pub const FLOW_MEMORY_BYTES: usize = 16 << 20;
+/// Most concurrent flows by HTTP, and by gRPC, over all tenants. With [`FLOW_MEMORY_BYTES`] it bounds their memory.
+pub const MAX_FLOWS: usize = 4;
+/// Nanoseconds before a trace from which a flow searches for links to it: a consumer may begin to wait before its
+/// message is sent.
+pub const FLOW_LOOKBACK_NANOS: u64 = 3_600 * 1_000_000_000;
+/// Nanoseconds after a trace of the cold tier up to which a flow searches. A search begins with the newest archives, and
+/// would use up its requests before it reached those of the trace.
+pub const COLD_FLOW_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
+
 /// Sweeps over the columns of the map that sort their rows. The number is odd, so the last one follows the callers.
 pub const MAP_SWEEPS: usize = 7;
 /// Milliseconds that Jaeger's dependencies look back by default: a day, as in Jaeger.
@@ -259,6 +282,12 @@ pub const MAX_OUTLINE_SPANS: usize = 250_000;
 /// A time that lies further behind the extent of its trace, in nanoseconds, is one that searches have replaced. These lie
 /// at least a day behind their receipt. Half a day leaves room for late spans that the extent does not include.
 pub const MAX_BEYOND_EXTENT_NANOS: u64 = spandrel_model::limits::MAX_TIME_AHEAD_NANOS / 2;
+/// Shortest time without a span that a drawing folds, in nanoseconds. Shorter ones are mostly the errors of clocks.
+pub const MIN_FOLDED_GAP_NANOS: i64 = 100_000_000;
+/// Most gaps that a drawing folds: each needs room for its name.
+pub const MAX_FOLDED_GAPS: usize = 8;
+/// Bytes of a queue's name that an outline or a flow shows. Brokers allow up to 255.
+pub const MAX_SHOWN_QUEUE_BYTES: usize = 256;
 /// Most concurrent analyses of whole traces, over all tenants. Each takes a core for up to a second and some 100 bytes
 /// per span.
 pub const MAX_ANALYSES: usize = 2;
@@ -275,6 +304,6 @@ pub const MAX_WHOLE_SPANS: usize = 100;
 /// Most spans that a text search in a trace returns.
 pub const MAX_FOUND_SPANS: usize = 10_000;
 /// The conditions that a search understands, as `SearchEnd.level` names them. Add 1 with each new kind of condition.
-pub(crate) const SEARCH_LEVEL: u32 = 2;
+pub(crate) const SEARCH_LEVEL: u32 = 3;
 /// Most bytes of an unknown path for which a browser gets a page. Every address in that page grows with the path's depth.
 pub const MAX_UNKNOWN_PAGE_PATH_BYTES: usize = 1_024;

@@ -11,6 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic_health::ServingStatus;
 
+use crate::analysis::flow::FlowSlots;
 use crate::analysis::slots::AnalysisSlots;
 use crate::analysis::survey::SharedSamples;
 use crate::limits::DEFAULT_MAX_REQUEST_BYTES;
@@ -192,6 +193,7 @@ async fn queries(
         addresses,
         http_path,
         analysis_slots: AnalysisSlots::default(),
+        flow_slots: FlowSlots::default(),
         samples: SharedSamples::default(),
     };
     let http = native::routes()

@@ -18,8 +18,9 @@ pub use node::{
     StartArgs,
 };
 pub use query::{
-    ConditionArgs, CountedKindChoice, GroupChoice, KindChoice, MapArgs, NamesArgs, OrderChoice,
-    QueryArgs, QueryCommand, RangeArgs, SearchArgs, StatisticsArgs, StatusChoice, TraceArgs,
+    ConditionArgs, CountedKindChoice, FlowArgs, GroupChoice, KindChoice, MapArgs, NamesArgs,
+    OrderChoice, QueryArgs, QueryCommand, RangeArgs, SearchArgs, StatisticsArgs, StatusChoice,
+    TraceArgs,
 };
 
 use crate::commands::{Command, TenantSource};

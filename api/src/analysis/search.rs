@@ -102,7 +102,7 @@ pub(crate) async fn names(
 }
 
 /// The receipt as the client sees it: its range ends now, even if the search covered later times.
-fn up_to_now(receipt: Receipt) -> Receipt {
+pub(super) fn up_to_now(receipt: Receipt) -> Receipt {
     Receipt {
         to: receipt.to.min(now().plus(1)).max(receipt.from),
         ..receipt

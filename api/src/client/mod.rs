@@ -9,6 +9,7 @@ mod cold;
 mod connection;
 mod error;
 mod export;
+mod flow;
 mod http1;
 mod options;
 mod query;
@@ -31,6 +32,7 @@ use transport::Transport;
 
 pub use error::ClientError;
 pub use export::ExportReply;
+pub use flow::FlowParameters;
 pub use options::{
     ClientOptions, Credentials, MapParameters, NamesParameters, SearchOptions, SearchParameters,
     SeriesParameters, StatisticsParameters, address_flag,

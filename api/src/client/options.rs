@@ -105,6 +105,8 @@ pub struct SearchOptions {
     pub query: Option<String>,
     /// Texts that must each be a part of the span's name, status message, events or attributes, in any letter case.
     pub contains: Vec<String>,
+    /// The id of a trace to which the span must have a link.
+    pub linked_to: Option<String>,
     /// Most spans that a result shows of each set, 0 to 100; `None` is 3 with a query, and otherwise 0.
     pub spans_per_set: Option<u32>,
     /// Spare the node the further searches that explain a small result.

@@ -22,6 +22,9 @@ use crate::wire::proto::query_service_client::QueryServiceClient;
 use crate::wire::proto::{self, get_trace_response, search_traces_response};
 use crate::wire::query::converted;
 
+/// The level from which a node reads TraceQL, and operators in tags.
+const TRACEQL_LEVEL: u32 = 2;
+
 /// A trace with its spans.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TraceReply {
@@ -73,8 +76,13 @@ fn needed_level(search: &SearchParameters, options: &SearchOptions) -> u32 {
         without_hints: false,
         ..options.clone()
     };
-    if options.query.is_some() || !options.contains.is_empty() || options.spans_per_set > Some(0) {
+    if options.linked_to.is_some() {
         SEARCH_LEVEL
+    } else if options.query.is_some()
+        || !options.contains.is_empty()
+        || options.spans_per_set > Some(0)
+    {
+        TRACEQL_LEVEL
     } else {
         u32::from(search.tags.iter().any(is_comparison) || of_level_one != SearchOptions::default())
     }
@@ -191,6 +199,7 @@ impl Client {
             q: options.query.clone().unwrap_or_default(),
             text: String::new(),
             contains: options.contains.clone(),
+            linked_to: options.linked_to.clone().unwrap_or_default(),
             spans_per_set: options.spans_per_set,
             without_hints: options.without_hints,
         };
@@ -217,7 +226,7 @@ impl Client {
             if end.level < needed_level(search, options) {
                 return Err(self.outdated());
             }
-            if end.level < SEARCH_LEVEL {
+            if end.level < TRACEQL_LEVEL {
                 end.hints.extend(literal_readings(&search.tags));
             }
             Ok(SearchResponse {
@@ -328,7 +337,7 @@ impl Client {
 }
 
 /// The 32 digits of an id: older servers read no other form.
-fn canonical(trace_id: &str) -> Result<String, ClientError> {
+pub(super) fn canonical(trace_id: &str) -> Result<String, ClientError> {
     let read = parse_trace_id(trace_id).map(|id| id.to_string());
     read.map_err(|error| ClientError::Invalid {
         field: "trace id",
@@ -374,6 +383,7 @@ mod tests {
         assert_eq!(level(|options| options.query = Some("{}".to_owned())), 2);
         assert_eq!(level(|options| options.contains.push("a".to_owned())), 2);
         assert_eq!(level(|options| options.spans_per_set = Some(1)), 2);
+        assert_eq!(level(|options| options.linked_to = Some("a".to_owned())), 3);
         assert_eq!(level(|options| options.without_hints = true), 0);
     }
 

@@ -88,6 +88,7 @@ impl Client {
             ("value", &options.values),
             ("exists", &options.existing_keys),
             ("contains", &options.contains),
+            ("linkedTo", options.linked_to.as_slice()),
         ] {
             add(name, &mut texts.iter().cloned());
         }

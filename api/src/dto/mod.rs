@@ -4,6 +4,7 @@ mod access;
 mod cluster;
 mod cold;
 mod compare;
+mod flow;
 mod index;
 mod outline;
 mod query;
@@ -30,9 +31,11 @@ pub use self::cold::{
     ColdRestoreRequest, NodeStorage,
 };
 pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
+pub use self::flow::{FlowResponse, FlowTrace, Handover, HandoverSpan};
 pub use self::index::{IndexedKeysResponse, SetIndexedKeysRequest};
 pub use self::outline::{
-    FirstErrorRow, FoldColumns, FoundSpans, RowColumns, RowFlag, SegmentColumns, TraceOutline,
+    FirstErrorRow, FoldColumns, FoundSpans, OutlineGap, RowColumns, RowFlag, SegmentColumns,
+    TraceOutline,
 };
 pub use self::query::{
     CompletionItem, Completions, Exemplar, MatchedSpan, NamedValues, QueryFault, Reading, Sample,
@@ -123,7 +126,7 @@ pub struct Decision {
     pub trigger: String,
     /// Version of the policy set.
     pub policy_version: u32,
-    /// Probability with which such a trace is kept, 0 to 1.
+    /// Probability with which such a trace is kept, 0 to 1. It is 0 for the policy `linked`, which takes no sample.
     pub probability: f64,
     /// When the trace was decided, by the clock of the node that decided.
     pub decided_at: Instant,
@@ -271,7 +274,7 @@ pub struct FoundTrace {
     /// Name of the policy that kept or dropped it; empty while it is open.
     #[serde(default)]
     pub policy: String,
-    /// Probability with which such a trace is kept, 0 to 1; 1 while it is open.
+    /// Probability with which such a trace is kept, 0 to 1; 1 while it is open, and 0 for the policy `linked`.
     #[serde(default = "certain")]
     pub probability: f64,
     /// With `failures=true`: the span that failed first; null when no span failed or the spans could not be read in

@@ -17,6 +17,12 @@ pub struct TraceOutline {
     pub start_time: Instant,
     /// From there to the end of the last span.
     pub duration_nanos: i64,
+    /// The duration of the root span, if the trace lasts over a tenth longer, as with a job that a request has queued.
+    #[serde(default)]
+    pub request_nanos: Option<i64>,
+    /// The long times without a span, in order. Drawings fold them.
+    #[serde(default)]
+    pub gaps: Vec<OutlineGap>,
     /// Spans with status error.
     pub error_count: usize,
     /// Spans beyond the limit on rows, which are left out.
@@ -38,6 +44,25 @@ pub struct TraceOutline {
     pub folds: FoldColumns,
     /// All rows in display order: the descendants of a row follow it directly.
     pub spans: RowColumns,
+}
+
+/// A long time in which no span runs, neither by the clients' clocks nor by aligned ones.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct OutlineGap {
+    /// Nanoseconds after the start of the trace.
+    pub from_nanos: i64,
+    /// Its end, likewise.
+    pub to_nanos: i64,
+    /// The row of the first span after it.
+    pub row: usize,
+    /// That span is a consumer, or its parent is a producer.
+    pub is_queue: bool,
+    /// The queue of the consumer, else that of the producer, else empty.
+    pub queue: String,
+    /// The wait from the end of the producer, which may lie before the gap; without a producer the length of the gap.
+    pub wait_nanos: i64,
 }
 
 /// The span that failed first.

@@ -28,6 +28,7 @@ pub(super) fn search(message: proto::SearchTracesRequest) -> Result<SearchInput,
     parameters.add("value", message.values);
     parameters.add("exists", message.existing_keys);
     parameters.add("contains", message.contains);
+    parameters.add("linkedTo", given_text(message.linked_to));
     parameters.add("kind", kind.map(SpanKind::as_str));
     parameters.add("minSpanDurationMs", message.min_span_duration_ms);
     parameters.add("maxSpanDurationMs", message.max_span_duration_ms);

@@ -1,5 +1,6 @@
 //! gRPC `spandrel.v1.QueryService`, with the same calls as the HTTP API.
 
+mod flow;
 mod input;
 mod services;
 
@@ -19,6 +20,7 @@ use tonic::{Request, Response, Status};
 
 use crate::analysis::budget::{Budget, in_time};
 use crate::analysis::cuts::Cuts;
+use crate::analysis::flow::FlowSlots;
 use crate::analysis::read::lookup;
 use crate::analysis::search::{ResultPage, names};
 use crate::analysis::series::ExplainedSeries;
@@ -42,10 +44,11 @@ type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The route of all calls.
 pub(crate) fn routes() -> Routes<Arc<Ports>> {
-    let queries = post(async |State(ports), request: axum::extract::Request| {
-        let server = QueryServiceServer::new(Queries { ports });
+    let flow_slots = FlowSlots::default();
+    let queries = post(move |State(ports), request: axum::extract::Request| {
+        let server = QueryServiceServer::new(Queries { ports, flow_slots });
         let mut server = server.max_decoding_message_size(MAX_QUERY_MESSAGE_BYTES);
-        server.call(request).await
+        server.call(request)
     });
     Routes::new().add(Right::Read, "/spandrel.v1.QueryService/{rpc}", queries)
 }
@@ -53,6 +56,7 @@ pub(crate) fn routes() -> Routes<Arc<Ports>> {
 /// The service over the ports.
 struct Queries {
     ports: Arc<Ports>,
+    flow_slots: FlowSlots,
 }
 
 impl Queries {
@@ -202,6 +206,13 @@ impl QueryService for Queries {
         request: Request<proto::GetTraceRequest>,
     ) -> Reply<Self::GetTraceStream> {
         reply(self.open_trace(request).await)
+    }
+
+    async fn get_flow(
+        &self,
+        request: Request<proto::GetFlowRequest>,
+    ) -> Reply<proto::GetFlowResponse> {
+        reply(self.flow(request).await)
     }
 
     async fn search_traces(

@@ -13,6 +13,7 @@ use crate::input::query::check_text;
 use crate::input::search_text::read_text;
 use crate::input::tag::{KINDS, STATUSES, read_tag};
 use crate::input::time::ms_to_nanos;
+use crate::input::trace_id::parse_trace_id;
 use crate::limits::MAX_CONDITIONS;
 
 /// One checked condition.
@@ -52,7 +53,7 @@ pub(super) struct Parameter {
 type Reader = fn(&str, &str) -> Result<Condition, PortError>;
 
 /// The native conditions, in the order in which a query shows them.
-pub(super) const PARAMETERS: [Parameter; 12] = [
+pub(super) const PARAMETERS: [Parameter; 13] = [
     repeatable("service", |_, text| Ok(Condition::Service(text.to_owned()))),
     single("operation", |_, text| {
         Ok(Test::Operation(text.to_owned()).into())
@@ -64,6 +65,7 @@ pub(super) const PARAMETERS: [Parameter; 12] = [
     repeatable("contains", |_, text| {
         Ok(Test::Contains(text.to_owned()).into())
     }),
+    single("linkedTo", linked_to),
     single("kind", kind),
     single("minSpanDurationMs", |name, text| {
         duration(Bound::SpanMin, name, text)
@@ -130,6 +132,17 @@ fn kind(name: &str, text: &str) -> Result<Condition, PortError> {
         PortError::invalid(name, format!("`kind` must be one of {names}"))
     };
     Ok(Test::Kind(kind.ok_or_else(wrong)?).into())
+}
+
+fn linked_to(name: &str, text: &str) -> Result<Condition, PortError> {
+    let wrong = |error| PortError::invalid(name, format!("`{name}` takes a trace id, but {error}"));
+    Ok(links_to(parse_trace_id(text).map_err(wrong)?).into())
+}
+
+/// The test that a span has a link to this trace. The value index and the filters of frames know it.
+pub(crate) fn links_to(trace_id: TraceId) -> Test {
+    let check = Check::Compare(Comparison::Equal, Value::Text(trace_id.to_string()));
+    Test::Field(Field::LinkTraceId, check)
 }
 
 fn duration(bound: Bound, name: &str, text: &str) -> Result<Condition, PortError> {

@@ -1,8 +1,10 @@
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Stored;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use proptest::prelude::*;
-use spandrel_model::evaluate::{MessageRows, TraceQuery};
+use spandrel_model::evaluate::{MessageRows, Need, TraceQuery};
 use spandrel_model::otlp::visit_spans as visit_messages;
+use spandrel_model::search::SearchFilter;
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_test_spans::{encoded, of_service, pair};
 
 use super::*;
@@ -19,6 +21,31 @@ fn compiled(pairs: &[(&str, String)]) -> Result<Statement, InputError> {
         parameters.add(name, [value]);
     }
     Ok(Conditions::from_parameters(&mut parameters)?.into_statement()?)
+}
+
+#[test]
+fn linked_to_is_a_link_that_the_value_index_can_look_up() {
+    let id = TraceId(0xabc_u128.to_be_bytes());
+    let query = ("q", format!("{{ link:traceID = \"{id}\" }}"));
+    let expected = compiled(&[query]).unwrap();
+    for pair in [("linkedTo", "0xABC"), ("text", &format!("linkedTo={id}"))] {
+        assert_eq!(compiled(&[(pair.0, pair.1.to_owned())]).unwrap(), expected);
+    }
+    let Statement::Search(query) = expected else {
+        panic!("{expected}");
+    };
+    let needs = |query: Spansets| {
+        SearchPlan::new(&SearchFilter::of(query))
+            .span()
+            .unwrap()
+            .needs()
+    };
+    assert_eq!(needs(query), [[Need::Link(id)]]);
+    // A flow asks for a whole level at once.
+    let other = TraceId([7; 16]);
+    let level = Predicate::Any(vec![links_to(id).into(), links_to(other).into()]);
+    assert_eq!(needs(level.into()), [[Need::Link(id), Need::Link(other)]]);
+    assert!(compiled(&[("linkedTo", "order-7".to_owned())]).is_err());
 }
 
 #[test]

@@ -3,6 +3,7 @@
 pub(crate) mod conditions;
 pub(crate) mod cursor;
 pub(crate) mod error;
+pub(crate) mod flow;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod oracle;
 pub(crate) mod parameters;

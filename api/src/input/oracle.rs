@@ -12,8 +12,8 @@ use spandrel_model::search::{
     Cursor, NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchRequest,
 };
 use spandrel_model::series::SeriesRequest;
-use spandrel_model::services::limits::{MAX_STATISTICS_SERIES, MAX_STATISTICS_STEPS};
-use spandrel_model::services::{Minute, StatisticsRequest};
+use spandrel_model::services::StatisticsRequest;
+use spandrel_model::services::limits::MAX_STATISTICS_SERIES;
 use spandrel_model::traceql;
 
 use crate::input::conditions::Conditions;
@@ -51,13 +51,7 @@ pub(crate) fn check_query(query: &str) {
         check_printed(&Statement::Metrics(series.query));
     }
     if let Some(request) = accepted(statistics(query)) {
-        let step = |minutes| u64::from(minutes) * Minute::NANOS;
-        let steps = request
-            .step_minutes
-            .map(|minutes| (request.to.0 - request.from.0).div_ceil(step(minutes)));
-        assert!(
-            steps <= Some(MAX_STATISTICS_STEPS.into()) && request.limit <= MAX_STATISTICS_SERIES
-        );
+        assert!(request.step_minutes != Some(0) && request.limit <= MAX_STATISTICS_SERIES);
     }
     let service = query.to_owned();
     let kinds = [

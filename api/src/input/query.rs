@@ -97,17 +97,13 @@ pub(crate) struct SearchInput {
 impl SearchInput {
     /// From the parameters of `GET /v1/traces/search`.
     pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, InputError> {
-        let include = parameters.one("include")?;
-        if include.as_ref().is_some_and(|what| what != "dropped") {
-            return Err(PortError::invalid("include", "`include` can only be dropped").into());
-        }
         Ok(Self {
             conditions: Conditions::from_parameters(parameters)?,
             range: RangeInput::from_parameters(parameters)?,
             limit: parameters.number("limit")?,
             cursor: parameters.one("cursor")?,
             order: SearchOrder::from_parameters(parameters)?,
-            include_dropped: include.is_some(),
+            include_dropped: includes_dropped(parameters)?,
             spans_per_set: parameters.number("spss")?,
             without_hints: parameters.flag("hints")? == Some(false),
             timeout_ms: parameters.number("timeoutMs")?,
@@ -171,6 +167,18 @@ impl SearchInput {
             spans_per_set,
             timeout_ms: timeout_ms(self.timeout_ms)?,
         })
+    }
+}
+
+/// Takes the parameter `include`.
+pub(super) fn includes_dropped(parameters: &mut Parameters) -> Result<bool, PortError> {
+    match parameters.one("include")?.as_deref() {
+        None => Ok(false),
+        Some("dropped") => Ok(true),
+        Some(_) => Err(PortError::invalid(
+            "include",
+            "`include` can only be dropped",
+        )),
     }
 }
 
@@ -244,7 +252,7 @@ pub(super) fn limit(given: Option<u64>, default: usize, most: usize) -> Result<u
     Ok(usize::try_from(limit).unwrap_or(most))
 }
 
-fn in_range(field: &str, value: u64, most: u64) -> Result<u64, PortError> {
+pub(super) fn in_range(field: &str, value: u64, most: u64) -> Result<u64, PortError> {
     if (1..=most).contains(&value) {
         return Ok(value);
     }
@@ -300,6 +308,7 @@ mod tests {
             "value",
             "exists",
             "contains",
+            "linkedTo",
             "q",
             "text",
             "spss",

@@ -1,14 +1,10 @@
 //! Unchecked input of service statistics and the map, by HTTP or gRPC, and its conversion to requests of the port.
 
-use std::time::Duration;
-
-use spandrel_model::amount::format_period;
+use spandrel_model::amount::parse_period;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
-use spandrel_model::services::limits::{
-    DEFAULT_STATISTICS_SERIES, MAX_STATISTICS_SERIES, MAX_STATISTICS_STEPS,
-};
+use spandrel_model::services::limits::{DEFAULT_STATISTICS_SERIES, MAX_STATISTICS_SERIES};
 use spandrel_model::services::{Grouping, KindFilter, MapRequest, Minute, StatisticsRequest};
 
 use crate::input::parameters::Parameters;
@@ -48,7 +44,11 @@ impl StatisticsInput {
             kinds: parameters.many("kind"),
             operation: parameters.one("operation")?,
             by: parameters.many("by"),
-            step: parameters.period("step")?,
+            step: parameters
+                .one("step")?
+                .as_deref()
+                .map(read_step)
+                .transpose()?,
             limit: parameters.number("limit")?,
             timeout_ms: parameters.number("timeoutMs")?,
         })
@@ -73,7 +73,7 @@ impl StatisticsInput {
             check_text("operation", operation)?;
         }
         let (from, to) = self.range.until(now)?;
-        let step = self.step.map(|step| step_minutes(step, to.0 - from.0));
+        let step = self.step.map(step_minutes);
         let kinds = self.kinds.iter().map(|word| kind(word));
         Ok(StatisticsRequest {
             tenant,
@@ -124,23 +124,24 @@ fn grouping(words: &[String]) -> Result<Grouping, PortError> {
     Ok(by)
 }
 
-/// Checks a step against the length of the range, both in nanoseconds.
-fn step_minutes(step: u64, range: u64) -> Result<u32, PortError> {
-    if !step.is_multiple_of(Minute::NANOS) {
-        let message = "`step` must be whole minutes, such as 1m, 15m or 1h, because spans are counted by the minute";
-        return Err(PortError::invalid("step", message));
-    }
-    let (steps, most) = (range.div_ceil(step), u64::from(MAX_STATISTICS_STEPS));
-    if steps > most {
-        let least = format_period(Duration::from_secs(
-            60 * range.div_ceil(most * Minute::NANOS),
-        ));
-        let message = format!(
-            "the range has {steps} steps, but may have at most {most}: use a `step` of at least {least}, or a shorter range"
-        );
-        return Err(PortError::invalid("step", message).with_limit(format!("{most} steps")));
+/// Converts a step from nanoseconds. The port checks the number of steps.
+fn step_minutes(step: u64) -> Result<u32, PortError> {
+    if step == 0 || !step.is_multiple_of(Minute::NANOS) {
+        return Err(wrong_step());
     }
     Ok(u32::try_from(step / Minute::NANOS).unwrap_or(u32::MAX))
+}
+
+/// Reads a step in nanoseconds. The advice for other periods would propose seconds.
+fn read_step(text: &str) -> Result<u64, PortError> {
+    let step = parse_period(text).ok();
+    let nanos = step.and_then(|step| u64::try_from(step.as_nanos()).ok());
+    nanos.ok_or_else(wrong_step)
+}
+
+fn wrong_step() -> PortError {
+    let message = "`step` must be whole minutes, such as 1m, 15m or 1h, because spans are counted by the minute";
+    PortError::invalid("step", message)
 }
 
 /// The unchecked input of the map.

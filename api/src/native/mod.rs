@@ -42,6 +42,7 @@ use spandrel_model::settings::IndexedKeys;
 use spandrel_model::tenancy::Right;
 
 use self::whole_cluster::whole_cluster;
+use crate::analysis::flow::FlowSlots;
 use crate::analysis::slots::AnalysisSlots;
 use crate::analysis::survey::SharedSamples;
 use crate::input::parameters::Parameters;
@@ -61,6 +62,7 @@ pub(crate) struct Native {
     pub(crate) addresses: Addresses,
     pub(crate) http_path: Option<PublicPath>,
     pub(crate) analysis_slots: AnalysisSlots,
+    pub(crate) flow_slots: FlowSlots,
     pub(crate) samples: SharedSamples,
 }
 
@@ -120,6 +122,7 @@ fn traces() -> Routes<Native> {
         .add(READ, "/v1/traces/{trace_id}/outline", get(outline::outline))
         .add(READ, "/v1/traces/{trace_id}/spans", get(spans::spans))
         .add(READ, "/v1/traces/{trace_id}/find", get(find::find))
+        .add(READ, "/v1/traces/{trace_id}/flow", get(traces::flow))
         .add(READ, "/v1/query/read", get(query::read))
         .add(READ, "/v1/query/complete", get(query::complete))
         .add(READ, "/v1/query/series", get(query::series))
@@ -266,7 +269,7 @@ async fn metrics(State(native): State<Native>) -> impl IntoResponse {
 }
 
 /// Path endings below `/v1/traces/` that read a whole trace for a page.
-const ANALYSES: [&str; 4] = ["/outline", "/spans", "/find", "/compare"];
+const ANALYSES: [&str; 5] = ["/outline", "/spans", "/find", "/flow", "/compare"];
 
 /// Counts a request by its route. Paths contain ids and cannot be labels.
 async fn observe(request: Request, next: Next) -> Response {

@@ -1,4 +1,4 @@
-//! Fetches one trace, a piece at a time, or promotes it.
+//! Fetches one trace, a piece at a time, follows its links, or promotes it.
 
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -10,7 +10,8 @@ use spandrel_model::ports::TraceAnswer;
 use super::{Native, Question, json_response};
 use crate::analysis::budget::in_time;
 use crate::analysis::read::lookup;
-use crate::dto::{NamedTrace, PromoteResponse, TraceHead};
+use crate::dto::{FlowResponse, NamedTrace, PromoteResponse, TraceHead};
+use crate::input::flow::FlowInput;
 use crate::input::parameters::Parameters;
 use crate::input::trace_id::{find_trace_id, parse_id};
 use crate::limits::DEFAULT_QUERY_TIMEOUT_MS;
@@ -48,6 +49,24 @@ pub(super) async fn trace(
         ("spandrel-complete", HeaderValue::from_static(complete)),
     ];
     Ok((headers, Body::from_stream(pieces.into_stream())).into_response())
+}
+
+pub(super) async fn flow(
+    State(native): State<Native>,
+    Path(trace_id): Path<String>,
+    Question(tenant, mut parameters): Question,
+) -> Result<Response, ApiError> {
+    let input = FlowInput::from_parameters(&mut parameters)?;
+    parameters.finish()?;
+    let request = input.into_request(tenant, &trace_id)?;
+    let (query, admin) = (native.ports.query.as_ref(), native.ports.admin.as_ref());
+    let flow = native.flow_slots.flow(query, admin, &request).await?;
+    Ok(json_response(&FlowResponse {
+        traces: flow.traces,
+        handovers: flow.handovers,
+        is_cut: flow.is_cut,
+        receipt: flow.receipt.into(),
+    }))
 }
 
 pub(super) async fn promote(

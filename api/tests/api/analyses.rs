@@ -79,7 +79,7 @@ async fn outline_has_columns_in_display_order() {
         "startTime": "2023-11-14T22:13:20.000000000Z",
         "durationNanos": 210_000_000,
         "errorCount": 1,
-        "leftOutSpans": 0,
+        "requestNanos": null, "gaps": [], "leftOutSpans": 0,
         "services": ["pay", "stock", "shop", "mail"],
         "names": ["charge", "SELECT", "reserve", "checkout", "receipt"],
         "firstError": {"row": 11, "message": "card refused"},

@@ -157,8 +157,8 @@ async fn what_is_not_understood_is_refused_with_advice() {
         ("statistics?by=colour", "operation, kind or version"),
         ("statistics?kind=root", "one of entry, server"),
         ("statistics?step=90s", "whole minutes"),
-        ("statistics?step=1m&last=241m", "at least 2m"),
-        ("statistics?step=1m&last=1d", "at least 6m"),
+        ("statistics?step=0", "whole minutes"),
+        ("statistics?step=0m", "whole minutes"),
         ("statistics?limit=2001", "1 to 2000"),
         ("statistics?service=", "must not be empty"),
         ("map?service=a&service=b", "more than once"),
@@ -169,8 +169,6 @@ async fn what_is_not_understood_is_refused_with_advice() {
         let has_advice = refused.text().contains(advice);
         assert!(refused.status == 400 && has_advice, "{path}: {refused:?}");
     }
-    let most_steps = node.get(&format!("{STATISTICS}?step=1m&last=4h")).await;
-    assert_eq!(most_steps.status, 200);
 }
 
 #[tokio::test]

@@ -46,6 +46,25 @@ fn incident() -> Vec<Stored> {
     failed.chain(healthy).collect()
 }
 
+/// With the weight 0 on one side, every attribute of the other side was a difference.
+#[tokio::test]
+async fn linked_traces_have_no_weight() {
+    let failed = (0..20).map(|number| stored(number, 1_000, 30).failed());
+    let linked = (20..40).map(|number| {
+        let mut one = stored(number, 2_000, 9_000);
+        (one.found.policy, one.found.probability) = ("linked".to_owned(), 0.0);
+        one
+    });
+    let node = node(failed.chain(linked).collect()).await;
+    let differences = ask(&node, "traces/differences", "selected=failed").await;
+    assert_eq!(differences["others"], json!({"traces": 0, "read": 0}));
+    assert_eq!(differences["attributes"], json!([]));
+    let counted = ask(&node, "traces/distribution", "").await;
+    assert_eq!(counted["cells"].as_array().unwrap().len(), 1);
+    let figures = ["traces", "slowMs", "isEstimate"].map(|field| &counted[field]);
+    assert_eq!(json!(figures), json!([20, 30.0, true]));
+}
+
 #[tokio::test]
 async fn the_version_that_fails_is_the_first_difference() {
     let node = node(incident()).await;

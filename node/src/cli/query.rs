@@ -53,6 +53,8 @@ pub enum QueryCommand {
     },
     /// Draw one trace
     Trace(TraceArgs),
+    /// Draw the traces that links join with a trace, and the waits in queues between them
+    Flow(FlowArgs),
     /// Keep a trace that is open or was dropped, while the journal holds its spans
     Promote {
         /// Its id, as for `query trace`
@@ -122,6 +124,9 @@ pub struct ConditionArgs {
     /// Part of any name, value or message of a span, in any letter case; repeatable
     #[arg(long, value_name = "TEXT")]
     pub contains: Vec<String>,
+    /// A trace to which a span has a link
+    #[arg(long, value_name = "TRACE_ID")]
+    pub linked_to: Option<String>,
     /// Kind of a span
     #[arg(long)]
     pub kind: Option<KindChoice>,
@@ -302,6 +307,31 @@ pub struct NamesArgs {
     pub client: ClientArgs,
 }
 
+/// `spandrel query flow`.
+#[derive(Debug, Clone, Args)]
+pub struct FlowArgs {
+    /// The id of any of its traces, as for `query trace`
+    pub trace_id: String,
+    /// Maximum number of links to follow in each direction, 1 to 8 [default: 3]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=8))]
+    pub depth: Option<u32>,
+    /// Maximum number of traces, the nearest first, 1 to 200 [default: 50]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=200))]
+    pub limit: Option<u32>,
+    /// Include later traces that were dropped, while the journal holds them
+    #[arg(long)]
+    pub include_dropped: bool,
+    /// Do not fold long times between the traces
+    #[arg(long)]
+    pub true_scale: bool,
+    /// Columns [default: those of the terminal, or 100]
+    #[arg(long)]
+    pub width: Option<usize>,
+    /// How to reach the node.
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
 /// `spandrel query trace`.
 #[derive(Debug, Clone, Args)]
 pub struct TraceArgs {
@@ -316,6 +346,9 @@ pub struct TraceArgs {
     /// Maximum number of spans to draw
     #[arg(long, default_value_t = DRAWN_SPANS)]
     pub limit_spans: usize,
+    /// Do not fold long times without a span, such as waits in queues
+    #[arg(long)]
+    pub true_scale: bool,
     /// Columns [default: those of the terminal, or 100]
     #[arg(long)]
     pub width: Option<usize>,
@@ -333,6 +366,7 @@ impl TraceArgs {
             attributes: false,
             events: true,
             limit_spans: DRAWN_SPANS,
+            true_scale: false,
             width: None,
             client,
         }

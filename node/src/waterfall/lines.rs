@@ -17,6 +17,8 @@ pub(super) struct SpanWithResource<'a> {
 /// A row with its position in the tree.
 pub(super) struct Line<'a> {
     pub(super) row: &'a Row,
+    /// The number of the row in the outline.
+    pub(super) index: usize,
     /// The span; `None` for missing parents and folds.
     pub(super) sent: Option<SpanWithResource<'a>>,
     /// For each ancestor and the row itself, whether it is the last child. Empty for roots.
@@ -86,6 +88,7 @@ pub(super) fn lines<'a>(outline: &'a Outline, spans: &[SpanWithResource<'a>]) ->
         above.push((at, lines.len()));
         lines.push(Line {
             row,
+            index: at,
             sent,
             last,
             depth,

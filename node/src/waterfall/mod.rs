@@ -1,8 +1,10 @@
-//! Draws a trace as text for a terminal. Pure functions.
+//! Draws a trace or a flow as text for a terminal. Pure functions.
 
 mod bar;
+mod flow;
 mod label;
 mod lines;
+mod scale;
 mod text;
 
 #[cfg(test)]
@@ -15,15 +17,17 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
 use opentelemetry_proto::tonic::trace::v1::span::Event;
 use opentelemetry_proto::tonic::trace::v1::{Span, TracesData};
 use prost::Message;
-use spandrel_api::dto::TraceExtent;
+use spandrel_api::dto::{OutlineGap, TraceExtent};
 use spandrel_api::outline::{Content, Outline, Spans};
 use spandrel_api::time::{format_duration, format_second};
 use spandrel_model::amount::counted;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::limits::MAX_SPAN_ATTRIBUTES;
 
+pub use flow::draw_flow;
 use label::Label;
 use lines::Line;
+use scale::{FOLD, Scale, wait_in_queue};
 pub use text::{Colour, cut, escape};
 pub(crate) use text::{Style, columns, padding};
 
@@ -37,6 +41,8 @@ const MAX_EVENTS_OF_A_SPAN: usize = 8;
 const MAX_ATTRIBUTES_OF_A_SPAN: usize = MAX_SPAN_ATTRIBUTES + 1;
 /// Width of a duration in columns.
 const DURATION_WIDTH: usize = 8;
+/// The note below a drawing with folds.
+const FOLDED: &str = "┊ is a folded gap: --true-scale draws it in full";
 
 /// Options of a drawing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +57,8 @@ pub struct Drawing {
     pub attributes: bool,
     /// Most spans to draw; further ones are counted.
     pub limit_spans: usize,
+    /// Whether to draw long times without a span in full.
+    pub true_scale: bool,
 }
 
 impl Default for Drawing {
@@ -61,7 +69,34 @@ impl Default for Drawing {
             events: true,
             attributes: false,
             limit_spans: 500,
+            true_scale: false,
         }
+    }
+}
+
+impl Drawing {
+    /// The axis for a duration with these long gaps, in nanoseconds.
+    fn scale(&self, total: i64, gaps: Vec<(i64, i64)>) -> Scale {
+        let folded = if self.true_scale { Vec::new() } else { gaps };
+        Scale::new(total, folded, Widths::of(self).bar)
+    }
+}
+
+/// The columns of a drawing and of its parts.
+#[derive(Clone, Copy)]
+struct Widths {
+    whole: usize,
+    label: usize,
+    bar: usize,
+}
+
+impl Widths {
+    fn of(drawing: &Drawing) -> Self {
+        let whole = drawing.width.clamp(MIN_WIDTH, MAX_WIDTH);
+        let label = (whole * 9 / 20).clamp(20, 72);
+        // Label, space, duration, space, mark, space, bar.
+        let bar = whole - label - DURATION_WIDTH - 4;
+        Self { whole, label, bar }
     }
 }
 
@@ -97,8 +132,21 @@ pub fn draw(heading: &Heading, trace: &TracesData, drawing: &Drawing) -> String 
     }
     canvas.axis();
     let lines = lines::lines(&outline, &spans);
-    for line in lines.iter().take(drawing.limit_spans) {
+    // A gap is named above the span that ends it, or above the group that hides that span.
+    let line_of = |gap: &OutlineGap| {
+        lines
+            .partition_point(|line| line.index <= gap.row)
+            .saturating_sub(1)
+    };
+    let gaps = || outline.gaps.iter();
+    for (at, line) in lines.iter().enumerate().take(drawing.limit_spans) {
+        for gap in gaps().filter(|gap| line_of(gap) == at) {
+            canvas.gap(gap);
+        }
         canvas.row(line);
+    }
+    for gap in gaps().filter(|gap| line_of(gap) >= drawing.limit_spans) {
+        canvas.gap(gap);
     }
     canvas.footer(lines.get(drawing.limit_spans..).unwrap_or_default());
     canvas.out
@@ -108,28 +156,24 @@ struct Canvas<'d> {
     out: String,
     outline: &'d Outline,
     drawing: &'d Drawing,
-    width: usize,
-    label_width: usize,
-    bar_width: usize,
-    total: u128,
+    widths: Widths,
+    scale: Scale,
     /// Resources whose attributes are already drawn.
     shown_resources: Vec<&'d [KeyValue]>,
 }
 
 impl<'d> Canvas<'d> {
     fn new(outline: &'d Outline, drawing: &'d Drawing) -> Self {
-        let width = drawing.width.clamp(MIN_WIDTH, MAX_WIDTH);
-        let label_width = (width * 9 / 20).clamp(20, 72);
-        // Label, space, duration, space, mark, space, bar.
-        let bar_width = width - label_width - DURATION_WIDTH - 4;
+        let gaps = outline
+            .gaps
+            .iter()
+            .map(|gap| (gap.from_nanos, gap.to_nanos));
         Self {
             out: String::new(),
             outline,
             drawing,
-            width,
-            label_width,
-            bar_width,
-            total: unsigned(outline.duration_nanos),
+            widths: Widths::of(drawing),
+            scale: drawing.scale(outline.duration_nanos, gaps.collect()),
             shown_resources: Vec::new(),
         }
     }
@@ -137,8 +181,14 @@ impl<'d> Canvas<'d> {
     fn heading(&mut self, heading: &Heading, spans: usize) {
         let id = self.paint(Style::Strong, &escape(&heading.trace_id));
         let _ = writeln!(self.out, "trace {id}");
+        let request = self
+            .outline
+            .request_nanos
+            .map_or_else(String::new, |nanos| {
+                format!(" (request {})", format_duration(nanos.into()))
+            });
         let facts = format!(
-            "{}  {}  {}  {}  {}",
+            "{}  {}{request}  {}  {}  {}",
             escape(&heading.state),
             format_duration(self.outline.duration_nanos.into()),
             counted(spans, "span", "spans"),
@@ -174,18 +224,26 @@ impl<'d> Canvas<'d> {
 
     /// The time axis: zero and the duration of the trace at the ends of the bars.
     fn axis(&mut self) {
-        let end = format_duration(i128::try_from(self.total).unwrap_or(i128::MAX));
-        let lead = " ".repeat(self.width - self.bar_width);
-        let gap = " ".repeat(self.bar_width.saturating_sub(1 + columns(&end)));
-        let scale = format!("{lead}0{gap}{end}");
-        self.styled_line(Style::Dim, &scale);
+        let lead = " ".repeat(self.widths.whole - self.widths.bar);
+        self.styled_line(Style::Dim, &(lead + &self.scale.labels()));
+    }
+
+    /// Names a long time without a span.
+    fn gap(&mut self, gap: &OutlineGap) {
+        let name = if gap.is_queue {
+            wait_in_queue(gap.wait_nanos.into(), &gap.queue)
+        } else {
+            format!("{} without spans", format_duration(gap.wait_nanos.into()))
+        };
+        self.styled_line(Style::Strong, &format!("{FOLD} {name}"));
     }
 
     fn row(&mut self, line: &Line<'d>) {
         let label = Label::of(self.outline, line);
-        let guide = guide(line, self.label_width / 2);
+        let guide = guide(line, self.widths.label / 2);
         let room = self
-            .label_width
+            .widths
+            .label
             .saturating_sub(columns(&guide) + columns(&label.count));
         // Reserve up to a quarter of the space for the name of the span.
         let for_name = columns(&label.name).min(room / 4);
@@ -200,7 +258,7 @@ impl<'d> Canvas<'d> {
             name.insert(0, ' ');
         }
         name.push_str(&label.count);
-        let fill = padding(&format!("{guide}{service}{name}"), self.label_width);
+        let fill = padding(&format!("{guide}{service}{name}"), self.widths.label);
         let took = label.took.map_or(String::new(), format_duration);
         let took = cut(&took, DURATION_WIDTH);
         let lead = padding(&took, DURATION_WIDTH);
@@ -209,13 +267,7 @@ impl<'d> Canvas<'d> {
         } else {
             (" ", label.style)
         };
-        let bar = self.bar(line);
-        let blank = bar.len() - bar.trim_start().len();
-        let bar = format!(
-            "{}{}",
-            bar.get(..blank).unwrap_or_default(),
-            self.paint(style, bar.trim())
-        );
+        let bar = self.bar(line, style);
         let text = format!(
             "{}{}{name}{fill} {lead}{took} {} {bar}",
             self.paint(Style::Dim, &guide),
@@ -230,15 +282,13 @@ impl<'d> Canvas<'d> {
         }
     }
 
-    fn bar(&self, line: &Line) -> String {
-        let from = unsigned(line.row.start_nanos);
-        let to = from + unsigned(line.row.duration_nanos);
-        let bar = bar::bar(from, to, self.total, self.bar_width);
-        if !matches!(line.row.content, Content::MissingParent(_)) {
-            return bar;
-        }
-        let dashed = |column| if column == ' ' { ' ' } else { '┄' };
-        bar.chars().map(dashed).collect()
+    fn bar(&self, line: &Line, style: Style) -> String {
+        let dress = |bar: &str| match line.row.content {
+            Content::MissingParent(_) => self.paint(style, &"┄".repeat(columns(bar))),
+            _ => self.paint(style, bar),
+        };
+        let range = (line.row.start_nanos, line.row.duration_nanos);
+        self.scale.bar(range, self.drawing.colour, dress)
     }
 
     /// Notes on unusual properties of the span.
@@ -357,6 +407,9 @@ impl<'d> Canvas<'d> {
             );
             self.line(&text);
         }
+        if self.scale.is_folded() {
+            self.styled_line(Style::Dim, FOLDED);
+        }
         let left_out = self.outline.left_out_spans;
         if left_out > 0 {
             let spans = counted(left_out, "span", "spans");
@@ -376,8 +429,8 @@ impl<'d> Canvas<'d> {
 
     /// Draws a line below a span with the same indentation.
     fn detail(&mut self, line: &Line, style: Style, text: &str) {
-        let indent = below(line, self.label_width / 2);
-        let text = cut(text, self.width.saturating_sub(columns(&indent)));
+        let indent = below(line, self.widths.label / 2);
+        let text = cut(text, self.widths.whole.saturating_sub(columns(&indent)));
         let line = format!(
             "{}{}",
             self.paint(Style::Dim, &indent),
@@ -387,22 +440,17 @@ impl<'d> Canvas<'d> {
     }
 
     fn line(&mut self, text: &str) {
-        let _ = writeln!(self.out, "{}", cut(text, self.width));
+        let _ = writeln!(self.out, "{}", cut(text, self.widths.whole));
     }
 
     fn styled_line(&mut self, style: Style, text: &str) {
-        let text = self.paint(style, &cut(text, self.width));
+        let text = self.paint(style, &cut(text, self.widths.whole));
         let _ = writeln!(self.out, "{text}");
     }
 
     fn paint(&self, style: Style, text: &str) -> String {
         self.drawing.colour.paint(style, text)
     }
-}
-
-/// Converts a time after the start of the trace, which is never negative.
-fn unsigned(nanos: i64) -> u128 {
-    u128::try_from(nanos).unwrap_or(0)
 }
 
 /// The guide lines that connect a span to its parent, at most `room` columns wide.

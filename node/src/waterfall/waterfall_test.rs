@@ -59,7 +59,6 @@ fn at_width(width: usize) -> Drawing {
     }
 }
 
-/// Compares a drawing with `testdata/NAME.txt`, or writes that file if `SPANDREL_UPDATE_GOLDEN` is set.
 #[track_caller]
 fn check(name: &str, spans: Vec<(&str, Span)>, drawing: &Drawing) {
     let drawn = draw(&heading(), &trace(spans), drawing);
@@ -67,13 +66,19 @@ fn check(name: &str, spans: Vec<(&str, Span)>, drawing: &Drawing) {
         drawn.lines().all(|line| columns(line) <= drawing.width),
         "{drawn}"
     );
+    compare(name, &drawn);
+}
+
+/// Compares a drawing with `testdata/NAME.txt`, or writes that file if `SPANDREL_UPDATE_GOLDEN` is set.
+#[track_caller]
+pub(super) fn compare(name: &str, drawn: &str) {
     let path = format!(
         "{}/src/waterfall/testdata/{name}.txt",
         env!("CARGO_MANIFEST_DIR")
     );
     #[allow(clippy::disallowed_methods)] // a switch to write golden files
     if std::env::var_os("SPANDREL_UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &drawn).unwrap();
+        std::fs::write(&path, drawn).unwrap();
     }
     let expected = std::fs::read_to_string(&path).unwrap();
     assert_eq!(drawn, expected, "{name}:\n{drawn}");
@@ -168,6 +173,40 @@ fn many_similar_siblings_are_one_row() {
         spans.extend([("inventory-service", select), ("inventory-service", fetch)]);
     }
     check("folded", spans, &Drawing::default());
+}
+
+#[test]
+fn a_wait_in_a_queue_is_folded_and_named() {
+    let queued = |kind, span| Span {
+        trace_id: vec![1; 16],
+        kind,
+        attributes: vec![text("messaging.destination.name", "receipts")],
+        ..span
+    };
+    let mut failed = span(5, 4, "SMTP send", 20_130, 20_145);
+    failed.status = Some(Status {
+        message: String::new(),
+        code: 2,
+    });
+    let spans = vec![
+        ("shop", span(1, 0, "POST /orders", 0, 136)),
+        ("shop", span(2, 1, "INSERT orders", 10, 80)),
+        ("shop", queued(4, span(3, 1, "apply_async", 90, 100))),
+        ("worker", queued(5, span(4, 3, "run", 20_100, 20_150))),
+        ("worker", failed),
+    ];
+    check("queue", spans.clone(), &Drawing::default());
+    let in_full = Drawing {
+        true_scale: true,
+        ..Drawing::default()
+    };
+    check("queue_true_scale", spans.clone(), &in_full);
+    let short = Drawing {
+        limit_spans: 1,
+        ..at_width(40)
+    };
+    let drawn = draw(&heading(), &trace(spans), &short);
+    assert!(drawn.contains("20.0 s in queue `receipts`"), "{drawn}");
 }
 
 #[test]

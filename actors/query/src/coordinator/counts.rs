@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use spandrel_model::amount::format_period;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::search::{MissingPart, Receipt, add_missing};
@@ -131,12 +132,11 @@ impl Coordinator {
                 to: range.from.next_whole_hour(),
                 step: None,
             };
-            let receipt = reading.receipt.clone();
+            // The receipt names a damaged sheet of these times too: without it, a service may look like an outside host.
             sums = reading
                 .add_up(Subject::Edges, earlier, EarlierServices(sums))
                 .await?
                 .0;
-            reading.receipt = receipt;
         }
         Ok(sums.finish(request.service.as_deref(), reading.receipt))
     }
@@ -187,14 +187,16 @@ impl Coordinator {
 }
 
 fn check_steps(request: &StatisticsRequest) -> Result<(), PortError> {
+    let most = u64::from(MAX_STATISTICS_STEPS);
     let minutes = request.to.since(request.from).div_ceil(Minute::NANOS);
-    let least = minutes.div_ceil(u64::from(MAX_STATISTICS_STEPS)).max(1);
+    let least = minutes.div_ceil(most).max(1);
     match request.step_minutes {
         Some(step) if u64::from(step) < least => {
+            let least = format_period(Duration::from_secs(60 * least));
             let message = format!(
-                "a range has at most {MAX_STATISTICS_STEPS} steps: use a step of {least}m or more"
+                "a range may have at most {most} steps: use a `step` of at least {least}, or a shorter range"
             );
-            Err(PortError::invalid("step", message))
+            Err(PortError::invalid("step", message).with_limit(format!("{most} steps")))
         }
         _ => Ok(()),
     }

@@ -22,6 +22,8 @@ impl Outline {
             head,
             start_time: Instant(self.start),
             duration_nanos: self.duration_nanos,
+            request_nanos: self.request_nanos,
+            gaps: self.gaps,
             error_count: self.error_count,
             left_out_spans: self.left_out_spans,
             spans_ahead: self.spans_ahead,

@@ -95,7 +95,7 @@ fn waits_for(tree: &Tree, spans: &[Facts], parent: usize, child: usize) -> bool 
     }
 }
 
-fn only_root(nodes: &[Node]) -> Result<usize, String> {
+pub(super) fn only_root(nodes: &[Node]) -> Result<usize, String> {
     let is_root = |node: &Node| {
         node.parent.is_none() && !node.is_cycle && matches!(node.subject, Subject::Span(_))
     };

@@ -11,6 +11,7 @@ mod compare;
 mod critical_path;
 mod failures;
 mod folds;
+mod gaps;
 mod own_time;
 mod rows;
 mod spans;
@@ -27,6 +28,7 @@ mod shared_ids_test;
 mod test_support;
 
 pub use self::compare::compare;
+pub use self::gaps::long_gaps;
 pub use self::rows::{Content, FirstError, Outline, Row, Segment};
-pub(crate) use self::spans::kind_number;
+pub(crate) use self::spans::{Names, id_number, kind_number};
 pub use self::spans::{Spans, UnreadableSpans};

@@ -4,12 +4,14 @@ use spandrel_model::ids::{SpanId, UnixNanos};
 use spandrel_model::span_tree::preorder;
 
 use super::clocks::Aligned;
-use super::critical_path::{Piece, critical_path};
+use super::critical_path::{Piece, critical_path, only_root};
 use super::failures::{failed_nodes, first_failure};
 use super::folds::folds;
+use super::gaps::{gaps, request_nanos};
 use super::own_time::own_nanos;
 use super::spans::Spans;
 use super::tree::{Subject, Tree};
+use crate::dto::OutlineGap;
 
 /// A trace as rows in display order.
 ///
@@ -20,6 +22,10 @@ pub struct Outline {
     pub start: UnixNanos,
     /// From there to the end of the last span.
     pub duration_nanos: i64,
+    /// The duration of the root span, if the trace lasts over a tenth longer.
+    pub request_nanos: Option<i64>,
+    /// The long times without a span, in order.
+    pub gaps: Vec<OutlineGap>,
     /// The rows.
     pub rows: Vec<Row>,
     /// Services; rows refer to them by index.
@@ -159,9 +165,13 @@ impl Outline {
             Subject::Span(at) => facts[at].message.to_string(),
             Subject::Missing(_) => String::new(),
         };
+        let duration_nanos = tree.nodes.iter().map(|node| node.end).max().unwrap_or(0);
+        let root = only_root(&tree.nodes).ok();
         Self {
             start: UnixNanos(tree.start),
-            duration_nanos: tree.nodes.iter().map(|node| node.end).max().unwrap_or(0),
+            duration_nanos,
+            request_nanos: root.and_then(|root| request_nanos(&tree, root, duration_nanos)),
+            gaps: gaps(&tree, &spans, &aligned, &row_of),
             critical_path: path.map(|path| segments(&path, &rows, &row_of)),
             rows,
             error_count: facts.iter().filter(|span| span.is_error).count(),

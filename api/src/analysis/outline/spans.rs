@@ -4,19 +4,21 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use prost::Message;
+use spandrel_model::batch::SpanKind;
 use spandrel_model::limits::UNKNOWN_SERVICE;
 use spandrel_model::otlp::visit_spans;
 
 use super::wire::{EventMessage, ResourceMessage, SpanMessage, text_of};
 use crate::analysis::cuts::Cuts;
+use crate::analysis::queue::queue_of;
 use crate::limits::MAX_OUTLINE_SPANS;
 
 /// OTLP's number of the status "error".
 const STATUS_ERROR: i32 = 2;
 /// OTLP's number of the kind "producer".
-const PRODUCER: u8 = 4;
+pub(super) const PRODUCER: u8 = 4;
 /// OTLP's number of the kind "consumer".
-const CONSUMER: u8 = 5;
+pub(super) const CONSUMER: u8 = 5;
 
 /// The spans of a trace, added a piece at a time.
 #[derive(Debug, Default)]
@@ -24,6 +26,7 @@ pub struct Spans {
     pub(super) facts: Vec<Facts>,
     pub(super) services: Names,
     pub(super) names: Names,
+    pub(super) queues: Names,
     pub(super) left_out: usize,
     pub(super) cuts: Cuts,
 }
@@ -43,6 +46,8 @@ pub(super) struct Facts {
     pub(super) is_ahead: bool,
     pub(super) service: usize,
     pub(super) name: usize,
+    /// The queue of a producer or consumer.
+    pub(super) queue: Option<usize>,
     /// OTLP's number, 0 to 5.
     pub(super) kind: u8,
     pub(super) is_error: bool,
@@ -78,7 +83,7 @@ impl Spans {
         // Consecutive spans often share a resource.
         let mut of_last: Option<(&[u8], usize)> = None;
         let mut outcome = Ok(());
-        let visited = visit_spans(traces_data, &mut |context, span| {
+        let visited = visit_spans(traces_data, &mut |context, message| {
             if self.facts.len() >= MAX_OUTLINE_SPANS {
                 self.left_out += 1;
                 return;
@@ -88,10 +93,12 @@ impl Spans {
                 _ => self.services.number(&service_name(context.resource)),
             };
             of_last = Some((context.resource, service));
-            match SpanMessage::decode(span) {
+            match SpanMessage::decode(message) {
                 Ok(span) => {
                     let name = self.names.number(&String::from_utf8_lossy(&span.name));
-                    self.facts.push(Facts::of(&span, service, name));
+                    let queue = queue_of(message, SpanKind::from_wire(span.kind));
+                    let queue = queue.map(|queue| self.queues.number(&queue));
+                    self.facts.push(Facts::of(&span, service, name, queue));
                 }
                 Err(error) => outcome = Err(UnreadableSpans::because(error)),
             }
@@ -102,7 +109,7 @@ impl Spans {
 }
 
 impl Facts {
-    fn of(span: &SpanMessage, service: usize, name: usize) -> Self {
+    fn of(span: &SpanMessage, service: usize, name: usize, queue: Option<usize>) -> Self {
         let status = span.status.as_ref();
         let is_error = status.is_some_and(|status| status.code == STATUS_ERROR);
         let message = match status {
@@ -118,6 +125,7 @@ impl Facts {
             is_ahead: false,
             service,
             name,
+            queue,
             kind: kind_number(span.kind),
             is_error,
             has_events: !span.events.is_empty(),
@@ -158,22 +166,27 @@ fn lossy(text: &[u8]) -> Box<str> {
 }
 
 /// A span id as a number. Stored ids have eight bytes; of others only the last eight are used.
-fn id_number(id: &[u8]) -> u64 {
+pub(crate) fn id_number(id: &[u8]) -> u64 {
     id.iter()
         .fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
 /// Interned strings, numbered in the order of their first use.
 #[derive(Debug, Default)]
-pub(super) struct Names {
+pub(crate) struct Names {
     numbers: HashMap<Arc<str>, usize>,
     texts: Vec<Arc<str>>,
 }
 
 impl Names {
-    pub(super) fn number(&mut self, text: &str) -> usize {
-        if let Some(number) = self.numbers.get(text) {
-            return *number;
+    /// The number of a string that has one.
+    pub(crate) fn known(&self, text: &str) -> Option<usize> {
+        self.numbers.get(text).copied()
+    }
+
+    pub(crate) fn number(&mut self, text: &str) -> usize {
+        if let Some(number) = self.known(text) {
+            return number;
         }
         let text: Arc<str> = text.into();
         self.texts.push(Arc::clone(&text));
@@ -181,7 +194,7 @@ impl Names {
         self.texts.len() - 1
     }
 
-    pub(super) fn text(&self, number: usize) -> &str {
+    pub(crate) fn text(&self, number: usize) -> &str {
         &self.texts[number]
     }
 

@@ -25,8 +25,7 @@ pub(crate) async fn differences(
 ) -> Result<DifferencesResponse, PortError> {
     let (sample, condition) = surveyor.selected(selection, budget.half()).await?;
     let (selected, others): (Vec<&Sampled>, Vec<&Sampled>) = sample
-        .traces
-        .iter()
+        .weighted()
         .partition(|trace| condition.admits(&trace.found));
     let hasher = RandomState::new();
     let tallies = Arc::new(Mutex::new(Tallies::new(hasher.clone())));

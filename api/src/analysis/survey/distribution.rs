@@ -53,7 +53,7 @@ pub(crate) async fn distribution(
 fn counted(sample: &Sample, columns: &Columns) -> DistributionResponse {
     let mut cells: BTreeMap<(u32, u32), [f64; 2]> = BTreeMap::new();
     let mut total = [0.0; 2];
-    for trace in &sample.traces {
+    for trace in sample.weighted() {
         let place = (columns.of(trace.found.start), row_of(trace.found.duration));
         let cell = cells.entry(place).or_default();
         for count in [cell, &mut total] {

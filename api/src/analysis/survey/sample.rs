@@ -10,7 +10,7 @@ pub(super) struct Sampled {
     /// Number of stored traces that it represents, including itself.
     pub(super) stored: f64,
     /// Number of received traces that it represents. If a policy keeps one trace of twenty, this is twenty times
-    /// `stored`.
+    /// `stored`. It is 0 for a trace that was kept only for its link to a failed one.
     pub(super) sent: f64,
 }
 
@@ -35,19 +35,31 @@ pub(crate) struct Sample {
 }
 
 impl Sample {
-    /// Whether the counts are estimates, because some traces were not read or not kept.
+    /// The traces that represent any received ones.
+    pub(super) fn weighted(&self) -> impl Iterator<Item = &Sampled> {
+        self.traces.iter().filter(|trace| trace.sent > 0.0)
+    }
+
+    /// Whether the counts are estimates, because some traces were not read or not kept, or have no weight.
     pub(super) fn is_estimate(&self) -> bool {
-        self.is_cut || self.traces.iter().any(|trace| trace.sent > trace.stored)
+        let is_weighted = |trace: &Sampled| trace.sent > trace.stored || trace.sent <= 0.0;
+        self.is_cut || self.traces.iter().any(is_weighted)
     }
 
     /// The 95th percentile of the durations in nanoseconds. If no duration has 95 percent of the traces below it, the
-    /// longest one.
+    /// longest one. Traces without a weight count only if there are no others.
     pub(super) fn slow_nanos(&self) -> u64 {
-        let mut durations: Vec<(u64, f64)> = self
-            .traces
-            .iter()
-            .map(|trace| (trace.found.duration, trace.sent))
-            .collect();
+        let weighted = self
+            .weighted()
+            .map(|trace| (trace.found.duration, trace.sent));
+        let mut durations: Vec<(u64, f64)> = weighted.collect();
+        if durations.is_empty() {
+            durations.extend(
+                self.traces
+                    .iter()
+                    .map(|trace| (trace.found.duration, trace.stored)),
+            );
+        }
         durations.sort_unstable_by_key(|(duration, _)| *duration);
         let total: f64 = durations.iter().map(|(_, weight)| weight).sum();
         let mut below = 0.0;
@@ -67,7 +79,7 @@ impl Sample {
 
 /// Rounds a weighted count to an integer.
 pub(super) fn rounded(count: f64) -> u64 {
-    // Weights are positive, and the cast saturates.
+    // Weights are not negative, and the cast saturates.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let whole = count.round() as u64;
     whole
@@ -121,6 +133,15 @@ pub(super) mod test_support {
 #[cfg(test)]
 mod tests {
     use super::test_support::{found, sample};
+
+    #[test]
+    fn linked_traces_decide_what_is_slow_only_without_others() {
+        let linked = || (1..=100).map(|number| (found(number, 1, number.into()), 0.0));
+        let alone = sample(linked().collect());
+        assert_eq!((alone.slow_nanos(), alone.is_estimate()), (96, true));
+        let mixed = sample(linked().chain([(found(0, 1, 7), 1.0)]).collect());
+        assert_eq!(mixed.slow_nanos(), 7);
+    }
 
     #[test]
     fn the_slowest_five_percent_are_by_weight() {

@@ -8,6 +8,7 @@ pub mod http_client;
 mod node;
 pub mod shop;
 pub mod stock;
+pub mod web;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,6 +88,8 @@ pub struct Fake {
     pub stock: Option<Stock>,
     /// If set, it answers searches, series and names.
     pub shop: Option<Shop>,
+    /// If set, it answers searches and lookups.
+    pub web: Option<web::Web>,
     pub names_fail: bool,
     pub counts: FakeCounts,
     /// Dropped traces from before this instant are deleted.
@@ -117,6 +120,7 @@ impl Default for Fake {
             not_ready: None,
             stock: None,
             shop: None,
+            web: None,
             names_fail: false,
             counts: FakeCounts::default(),
             dropped_since: UnixNanos(0),
@@ -345,6 +349,9 @@ impl Query for Fake {
                 is_cold: false,
             }));
         }
+        if let Some(web) = &self.web {
+            return web.trace(trace_id).await;
+        }
         let id = trace_id.to_string();
         if id == GONE {
             return Ok(TraceLookup::Absent(TraceAbsence::Dropped(decision())));
@@ -383,6 +390,9 @@ impl Query for Fake {
         }
         if let Some(shop) = &self.shop {
             return Ok(shop.search(&request));
+        }
+        if let Some(web) = &self.web {
+            return Ok(web.search(request));
         }
         let trace = found();
         Ok(SearchAnswer {

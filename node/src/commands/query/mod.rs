@@ -1,5 +1,6 @@
 //! `spandrel query`.
 
+mod flow;
 mod found;
 mod series;
 mod services;
@@ -39,6 +40,7 @@ pub async fn run(args: QueryArgs) -> anyhow::Result<()> {
             order,
         } => search(&args, order).await,
         QueryCommand::Trace(args) => trace(&args).await,
+        QueryCommand::Flow(args) => flow::run(&args).await,
         QueryCommand::Promote { trace_id, client } => promote(&trace_id, &client).await,
         QueryCommand::Statistics(args) => services::statistics(&args).await,
         QueryCommand::Map(args) => services::map(&args).await,
@@ -133,6 +135,7 @@ async fn trace(args: &TraceArgs) -> anyhow::Result<()> {
         events: args.events,
         attributes: args.attributes,
         limit_spans: args.limit_spans,
+        true_scale: args.true_scale,
     };
     Ok(print(&draw(&heading, &reply.spans()?, &drawing))?)
 }
@@ -177,12 +180,15 @@ fn decision_line(decision: &Decision) -> String {
             "drop: {} has reached its limit, no other policy keeps it",
             decision.limited_by
         ),
+        ("keep", "linked") if decision.probability <= 0.0 => {
+            "keep by linked, in the flow of a failed trace".to_owned()
+        }
         (verdict, policy) => format!("{verdict} by {policy}"),
     };
     line.push_str(&format!(", trigger {}", decision.trigger));
     if let Some(until) = &decision.recoverable_until {
         line.push_str(&format!(", recoverable until {}", format_second(until.0)));
-    } else {
+    } else if decision.probability > 0.0 {
         line.push_str(&format!(", probability {}", decision.probability));
     }
     line.push_str(&format!(
@@ -294,6 +300,7 @@ pub(super) fn condition_options(args: &ConditionArgs) -> SearchOptions {
     let mut options = SearchOptions::default();
     options.query.clone_from(&args.query);
     options.contains.clone_from(&args.contains);
+    options.linked_to.clone_from(&args.linked_to);
     options.values.clone_from(&args.value);
     options.existing_keys.clone_from(&args.exists);
     options.kind = args.kind.map(|kind| match kind {
@@ -359,6 +366,16 @@ mod tests {
         assert_eq!(
             decision_line(&kept),
             "keep by slow, trigger idle, probability 0.5, policy version 3, at 1970-01-01T00:00:00Z"
+        );
+        let linked = Decision {
+            policy: "linked".to_owned(),
+            trigger: "promoted".to_owned(),
+            probability: 0.0,
+            ..kept.clone()
+        };
+        assert_eq!(
+            decision_line(&linked),
+            "keep by linked, in the flow of a failed trace, trigger promoted, policy version 3, at 1970-01-01T00:00:00Z"
         );
         let dropped = Decision {
             verdict: "drop".to_owned(),

@@ -13,6 +13,8 @@ use crate::waterfall::{columns, escape};
 const LONG_NAME_BYTES: usize = 6;
 /// Length from which a mistake is recognised at all. Too many words differ from `map` in one letter.
 const SHORT_NAME_BYTES: usize = 4;
+/// Words of messages that differ from `flow` in one letter.
+const ORDINARY_WORDS: [&str; 2] = ["slow", "low"];
 
 pub(super) async fn run(args: QueryArgs) -> anyhow::Result<()> {
     if let Some(advice) = args.text.first().and_then(|word| meant_as_subcommand(word)) {
@@ -61,7 +63,8 @@ fn meant_as_subcommand(word: &str) -> Option<String> {
     let near = distances.filter(|(distance, name)| *distance <= mistakes(name));
     let (distance, name) = near
         .min()
-        .filter(|_| word.bytes().all(|byte| byte.is_ascii_lowercase()))?;
+        .filter(|_| word.bytes().all(|byte| byte.is_ascii_lowercase()))
+        .filter(|_| !ORDINARY_WORDS.contains(&word))?;
     let fault = match distance {
         0 => format!("`{name}` must come before the options"),
         _ => format!("there is no subcommand `{word}`; did you mean `spandrel query {name}`?"),
@@ -140,7 +143,9 @@ mod tests {
                 .unwrap()
                 .contains("before the options")
         );
-        for word in ["timeout", "KeyError", "cart", "{}", "trace=1", "no", "sap"] {
+        for word in [
+            "timeout", "KeyError", "cart", "{}", "trace=1", "no", "sap", "slow",
+        ] {
             assert_eq!(meant_as_subcommand(word), None, "{word}");
         }
     }

@@ -20,6 +20,8 @@ pub(super) struct Report {
     unpromoted_traces: u64,
     /// Traces that a policy had kept with a probability below 1.
     pub(super) sampled_traces: u64,
+    /// Traces that had been kept for their links, which gives them no weight.
+    pub(super) linked_traces: u64,
     /// Spans that were not sent, because the cluster had them.
     pub(super) known_spans: u64,
 }
@@ -100,6 +102,12 @@ impl Report {
             let traces = counted(self.sampled_traces, "trace", "traces");
             warn(&[format!(
                 "a policy had already kept {traces} as samples, which count more than once in series"
+            )]);
+        }
+        if self.linked_traces > 0 {
+            let traces = counted(self.linked_traces, "trace", "traces");
+            warn(&[format!(
+                "the policy `linked` had already kept {traces}, and series do not count such traces"
             )]);
         }
     }

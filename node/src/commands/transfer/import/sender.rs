@@ -136,8 +136,11 @@ impl Sender {
         while let Some((id, is_accepted, result)) = promotions.next().await {
             match result {
                 Ok(decision) => {
-                    let is_new = self.promoted.insert(id);
-                    report.sampled_traces += u64::from(is_new && decision.probability < 1.0);
+                    match (self.promoted.insert(id), decision.probability) {
+                        (true, ..=0.0) => report.linked_traces += 1,
+                        (true, ..1.0) => report.sampled_traces += 1,
+                        _ => {}
+                    }
                 }
                 Err(error) if !is_unknown(&error) => {
                     let error = anyhow::Error::from(error);

@@ -1,0 +1,245 @@
+//! Reduces a trace, a piece at a time, to the few numbers of each span and link that a flow needs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use prost::Message;
+use spandrel_model::batch::{SpanKind, StatusCode};
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::otlp::{RawSpan, linked_traces, links_of, service_of, visit_spans};
+use spandrel_model::ports::{TraceAnswer, TraceExtent};
+use spandrel_model::search::{Receipt, TraceState};
+
+use crate::analysis::outline::{Names, UnreadableSpans, id_number};
+use crate::analysis::queue::queue_of;
+use crate::analysis::slots::offloaded;
+use crate::limits::{FLOW_MEMORY_BYTES, MAX_FLOW_TRACE_LINKS};
+
+/// Bytes that an interned text takes besides its letters.
+const TEXT_OVERHEAD_BYTES: usize = 64;
+
+/// The bytes that the digests of one flow may still take.
+#[derive(Debug, Clone)]
+pub(super) struct Allowance(Arc<AtomicUsize>);
+
+impl Default for Allowance {
+    fn default() -> Self {
+        Self(Arc::new(AtomicUsize::new(FLOW_MEMORY_BYTES)))
+    }
+}
+
+impl Allowance {
+    fn take(&self, bytes: usize) -> Option<()> {
+        let rest = |left: usize| left.checked_sub(bytes);
+        let taken = self
+            .0
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, rest);
+        taken.ok().map(drop)
+    }
+}
+
+/// One span.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Mark {
+    pub(super) id: u64,
+    pub(super) parent_id: u64,
+    pub(super) start: u64,
+    /// Never before the start.
+    pub(super) end: u64,
+    /// Numbers of [`Digest::texts`].
+    pub(super) service: usize,
+    pub(super) queue: usize,
+    pub(super) kind: SpanKind,
+}
+
+/// A link to another trace.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Link {
+    pub(super) owner: Mark,
+    pub(super) trace_id: TraceId,
+    pub(super) span_id: u64,
+}
+
+/// A `Link` message without its other fields.
+#[derive(Clone, PartialEq, Message)]
+struct LinkedSpan {
+    #[prost(bytes = "vec", tag = "2")]
+    span_id: Vec<u8>,
+}
+
+/// One trace.
+#[derive(Debug)]
+pub(super) struct Digest {
+    pub(super) state: TraceState,
+    pub(super) extent: TraceExtent,
+    pub(super) root_service: String,
+    pub(super) root_operation: String,
+    pub(super) error_count: u32,
+    /// Sorted by id, with a producer before other spans of its id.
+    pub(super) spans: Vec<Mark>,
+    /// Sorted by the start of their owners.
+    pub(super) links: Vec<Link>,
+    pub(super) texts: Names,
+    /// Spans or links were left out. The fields before `spans` still count them.
+    pub(super) is_cut: bool,
+}
+
+impl Digest {
+    /// The span with this id.
+    pub(super) fn span(&self, id: u64) -> Option<&Mark> {
+        let at = self.spans.partition_point(|span| span.id < id);
+        self.spans.get(at).filter(|span| span.id == id && id != 0)
+    }
+}
+
+/// A digest while its trace is read.
+pub(super) struct Digester {
+    trace_id: TraceId,
+    /// Links to these traces are kept when there are too many others, because they show why the trace is in the flow.
+    wanted: Arc<BTreeSet<TraceId>>,
+    allowance: Allowance,
+    digest: Digest,
+    /// Whether the span that stands for the root has a parent, and its start.
+    root: Option<(bool, u64)>,
+    extent: Option<TraceExtent>,
+    receipt: Receipt,
+}
+
+impl Digester {
+    /// Reads a trace off the network threads. Returns it with the receipt of its fetch.
+    pub(super) async fn read(
+        trace_id: TraceId,
+        mut answer: TraceAnswer,
+        wanted: Arc<BTreeSet<TraceId>>,
+        allowance: Allowance,
+    ) -> Result<(Digest, Receipt), PortError> {
+        let never = UnixNanos(0);
+        let mut digester = Self {
+            trace_id,
+            wanted,
+            allowance,
+            digest: Digest {
+                state: answer.state,
+                extent: TraceExtent {
+                    start: never,
+                    end: never,
+                },
+                root_service: String::new(),
+                root_operation: String::new(),
+                error_count: 0,
+                spans: Vec::new(),
+                links: Vec::new(),
+                texts: Names::default(),
+                is_cut: false,
+            },
+            root: None,
+            extent: None,
+            receipt: Receipt {
+                complete: answer.complete,
+                missing: answer.missing,
+                ..Receipt::empty(never, never)
+            },
+        };
+        while let Some(piece) = answer.reader.next().await? {
+            digester = offloaded(move || digester.add(&piece).map(|()| digester)).await?;
+        }
+        let extent = answer.extent;
+        offloaded(move || Ok(digester.finish(extent))).await
+    }
+
+    fn add(&mut self, piece: &[u8]) -> Result<(), PortError> {
+        self.receipt.inspected_bytes += piece.len() as u64;
+        // Consecutive spans often share a resource.
+        let mut of_last: Option<(&[u8], &str)> = None;
+        let visited = visit_spans(piece, &mut |context, message| {
+            let service = match of_last {
+                Some((resource, service)) if std::ptr::eq(resource, context.resource) => service,
+                _ => service_of(context.resource),
+            };
+            of_last = Some((context.resource, service));
+            let span = RawSpan::read(message);
+            self.count(&span, service);
+            self.digest.is_cut |= self.keep(&span, service, message).is_none();
+        });
+        Ok(visited.map_err(UnreadableSpans::because)?)
+    }
+
+    fn count(&mut self, span: &RawSpan<'_>, service: &str) {
+        self.receipt.inspected_spans += 1;
+        let digest = &mut self.digest;
+        let is_error = span.status == StatusCode::Error;
+        digest.error_count = digest.error_count.saturating_add(is_error.into());
+        let own = TraceExtent {
+            start: UnixNanos(span.start),
+            end: UnixNanos(span.end.max(span.start)),
+        };
+        self.extent = Some(self.extent.map_or(own, |extent| extent.joined(own)));
+        let rank = (id_number(span.parent_id) != 0, span.start);
+        if self.root.is_none_or(|root| rank < root) {
+            self.root = Some(rank);
+            service.clone_into(&mut digest.root_service);
+            digest.root_operation = String::from_utf8_lossy(span.name).into_owned();
+        }
+    }
+
+    /// Keeps a span with its links. Returns `None` if a limit has left something out.
+    fn keep(&mut self, span: &RawSpan<'_>, service: &str, message: &[u8]) -> Option<()> {
+        self.allowance.take(size_of::<Mark>())?;
+        let owner = Mark {
+            id: id_number(span.span_id),
+            parent_id: id_number(span.parent_id),
+            start: span.start,
+            end: span.end.max(span.start),
+            service: self.number(service)?,
+            queue: self.number(&queue_of(message, span.kind).unwrap_or_default())?,
+            kind: span.kind,
+        };
+        self.digest.spans.push(owner);
+        let mut is_whole = true;
+        for link in links_of(message) {
+            is_whole &= self.keep_link(owner, link).is_some();
+        }
+        is_whole.then_some(())
+    }
+
+    fn keep_link(&mut self, owner: Mark, link: &[u8]) -> Option<()> {
+        let target = linked_traces(link).last();
+        let target = target.and_then(|id| id.try_into().ok()).map(TraceId);
+        let Some(trace_id) = target.filter(|id| *id != self.trace_id && id.0 != [0; 16]) else {
+            return Some(());
+        };
+        let count = self.digest.links.len();
+        let has_room = count < MAX_FLOW_TRACE_LINKS
+            || count < 2 * MAX_FLOW_TRACE_LINKS && self.wanted.contains(&trace_id);
+        has_room.then(|| self.allowance.take(size_of::<Link>()))??;
+        self.digest.links.push(Link {
+            owner,
+            trace_id,
+            span_id: id_number(&LinkedSpan::decode(link).unwrap_or_default().span_id),
+        });
+        Some(())
+    }
+
+    fn number(&mut self, text: &str) -> Option<usize> {
+        let texts = &mut self.digest.texts;
+        texts.known(text).or_else(|| {
+            self.allowance.take(TEXT_OVERHEAD_BYTES + text.len())?;
+            Some(texts.number(text))
+        })
+    }
+
+    /// `extent` is the one that searches use. A node of version 0.1 gives none.
+    fn finish(self, extent: Option<TraceExtent>) -> (Digest, Receipt) {
+        let mut digest = self.digest;
+        digest.extent = extent.or(self.extent).unwrap_or(digest.extent);
+        let place = |span: &Mark| (span.id, span.kind != SpanKind::Producer, span.start);
+        digest.spans.sort_unstable_by_key(place);
+        digest.spans.shrink_to_fit();
+        let links = &mut digest.links;
+        links.sort_by_key(|link| (link.owner.start, link.owner.id));
+        links.shrink_to_fit();
+        (digest, self.receipt)
+    }
+}
