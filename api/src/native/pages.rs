@@ -53,10 +53,10 @@ pub(super) fn without_final_slash(uri: &Uri) -> Option<Redirect> {
     let (parent, name) = uri.path().strip_suffix('/')?.rsplit_once('/')?;
     let is_page = match parent {
         "" => [
-            "compare", "services", "map", "cluster", "policies", "limits", "login",
+            "compare", "services", "map", "doctor", "cluster", "policies", "limits", "login",
         ]
         .contains(&name),
-        _ => ["/trace", "/services"].contains(&parent) && !name.is_empty(),
+        _ => ["/trace", "/flow", "/services"].contains(&parent) && !name.is_empty(),
     };
     let query = uri
         .query()

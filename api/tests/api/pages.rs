@@ -5,15 +5,18 @@ use http::{Request, StatusCode};
 use crate::support::{Fake, KEPT, Node, send};
 
 /// The path of each page.
-pub(crate) fn paths() -> [String; 10] {
+pub(crate) fn paths() -> [String; 12] {
     let trace = format!("/trace/{KEPT}");
+    let flow = format!("/flow/{KEPT}");
     [
         "/",
         &trace,
+        &flow,
         "/compare",
         "/services",
         "/services/eu%2Fpay",
         "/map",
+        "/doctor",
         "/cluster",
         "/policies",
         "/limits",

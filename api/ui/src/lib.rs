@@ -1,8 +1,9 @@
 //! The pages of the web interface, as bytes to serve: every file of `web/`, embedded plain and gzipped by `build.rs`.
 //! Debug builds read plain files from disk, so that saving and reloading shows a change.
 //!
-//! `web/` has a folder for each page and `lib/` for what they share; `counts/` serves the pages of services and the
-//! map. All are plain modules without a framework, and there is no build step.
+//! `web/` has a folder for each page and `lib/` for what they share; `counts/` serves the pages of services, the map
+//! and the doctor, and `time/` the time axis of traces and flows. All are plain modules without a framework, and there
+//! is no build step.
 //! Types are JSDoc. After `npm ci` in this crate, `npm run check`, `npm run lint` and `npm test` check the pages.
 //!
 //! May depend on: nothing. Must never: know of requests, of the API's answers or of spans.
@@ -45,9 +46,9 @@ pub fn asset(path: &str) -> Option<Asset> {
     Some(disk::asset(path, file.content_type).unwrap_or_else(|| embedded(file)))
 }
 
-/// A page by its name: `search`, `trace`, `compare`, `services`, `service`, `map`, `cluster`, `sampling`, `limits`,
-/// `login` or `unknown`. Its addresses begin with `root`, such as `/traces` or `..`, which must contain no character
-/// that has a meaning in HTML.
+/// A page by its name: `search`, `trace`, `flow`, `compare`, `services`, `service`, `map`, `doctor`, `cluster`,
+/// `sampling`, `limits`, `login` or `unknown`. Its addresses begin with `root`, such as `/traces` or `..`, which must
+/// contain no character that has a meaning in HTML.
 #[must_use]
 pub fn page(name: &str, root: &str) -> Option<Asset> {
     let path = format!("{name}.html");
@@ -142,7 +143,7 @@ mod tests {
             }
             count += 1;
         }
-        assert_eq!(count, 11);
+        assert_eq!(count, 13);
     }
 
     #[test]

@@ -1,13 +1,15 @@
 // The list of pages, and how a page is assembled. build.rs and debug builds share this file.
 
 /// Pages: their file and title. Each has a script `NAME/main.js` and a style sheet `NAME/page.css`.
-const PAGES: [(&str, &str); 11] = [
+const PAGES: [(&str, &str); 13] = [
     ("search", "Search"),
     ("trace", "Trace"),
+    ("flow", "Flow"),
     ("compare", "Compare"),
     ("services", "Services"),
     ("service", "Service"),
     ("map", "Map"),
+    ("doctor", "Doctor"),
     ("cluster", "Cluster"),
     ("sampling", "Sampling"),
     ("limits", "Limits"),

@@ -8,12 +8,21 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { setStage } from "./support/stage.js";
-import { checkout, paidCheckout } from "./support/traces.js";
+import {
+  checkout,
+  clockAhead,
+  lateJob,
+  linkedFlow,
+  paidCheckout,
+  unlinkedConsumer,
+} from "./support/traces.js";
 
 const UI = fileURLToPath(new URL("..", import.meta.url));
 
 const [failed, paid] = [checkout(), paidCheckout()];
-const stage = setStage({ spans: [...failed.spans, ...paid.spans] });
+const [job, flow] = [lateJob(), linkedFlow()];
+const traces = [failed, paid, job, flow, clockAhead(), unlinkedConsumer()];
+const stage = setStage({ spans: traces.flatMap(({ spans }) => spans) });
 
 const [id, span] = [failed.traceId, failed.spans[0].spanId];
 const SPANS = encodeURIComponent(
@@ -23,6 +32,9 @@ const SERIES = encodeURIComponent("{ status = error } | rate() by (name)");
 /** The path of each request, with the file and the name of its response type. */
 const ANSWERS = [
   [`/v1/traces/${id}/outline`, "lib/types.js", "TraceOutline"],
+  [`/v1/traces/${job.traceId}/outline`, "lib/types.js", "TraceOutline"],
+  [`/v1/traces/${flow.audit.traceId}/flow`, "flow/types.js", "Flow"],
+  ["/v1/doctor?settled=true", "doctor/findings.js", "Diagnosis"],
   [`/v1/traces/${id}/spans?span=${span}`, "lib/types.js", "SpansAnswer"],
   [`/v1/traces/compare?a=${id}&b=${paid.traceId}`, "compare/table.js", "Comparison"],
   [`/v1/traces/${id}/find?text=psp-b`, "lib/types.js", "FoundSpans"],

@@ -10,7 +10,7 @@ import { DESKTOP, PHONE } from "./support/browser.js";
 import { deploy } from "./support/counts.js";
 import { withQuery } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
-import { checkout, clockAhead } from "./support/traces.js";
+import { checkout, clockAhead, lateJob, linkedFlow, unlinkedConsumer } from "./support/traces.js";
 
 const WEB = fileURLToPath(new URL("../web/", import.meta.url));
 const MAX_PAGE_BYTES = 50_000;
@@ -19,6 +19,7 @@ const MAX_CHART_BYTES = 18_000;
 const MAX_BYTES = 150_000;
 
 const [a, b] = [checkout(), checkout({ slowerMs: 500 })];
+const [job, flow] = [lateJob(), linkedFlow()];
 /** The path of each page, and an element that it shows when it is complete. */
 const PAGES = {
   search: ["/", (page) => page.getByRole("link", { name: /POST \/checkout/ })],
@@ -31,6 +32,12 @@ const PAGES = {
     (page) => page.getByRole("table", { name: "Legend" }),
   ],
   trace: [`/trace/${a.traceId}`, (page) => page.getByRole("heading", { name: "Resource" })],
+  queue: [`/trace/${job.traceId}`, (page) => page.getByRole("heading", { name: "Resource" })],
+  linked: [
+    `/trace/${flow.mail.traceId}`,
+    (page) => page.getByRole("list", { name: "Continued by" }),
+  ],
+  flow: [`/flow/${flow.audit.traceId}`, (page) => page.getByRole("table", { name: "Handovers" })],
   compare: [`/compare?a=${a.traceId}&b=${b.traceId}`, (page) => page.getByRole("treegrid")],
   services: ["/services", (page) => page.getByRole("rowheader")],
   service: [
@@ -38,6 +45,7 @@ const PAGES = {
     (page) => page.getByRole("table", { name: "Old and new version" }),
   ],
   map: ["/map", (page) => page.getByRole("table", { name: "Edges" })],
+  doctor: ["/doctor?settled=true", (page) => page.getByText("Fix:")],
   cluster: ["/cluster", (page) => page.getByRole("heading", { name: "The node is up" })],
   sampling: ["/policies", (page) => page.getByRole("rowheader")],
   limits: ["/limits", (page) => page.getByRole("rowheader")],
@@ -48,7 +56,9 @@ const PAGES = {
 const NOT_FOUND = { expected: /status of 404 .*\/no\/such\/page\)$/ };
 
 const stage = setStage({
-  spans: [...a.spans, ...b.spans, ...clockAhead().spans, ...deploy()],
+  spans: [a, b, clockAhead(), job, flow, unlinkedConsumer(), { spans: deploy() }].flatMap(
+    ({ spans }) => spans,
+  ),
   isCounted: true,
 });
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { PHONE } from "./support/browser.js";
-import { HOSTILE_TEXTS, hostileTrace, MARKUP, TRAP } from "./support/hostile_trace.js";
+import { assertHarmless, HOSTILE_TEXTS, hostileTrace, MARKUP } from "./support/hostile_trace.js";
 import { LOOP_SPANS, largeTrace } from "./support/large_trace.js";
 import { newTraceId } from "./support/otlp.js";
 import { setStage } from "./support/stage.js";
@@ -174,18 +174,3 @@ test("markup in every field stays text", () =>
       await page.keyboard.press("ArrowDown");
     }
   }));
-
-async function assertHarmless(page) {
-  const found = await page.evaluate((trap) => {
-    const hrefs = [...document.links].map((link) => link.protocol);
-    return {
-      trapped: globalThis[trap],
-      elements: document.querySelectorAll("body :is(img, script, b[onclick])").length,
-      protocols: hrefs.filter((protocol) => !["http:", "https:"].includes(protocol)),
-      hidden: document.body.textContent.match(/\p{Bidi_Control}|(?!\s)\p{Cc}/gu),
-      isWide: document.documentElement.scrollWidth > innerWidth,
-    };
-  }, TRAP);
-  const harmless = { trapped: undefined, elements: 0, protocols: [], hidden: null, isWide: false };
-  assert.deepEqual(found, harmless);
-}

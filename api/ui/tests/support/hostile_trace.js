@@ -1,5 +1,6 @@
 // A trace in which every text tries to be interpreted as markup, script or control characters.
 
+import assert from "node:assert/strict";
 import { KIND, newTraceId } from "./otlp.js";
 import { spanId } from "./traces.js";
 
@@ -41,4 +42,20 @@ export function hostileTrace() {
     links: [{ traceId: newTraceId(), spanId: spanId(7), attributes: { [`${text}.link`]: text } }],
   });
   return { traceId, spans: [MARKUP, ...HOSTILE_TEXTS].map((text, at) => span(text, at + 1)) };
+}
+
+/** Checks that no text on the page has become markup, a script, a hidden character or too wide. */
+export async function assertHarmless(page) {
+  const found = await page.evaluate((trap) => {
+    const hrefs = [...document.links].map((link) => link.protocol);
+    return {
+      trapped: globalThis[trap],
+      elements: document.querySelectorAll("body :is(img, script, b[onclick])").length,
+      protocols: hrefs.filter((protocol) => !["http:", "https:"].includes(protocol)),
+      hidden: document.body.textContent.match(/\p{Bidi_Control}|(?!\s)\p{Cc}/gu),
+      isWide: document.documentElement.scrollWidth > innerWidth,
+    };
+  }, TRAP);
+  const harmless = { trapped: undefined, elements: 0, protocols: [], hidden: null, isWide: false };
+  assert.deepEqual(found, harmless);
 }

@@ -111,6 +111,66 @@ export function missingParent() {
   ]);
 }
 
+export const QUEUE_WAIT_MS = 20_000;
+
+const inQueue = (name) => ({ attributes: { "messaging.destination.name": name } });
+
+/** A request of 136 ms, whose job runs much later in the same trace, and fails at its very end. */
+export function lateJob(queue = "receipts") {
+  const start = 130 + QUEUE_WAIT_MS;
+  return tree(
+    [
+      [0, "shop", "POST /orders", "server", 0, 136],
+      [1, "shop", "INSERT orders", "client", 20, 70],
+      [1, "shop", "apply_async/send_receipt", "producer", 120, 10, inQueue(queue)],
+      [3, "mail", "run/send_receipt", "consumer", start, 60, inQueue(queue)],
+      [4, "mail", "SMTP", "client", start + 60, 0, { error: "mailbox full" }],
+    ],
+    QUEUE_WAIT_MS + AGE_MS,
+  );
+}
+
+/** Three traces that links join. The second fails, 1.5 s after the first has sent. The third has a link to nowhere too. */
+export function linkedFlow({ queue = "orders", service = "mail" } = {}) {
+  const ago = 2 * AGE_MS;
+  const order = tree(
+    [
+      [0, "shop", "POST /orders", "server", 0, 80],
+      [1, "shop", "send", "producer", 60, 10, inQueue(queue)],
+    ],
+    ago,
+  );
+  const after = (before, traceIds, more) => ({
+    ...more,
+    startMs: before.spans[1].startMs + 1_510,
+    links: traceIds.map((traceId) => ({ traceId, spanId: spanId(2) })),
+  });
+  const failure = after(order, [order.traceId], { ...inQueue(queue), error: "mailbox full" });
+  const mail = tree(
+    [
+      [0, service, "process order", "consumer", 0, 50, failure],
+      [
+        1,
+        service,
+        "send",
+        "producer",
+        0,
+        10,
+        { ...inQueue("audit"), startMs: failure.startMs + 30 },
+      ],
+    ],
+    ago,
+  );
+  const links = after(mail, [mail.traceId, newTraceId()], inQueue("audit"));
+  const audit = tree([[0, "audit", "record", "consumer", 0, 20, links]], ago);
+  return { order, mail, audit, spans: [order, mail, audit].flatMap(({ spans }) => spans) };
+}
+
+/** A consumer that has neither a parent nor a link. */
+export function unlinkedConsumer(service = "importer") {
+  return tree([[0, service, "process import", "consumer", 0, 30, inQueue("imports")]]);
+}
+
 export const CLOCK_AHEAD_MS = 250;
 
 /** The gateway's clock is ahead, so the spans that it calls seem to start before the call. */

@@ -1,4 +1,5 @@
-// The common part of the pages of counts: the time range, the requests, and the line that says what they cover.
+// The common part of the pages of counts and of the doctor: the time range, the requests, and the line that says what
+// they cover.
 
 import { address, here, parameters, setParameters } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
@@ -14,7 +15,7 @@ import { lengthOf, Period, stepFor } from "./period.js";
 
 /** @typedef {import("../lib/types.js").Receipt} Receipt */
 /** @typedef {import("./types.js").Statistics} Statistics */
-/** @typedef {Record<string, string | null | undefined>} Values */
+/** @typedef {Record<string, string | string[] | null | undefined>} Values A list repeats its parameter. */
 
 /** The most series that a node returns. */
 const MAX_SERIES = "2000";
@@ -37,14 +38,14 @@ export class Reading {
    * @template {{ receipt: Receipt }} Answer
    * @param {string} path
    * @param {Values} values
-   * @param {string[]} [by]
    * @returns {Promise<Answer>}
    */
-  async ask(path, values, by = []) {
+  async ask(path, values) {
     const [first] = this.receipts;
     const query = new URLSearchParams(first ? { from: first.from, to: first.to } : this.range);
-    for (const [name, value] of Object.entries(values)) query.append(name, value ?? "");
-    for (const field of by) query.append("by", field);
+    for (const [name, value] of Object.entries(values)) {
+      for (const one of [value].flat()) query.append(name, one ?? "");
+    }
     /** @type {Answer} */
     const answer = await ask(address(path, query), { signal: this.signal });
     this.signal.throwIfAborted();
@@ -58,7 +59,7 @@ export class Reading {
    * @returns {Promise<Statistics>}
    */
   statistics(values, by) {
-    return this.ask("/v1/services/statistics", { limit: MAX_SERIES, ...values }, by);
+    return this.ask("/v1/services/statistics", { limit: MAX_SERIES, ...values, by });
   }
 
   /**
@@ -89,9 +90,13 @@ export class Reading {
 }
 
 export class CountsPage {
-  /** @param {(reading: Reading) => Promise<string>} draw fills the page, and returns the sentence above it */
-  constructor(draw) {
+  /**
+   * @param {(reading: Reading) => Promise<string>} draw fills the page, and returns the sentence above it
+   * @param {{ caveat: string, again: string }} [words] the end of that sentence, and the description of the key `r`
+   */
+  constructor(draw, words = { caveat: CAVEAT, again: "count again" }) {
     this.draw = draw;
+    this.words = words;
     this.running = new AbortController();
     /** @type {Receipt | undefined} */
     this.receipt = undefined;
@@ -119,7 +124,7 @@ export class CountsPage {
     addEventListener("popstate", () => this.run());
     listen([
       ...keys,
-      { keys: ["r"], does: "count again", press: () => this.run() },
+      { keys: ["r"], does: this.words.again, press: () => this.run() },
       { keys: ["y"], does: "copy the link, with fixed times", press: () => this.copyLink() },
     ]);
     this.run();
@@ -127,7 +132,7 @@ export class CountsPage {
 
   /**
    * Changes parameters with a new entry in the browser's history, and draws the page again.
-   * @param {Record<string, string | null>} changes
+   * @param {Parameters<typeof setParameters>[0]} changes
    */
   go(changes) {
     history.pushState(null, "", location.href);
@@ -158,7 +163,7 @@ export class CountsPage {
       const summary = await this.draw(reading);
       const lacks = new Set(reading.receipts.map(missing).filter((text) => text !== null));
       const errors = [...lacks].map((text) => element("span", { class: "error" }, ` ${text}`));
-      fill(byId("summary"), summary, CAVEAT, ...errors);
+      fill(byId("summary"), summary, this.words.caveat, ...errors);
       [this.receipt] = reading.receipts;
       content.hidden = false;
     } catch (error) {

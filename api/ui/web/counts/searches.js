@@ -17,7 +17,7 @@ const CUT_BYTES = 253;
 const BUCKET_START = 2 ** (-1 / 8);
 const UNNAMED = "(unnamed)";
 
-// The attributes from which a node takes the ends of edges.
+// The attributes from which a node takes the ends of edges. tests/keys.test.js compares them with the scanner's.
 const QUEUE_KEYS = [
   "messaging.destination.template",
   "messaging.destination.name",

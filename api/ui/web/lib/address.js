@@ -47,13 +47,15 @@ export function loginAddress() {
 
 /**
  * Changes parameters of this page's address without a new entry in the browser's history.
- * @param {Record<string, string | null>} changes
+ * @param {Record<string, string | string[] | null>} changes a list repeats its parameter
  */
 export function setParameters(changes) {
   const query = parameters();
   for (const [name, value] of Object.entries(changes)) {
-    if (value) query.set(name, value);
+    const [first, ...rest] = [value].flat();
+    if (first) query.set(name, first);
     else query.delete(name);
+    for (const one of rest) query.append(name, one ?? "");
   }
   history.replaceState(history.state, "", here(query));
 }

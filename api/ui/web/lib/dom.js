@@ -110,3 +110,17 @@ export function notify(text) {
   clearTimeout(Number(notice.dataset.timer));
   notice.dataset.timer = String(setTimeout(() => notice.replaceChildren(), 6000));
 }
+
+/**
+ * Fills a list of choices. An address may hold a value that is none of them.
+ * @param {string} id
+ * @param {string[][]} choices values and labels
+ * @param {string} chosen
+ */
+export function offer(id, choices, chosen) {
+  const all = choices.some(([value]) => value === chosen)
+    ? choices
+    : [...choices, [chosen, chosen]];
+  fill(byId(id), ...all.map(([value, label]) => element("option", { value }, label)));
+  inputById(id).value = chosen;
+}

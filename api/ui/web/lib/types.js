@@ -78,7 +78,18 @@
  * @property {{ row: number[], fromNanos: number[], toNanos: number[] }} criticalPath
  * @property {string | null} noCriticalPath
  * @property {{ row: number[], count: number[], totalNanos: number[] }} folds
+ * @property {Gap[]} [gaps]
+ * @property {number | null} [requestNanos] the duration of the root, if the trace lasts clearly longer
  * @property {Columns} spans
+ */
+
+/**
+ * @typedef {object} Gap a long time in which no span of a trace runs
+ * @property {number} fromNanos
+ * @property {number} toNanos
+ * @property {boolean} isQueue
+ * @property {string} queue
+ * @property {number} waitNanos
  */
 
 /**

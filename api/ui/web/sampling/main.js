@@ -6,6 +6,7 @@ import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
 import { about, count, sentence } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
+import { LINKED_POLICY } from "../lib/linked.js";
 import { missing } from "../lib/receipt.js";
 import { session } from "../lib/session.js";
 
@@ -43,6 +44,7 @@ async function drawOutcomes() {
       ...dropped.byPolicy.map((one) => row(one, "dropped by", number)),
     ];
     fill(byId("outcomes"), element("thead", {}, head), element("tbody", {}, ...rows));
+    byId("linked").hidden = !policies.some(({ policy }) => policy === LINKED_POLICY);
   } catch (error) {
     fill(byId("summary"), element("span", { class: "error" }, sentence(message(error))));
   }

@@ -2,6 +2,7 @@
 
 import { byId, element, foreign, oneLine } from "../lib/dom.js";
 import { duration, timeOfDay } from "../lib/format.js";
+import { isLinked } from "../lib/linked.js";
 import { spanAddress } from "../lib/span.js";
 import { spanSets } from "./spans.js";
 
@@ -75,6 +76,7 @@ function link(trace, { longestMs, isLive, isDated }) {
  * @returns {(Node | string)[]}
  */
 function why(trace, isLive) {
+  if (isLinked(trace)) return ["kept: linked to a failed trace"];
   if (isLive || trace.state === "dropped") {
     if (trace.state === "open") return ["open"];
     const policy = trace.policy ? ` by ${oneLine(trace.policy)}` : "";

@@ -3,7 +3,7 @@
 import { address, parameters, setParameters } from "../lib/address.js";
 import { ask, isAbort, isWrongQuery, message, Refusal } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
-import { byId, element, fill, inputById } from "../lib/dom.js";
+import { byId, element, fill, foreign, inputById, offer, oneLine } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
@@ -55,6 +55,10 @@ export class SearchPage {
     });
     this.onChange("dropped", "change", () => {
       this.query.hasDropped = inputById("dropped").checked;
+    });
+    this.onChange("unlink", "click", () => {
+      this.query.linkedTo = null;
+      byId("add").focus();
     });
     this.onChange("spans", "change", () => {
       this.query.spans = inputById("spans").value;
@@ -238,6 +242,11 @@ export class SearchPage {
     byId("series").hidden = !isSeries;
     byId("with-step").hidden = !isSeries || this.known.isComparison;
     byId("with-spans").hidden = isSeries || !query.q;
+    byId("with-link").hidden = isSeries || !query.linkedTo;
+    if (query.linkedTo) {
+      const href = address(`/trace/${encodeURIComponent(query.linkedTo)}`);
+      fill(byId("linked-to"), element("a", { href }, foreign(oneLine(query.linkedTo))));
+    }
   }
 
   /** @param {AbortSignal} signal */
@@ -286,20 +295,6 @@ export class SearchPage {
     drawHints({}, () => {});
     byId("overview").hidden = true;
   }
-}
-
-/**
- * Fills a list of choices. An address may hold a value that is none of them.
- * @param {string} id
- * @param {string[][]} choices values and labels
- * @param {string} chosen
- */
-function offer(id, choices, chosen) {
-  const all = choices.some(([value]) => value === chosen)
-    ? choices
-    : [...choices, [chosen, chosen]];
-  fill(byId(id), ...all.map(([value, label]) => element("option", { value }, label)));
-  inputById(id).value = chosen;
 }
 
 new SearchPage().start();

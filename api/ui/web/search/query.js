@@ -63,6 +63,8 @@ export class Query {
     this.to = parameters.get("to");
     this.last = this.from ? null : (parameters.get("last") ?? DEFAULT_LAST);
     this.hasDropped = parameters.get("include") === "dropped";
+    /** The id of a trace to which a span must have a link. */
+    this.linkedTo = parameters.get("linkedTo");
     /** `failed`, `slow`, `all` or a box; `null` if the user has not chosen. */
     this.selected = parameters.get("selected");
     this.isLive = parameters.get("live") === "1";
@@ -95,6 +97,7 @@ export class Query {
   filter() {
     const query = this.conditions();
     if (this.hasDropped) query.set("include", "dropped");
+    if (this.linkedTo) query.set("linkedTo", this.linkedTo);
     return query;
   }
 

@@ -4,6 +4,7 @@ import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
+import { isLinked } from "../lib/linked.js";
 import { fromArchives, missing } from "../lib/receipt.js";
 import { drawDifferences, drawSelection } from "./differences.js";
 import { HeatMap } from "./heatmap.js";
@@ -77,7 +78,8 @@ export class Traces {
    * @param {AbortSignal} signal
    */
   async survey(signal) {
-    const chosen = this.page.query.selected;
+    // Few traces link to one trace, and the healthy ones are wanted too.
+    const chosen = this.page.query.selected ?? (this.page.query.linkedTo ? "all" : null);
     // The threshold for slow traces is known only after the heat map is loaded.
     const first = chosen === "slow" ? null : await this.search(chosen ?? "failed", signal);
     const isFound = first !== null && (first.traces.length > 0 || chosen !== null);
@@ -178,7 +180,7 @@ export class Traces {
     this.page.receipt = answer.receipt;
     this.nextCursor = answer.nextCursor;
     byId("more").hidden = answer.nextCursor === null;
-    const isSample = answer.traces.some((trace) => trace.probability < 1);
+    const isSample = answer.traces.some((trace) => trace.probability < 1 && !isLinked(trace));
     const complete = isSample
       ? "Complete. Healthy traces are a sample: their numbers are estimates."
       : "Complete.";

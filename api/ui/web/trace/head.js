@@ -5,7 +5,11 @@ import { ask, message } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
 import { byId, element, fill, foreign, notify, oneLine } from "../lib/dom.js";
 import { about, counted, duration, timeAndAge, timeOfDay } from "../lib/format.js";
+import { isLinked } from "../lib/linked.js";
 import { ERROR, MISSING } from "./outline.js";
+
+/** Gaps that the head names. The axis names the others where it has room. */
+const MAX_NAMED_GAPS = 3;
 
 /**
  * @param {import("./outline.js").Outline} outline
@@ -30,12 +34,31 @@ export function drawHead(outline, page) {
   ];
   fill(
     byId("facts"),
-    element("p", {}, element("b", {}, duration(head.durationNanos)), ` · ${facts.join(" · ")}`),
+    element("p", {}, ...durations(head), ` · ${facts.join(" · ")}`),
+    waits(outline.gaps),
     failedFirst(outline, page.select),
     element("p", {}, decision(head)),
     ...notes(outline, page.aligned).map((note) => element("p", {}, note)),
-    actions(outline, root, page.reload),
   );
+  fill(byId("actions"), ...actions(outline, root, page.reload));
+}
+
+/** @param {{ durationNanos: number, requestNanos?: number | null }} trace */
+function durations({ durationNanos, requestNanos }) {
+  const whole = element("b", {}, duration(durationNanos));
+  if (typeof requestNanos !== "number") return [whole];
+  return ["Request ", element("b", {}, duration(requestNanos)), ", whole trace ", whole];
+}
+
+/** @param {import("../time/scale.js").Gap[]} gaps */
+function waits(gaps) {
+  if (gaps.length === 0) return null;
+  const longest = gaps.toSorted((a, b) => b.to - b.from - (a.to - a.from)).slice(0, MAX_NAMED_GAPS);
+  const named = gaps.filter((gap) => longest.includes(gap));
+  const names = named.flatMap(({ name }, at) => [at > 0 ? ", " : "", foreign(name)]);
+  const rest = gaps.length - named.length;
+  const more = rest > 0 ? `, and ${counted(rest, "more gap")}` : "";
+  return element("p", {}, "Waited ", ...names, `${more}.`);
 }
 
 /**
@@ -82,6 +105,9 @@ export function decision({ state, decision: made }) {
     if (made.limitedBy)
       return `Dropped: the limit of policy “${made.limitedBy}” was reached.${until}`;
     return made.policy ? `Dropped by ${policy}.${until}` : `Dropped: no policy keeps it.${until}`;
+  }
+  if (isLinked(made)) {
+    return "Kept because it is linked to a trace that failed. It stands for no other traces, and estimates leave it out.";
   }
   if (made.trigger === "promoted") return "Kept because somebody asked for it.";
   const share =
@@ -138,6 +164,7 @@ function actions(outline, root, reload) {
     to: nearby(head.startTime, 1),
   };
   const compare = element("a", { href: address("/compare", like) }, "Compare");
+  const flow = element("a", { href: address(`/flow/${head.traceId}`) }, "Flow");
   const json = jsonLink(`/v1/traces/${head.traceId}`);
   const keep = async () => {
     try {
@@ -152,7 +179,7 @@ function actions(outline, root, reload) {
     head.state === "dropped"
       ? element("button", { type: "button", class: "action", click: keep }, "Keep")
       : null;
-  return element("p", { class: "actions" }, offer, link, compare, json);
+  return [offer, link, compare, flow, json];
 }
 
 /**

@@ -6,6 +6,7 @@ import { notify } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { showAbsence } from "./absence.js";
+import { showNeighbours } from "./neighbours.js";
 import { Outline } from "./outline.js";
 import { View } from "./view.js";
 
@@ -26,6 +27,8 @@ async function load() {
     const answer = await ask(address(`/v1/traces/${traceId}/outline`));
     const isNew = shown?.spanCount !== answer.spanCount || shown.state !== answer.state;
     if (isNew) view.show(new Outline(answer));
+    // The flow takes a search, so it is not asked for with each new span.
+    if (shown?.state !== answer.state) showNeighbours(answer);
     if (answer.state === "open") refresh();
   } catch (error) {
     if (!shown) {

@@ -1,5 +1,6 @@
 // An overview of the whole trace. Dragging over it zooms the bars.
 
+import { Scale } from "../time/scale.js";
 import { ERROR, FOLD, MISSING } from "./outline.js";
 
 export class Minimap {
@@ -15,8 +16,7 @@ export class Minimap {
     /** @type {import("./outline.js").Outline | null} */
     this.outline = null;
     this.aligned = false;
-    /** The time range of the trace. */
-    this.extent = { from: 0, to: 0 };
+    this.scale = new Scale({ from: 0, to: 0 }, []);
     const area = /** @type {HTMLElement} */ (canvas.parentElement);
     area.addEventListener("pointerdown", (event) => this.drag(area, event));
     new ResizeObserver(() => this.draw()).observe(canvas);
@@ -26,11 +26,12 @@ export class Minimap {
   /**
    * @param {import("./outline.js").Outline} outline
    * @param {boolean} aligned
+   * @param {Scale} scale
    */
-  show(outline, aligned) {
+  show(outline, aligned, scale) {
     this.outline = outline;
     this.aligned = aligned;
-    this.extent = outline.extent(aligned);
+    this.scale = scale;
     this.draw();
   }
 
@@ -41,8 +42,9 @@ export class Minimap {
   drag(area, start) {
     if (start.button !== 0 || !this.outline) return;
     const { left, width } = area.getBoundingClientRect();
-    const { extent } = this;
-    const total = extent.to - extent.from;
+    const { scale } = this;
+    const { extent } = scale;
+    const total = scale.placeOf(extent.to) - extent.from;
     const at = (/** @type {PointerEvent} */ event) =>
       extent.from + (Math.min(Math.max(event.clientX - left, 0), width) / width) * total;
     const from = at(start);
@@ -50,8 +52,8 @@ export class Minimap {
     const move = (/** @type {PointerEvent} */ event) => {
       const to = at(event);
       // A click resets the zoom.
-      if (Math.abs(to - from) > total / 200) this.zoom(Math.min(from, to), Math.max(from, to));
-      else this.zoom(extent.from, extent.to);
+      if (Math.abs(to - from) <= total / 200) this.zoom(extent.from, extent.to);
+      else this.zoom(scale.timeAt(Math.min(from, to)), scale.timeAt(Math.max(from, to)));
     };
     const end = () => {
       area.removeEventListener("pointermove", move);
@@ -67,33 +69,37 @@ export class Minimap {
     area.addEventListener("pointercancel", end);
   }
 
-  /** @param {import("./rows.js").Window} window */
+  /** @param {import("../time/scale.js").Window} window */
   showWindow(window) {
-    const { from, to } = this.extent;
-    const total = to - from || 1;
+    const { from, to } = this.scale.extent;
     this.frame.hidden = window.from <= from && window.to >= to;
-    this.frame.style.left = `${(100 * (window.from - from)) / total}%`;
-    this.frame.style.right = `${(100 * (to - window.to)) / total}%`;
+    this.frame.style.left = `${100 * this.scale.share(window.from)}%`;
+    this.frame.style.right = `${100 * (1 - this.scale.share(window.to))}%`;
   }
 
   draw() {
-    const { canvas, outline } = this;
+    const { canvas, outline, scale } = this;
     if (!outline || canvas.clientWidth === 0) return;
-    const scale = devicePixelRatio;
-    const width = Math.round(canvas.clientWidth * scale);
-    const height = Math.round(canvas.clientHeight * scale);
+    const pixel = devicePixelRatio;
+    const width = Math.round(canvas.clientWidth * pixel);
+    const height = Math.round(canvas.clientHeight * pixel);
     canvas.width = width;
     canvas.height = height;
     const context = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
     const colours = getComputedStyle(canvas);
-    const total = this.extent.to - this.extent.from || 1;
-    const line = Math.min(Math.max(height / outline.length, scale), 4 * scale);
+    const { from, to } = scale.extent;
+    const factor = width / (scale.placeOf(to) - from || 1);
+    const xOf = (/** @type {number} */ time) => (scale.placeOf(time) - from) * factor;
+    context.fillStyle = colours.getPropertyValue("--fold");
+    for (const gap of scale.gaps) context.fillRect(xOf(gap.from), 0, gap.width * factor, height);
+    const line = Math.min(Math.max(height / outline.length, pixel), 4 * pixel);
     const fill = (/** @type {boolean} */ failed) => {
       context.fillStyle = colours.getPropertyValue(failed ? "--error" : "--bar");
       for (let row = 0; row < outline.length; row += 1) {
         if (outline.has(row, FOLD | MISSING) || outline.has(row, ERROR) !== failed) continue;
-        const x = ((outline.startOf(row, this.aligned) - this.extent.from) / total) * width;
-        const length = Math.max((outline.duration[row] / total) * width, scale);
+        const start = outline.startOf(row, this.aligned);
+        const x = Math.min(xOf(start), width - pixel);
+        const length = Math.max(xOf(start + outline.duration[row]) - x, pixel);
         context.fillRect(x, (row / outline.length) * (height - line), length, line);
       }
     };

@@ -3,6 +3,7 @@
 import { nanosOf } from "../lib/format.js";
 import { KINDS } from "../lib/span.js";
 import { shapeOf } from "../lib/tree.js";
+import { waitName } from "../time/scale.js";
 
 /** @typedef {import("../lib/types.js").TraceOutline} TraceOutline */
 
@@ -16,7 +17,7 @@ export const EARLY = 128;
 export class Outline {
   /** @param {TraceOutline} answer */
   constructor(answer) {
-    const { spans, criticalPath, folds, ...head } = answer;
+    const { spans, criticalPath, folds, gaps = [], ...head } = answer;
     this.head = head;
     this.ids = spans.id;
     this.length = spans.parent.length;
@@ -37,6 +38,12 @@ export class Outline {
     folds.row.forEach((row, at) => {
       this.folds.set(row, { count: folds.count[at], total: folds.totalNanos[at] });
     });
+    /** Long times in which no span runs. */
+    this.gaps = gaps.map(({ fromNanos, toNanos, isQueue, queue, waitNanos }) => ({
+      from: fromNanos,
+      to: toNanos,
+      name: waitName(waitNanos, isQueue ? queue : null),
+    }));
   }
 
   /** @param {number} row */
@@ -129,7 +136,7 @@ export class Outline {
   /**
    * From the start of the first span to the end of the last one.
    * @param {boolean} aligned
-   * @returns {import("./rows.js").Window}
+   * @returns {import("../time/scale.js").Window}
    */
   extent(aligned) {
     if (!aligned || !this.clock) return { from: 0, to: this.head.durationNanos };

@@ -2,6 +2,7 @@
 
 import { element, fill, foreign, oneLine } from "../lib/dom.js";
 import { count, duration } from "../lib/format.js";
+import { Scale } from "../time/scale.js";
 import { CYCLE, EARLY, ERROR, FOLD, MISSING } from "./outline.js";
 
 /** Extra rows above and below the visible ones, so that scrolling shows no gap. */
@@ -10,11 +11,7 @@ const SPARE = 8;
 const MAX_PIECES = 24;
 const MAX_INDENT = 24;
 
-/**
- * @typedef {object} Window the time range that the bars show
- * @property {number} from
- * @property {number} to
- */
+/** @typedef {import("../time/scale.js").Window} Window */
 
 export class Rows {
   /**
@@ -30,8 +27,9 @@ export class Rows {
     this.pool = [];
     /** @type {import("./tree.js").SpanTree | null} */
     this.tree = null;
-    /** @type {Window} */
+    /** The time range that the bars show. */
     this.window = { from: 0, to: 1 };
+    this.scale = new Scale(this.window, []);
     this.aligned = false;
     /** @type {Map<number, [number, number][]>} */
     this.hiddenPaths = new Map();
@@ -107,12 +105,12 @@ export class Rows {
       pieces.push([path.from[at], path.to[at]]);
     }
     pieces.sort((a, b) => a[0] - b[0]);
-    const gap = (this.window.to - this.window.from) / 500;
+    const share = (/** @type {number} */ time) => this.scale.share(time, this.window);
     /** @type {[number, number][]} */
     const joined = [];
     for (const [from, to] of pieces) {
       const last = joined.at(-1);
-      if (last && (from - last[1] <= gap || joined.length === MAX_PIECES)) {
+      if (last && (share(from) - share(last[1]) <= 1 / 500 || joined.length === MAX_PIECES)) {
         last[1] = Math.max(last[1], to);
       } else {
         joined.push([from, to]);
@@ -195,7 +193,7 @@ class Row {
    */
   drawTrack(rows, outline, row) {
     const start = outline.startOf(row, rows.aligned);
-    place(this.bar, rows.window, start, start + outline.duration[row]);
+    rows.scale.position(this.bar, start, start + outline.duration[row], rows.window);
     const shift = rows.aligned && outline.clock ? outline.clock[row] : 0;
     const shown = rows.tree?.isClosed[row] ? rows.hiddenPath(row) : ownPath(outline, row);
     shown.forEach(([from, to], index) => {
@@ -204,7 +202,7 @@ class Row {
         this.pieces.push(piece);
         this.track.append(piece);
       }
-      place(this.pieces[index], rows.window, from + shift, to + shift);
+      rows.scale.position(this.pieces[index], from + shift, to + shift, rows.window);
     });
     for (const piece of this.pieces.slice(shown.length)) piece.hidden = true;
   }
@@ -222,22 +220,6 @@ function ownPath({ path }, row) {
   const end = Math.min(path.first[row + 1], path.first[row] + MAX_PIECES);
   for (let at = path.first[row]; at < end; at += 1) pieces.push([path.from[at], path.to[at]]);
   return pieces;
-}
-
-/**
- * Positions a bar in the window.
- * @param {HTMLElement} bar
- * @param {Window} window
- * @param {number} start
- * @param {number} end
- */
-function place(bar, window, start, end) {
-  const span = window.to - window.from || 1;
-  const [from, to] = [Math.max(start, window.from), Math.min(end, window.to)];
-  bar.hidden = to < from;
-  if (bar.hidden) return;
-  bar.style.left = `${(100 * (from - window.from)) / span}%`;
-  bar.style.width = `${(100 * (to - from)) / span}%`;
 }
 
 /**

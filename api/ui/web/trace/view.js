@@ -35,6 +35,7 @@ export class View {
     byId("next-error").addEventListener("click", () => this.nextError());
     byId("next-piece").addEventListener("click", () => this.nextPiece());
     byId("align").addEventListener("click", () => this.align());
+    byId("true-scale").addEventListener("click", () => this.switchScale());
     byId("rows").addEventListener("click", (event) => this.click(event));
     listen(this.keys());
   }
@@ -134,6 +135,10 @@ export class View {
     this.drawSelected();
   }
 
+  switchScale() {
+    if (this.tree?.outline.gaps.length) this.timeline.switchScale(this.tree.outline);
+  }
+
   /** @param {MouseEvent} event */
   click(event) {
     if (!(event.target instanceof Element) || !this.tree) return;
@@ -181,6 +186,7 @@ export class View {
       { keys: ["+"], does: "zoom in", press: () => this.timeline.zoomBy(0.5) },
       { keys: ["-"], does: "zoom out", press: () => this.timeline.zoomBy(2) },
       { keys: ["0"], does: "show all", press: () => this.timeline.showAll() },
+      { keys: ["t"], does: "true scale, or folded gaps", press: () => this.switchScale() },
       { keys: ["y"], does: "copy the link", press: () => copy(location.href) },
     ];
   }

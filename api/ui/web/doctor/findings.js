@@ -1,0 +1,81 @@
+// The doctor's answer: its verdict, and a card for each finding.
+
+import { address } from "../lib/address.js";
+import { element, foreign, oneLine } from "../lib/dom.js";
+import { counted, duration } from "../lib/format.js";
+import { spanAddress } from "../lib/span.js";
+
+/**
+ * @typedef {object} Finding
+ * @property {string} check
+ * @property {"error" | "warning"} severity
+ * @property {string} service
+ * @property {string} peer
+ * @property {number} spans
+ * @property {string} message
+ * @property {string} fix
+ * @property {{ traceId: string, spanId: string, otherTraceId?: string }[]} examples
+ * @property {number} [skewMs]
+ */
+
+/**
+ * @typedef {object} Diagnosis the answer of `/v1/doctor` (`api/src/dto/doctor.rs`)
+ * @property {number} examinedTraces
+ * @property {boolean} isSample
+ * @property {Finding[]} findings
+ * @property {string[]} hints
+ * @property {import("../lib/types.js").Receipt} receipt
+ */
+
+/**
+ * "Nothing is wrong" is said only if all traces of the range were read.
+ * @param {Diagnosis} diagnosis
+ */
+export function verdict({ examinedTraces, isSample, findings, receipt }) {
+  if (examinedTraces === 0) return "Nothing was examined";
+  if (findings.length === 0) {
+    if (!receipt.complete) return "No findings, but traces are missing";
+    return isSample ? "Nothing is wrong in this sample" : "Nothing is wrong";
+  }
+  const errors = findings.filter(({ severity }) => severity === "error").length;
+  const warnings = findings.length - errors;
+  const parts = [errors && counted(errors, "error"), warnings && counted(warnings, "warning")];
+  return parts.filter(Boolean).join(" and ");
+}
+
+/** @param {Finding} finding */
+export function card({ check, severity, service, spans, message, fix, examples, skewMs }) {
+  const isError = severity === "error";
+  const facts = [counted(spans, "span")];
+  if (skewMs !== undefined) {
+    facts.push(`about ${duration(Math.abs(skewMs) * 1e6)} ${skewMs < 0 ? "behind" : "ahead"}`);
+  }
+  return element(
+    "li",
+    { class: isError ? "finding grave" : "finding" },
+    element(
+      "h3",
+      {},
+      element("span", { class: isError ? "error" : "soft" }, isError ? "✗ Error" : "Warning"),
+      " ",
+      foreign(oneLine(service)),
+      " ",
+      element("code", {}, check),
+      " ",
+      element("span", { class: "soft" }, facts.join(" · ")),
+    ),
+    element("p", {}, foreign(message)),
+    element("p", {}, element("b", {}, "Fix: "), foreign(fix)),
+    element("p", { class: "examples soft" }, "Examples:", ...examples.map(example)),
+  );
+}
+
+/** @param {Finding["examples"][number]} example */
+function example({ traceId, spanId, otherTraceId }) {
+  const link = (/** @type {string} */ id, /** @type {string} */ href) =>
+    element("a", { href, class: "value" }, id.slice(0, 8));
+  const caller = otherTraceId
+    ? [" (caller ", link(otherTraceId, address(`/trace/${otherTraceId}`)), ")"]
+    : [];
+  return element("span", {}, link(traceId, spanAddress(traceId, spanId)), ...caller);
+}
