@@ -22,6 +22,7 @@ fn generate(criterion: &mut Criterion) {
         errors: 0.01,
         errors_before: 0.01,
         slow: 0.01,
+        breaks_propagation: false,
         nanos_per_span: None,
         record: false,
     };

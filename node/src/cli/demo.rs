@@ -53,6 +53,9 @@ pub struct DemoArgs {
     /// Whether a request holds whole traces, or the spans of one process
     #[arg(long, default_value = "service")]
     pub grouping: Grouping,
+    /// Let notification-service lose the context of some messages, for `spandrel doctor` to find
+    #[arg(long)]
+    pub break_propagation: bool,
     /// Write a line of JSON for each acknowledged request to this file
     #[arg(long, value_name = "FILE", value_parser = user_path())]
     pub history: Option<PathBuf>,

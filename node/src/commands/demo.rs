@@ -41,6 +41,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         errors_before: args.errors,
         slow: args.slow,
         grouping: args.grouping,
+        breaks_propagation: args.break_propagation,
         history: args.history,
         progress: !args.json,
     };

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use spandrel_model::ids::{SpanId, TraceId, UnixNanos};
+use spandrel_model::splitmix::mix;
 
 use super::flows::Outcome;
 use super::instance::Instance;
@@ -27,6 +28,13 @@ const TRACE_BATCH_AGE_NANOS: u64 = 1_000_000_000;
 const LATE_SHARE: f64 = 0.005;
 /// Delay of late spans in nanoseconds.
 const LATENESS_NANOS: std::ops::Range<u64> = 2_000_000_000..20_000_000_000;
+/// Microseconds that a message waits for a linked notification, before the stretch factor.
+const QUEUE_WAIT_US: u64 = 1_500_000;
+/// The ratio of the greatest stretch factor to the least, rounded up.
+const MOST_STRETCH_RATIO: u64 = 3;
+/// The share of linked checkouts that fail after their message, as a part of the share of failed traces. As many
+/// notifications fail alone.
+const MISHAP_SHARE: f64 = 0.2;
 /// Number of recent messages that new traces may link to.
 const REMEMBERED_MESSAGES: usize = 64;
 /// Example traces of each kind in the final report.
@@ -65,7 +73,7 @@ pub struct TracePart {
 pub struct Example {
     /// The trace.
     pub trace_id: TraceId,
-    /// `failed`, `slow`, `linked` or `late span`.
+    /// `failed`, `slow`, `linked`, `unlinked` or `late span`.
     pub kind: &'static str,
 }
 
@@ -101,7 +109,7 @@ impl Generator {
     /// Stream number `stream` of a seed, starting at `start`.
     #[must_use]
     pub fn new(shape: Shape, stream: u64, start: UnixNanos) -> Self {
-        Self::with_library(Arc::new(Library::new(shape.seed)), shape, stream, start)
+        Self::with_library(Arc::new(Library::new(&shape)), shape, stream, start)
     }
 
     /// As [`Generator::new`], with encoded traces that other streams share.
@@ -264,9 +272,16 @@ impl Generator {
         };
         let library = Arc::clone(&self.library);
         let number = self.choose(&library, outcome);
-        let template = library.trace(number);
         let mut instance = self.instance();
-        let took = instance.moment(template.duration_us) - instance.start;
+        let number = with_mishap(&library, number, instance, errors);
+        let template = library.trace(number);
+        // The notification must be over too, because no span may lie in the future.
+        let flow_us = template.follow_up.map_or(0, |number| {
+            template.produced_us()
+                + QUEUE_WAIT_US
+                + library.trace(number).duration_us * MOST_STRETCH_RATIO
+        });
+        let took = instance.moment(template.duration_us.max(flow_us)) - instance.start;
         let gap = self.rng.random_range(200_000..50_000_000);
         instance.start = self.timeline.saturating_sub(took + gap);
         if self.place(&library, number, instance, &[]) {
@@ -287,11 +302,12 @@ impl Generator {
         if let Some(number) = template.follow_up {
             let follow_up = Instance {
                 request: instance.request,
-                start: instance.moment(template.produced_us()) + 20_000_000,
+                start: instance.moment(template.produced_us() + QUEUE_WAIT_US),
                 ..self.instance()
             };
             self.place(&library, number, follow_up, &[message]);
-            self.example(follow_up, "linked");
+            let is_broken = self.shape.breaks_propagation;
+            self.example(follow_up, if is_broken { "unlinked" } else { "linked" });
         }
         if self.messages.len() == REMEMBERED_MESSAGES {
             self.messages.pop_back();
@@ -400,6 +416,17 @@ impl Generator {
                 kind,
             });
         }
+    }
+}
+
+/// The template of a trace, or now and then that of its failure on one side of the queue. The trace's own random number
+/// decides, so that the traces after it are the same in both cases.
+fn with_mishap(library: &Library, number: usize, instance: Instance, errors: f64) -> usize {
+    let dice = (mix(!instance.seed) >> 11) as f64 / (1_u64 << 53) as f64;
+    match library.trace(number).mishaps {
+        Some([of_producer, _]) if dice < errors * MISHAP_SHARE => of_producer,
+        Some([_, of_consumer]) if dice < 2.0 * errors * MISHAP_SHARE => of_consumer,
+        _ => number,
     }
 }
 

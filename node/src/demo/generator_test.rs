@@ -20,6 +20,7 @@ fn shape(grouping: Grouping) -> Shape {
         errors: 0.02,
         errors_before: 0.02,
         slow: 0.02,
+        breaks_propagation: false,
         nanos_per_span: Some(100_000.0),
         record: true,
     }
@@ -255,6 +256,34 @@ fn linked_traces_have_the_same_order() {
         linked += 1;
     }
     assert!(linked > 20, "{linked}");
+}
+
+#[test]
+fn a_linked_notification_waits_and_either_side_may_fail_alone() {
+    let shape = Shape {
+        errors: 0.3,
+        errors_before: 0.3,
+        ..shape(Grouping::Trace)
+    };
+    let mut generator = Generator::new(shape, 0, START);
+    let mut batches = Vec::from_iter((0..16).map(|_| generator.next_batch(START)));
+    batches.extend(generator.drain());
+    let (traces, now) = (by_trace(&batches), batches.last().unwrap().due);
+    let mut outcomes = BTreeSet::new();
+    for spans in traces.values() {
+        assert!(spans.iter().all(|span| span.end_time_unix_nano <= now.0));
+        let Some(consumer) = spans.iter().find(|span| span.links.len() == 1) else {
+            continue;
+        };
+        let (link, has_failed) = (&consumer.links[0], spans.iter().any(is_error));
+        let checkout = &traces[&link.trace_id];
+        let producer = checkout.iter().find(|span| span.span_id == link.span_id);
+        let wait = consumer.start_time_unix_nano - producer.unwrap().end_time_unix_nano;
+        assert!((800_000_000..2_300_000_000).contains(&wait), "{wait}");
+        outcomes.insert((checkout.iter().any(is_error), has_failed));
+    }
+    let expected = [(false, false), (false, true), (true, false)];
+    assert_eq!(Vec::from_iter(outcomes), expected);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::flows::{self, Flow, Outcome};
+use super::options::Shape;
 use super::outbox::Pending;
 use super::plan::TracePlan;
 use super::services::{INSTANCES, Scope, Service};
@@ -59,17 +60,19 @@ pub(super) struct Library {
     faulty: Vec<usize>,
     /// Variants of checkouts that the release makes slower, for each outcome.
     delayed: Vec<Vec<usize>>,
+    breaks_propagation: bool,
 }
 
 impl Library {
-    pub(super) fn new(seed: u64) -> Self {
-        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+    pub(super) fn new(shape: &Shape) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(shape.seed);
         let mut library = Self {
             processes: Processes::new(&mut rng),
             traces: Vec::new(),
             stock: Vec::new(),
             faulty: Vec::new(),
             delayed: Vec::new(),
+            breaks_propagation: shape.breaks_propagation,
         };
         for flow in Flow::ALL {
             for outcome in Outcome::ALL {
@@ -133,8 +136,18 @@ impl Library {
     }
 
     fn add(&mut self, plan: &TracePlan) -> usize {
-        let follow_up = plan.follow_up.as_deref().map(|plan| {
-            self.traces.push(TraceTemplate::of(plan, None));
+        let number = self.encode(plan);
+        let mishaps = flows::mishaps(plan).map(|plans| plans.map(|plan| self.encode(&plan)));
+        self.traces[number].mishaps = mishaps;
+        number
+    }
+
+    fn encode(&mut self, plan: &TracePlan) -> usize {
+        let follow_up = plan.follow_up.as_deref().cloned().map(|mut plan| {
+            if self.breaks_propagation {
+                plan.spans.iter_mut().for_each(|span| span.links.clear());
+            }
+            self.traces.push(TraceTemplate::of(&plan, None));
             self.traces.len() - 1
         });
         self.traces.push(TraceTemplate::of(plan, follow_up));

@@ -37,6 +37,8 @@ pub struct Shape {
     pub errors_before: f64,
     /// Share of the traces that take more than a second, 0 to 1.
     pub slow: f64,
+    /// Whether the notifications that are traces of their own lack their links.
+    pub breaks_propagation: bool,
     /// Nanoseconds between spans of this stream; `None` for no pace.
     pub nanos_per_span: Option<f64>,
     /// Whether each batch lists its traces and spans.
@@ -74,6 +76,8 @@ pub struct DemoOptions {
     pub slow: f64,
     /// How spans are grouped.
     pub grouping: Grouping,
+    /// Whether the notifications that are traces of their own lack their links.
+    pub breaks_propagation: bool,
     /// The file to record acknowledged spans in.
     pub history: Option<PathBuf>,
     /// Whether to show progress on standard error.
@@ -99,6 +103,7 @@ impl DemoOptions {
             errors_before: 0.003,
             slow: 0.03,
             grouping: Grouping::Service,
+            breaks_propagation: false,
             history: None,
             progress: false,
         }
@@ -115,6 +120,7 @@ impl DemoOptions {
             errors: self.errors,
             errors_before: self.errors_before,
             slow: self.slow,
+            breaks_propagation: self.breaks_propagation,
             nanos_per_span,
             record: self.history.is_some(),
         }

@@ -163,26 +163,7 @@ impl<'a> Planner<'a> {
 
     /// Marks the span and all spans that wait for it as failed.
     pub(super) fn fail(&mut self, span: SpanIndex, failure: &Failure) {
-        self.event(span, "exception", failure.exception(failure.stack));
-        let mut next = Some(span);
-        while let Some(index) = next {
-            let failed = &mut self.spans[index];
-            failed.error = Some(failure.message.clone());
-            failed
-                .attributes
-                .push(text("error.type", failure.error_type));
-            set_int(
-                &mut failed.attributes,
-                "http.response.status_code",
-                failure.http_status,
-            );
-            set_int(
-                &mut failed.attributes,
-                "rpc.grpc.status_code",
-                failure.grpc_status,
-            );
-            next = failed.parent;
-        }
+        fail(&mut self.spans, span, failure);
     }
 
     pub(super) fn finish(self) -> TracePlan {
@@ -227,6 +208,35 @@ impl Failure {
             text("exception.stacktrace", stack),
             truth("exception.escaped", true),
         ]
+    }
+}
+
+/// Marks a span and its ancestors as failed.
+pub(super) fn fail(spans: &mut [SpanPlan], span: SpanIndex, failure: &Failure) {
+    let at_us = spans[span].end_us;
+    spans[span].events.push(EventPlan {
+        at_us,
+        name: "exception",
+        attributes: failure.exception(failure.stack),
+    });
+    let mut next = Some(span);
+    while let Some(index) = next {
+        let failed = &mut spans[index];
+        failed.error = Some(failure.message.clone());
+        failed
+            .attributes
+            .push(text("error.type", failure.error_type));
+        set_int(
+            &mut failed.attributes,
+            "http.response.status_code",
+            failure.http_status,
+        );
+        set_int(
+            &mut failed.attributes,
+            "rpc.grpc.status_code",
+            failure.grpc_status,
+        );
+        next = failed.parent;
     }
 }
 

@@ -99,7 +99,7 @@ pub async fn run(
         .as_deref()
         .map(|path| History::create(path).map_err(|source| history_error(&options, source)));
     let shared = Arc::new(Shared {
-        library: Arc::new(Library::new(options.seed)),
+        library: Arc::new(Library::new(&options.shape())),
         history: history.transpose()?,
         progress: Progress::default(),
         start: Instant::now(),

@@ -55,6 +55,8 @@ pub(super) struct TraceTemplate {
     pub(super) producer: Option<usize>,
     /// The trace that continues this one, by its number in the library.
     pub(super) follow_up: Option<usize>,
+    /// The same trace with a failure before the queue, and with one behind it, by their numbers in the library.
+    pub(super) mishaps: Option<[usize; 2]>,
     /// Duration of the whole trace before the stretch factor.
     pub(super) duration_us: u64,
     /// The payment, if the trace has one.
@@ -70,6 +72,7 @@ impl TraceTemplate {
                 .collect(),
             producer: plan.producer,
             follow_up,
+            mishaps: None,
             duration_us: plan.spans.iter().map(|span| span.end_us).max().unwrap_or(0),
             payment: plan.payment,
         }

@@ -2,11 +2,13 @@
 
 mod browse;
 mod checkout;
+mod mishaps;
 mod settlement;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+pub(super) use self::mishaps::mishaps;
 use super::plan::TracePlan;
 use super::release::Payment;
 
