@@ -36,6 +36,7 @@ mod tempo;
 pub mod testing;
 mod wire;
 
+pub use analysis::doctor::Check as DoctorCheck;
 pub use analysis::outline;
 pub use input::{time, trace_id};
 pub use otlp::{CorsOrigin, InvalidOrigin};

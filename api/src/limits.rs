@@ -206,6 +206,40 @@ pub const MAX_DIFFERENCES: usize = 8;
 /// Most failed traces per page whose spans are read to find the first failure.
 pub const MAX_FAILURES_READ: usize = 50;
 
+/// Traces that the doctor examines by default.
+pub const DEFAULT_DOCTOR_TRACES: usize = 500;
+/// Most traces that it examines: each is fetched on its own.
+pub const MAX_DOCTOR_TRACES: usize = 5_000;
+/// Nanoseconds that it looks back by default: 15 minutes.
+pub const DEFAULT_DOCTOR_LOOKBACK_NANOS: u64 = 15 * 60 * 1_000_000_000;
+/// Nanoseconds after which it takes a trace to have arrived: SDKs export within a minute, and may have to try again.
+pub const DOCTOR_SETTLING_NANOS: u64 = 90 * 1_000_000_000;
+/// Most spans of a trace that it examines. It holds 72 bytes of each for [`TRACES_READ_AT_ONCE`] traces, which is about
+/// the memory of the largest outline.
+pub const MAX_EXAMINED_SPANS: usize = 100_000;
+/// Most distinct services and queues of such a trace, and most services whose calls are paired. Real systems have some
+/// hundred.
+pub const MAX_EXAMINED_NAMES: usize = 4_096;
+/// Bytes of such a name that count, so that all names of a trace have at most 1 MiB.
+pub const MAX_EXAMINED_NAME_BYTES: usize = 256;
+/// Most childless client spans that it pairs, and most root server spans, of 64 bytes each: ten for each trace.
+pub const MAX_LOOSE_ENDS: usize = 10 * MAX_DOCTOR_TRACES;
+/// Most client spans that are compared with a server span, by peer and again by path. Those that end first are taken,
+/// so that the work stays linear when many calls overlap.
+pub const MAX_CALL_CANDIDATES: usize = 32;
+/// Nanoseconds by which a server span may lie outside of its call and still be paired with it, because clocks differ.
+pub const CALL_TOLERANCE_NANOS: u64 = 50_000_000;
+/// Nanoseconds by which a server span may start outside of its parent without a warning. Synchronised clocks differ less.
+pub const SKEW_TOLERANCE_NANOS: u64 = 10_000_000;
+/// Most spans of a finding from which the median skew is computed. More would hardly move it.
+pub const MAX_SKEW_SAMPLES: usize = 1_000;
+/// Most findings of one check, so that queues with generated names cannot fill the answer.
+pub const MAX_FINDINGS_OF_A_CHECK: usize = 200;
+/// Example spans of a finding.
+pub const FINDING_EXAMPLES: usize = 3;
+/// Most of the [`MAX_ANALYSES`] that the doctor may hold, because it takes seconds and the pages of traces need one too.
+pub const MAX_LONG_ANALYSES: usize = 1;
+
 /// HTTP/2 window of a stream. The default of 64 KiB costs 0.6 us per span (measured).
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// HTTP/2 window of a connection.

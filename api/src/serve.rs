@@ -142,7 +142,7 @@ pub fn serve(
 #[must_use]
 pub fn native_rights() -> Vec<(&'static str, Right)> {
     let others = tempo::routes()
-        .merge(grpc::routes())
+        .merge(grpc::routes(AnalysisSlots::default()))
         .merge(jaeger::dependencies::routes())
         .merge(jaeger::sampling::routes());
     [native::routes().rights(), others.rights()].concat()
@@ -188,11 +188,12 @@ async fn queries(
     http_path: Option<PublicPath>,
 ) -> Result<Router, ServeError> {
     let guard = guard(ports);
+    let slots = AnalysisSlots::default();
     let native = Native {
         ports: Arc::clone(ports),
         addresses,
         http_path,
-        analysis_slots: AnalysisSlots::default(),
+        analysis_slots: slots.clone(),
         flow_slots: FlowSlots::default(),
         samples: SharedSamples::default(),
     };
@@ -204,7 +205,7 @@ async fn queries(
     let http = native::with_fallbacks(http.merge(foreign), native);
     let http = with_grpc(http, QUERY_SERVICE, proto::DESCRIPTORS).await?;
     Ok(http
-        .merge(over_ports(grpc::routes()))
+        .merge(over_ports(grpc::routes(slots)))
         .merge(jaeger::sampling::router(Arc::clone(ports), &guard)))
 }
 

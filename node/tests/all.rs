@@ -10,6 +10,7 @@ mod architecture;
 mod backup;
 mod browser;
 mod deploy;
+mod doctor;
 mod documents;
 mod policies;
 mod searching;

@@ -3,6 +3,7 @@
 pub(crate) mod budget;
 pub(crate) mod completion;
 pub(crate) mod cuts;
+pub(crate) mod doctor;
 pub(crate) mod find;
 pub(crate) mod flow;
 pub(crate) mod hints;

@@ -9,17 +9,25 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ports::TraceReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::budget::in_time;
+use super::budget::{Budget, in_time};
 use crate::analysis::outline::UnreadableSpans;
-use crate::limits::{ANALYSIS_WAIT_MS, DEFAULT_QUERY_TIMEOUT_MS, DEFAULT_RETRY_MS, MAX_ANALYSES};
+use crate::limits::{
+    ANALYSIS_WAIT_MS, DEFAULT_QUERY_TIMEOUT_MS, DEFAULT_RETRY_MS, MAX_ANALYSES, MAX_LONG_ANALYSES,
+};
 
 /// Limits the number of concurrent analyses.
 #[derive(Debug, Clone)]
-pub(crate) struct AnalysisSlots(Arc<Semaphore>);
+pub(crate) struct AnalysisSlots {
+    all: Arc<Semaphore>,
+    long: Arc<Semaphore>,
+}
 
 impl Default for AnalysisSlots {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_ANALYSES)))
+        Self {
+            all: Arc::new(Semaphore::new(MAX_ANALYSES)),
+            long: Arc::new(Semaphore::new(MAX_LONG_ANALYSES)),
+        }
     }
 }
 
@@ -36,15 +44,24 @@ impl AnalysisSlots {
         &self,
         gathered: S,
     ) -> Result<Analysis<S>, PortError> {
-        let slot = Arc::clone(&self.0).acquire_owned();
+        let slot = Arc::clone(&self.all).acquire_owned();
         match tokio::time::timeout(Duration::from_millis(ANALYSIS_WAIT_MS), slot).await {
             Ok(Ok(slot)) => Ok(Analysis { gathered, slot }),
-            _ => {
-                let message = "too many traces are being analysed; try again in a moment";
-                Err(PortError::unavailable("busy", message, DEFAULT_RETRY_MS))
-            }
+            _ => Err(busy()),
         }
     }
+
+    /// Waits for the turn of an analysis that reads many traces. It takes its slot afterwards.
+    pub(super) async fn long_turn(&self, wait: Budget) -> Result<OwnedSemaphorePermit, PortError> {
+        let turn = Arc::clone(&self.long).acquire_owned();
+        let turn = tokio::time::timeout_at(wait.deadline(), turn).await;
+        turn.ok().and_then(Result::ok).ok_or_else(busy)
+    }
+}
+
+fn busy() -> PortError {
+    let message = "too many traces are being analysed; try again in a moment";
+    PortError::unavailable("busy", message, DEFAULT_RETRY_MS)
 }
 
 impl<S: Send + 'static> Analysis<S> {
@@ -62,6 +79,18 @@ impl<S: Send + 'static> Analysis<S> {
             .await?;
         }
         Ok(self)
+    }
+
+    /// Changes the state.
+    pub(super) async fn step(
+        mut self,
+        work: impl FnOnce(&mut S) + Send + 'static,
+    ) -> Result<Self, PortError> {
+        offloaded(move || {
+            work(&mut self.gathered);
+            Ok(self)
+        })
+        .await
     }
 
     /// Computes the result.

@@ -7,6 +7,7 @@ mod admin;
 mod cluster;
 mod cold;
 mod connection;
+mod doctor;
 mod error;
 mod export;
 mod flow;
@@ -30,6 +31,7 @@ use crate::limits::{CONNECTION_WINDOW_BYTES, MAX_QUERY_TIMEOUT_MS, STREAM_WINDOW
 use error::innermost;
 use transport::Transport;
 
+pub use doctor::DoctorParameters;
 pub use error::ClientError;
 pub use export::ExportReply;
 pub use flow::FlowParameters;

@@ -4,6 +4,7 @@ mod access;
 mod cluster;
 mod cold;
 mod compare;
+mod doctor;
 mod flow;
 mod index;
 mod outline;
@@ -31,6 +32,7 @@ pub use self::cold::{
     ColdRestoreRequest, NodeStorage,
 };
 pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
+pub use self::doctor::{DoctorResponse, Finding, FindingExample};
 pub use self::flow::{FlowResponse, FlowTrace, Handover, HandoverSpan};
 pub use self::index::{IndexedKeysResponse, SetIndexedKeysRequest};
 pub use self::outline::{

@@ -1,5 +1,6 @@
 //! gRPC `spandrel.v1.QueryService`, with the same calls as the HTTP API.
 
+mod doctor;
 mod flow;
 mod input;
 mod services;
@@ -24,6 +25,7 @@ use crate::analysis::flow::FlowSlots;
 use crate::analysis::read::lookup;
 use crate::analysis::search::{ResultPage, names};
 use crate::analysis::series::ExplainedSeries;
+use crate::analysis::slots::AnalysisSlots;
 use crate::analysis::words::resolve_search;
 use crate::input::query::NamesInput;
 use crate::input::time::now;
@@ -43,10 +45,14 @@ type Reply<T> = Result<Response<T>, Status>;
 type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The route of all calls.
-pub(crate) fn routes() -> Routes<Arc<Ports>> {
+pub(crate) fn routes(slots: AnalysisSlots) -> Routes<Arc<Ports>> {
     let flow_slots = FlowSlots::default();
     let queries = post(move |State(ports), request: axum::extract::Request| {
-        let server = QueryServiceServer::new(Queries { ports, flow_slots });
+        let server = QueryServiceServer::new(Queries {
+            ports,
+            flow_slots,
+            slots,
+        });
         let mut server = server.max_decoding_message_size(MAX_QUERY_MESSAGE_BYTES);
         server.call(request)
     });
@@ -57,6 +63,7 @@ pub(crate) fn routes() -> Routes<Arc<Ports>> {
 struct Queries {
     ports: Arc<Ports>,
     flow_slots: FlowSlots,
+    slots: AnalysisSlots,
 }
 
 impl Queries {
@@ -241,6 +248,13 @@ impl QueryService for Queries {
         request: Request<proto::GetServiceMapRequest>,
     ) -> Reply<proto::GetServiceMapResponse> {
         reply(self.service_map(request).await)
+    }
+
+    async fn diagnose(
+        &self,
+        request: Request<proto::DiagnoseRequest>,
+    ) -> Reply<proto::DiagnoseResponse> {
+        reply(self.doctor(request).await)
     }
 
     async fn list_services(

@@ -2,6 +2,7 @@
 
 pub(crate) mod conditions;
 pub(crate) mod cursor;
+pub(crate) mod doctor;
 pub(crate) mod error;
 pub(crate) mod flow;
 #[cfg(any(test, feature = "testing"))]

@@ -5,6 +5,7 @@ mod admin;
 mod cluster;
 mod cold;
 mod compare;
+mod doctor;
 mod find;
 mod login;
 mod names;
@@ -125,6 +126,7 @@ fn traces() -> Routes<Native> {
         .add(READ, "/v1/traces/{trace_id}/spans", get(spans::spans))
         .add(READ, "/v1/traces/{trace_id}/find", get(find::find))
         .add(READ, "/v1/traces/{trace_id}/flow", get(traces::flow))
+        .add(READ, "/v1/doctor", get(doctor::doctor))
         .add(READ, "/v1/query/read", get(query::read))
         .add(READ, "/v1/query/complete", get(query::complete))
         .add(READ, "/v1/query/series", get(query::series))
@@ -287,6 +289,7 @@ async fn observe(request: Request, next: Next) -> Response {
         Some(rest) if rest.starts_with("traces/") => "trace",
         Some("services/statistics" | "services/map" | "services/metrics") => "statistics",
         Some(rest) if rest.starts_with("services") || rest.starts_with("tags") => "names",
+        Some("doctor") => "doctor",
         Some("query/series") => "series",
         Some("query/read" | "query/complete") => "names",
         Some(_) => "admin",

@@ -1,6 +1,7 @@
 //! The encodings that the server and the client share: the messages of gRPC, and OTLP's JSON.
 
 pub(crate) mod convert;
+mod doctor;
 mod flow;
 pub(crate) mod grpc;
 pub(crate) mod otlp_json;

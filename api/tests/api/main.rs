@@ -12,6 +12,7 @@ mod analyses;
 mod client;
 mod cold;
 mod credit;
+mod doctor;
 mod flow;
 mod hints;
 mod native;

@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod cold;
 pub mod config;
 pub mod demo;
+pub mod doctor;
 pub mod index;
 pub mod node;
 pub mod node_join;
@@ -24,6 +25,7 @@ pub mod tenant;
 pub mod token;
 pub mod transfer;
 
+use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -48,6 +50,8 @@ pub enum Command {
     Cluster(cli::ClusterCommand),
     /// Find and show traces, or compute series from their spans
     Query(cli::QueryArgs),
+    /// Find where traces lose their context; exits with 3 for findings, and with 4 if it cannot judge
+    Doctor(doctor::DoctorArgs),
     /// Write traces to files of Parquet or OTLP
     Export(transfer::export::ExportArgs),
     /// Send the traces in files of OTLP, Tempo, Grafana or Jaeger, and keep them
@@ -107,6 +111,7 @@ impl Command {
     fn scope(&mut self) -> Scope<'_> {
         match self {
             Self::Query(_)
+            | Self::Doctor(_)
             | Self::Export(_)
             | Self::Import(_)
             | Self::Demo(_)
@@ -132,11 +137,12 @@ impl Command {
 ///
 /// # Errors
 /// A human-readable message with advice.
-pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
+pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode> {
     if let Some(note) = cli.command.settle_tenant(cli.tenant_source)? {
         eprintln!("note: {note}");
     }
-    match cli.command {
+    let done = match cli.command {
+        Command::Doctor(args) => return doctor::run(args).await,
         Command::Node(command) => node::run(command, clock).await,
         Command::Cluster(command) => cluster::run(command),
         Command::Query(command) => query::run(command).await,
@@ -159,7 +165,8 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
             clap_complete::generate(shell, &mut Cli::command(), "spandrel", &mut script);
             Ok(crate::output::print(&String::from_utf8_lossy(&script))?)
         }
-    }
+    };
+    done.map(|()| ExitCode::SUCCESS)
 }
 
 /// Connects to the node that the arguments name.
