@@ -326,6 +326,27 @@ tests:
             exp_annotations:
               summary: "The error spans in refused requests of shop exceed its reserve: raise its rate limits or error_reserve, or add nodes."
 
+  - name: propagation is broken, but not where faults are a small share or rare
+    interval: 1m
+    input_series:
+      - {series: 'spandrel_propagation_checked_total{node="a", tenant="shop", check="unlinked_consumer"}', values: 0+20x40}
+      - {series: 'spandrel_propagation_checked_total{node="b", tenant="shop", check="unlinked_consumer"}', values: 0+20x40}
+      - {series: 'spandrel_propagation_faults_total{node="a", tenant="shop", check="unlinked_consumer"}', values: 0+10x40}
+      - {series: 'spandrel_propagation_checked_total{node="a", tenant="shop", check="orphan_span"}', values: 0+200x40}
+      - {series: 'spandrel_propagation_faults_total{node="a", tenant="shop", check="orphan_span"}', values: 0+10x40}
+      - {series: 'spandrel_propagation_checked_total{node="a", tenant="quiet", check="orphan_span"}', values: 0+0.5x40}
+      - {series: 'spandrel_propagation_faults_total{node="a", tenant="quiet", check="orphan_span"}', values: 0+0.5x40}
+    alert_rule_test:
+      - alertname: SpandrelPropagationBroken
+        eval_time: 25m
+        exp_alerts: []
+      - alertname: SpandrelPropagationBroken
+        eval_time: 38m
+        exp_alerts:
+          - exp_labels: {severity: warning, tenant: shop, check: unlinked_consumer}
+            exp_annotations:
+              summary: "25% of the checked spans of shop fail unlinked_consumer: `spandrel doctor --tenant shop` names the service and the fix."
+
   - name: a certificate and a token expire
     interval: 1m
     input_series:

@@ -174,6 +174,17 @@ groups:
           summary: >-
             {{ $labels.tenant }} is over its limit index_keys, so searches for {{ $labels.key | printf "%q" }} are slower.
             `spandrel tenant keys {{ $labels.tenant }}` lists its keys: raise the limit, or give useless ones the rule no_index.
+      - alert: SpandrelPropagationBroken
+        expr: >-
+          sum by (tenant, check) (rate(spandrel_propagation_faults_total[10m]))
+          / sum by (tenant, check) (rate(spandrel_propagation_checked_total[10m])) > 0.1
+          and sum by (tenant, check) (rate(spandrel_propagation_faults_total[10m])) > 1 / 60
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value | humanizePercentage }} of the checked spans of {{ $labels.tenant }} fail {{ $labels.check }}:
+            `spandrel doctor --tenant {{ $labels.tenant }}` names the service and the fix.
       - alert: SpandrelCertificateExpires
         expr: spandrel_certificate_expiry_seconds < 14 * 86400
         for: 1h
