@@ -372,6 +372,12 @@ impl Node {
         CreditAccount::of(&self.shared)
     }
 
+    /// A number that grows while the node asks for linked traces or waits to do so. Tests wait until it stands still.
+    #[must_use]
+    pub fn linker_steps(&self) -> u64 {
+        self.shared.flows.steps()
+    }
+
     /// Stops the node: other nodes take over its shards, and accepted spans and their counts become durable. No pages are built; traces
     /// that wait for one stay in the journal.
     pub fn stop(self) -> BoxFuture<'static, ()> {

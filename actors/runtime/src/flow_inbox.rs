@@ -13,6 +13,7 @@ pub struct FlowInbox {
     /// The most links, and the most seeds.
     most: usize,
     credit_bytes: AtomicU64,
+    steps: AtomicU64,
 }
 
 impl FlowInbox {
@@ -22,6 +23,7 @@ impl FlowInbox {
             news: Mutex::default(),
             most: usize::try_from(most).map_or(MAX_FLOW_INBOX, |most| most.min(MAX_FLOW_INBOX)),
             credit_bytes: AtomicU64::new(0),
+            steps: AtomicU64::new(0),
         }
     }
 
@@ -48,5 +50,14 @@ impl FlowInbox {
 
     pub fn credit_bytes(&self) -> u64 {
         self.credit_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Counts a step of the linker after which a task waits or runs.
+    pub fn count_step(&self) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn steps(&self) -> u64 {
+        self.steps.load(Ordering::Relaxed)
     }
 }

@@ -306,6 +306,13 @@ impl Jobs {
         self.tenants.clear();
     }
 
+    pub(super) fn has_waiting_tasks(&self) -> bool {
+        self.tenants.values().any(|tenant| {
+            tenant.queued.iter().any(|tasks| !tasks.is_empty())
+                || tenant.paused.iter().any(|tasks| !tasks.is_empty())
+        })
+    }
+
     pub(super) fn len(&self) -> usize {
         self.tenants.values().map(|tenant| tenant.jobs.len()).sum()
     }

@@ -152,6 +152,9 @@ impl Actor for Linker {
             }
         }
         state.run_tasks(&myself, now);
+        if state.running != [0; 2] || state.jobs.has_waiting_tasks() {
+            state.peers.shared.flows.count_step();
+        }
         Ok(())
     }
 }

@@ -34,7 +34,8 @@ impl Coordinator {
         for _ in 0..PROMOTION_TRIES {
             let (owner, drop) = (tenant.clone(), checked.take());
             let ask = |reply| AssemblerMessage::KeepLinked(owner, trace_id, drop, reply);
-            let drop = match port.ask(shard, ask).await? {
+            let (linking, pages) = port.ask(shard, ask).await?;
+            let drop = match linking {
                 Linking::Answered(LinkedKeep::AlreadyKept) => return Ok(kept),
                 Linking::Answered(answer) => return Ok(answer),
                 Linking::NotPrimary => break,
@@ -58,7 +59,7 @@ impl Coordinator {
             if !self.is_recent(shard, &drop, flows) || !port.is_recoverable(&drop).await {
                 return Ok(LinkedKeep::Gone);
             }
-            checked = Some(drop);
+            checked = Some((drop, pages));
         }
         let message = "this node cannot decide about the trace now";
         Err(PortError::unavailable("busy", message, PRESSURE_RETRY_MS))

@@ -99,12 +99,13 @@ pub enum AssemblerMessage {
         Option<Box<VerdictRecord>>,
         oneshot::Sender<Promotion>,
     ),
-    /// A step towards keeping a trace that is linked to a failed one.
+    /// A step towards keeping a trace that is linked to a failed one. The response has the number of the shard's pages so
+    /// far, and a checked drop comes back with it: after a further page, the trace may have been kept and have left.
     KeepLinked(
         TenantId,
         TraceId,
-        Option<Box<VerdictRecord>>,
-        oneshot::Sender<Linking>,
+        Option<(Box<VerdictRecord>, u64)>,
+        oneshot::Sender<(Linking, u64)>,
     ),
     /// Decides traces early until about this many bytes are free.
     DecideEarly(u64),

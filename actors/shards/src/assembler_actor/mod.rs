@@ -77,6 +77,8 @@ pub(crate) struct AssemblerState {
     /// A recall is running.
     recalling: bool,
     lookups: Lookups,
+    /// The number of pages so far.
+    pages: u64,
     /// The number of messages so far.
     handled: u64,
     /// Messages since the last check of the invariants.
@@ -130,6 +132,7 @@ impl Actor for Assembler {
             recalls: VecDeque::new(),
             recalling: false,
             lookups: Lookups::default(),
+            pages: 0,
             handled: u64::from(arguments.shard.0),
             unchecked: 0,
         })
@@ -251,6 +254,7 @@ impl AssemblerState {
                 }
             }
             AssemblerMessage::Paged(traces) => {
+                self.pages += 1;
                 self.state.paged(&traces);
                 self.notify_if_empty();
             }
@@ -267,11 +271,11 @@ impl AssemblerState {
                 let _ = reply.send(promotion);
             }
             AssemblerMessage::KeepLinked(tenant, trace_id, checked, reply) => {
-                let (checked, effects) = (checked.map(|drop| *drop), &mut self.effects);
-                let _ = reply.send(
-                    self.state
-                        .keep_linked(&tenant, trace_id, checked, &step, effects),
-                );
+                let checked =
+                    checked.and_then(|(drop, pages)| (pages == self.pages).then_some(*drop));
+                let (state, effects) = (&mut self.state, &mut self.effects);
+                let linking = state.keep_linked(&tenant, trace_id, checked, &step, effects);
+                let _ = reply.send((linking, self.pages));
             }
             AssemblerMessage::Counted { settles, reply } => {
                 if settles {
