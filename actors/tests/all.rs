@@ -11,6 +11,7 @@ mod deletion;
 mod dropped;
 mod error_reserve;
 mod fairness;
+mod flows;
 mod full_disk;
 mod hung_disk;
 mod inventory;

@@ -65,12 +65,12 @@ async fn ask(node: &TestNode, request: StatisticsRequest) -> StatisticsAnswer {
     node.node.query().statistics(request).await.unwrap()
 }
 
-async fn statistics(node: &TestNode, tenant: &TenantId) -> StatisticsAnswer {
+pub(crate) async fn statistics(node: &TestNode, tenant: &TenantId) -> StatisticsAnswer {
     ask(node, request(node, tenant)).await
 }
 
 /// Calls and errors by service.
-fn sums(answer: &StatisticsAnswer) -> Vec<(&str, u64, u64)> {
+pub(crate) fn sums(answer: &StatisticsAnswer) -> Vec<(&str, u64, u64)> {
     let series = answer.series.iter();
     let sums = series.map(|one| (&*one.service, one.tally.calls(), one.tally.errors()));
     sums.collect()
@@ -107,7 +107,7 @@ async fn own_spans(node: &TestNode, tenant: &TenantId) -> u64 {
 }
 
 /// Waits until each of these nodes leads a shard, and all shards have their replicas.
-async fn settle(node: &TestNode, nodes: &[u64]) {
+pub(crate) async fn settle(node: &TestNode, nodes: &[u64]) {
     for _ in 0..60 {
         let view = node.node.admin().cluster().await;
         let leaders = view.nodes.iter().filter(|one| one.primary_shards > 0);
@@ -127,7 +127,7 @@ async fn three(cluster: &Cluster) -> [TestNode; 3] {
 }
 
 /// A cluster whose disks are in memory.
-fn cluster() -> Cluster {
+pub(crate) fn cluster() -> Cluster {
     let disks = (1..=4).map(|node| (node, SimulatedDisk::new(node)));
     Cluster {
         disks: disks.collect(),
@@ -136,7 +136,7 @@ fn cluster() -> Cluster {
 }
 
 /// Ends a node so that neither its disk nor the other nodes learn of it.
-async fn crash(cluster: &Cluster, number: u64, node: TestNode) {
+pub(crate) async fn crash(cluster: &Cluster, number: u64, node: TestNode) {
     cluster.network.cut_off(&address(number));
     let image = cluster.disks[&number].image();
     node.node.stop().await;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::support::flows::{failed, healthy};
 use crate::support::members::{Cluster, address, join_at, stop_all};
-use crate::support::{TestNode, pass, span};
+use crate::support::{ERRORS_ONLY, TestNode, apply, pass, span};
 use bytes::Bytes;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha20Rng;
@@ -15,6 +16,7 @@ use spandrel_actors::membership::NodeStart;
 use spandrel_link::PeerService;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::search::SearchFilter;
+use spandrel_model::settings::PolicyFile;
 use spandrel_runtime::Env;
 
 /// The node that receives the messages, and their alleged sender.
@@ -69,7 +71,7 @@ fn damaged(request: &[u8], random: &mut ChaCha20Rng) -> Bytes {
 }
 
 /// Four nodes that have used all services: pages were shipped, a bucket was compared, older data was copied to the last
-/// node, which joined late, and queries ran.
+/// node, which joined late, queries ran, and failed traces brought back their neighbours.
 async fn cluster_with_traffic(cluster: &Cluster, halted: &Halted) -> Vec<TestNode> {
     let testing = |node| cluster.test_node(node);
     let mut nodes = vec![testing(start(cluster, 1, NodeStart::Found, halted).await)];
@@ -87,6 +89,21 @@ async fn cluster_with_traffic(cluster: &Cluster, halted: &Halted) -> Vec<TestNod
     pass(120).await;
     nodes[0].find(&tenant, 1).await;
     nodes[0].node.access("").access().await;
+    let with_flows = format!("{ERRORS_ONLY}flows: {{}}");
+    apply::<PolicyFile>(&nodes[0].node, &with_flows)
+        .await
+        .unwrap();
+    let flow = |seed| {
+        [
+            healthy(seed - 1, &[]),
+            failed(seed, &[seed - 1]),
+            healthy(seed + 1, &[seed]),
+        ]
+    };
+    nodes[0]
+        .send_stages(&tenant, [1, 4, 7, 10].into_iter().flat_map(flow))
+        .await;
+    pass(20).await;
     crate::support::cold::turn_on(&nodes[0].node).await;
     // Nothing is so old, so the blocks stay for the other services.
     let cold = nodes[0].node.cold();

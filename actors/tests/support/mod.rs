@@ -10,6 +10,7 @@
 
 pub mod cold;
 pub mod counts;
+pub mod flows;
 pub mod members;
 pub mod network;
 
