@@ -7,6 +7,26 @@ use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 
 use crate::model::Fingerprint;
 
+/// The edge of the map for which a span counts.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Call {
+    FromUser,
+    FromOthers,
+    FromQueue,
+    ToQueue,
+}
+
+impl Call {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::FromUser => "from user",
+            Self::FromOthers => "from others",
+            Self::FromQueue => "from a queue",
+            Self::ToQueue => "to a queue",
+        }
+    }
+}
+
 /// The properties of a span by which it is counted.
 #[derive(Debug, Clone)]
 pub(crate) struct SpanFacts {
@@ -15,7 +35,7 @@ pub(crate) struct SpanFacts {
     pub(crate) trace: usize,
     pub(crate) service: &'static str,
     pub(crate) operation: String,
-    pub(crate) is_root: bool,
+    pub(crate) call: Option<Call>,
     pub(crate) is_error: bool,
     pub(crate) start: UnixNanos,
     pub(crate) nanos: u64,

@@ -56,3 +56,7 @@ pub(crate) const COUNTS_LATE_TRIES: u32 = 11;
 pub(crate) const MAX_CLOCK_ERROR_MS: u64 = 20_000;
 /// Bytes of a credit pool that no run fills.
 pub(crate) const AMPLE_CREDIT_BYTES: u64 = 32 << 20;
+/// Milliseconds without work after which all linkers are at rest: an announcement waits a second, and its search another.
+pub(crate) const LINKER_REST_MS: u64 = 3_000;
+/// Milliseconds within which all spans of a flow must arrive for P11 to demand it: a job asks for a minute.
+pub(crate) const CALM_FLOW_MS: u64 = 50_000;

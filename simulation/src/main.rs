@@ -218,6 +218,11 @@ impl Replay {
             outcome.elapsed_ms / 1_000,
             outcome.acknowledged
         );
+        let flows = outcome.flows;
+        println!(
+            "linked traces: {} kept, {} demanded",
+            flows.linked, flows.demanded
+        );
         println!("{}", outcome.fired);
         if let Some(violation) = &outcome.violation {
             if !self.events {

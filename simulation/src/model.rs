@@ -9,6 +9,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, TracesData};
 use prost::Message;
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
+use spandrel_model::policy::LINKED;
 use spandrel_model::verdict::Verdict;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -33,6 +34,12 @@ pub(crate) struct SeenDecision {
     pub(crate) policy: String,
     /// For a drop: until then only a keep may replace it.
     pub(crate) until: UnixNanos,
+}
+
+impl SeenDecision {
+    pub(crate) fn is_linked(&self) -> bool {
+        self.policy == LINKED
+    }
 }
 
 /// A trace.
@@ -95,6 +102,8 @@ pub(crate) struct ReturnedSpan {
     pub(crate) name: String,
     /// The text of its attribute [`NOTE`], which few spans have in common.
     pub(crate) note: Option<String>,
+    /// Its trace state has a sampling threshold.
+    pub(crate) has_threshold: bool,
 }
 
 /// The key of an attribute that is not indexed.
@@ -118,6 +127,7 @@ pub(crate) fn returned_spans(bytes: &[u8]) -> Result<Vec<ReturnedSpan>, prost::D
                 service: service_of(&resource),
                 name: span.name.clone(),
                 note: note_of(&span),
+                has_threshold: span.trace_state.contains("th:"),
                 fingerprint: fingerprint(&resource, &scope, span),
             }));
         }

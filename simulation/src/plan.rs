@@ -8,6 +8,7 @@ use spandrel_model::policy::DEFAULT_POLICY;
 use crate::cold::ColdPlan;
 use crate::limits::AMPLE_CREDIT_BYTES;
 use crate::random::{Stream, stream};
+use crate::workload::PROBE;
 
 /// A retention that no run reaches: 30 days.
 pub(crate) const LONG_RETENTION_SECONDS: u64 = 30 * 86_400;
@@ -65,6 +66,40 @@ pub(crate) enum PolicyChoice {
     Default,
 }
 
+/// The treatment of linked traces by the policy files other than the default one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct FlowPlan {
+    /// `traces` and `hops` of the section `flows`, which every third file lacks all the same.
+    bounds: Option<(u32, u32)>,
+    /// All files of the run have the policy `probes`, which drops some traces of flows.
+    pub(crate) vetoes: bool,
+}
+
+impl FlowPlan {
+    fn of(seed: u64, policy: PolicyChoice) -> Self {
+        let mut random = stream(seed, Stream::Flows);
+        let bounds = (1 << random.random_range(1..5), random.random_range(1..4));
+        Self {
+            bounds: random.random_bool(0.8).then_some(bounds),
+            vetoes: random.random_bool(0.4) && policy != PolicyChoice::Default,
+        }
+    }
+
+    /// The end of a policy file, which continues its list of policies.
+    fn yaml(self, changes: u64) -> String {
+        let veto = self.vetoes.then(|| {
+            format!(
+                "  - {{name: probes, type: drop, drop_sub_policy: [{{type: string_attribute, key: {PROBE}, values: ['yes']}}, \
+                 {{type: not, not_sub_policy: {{type: status_code, status_codes: [ERROR]}}}}]}}\n"
+            )
+        });
+        let bounds = self.bounds.filter(|_| changes % 3 != 2);
+        let flows =
+            bounds.map(|(traces, hops)| format!("flows: {{traces: {traces}, hops: {hops}}}\n"));
+        veto.into_iter().chain(flows).collect()
+    }
+}
+
 /// The size of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Size {
@@ -94,6 +129,7 @@ pub struct Plan {
     pub(crate) size: Size,
     pub(crate) shards: u16,
     pub(crate) policy: PolicyChoice,
+    pub(crate) flows: FlowPlan,
     pub(crate) idle_ms: u64,
     pub(crate) max_age_ms: u64,
     pub(crate) credit_bytes: u64,
@@ -125,15 +161,17 @@ impl Plan {
         let mut random = stream(seed, Stream::Plan);
         let window_seconds = random.random_range(120..200);
         let small_pool = random.random_bool(0.4);
+        let policy = if random.random_bool(0.7) {
+            PolicyChoice::ErrorsAndSlow
+        } else {
+            PolicyChoice::Default
+        };
         Self {
             seed,
             size: Size::Small,
             shards: 16,
-            policy: if random.random_bool(0.7) {
-                PolicyChoice::ErrorsAndSlow
-            } else {
-                PolicyChoice::Default
-            },
+            policy,
+            flows: FlowPlan::of(seed, policy),
             idle_ms: random.random_range(1_000..4_000),
             max_age_ms: random.random_range(8_000..20_000),
             credit_bytes: if small_pool {
@@ -239,8 +277,8 @@ impl Plan {
             self.idle_ms, self.max_age_ms
         );
         let threshold_ms = 1_000 + changes % 3 * 500;
-        match (self.policy, changes % 2) {
-            (PolicyChoice::Default, 0) => DEFAULT_POLICY.to_owned(),
+        let policies = match (self.policy, changes % 2) {
+            (PolicyChoice::Default, 0) => return DEFAULT_POLICY.to_owned(),
             (PolicyChoice::Default, _) | (PolicyChoice::ErrorsAndSlow, 0) => {
                 times
                     + &format!(
@@ -260,7 +298,8 @@ impl Plan {
                     )
                     + self.tier_policy()
             }
-        }
+        };
+        policies + &self.flows.yaml(changes)
     }
 
     /// One more policy for the runs in which tenants have tiers; empty for the others.

@@ -25,14 +25,14 @@ use tokio::sync::Notify;
 use crate::check::{
     Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
     credit_is_held_by_entries, credit_within_pool, everything_sent_is_counted,
-    expired_traces_are_gone, halts_after_failed_sync, is_pressed, retained_until, search_is_exact,
-    series_are_plausible, violation,
+    expired_traces_are_gone, halts_after_failed_sync, is_pressed, linked_keeps_follow_seeds,
+    retained_until, search_is_exact, series_are_plausible, violation,
 };
 use crate::client::Client;
 use crate::cold::{ProcessStore, check_aged, operate, search_meanwhile};
 use crate::disk::{DiskFault, ProcessDisk, ProcessDiskParts};
 use crate::faults::FaultKind;
-use crate::limits::{AMPLE_CREDIT_BYTES, DISK_RESERVE_BYTES, HALT_MS};
+use crate::limits::{AMPLE_CREDIT_BYTES, DISK_RESERVE_BYTES, HALT_MS, LINKER_REST_MS};
 use crate::model::Tally;
 use crate::operators;
 use crate::plan::{Fault, Plan, ProcessPlan};
@@ -404,6 +404,7 @@ async fn run_node(
             }
         }
         Purpose::Settling => {
+            world.linking().calm_since = Some(world.now());
             let mut clients = clients(&world, &node);
             while clients.join_next().await.is_some() {}
             everything_sent_is_counted(&counters, &world.tally())?;
@@ -509,11 +510,24 @@ async fn idle(world: &Arc<World>, query: &Arc<dyn Query>) -> Result<(), Violatio
     Ok(())
 }
 
+/// Waits until every trace is decided, and the linker is at rest.
+async fn rest(world: &World, node: &Node) {
+    tokio::time::sleep(Duration::from_millis(
+        world.plan.quiet_ms() - LINKER_REST_MS,
+    ))
+    .await;
+    let mut steps = None;
+    while steps.replace(node.linker_steps()) != steps {
+        tokio::time::sleep(Duration::from_millis(LINKER_REST_MS)).await;
+    }
+}
+
 /// Waits until everything is decided, checks, flushes, checks, idles and checks.
 async fn settle(world: &Arc<World>, node: &Node) -> Result<(), Violation> {
     let query = node.query();
-    tokio::time::sleep(Duration::from_millis(world.plan.quiet_ms())).await;
+    rest(world, node).await;
     check_all(world, &query, Phase::Settled).await?;
+    linked_keeps_follow_seeds(world, &query).await?;
     search_is_exact(world, &query).await?;
     let flushed = node.admin().flush().await;
     flushed.map_err(|error| violation("answer", format!("flush: {error}")))?;

@@ -24,6 +24,7 @@ pub(crate) enum Stream {
     Sequential = 14,
     ColdPlan = 15,
     Store = 16,
+    Flows = 17,
 }
 
 /// The generator of a stream.

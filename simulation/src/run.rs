@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use spandrel_storage::disk::Disk;
 
-use crate::check::{Violation, verdicts_follow_from_their_records, violation};
+use crate::check::{FlowTally, Violation, verdicts_follow_from_their_records, violation};
 use crate::cluster::{self, ClusterPlan};
 use crate::cold::age_alone;
 use crate::events::Printing;
@@ -27,6 +27,8 @@ pub struct Outcome {
     pub elapsed_ms: u64,
     /// Spans that were acknowledged.
     pub acknowledged: usize,
+    /// The linked traces that were checked.
+    pub flows: FlowTally,
     /// The promise that was broken, if one was.
     pub violation: Option<Violation>,
     /// The last events, as text.
@@ -75,6 +77,7 @@ fn run(
             events: 0,
             elapsed_ms: 0,
             acknowledged: 0,
+            flows: FlowTally::default(),
             violation: Some(violation("answer", "the simulation panicked")),
             last_events: Vec::new(),
             fired: Fired::default(),
@@ -97,7 +100,9 @@ fn run_here(
         let spans = traces.iter().flat_map(|trace| trace.spans.values());
         spans.filter(|span| span.acked_at.is_some()).count()
     };
+    let flows = world.linking().tally;
     Outcome {
+        flows,
         hash: world.log.hash(),
         events: world.log.count(),
         elapsed_ms: world.elapsed_ms(),

@@ -11,7 +11,7 @@ use spandrel_runtime::Clock;
 use spandrel_storage::disk::SimulatedDisk;
 use tokio::sync::Notify;
 
-use crate::check::{Exemptions, Violation};
+use crate::check::{Exemptions, FlowTally, Violation};
 use crate::clock::SimulatedClock;
 use crate::cold::SimulatedStore;
 use crate::counters::Counters;
@@ -21,7 +21,7 @@ use crate::history::{Failure, History};
 use crate::model::{SpanRecord, Tally, TraceRecord};
 use crate::plan::{Canary, Plan};
 use crate::random::{Stream, stream};
-use crate::workload::{Request, Workload};
+use crate::workload::{Flow, Request, Workload};
 
 /// Whether a run has one node or a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +32,16 @@ pub(crate) enum Scene {
     Cluster,
 }
 
+/// The record of the linkers' work.
+#[derive(Debug, Default)]
+pub(crate) struct Linking {
+    /// The time from which no fault and no move of a shard disturbs them, if the run has one.
+    pub(crate) calm_since: Option<UnixNanos>,
+    /// The last time at which a linker of a cluster had work, in milliseconds.
+    pub(crate) busy_ms: u64,
+    pub(crate) tally: FlowTally,
+}
+
 pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) scene: Scene,
@@ -40,6 +50,8 @@ pub(crate) struct World {
     pub(crate) disk: SimulatedDisk,
     pub(crate) store: SimulatedStore,
     pub(crate) tenants: Vec<TenantId>,
+    pub(crate) flows: Vec<Flow>,
+    linking: Mutex<Linking>,
     traces: Mutex<Vec<TraceRecord>>,
     history: Mutex<History>,
     queues: Mutex<Vec<VecDeque<Request>>>,
@@ -73,6 +85,8 @@ impl World {
             disk,
             store: SimulatedStore::new(plan.seed, plan.cold.clone()),
             tenants: workload.tenants,
+            flows: workload.flows,
+            linking: Mutex::default(),
             traces: Mutex::new(workload.traces),
             history: Mutex::new(workload.history),
             queues: Mutex::new(workload.queues),
@@ -111,6 +125,10 @@ impl World {
 
     pub(crate) fn traces(&self) -> MutexGuard<'_, Vec<TraceRecord>> {
         self.traces.lock()
+    }
+
+    pub(crate) fn linking(&self) -> MutexGuard<'_, Linking> {
+        self.linking.lock()
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {

@@ -45,6 +45,8 @@ const COLD_SEEDS: [u64; 4] = [3, 3, 6, 21];
 /// - 13: the checker took the credit of a slow request to the store for leaked.
 /// - 20: two nodes counted a trace whose late span waited for its page, and the receipt did not say so.
 const COLD_CLUSTER_SEEDS: [u64; 2] = [13, 20];
+/// Runs of clusters without faults, in which P11 demands the neighbours of failed traces.
+const CALM_SEEDS: [u64; 2] = [2, 5];
 /// Seeds that run twice.
 const REPEATED: [u64; 3] = [2, 5, 31];
 /// The run with the defect. In this run the clients notice the loss; in others the start already reports lost frames.
@@ -64,6 +66,14 @@ impl Run {
     /// The last line: `seed N: ok|FAILED, hash H`.
     fn last_line(&self) -> &str {
         self.report.lines().last().unwrap_or_default()
+    }
+
+    /// The numbers of the line `linked traces: N kept, M demanded`.
+    fn linked(&self) -> [u32; 2] {
+        let mut lines = self.report.lines();
+        let line = lines.find_map(|line| line.strip_prefix("linked traces: "));
+        let numbers = line.unwrap().split(' ').flat_map(str::parse);
+        Vec::from_iter(numbers).try_into().unwrap()
     }
 }
 
@@ -112,6 +122,7 @@ fn every_seed_keeps_the_promises_and_is_deterministic() {
             run.seed, run.report
         );
     }
+    assert!(runs.iter().any(|run| run.linked()[1] > 0));
     for seed in REPEATED {
         let ends: Vec<&str> = runs
             .iter()
@@ -142,8 +153,16 @@ fn clusters_keep_the_promises_and_are_deterministic() {
             run.seed, run.report
         );
     }
+    assert!(runs.iter().any(|run| run.linked()[0] > 0));
     let mut ends = runs.iter().filter(|run| run.seed == 2).map(Run::last_line);
     assert_eq!(ends.next(), ends.next(), "two runs of one seed differ");
+}
+
+#[test]
+fn clusters_without_faults_keep_failed_flows_together() {
+    for run in replay_all(CALM_SEEDS, &["--faults", "--places"]) {
+        assert!(run.passed && run.linked()[1] > 0, "{}", run.report);
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod halt;
 mod one_owner;
 mod p10_bounds;
 mod p10_counts;
+mod p11_flows;
 mod p1_durable;
 mod p2_one_decision;
 mod p2_recomputed;
@@ -49,6 +50,8 @@ pub(crate) use p5_series::series_are_plausible;
 pub(crate) use p6_visible::visible_once_acknowledged;
 pub(crate) use p7_retention::{expired_traces_are_gone, gone_from, retained_until};
 pub(crate) use p10_counts::counts_are_true;
+pub use p11_flows::FlowTally;
+pub(crate) use p11_flows::linked_keeps_follow_seeds;
 pub(crate) use waits::WaitBounds;
 
 /// A promise that was broken.
@@ -97,6 +100,10 @@ pub(crate) struct Observation {
 }
 
 impl Observation {
+    fn is_linked(&self) -> bool {
+        self.decision.as_ref().is_some_and(SeenDecision::is_linked)
+    }
+
     fn nothing(at: UnixNanos) -> Self {
         Self {
             at,

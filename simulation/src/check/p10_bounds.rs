@@ -146,7 +146,7 @@ mod tests {
             trace: 0,
             service: "pay",
             operation: String::new(),
-            is_root: true,
+            call: None,
             is_error: false,
             start: UnixNanos(0),
             nanos: 1,

@@ -4,7 +4,8 @@
 //! Calls, errors, each bucket of durations and each minute are compared by service and operation. Few spans share all
 //! of these, so one span too many seldom hides another that is missing.
 //!
-//! Not verified: answers while faults strike or after the retention, and the callers of edges other than `user`.
+//! Not verified: answers while faults strike or after the retention, the names of callers and queues, and edges to
+//! databases and external peers, which the workload does not call.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -25,7 +26,7 @@ use spandrel_runtime::Site;
 use super::p10_bounds::{Bounds, Circumstances};
 use super::{Violation, violation};
 use crate::faults::{Cause, FaultKind};
-use crate::history::SpanFacts;
+use crate::history::{Call, SpanFacts};
 use crate::limits::{
     COUNTS_LATE_TRIES, COUNTS_SAVED_MS, EPOCH_SECONDS, LATE_MS, MAX_CLOCK_ERROR_MS, REPORTED_SPANS,
     SEARCH_TIMEOUT_MS,
@@ -200,32 +201,33 @@ fn check_statistics(
     let subject = Subject {
         name: "statistics",
         delay_ms: 0,
-        detail: |span| &span.operation,
+        detail: |span| Some(&span.operation),
         step_of: &step_of,
     };
     compare(world, tenant, &subject, (&counted, &answer.receipt))
 }
 
-/// Every span of the workload is a server, and so one call to its service.
+/// Every server, consumer and producer of the workload is one call of its service.
 fn check_map(world: &World, tenant: &TenantId, answer: &MapAnswer) -> Result<(), String> {
     let mut counted = Vec::new();
     for edge in &answer.edges {
         // A caller may have lost its name, but not its type.
-        let caller = caller(edge.from.node_type == NodeType::User);
+        let (service, call) = match (edge.from.node_type, edge.to.node_type) {
+            (_, NodeType::Queue) => (&edge.from, Call::ToQueue),
+            (NodeType::Queue, _) => (&edge.to, Call::FromQueue),
+            (NodeType::User, _) => (&edge.to, Call::FromUser),
+            _ => (&edge.to, Call::FromOthers),
+        };
         let facets = facets(&edge.tally);
-        counted.extend(facets.map(|(facet, count)| ((&*edge.to.name, caller, facet), count)));
+        counted.extend(facets.map(|(facet, count)| ((&*service.name, call.name(), facet), count)));
     }
     let subject = Subject {
         name: "map",
         delay_ms: world.plan.quiet_ms(),
-        detail: |span| caller(span.is_root),
+        detail: |span| span.call.map(Call::name),
         step_of: &|_| None,
     };
     compare(world, tenant, &subject, (&counted, &answer.receipt))
-}
-
-fn caller(is_user: bool) -> &'static str {
-    if is_user { "from user" } else { "from others" }
 }
 
 fn facets(tally: &Tally) -> impl Iterator<Item = (Facet, u64)> + '_ {
@@ -244,8 +246,8 @@ struct Subject<'a> {
     name: &'static str,
     /// Milliseconds after its commit within which a span is counted.
     delay_ms: u64,
-    /// The second name of a span's row.
-    detail: fn(&SpanFacts) -> &str,
+    /// The second name of a span's row, if it has one.
+    detail: fn(&SpanFacts) -> Option<&str>,
     step_of: &'a dyn Fn(&SpanFacts) -> Option<Facet>,
 }
 
@@ -297,11 +299,14 @@ fn compare(
     let spans = history.sent(tenant);
     let allowed = bounds.of(&spans);
     for ((span, attempts), allowed) in spans.iter().zip(&allowed) {
+        let Some(detail) = (subject.detail)(span) else {
+            continue;
+        };
         let mut tally = Tally::default();
         tally.record(span.nanos, span.is_error);
         let step = (subject.step_of)(span).map(|step| (step, 1));
         for (facet, count) in facets(&tally).chain(step) {
-            let cell = folded((span.service, (subject.detail)(span), facet));
+            let cell = folded((span.service, detail, facet));
             let balance = cells.entry(cell).or_default();
             balance.least += count * allowed.start();
             balance.most += count * allowed.end();

@@ -141,6 +141,7 @@ mod tests {
             service: "cart".to_owned(),
             name: "x".to_owned(),
             note: None,
+            has_threshold: false,
         };
         let state = match verdict {
             None => TraceState::Open,

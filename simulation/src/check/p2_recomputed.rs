@@ -1,4 +1,5 @@
-//! P2: every verdict in the journal follows from the inputs in its record: verdict = policy(inputs).
+//! P2: every verdict in the journal follows from the inputs in its record: verdict = policy(inputs). A keep of
+//! a linked trace has the probability 0, and needs a policy with `flows`.
 //!
 //! Not verified: that the inputs match the spans (for errors, the clients' records are checked), and verdicts in slices
 //! that were trimmed.
@@ -8,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spandrel_model::policy::PolicySet;
-use spandrel_model::verdict::{PROMOTED_POLICY, Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{LINKED_POLICY, PROMOTED_POLICY, Trigger, Verdict, VerdictRecord};
 use spandrel_storage::disk::SimulatedDisk;
 use spandrel_storage::journal::{Journal, JournalOptions, RecordKind};
 
@@ -54,8 +55,16 @@ fn check(sets: &BTreeMap<u32, PolicySet>, record: &VerdictRecord) -> Result<(), 
         return Err("a verdict by a policy that was never in force".to_owned());
     };
     if record.trigger == Trigger::Promoted {
+        // The record names the policy that dropped the trace, and a later one may have brought it back.
+        let mut since = sets.range(record.policy_version..);
+        let has_flows = since.any(|(_, set)| set.flows().is_some());
         return match (record.verdict, record.policy) {
             (Verdict::Keep, PROMOTED_POLICY) => Ok(()),
+            (Verdict::Keep, LINKED_POLICY) if record.probability != 0 => {
+                Err("a linked keep with a probability".to_owned())
+            }
+            (Verdict::Keep, LINKED_POLICY) if has_flows => Ok(()),
+            (Verdict::Keep, LINKED_POLICY) => Err("a linked keep without `flows`".to_owned()),
             _ => Err("a promotion that does not keep".to_owned()),
         };
     }
@@ -79,7 +88,7 @@ mod tests {
     #[test]
     fn a_verdict_that_contradicts_its_inputs_is_detected() {
         let yaml = "policies:\n  - {name: slow, type: latency, threshold_ms: 1000}\n";
-        let sets = BTreeMap::from([(1, PolicySet::parse(yaml, 1).unwrap())]);
+        let mut sets = BTreeMap::from([(1, PolicySet::parse(yaml, 1).unwrap())]);
         let mut record = VerdictRecord {
             tenant: "default".parse().unwrap(),
             trace_id: TraceId([1; 16]),
@@ -107,6 +116,16 @@ mod tests {
         record.policy = PROMOTED_POLICY;
         assert_eq!(check(&sets, &record), Ok(()));
         record.policy_version = 2;
+        assert!(check(&sets, &record).is_err());
+
+        (record.policy_version, record.policy, record.probability) = (1, LINKED_POLICY, 0);
+        assert!(check(&sets, &record).is_err());
+        sets.insert(
+            2,
+            PolicySet::parse(&format!("{yaml}flows: {{}}"), 2).unwrap(),
+        );
+        assert_eq!(check(&sets, &record), Ok(()));
+        record.probability = CERTAIN;
         assert!(check(&sets, &record).is_err());
     }
 }

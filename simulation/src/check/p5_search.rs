@@ -1,6 +1,6 @@
 //! P5: search returns exactly the kept traces, says that it is complete, and pages without gaps or repeats, also when
 //! the index was deleted before. An incomplete search finds every trace of the shards that it does not report as
-//! missing. A trace that got spans while its hour moved must be found too, but may be listed for each of its parts.
+//! missing. A trace with spans in both tiers must be found too, but may be listed for each of its parts.
 //!
 //! Not verified: traces whose retention has passed, conditions other than one service or one value, open and dropped
 //! traces in results, and the figures of the receipt. The expected result is what fetches by id return, which P1 checks.
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::Query;
 use spandrel_model::predicate::Test;
 use spandrel_model::search::{FoundTrace, MissingPart, SearchFilter, SearchRequest, TraceState};
@@ -99,8 +99,13 @@ pub(crate) async fn search_is_exact(
         ignored.extend(unsure);
         kept.retain(|id, _| !ignored.contains(id));
         let expected = span_counts(world, tenant, &kept, &ignored);
-        series_are_exact(world, query, tenant, &expected).await?;
-        let joined = joined_while_moving(world, tenant);
+        series_are_exact(world, query, tenant, (&expected, false)).await?;
+        let linked = kept.iter().filter(|(_, trace)| trace.is_linked);
+        let weightless = BTreeMap::from_iter(linked.map(|(id, _)| (*id, 0)));
+        if !weightless.is_empty() {
+            series_are_exact(world, query, tenant, (&weightless, true)).await?;
+        }
+        let joined = in_both_tiers(world, tenant);
         let services = SERVICES.iter().map(|service| Wanted::Service(service));
         let searches = services.chain([Wanted::Everything]).chain(notes(&kept));
         for wanted in searches.collect::<Vec<_>>() {
@@ -144,14 +149,20 @@ pub(crate) async fn await_catalogue(world: &World, query: &Arc<dyn Query>) {
     }
 }
 
-/// The traces that got spans both before the removal of a block and after the beginning of its move. The later spans may
-/// have a summary of their own (docs/promises.md, P5).
-fn joined_while_moving(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
+/// The traces whose later spans may have a summary of their own (docs/promises.md, P5): they arrived while the hour of the
+/// earlier ones moved, or in an hour that may not have its archive yet.
+fn in_both_tiers(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
     let traces = world.traces();
     let joined = traces.iter().filter(|trace| {
         let times = trace.first_sent_at.zip(trace.last_sent_at);
+        let hour = |at| Bucket::containing(at, world.plan.bucket_seconds * UnixNanos::PER_SECOND);
+        let acked = trace.spans.values().filter_map(|span| span.acked_at);
+        let hours = acked.chain(trace.first_sent_at).map(hour).collect();
         trace.tenant == *tenant
-            && times.is_some_and(|(first, last)| world.store.has_moved_within(first, last))
+            && times.is_some_and(|(first, last)| {
+                world.store.has_moved_within(first, last)
+                    || world.store.may_have_moved_in_part(first, &hours)
+            })
     });
     joined.map(|trace| trace.trace_id).collect()
 }
@@ -206,6 +217,7 @@ struct Kept {
     services: Vec<String>,
     notes: BTreeSet<String>,
     span_count: usize,
+    is_linked: bool,
 }
 
 async fn kept_traces(
@@ -249,6 +261,7 @@ async fn kept_traces(
                     services,
                     notes,
                     span_count,
+                    is_linked: observed.is_linked(),
                 },
             );
         }

@@ -1,7 +1,7 @@
 //! P5 for series: no span counts twice, and every span of a kept trace counts, in the shards that the receipt does not
-//! report as missing. The spans are counted by trace, on columns and on whole traces.
+//! report as missing. The spans are counted by trace, on columns and on whole traces. Linked traces have the weight 0.
 //!
-//! Not verified: weights, steps, and the spans of open traces beyond their upper bound. The expected counts are what
+//! Not verified: other weights, steps, and the spans of open traces beyond their upper bound. The expected counts are what
 //! fetches by id return, which P1 checks.
 
 use std::collections::BTreeMap;
@@ -59,10 +59,10 @@ impl Counts {
 async fn count(
     world: &World,
     query: &Arc<dyn Query>,
-    (tenant, spans): (&TenantId, &str),
+    (tenant, spans, extrapolate): (&TenantId, &str, bool),
     phase: Phase,
 ) -> Result<Option<Counts>, Violation> {
-    let text = format!("{spans} | count_over_time() by (trace:id) with(extrapolate=false)");
+    let text = format!("{spans} | count_over_time() by (trace:id) with(extrapolate={extrapolate})");
     let what = format!("`{text}` of tenant {tenant} in phase {phase:?}");
     let Ok(Statement::Metrics(metrics)) = traceql::parse(&text) else {
         return Err(violation(
@@ -117,10 +117,12 @@ pub(super) async fn series_are_exact(
     world: &World,
     query: &Arc<dyn Query>,
     tenant: &TenantId,
-    expected: &BTreeMap<TraceId, usize>,
+    (expected, extrapolate): (&BTreeMap<TraceId, usize>, bool),
 ) -> Result<(), Violation> {
     for spans in ALL_SPANS {
-        let Some(counts) = count(world, query, (tenant, spans), Phase::Settled).await? else {
+        let Some(counts) =
+            count(world, query, (tenant, spans, extrapolate), Phase::Settled).await?
+        else {
             continue;
         };
         for (&id, &expected) in expected {
@@ -151,7 +153,7 @@ pub(crate) async fn series_are_plausible(
     let spans = ALL_SPANS[place / SERIES_SAMPLE_SHARE % ALL_SPANS.len()];
     let is_kept = observed.complete && observed.state == Some(TraceState::Kept);
     let mut tries = 0;
-    while let Some(counts) = count(world, query, (tenant, spans), Phase::Running).await? {
+    while let Some(counts) = count(world, query, (tenant, spans, false), Phase::Running).await? {
         nothing_counts_twice(world, tenant, &counts)?;
         let is_due = is_kept && world.now() < retained_until(&world.plan, &trace);
         let count = counts.of(world, tenant, id);

@@ -17,6 +17,7 @@ use super::plan::Planned;
 use super::streams::host;
 use crate::check::{Violation, gone_from, retained_until, violation};
 use crate::faults::FaultKind;
+use crate::limits::LINKER_REST_MS;
 use crate::model::TraceRecord;
 use crate::random::{Stream, stream};
 
@@ -381,7 +382,15 @@ impl Driver {
             }
             self.pass(100)?;
         }
-        self.pass(self.fleet.plan.quiet_ms())
+        self.pass(self.fleet.plan.quiet_ms())?;
+        let until = self.now_ms() + REST_MS;
+        while self.now_ms() < self.fleet.world.linking().busy_ms + LINKER_REST_MS {
+            if self.now_ms() > until {
+                return Err(self.fail("liveness", "a linker does not come to rest".to_owned()));
+            }
+            self.pass(100)?;
+        }
+        Ok(())
     }
 
     pub(super) fn busy_reason(&self) -> Option<String> {

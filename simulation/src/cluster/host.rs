@@ -23,7 +23,7 @@ use super::streams::{SimulatedLinks, address};
 use crate::check::{
     Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
     credit_is_held_by_entries, credit_within_pool, expired_traces_are_gone, is_pressed,
-    search_is_exact, series_are_plausible, violation,
+    linked_keeps_follow_seeds, search_is_exact, series_are_plausible, violation,
 };
 use crate::client::Client;
 use crate::cold::{ProcessStore, SLOW_MS, operate, search_meanwhile};
@@ -133,6 +133,7 @@ async fn serve(
                 }
                 Stage::Comparing(turn) if turn == place => {
                     compare_replicas(fleet).await?;
+                    linked_keeps_follow_seeds(&fleet.world, &query).await?;
                     fleet.checked(place);
                     let _ = stages.changed().await;
                 }
@@ -166,6 +167,7 @@ async fn serve(
         () = handle_orders(fleet, place, &node, orders) => {}
         () = export(fleet, place, &node, &mut clients) => {}
         () = fold_state(fleet, place, &node) => {}
+        () = watch_linker(fleet, &node) => {}
     }
     clients.abort_all();
     node.stop().await;
@@ -187,12 +189,28 @@ async fn fold_state(fleet: &Fleet, place: usize, node: &Node) {
             credit.used,
             credit.held_by_entries,
             credit.held_by_counts,
+            credit.held_by_linker,
             credit.entry_bytes,
             state.epoch,
             terms.sum(),
             u64::from(settings.leads()),
         ];
         fleet.world.fold("state", &parts);
+    }
+}
+
+/// Records when the node's linker has work and, in a run without faults, when shards move.
+async fn watch_linker(fleet: &Fleet, node: &Node) {
+    let has_no_faults = fleet.plan.faults.is_empty() && fleet.plan.sites.is_empty();
+    let (world, mut steps, mut shards) = (&fleet.world, 0, None);
+    loop {
+        if std::mem::replace(&mut steps, node.linker_steps()) != steps {
+            world.linking().busy_ms = world.elapsed_ms();
+        }
+        if has_no_faults && shards.replace(node.cluster().shard_map.clone()) != shards {
+            world.linking().calm_since = Some(world.now());
+        }
+        tokio::time::sleep(Duration::from_millis(STATE_MS)).await;
     }
 }
 

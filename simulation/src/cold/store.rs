@@ -1,13 +1,13 @@
 //! The store of a run, which outlives all processes: its objects, the writes on their way, and its faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_storage::archive::names;
 
 use super::{ColdEvent, ColdPlan};
@@ -76,6 +76,8 @@ struct State {
     move_began_at: Option<UnixNanos>,
     /// For each block that was removed: from the beginning of its move to the removal.
     removals: Vec<RangeInclusive<UnixNanos>>,
+    /// The hours of these blocks.
+    removed: BTreeSet<Bucket>,
 }
 
 impl SimulatedStore {
@@ -92,6 +94,7 @@ impl SimulatedStore {
             crashes_left: 0,
             move_began_at: None,
             removals: Vec::new(),
+            removed: BTreeSet::new(),
         }));
         store.begin_faults();
         store
@@ -124,8 +127,9 @@ impl SimulatedStore {
         self.0.lock().move_began_at = Some(now);
     }
 
-    pub(super) fn note_removal(&self, now: UnixNanos) {
+    pub(super) fn note_removal(&self, hour: Option<Bucket>, now: UnixNanos) {
         let mut state = self.0.lock();
+        state.removed.extend(hour);
         let began_at = state.move_began_at.unwrap_or(now);
         state.removals.push(began_at..=now);
     }
@@ -135,6 +139,19 @@ impl SimulatedStore {
         let state = self.0.lock();
         let mut removals = state.removals.iter();
         removals.any(|removal| first <= *removal.end() && *removal.start() <= last)
+    }
+
+    /// Whether the first of these hours may have moved since `began`, while a later one may lack its archive. The
+    /// simulation knows of an archive only by the removal of its block.
+    pub(crate) fn may_have_moved_in_part(
+        &self,
+        began: UnixNanos,
+        hours: &BTreeSet<Bucket>,
+    ) -> bool {
+        let state = self.0.lock();
+        let mut later = hours.iter().skip(1);
+        state.move_began_at.is_some_and(|at| began <= at)
+            && later.any(|hour| !state.removed.contains(hour))
     }
 
     /// A random number below `bound`.

@@ -1,5 +1,7 @@
 //! The spans of a run: healthy, failed and slow traces, late and repeated batches, traces without a root, one with
-//! many spans, ids that two tenants or two spans share.
+//! many spans, ids that two tenants or two spans share, and flows of linked traces.
+
+mod flows;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,7 +10,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::span::Event;
+use opentelemetry_proto::tonic::trace::v1::span::{Event, SpanKind};
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
 use prost::Message;
 use rand::{Rng, RngExt};
@@ -16,12 +18,16 @@ use rand_chacha::ChaCha8Rng;
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_test_spans::pair;
 
-use crate::history::{History, SpanFacts};
+use crate::history::{Call, History, SpanFacts};
 use crate::limits::{BATCH_MS, EPOCH_SECONDS, MAX_LARGE_REQUEST_SPANS, MAX_REQUEST_SPANS};
 use crate::model::{Fingerprint, NOTE, SpanRecord, TraceRecord, fingerprint};
 use crate::plan::{Plan, Size};
 use crate::random::{Stream, stream};
 
+pub(crate) use flows::{Flow, Member, PROBE};
+
+/// One in so many traces belongs to a flow.
+const FLOW_SHARE: usize = 4;
 pub(crate) const SERVICES: [&str; 5] = ["cart", "checkout", "pay", "search", "shipping"];
 /// Milliseconds over which the spans of a long trace begin.
 const LONG_MS: u64 = 90_000;
@@ -45,6 +51,7 @@ pub(crate) struct Request {
 pub(crate) struct Workload {
     pub(crate) tenants: Vec<TenantId>,
     pub(crate) traces: Vec<TraceRecord>,
+    pub(crate) flows: Vec<Flow>,
     pub(crate) history: History,
     /// What each client sends, in order.
     pub(crate) queues: Vec<VecDeque<Request>>,
@@ -83,6 +90,7 @@ struct Generator<'a> {
     plan: &'a Plan,
     tenants: Vec<TenantId>,
     traces: Vec<TraceRecord>,
+    flows: Vec<Flow>,
     history: History,
     sent: Vec<Vec<Sent>>,
 }
@@ -99,16 +107,20 @@ impl Workload {
             plan,
             tenants: tenants.collect(),
             traces: Vec::new(),
+            flows: Vec::new(),
             history: History::default(),
             sent: (0..plan.clients).map(|_| Vec::new()).collect(),
         };
-        for number in 0..plan.traces {
+        for number in 0..plan.traces - plan.traces / FLOW_SHARE {
             let kind = match number {
                 3 => Kind::Large,
                 4.. if number < 4 + plan.extras.giants => Kind::Giant,
                 _ => generator.kind(),
             };
             generator.trace(kind);
+        }
+        while generator.traces.len() < plan.traces {
+            generator.flow();
         }
         generator.batches()
     }
@@ -158,13 +170,10 @@ impl Generator<'_> {
         }
     }
 
-    fn trace(&mut self, kind: Kind) {
-        let client = self.random.random_range(0..self.plan.clients);
-        let tenant = self.tenants[client % self.tenants.len()].clone();
-        let trace_id = self.trace_id(&tenant);
-        let number = self.traces.len();
+    /// Adds a trace without spans, and returns its number.
+    fn begin_trace(&mut self, client: usize, trace_id: TraceId) -> usize {
         self.traces.push(TraceRecord {
-            tenant,
+            tenant: self.tenants[client % self.tenants.len()].clone(),
             trace_id,
             spans: BTreeMap::new(),
             seen: None,
@@ -172,6 +181,14 @@ impl Generator<'_> {
             last_sent_at: None,
             read_spans: 0,
         });
+        self.traces.len() - 1
+    }
+
+    fn trace(&mut self, kind: Kind) {
+        let client = self.random.random_range(0..self.plan.clients);
+        let tenant = self.tenants[client % self.tenants.len()].clone();
+        let trace_id = self.trace_id(&tenant);
+        let number = self.begin_trace(client, trace_id);
         let began_ms = self.random.random_range(0..self.plan.span_ms);
         let spans = match kind {
             Kind::Large => 500,
@@ -271,7 +288,13 @@ impl Generator<'_> {
             trace,
             service,
             operation: span.name.clone(),
-            is_root: span.parent_span_id.is_empty(),
+            call: match span.kind() {
+                SpanKind::Server if span.parent_span_id.is_empty() => Some(Call::FromUser),
+                SpanKind::Server => Some(Call::FromOthers),
+                SpanKind::Consumer => Some(Call::FromQueue),
+                SpanKind::Producer => Some(Call::ToQueue),
+                _ => None,
+            },
             is_error: record.is_error,
             start: UnixNanos(span.start_time_unix_nano),
             nanos: span.end_time_unix_nano - span.start_time_unix_nano,
@@ -364,6 +387,7 @@ impl Generator<'_> {
         Workload {
             tenants: self.tenants,
             traces: self.traces,
+            flows: self.flows,
             history: self.history,
             queues,
         }
