@@ -182,6 +182,8 @@ pub const MAX_LINKER_JOBS: usize = 16_384;
 pub const FLOW_NOTES_PER_CALL: usize = 2_048;
 /// Milliseconds for a call of the linker to another node.
 pub const LINKER_CALL_MS: u64 = 3_000;
+/// Milliseconds in which a job must have read a trace, so that a slow one does not hold up the others.
+pub const LINKER_READ_MS: u64 = 10_000;
 /// Most traces that a node's jobs read at once.
 pub const LINKER_READS_AT_ONCE: usize = 4;
 /// Most traces that a node's jobs ask for at once.

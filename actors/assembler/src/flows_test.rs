@@ -5,6 +5,7 @@ use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::verdict::{LINKED_POLICY, Trigger, Verdict, VerdictRecord};
 
 use crate::counting::Arrival;
+use crate::limits::ASSUMED_SPAN_BYTES;
 use crate::test_shard::{ERRORS_ONLY, EVERYTHING, TestShard, TestSpan, error_span, span, trace};
 use crate::{LinkedKeep, Linking};
 
@@ -121,6 +122,7 @@ fn a_linked_keep_waits_for_the_own_decision_and_is_no_seed() {
             &drop.references
         )
     );
+    assert_eq!(shard.state.backlog().0.bytes, ASSUMED_SPAN_BYTES);
     shard.send(1, &[linking(&[8], error_span(2, 1))]);
     decide(&mut shard);
     assert_eq!(seeds(&mut shard), []);

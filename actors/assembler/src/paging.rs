@@ -6,6 +6,7 @@ use spandrel_model::verdict::VerdictRecord;
 
 use super::entry::{Entry, Kept, Phase};
 use super::state::ShardState;
+use crate::limits::ASSUMED_SPAN_BYTES;
 
 /// A kept trace for the pager.
 #[derive(Debug, Clone, PartialEq)]
@@ -16,7 +17,7 @@ pub struct KeptTrace {
     pub fragment: Lsn,
     /// Lsns of the records that contain its spans.
     pub references: Vec<Lsn>,
-    /// Bytes of its spans.
+    /// Bytes of its spans; an estimate if it was dropped first.
     pub bytes: u64,
     /// Time bucket of the block that the page goes to.
     pub bucket: Bucket,
@@ -89,7 +90,7 @@ impl ShardState {
         let pageable = self.slots.iter().flatten();
         let pageable = pageable.filter(|entry| self.is_pageable(entry, scope));
         let mut backlog: Vec<(UnixNanos, u64)> = pageable
-            .map(|entry| (entry.last_at, entry.bytes.max(1)))
+            .map(|entry| (entry.last_at, paging_bytes(entry).max(1)))
             .collect();
         backlog.sort_unstable();
         let mut listed = 0;
@@ -142,7 +143,7 @@ impl ShardState {
             trace_id: entry.trace_id,
             fragment,
             references: entry.references.to_vec(),
-            bytes: entry.bytes,
+            bytes: paging_bytes(entry),
             bucket: if kept.stored {
                 entry.bucket
             } else {
@@ -216,7 +217,7 @@ impl ShardState {
                     };
                     let at = kept.record.decided_at.max(entry.last_at);
                     backlog.oldest = Some(backlog.oldest.map_or(at, |known| known.min(at)));
-                    backlog.bytes += entry.bytes;
+                    backlog.bytes += paging_bytes(entry);
                     *from = first.min(*from);
                 }
                 _ => others_from = others_from.min(first),
@@ -240,4 +241,15 @@ impl ShardState {
 /// that each node has of the trace, so their pages are never shipped.
 fn is_built_locally(entry: &Entry, kept: &Kept) -> bool {
     kept.build_locally || kept.stored || entry.partial
+}
+
+/// The bytes of the spans that a page takes. The entry of a trace that was dropped first has not seen the earlier ones.
+fn paging_bytes(entry: &Entry) -> u64 {
+    let unseen = match &entry.phase {
+        Phase::Kept(kept) if !kept.stored => {
+            kept.record.span_count.saturating_sub(entry.span_count())
+        }
+        _ => 0,
+    };
+    entry.bytes + u64::from(unseen) * ASSUMED_SPAN_BYTES
 }

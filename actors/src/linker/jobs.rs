@@ -30,6 +30,12 @@ pub(super) struct Task {
     place: Place,
 }
 
+impl Task {
+    pub(super) fn is_of_seed(&self) -> bool {
+        self.place.1 == 0
+    }
+}
+
 /// The results of the jobs since they were last taken.
 #[derive(Debug, Default)]
 pub(super) struct Output {

@@ -29,7 +29,7 @@ use spandrel_runtime::Shared;
 use tokio::sync::oneshot;
 
 use crate::limits::{
-    LINKER_ASKS_AT_ONCE, LINKER_CREDIT_SHARE, LINKER_READS_AT_ONCE, LINKER_TICK_MS,
+    LINKER_ASKS_AT_ONCE, LINKER_CREDIT_SHARE, LINKER_READ_MS, LINKER_READS_AT_ONCE, LINKER_TICK_MS,
     LINKER_TICKS_PER_ANNOUNCEMENT,
 };
 use crate::membership::Member;
@@ -251,13 +251,9 @@ async fn run(peers: &Peers, action: Action, task: Task) -> LinkerMessage {
             LinkerMessage::Answered(task, answer)
         }
         Action::Read => {
-            let contents = read::read(
-                &peers.shared,
-                &peers.coordinator,
-                &task.tenant,
-                task.trace_id,
-            )
-            .await;
+            let read = read::read(&peers.shared, &peers.coordinator, &task);
+            let contents = tokio::time::timeout(Duration::from_millis(LINKER_READ_MS), read).await;
+            let contents = contents.ok().flatten();
             LinkerMessage::Read(task, contents)
         }
     }

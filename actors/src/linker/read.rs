@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use spandrel_assembler::limits::MAX_LINKED_SPANS;
 use spandrel_model::batch::{SpanKind, StatusCode};
-use spandrel_model::ids::{TenantId, TraceId};
+use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_FLOW_TRACES;
 use spandrel_model::otlp::{RawSpan, link_targets, visit_spans};
 use spandrel_model::ports::{Query, TraceLookup};
 use spandrel_runtime::{Shared, Stage};
+
+use super::jobs::Task;
 
 /// Most targets that are read of a trace: a job's budget, and as many that the job may know already.
 #[allow(clippy::cast_possible_truncation)] // a small constant
@@ -54,21 +57,23 @@ impl Reading {
 }
 
 /// Fetches a trace from the cluster; `None` if that fails.
-pub(super) async fn read(
-    shared: &Arc<Shared>,
-    query: &dyn Query,
-    tenant: &TenantId,
-    trace_id: TraceId,
-) -> Option<Contents> {
-    let TraceLookup::Found(mut trace) = query.trace(tenant, trace_id).await.ok()? else {
+pub(super) async fn read(shared: &Arc<Shared>, query: &dyn Query, task: &Task) -> Option<Contents> {
+    let TraceLookup::Found(mut trace) = query.trace(&task.tenant, task.trace_id).await.ok()? else {
         return None;
     };
+    // Each of a batch job's many failed consumers would read it again.
+    if !task.is_of_seed() && trace.span_count > MAX_LINKED_SPANS {
+        return Some(Contents::default());
+    }
+    let trace_id = task.trace_id;
     let mut reading = Reading::default();
     while let Some(piece) = trace.reader.next().await.ok()? {
         let (bytes, add) = (piece.len(), move || reading.add(trace_id, &piece));
         reading = shared.compute(Stage::Query, bytes, add).await?;
     }
-    Some(Contents {
+    // A part that leads nowhere says nothing about the rest.
+    let leads_on = reading.contents.has_producer || !reading.links.is_empty();
+    (trace.complete || leads_on).then(|| Contents {
         targets: reading.links.iter().map(|link| link.3).collect(),
         ..reading.contents
     })
