@@ -61,11 +61,12 @@ impl Listing {
                     listing.traces.push(found.trace_id);
                 }
             }
-            if answer.next.is_some() {
-                listing.is_limited |= listing.traces.len() == request.limit;
-                listing.is_late =
-                    !listing.is_limited && (budget.is_over() || answer.next == cursor);
-            }
+            let has_more = answer.next.is_some();
+            listing.is_limited |= has_more && listing.traces.len() == request.limit;
+            let is_stuck = has_more && answer.next == cursor;
+            // A search that runs out of time may have no cursor.
+            let is_cut_off = budget.is_over() && (has_more || !answer.receipt.complete);
+            listing.is_late = !listing.is_limited && (is_stuck || is_cut_off);
             cursor = answer.next;
             if cursor.is_none() || listing.is_limited || listing.is_late {
                 return Ok(listing);
