@@ -12,7 +12,7 @@ use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord};
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
-use spandrel_runtime::{AssemblerMessage, RemovalMark, Shared, Stage};
+use spandrel_runtime::{AssemblerMessage, CheckedDrop, RemovalMark, Shared, Stage};
 use spandrel_storage::block::FragmentLocation;
 
 use super::reader::{TraceParts, distinct_spans, holds};
@@ -294,7 +294,7 @@ impl QueryPort {
         let mut earlier = None;
         for _ in 0..PROMOTION_TRIES {
             let (owner, known) = (tenant.clone(), earlier.take());
-            let promotion = self
+            let (promotion, pages) = self
                 .ask(shard, |reply| {
                     AssemblerMessage::Promote(owner, trace_id, known, reply)
                 })
@@ -306,7 +306,7 @@ impl QueryPort {
                 }
                 Promotion::Absent => match self.newest_verdict(tenant, trace_id).await? {
                     Some(record) if self.is_recoverable(&record).await => {
-                        earlier = Some(Box::new(record));
+                        earlier = Some(Box::new(CheckedDrop { record, pages }));
                     }
                     Some(record) if record.verdict == Verdict::Keep => {
                         return Ok(self.decision(&record));

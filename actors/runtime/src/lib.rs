@@ -35,7 +35,9 @@ pub use env::cold_store::{ColdStore, ColdStores, ListedObject, StoreAddress, Sto
 pub use env::memory_store::{MemoryStore, MemoryStores};
 pub use env::{BlockingMode, Clock, Env};
 pub use flow_inbox::FlowInbox;
-pub use messages::assembler_message::{AssemblerMessage, Generation, LookedUp, ShardRole};
+pub use messages::assembler_message::{
+    AssemblerMessage, CheckedDrop, Generation, LookedUp, ShardRole,
+};
 pub use messages::shard_commit::{RecordSpans, ReplicaRecord, ShardCommit};
 pub use messages::wire;
 pub use quotas::Quotas;

@@ -7,8 +7,8 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::policy::Flows;
 use spandrel_model::verdict::{Verdict, VerdictRecord};
-use spandrel_runtime::AssemblerMessage;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
+use spandrel_runtime::{AssemblerMessage, CheckedDrop};
 
 use super::Coordinator;
 use crate::limits::{MAX_LINKED_JOURNAL_BYTES, PROMOTION_PAUSE_MS, PROMOTION_TRIES};
@@ -46,11 +46,11 @@ impl Coordinator {
                     tokio::time::sleep(Duration::from_millis(PROMOTION_PAUSE_MS)).await;
                     continue;
                 }
-                Linking::Dropped(drop) => drop,
+                Linking::Dropped(drop) => *drop,
                 Linking::Absent => match port.newest_verdict(tenant, trace_id).await? {
                     None => return Ok(LinkedKeep::Unknown),
                     Some(record) if record.verdict == Verdict::Keep => return Ok(kept),
-                    Some(drop) => Box::new(drop),
+                    Some(drop) => drop,
                 },
             };
             if let Some(refusal) = LinkedKeep::refusal(&drop) {
@@ -59,7 +59,10 @@ impl Coordinator {
             if !self.is_recent(shard, &drop, flows) || !port.is_recoverable(&drop).await {
                 return Ok(LinkedKeep::Gone);
             }
-            checked = Some((drop, pages));
+            checked = Some(Box::new(CheckedDrop {
+                record: drop,
+                pages,
+            }));
         }
         let message = "this node cannot decide about the trace now";
         Err(PortError::unavailable("busy", message, PRESSURE_RETRY_MS))

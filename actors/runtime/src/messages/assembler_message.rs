@@ -33,6 +33,21 @@ impl Generation {
     }
 }
 
+/// A drop that the journal can bring back.
+#[derive(Debug)]
+pub struct CheckedDrop {
+    pub record: VerdictRecord,
+    /// The number of the shard's pages before the check.
+    pub pages: u64,
+}
+
+impl CheckedDrop {
+    /// The drop, unless the shard has written a page since: the trace may have been kept meanwhile, and have left.
+    pub fn if_current(self, pages: u64) -> Option<VerdictRecord> {
+        (self.pages == pages).then_some(self.record)
+    }
+}
+
 /// Messages that carry spans also carry their credit; all others are small.
 pub enum AssemblerMessage {
     /// An actor that the assembler calls has started.
@@ -93,18 +108,18 @@ pub enum AssemblerMessage {
     ),
     Paged(Vec<PagedTrace>),
     PagingFailed(Vec<PagedTrace>),
+    /// A step towards keeping a trace for a user. The response has the number of the shard's pages so far.
     Promote(
         TenantId,
         TraceId,
-        Option<Box<VerdictRecord>>,
-        oneshot::Sender<Promotion>,
+        Option<Box<CheckedDrop>>,
+        oneshot::Sender<(Promotion, u64)>,
     ),
-    /// A step towards keeping a trace that is linked to a failed one. The response has the number of the shard's pages so
-    /// far, and a checked drop comes back with it: after a further page, the trace may have been kept and have left.
+    /// The same for a trace that is linked to a failed one.
     KeepLinked(
         TenantId,
         TraceId,
-        Option<(Box<VerdictRecord>, u64)>,
+        Option<Box<CheckedDrop>>,
         oneshot::Sender<(Linking, u64)>,
     ),
     /// Decides traces early until about this many bytes are free.

@@ -259,20 +259,16 @@ impl AssemblerState {
                 self.notify_if_empty();
             }
             AssemblerMessage::PagingFailed(traces) => self.state.paging_failed(&traces),
-            AssemblerMessage::Promote(tenant, trace_id, earlier, reply) => {
-                let promotion = match earlier {
-                    None => self
-                        .state
-                        .promote(&tenant, trace_id, &step, &mut self.effects),
-                    Some(earlier) => self
-                        .state
-                        .promote_dropped(*earlier, &step, &mut self.effects),
+            AssemblerMessage::Promote(tenant, trace_id, checked, reply) => {
+                let (state, effects) = (&mut self.state, &mut self.effects);
+                let promotion = match checked.and_then(|drop| drop.if_current(self.pages)) {
+                    None => state.promote(&tenant, trace_id, &step, effects),
+                    Some(drop) => state.promote_dropped(drop, &step, effects),
                 };
-                let _ = reply.send(promotion);
+                let _ = reply.send((promotion, self.pages));
             }
             AssemblerMessage::KeepLinked(tenant, trace_id, checked, reply) => {
-                let checked =
-                    checked.and_then(|(drop, pages)| (pages == self.pages).then_some(*drop));
+                let checked = checked.and_then(|drop| drop.if_current(self.pages));
                 let (state, effects) = (&mut self.state, &mut self.effects);
                 let linking = state.keep_linked(&tenant, trace_id, checked, &step, effects);
                 let _ = reply.send((linking, self.pages));
