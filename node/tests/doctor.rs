@@ -10,7 +10,7 @@ fn the_doctor_passes_the_demo_and_names_its_broken_service() {
     let node = Node::start(home.path(), "data", &FOUNDS);
     let run = |line: &str| succeeds(&mut node.command(home.path(), line)).0;
     let doctor = |flags: &str| {
-        let mut command = node.command(home.path(), &format!("doctor {flags}"));
+        let mut command = node.command(home.path(), &format!("doctor --timeout 50s {flags}"));
         let output = command.output().unwrap();
         let printed = String::from_utf8(output.stdout).unwrap();
         (output.status.code().unwrap(), printed)
@@ -27,7 +27,9 @@ fn the_doctor_passes_the_demo_and_names_its_broken_service() {
             std::thread::sleep(POLL_INTERVAL * u32::from(poll > 0));
             let (code, printed) = doctor(&format!("--settled --tenant {tenant} --json"));
             let answer: Value = serde_json::from_str(&printed).ok()?;
-            (answer["examinedTraces"] == *sent).then_some((code, answer))
+            let is_whole =
+                answer["examinedTraces"] == *sent && answer["receipt"]["complete"] == true;
+            is_whole.then_some((code, answer))
         });
         examined.unwrap()
     };

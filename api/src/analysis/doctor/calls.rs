@@ -129,6 +129,7 @@ impl<'a> BegunCalls<'a> {
         let best = candidates
             .map(|(_, _, at)| *at)
             .filter(|at| clients[*at].service != server.service)
+            .filter(|at| clients[*at].trace_id != server.trace_id)
             .min_by_key(distance)?;
         for entry in entries(&clients[best], best) {
             self.unpaired.remove(&entry);

@@ -227,6 +227,10 @@ fn a_broken_call_needs_its_time_and_its_peer_or_path() {
         .with("server.address", "pay")
         .with("db.system", "redis");
     assert_finds([vec![database], server()], &[]);
+    let gateway = root("gateway", 990, 1_110).with("http.target", "/charge");
+    let mut own_call = call();
+    own_call[0] = gateway;
+    assert_finds([own_call], &[]);
 }
 
 #[test]

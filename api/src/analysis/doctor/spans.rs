@@ -94,7 +94,7 @@ impl TraceSpans {
         let (message, target) = (batch.bytes(span.span), span.target);
         // The scanner replaces unlikely times, which would hide a clock that is far off.
         let sent = RawSpan::read(message);
-        let service = batch.text(batch.context(span).service);
+        let service = String::from_utf8_lossy(batch.service(&batch.context(span)));
         let queue = match span.kind {
             SpanKind::Consumer => batch.text(target.name),
             _ => "",
@@ -110,10 +110,7 @@ impl TraceSpans {
             parent_id: u64::from_be_bytes(span.parent_span_id.0),
             start: sent.start,
             end: sent.end.max(sent.start),
-            service: self.names.number(match service {
-                "" => spandrel_model::limits::UNKNOWN_SERVICE,
-                named => named,
-            })?,
+            service: self.names.number(&service)?,
             queue: self.names.number(queue)?,
             peer: is_call.then(|| name_key(batch.text(target.name))),
             path: has_path.then(|| path_key(message)).flatten(),
