@@ -121,6 +121,13 @@ test("the search page keeps and shows the condition on links", () =>
     assert.deepEqual(parameter(page, "linkedTo"), []);
   }));
 
+test("a search lists traces that the heat map does not count, as those kept as linked", () =>
+  stage.withPage(async (page) => {
+    await rewrite(page, /\/distribution\?/, () => ({ traces: 0, failed: 0, cells: [] }));
+    await page.goto("/?service=audit");
+    await page.locator("#list > li").getByText("record").first().waitFor();
+  }));
+
 test("the doctor names a fault with its fix, and tells health from ignorance", () =>
   stage.withPage(async (page) => {
     const verdict = (name) => page.getByRole("heading", { name, exact: true }).waitFor();

@@ -20,6 +20,7 @@ const MAX_BYTES = 150_000;
 
 const [a, b] = [checkout(), checkout({ slowerMs: 500 })];
 const [job, flow] = [lateJob(), linkedFlow()];
+job.spans[0].links = [{ traceId: flow.mail.traceId, spanId: flow.mail.spans[1].spanId }];
 /** The path of each page, and an element that it shows when it is complete. */
 const PAGES = {
   search: ["/", (page) => page.getByRole("link", { name: /POST \/checkout/ })],
@@ -32,11 +33,7 @@ const PAGES = {
     (page) => page.getByRole("table", { name: "Legend" }),
   ],
   trace: [`/trace/${a.traceId}`, (page) => page.getByRole("heading", { name: "Resource" })],
-  queue: [`/trace/${job.traceId}`, (page) => page.getByRole("heading", { name: "Resource" })],
-  linked: [
-    `/trace/${flow.mail.traceId}`,
-    (page) => page.getByRole("list", { name: "Continued by" }),
-  ],
+  queue: [`/trace/${job.traceId}`, (page) => page.getByRole("list", { name: "Continues" })],
   flow: [`/flow/${flow.audit.traceId}`, (page) => page.getByRole("table", { name: "Handovers" })],
   compare: [`/compare?a=${a.traceId}&b=${b.traceId}`, (page) => page.getByRole("treegrid")],
   services: ["/services", (page) => page.getByRole("rowheader")],

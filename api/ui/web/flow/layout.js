@@ -9,8 +9,8 @@ import { waitName } from "../time/scale.js";
 
 /** More folds would leave too little room for the bars. */
 const MAX_FOLDS = 8;
-/** A gap is folded if it lasts this many times as long as all the time in which something runs. */
-const LONG_FACTOR = 2;
+/** A gap is folded if it lasts this long, and half as long as all the time in which something runs, as in a trace. */
+const LEAST_GAP_NANOS = 100e6;
 
 /**
  * Times are nanoseconds since the start of the first trace.
@@ -69,7 +69,7 @@ function longGaps(bars, waits, extent) {
     .filter((gap) => bars.filter(covering(gap)).length <= inner.filter(covering(gap)).length);
   const busy = idle.reduce((rest, gap) => rest - length(gap), length(extent));
   return idle
-    .filter((gap) => length(gap) > LONG_FACTOR * busy)
+    .filter((gap) => length(gap) >= Math.max(LEAST_GAP_NANOS, busy / 2))
     .sort((a, b) => length(b) - length(a))
     .slice(0, MAX_FOLDS)
     .sort((a, b) => a.from - b.from)

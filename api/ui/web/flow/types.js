@@ -17,7 +17,7 @@
  * @property {string} traceId
  * @property {string} spanId
  * @property {string} service
- * @property {string | null} [time] the end of the sending span, or the start of the receiving one
+ * @property {string | null} time the end of the sending span, or the start of the receiving one
  */
 
 /**

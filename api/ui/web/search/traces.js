@@ -99,10 +99,8 @@ export class Traces {
       this.heatMap.draw(distribution, selected);
       drawSelection(distribution, selected, (next) => this.page.select(next));
     }
-    if (!isFound) {
-      const isOver = isEmpty && first !== null;
-      this.show(isOver ? first : await this.search(selected, signal, query), selected);
-    }
+    // An empty heat map does not prove that nothing matches: it leaves out the traces that are kept as linked.
+    if (!isFound) this.show(await this.search(selected, signal, query), selected);
     hideStart();
     if (isEmpty) await this.waitForFirst(signal);
     else await this.compare(selected, signal, query);
