@@ -92,10 +92,9 @@ impl ShardState {
     /// Whether replicas may lack spans of a trace whose keep is in record `at`. If so, notes the trace for the next
     /// primary.
     pub fn note_late_keep(&mut self, keep: &VerdictRecord, at: Lsn, now: UnixNanos) -> bool {
-        let terms = (keep.references.first(), keep.references.last());
-        // A replica that has one record of a term has all of them: none joins the in-sync set within a term.
-        let is_of_one_term =
-            matches!(terms, (Some(first), Some(last)) if first.term() == last.term());
+        // A replica that has the keep has all records of its term: none joins the in-sync set within a term.
+        let first = keep.references.first();
+        let is_of_one_term = first.is_some_and(|first| first.term() == at.term());
         let is_late = matches!(keep.trigger, Trigger::LateSpan | Trigger::Promoted);
         let may_lack = is_late && !is_of_one_term;
         if may_lack {
