@@ -31,7 +31,8 @@ const SEEDS: [u64; 12] = [1, 2, 3, 4, 5, 6, 7, 8, 31, 32, 33, 34];
 /// - 910235: an old image of the only voter led a cluster of its own; a fetch failed for lack of a lost hour that had
 ///   expired for its tenant.
 /// - 1226001: the checker took credit that was still in flight for leaked.
-/// - 1431037: a joining node that had stored a vote but no log never started again.
+/// - 1431037: a joining node that had stored a vote but no log never started again; a trace that was kept in a later
+///   term than its spans was missing on a replica.
 const CLUSTER_SEEDS: [u64; 30] = [
     2, 3, 5, 8, 9, 15, 16, 26, 47, 54, 55, 67, 69, 72, 116, 118, 128, 195, 238, 319, 354, 430, 456,
     485, 505, 2028, 880090, 910235, 1226001, 1431037,
@@ -43,7 +44,8 @@ const LARGE_SEEDS: [u64; 3] = [6, 26, 102];
 const COLD_SEEDS: [u64; 4] = [3, 3, 6, 21];
 /// Runs of three nodes with the cold tier:
 /// - 13: the checker took the credit of a slow request to the store for leaked.
-/// - 20: two nodes counted a trace whose late span waited for its page, and the receipt did not say so.
+/// - 20: two nodes counted a trace whose late span waited for its page, and the receipt did not say so; a follower that
+///   had restarted in an idle shard never released a moved hour.
 const COLD_CLUSTER_SEEDS: [u64; 2] = [13, 20];
 /// Runs of clusters without faults, in which P11 demands the neighbours of failed traces.
 const CALM_SEEDS: [u64; 2] = [2, 5];

@@ -205,12 +205,19 @@ impl AssemblerState {
                 self.discard_traces(self.state.committed());
             }
             AssemblerMessage::Settled(bucket, term, reply) => {
-                // A follower may not know yet that the last records of a term are committed.
-                let counted = self.state.committed().min(self.state.applied());
+                // A follower may not know yet that the last records of a term are committed. After a restart it hears of
+                // commits only with the next record, so its checkpoint counts too.
+                let saved = self.shared.storage.checkpoints.committed(self.shard);
+                let counted = self.state.committed().max(saved).min(self.state.applied());
                 let last = self.shared.storage.journal.last_valid(self.shard);
                 let knows =
                     self.role == ShardRole::None || counted.term() > term || counted >= last;
-                let _ = reply.send(knows && !self.state.waits_for_page(bucket, term));
+                let waits = self.state.waits_for_page(bucket, term);
+                if !knows || waits {
+                    let (node, shard) = (self.shared.node.0, self.shard.0);
+                    tracing::debug!(node, shard, ?counted, ?last, waits, "a term is not settled");
+                }
+                let _ = reply.send(knows && !waits);
             }
             AssemblerMessage::WaitsForPage(bucket, reply) => {
                 let _ = reply.send(self.state.waits_for_page(bucket, Term(u64::MAX)));
