@@ -70,7 +70,11 @@ pub(crate) fn spans_are_archived(
     if world.exemptions().allow_gaps() {
         return Ok(());
     }
-    let archived = match archived_spans(state, &world.store.objects(world)) {
+    let is_expired = |trace: &&TraceRecord| world.now() >= retained_until(&world.plan, trace);
+    let expiring: BTreeSet<TenantId> = (world.traces().iter().filter(is_expired))
+        .map(|trace| trace.tenant.clone())
+        .collect();
+    let archived = match archived_spans(state, &world.store.objects(world), &expiring) {
         Ok(archived) => archived,
         // Another node may just replace a manifest, delete expired objects, or mend one that it has damaged.
         Err(_) if world.store.has_faults() => return Ok(()),
@@ -97,9 +101,12 @@ pub(crate) fn spans_are_archived(
     Ok(())
 }
 
+/// The spans in the archives. Expiry deletes objects before it changes their manifest, so an archive of an `expiring`
+/// tenant may be unreadable. It then counts as empty.
 fn archived_spans(
     state: &ClusterState,
     objects: &BTreeMap<String, Bytes>,
+    expiring: &BTreeSet<TenantId>,
 ) -> anyhow::Result<BTreeMap<TenantId, BTreeSet<Fingerprint>>> {
     let object = |name: &str| {
         let is_intact =
@@ -117,7 +124,11 @@ fn archived_spans(
         let manifest = Manifest::decode(&object(&names::manifest(bucket, number))?, bucket)?;
         for entry in manifest.archives() {
             let of_tenant = spans.entry(entry.id.tenant.clone()).or_default();
-            for page in pages(entry, &object)? {
+            let pages = match pages(entry, &object) {
+                Err(_) if expiring.contains(&entry.id.tenant) => continue,
+                pages => pages?,
+            };
+            for page in pages {
                 of_tenant.extend(fingerprints(&page)?);
             }
         }
