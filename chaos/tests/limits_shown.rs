@@ -187,7 +187,8 @@ async fn check_time_ahead(node: &NodeProcess) {
     let took =
         spandrel_api::time::format_duration(outline["durationNanos"].as_i64().unwrap().into());
     let drawn = drawn(node, AHEAD).await;
-    assert!(drawn.contains(&format!("{took}  2 spans")), "{drawn}");
+    let head = format!("{took} (request 1.00 s)  2 spans");
+    assert!(drawn.contains(&head), "{drawn}");
     assert!(drawn.contains("its time 2106-02-07"), "{drawn}");
 }
 

@@ -315,7 +315,9 @@ fn simultaneous_calls_pair_once_and_too_many_are_named() {
     let mut examination = Examination::default();
     examination.add(&copies(client("shop"), 5_000, |id| (id, 0)));
     examination.add(&copies(client("pay"), MAX_LOOSE_ENDS, |id| (id, 0)));
-    examination.add(&copies(span("pay", SERVER, 1, 0), 6_000, |id| (id, 0)));
+    let mut servers = copies(span("pay", SERVER, 1, 0), 6_000, |id| (id, 0));
+    servers.trace_id = trace_id(1);
+    examination.add(&servers);
     let outcome = examination.finish();
     assert_eq!(lines(&outcome), ["broken_call pay shop x5000"]);
     assert!(outcome.gaps[0].starts_with("too many calls"));

@@ -301,5 +301,5 @@ fn the_annotated_sample_is_valid() {
             "{kind}"
         );
     }
-    assert_eq!(set.describe().len(), 19);
+    assert_eq!(set.describe().len(), 20);
 }

@@ -4,7 +4,7 @@ use crate::ids::UnixNanos;
 
 /// Tokens refill at a constant rate, up to `capacity`.
 ///
-/// Invariants: `thousandths` is at most `capacity`; `remainder` is below [`NANOS_PER_THOUSANDTH`].
+/// Invariants: `thousandths` is at most `capacity`; `remainder` stays below `NANOS_PER_THOUSANDTH`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bucket {
     per_second: u64,
