@@ -75,6 +75,7 @@ def together(site: Site, policy: str, seconds: int) -> None:
         time.sleep(SETTLE_SECONDS)
         site.demo(1, "--rate", DEMO_RATE, "--duration", f"{seconds}s")
         time.sleep(SETTLE_SECONDS)
+        site.connection.close()
         failed = site.json("/v1/traces/search", q="{status=error} && {kind=producer || kind=consumer}", limit=1_000)
         ids = [trace["traceId"] for trace in failed["traces"]]
         flows = [site.json(f"/v1/traces/{trace}/flow", depth=1, include="dropped") for trace in ids]
