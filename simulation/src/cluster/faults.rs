@@ -264,6 +264,7 @@ impl Driver {
             FaultKind::LostDisk => {
                 self.end(place, self.now_ms() + planned.for_ms);
                 self.wipe(place);
+                *fleet.disk_lost_ms.lock() = Some(now);
                 fleet.fired(FaultKind::LostDisk);
             }
             FaultKind::Leave => {

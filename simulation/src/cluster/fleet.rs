@@ -28,6 +28,9 @@ use crate::model::Tally;
 use crate::random::{Stream, stream};
 use crate::world::World;
 
+/// Milliseconds in which a cluster has elected a leader and marked a lost node down.
+const FAILOVER_MS: u64 = 2_000;
+
 /// The stage of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -130,6 +133,8 @@ pub(super) struct Fleet {
     random: Mutex<ChaCha8Rng>,
     /// Draws the rare events within nodes.
     sites: Mutex<ChaCha8Rng>,
+    /// The time of the last lost disk.
+    pub(super) disk_lost_ms: Mutex<Option<u64>>,
 }
 
 impl Fleet {
@@ -144,6 +149,7 @@ impl Fleet {
             sites: Mutex::new(stream(plan.node.seed, Stream::Sites)),
             stage: watch::Sender::new(Stage::Faults),
             owners: Mutex::default(),
+            disk_lost_ms: Mutex::default(),
             gone: Mutex::default(),
             world,
             plan,
@@ -169,12 +175,20 @@ impl Fleet {
             return false;
         };
         let happens = *self.stage.borrow() == Stage::Faults
-            && self.sites.lock().random_range(0..1_000) < *rate;
+            && self.sites.lock().random_range(0..1_000) < *rate
+            && !(site == Site::FalseAlarm && self.has_just_lost_disk());
         if happens {
             self.world.fired(site);
             self.world.fold(site.describe().0, &[place as u64]);
         }
         happens
+    }
+
+    /// Whether the cluster may not have noticed a lost disk yet. A false alarm would then be a second failure at the same
+    /// time, and leave the lost replica as the only one in sync.
+    fn has_just_lost_disk(&self) -> bool {
+        let lost_ms = *self.disk_lost_ms.lock();
+        lost_ms.is_some_and(|at| self.world.elapsed_ms() < at + FAILOVER_MS)
     }
 
     /// A random number below `bound`.
