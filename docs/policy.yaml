@@ -113,10 +113,18 @@ policies:
     rate_allocation:
       - {policy: slow jobs, percent: 70}
 
-  # The rest: all healthy traces up to a rate, above it a sample that meets the rate.
+  # All traces of a service up to a rate, above it an even sample that meets the rate.
+  - name: batch
+    type: and
+    and_sub_policy:
+      - {type: service, values: [batch]}
+      - {type: throughput, traces_per_second: 5}
+
+  # The rest: all healthy traces up to a rate. Above it common traces are thinned, and rare ones stay.
   - name: healthy
-    type: throughput
+    type: dynamic
     traces_per_second: 100
+    attributes: [http.response.status_code]
 
 # Keep the producers and consumers that are linked to a failed trace (docs/queues.md). These are the defaults.
 flows:

@@ -86,6 +86,7 @@ impl Actor for Housekeeper {
         state.update_pressure();
         state.backlogs.report(&state.arguments.shared);
         state.renew_shares();
+        state.divide_budgets();
         state.clean().await;
         myself.send_after(Duration::from_millis(HOUSEKEEPING_TICK_MS), || Round);
         Ok(())
@@ -145,6 +146,20 @@ impl HousekeeperState {
         let storage = Arc::clone(&self.arguments.storage);
         let enforcement = async move { storage.enforce().await };
         self.arguments.shared.spawn_job("storage", enforcement);
+    }
+
+    /// Gives the node the part of each tenant's daily budget that it has of the shards.
+    fn divide_budgets(&self) {
+        let (shared, state) = (
+            &self.arguments.shared,
+            self.arguments.cluster.borrow().clone(),
+        );
+        let led = state
+            .shard_map
+            .iter()
+            .filter(|record| record.primary == shared.node);
+        let (led, all) = (u16::try_from(led.count()).unwrap_or(u16::MAX), state.shards);
+        shared.settings.limiters.lock().set_led_shards(led, all);
     }
 
     /// Checks the free disk space, and logs the consequences when its level changes.

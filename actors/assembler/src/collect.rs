@@ -100,6 +100,10 @@ impl ShardState {
             }
             if is_observed {
                 entry.bits |= policy.observe(batch, span);
+                policy.observe_keys(batch, span.attributes, &mut entry.value_keys);
+                if context_seen != span.context {
+                    policy.observe_keys(batch, context.attributes, &mut entry.value_keys);
+                }
             }
             if context_seen != span.context {
                 context_seen = span.context;
@@ -125,6 +129,9 @@ impl ShardState {
             }
             Phase::LateDropped(_) | Phase::Deciding(_) => applied.late = applied.spans,
             Phase::Open | Phase::Unconfirmed(_) => {}
+        }
+        if arrival == Arrival::Own && applied.late > 0 && entry.is_kept_or_about_to() {
+            self.charge_budget(&entry, entry.bytes - bytes_before, step);
         }
         self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;
         self.slots[slot as usize] = Some(entry);

@@ -5,8 +5,8 @@ use smallvec::SmallVec;
 use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::ids::{Bucket, Lsn, SpanId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_SUMMARY_CLASSES;
-use spandrel_model::policy::{LeafBits, Upstream};
-use spandrel_model::verdict::VerdictRecord;
+use spandrel_model::policy::{LeafBits, Upstream, ValueKeys};
+use spandrel_model::verdict::{Verdict, VerdictRecord};
 
 use super::counting::Calls;
 use super::flows::FlowFacts;
@@ -133,6 +133,8 @@ pub(crate) struct Entry {
     pub(crate) start: UnixNanos,
     pub(crate) end: UnixNanos,
     pub(crate) bits: LeafBits,
+    /// The values that `dynamic` policies read.
+    pub(crate) value_keys: ValueKeys,
     /// Threshold and randomness of earlier samplers, from the trace's `tracestate`.
     pub(crate) upstream: Option<Upstream>,
     pub(crate) bytes: u64,
@@ -186,6 +188,7 @@ impl Entry {
             start: UnixNanos(u64::MAX),
             end: UnixNanos(0),
             bits: 0,
+            value_keys: ValueKeys::new(),
             upstream: None,
             bytes: 0,
             error_count: 0,
@@ -213,6 +216,15 @@ impl Entry {
             Phase::LateDropped(record) => Some(record),
             Phase::Deciding(deciding) => deciding.earlier.as_ref(),
             _ => None,
+        }
+    }
+
+    /// Whether the newest verdict is a keep, durable or not.
+    pub(crate) fn is_kept_or_about_to(&self) -> bool {
+        match &self.phase {
+            Phase::Kept(_) => true,
+            Phase::Deciding(deciding) => deciding.record.verdict == Verdict::Keep,
+            _ => false,
         }
     }
 
@@ -384,7 +396,12 @@ impl Entry {
             }
             Phase::Kept(kept) => size_of::<Kept>() + kept.record.references.len() * 8,
         };
-        let parts = rows + table + symbols + references + phase;
+        let keys = if self.value_keys.spilled() {
+            self.value_keys.capacity() * 4
+        } else {
+            0
+        };
+        let parts = rows + table + symbols + keys + references + phase;
         ENTRY_BASE_BYTES + parts as u64 + self.calls.memory_bytes()
     }
 }

@@ -4,8 +4,7 @@
 use spandrel_model::batch::{SpanBatch, SpanHeader, SpanKind, StatusCode};
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::link_targets;
-use spandrel_model::policy::Decision;
-use spandrel_model::verdict::{LINKED_POLICY, NO_POLICY, Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{LINKED_POLICY, NO_POLICY, Verdict, VerdictRecord};
 
 use crate::entry::Phase;
 use crate::limits::MAX_LINKED_SPANS;
@@ -69,7 +68,7 @@ pub enum LinkedKeep {
     Vetoed,
     /// It was dropped too long ago.
     Gone,
-    /// It is too large, or the node is short of memory.
+    /// It is too large, the node is short of memory, or the tenant's budget thins its traces.
     Limited,
     /// It waits for its own decision.
     Open,
@@ -189,21 +188,11 @@ impl ShardState {
                 if let Some(refusal) = with_late_spans.as_ref().and_then(LinkedKeep::refusal) {
                     return Linking::Answered(refusal);
                 }
-                let decision = Decision {
-                    verdict: Verdict::Keep,
-                    policy: LINKED_POLICY,
-                    probability: 0,
-                    limiters: smallvec::SmallVec::new(),
-                };
-                let record = self.record(
-                    entry,
-                    &self.facts(entry, step),
-                    decision,
-                    Trigger::Promoted,
-                    step,
-                );
-                self.add_earlier_references(slot, &record);
-                self.submit(slot, record, effects);
+                let facts = self.facts(entry, step);
+                if step.limiters.lock().budget_thins(&facts, step.now) {
+                    return Linking::Answered(LinkedKeep::Limited);
+                }
+                self.keep_on_request(slot, (LINKED_POLICY, 0), step, effects);
                 Linking::Decided
             }
         }

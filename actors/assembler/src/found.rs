@@ -6,6 +6,7 @@ use std::sync::Arc;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{SpanId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_MATCHED_SPANS;
+use spandrel_model::policy::fraction;
 use spandrel_model::search::{FoundTrace, TraceState};
 use spandrel_model::summary::{RootSpan, SummaryDecision};
 use spandrel_model::verdict::CERTAIN;
@@ -36,12 +37,6 @@ impl From<&SummaryDecision> for Sampling {
             probability: decision.probability,
         }
     }
-}
-
-/// Converts a probability in units of 2^-32 to a fraction.
-#[allow(clippy::cast_precision_loss)] // 2^32 at most
-pub fn fraction(probability: u64) -> f64 {
-    probability.min(CERTAIN) as f64 / CERTAIN as f64
 }
 
 /// Facts about a trace for a search result.

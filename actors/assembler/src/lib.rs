@@ -33,7 +33,7 @@ mod view;
 pub use decide::Promotion;
 pub use entry::EntrySize;
 pub use flows::{FlowNews, Link, LinkedKeep, Linking, Seed};
-pub use found::{ResultFacts, Sampling, fraction};
+pub use found::{ResultFacts, Sampling};
 pub use listing::LiveTrace;
 pub use paging::{KeptTrace, PagedTrace, PagingBacklog, PagingScope};
 pub use replicas::ResyncTrace;

@@ -18,5 +18,5 @@ pub const LATE_KEEP_MS: u64 = 60_000;
 /// Most spans of a trace that is kept because it is linked to a failed one. Larger ones are batch jobs, which many
 /// failures would each bring back.
 pub const MAX_LINKED_SPANS: u32 = 10_000;
-/// Bytes that the pager's budget assumes for a span of which only a verdict is known: about those of the demo's spans.
+/// Bytes that the pager and the budgets of tenants assume for a span of which only a verdict is known: about those of the demo's spans.
 pub const ASSUMED_SPAN_BYTES: u64 = 512;

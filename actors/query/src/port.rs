@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use ractor::ActorRef;
-use spandrel_assembler::{Depth, fraction};
+use spandrel_assembler::Depth;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{ShardId, TenantId, TraceId};
+use spandrel_model::policy::fraction;
 use spandrel_model::ports::DecisionView;
 use spandrel_model::summary::SummaryDecision;
 use spandrel_model::verdict::{Verdict, VerdictRecord};

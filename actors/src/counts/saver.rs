@@ -6,7 +6,7 @@ use std::time::Duration;
 use metrics::{counter, gauge};
 use spandrel_link::PeerService;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
-use spandrel_model::services::{CountTable, PropagationCheck};
+use spandrel_model::services::{Propagation, PropagationCheck};
 use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::counts::{CountsError, Gap, GapCause, NewOrigin, Origin, Save};
 use tokio::time::Instant;
@@ -177,11 +177,13 @@ fn save(
     open(shared, state)?;
     let (counts, at) = (&shared.counts, shared.env.now());
     let since = std::mem::replace(&mut state.taken_at, at);
-    let taken = {
+    let (propagation, taken) = {
         let mut table = counts.table.lock();
-        report_propagation(&table);
-        table.take()
+        let results = table.propagation();
+        let results = results.map(|(tenant, results)| (tenant.clone(), *results));
+        (results.collect::<Vec<_>>(), table.take())
     };
+    report_propagation(&propagation);
     let gaps = counts.losses.unsaved();
     // An idle node writes now and then, so that the gap after a crash begins late.
     let idle = Duration::from_millis(COUNTS_IDLE_SAVE_MS);
@@ -220,8 +222,8 @@ fn save(
     Ok(())
 }
 
-fn report_propagation(table: &CountTable) {
-    for (tenant, results) in table.propagation() {
+fn report_propagation(propagation: &[(TenantId, Propagation)]) {
+    for (tenant, results) in propagation {
         for check in PropagationCheck::ALL {
             let (checked, faulty) = results.of(check);
             let labels = [

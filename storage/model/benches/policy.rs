@@ -101,6 +101,8 @@ fn pass(bound: &BoundPolicy, batch: &SpanBatch, limiters: &mut Limiters, now: &m
                 bytes: 10_000,
                 error: false,
                 pressure: 0,
+                keys: &[],
+                budget: None,
             };
             let decision = bound.set().decide(&facts, limiters, UnixNanos(*now));
             kept += u32::from(decision.policy != u16::MAX);

@@ -156,6 +156,19 @@ pub const MAX_POLICY_LEAVES: usize = 128;
 pub const MAX_POLICY_FILTER_KEYS: usize = 1_024;
 /// Most rate limits of a policy file: a decision records the level of each one that it read.
 pub const MAX_POLICY_LIMITERS: usize = 64;
+/// Most `dynamic` policies of a policy file: each has a table of `COUNTED_SAMPLING_KEYS` on every node.
+pub const MAX_DYNAMIC_POLICIES: usize = 8;
+/// Most `attributes` of a `dynamic` policy: the values of all share the room of `MAX_KEYED_VALUES`.
+pub const MAX_DYNAMIC_ATTRIBUTES: usize = 4;
+/// Most different `attributes` of all `dynamic` policies of a file: a key names its attribute in four bits.
+pub const MAX_DYNAMIC_KEYS: usize = 15;
+/// Most distinct values of those attributes that count for a trace: its entry holds four bytes for each.
+pub const MAX_KEYED_VALUES: usize = 16;
+/// Keys whose frequency a `dynamic` policy knows, for all tenants together. They take 256 KiB.
+pub const COUNTED_SAMPLING_KEYS: usize = 32_768;
+/// The number of keys that all keys without a count are treated as. It is large enough that new operations are kept, and
+/// small enough that ids in span names leave the limit to the operations that are really rare.
+pub const NEW_KEYS_COUNT_AS: u64 = 16;
 /// Most entries of one list in a policy file (`values`, `status_codes`, sub-policies).
 pub const MAX_POLICY_VALUES: usize = 1_000;
 /// Longest policy name in bytes: it is a metric label.

@@ -128,7 +128,8 @@ pub struct DecisionView {
     pub verdict: Verdict,
     /// Name of the policy that decided; empty when none voted.
     pub policy: String,
-    /// The policy that would have kept a dropped trace if its rate limit had allowed it; empty when there is none.
+    /// The policy that would have kept a dropped trace if its rate limit had allowed it, or `kept_bytes_per_day` if the
+    /// tenant's budget dropped it; otherwise empty.
     pub limited_by: String,
     /// Why the trace was decided at that moment.
     pub trigger: Trigger,

@@ -72,10 +72,10 @@ impl Trigger {
 /// exactly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct LimiterReading {
-    /// The limiter, by its ordinal in the compiled policy; 255 for the sampling probability reported by earlier
-    /// samplers.
+    /// The limiter, by its ordinal in the compiled policy; 254 for the tenant's budget; 255 for the sampling
+    /// probability reported by earlier samplers.
     pub limiter: u8,
-    /// Its level before the decision: thousandths of a token for buckets, keep probability in 2^-32 for throughput.
+    /// Its level before the decision: thousandths of a token for buckets, otherwise a probability in 2^-32.
     pub level: u64,
 }
 
@@ -130,6 +130,13 @@ impl VerdictRecord {
             || matches!(self.trigger, Trigger::LateSpan | Trigger::Promoted)
     }
 
+    /// Whether a policy keeps the trace, and the tenant's budget has dropped it.
+    #[must_use]
+    pub fn is_over_budget(&self) -> bool {
+        let mut readings = self.limiters.iter();
+        self.verdict == Verdict::Drop && readings.any(|reading| reading.limiter == BUDGET_READING)
+    }
+
     /// The facts that the decision was based on; policies read nothing else of a trace.
     /// [`crate::policy::PolicySet::recompute`] uses them to decide again.
     #[must_use]
@@ -145,11 +152,15 @@ impl VerdictRecord {
             error: false,
             upstream: Upstream::recorded(&self.limiters),
             pressure: self.pressure,
+            keys: &[],
+            budget: None,
         }
     }
 }
 
-/// [`VerdictRecord::policy`] when the trace was dropped because no policy voted.
+/// [`LimiterReading::limiter`] of the budget's factor. It is recorded only if it is below 1 and a policy keeps the trace.
+pub(crate) const BUDGET_READING: u8 = 254;
+/// [`VerdictRecord::policy`] when the trace was dropped because no policy voted, or by the tenant's budget.
 pub const NO_POLICY: u16 = u16::MAX;
 /// [`VerdictRecord::policy`] of a trace that a user promoted.
 pub const PROMOTED_POLICY: u16 = u16::MAX - 1;

@@ -154,6 +154,8 @@ fn a_trace_is_kept_if_and_only_if_a_search_finds_it() {
                 error: false,
                 upstream: None,
                 pressure: 0,
+                keys: &[],
+                budget: None,
             };
             assert_eq!(policy.observe_filters(&scan, &rows, 0), facts.bits);
             let is_kept = set.recompute(&facts, &[]).verdict == Verdict::Keep;

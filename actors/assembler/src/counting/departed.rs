@@ -50,12 +50,9 @@ impl DepartedTrace {
     }
 
     fn is_due(&self, step: &Step<'_>) -> bool {
-        let set = step.settings.policy(self.policy_version).set();
-        let has_passed = |at, ms: u64| step.now.since(at) >= ms * UnixNanos::PER_MILLI;
-        has_passed(self.opened_at, set.decision_max_age_ms())
-            || self
-                .ended_at
-                .is_some_and(|at| has_passed(at, set.decision_idle_ms()))
+        let last_at = self.ended_at.unwrap_or(self.opened_at);
+        let (is_idle, is_old) = step.waits(self.policy_version, self.opened_at, last_at);
+        is_old || (is_idle && self.ended_at.is_some())
     }
 }
 

@@ -1,9 +1,10 @@
 //! Evaluates the query on all spans of a candidate.
 
-use spandrel_assembler::{Sampling, fraction};
+use spandrel_assembler::Sampling;
 use spandrel_model::evaluate::{Column, MessageRows, RowsError, SpanRows, Spanset};
 use spandrel_model::ids::{SpanId, UnixNanos};
 use spandrel_model::limits::MAX_MATCHED_SPANS;
+use spandrel_model::policy::fraction;
 use spandrel_model::query::{Field, Value};
 use spandrel_model::search::{FoundTrace, SpanDetails, TraceState};
 use spandrel_runtime::{Shared, TraceSpans, describe};

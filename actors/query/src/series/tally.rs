@@ -1,11 +1,11 @@
 //! Adds spans to the accumulators of a query, each with its weight.
 
-use spandrel_assembler::fraction;
 use spandrel_model::error::PortError;
 use spandrel_model::evaluate::{
     Accumulator, MessageRows, RowsError, SeriesError, SpanRows, upstream_weights,
 };
 use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::policy::fraction;
 use spandrel_model::search::{ColdReads, Receipt};
 use spandrel_model::series::SeriesRequest;
 use spandrel_runtime::Shared;

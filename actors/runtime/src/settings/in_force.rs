@@ -6,6 +6,7 @@ use parking_lot::{Mutex, RwLock};
 use spandrel_assembler::CompiledSettings;
 use spandrel_model::policy::{Limiters, PolicyError, PolicySet};
 use spandrel_model::settings::{IndexedKeys, Kind};
+use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{LINKED_POLICY, NO_POLICY, PROMOTED_POLICY, VerdictRecord};
 use spandrel_raft::ClusterState;
 
@@ -67,9 +68,12 @@ impl SettingsInForce {
         *current = settings;
     }
 
-    /// The policy that would have kept a trace but for its rate limit; empty if there is none, or if its set is no
-    /// longer held.
+    /// The policy that would have kept a trace but for its rate limit, or the name of the budget that dropped it. Empty
+    /// if there is none, or if the policy's set is no longer held.
     pub fn limited_by(&self, record: &VerdictRecord) -> String {
+        if record.is_over_budget() {
+            return Limit::KeptBytesPerDay.name().to_owned();
+        }
         let settings = self.load();
         let set = settings.policy(record.policy_version).set();
         if record.policy != NO_POLICY || set.version() != record.policy_version {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use spandrel_assembler::Step;
 use spandrel_model::ids::TenantId;
+use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{NO_POLICY, Trigger, Verdict, VerdictRecord};
 use spandrel_runtime::Shared;
 use spandrel_runtime::quotas::{LossReason, NO_POLICY_KEEPS};
@@ -25,8 +26,11 @@ pub(super) fn count(shared: &Shared, records: &[VerdictRecord], step: &Step<'_>)
     }
 }
 
-/// The policy that drops such traces, or the one whose rate limit was reached.
+/// The policy that drops such traces, the one whose rate limit was reached, or the tenant's budget.
 fn cause<'s>(record: &VerdictRecord, step: &Step<'s>) -> &'s str {
+    if record.is_over_budget() {
+        return Limit::KeptBytesPerDay.name();
+    }
     let set = step.settings.policy(record.policy_version).set();
     if set.version() != record.policy_version {
         return NO_POLICY_KEEPS;

@@ -20,7 +20,9 @@ mod yaml;
 
 pub use decide::bound::BoundPolicy;
 pub use decide::facts::{Decision, TraceFacts};
+pub use decide::keys::{SamplingKey, ValueKeys};
 pub use decide::leaf::LeafBits;
+pub use decide::probability::fraction;
 pub use decide::tiers::TierBits;
 pub use decide::upstream::Upstream;
 pub(crate) use decide::upstream::derived_randomness;
@@ -32,7 +34,7 @@ pub use limiters::bucket::Bucket as TokenBucket;
 pub use set::PolicySet;
 
 /// The policy of a new cluster: keep traces with errors and those slower than 1 s; keep up to 100 healthy traces a
-/// second per node, and sample them down to that rate when there are more; keep the traces that are linked to a failed one.
+/// second per node, rare ones first when there are more; keep the traces that are linked to a failed one.
 pub const DEFAULT_POLICY: &str = include_str!("default.yaml");
 /// The policy of `--keep-all`: keep every trace.
 pub const KEEP_ALL_POLICY: &str = include_str!("keep_all.yaml");

@@ -3,29 +3,28 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::compile::{Compiler, PolicyPath, condition_only, name_of};
 use super::decide::bound::BoundPolicy;
-use super::decide::expression::{Class, Expression, Levels, Vote};
-use super::decide::facts::{Decision, TraceFacts};
+use super::decide::expression::{Class, Expression, Levels};
+use super::decide::facts::TraceFacts;
 use super::decide::leaf::{Leaf, LeafTest, SERVICE_KEY};
 use super::decide::priority::Priorities;
 use super::decide::tiers::TierBits;
 use super::error::PolicyError;
 use super::flows::{Flows, LINKED};
 use super::import::find::explain;
-use super::limiters::{LimiterSpec, Limiters};
+use super::limiters::{LimiterKind, LimiterSpec};
 use super::other_types::Effect;
 use super::yaml::fields::{Fields, Item};
 use super::yaml::tree::{self, Place};
-use crate::ids::{TenantId, UnixNanos};
+use crate::ids::TenantId;
 use crate::interest::Interests;
 use crate::limits::{MAX_DECISION_MS, MAX_POLICIES, MIN_DECISION_MS};
 use crate::predicate::Predicate;
 use crate::query::Field;
-use crate::verdict::{CERTAIN, LINKED_POLICY, LimiterReading, NO_POLICY, PROMOTED_POLICY, Verdict};
+use crate::verdict::{CERTAIN, LINKED_POLICY, LimiterReading, NO_POLICY, PROMOTED_POLICY};
 
 /// Default of `decision.idle`: SDKs export every 5 s by default.
 const DEFAULT_IDLE_MS: u64 = 10_000;
@@ -53,29 +52,25 @@ pub struct PolicySet {
     flows: Option<Flows>,
     needs_version_0_2: bool,
     whole_keys: BTreeSet<String>,
+    keyed_attributes: Vec<String>,
+    has_dynamic: bool,
 }
 
 #[derive(Debug)]
-struct Policy {
+pub(super) struct Policy {
     name: String,
     role: Role,
-    expression: Expression,
+    pub(super) expression: Expression,
     text: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Role {
+pub(super) enum Role {
     Drop,
     /// Keeps traces by their facts and trace id alone.
     Keep,
     /// Keeps traces as long as a limiter allows it.
     KeepWithinLimit,
-}
-
-/// A decision with its cost in tokens.
-struct Outcome {
-    decision: Decision,
-    takes: SmallVec<[(u8, u64); 2]>,
 }
 
 impl PolicySet {
@@ -130,15 +125,22 @@ impl PolicySet {
         let priorities = Priorities::parse(fields.optional("priorities"), &mut compiler)?;
         let flows = flows(fields.optional("flows"), &policies)?;
         fields.finish("the policy file")?;
+        let mut limiters = compiler.limiters.iter();
+        let has_dynamic = limiters.any(|spec| matches!(spec.kind, LimiterKind::Dynamic { .. }));
         Ok(Self {
             version,
+            has_dynamic,
+            keyed_attributes: compiler.keyed_attributes,
             yaml: yaml.to_owned(),
             fingerprint: xxh3_64(yaml.as_bytes()),
             idle_ms,
             max_age_ms,
             policies,
             tiers: TierBits::new(&compiler.leaves),
-            needs_version_0_2: compiler.mentions_tiers || compiler.has_traceql || flows.is_some(),
+            needs_version_0_2: compiler.mentions_tiers
+                || compiler.has_traceql
+                || has_dynamic
+                || flows.is_some(),
             flows: flows.filter(|flows| flows.traces > 0),
             whole_keys: compiler.whole_keys,
             leaves: compiler.leaves,
@@ -226,7 +228,7 @@ impl PolicySet {
         self.max_age_ms
     }
 
-    /// The attribute keys that conditions other than filters read, ascending and distinct. They are added to the
+    /// The attribute keys that policies other than filters read, ascending and distinct. They are added to the
     /// [`Interests`]. `service.name` is excluded, because the scanner always reports it.
     #[must_use]
     pub fn keys(&self) -> Vec<&str> {
@@ -237,11 +239,23 @@ impl PolicySet {
                 LeafTest::Attribute { key, .. } => Some(key.as_str()),
                 _ => None,
             })
+            .chain(self.keyed_attributes.iter().map(String::as_str))
             .filter(|key| *key != SERVICE_KEY)
             .collect();
         keys.sort_unstable();
         keys.dedup();
         keys
+    }
+
+    /// The `attributes` of all `dynamic` policies.
+    pub(crate) fn keyed_attributes(&self) -> &[String] {
+        &self.keyed_attributes
+    }
+
+    /// True when a decision reads [`TraceFacts::keys`], even for a tenant without a budget.
+    #[must_use]
+    pub fn has_dynamic(&self) -> bool {
+        self.has_dynamic
     }
 
     /// The keys for [`Interests::with_whole`]: those that filters read, and those of the maps that may contain them.
@@ -280,53 +294,6 @@ impl PolicySet {
     #[must_use]
     pub fn bind(self: &Arc<Self>, interests: &Interests) -> BoundPolicy {
         BoundPolicy::new(Arc::clone(self), interests)
-    }
-
-    /// Decides about a trace: reads the levels of the limiters at `now` and takes the cost of the decision from them.
-    pub fn decide(
-        &self,
-        facts: &TraceFacts<'_>,
-        limiters: &mut Limiters,
-        now: UnixNanos,
-    ) -> Decision {
-        limiters.advance(self, now);
-        let outcome = self.evaluate(facts, &mut |limiter| limiters.level(limiter, facts));
-        for reading in &outcome.decision.limiters {
-            limiters.count(reading.limiter, facts);
-        }
-        for (limiter, thousandths) in &outcome.takes {
-            limiters.take(*limiter, *thousandths, facts);
-        }
-        outcome.decision
-    }
-
-    /// Repeats a decision with the limiter levels that its verdict recorded: equal facts and readings give an equal
-    /// decision. A limiter without a reading counts as exhausted.
-    #[must_use]
-    pub fn recompute(&self, facts: &TraceFacts<'_>, readings: &[LimiterReading]) -> Decision {
-        let level = |limiter: u8| {
-            let reading = readings.iter().find(|reading| reading.limiter == limiter);
-            reading.map_or(0, |reading| reading.level)
-        };
-        self.evaluate(facts, &mut { level }).decision
-    }
-
-    /// The policy that would have kept the trace if its rate limit had allowed it; `None` when there is none.
-    #[must_use]
-    pub fn limited_by(&self, facts: &TraceFacts<'_>, readings: &[LimiterReading]) -> Option<&str> {
-        let recorded = |limiter: u8| {
-            let reading = readings.iter().find(|reading| reading.limiter == limiter);
-            reading.map_or(0, |reading| reading.level)
-        };
-        let mut limited = self.with_role(Role::KeepWithinLimit);
-        let found = limited.find(|(_, policy)| {
-            let keeps = |source: &mut dyn FnMut(u8) -> u64| {
-                let vote = policy.expression.vote(facts, &mut Levels::new(source));
-                vote.keep
-            };
-            keeps(&mut |_| u64::MAX) && !keeps(&mut { recorded })
-        });
-        found.map(|(_, policy)| policy.name.as_str())
     }
 
     /// The policy whose rate limit was reached when a trace was dropped; `None` if no policy keeps such traces.
@@ -379,7 +346,8 @@ impl PolicySet {
         self.priorities.is_low(tenant, self.tiers.of(tier))
     }
 
-    /// True when the file has the type `tier` or `traceql`, or the field `priorities.tiers` or `flows`, which Spandrel 0.1 refuses.
+    /// True when the file has the type `tier`, `traceql` or `dynamic`, or the field `priorities.tiers` or `flows`,
+    /// which Spandrel 0.1 refuses.
     pub(crate) fn needs_version_0_2(&self) -> bool {
         self.needs_version_0_2
     }
@@ -414,54 +382,10 @@ impl PolicySet {
         &self.limiters
     }
 
-    fn with_role(&self, role: Role) -> impl Iterator<Item = (u16, &Policy)> {
+    pub(super) fn with_role(&self, role: Role) -> impl Iterator<Item = (u16, &Policy)> {
         (0u16..)
             .zip(&self.policies)
             .filter(move |(_, policy)| policy.role == role)
-    }
-
-    fn evaluate(&self, facts: &TraceFacts<'_>, source: &mut dyn FnMut(u8) -> u64) -> Outcome {
-        let mut levels = Levels::new(source);
-        for (ordinal, policy) in self.with_role(Role::Drop) {
-            if policy.expression.vote(facts, &mut levels).keep {
-                return outcome(Verdict::Drop, ordinal, 0, levels);
-            }
-        }
-        let mut best: Option<(u16, u64)> = None;
-        let mut best_takes = SmallVec::new();
-        let mut refused = 0;
-        let keeps = self.with_role(Role::Keep);
-        for (ordinal, policy) in keeps.chain(self.with_role(Role::KeepWithinLimit)) {
-            let vote: Vote = policy.expression.vote(facts, &mut levels);
-            let takes = std::mem::take(&mut levels.takes);
-            let probability = vote.probability();
-            if !vote.keep {
-                refused = probability.max(refused);
-            } else if best.is_none_or(|(_, known)| probability > known) {
-                best = Some((ordinal, probability));
-                best_takes = takes;
-            }
-            if best.is_some_and(|(_, known)| known == CERTAIN) {
-                break;
-            }
-        }
-        levels.takes = best_takes;
-        match best {
-            Some((ordinal, probability)) => outcome(Verdict::Keep, ordinal, probability, levels),
-            None => outcome(Verdict::Drop, NO_POLICY, refused, levels),
-        }
-    }
-}
-
-fn outcome(verdict: Verdict, policy: u16, probability: u64, levels: Levels<'_>) -> Outcome {
-    Outcome {
-        decision: Decision {
-            verdict,
-            policy,
-            probability,
-            limiters: levels.readings,
-        },
-        takes: levels.takes,
     }
 }
 

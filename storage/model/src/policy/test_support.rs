@@ -162,6 +162,8 @@ impl TestTrace {
             error: self.error,
             upstream: None,
             pressure: 0,
+            keys: &[],
+            budget: None,
         }
     }
 }

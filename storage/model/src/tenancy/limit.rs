@@ -36,6 +36,8 @@ pub enum Limit {
     Retention,
     /// Bytes of kept traces, without the copies on other nodes.
     StoredBytes,
+    /// Bytes of spans that sampling keeps in a day, in the whole cluster.
+    KeptBytesPerDay,
 }
 
 /// The unit of a limit.
@@ -58,7 +60,7 @@ pub enum Setting {
 
 impl Limit {
     /// Every limit.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::SpansPerSecond,
         Self::BytesPerSecond,
         Self::Burst,
@@ -72,6 +74,7 @@ impl Limit {
         Self::Weight,
         Self::Retention,
         Self::StoredBytes,
+        Self::KeptBytesPerDay,
     ];
 
     /// The limits on rates.
@@ -94,6 +97,7 @@ impl Limit {
             Self::Weight => "weight",
             Self::Retention => "retention",
             Self::StoredBytes => "stored_bytes",
+            Self::KeptBytesPerDay => "kept_bytes_per_day",
         }
     }
 
@@ -112,7 +116,9 @@ impl Limit {
             | Self::IndexKeys
             | Self::Queries
             | Self::Weight => Unit::Count,
-            Self::BytesPerSecond | Self::TraceBytes | Self::StoredBytes => Unit::Bytes,
+            Self::BytesPerSecond | Self::TraceBytes | Self::StoredBytes | Self::KeptBytesPerDay => {
+                Unit::Bytes
+            }
             Self::Burst | Self::Retention => Unit::Seconds,
             Self::ErrorReserve => Unit::Percent,
         }
@@ -132,7 +138,7 @@ impl Limit {
             | Self::Weight
             | Self::Retention
             | Self::StoredBytes => VERSION_0_1,
-            Self::ErrorReserve | Self::IndexKeys => VERSION_0_2,
+            Self::ErrorReserve | Self::IndexKeys | Self::KeptBytesPerDay => VERSION_0_2,
         }
     }
 
@@ -146,7 +152,8 @@ impl Limit {
             | Self::OpenTraces
             | Self::IndexValues
             | Self::IndexKeys
-            | Self::StoredBytes => Setting::Unlimited,
+            | Self::StoredBytes
+            | Self::KeptBytesPerDay => Setting::Unlimited,
             Self::Burst | Self::ErrorReserve => Setting::Of(10),
             Self::Queries => Setting::Of(16),
             Self::Weight => Setting::Of(1),
@@ -163,7 +170,7 @@ impl Limit {
             Self::TraceBytes => 100_000,
             // Each shard takes an equal part.
             Self::OpenTraces => 1_000,
-            Self::StoredBytes => 1_000_000,
+            Self::StoredBytes | Self::KeptBytesPerDay => 1_000_000,
             Self::ErrorReserve => 0,
             _ => 1,
         }

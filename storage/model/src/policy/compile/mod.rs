@@ -21,7 +21,7 @@ use crate::limits::{
 };
 
 /// The policy types, in the order of the documentation.
-pub(crate) const TYPES: [&str; 20] = [
+pub(crate) const TYPES: [&str; 21] = [
     "always_sample",
     "status_code",
     "latency",
@@ -37,6 +37,7 @@ pub(crate) const TYPES: [&str; 20] = [
     "tier",
     "probabilistic",
     "throughput",
+    "dynamic",
     "rate_limiting",
     "bytes_limiting",
     "and",
@@ -105,6 +106,8 @@ pub(crate) struct Compiler {
     pub(crate) has_traceql: bool,
     /// The keys that the scanner must report whole.
     pub(crate) whole_keys: BTreeSet<String>,
+    /// The distinct `attributes` of `dynamic` policies.
+    pub(crate) keyed_attributes: Vec<String>,
 }
 
 /// The position within nested policies.
@@ -164,6 +167,7 @@ impl Compiler {
             "tier" => self.tier(&mut fields)?,
             "probabilistic" => rates::probabilistic(&mut fields)?,
             "throughput" => self.throughput(kind, &mut fields, parent)?,
+            "dynamic" => self.dynamic(kind, &mut fields, parent)?,
             "rate_limiting" => self.rate_limiting(kind, &mut fields, parent)?,
             "bytes_limiting" => self.bytes_limiting(kind, &mut fields, parent)?,
             "and" => self.all(&fields.required("and_sub_policy")?, parent)?,

@@ -3,8 +3,11 @@
 use super::values;
 use super::{Compiled, Compiler, PolicyPath};
 use crate::amount::counted;
-use crate::limits::MAX_POLICY_RATE;
+use crate::limits::{
+    MAX_DYNAMIC_ATTRIBUTES, MAX_DYNAMIC_KEYS, MAX_DYNAMIC_POLICIES, MAX_POLICY_RATE,
+};
 use crate::policy::decide::expression::{Cost, Expression, Share};
+use crate::policy::decide::keys::{KeyedAttribute, Sources};
 use crate::policy::decide::probability::{Randomness, from_percentage};
 use crate::policy::error::PolicyError;
 use crate::policy::limiters::{LimiterKind, LimiterSpec};
@@ -32,6 +35,70 @@ impl Compiler {
                 counted(rate, "trace", "traces")
             ),
         ))
+    }
+
+    pub(crate) fn dynamic(
+        &mut self,
+        kind: &Item<'_>,
+        fields: &mut Fields<'_>,
+        parent: PolicyPath<'_>,
+    ) -> Result<Compiled, PolicyError> {
+        let per_second = fields
+            .required("traces_per_second")?
+            .whole(1, MAX_POLICY_RATE)?;
+        let earlier = self.limiters.iter();
+        let earlier = earlier.filter(|spec| matches!(spec.kind, LimiterKind::Dynamic { .. }));
+        if earlier.count() >= MAX_DYNAMIC_POLICIES {
+            return Err(kind.error(format!(
+                "the file has more than {MAX_DYNAMIC_POLICIES} dynamic policies: one alone tells services and operations apart"
+            )));
+        }
+        let (sources, by) = match fields.optional("attributes") {
+            Some(list) => self.keyed_attributes(&list)?,
+            None => (Sources::CLASSES, String::new()),
+        };
+        let spec = LimiterSpec {
+            name: parent.path.to_owned(),
+            kind: LimiterKind::Dynamic {
+                per_second,
+                sources,
+            },
+        };
+        let limiter = self.limiter(kind, spec)?;
+        Ok(Compiled::amount(
+            Expression::Throughput { limiter },
+            format!(
+                "up to {} a second per node, preferring those with a rare operation{by}",
+                counted(per_second, "trace", "traces")
+            ),
+        ))
+    }
+
+    /// Reads the `attributes` of a dynamic policy; returns the sources of its keys, and their description.
+    fn keyed_attributes(&mut self, list: &Item<'_>) -> Result<(Sources, String), PolicyError> {
+        let names = values::text_set(list)?;
+        if names.len() > MAX_DYNAMIC_ATTRIBUTES {
+            let count = names.len();
+            return Err(list.error(format!(
+                "has {count} attributes, the limit is {MAX_DYNAMIC_ATTRIBUTES}"
+            )));
+        }
+        let mut sources = Sources::CLASSES;
+        for name in &names {
+            let known = &mut self.keyed_attributes;
+            let position = known.iter().position(|other| other == name);
+            let position = position.unwrap_or_else(|| {
+                known.push(name.clone());
+                known.len() - 1
+            });
+            if position >= MAX_DYNAMIC_KEYS {
+                return Err(list.error(format!(
+                    "the dynamic policies of the file have more than {MAX_DYNAMIC_KEYS} different attributes"
+                )));
+            }
+            sources = sources.with(KeyedAttribute::new(position, name));
+        }
+        Ok((sources, format!(" or {}", values::quoted(&names))))
     }
 
     pub(crate) fn rate_limiting(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use super::keys::{KeyedAttribute, ValueKeys};
 use super::leaf::{LeafBits, LeafTest, SERVICE_KEY, ValueTest, trace_state_has};
 use crate::batch::{Run, SpanBatch, SpanHeader};
 use crate::evaluate::BatchRows;
@@ -33,11 +34,18 @@ pub struct BoundPolicy {
     by_key: Vec<Vec<(usize, LeafBits)>>,
     /// False when no condition reads an attribute other than the service name.
     reads_attributes: bool,
+    /// The attributes of `dynamic` policies, with their numbers in the interests.
+    keyed: Vec<(u16, KeyedAttribute)>,
 }
 
 impl BoundPolicy {
     pub(crate) fn new(set: Arc<PolicySet>, interests: &Interests) -> Self {
+        let keyed = set.keyed_attributes().iter().enumerate();
+        let keyed = keyed.filter_map(|(position, name)| {
+            Some((interests.number(name)?, KeyedAttribute::new(position, name)))
+        });
         let mut bound = Self {
+            keyed: keyed.collect(),
             by_status: [0; 3],
             sampled_flag: 0,
             by_service: HashMap::default(),
@@ -126,6 +134,17 @@ impl BoundPolicy {
             }
         }
         bits
+    }
+
+    /// Adds the keys of the values that `dynamic` policies read among the attributes `run` of a span or a resource.
+    #[inline]
+    pub fn observe_keys(&self, batch: &SpanBatch, run: Run, keys: &mut ValueKeys) {
+        for (number, keyed) in &self.keyed {
+            let attributes = batch.attributes(run).iter();
+            for attribute in attributes.filter(|attribute| attribute.key == *number) {
+                keyed.note(RawValue::of(attribute.value, &batch.buffer), keys);
+            }
+        }
     }
 
     /// The policy set.

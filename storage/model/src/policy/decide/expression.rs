@@ -7,7 +7,7 @@ use super::leaf::LeafBits;
 use super::probability::{Randomness, product};
 use super::upstream::Upstream;
 use crate::ids::{TenantId, UnixNanos};
-use crate::verdict::{CERTAIN, LimiterReading};
+use crate::verdict::{BUDGET_READING, CERTAIN, LimiterReading};
 
 /// A boolean expression that a trace satisfies or not.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) enum Expression {
     },
     /// The token bucket with this ordinal has enough tokens.
     Bucket { limiter: u8, cost: Cost },
-    /// The throughput limiter with this ordinal keeps an adaptive share of the traces.
+    /// The `throughput` or `dynamic` limiter with this ordinal keeps an adaptive share of the traces.
     Throughput { limiter: u8 },
     /// All parts hold. They are ordered by [`Class`], so that limiters are read last.
     All(Vec<Expression>),
@@ -108,6 +108,19 @@ impl Vote {
     /// The probability with which such a trace is kept, in 2^-32.
     pub(crate) fn probability(self) -> u64 {
         product(self.probability_by_trace_id, self.probability_by_salt)
+    }
+
+    /// Multiplies the probability of a keep by the factor of the tenant's budget. Both use the same randomness, so the
+    /// traces that remain are those that the lower probability alone would have kept.
+    pub(crate) fn within_budget(self, facts: &TraceFacts<'_>, levels: &mut Levels<'_>) -> Self {
+        let level = (levels.source)(BUDGET_READING);
+        if level >= CERTAIN {
+            return self;
+        }
+        let limiter = BUDGET_READING;
+        levels.readings.push(LimiterReading { limiter, level });
+        let probability = product(self.probability_by_trace_id, level).max(1);
+        self.and(sampled(Randomness::Trace, probability, facts, levels))
     }
 
     /// Combines two votes that must both keep the trace. Samplers that use the same randomness are consistent: the

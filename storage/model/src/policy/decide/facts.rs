@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use super::keys::SamplingKey;
 use super::leaf::LeafBits;
 use super::upstream::Upstream;
 use crate::ids::{TenantId, TraceId, UnixNanos};
@@ -33,6 +34,10 @@ pub struct TraceFacts<'a> {
     /// The memory pressure level, 0 to 3. It is only recorded with the verdict. Pressure influences decisions through
     /// [`crate::policy::Limiters::set_tightening`], which changes the levels that a decision reads.
     pub pressure: u8,
+    /// The distinct keys of its classes and values. Like the budget, they only influence the levels that a decision reads.
+    pub keys: &'a [SamplingKey],
+    /// The tenant's limit `kept_bytes_per_day`.
+    pub budget: Option<u64>,
 }
 
 /// The result of a sampling decision.

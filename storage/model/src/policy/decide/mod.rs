@@ -5,7 +5,9 @@ pub(crate) mod bound;
 mod decide_test;
 pub(crate) mod expression;
 pub(crate) mod facts;
+pub(crate) mod keys;
 pub(crate) mod leaf;
+mod outcome;
 pub(crate) mod priority;
 pub(crate) mod probability;
 #[cfg(test)]

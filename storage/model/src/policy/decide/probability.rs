@@ -17,15 +17,24 @@ pub(crate) fn product(a: u64, b: u64) -> u64 {
 /// Converts a percentage to a probability. A percentage above 0 never becomes 0, because the weight of a trace is the
 /// inverse of its probability.
 pub(crate) fn from_percentage(percentage: f64) -> u64 {
-    let scaled = (percentage / 100.0).clamp(0.0, 1.0) * 4_294_967_296.0;
-    // The clamp guarantees a value from 0 to 2^32.
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-    let probability = scaled.round() as u64;
     if percentage > 0.0 {
-        probability.max(1)
+        from_fraction(percentage / 100.0)
     } else {
         0
     }
+}
+
+/// Converts a fraction to a probability from 2^-32 to 1.
+#[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // clamped
+pub(crate) fn from_fraction(fraction: f64) -> u64 {
+    ((fraction * 4_294_967_296.0).round() as u64).clamp(1, CERTAIN)
+}
+
+/// Converts a probability in units of 2^-32 to a fraction.
+#[must_use]
+#[allow(clippy::cast_precision_loss)] // 2^32 at most
+pub fn fraction(probability: u64) -> f64 {
+    probability.min(CERTAIN) as f64 / CERTAIN as f64
 }
 
 /// The source of the randomness that decides about a trace.

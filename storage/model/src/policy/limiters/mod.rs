@@ -1,17 +1,31 @@
-//! The rate limits of a node: token buckets and adaptive throughput. The caller provides the time.
+//! The rate limits of a node: token buckets, adaptive rates and the budgets of tenants. The caller provides the time.
 //!
-//! The other files hold one kind of limiter each.
+//! The other files hold one kind of limiter each, or a part that several share.
 
+mod allocation;
 pub(crate) mod bucket;
+mod budget;
+#[cfg(test)]
+mod budget_test;
+mod dynamic;
+#[cfg(test)]
+mod dynamic_test;
 #[cfg(test)]
 mod limiters_test;
+mod rarity;
+mod rate;
 pub(crate) mod shared_bucket;
 pub(crate) mod throughput;
 
+use std::collections::BTreeMap;
+
 use super::decide::facts::TraceFacts;
+use super::decide::keys::Sources;
 use super::set::PolicySet;
-use crate::ids::UnixNanos;
-use crate::verdict::CERTAIN;
+use crate::ids::{TenantId, UnixNanos};
+use crate::verdict::{BUDGET_READING, CERTAIN};
+use budget::Budgets;
+use dynamic::Dynamic;
 use shared_bucket::SharedBucket;
 use throughput::Throughput;
 
@@ -29,6 +43,8 @@ pub(crate) enum LimiterKind {
     Bucket { per_second: u64, capacity: u64 },
     /// Traces per second.
     Throughput { per_second: u64 },
+    /// Traces per second, and the keys by which rare ones are preferred.
+    Dynamic { per_second: u64, sources: Sources },
 }
 
 /// The levels of a policy set's rate limits.
@@ -44,12 +60,14 @@ pub struct Limiters {
     fingerprint: u64,
     tightening: u64,
     states: Vec<(LimiterSpec, State)>,
+    budgets: Budgets,
 }
 
 #[derive(Debug, Clone)]
 enum State {
     Bucket(SharedBucket),
     Throughput(Throughput),
+    Dynamic(Dynamic),
 }
 
 impl State {
@@ -60,6 +78,10 @@ impl State {
                 capacity,
             } => Self::Bucket(SharedBucket::new(per_second, capacity)),
             LimiterKind::Throughput { per_second } => Self::Throughput(Throughput::new(per_second)),
+            LimiterKind::Dynamic {
+                per_second,
+                sources,
+            } => Self::Dynamic(Dynamic::new(per_second, sources)),
         }
     }
 }
@@ -72,6 +94,7 @@ impl Limiters {
             fingerprint: set.fingerprint(),
             tightening: CERTAIN,
             states: Vec::new(),
+            budgets: Budgets::new(),
         };
         limiters.adopt(set);
         limiters
@@ -107,24 +130,56 @@ impl Limiters {
         self.tightening = scaled;
     }
 
+    /// Gives the node its part of each tenant's budget: it leads `led` of `all` shards. Until then it has the whole.
+    pub fn set_led_shards(&mut self, led: u16, all: u16) {
+        // A node may begin to lead a shard before it is told so here.
+        self.budgets.part = f64::from(led.max(1)) / f64::from(all.max(1));
+    }
+
+    /// True while the tenant's budget thins traces like this one. Such a trace must not be offered to the budget before
+    /// its end: a second chance would make its recorded probability wrong.
+    pub fn budget_thins(&mut self, facts: &TraceFacts<'_>, now: UnixNanos) -> bool {
+        self.budgets.advance(now);
+        self.budgets.thins(facts)
+    }
+
+    /// Takes bytes of a trace from the tenant's budget that are kept in any case: late spans and promotions.
+    pub fn charge_budget(&mut self, facts: &TraceFacts<'_>, bytes: u64, now: UnixNanos) {
+        self.budgets.advance(now);
+        self.budgets.charge(facts, bytes);
+    }
+
+    /// Counts a trace that a policy keeps, and pays for it if the budget has kept it too.
+    pub(crate) fn count_for_budget(&mut self, facts: &TraceFacts<'_>, is_kept: bool) {
+        self.budgets.count(facts, is_kept);
+    }
+
     /// Advances the time, and switches to the given policy set if it changed.
     pub(crate) fn advance(&mut self, set: &PolicySet, now: UnixNanos) {
         if self.fingerprint != set.fingerprint() {
             self.adopt(set);
         }
+        self.budgets.advance(now);
         for (_, state) in &mut self.states {
             match state {
                 State::Bucket(bucket) => bucket.advance(now),
-                State::Throughput(throughput) => throughput.advance(now),
+                State::Throughput(throughput) => {
+                    throughput.advance(now);
+                }
+                State::Dynamic(dynamic) => dynamic.advance(now),
             }
         }
     }
 
     /// The level that applies to this trace, which its verdict records.
-    pub(crate) fn level(&self, limiter: u8, facts: &TraceFacts<'_>) -> u64 {
-        let full = match self.states.get(usize::from(limiter)) {
+    pub(crate) fn level(&mut self, limiter: u8, facts: &TraceFacts<'_>) -> u64 {
+        if limiter == BUDGET_READING {
+            return self.budgets.factor(facts);
+        }
+        let full = match self.states.get_mut(usize::from(limiter)) {
             Some((_, State::Bucket(bucket))) => bucket.thousandths(facts.tenant),
             Some((_, State::Throughput(throughput))) => throughput.probability(facts.tenant),
+            Some((_, State::Dynamic(dynamic))) => dynamic.probability(facts),
             None => 0,
         };
         scale(full, self.factor(facts), CERTAIN)
@@ -135,6 +190,7 @@ impl Limiters {
         match self.states.get_mut(usize::from(limiter)) {
             Some((_, State::Bucket(bucket))) => bucket.count(facts.tenant),
             Some((_, State::Throughput(throughput))) => throughput.count(facts.tenant),
+            Some((_, State::Dynamic(dynamic))) => dynamic.count(facts),
             None => {}
         }
     }
@@ -155,6 +211,15 @@ impl Limiters {
             self.tightening
         }
     }
+}
+
+/// The state of a tenant, which `new` makes if there is none.
+fn entry_of<'m, S>(
+    states: &'m mut BTreeMap<TenantId, S>,
+    tenant: &TenantId,
+    new: impl FnOnce() -> S,
+) -> &'m mut S {
+    states.entry(tenant.clone()).or_insert_with(new)
 }
 
 /// `value * numerator / denominator`, saturating; the denominator is not 0.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::rate::{Rate, Seconds};
 use crate::ids::{TenantId, UnixNanos};
 use crate::verdict::CERTAIN;
 
@@ -17,7 +18,7 @@ use crate::verdict::CERTAIN;
 pub(crate) struct Throughput {
     /// In thousandths of a trace per second.
     limit: u64,
-    tenants: BTreeMap<TenantId, Rate>,
+    tenants: BTreeMap<TenantId, Tenant>,
     /// While the tenants together exceed the limit: the part of it that each may use at least. Otherwise 0.
     even_part: u64,
     /// The parts of the limit that the tenants use, all together.
@@ -26,38 +27,14 @@ pub(crate) struct Throughput {
     seen: u64,
     /// The number of traces in the current second at which the limit is divided again.
     divide_at: u64,
-    /// The current second since the epoch.
-    second: Option<u64>,
+    seconds: Seconds,
 }
 
-/// The rate of a tenant: the larger of a moving average over whole seconds and the count of the current second. The first
-/// handles steady traffic, the second a burst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Rate {
-    /// Moving average, in thousandths of a trace per second.
-    average: u64,
-    /// Traces in the current second.
-    seen: u64,
+struct Tenant {
+    rate: Rate,
     /// The part of the limit that it used when the limit was divided last.
     used: u64,
-}
-
-/// The last second contributes this fraction (1 / n) to the moving average, which so adapts within about 7 seconds.
-const AVERAGE_DIVISOR: u64 = 4;
-/// After this many idle seconds the average is 0 for any rate (0.75^150 is below 2^-62).
-const MAX_IDLE_SECONDS: u64 = 150;
-
-impl Rate {
-    fn now(&self) -> u64 {
-        self.average.max(self.seen.saturating_mul(1_000))
-    }
-
-    fn close_second(&mut self) {
-        let last = self.seen.saturating_mul(1_000);
-        let rest = self.average - self.average / AVERAGE_DIVISOR;
-        self.average = rest.saturating_add(last / AVERAGE_DIVISOR);
-        self.seen = 0;
-    }
 }
 
 impl Throughput {
@@ -70,7 +47,7 @@ impl Throughput {
             used: 0,
             seen: 0,
             divide_at: per_second,
-            second: None,
+            seconds: Seconds::default(),
         }
     }
 
@@ -79,7 +56,7 @@ impl Throughput {
         let known = self.tenants.get(tenant).copied().unwrap_or_default();
         let by_others = self.used.saturating_sub(known.used);
         let part = self.limit.saturating_sub(by_others).max(self.even_part);
-        let rate = known.now();
+        let rate = known.rate.thousandths();
         if rate <= part {
             return CERTAIN;
         }
@@ -87,39 +64,30 @@ impl Throughput {
         u64::try_from(probability).unwrap_or(CERTAIN)
     }
 
-    /// Adds all seconds before `now` to the averages; does nothing when `now` is earlier than in the last call.
-    pub(crate) fn advance(&mut self, now: UnixNanos) {
-        let second = now.0 / UnixNanos::PER_SECOND;
-        let running = *self.second.get_or_insert(second);
-        let passed = second.saturating_sub(running);
-        if passed == 0 {
-            return;
+    /// The rate of a tenant's traces.
+    pub(super) fn rate(&self, tenant: &TenantId) -> Rate {
+        self.tenants.get(tenant).copied().unwrap_or_default().rate
+    }
+
+    /// Adds all seconds before `now` to the averages, and returns their number.
+    pub(crate) fn advance(&mut self, now: UnixNanos) -> u64 {
+        let passed = self.seconds.advance(now);
+        if passed > 0 {
+            self.tenants.retain(|_, tenant| {
+                tenant.rate.close(passed);
+                tenant.rate.thousandths() > 0
+            });
+            self.seen = 0;
+            self.divide_at = self.limit / 1_000;
+            self.divide();
         }
-        self.second = Some(second);
-        for rate in self.tenants.values_mut() {
-            match passed {
-                0..=MAX_IDLE_SECONDS => (0..passed).for_each(|_| rate.close_second()),
-                _ => *rate = Rate::default(),
-            }
-        }
-        self.tenants.retain(|_, rate| rate.average > 0);
-        self.seen = 0;
-        self.divide_at = self.limit / 1_000;
-        self.divide();
+        passed
     }
 
     /// Counts one more trace of a tenant.
     pub(crate) fn count(&mut self, tenant: &TenantId) {
-        match self.tenants.get_mut(tenant) {
-            Some(rate) => rate.seen = rate.seen.saturating_add(1),
-            None => {
-                let rate = Rate {
-                    seen: 1,
-                    ..Rate::default()
-                };
-                self.tenants.insert(tenant.clone(), rate);
-            }
-        }
+        let tenant = super::entry_of(&mut self.tenants, tenant, Tenant::default);
+        tenant.rate.add(1);
         self.seen = self.seen.saturating_add(1);
         // Many tenants may begin in the same second.
         if self.seen >= self.divide_at {
@@ -130,7 +98,8 @@ impl Throughput {
 
     /// Divides the limit among the tenants by their rates.
     fn divide(&mut self) {
-        let mut rates: Vec<u64> = self.tenants.values().map(Rate::now).collect();
+        let tenants = self.tenants.values();
+        let mut rates: Vec<u64> = tenants.map(|tenant| tenant.rate.thousandths()).collect();
         rates.sort_unstable();
         let (mut rest, mut tenants) = (self.limit, rates.len() as u64);
         self.even_part = 0;
@@ -149,9 +118,9 @@ impl Throughput {
             part => part,
         };
         self.used = 0;
-        for rate in self.tenants.values_mut() {
-            rate.used = rate.now().min(most);
-            self.used = self.used.saturating_add(rate.used);
+        for tenant in self.tenants.values_mut() {
+            tenant.used = tenant.rate.thousandths().min(most);
+            self.used = self.used.saturating_add(tenant.used);
         }
     }
 }

@@ -1,13 +1,18 @@
 //! Decides traces, and applies durable verdicts.
 
+#[cfg(test)]
+mod sampling_test;
+
 use smallvec::SmallVec;
 use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
-use spandrel_model::policy::{Decision, LeafBits, PolicySet, TraceFacts, Upstream};
+use spandrel_model::policy::{Decision, LeafBits, PolicySet, SamplingKey, TraceFacts, Upstream};
+use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{CERTAIN, PROMOTED_POLICY, Trigger, Verdict, VerdictRecord};
 
 use super::entry::{Deciding, Entry, Kept, Phase};
 use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step};
+use crate::limits::ASSUMED_SPAN_BYTES;
 
 /// Result of a promotion.
 #[derive(Debug, Clone, PartialEq)]
@@ -20,6 +25,23 @@ pub enum Promotion {
     Busy,
     /// The shard has no entry for it: search the journal and call [`ShardState::promote_dropped`].
     Absent,
+}
+
+impl Step<'_> {
+    /// Whether a trace has had no span for the policy's `idle`, and whether it has been open for its `max_age`.
+    pub(crate) fn waits(
+        &self,
+        version: u32,
+        opened_at: UnixNanos,
+        last_at: UnixNanos,
+    ) -> (bool, bool) {
+        let set = self.settings.policy(version).set();
+        let has_passed = |at, ms: u64| self.now.since(at) >= ms * UnixNanos::PER_MILLI;
+        (
+            has_passed(last_at, set.decision_idle_ms()),
+            has_passed(opened_at, set.decision_max_age_ms()),
+        )
+    }
 }
 
 impl ShardState {
@@ -38,10 +60,11 @@ impl ShardState {
     }
 
     /// The facts that a policy decides on: those of the entry and, for an entry with only late spans, those in the
-    /// record of the drop. They include the tier of the tenant.
+    /// record of the drop. They include the tier of the tenant, but not the keys, which only limiters need.
     pub(super) fn facts<'a>(&'a self, entry: &Entry, step: &Step<'_>) -> TraceFacts<'a> {
+        let tenant = &self.tenants[entry.tenant as usize];
         let mut facts = TraceFacts {
-            tenant: &self.tenants[entry.tenant as usize],
+            tenant,
             trace_id: entry.trace_id,
             bits: entry.bits,
             start: entry.earliest(),
@@ -51,6 +74,8 @@ impl ShardState {
             error: entry.error_count > 0,
             upstream: entry.upstream,
             pressure: step.pressure,
+            keys: &[],
+            budget: budget(tenant, step),
         };
         if let (Phase::LateDropped(record), true) = (&entry.phase, entry.partial) {
             if record.policy_version == entry.policy_version {
@@ -69,7 +94,7 @@ impl ShardState {
         facts
     }
 
-    pub(super) fn record(
+    fn record(
         &self,
         entry: &Entry,
         facts: &TraceFacts<'_>,
@@ -118,17 +143,77 @@ impl ShardState {
         };
         let facts = self.facts(entry, step);
         let policy = step.settings.policy(entry.policy_version).set();
-        let decision = if trigger == Trigger::Promoted {
-            promotion()
-        } else {
+        let mut keys: SmallVec<[SamplingKey; 32]> = SmallVec::new();
+        if policy.has_dynamic() || facts.budget.is_some() {
+            let classes = entry.classes().iter();
+            let classes = classes.filter_map(|&class| self.classes.get(class));
+            keys.extend(classes.map(SamplingKey::of_class));
+            keys.extend_from_slice(&entry.value_keys);
+        }
+        let facts = TraceFacts {
+            keys: &keys,
+            ..facts
+        };
+        let decision = {
+            // One lock covers both, so that no other shard can turn an early keep into an early drop.
             let mut limiters = step.limiters.lock();
+            if trigger == Trigger::EarlyKeep && limiters.budget_thins(&facts, step.now) {
+                return;
+            }
             policy.decide(&facts, &mut limiters, step.now)
         };
         let record = self.record(entry, &facts, decision, trigger, step);
         self.submit(slot, record, effects);
     }
 
-    pub(super) fn submit(&mut self, slot: u32, record: VerdictRecord, effects: &mut Effects) {
+    /// Keeps an open or dropped trace on request, without asking the policy.
+    pub(super) fn keep_on_request(
+        &mut self,
+        slot: u32,
+        (policy, probability): (u16, u64),
+        step: &Step<'_>,
+        effects: &mut Effects,
+    ) {
+        let Some(entry) = self.slots[slot as usize].as_ref() else {
+            return;
+        };
+        let decision = Decision {
+            verdict: Verdict::Keep,
+            policy,
+            probability,
+            limiters: SmallVec::new(),
+        };
+        let facts = self.facts(entry, step);
+        let record = self.record(entry, &facts, decision, Trigger::Promoted, step);
+        self.submit_late_keep(slot, record, step, effects);
+    }
+
+    /// Submits a keep that the tenant's budget has had no say in, and charges the budget for it.
+    fn submit_late_keep(
+        &mut self,
+        slot: u32,
+        record: VerdictRecord,
+        step: &Step<'_>,
+        effects: &mut Effects,
+    ) {
+        if let Some(entry) = self.slots[slot as usize].as_ref() {
+            let earlier_spans = record.span_count.saturating_sub(entry.span_count());
+            let bytes = entry.bytes + u64::from(earlier_spans) * ASSUMED_SPAN_BYTES;
+            self.charge_budget(entry, bytes, step);
+        }
+        self.add_earlier_references(slot, &record);
+        self.submit(slot, record, effects);
+    }
+
+    /// Takes bytes of a trace from its tenant's budget, if there is one.
+    pub(super) fn charge_budget(&self, entry: &Entry, bytes: u64, step: &Step<'_>) {
+        let facts = self.facts(entry, step);
+        if facts.budget.is_some() {
+            step.limiters.lock().charge_budget(&facts, bytes, step.now);
+        }
+    }
+
+    fn submit(&mut self, slot: u32, record: VerdictRecord, effects: &mut Effects) {
         effects.verdicts.push(record.clone());
         let Some(entry) = self.slots[slot as usize].as_ref() else {
             return;
@@ -172,8 +257,7 @@ impl ShardState {
             && let Some(record) = self.redecide(slot, step)
             && record.verdict == Verdict::Keep
         {
-            self.add_earlier_references(slot, &record);
-            self.submit(slot, record, effects);
+            self.submit_late_keep(slot, record, step, effects);
         }
     }
 
@@ -194,18 +278,13 @@ impl ShardState {
         };
         let facts = self.facts(entry, step);
         let policy = step.settings.policy(entry.policy_version).set();
-        let readings = if earlier.policy_version == policy.version() {
-            earlier.limiters.as_slice()
-        } else {
-            &[]
-        };
-        let decision = policy.recompute(&facts, readings);
+        let decision = policy.reconsider(&facts, earlier);
         Some(self.record(entry, &facts, decision, Trigger::LateSpan, step))
     }
 
     /// Adds the records of earlier spans to the entry: a kept trace needs them until it is in a block. The entry is
     /// partial if it has not seen all of these spans.
-    pub(super) fn add_earlier_references(&mut self, slot: u32, record: &VerdictRecord) {
+    fn add_earlier_references(&mut self, slot: u32, record: &VerdictRecord) {
         let held_records = self.held_records;
         if let Some(entry) = self.slots[slot as usize].as_mut() {
             let before = entry.memory_bytes();
@@ -230,14 +309,13 @@ impl ShardState {
             let Some(entry) = self.slots[number].as_ref() else {
                 continue;
             };
-            let set = step.settings.policy(entry.policy_version).set();
-            let millis = UnixNanos::PER_MILLI;
-            let idle = step.now.since(entry.last_at) >= set.decision_idle_ms() * millis;
-            let old = step.now.since(entry.opened_at) >= set.decision_max_age_ms() * millis;
+            let (idle, old) = step.waits(entry.policy_version, entry.opened_at, entry.last_at);
             let slot = u32::try_from(number).unwrap_or(u32::MAX);
             match &entry.phase {
                 Phase::Kept(kept) if kept.ready || idle || old => {
-                    self.mark_ready(slot);
+                    if !kept.ready {
+                        self.mark_ready(slot);
+                    }
                     self.offer_seed(slot);
                 }
                 _ if !step.decides => {}
@@ -402,15 +480,8 @@ impl ShardState {
             // Only the primary of the shard decides.
             _ if !step.decides => Promotion::Busy,
             Phase::Deciding(_) | Phase::Unconfirmed(_) => Promotion::Busy,
-            Phase::Open => {
-                self.decide(slot, Trigger::Promoted, step, effects);
-                Promotion::Decided
-            }
-            Phase::LateDropped(_) => {
-                let facts = self.facts(entry, step);
-                let record = self.record(entry, &facts, promotion(), Trigger::Promoted, step);
-                self.add_earlier_references(slot, &record);
-                self.submit(slot, record, effects);
+            Phase::Open | Phase::LateDropped(_) => {
+                self.keep_on_request(slot, (PROMOTED_POLICY, CERTAIN), step, effects);
                 Promotion::Decided
             }
         }
@@ -457,11 +528,8 @@ fn tier_bits(set: &PolicySet, tenant: &TenantId, entry: &Entry, step: &Step<'_>)
     }
 }
 
-fn promotion() -> Decision {
-    Decision {
-        verdict: Verdict::Keep,
-        policy: PROMOTED_POLICY,
-        probability: CERTAIN,
-        limiters: SmallVec::new(),
-    }
+/// The tenant's limit of kept bytes a day.
+fn budget(tenant: &TenantId, step: &Step<'_>) -> Option<u64> {
+    let is_used = step.limits.has_any(&[Limit::KeptBytesPerDay]);
+    is_used.then(|| step.limits.of(tenant).value(Limit::KeptBytesPerDay))?
 }
