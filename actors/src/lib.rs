@@ -10,6 +10,7 @@
 //! | [`controller`] | the duties of the Raft leader: nodes that are down, voters, failover |
 //! | `tenants` | tokens, access, and the record of changes |
 //! | `linker` | keeps the traces that are linked to a failed one |
+//! | `dry_run` | replays the journal under a policy that is tried |
 //! | `housekeeping` | memory pressure, disk reserve, trimming of the journal |
 //! | `backlogs` | gauges of queues, undecided traces and the lag of the indexes |
 //! | `sweeper` | sealing and expiry of blocks |
@@ -33,6 +34,7 @@ mod cold;
 pub mod controller;
 mod counts;
 mod credit_account;
+mod dry_run;
 mod housekeeping;
 mod identity;
 mod index_lag;

@@ -195,3 +195,38 @@ pub const LINKER_RETRY_MS: u64 = 2_000;
 /// Milliseconds for which a job waits for an unknown trace, for a node that does not answer, or for its turn. The last
 /// bounds how far back the keeps after a storm of failures reach in the journal.
 pub const LINKER_PATIENCE_MS: u64 = 60_000;
+
+/// Milliseconds before the window of a dry run that are replayed too, so that the limiters know the traffic.
+pub const DRY_RUN_WARM_UP_MS: u64 = 60_000;
+/// Milliseconds after `decision.idle` within which a trace has its verdict in the journal: a tick, and a commit.
+pub const DRY_RUN_SETTLE_MS: u64 = 1_000;
+/// Most spans that a node replays for a dry run: eleven minutes at 18,000 spans a second, and about a minute of work.
+pub const MAX_DRY_RUN_SPANS: u64 = 12_000_000;
+/// The credit divided by this is the memory at which a replay ends early. Scans may hold half, so a frame still fits.
+pub const DRY_RUN_CREDIT_SHARE: u64 = 3;
+/// Work of one step of a replay, in bytes of decoded frames: a few milliseconds.
+pub const DRY_RUN_STEP_WORK: usize = 1 << 20;
+/// The work of finding a frame, in the same unit.
+pub const DRY_RUN_FRAME_WORK: usize = 2_048;
+/// The work of a tick for each entry, in the same unit.
+pub const DRY_RUN_ENTRY_WORK: usize = 16;
+/// Milliseconds after which a replay looks again whether exports still wait for memory.
+pub const DRY_RUN_PAUSE_MS: u64 = 20;
+/// Most dry runs on a node. One replays; the others wait for their turn, or for other nodes.
+pub const MAX_DRY_RUNS: usize = 8;
+/// The same for one tenant, so that it cannot keep the others out.
+pub const MAX_TENANT_DRY_RUNS: usize = 2;
+/// Milliseconds for which a node waits for the end of a replay before it answers with the progress.
+pub const DRY_RUN_POLL_MS: u64 = 250;
+/// Longest wait for a node's answer during a dry run, in milliseconds. No call waits for a replay.
+pub const DRY_RUN_CALL_MS: u64 = 5_000;
+/// Milliseconds after which a node forgets a dry run that nobody asks about. It outlasts a call to a silent node.
+pub const DRY_RUN_LEASE_MS: u64 = 3 * DRY_RUN_CALL_MS;
+/// Longest dry run in milliseconds, with its waits for others.
+pub const DRY_RUN_TIMEOUT_MS: u64 = 300_000;
+/// Milliseconds after which a refused dry run may be tried again.
+pub const DRY_RUN_RETRY_MS: u64 = 10_000;
+/// Most operations that nodes check as lost in one call: the answer takes about 20 bytes for each, of at most 1 MiB.
+pub const MAX_DRY_RUN_OPERATION_KEYS: usize = 20_000;
+/// Blocks whose pages give the disk bytes of a span: the current one may be nearly empty.
+pub const DRY_RUN_SAMPLED_BLOCKS: usize = 2;

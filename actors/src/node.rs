@@ -11,6 +11,7 @@ use spandrel_link::Link;
 use spandrel_model::cold::Cold;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::policy::PolicySet;
+use spandrel_model::policy::dry_run::DryRuns;
 use spandrel_model::ports::{Admin, Ingest, Query};
 use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::tenancy::{Access, Tenants};
@@ -25,6 +26,7 @@ use crate::admin::AdminPort;
 use crate::cold::{ColdNode, ColdPort, Founding};
 use crate::counts::{Beginning, CountsNode};
 use crate::credit_account::CreditAccount;
+use crate::dry_run::{self, DryRunPort, DryRunServer};
 use crate::housekeeping::default_reserve_bytes;
 use crate::identity::{Identity, RandomIds, StartIds};
 use crate::membership::{Contact, Member, NodeStart};
@@ -106,6 +108,7 @@ pub struct Node {
     pub(crate) callers: Arc<Callers>,
     pub(crate) cold: Arc<ColdNode>,
     pub(crate) counts: Arc<CountsNode>,
+    pub(crate) dry_runs: DryRunServer,
     /// The result of the recovery.
     pub recovery: Recovery,
 }
@@ -333,6 +336,16 @@ impl Node {
     #[must_use]
     pub fn cold(&self) -> Arc<dyn Cold> {
         Arc::new(ColdPort(Arc::clone(&self.cold)))
+    }
+
+    /// The port for dry runs of policies.
+    #[must_use]
+    pub fn dry_runs(&self) -> Arc<dyn DryRuns> {
+        Arc::new(DryRunPort(dry_run::Peers {
+            shared: Arc::clone(&self.shared),
+            member: self.member.clone(),
+            local: self.dry_runs.clone(),
+        }))
     }
 
     fn changes(&self) -> Changes {

@@ -172,6 +172,7 @@ pub(crate) async fn start_actors(
     shards.start_clock();
     disk_hang::start_watching(&shared, &member.link);
     let node = Node {
+        dry_runs: crate::dry_run::start(&shared, &member, options.recovery_window_seconds),
         callers,
         cold,
         counts,

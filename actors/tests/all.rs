@@ -9,6 +9,7 @@ mod copies;
 mod counts;
 mod deletion;
 mod dropped;
+mod dry_run;
 mod error_reserve;
 mod fairness;
 mod flows;

@@ -104,6 +104,7 @@ async fn cluster_with_traffic(cluster: &Cluster, halted: &Halted) -> Vec<TestNod
         .send_stages(&tenant, [1, 4, 7, 10].into_iter().flat_map(flow))
         .await;
     pass(20).await;
+    crate::dry_run::try_file(&nodes[0], ERRORS_ONLY).await;
     crate::support::cold::turn_on(&nodes[0].node).await;
     // Nothing is so old, so the blocks stay for the other services.
     let cold = nodes[0].node.cold();

@@ -27,6 +27,10 @@ pub const OFFLOAD_COMPRESSED_BYTES: usize = 32 << 10;
 pub const MAX_JSON_DEPTH: usize = 96;
 /// Deepest nesting of attribute values that is rendered as JSON; deeper ones are rendered as null.
 pub const MAX_RENDER_DEPTH: usize = 96;
+/// Default window of a dry run in milliseconds: long enough for rare traces, and short enough to wait for.
+pub const DEFAULT_DRY_RUN_MS: u64 = 600_000;
+/// Fewest stored spans from which a dry run estimates disk bytes: smaller pages are compressed much worse.
+pub const MIN_DISK_SAMPLE_SPANS: u64 = 1_000;
 /// Largest body of an admin call in bytes: a policy file.
 pub const MAX_ADMIN_BODY_BYTES: usize = 1 << 20;
 /// Largest body of a login in bytes, which anybody may send: a token has less than a hundred.

@@ -1,11 +1,12 @@
 """Drives one node of its own hard, and says what that took: for the tables of docs/benchmarks.md.
 
-usage: load.py rate|half|kill|open [--binary PATH] [--seconds N] [--spans-per-second N] [--spans N] [--lives N]
+usage: load.py rate|half|kill|open|try [--binary PATH] [--seconds N] [--spans-per-second N] [--spans N] [--lives N]
                [NODE FLAGS...]
        rate   closed loop at full rate: spans a second, processor time and bytes a span, memory
        half   open loop at a given rate: latencies of export requests
        kill   closed loop, kill -9 at the end, start again: seconds until the node is ready
        open   open loop, so many spans at a given rate, a policy that decides none in time: open traces in 1 GiB
+       try    closed loop, then a dry run of the policy in force: processor time a span of both
 
 Flags that are not its own go to the node (`--keep-all`). Needs Python 3 alone, on Linux; the data lies in a temporary
 directory. Nothing else may use the node's default ports.
@@ -192,9 +193,32 @@ def hold_open(arguments, directory, flags):
     node.stop(signal.SIGKILL)
 
 
+def dry_run(arguments: argparse.Namespace, directory: str, flags: list[str]) -> None:
+    node = Node(arguments.binary, directory, flags)
+    try:
+        node.ready_after()
+        spans = demo(arguments.binary, arguments.seconds, 0)["acknowledgedSpans"]
+        while json.loads(get("/v1/status")[1])["openTraces"] > 0:
+            time.sleep(1)
+        get("/v1/admin/flush", "POST", "{}")
+        ingest = node.cpu_seconds()
+        policy = json.loads(get("/v1/admin/policy")[1])["yaml"]
+        status, body = get("/v1/sampling/try", "POST", json.dumps({"yaml": policy}))
+        replay = node.cpu_seconds() - ingest
+    finally:
+        node.stop(signal.SIGTERM)
+    if status != http.client.OK:
+        raise SystemExit(body.decode())
+    answer = json.loads(body)
+    replayed = int(answer["receipt"]["inspectedSpans"])
+    print(f"ingest {ingest / spans * 1e6:.2f} us a span, of {spans}")
+    print(f"dry run {replay / replayed * 1e6:.2f} us a span, of {replayed}")
+    print(f"kept of {answer['traces']} traces: {answer['current']['traces']}, and {answer['tried']['traces']} in the dry run")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("what", choices=["rate", "half", "kill", "open"])
+    parser.add_argument("what", choices=["rate", "half", "kill", "open", "try"])
     parser.add_argument("--binary", default="target/release/spandrel")
     parser.add_argument("--seconds", type=int, default=120)
     parser.add_argument("--spans-per-second", type=int, default=95_000)
@@ -202,7 +226,8 @@ def main():
     parser.add_argument("--lives", type=int, default=3)
     arguments, flags = parser.parse_known_args()
     with tempfile.TemporaryDirectory(prefix="spandrel-load-", dir=".") as directory:
-        {"rate": rate, "half": half, "kill": kill, "open": hold_open}[arguments.what](arguments, directory, flags)
+        modes = {"rate": rate, "half": half, "kill": kill, "open": hold_open, "try": dry_run}
+        modes[arguments.what](arguments, directory, flags)
 
 
 if __name__ == "__main__":

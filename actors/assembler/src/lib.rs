@@ -14,6 +14,7 @@ mod collect;
 mod counting;
 mod decide;
 mod delays;
+mod dry_run;
 mod early;
 mod entry;
 mod flows;
@@ -31,6 +32,7 @@ mod symbols;
 mod view;
 
 pub use decide::Promotion;
+pub use dry_run::{Comparison, DryRun, DryRunOptions, OperationCounts};
 pub use entry::EntrySize;
 pub use flows::{FlowNews, Link, LinkedKeep, Linking, Seed};
 pub use found::{ResultFacts, Sampling};

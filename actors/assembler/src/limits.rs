@@ -20,3 +20,6 @@ pub const LATE_KEEP_MS: u64 = 60_000;
 pub const MAX_LINKED_SPANS: u32 = 10_000;
 /// Bytes that the pager and the budgets of tenants assume for a span of which only a verdict is known: about those of the demo's spans.
 pub const ASSUMED_SPAN_BYTES: u64 = 512;
+/// Most operations that a dry run remembers of a trace. An entry has at most 96, and late spans add theirs; each addition
+/// copies the set.
+pub const MAX_DRY_RUN_TRACE_OPERATIONS: usize = 256;

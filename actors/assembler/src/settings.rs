@@ -38,6 +38,18 @@ impl CompiledSettings {
         }
     }
 
+    /// Settings that only decide: spans are scanned for the keys of this policy set, and for none that a search needs.
+    #[must_use]
+    pub fn for_deciding(set: &Arc<PolicySet>) -> Self {
+        let interests = Arc::new(Interests::new([], set.keys()).with_whole(set.whole_keys()));
+        Self {
+            policies: vec![set.bind(&interests)],
+            rules: ScanRules::new(interests),
+            indexed_keys: Vec::new(),
+            keys_version: 0,
+        }
+    }
+
     /// Sets the version of the indexed keys.
     #[must_use]
     pub fn with_keys_version(self, keys_version: u32) -> Self {

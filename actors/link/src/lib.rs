@@ -75,11 +75,13 @@ pub enum PeerService {
     Counts = 10,
     /// Requests to keep linked traces, and the search for them.
     Flows = 11,
+    /// Replays of the journal under a policy that is tried.
+    DryRuns = 12,
 }
 
 impl PeerService {
     /// Every service.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Raft,
         Self::Shards,
         Self::Query,
@@ -91,6 +93,7 @@ impl PeerService {
         Self::Cold,
         Self::Counts,
         Self::Flows,
+        Self::DryRuns,
     ];
 
     /// The first protocol version with this service.
@@ -100,7 +103,7 @@ impl PeerService {
             Self::Raft | Self::Shards | Self::Query | Self::Membership => 1,
             Self::Copies | Self::Pages | Self::Inventory => 2,
             Self::Tenants => 4,
-            Self::Cold | Self::Counts | Self::Flows => 5,
+            Self::Cold | Self::Counts | Self::Flows | Self::DryRuns => 5,
         }
     }
 

@@ -20,6 +20,7 @@ pub struct PeerRouter {
     cold: Slot,
     counts: Slot,
     flows: Slot,
+    dry_runs: Slot,
 }
 
 type Slot = RwLock<Option<Arc<dyn PeerHandler>>>;
@@ -55,6 +56,7 @@ impl PeerRouter {
             PeerService::Cold => &self.cold,
             PeerService::Counts => &self.counts,
             PeerService::Flows => &self.flows,
+            PeerService::DryRuns => &self.dry_runs,
         }
     }
 }

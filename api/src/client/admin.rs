@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use spandrel_model::otlp::RulesFile;
 use spandrel_model::settings::{FileSetting, IndexedKeys, PolicyFile};
+use tonic::body::Body;
 use tower::ServiceExt;
 
 use super::{Client, ClientError, TENANT_KEY, TOKEN_KEY};
@@ -202,35 +203,39 @@ impl Client {
         request: http::request::Builder,
         body: Vec<u8>,
     ) -> Result<T, ClientError> {
+        let call = async { self.read_body(self.open_body(request, body).await?).await };
+        let body = self.in_time(call).await?;
+        serde_json::from_slice(&body).map_err(|error| self.protocol(&error))
+    }
+
+    /// Sends a request, and returns the unread body of a successful response.
+    pub(super) async fn open_body(
+        &self,
+        request: http::request::Builder,
+        body: Vec<u8>,
+    ) -> Result<Body, ClientError> {
         let request = match &self.token {
             Some(token) => request.header(TOKEN_KEY, token.as_encoded_bytes()),
             None => request,
         };
         let request = request
-            .body(tonic::body::Body::new(Full::new(Bytes::from(body))))
+            .body(Body::new(Full::new(Bytes::from(body))))
             .map_err(|error| self.protocol(&error))?;
-        let call = async {
-            let response = self
-                .transport
-                .clone()
-                .oneshot(request)
-                .await
-                .map_err(|error| ClientError::connect(&self.addr, &*error))?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), MAX_CLIENT_ANSWER_BYTES)
-                .collect()
-                .await
-                .map_err(|error| self.protocol(&error))?
-                .to_bytes();
-            Ok((status, body))
-        };
-        let (status, body) = self.in_time(call).await?;
+        let response = self.transport.clone().oneshot(request).await;
+        let response = response.map_err(|error| ClientError::connect(&self.addr, &*error))?;
+        let status = response.status();
         if status.is_success() {
-            return serde_json::from_slice(&body).map_err(|error| self.protocol(&error));
+            return Ok(response.into_body());
         }
+        let body = self.read_body(response.into_body()).await?;
         match serde_json::from_slice::<ErrorBody>(&body) {
             Ok(body) => Err(ClientError::from_detail(body.error)),
             Err(_) => Err(ClientError::foreign(&self.addr, status)),
         }
+    }
+
+    async fn read_body(&self, body: Body) -> Result<Bytes, ClientError> {
+        let body = Limited::new(body, MAX_CLIENT_ANSWER_BYTES).collect().await;
+        Ok(body.map_err(|error| self.protocol(&error))?.to_bytes())
     }
 }

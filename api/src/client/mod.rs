@@ -8,6 +8,7 @@ mod cluster;
 mod cold;
 mod connection;
 mod doctor;
+mod dry_run;
 mod error;
 mod export;
 mod flow;

@@ -5,6 +5,7 @@ mod cluster;
 mod cold;
 mod compare;
 mod doctor;
+mod dry_run;
 mod flow;
 mod index;
 mod outline;
@@ -33,6 +34,10 @@ pub use self::cold::{
 };
 pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
 pub use self::doctor::{DoctorResponse, Finding, FindingExample};
+pub use self::dry_run::{
+    ChangedTraces, DRY_RUN_LINES, DryRunLine, DryRunRequest, DryRunResponse, DryRunWindow,
+    KeptVolume, LostOperation, TriedPolicy,
+};
 pub use self::flow::{FlowResponse, FlowTrace, Handover, HandoverSpan};
 pub use self::index::{IndexedKeysResponse, SetIndexedKeysRequest};
 pub use self::outline::{

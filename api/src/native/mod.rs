@@ -12,6 +12,7 @@ mod names;
 mod outline;
 mod pages;
 mod query;
+mod sampling;
 mod search;
 mod service_metrics;
 mod services;
@@ -119,6 +120,11 @@ fn traces() -> Routes<Native> {
         .add(READ, "/v1/traces/distribution", get(survey::distribution))
         .add(READ, "/v1/traces/differences", get(survey::differences))
         .add(READ, "/v1/sampling/outcomes", get(survey::outcomes))
+        .add(
+            READ,
+            "/v1/sampling/try",
+            post(sampling::dry_run::try_policy),
+        )
         .add(READ, "/v1/traces/id", get(traces::named))
         .add(READ, "/v1/traces/{trace_id}", get(traces::trace))
         .add(READ, "/v1/traces/{trace_id}/promote", post(traces::promote))
@@ -289,6 +295,7 @@ async fn observe(request: Request, next: Next) -> Response {
         Some(rest) if rest.starts_with("traces/") => "trace",
         Some("services/statistics" | "services/map" | "services/metrics") => "statistics",
         Some(rest) if rest.starts_with("services") || rest.starts_with("tags") => "names",
+        Some("sampling/try") => "dry_run",
         Some("doctor") => "doctor",
         Some("query/series") => "series",
         Some("query/read" | "query/complete") => "names",

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use spandrel_model::cold::Cold;
+use spandrel_model::policy::dry_run::DryRuns;
 use spandrel_model::ports::{Admin, Ingest, Query};
 use spandrel_model::tenancy::{Access, Tenants};
 
@@ -21,6 +22,8 @@ pub struct Ports {
     pub tenants: Arc<dyn Tenants>,
     /// Operates the cold tier.
     pub cold: Arc<dyn Cold>,
+    /// Tries policies on recent traces.
+    pub dry_runs: Arc<dyn DryRuns>,
     /// Renders the metrics of the process in Prometheus' text format.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
 }

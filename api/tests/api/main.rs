@@ -13,6 +13,7 @@ mod client;
 mod cold;
 mod credit;
 mod doctor;
+mod dry_run;
 mod flow;
 mod hints;
 mod native;

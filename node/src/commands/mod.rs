@@ -6,6 +6,7 @@ pub mod cold;
 pub mod config;
 pub mod demo;
 pub mod doctor;
+mod dry_run;
 pub mod index;
 pub mod node;
 pub mod node_join;

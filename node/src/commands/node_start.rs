@@ -101,6 +101,7 @@ pub async fn run(
         access,
         tenants: node.tenants(),
         cold: node.cold(),
+        dry_runs: node.dry_runs(),
         metrics: Arc::new({
             let (metrics, passing_gauges) = (metrics.clone(), node.passing_gauges());
             move || metrics.render(&passing_gauges)

@@ -10,6 +10,7 @@ use spandrel_model::policy::{Import, PolicySet, import_collector};
 use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::text_file::check_yaml_for;
 
+use super::dry_run::{self, DryRunArgs};
 use super::scope::Scope;
 use super::{answer, connect, print_json, setting};
 use crate::cli::ClientArgs;
@@ -34,6 +35,8 @@ pub enum PolicyCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Show what a policy file would have kept and lost of the recent traces, without changing anything
+    Try(DryRunArgs),
     /// Turn a Collector's tail_sampling settings into a policy file on standard output
     Import {
         /// The Collector's YAML
@@ -57,7 +60,7 @@ pub enum PolicyCommand {
 impl PolicyCommand {
     pub(super) fn scope(&mut self) -> Scope<'_> {
         match self {
-            Self::Import { .. } | Self::Check { .. } => Scope::AsGiven,
+            Self::Import { .. } | Self::Check { .. } | Self::Try(_) => Scope::AsGiven,
             Self::Show(client) | Self::Apply { client, .. } => Scope::Cluster(
                 "One file has the policies of all tenants (`spandrel policy show` prints it). Those for one have the condition `{type: tenant, values: [NAME]}`",
                 client,
@@ -80,6 +83,7 @@ pub async fn run(command: PolicyCommand) -> anyhow::Result<()> {
             let text = format!("in force as version {}\n", policy.version);
             answer(&args, &policy, &text)
         }
+        PolicyCommand::Try(args) => dry_run::run(args).await,
         PolicyCommand::Import { file, json } => {
             let shown = || format!("collector file `{}`", file.display());
             let yaml = text_file::read(&file).with_context(shown)?;

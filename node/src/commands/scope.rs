@@ -142,6 +142,7 @@ mod tests {
         for line in [
             "query search",
             "demo",
+            "policy try f",
             "cold restore --from -2d --to -1d",
             "rules check f --recent 10",
             "tenant show billing",

@@ -181,6 +181,10 @@ pub const MAX_REGEX_BYTES: usize = 256 * 1_024;
 pub const MAX_REGEX_DEPTH: u32 = 50;
 /// Shortest wait before a decision, in milliseconds: the spans of one trace do not arrive closer together.
 pub const MIN_DECISION_MS: u64 = 10;
+/// Examples that a dry run gives of the traces that would be gained or lost: enough to open a few.
+pub const DRY_RUN_EXAMPLES: usize = 10;
+/// Most operations that a dry run lists as lost: with the longest names they take 200 KiB.
+pub const MAX_LOST_OPERATIONS: usize = 100;
 /// Longest wait before a decision, in milliseconds: an hour, the default recovery window of the journal.
 pub const MAX_DECISION_MS: u64 = 3_600_000;
 /// Highest rate of a limit, per second (spans, traces or bytes): keeps fixed-point levels far from overflow.

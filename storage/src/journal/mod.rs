@@ -25,6 +25,7 @@ mod record;
 mod recovery;
 mod slice;
 mod store;
+mod timeline;
 mod upkeep;
 mod walk;
 pub(crate) mod wire;
@@ -44,6 +45,7 @@ pub use horizon::VerdictReader;
 pub use journal::Journal;
 pub use options::JournalOptions;
 pub use record::{FrameId, LsnRange, RecordHead, RecordKind, SliceInfo};
+pub use timeline::FrameOutline;
 pub use walk::Walk;
 
 /// Renames an unusable file so that it is never opened again but remains available for analysis.

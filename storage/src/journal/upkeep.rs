@@ -1,6 +1,7 @@
 //! Maintenance outside of commits: creates the next slice in advance, seals slices and trims the journal.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use spandrel_model::ids::{Lsn, ShardId, UnixNanos};
 
@@ -82,6 +83,8 @@ impl Journal {
             if !info.closed || info.shards.iter().any(needed) || !(old || bytes > max_bytes) {
                 break;
             }
+            self.trimmed_until
+                .fetch_max(last_commit.0, Ordering::Relaxed);
             self.forget(&slice);
             self.remove(&slice)?;
             bytes = bytes.saturating_sub(info.allocated_bytes);

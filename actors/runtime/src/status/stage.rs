@@ -26,16 +26,18 @@ pub enum Stage {
     Archive,
     /// Saving and copying the counts of services. The counting itself is a part of `Assemble`.
     Count,
+    /// Replaying the journal under a policy that is tried.
+    DryRun,
 }
 
 /// One counter per stage, looked up once.
-pub(crate) struct StageCounters([Counter; 11]);
+pub(crate) struct StageCounters([Counter; 12]);
 
 impl StageCounters {
     pub(crate) fn new() -> Self {
         let names = [
             "scan", "frame", "commit", "assemble", "page", "index", "seal", "query", "copy",
-            "archive", "count",
+            "archive", "count", "dry_run",
         ];
         Self(names.map(|stage| counter!("spandrel_stage_cpu_nanoseconds_total", "stage" => stage)))
     }

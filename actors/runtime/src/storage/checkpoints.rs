@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use spandrel_model::ids::{Lsn, ShardId, Term};
+use spandrel_model::ids::{Lsn, ShardId, Term, UnixNanos};
 use spandrel_storage::journal::{Journal, JournalError};
 
 /// The checkpoints of all shards.
@@ -25,6 +25,8 @@ struct Current {
     committed: AtomicU64,
     complete_after: AtomicU64,
     discarded: AtomicU64,
+    /// When the shard last started anew in this process; 0 if it has not. It is not written.
+    reset_time: AtomicU64,
 }
 
 /// The checkpoint of a shard.
@@ -77,6 +79,7 @@ impl Current {
             committed: AtomicU64::new(written.committed.0),
             complete_after: AtomicU64::new(written.complete_after.0),
             discarded: AtomicU64::new(written.discarded.0),
+            reset_time: AtomicU64::new(0),
         }
     }
 
@@ -153,6 +156,18 @@ impl Checkpoints {
         let current = self.current(shard);
         current.complete_after.store(from.0, Ordering::Relaxed);
         self.discard(shard, term);
+    }
+
+    /// Reports the time of a [`Self::reset`].
+    pub fn set_reset_time(&self, shard: ShardId, now: UnixNanos) {
+        let time = &self.current(shard).reset_time;
+        time.store(now.0, Ordering::Relaxed);
+    }
+
+    /// When the shard last started anew; `None` if it has not in this process.
+    pub fn reset_time(&self, shard: ShardId) -> Option<UnixNanos> {
+        let time = self.current(shard).reset_time.load(Ordering::Relaxed);
+        (time > 0).then_some(UnixNanos(time))
     }
 
     /// Reports that the node is in sync with the shard in this term. If the state was discarded in an earlier term, a

@@ -137,6 +137,7 @@ impl WriterState {
         if begin.fill {
             let (checkpoints, from) = (&shared.storage.checkpoints, keep.max(begin.settled));
             checkpoints.reset(begin.shard, from, begin.term);
+            checkpoints.set_reset_time(begin.shard, shared.env.now());
             let committed = follower.take_settled(settled).into_iter();
             let commits = committed.map(|(lsn, record)| record.into_commit(lsn));
             let commits = commits.collect();

@@ -3,6 +3,7 @@
 pub mod fake_access;
 mod fake_cold;
 pub mod fake_counts;
+pub mod fake_dry_runs;
 mod fake_settings;
 pub mod http_client;
 mod node;

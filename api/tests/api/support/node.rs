@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::support::fake_cold::FakeCold;
+use crate::support::fake_dry_runs::FakeDryRuns;
 use crate::support::http_client::{Answer, send};
 use crate::support::{Fake, bind};
 
@@ -19,6 +20,7 @@ use crate::support::{Fake, bind};
 pub struct Node {
     pub fake: Arc<Fake>,
     pub cold: Arc<FakeCold>,
+    pub dry_runs: Arc<FakeDryRuns>,
     pub http: SocketAddr,
     pub otlp_grpc: SocketAddr,
     pub otlp_http: SocketAddr,
@@ -43,6 +45,7 @@ impl Node {
             otlp_http: bind().await,
         };
         let (fake, cold) = (Arc::new(fake), Arc::new(FakeCold::default()));
+        let dry_runs = Arc::new(FakeDryRuns::default());
         let ports = Ports {
             ingest: fake.clone(),
             query: fake.clone(),
@@ -50,6 +53,7 @@ impl Node {
             access: fake.access.clone(),
             tenants: fake.access.clone(),
             cold: cold.clone(),
+            dry_runs: dry_runs.clone(),
             metrics: Arc::new(|| "spandrel_test 1\n".to_owned()),
         };
         let address = |listener: &TcpListener| listener.local_addr().unwrap();
@@ -68,6 +72,7 @@ impl Node {
         Self {
             fake,
             cold,
+            dry_runs,
             http,
             otlp_grpc,
             otlp_http,

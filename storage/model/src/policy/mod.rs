@@ -10,6 +10,7 @@
 
 mod compile;
 mod decide;
+pub mod dry_run;
 mod error;
 mod flows;
 mod import;

@@ -18,6 +18,36 @@ impl BlockStore {
         self.sum_by_tenant(bucket, &|_, bytes| bytes)
     }
 
+    /// The spans and the bytes of the pages of a tenant in a block.
+    ///
+    /// # Errors
+    /// As [`Self::tenant_bytes`].
+    pub fn spans_and_bytes(
+        &self,
+        bucket: Bucket,
+        tenant: &TenantId,
+    ) -> Result<(u64, u64), BlockError> {
+        panic_as_damage(|| {
+            let view = self.view(bucket)?;
+            let Some(number) = view
+                .table(TENANTS)?
+                .get(tenant.as_str())?
+                .map(|it| it.value())
+            else {
+                return Ok((0, 0));
+            };
+            let (mut spans, mut bytes) = (0, 0);
+            let mut order = KeyOrder::of_table("list of pages");
+            for row in view.table(PAGES)?.range((number, 0)..=(number, u64::MAX))? {
+                let (key, page) = row?;
+                order.check(key.value(), true)?;
+                spans += u64::from(page.value().0);
+                bytes += u64::from(page.value().1);
+            }
+            Ok((spans, bytes))
+        })
+    }
+
     /// Sums up a measure of the pages of each tenant. `measure` gets the number of a page and its bytes.
     ///
     /// # Errors

@@ -81,8 +81,21 @@ impl Frame {
     /// # Errors
     /// [`JournalError::Invalid`] as for [`Self::batch`].
     pub fn batches(&self, interests: &Interests) -> Result<Vec<FrameBatch>, JournalError> {
+        self.batches_of(interests, &|_| true)
+    }
+
+    /// The same for the records whose index `wanted` accepts; the spans of others are not scanned.
+    ///
+    /// # Errors
+    /// As [`Self::batches`].
+    pub fn batches_of(
+        &self,
+        interests: &Interests,
+        wanted: &dyn Fn(usize) -> bool,
+    ) -> Result<Vec<FrameBatch>, JournalError> {
         let mut groups: Vec<(&TenantId, UnixNanos, Vec<usize>)> = Vec::new();
-        for (number, body) in self.bodies.iter().enumerate() {
+        let records = self.bodies.iter().enumerate();
+        for (number, body) in records.filter(|(number, _)| wanted(*number)) {
             let Body::Spans {
                 tenant,
                 received_at,

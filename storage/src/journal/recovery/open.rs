@@ -86,6 +86,7 @@ impl Journal {
             discarded: RwLock::new(checkpoints.discarded()?),
             checkpoints,
             opened_at: now,
+            trimmed_until: 0.into(),
         };
         journal.create_spare(now)?;
         Ok((journal, found.corrupt))

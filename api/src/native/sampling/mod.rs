@@ -1,0 +1,4 @@
+//! The routes that show the effect and the cost of sampling.
+
+pub(super) mod dry_run;
+mod trial;

@@ -1,0 +1,191 @@
+//! Runs a dry run, and turns its sums into daily figures and notes.
+
+use std::time::Duration;
+
+use spandrel_model::amount::{SECONDS_PER_DAY, counted};
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::policy::PolicySet;
+use spandrel_model::policy::dry_run::{
+    Changed, DryRunAnswer, DryRunRequest, DryRunTally, DryRuns, Volume,
+};
+
+use crate::dto::{
+    ChangedTraces, DryRunResponse, DryRunWindow, KeptVolume, LostOperation, TriedPolicy,
+};
+use crate::input::time::{Instant, nanos_to_ms};
+use crate::limits::MIN_DISK_SAMPLE_SPANS;
+use crate::wire::proto;
+
+/// A request, with the properties of its file that the response names.
+pub(super) struct Trial {
+    request: DryRunRequest,
+    policies: Vec<String>,
+    has_rate_limits: bool,
+    has_flows: bool,
+}
+
+impl Trial {
+    pub(super) fn new(
+        tenant: TenantId,
+        may_read_all: bool,
+        set: &PolicySet,
+        last: Duration,
+    ) -> Self {
+        Self {
+            request: DryRunRequest {
+                tenant,
+                may_read_all,
+                yaml: set.yaml().to_owned(),
+                idle_ms: set.decision_idle_ms(),
+                last,
+            },
+            policies: set.policy_names().map(str::to_owned).collect(),
+            has_rate_limits: set.has_rate_limits(),
+            has_flows: set.flows().is_some(),
+        }
+    }
+
+    pub(super) async fn run(
+        self,
+        port: &dyn DryRuns,
+        progress: &(dyn Fn(f64) + Send + Sync),
+    ) -> Result<DryRunResponse, PortError> {
+        let answer = port.run(self.request.clone(), progress).await?;
+        Ok(self.response(answer))
+    }
+
+    fn response(self, answer: DryRunAnswer) -> DryRunResponse {
+        let notes = [self.window_notes(&answer), self.trace_notes(&answer.tally)].concat();
+        let (from, to, tally) = (answer.receipt.from, answer.receipt.to, answer.tally);
+        let nanos = to.since(from);
+        let policies = self.policies.into_iter().enumerate();
+        let policies = policies.map(|(ordinal, policy)| {
+            let sums = tally.policies.get(ordinal).copied().unwrap_or_default();
+            TriedPolicy {
+                policy,
+                kept_traces: sums.kept.traces,
+                dropped_traces: sums.dropped,
+                bytes_per_day: per_day(sums.kept.bytes, nanos),
+            }
+        });
+        let lost_operations = answer.lost_operations.into_iter();
+        let lost_operations = lost_operations.map(|lost| LostOperation {
+            service: lost.service,
+            operation: lost.operation,
+            traces: lost.traces,
+        });
+        DryRunResponse {
+            window: DryRunWindow {
+                from: Instant(from),
+                to: Instant(to),
+                seconds: nanos_to_ms(nanos) / 1_000.0,
+            },
+            traces: tally.traces,
+            current: kept(tally.current, &tally, nanos),
+            tried: kept(tally.tried, &tally, nanos),
+            policies: policies.collect(),
+            gained: changed(&tally.gained),
+            lost: changed(&tally.lost),
+            lost_errors: changed(&tally.lost_errors),
+            lost_operations: lost_operations.collect(),
+            promoted_traces: tally.promoted,
+            linked_traces: tally.linked,
+            undecided_traces: tally.undecided,
+            over_budget_traces: tally.over_budget,
+            notes,
+            receipt: proto::Receipt::from(answer.receipt).into(),
+        }
+    }
+
+    fn window_notes(&self, answer: &DryRunAnswer) -> Vec<String> {
+        let is_empty = answer.receipt.from >= answer.receipt.to;
+        let notes = [
+            (
+                !answer.receipt.complete,
+                "Some traces are missing from all figures: the receipt names the nodes.",
+            ),
+            (
+                is_empty,
+                "The window is empty: the journals hold nothing that is older than `decision.idle`.",
+            ),
+            (
+                !is_empty,
+                "Daily figures extrapolate this window; traffic at other times of the day may differ.",
+            ),
+            (
+                answer.begins_late && !is_empty,
+                "The window begins later than was asked for, because the journals reach no further back.",
+            ),
+            (
+                answer.ends_early,
+                "The window ends early, because a node has replayed as much as it may; a shorter period shows newer traces.",
+            ),
+            (
+                self.has_rate_limits && !self.request.may_read_all,
+                "Only this tenant was replayed, against the whole of each rate limit; it would get less while other tenants send.",
+            ),
+        ];
+        let notes = notes.into_iter().filter(|(applies, _)| *applies);
+        notes.map(|(_, note)| note.to_owned()).collect()
+    }
+
+    fn trace_notes(&self, tally: &DryRunTally) -> Vec<String> {
+        let linked = if self.has_flows {
+            "kept as linked to a failed one, and counted as dropped: links are not replayed"
+        } else {
+            "kept as linked to a failed one, and counted as dropped; this file keeps no linked traces"
+        };
+        let counts = [
+            (
+                tally.over_budget,
+                "kept by the file, but would be dropped by the tenant's `kept_bytes_per_day`",
+            ),
+            (tally.linked, linked),
+            (tally.promoted, "promoted, and left out"),
+            (tally.undecided, "not decided yet, and left out"),
+            (
+                tally.of_earlier_policy,
+                "decided by an earlier version of the policy than the one in force",
+            ),
+            (
+                tally.with_unlisted_operations,
+                "too varied to compare all operations, so the list of lost operations may be inexact",
+            ),
+        ];
+        let counts = counts.into_iter().filter(|(traces, _)| *traces > 0);
+        let note =
+            |(traces, text)| format!("{} {text}.", counted(traces, "trace was", "traces were"));
+        counts.map(note).collect()
+    }
+}
+
+/// `value * numerator / denominator`; 0 without a denominator.
+fn scaled(value: u64, numerator: u64, denominator: u64) -> u64 {
+    let scaled = (u128::from(value) * u128::from(numerator)).checked_div(denominator.into());
+    u64::try_from(scaled.unwrap_or(0)).unwrap_or(u64::MAX)
+}
+
+fn per_day(amount: u64, window_nanos: u64) -> u64 {
+    let day = SECONDS_PER_DAY * UnixNanos::PER_SECOND;
+    scaled(amount, day, window_nanos)
+}
+
+fn kept(volume: Volume, tally: &DryRunTally, window_nanos: u64) -> KeptVolume {
+    let spans_per_day = per_day(volume.spans, window_nanos);
+    let disk = scaled(spans_per_day, tally.stored_bytes, tally.stored_spans);
+    KeptVolume {
+        traces: volume.traces,
+        bytes: volume.bytes,
+        bytes_per_day: per_day(volume.bytes, window_nanos),
+        disk_bytes_per_day: (tally.stored_spans >= MIN_DISK_SAMPLE_SPANS).then_some(disk),
+    }
+}
+
+fn changed(changed: &Changed) -> ChangedTraces {
+    let examples = changed.examples.iter();
+    ChangedTraces {
+        traces: changed.traces,
+        examples: examples.map(|(_, id)| id.to_string()).collect(),
+    }
+}

@@ -1,0 +1,66 @@
+//! Dry runs with a fixed result.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::policy::dry_run::{DryRunAnswer, DryRunRequest, DryRuns, Volume};
+use spandrel_model::search::Receipt;
+use tokio::sync::Notify;
+
+/// A run over this period fails.
+pub const FAILS: Duration = Duration::from_secs(1);
+/// A run over this period never ends.
+pub const HANGS: Duration = Duration::from_secs(2);
+
+#[derive(Default)]
+pub struct FakeDryRuns {
+    pub requests: Mutex<Vec<DryRunRequest>>,
+    /// A run that hangs was dropped.
+    pub abandoned: Notify,
+}
+
+struct NotifyOnDrop<'a>(&'a Notify);
+
+impl Drop for NotifyOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.notify_one();
+    }
+}
+
+#[async_trait]
+impl DryRuns for FakeDryRuns {
+    async fn run(
+        &self,
+        request: DryRunRequest,
+        progress: &(dyn Fn(f64) + Send + Sync),
+    ) -> Result<DryRunAnswer, PortError> {
+        let last = request.last;
+        self.requests.lock().push(request);
+        progress(0.4);
+        tokio::task::yield_now().await;
+        if last == FAILS {
+            return Err(PortError::unavailable("pressure", "short of memory", 1));
+        }
+        if last == HANGS {
+            let _guard = NotifyOnDrop(&self.abandoned);
+            return std::future::pending().await;
+        }
+        let mut answer = DryRunAnswer {
+            receipt: Receipt::empty(UnixNanos(0), UnixNanos(600 * UnixNanos::PER_SECOND)),
+            ..DryRunAnswer::default()
+        };
+        let tally = &mut answer.tally;
+        tally.tried = Volume {
+            traces: 2,
+            spans: 10,
+            bytes: 5_000,
+        };
+        tally.policy(0).kept = tally.tried;
+        tally.lost.count(UnixNanos(1), TraceId([1; 16]));
+        (tally.traces, tally.stored_spans, tally.stored_bytes) = (3, 2_000, 200_000);
+        Ok(answer)
+    }
+}
