@@ -111,6 +111,10 @@ pub const DEFAULT_SHOWN_SPANS: usize = 3;
 pub const MAX_SHOWN_SPANS: usize = 100;
 /// Exemplars of a native answer with series by default: about one for every second step.
 pub const DEFAULT_SERIES_EXEMPLARS: usize = 100;
+/// Rows of an answer about cost by default: one screen.
+pub const DEFAULT_LISTED_COSTS: usize = 20;
+/// Most rows of such an answer. The others are summed up.
+pub const MAX_LISTED_COSTS: usize = 1_000;
 /// Nanoseconds that a search looks back by default: an hour.
 pub const DEFAULT_LOOKBACK_NANOS: u64 = 3_600 * 1_000_000_000;
 /// Longest query string in bytes.

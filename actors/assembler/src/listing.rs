@@ -14,6 +14,8 @@ pub struct LiveTrace {
     pub trace_id: TraceId,
     /// The bucket of the block that gets these spans if the trace is kept.
     pub bucket: Bucket,
+    /// False while it is open.
+    pub is_kept: bool,
     /// The probability with which it was kept, in 2^-32; certain while it is open.
     pub probability: u64,
     /// No span in the records starts before the first time or after the second.
@@ -60,6 +62,7 @@ fn live_trace(entry: &Entry) -> LiveTrace {
     LiveTrace {
         trace_id: entry.trace_id,
         bucket,
+        is_kept: matches!(entry.phase, Phase::Kept(_)),
         probability,
         starts,
         span_count,

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod cold;
+mod cost;
 mod generated;
 mod indexed_keys;
 mod large_trace;

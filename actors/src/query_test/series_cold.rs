@@ -42,7 +42,7 @@ const QUERIES: [&str; 7] = [
     "{} | count() > 1 | compare({ span.order = \"2-2\" })",
 ];
 
-async fn one_node(policy: &str) -> (Cluster, TestNode, Arc<MemoryStore>) {
+pub(super) async fn one_node(policy: &str) -> (Cluster, TestNode, Arc<MemoryStore>) {
     let cluster = Cluster::new();
     let mut options = cluster.options(1, NodeStart::Found);
     options.seed.policy_yaml = policy.to_owned();

@@ -2,6 +2,7 @@
 
 pub(crate) mod budget;
 pub(crate) mod completion;
+pub(crate) mod cost;
 pub(crate) mod cuts;
 pub(crate) mod doctor;
 pub(crate) mod find;

@@ -4,6 +4,7 @@ mod access;
 mod cluster;
 mod cold;
 mod compare;
+mod cost;
 mod doctor;
 mod dry_run;
 mod flow;
@@ -33,6 +34,7 @@ pub use self::cold::{
     ColdRestoreRequest, NodeStorage,
 };
 pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
+pub use self::cost::{CostAmount, CostResponse, CostRow};
 pub use self::doctor::{DoctorResponse, Finding, FindingExample};
 pub use self::dry_run::{
     ChangedTraces, DRY_RUN_LINES, DryRunLine, DryRunRequest, DryRunResponse, DryRunWindow,

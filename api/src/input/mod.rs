@@ -1,6 +1,7 @@
 //! Parses and checks the text that people type: ids, times, conditions and cursors.
 
 pub(crate) mod conditions;
+pub(crate) mod cost;
 pub(crate) mod cursor;
 pub(crate) mod doctor;
 pub(crate) mod error;

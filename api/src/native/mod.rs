@@ -133,6 +133,7 @@ fn traces() -> Routes<Native> {
         .add(READ, "/v1/traces/{trace_id}/find", get(find::find))
         .add(READ, "/v1/traces/{trace_id}/flow", get(traces::flow))
         .add(READ, "/v1/doctor", get(doctor::doctor))
+        .add(READ, "/v1/cost", get(sampling::cost::cost))
         .add(READ, "/v1/query/read", get(query::read))
         .add(READ, "/v1/query/complete", get(query::complete))
         .add(READ, "/v1/query/series", get(query::series))
@@ -297,7 +298,7 @@ async fn observe(request: Request, next: Next) -> Response {
         Some(rest) if rest.starts_with("services") || rest.starts_with("tags") => "names",
         Some("sampling/try") => "dry_run",
         Some("doctor") => "doctor",
-        Some("query/series") => "series",
+        Some("query/series" | "cost") => "series",
         Some("query/read" | "query/complete") => "names",
         Some(_) => "admin",
         None if path.starts_with("/api/") || path.starts_with("/tempopb.") => "tempo",

@@ -58,12 +58,13 @@ pub(super) async fn tags_v2(
     })
 }
 
-/// The intrinsics that Tempo offers. Those of the tree can be queried, but are of no use in a menu of filters.
+/// The intrinsics that Tempo offers. It has no `span:size`, and the fields of the tree are of no use in a menu of filters.
 fn intrinsics() -> BTreeSet<String> {
     let offered = Field::intrinsics().filter(|(_, field)| {
         !matches!(
             field,
-            Field::ChildCount
+            Field::Size
+                | Field::ChildCount
                 | Field::NestedSetLeft
                 | Field::NestedSetRight
                 | Field::NestedSetParent

@@ -35,7 +35,7 @@ impl From<Value> for proto::QueryValue {
 }
 
 /// The recursion is bounded: prost decodes no message with more than 100 levels.
-fn json(value: proto::QueryValue) -> Json {
+pub(crate) fn json(value: proto::QueryValue) -> Json {
     use query_value::Value as Wire;
     match value.value {
         None => Json::Null,

@@ -11,6 +11,7 @@ mod access;
 mod analyses;
 mod client;
 mod cold;
+mod cost;
 mod credit;
 mod doctor;
 mod dry_run;

@@ -56,7 +56,7 @@ pub struct DoctorArgs {
     pub client: ClientArgs,
 }
 
-fn instant(text: &str) -> Result<UnixNanos, String> {
+pub(super) fn instant(text: &str) -> Result<UnixNanos, String> {
     parse_time(text, now()).map_err(|error| format!("it {error}"))
 }
 

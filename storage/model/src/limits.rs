@@ -216,6 +216,9 @@ pub const DEFAULT_STEPS: u64 = 240;
 pub const MAX_STEPS: usize = 11_000;
 /// Most series of a query, before `topk` and filters too. No chart shows more.
 pub const MAX_SERIES: usize = 10_000;
+/// Most values or keys whose cost is known one by one. Beyond them the smaller half becomes one sum, so that a field with a
+/// value for each span takes about 1 MB besides its labels.
+pub const MAX_COST_ROWS: usize = 10_000;
 /// Most series times steps of a query: 8 MB of counts on each node, and about 40 MB of JSON.
 pub const MAX_SAMPLES: usize = 1_000_000;
 /// Memory of the label values of all series of an aggregation in bytes: 400 for each of `MAX_SERIES`.

@@ -14,7 +14,7 @@ use crate::ids::{NodeId, TenantId, TraceId, UnixNanos};
 use crate::search::{
     MissingPart, NamesAnswer, NamesRequest, SearchAnswer, SearchRequest, TraceState,
 };
-use crate::series::{SeriesAnswer, SeriesRequest};
+use crate::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesRequest};
 use crate::services::{MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest};
 use crate::settings::{ClusterSetting, Stored, StoredSettings, Update};
 use crate::tenancy::{Author, Limit};
@@ -235,6 +235,12 @@ pub trait Query: Send + Sync {
     /// # Errors
     /// As [`Query::search`]; `Invalid` when the result would have too many series or samples.
     async fn series(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError>;
+
+    /// Adds up the bytes of kept spans, by the values of a field or by attribute key.
+    ///
+    /// # Errors
+    /// As [`Query::search`]; `Invalid` for a field that needs the whole trace.
+    async fn cost(&self, request: CostRequest) -> Result<CostAnswer, PortError>;
 
     /// Lists services, operations, tags or tag values.
     ///

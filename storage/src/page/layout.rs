@@ -133,6 +133,22 @@ impl Head {
         self.groups.iter().map(|group| group.raw_len).sum()
     }
 
+    /// Bytes of the whole page.
+    pub(crate) fn disk_bytes(&self) -> usize {
+        let last = self.groups.last();
+        last.map_or(0, |group| group.offset + group.stored_len)
+    }
+
+    /// Bytes of the column for a step after compression. The columns of a group count as equally compressible.
+    #[allow(clippy::cast_precision_loss)] // a page has far fewer than 2^52 bytes
+    pub(crate) fn disk_bytes_of(&self, step: Step) -> f64 {
+        let of_place = |place: Place| {
+            let group = self.groups.get(place.group)?;
+            Some(place.len as f64 * group.stored_len as f64 / group.raw_len.max(1) as f64)
+        };
+        self.place(step).and_then(of_place).unwrap_or(0.0)
+    }
+
     /// The verified and decompressed head, and the offset of the first group.
     fn unpacked(bytes: &[u8]) -> Result<(Bytes, usize), PageError> {
         let prefix = Prefix::read(bytes)?;

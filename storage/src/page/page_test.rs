@@ -1,12 +1,16 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing)]
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use proptest::prelude::*;
 use prost::Message;
-use spandrel_model::evaluate::{MessageRows, SpanRows};
+use spandrel_model::evaluate::{Accumulator, MessageRows, SpanRows};
+use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::query::Field;
+use spandrel_model::series::{CostBy, CostRequest, SeriesRequest};
 
 use super::testing::{OwnedContext, OwnedFragment, any_edit, contexts, fragments, legal_edit};
 use super::*;
@@ -59,6 +63,10 @@ fn assert_rebuilt(page: &EncodedPage, fragments: Vec<OwnedFragment>) {
     let decoded = decode(page);
     let fragments = sorted(fragments);
     assert_eq!(decoded.len(), fragments.len());
+    let mut reader = PageReader::open(&page.bytes).unwrap();
+    let sizes = decoded.iter().flatten().map(|(_, span)| span.len());
+    assert_eq!(reader.span_sizes().unwrap(), Vec::from_iter(sizes));
+    assert_eq!(reader.head.disk_bytes(), page.bytes.len());
     for (decoded, fragment) in decoded.iter().zip(&fragments) {
         assert_eq!(decoded.len(), fragment.spans.len());
         for ((context, span), (number, original)) in decoded.iter().zip(&fragment.spans) {
@@ -76,6 +84,23 @@ fn values(rows: &mut dyn SpanRows, field: &Field) -> Vec<spandrel_model::query::
     let column = rows.column(field).unwrap();
     (0..rows.len())
         .map(|row| column.value(row).clone())
+        .collect()
+}
+
+/// The spans and bytes of each attribute key, if every third row does not count.
+fn key_sizes(rows: &mut dyn SpanRows) -> BTreeMap<spandrel_model::query::Value, (f64, f64)> {
+    let request = SeriesRequest::from(CostRequest {
+        tenant: TenantId::default(),
+        by: CostBy::Key,
+        from: UnixNanos(0),
+        to: UnixNanos(u64::MAX),
+        timeout_ms: 1,
+    });
+    let mut sums = Accumulator::new(request.query.aggregations()[0], request.steps, 0);
+    let weights = Vec::from_iter((1..=rows.len()).map(|row| f64::from(row % 3 > 0)));
+    sums.add(rows, &weights, &|_| TraceId([0; 16])).unwrap();
+    let rows = sums.into_costs().unwrap().rows.into_iter();
+    rows.map(|(key, cost)| (key, (cost.spans, cost.bytes)))
         .collect()
 }
 
@@ -113,6 +138,7 @@ proptest! {
         for field in intrinsics.chain(attributes).filter(|field| !field.needs_trace()) {
             prop_assert_eq!(values(&mut rows, &field), values(&mut messages, &field), "{}", field);
         }
+        prop_assert_eq!(key_sizes(&mut rows), key_sizes(&mut messages));
     }
 
     #[test]

@@ -141,6 +141,7 @@ fn read_columns(rows: &mut PageRows<'_, '_>) {
         Field::Status,
         Field::StatusMessage,
         Field::Duration,
+        Field::Size,
         Field::SpanId,
         Field::ParentId,
         Field::TraceId,

@@ -34,7 +34,7 @@ use spandrel_model::ports::{DecisionView, Query, TraceLookup};
 use spandrel_model::search::{
     ColdReads, MissingPart, NamesAnswer, NamesRequest, Receipt, SearchAnswer, SearchRequest,
 };
-use spandrel_model::series::{SeriesAnswer, SeriesRequest};
+use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesRequest};
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
 };
@@ -105,6 +105,13 @@ impl Query for Coordinator {
     async fn series(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
         let started = self.now();
         let answer = self.compute(request).await;
+        self.observe("series", started);
+        answer
+    }
+
+    async fn cost(&self, request: CostRequest) -> Result<CostAnswer, PortError> {
+        let started = self.now();
+        let answer = self.add_up_cost(request).await;
         self.observe("series", started);
         answer
     }

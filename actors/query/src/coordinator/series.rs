@@ -1,4 +1,4 @@
-//! Time series over the cluster: each cell is counted by exactly one node, and the sums are merged.
+//! Time series and cost over the cluster: each cell is counted by exactly one node, and the sums are merged.
 //!
 //! Sums cannot be told apart once they are added. So the cells of a node go to another one only after it has failed or its
 //! answer was discarded, and never because it is late.
@@ -12,11 +12,11 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::evaluate::{check_series, finish};
+use spandrel_model::evaluate::{Accumulator, SeriesError, check_series, finish};
 use spandrel_model::ids::{Bucket, NodeId};
 use spandrel_model::limits::MAX_EXEMPLARS;
 use spandrel_model::search::{MissingPart, Receipt, add_missing};
-use spandrel_model::series::{SeriesAnswer, SeriesRequest};
+use spandrel_model::series::{CostAnswer, CostBy, CostRequest, SeriesAnswer, SeriesRequest};
 use spandrel_runtime::Stage;
 use tokio::time::Instant;
 
@@ -73,10 +73,43 @@ struct Gathering<'a> {
 
 impl Coordinator {
     pub(super) async fn compute(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
-        let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         check_series(&request.query, request.steps)?;
+        let (request, counted, _turn) = self.count_in_turn(request).await?;
+        self.answer_series(request, counted).await
+    }
+
+    pub(super) async fn add_up_cost(&self, request: CostRequest) -> Result<CostAnswer, PortError> {
+        if let CostBy::Field(field) = &request.by
+            && field.needs_trace()
+        {
+            let message = format!(
+                "`{field}` depends on the whole trace, and cost is counted span by span: use an attribute, or a field such as `name`"
+            );
+            return Err(PortError::invalid("by", message));
+        }
+        let (_, counted, _turn) = self.count_in_turn(request.into()).await?;
+        let (mut sums, receipt) = (counted.sums, counted.receipt);
+        let (size, is_journal_sampled) = (sums.memory_bytes(), sums.is_journal_sampled);
+        let work = move || {
+            let only = sums.accumulators.pop().ok_or(SeriesError::Mismatch);
+            (only.and_then(Accumulator::into_costs), sums.memory)
+        };
+        let (costs, _memory) = self.local().shared.compute(Stage::Query, size, work).await;
+        Ok(CostAnswer {
+            costs: costs?,
+            is_journal_sampled,
+            receipt,
+        })
+    }
+
+    /// Waits for a turn of the tenant and counts. Returns the request as it was counted, and the turn for the rest of the work.
+    async fn count_in_turn(
+        &self,
+        request: SeriesRequest,
+    ) -> Result<(SeriesRequest, Counted, impl Send + use<>), PortError> {
+        let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         // A dashboard sends many queries at once, so they wait longer than searches.
-        let _turn = self
+        let turn = self
             .series_turn(&request.tenant, request.timeout_ms)
             .await?;
         let rules = &self.local().shared.rules;
@@ -96,9 +129,12 @@ impl Coordinator {
         // This comes first because it may update the shard map.
         let stale_map = self.stale_map((from, to.plus(1))).await;
         let mut counted = self.count(&request, deadline).await?;
-        add_missing_part(&mut counted.receipt, stale_map);
-        add_missing_part(&mut counted.receipt, other_secret);
-        self.answer_series(request, counted).await
+        let receipt = &mut counted.receipt;
+        add_missing_part(receipt, stale_map);
+        add_missing_part(receipt, other_secret);
+        receipt.complete = receipt.missing.is_empty();
+        receipt.index_watermark = receipt.index_watermark.min(self.now());
+        Ok((request, counted, turn))
     }
 
     async fn count(
@@ -189,9 +225,7 @@ impl Coordinator {
     ) -> Result<SeriesAnswer, PortError> {
         let mut notes = self.notes(&request, &counted);
         let Counted {
-            mut sums,
-            mut receipt,
-            ..
+            mut sums, receipt, ..
         } = counted;
         let is_estimate = sums.is_weighted || sums.is_journal_sampled;
         let size = sums.memory_bytes();
@@ -200,8 +234,6 @@ impl Coordinator {
         let (finished, _memory) = self.local().shared.compute(Stage::Query, size, work).await;
         let (series, of_values) = finished?;
         notes.extend(of_values);
-        receipt.complete = receipt.missing.is_empty();
-        receipt.index_watermark = receipt.index_watermark.min(self.now());
         Ok(SeriesAnswer {
             series,
             is_estimate,

@@ -106,6 +106,7 @@ impl LiveFrames {
         lists: Vec<(ShardId, Vec<LiveTrace>)>,
     ) -> Result<(), PortError> {
         for (shard, mut traces) in lists {
+            traces.retain(|trace| trace.is_kept || scan.selections.has_open_traces);
             traces.retain(|trace| {
                 let is_own = scan.cells.contains(trace.bucket, shard);
                 // The node that counts the cell may not have the trace, or may have these spans in another cell.

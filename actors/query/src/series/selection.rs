@@ -16,6 +16,8 @@ pub(super) struct Selections {
     pub(super) any: Predicate,
     /// The parts of spans that whole traces need; `None` for all.
     pub(super) projection: Option<Projection>,
+    /// Open traces count. They do not for cost, because most of them may be dropped.
+    pub(super) has_open_traces: bool,
 }
 
 /// Selects spans from whole traces.
@@ -46,6 +48,7 @@ impl Selections {
             of_traces,
             any: Predicate::Any(any).normalized(),
             projection: projection(query),
+            has_open_traces: (query.aggregations().iter()).all(|it| it.function != Function::Cost),
         }
     }
 }

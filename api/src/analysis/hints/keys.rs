@@ -81,7 +81,7 @@ fn measured_attributes(query: &Statement) -> Vec<(Scope, &str)> {
             Function::OverTime(_, field)
             | Function::Histogram(field)
             | Function::Quantiles(field, _) => Some(field),
-            Function::Rate | Function::Count | Function::Compare(_) => None,
+            Function::Rate | Function::Count | Function::Compare(_) | Function::Cost => None,
         };
         measured.into_iter().chain(&aggregation.by)
     });

@@ -103,6 +103,7 @@ impl Clause<'_> {
             Field::Duration
             | Field::TraceDuration
             | Field::EventTimeSinceStart
+            | Field::Size
             | Field::ChildCount
             | Field::NestedSetLeft
             | Field::NestedSetRight

@@ -31,7 +31,7 @@ use spandrel_model::search::{
     Cursor, FoundTrace, MissingPart, Name, NamesAnswer, NamesKind, NamesRequest, Receipt,
     SearchAnswer, SearchRequest, TraceState,
 };
-use spandrel_model::series::{SeriesAnswer, SeriesRequest};
+use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesRequest};
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
 };
@@ -92,6 +92,7 @@ pub struct Fake {
     /// If set, it answers searches and lookups.
     pub web: Option<web::Web>,
     pub names_fail: bool,
+    pub cost: Mutex<(Option<CostRequest>, CostAnswer)>,
     pub counts: FakeCounts,
     /// Dropped traces from before this instant are deleted.
     pub dropped_since: UnixNanos,
@@ -123,6 +124,7 @@ impl Default for Fake {
             shop: None,
             web: None,
             names_fail: false,
+            cost: Mutex::default(),
             counts: FakeCounts::default(),
             dropped_since: UnixNanos(0),
             access: Arc::default(),
@@ -412,6 +414,12 @@ impl Query for Fake {
     async fn series(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
         let shop = self.shop.as_ref();
         Ok(shop.map(|shop| shop.series(&request)).unwrap_or_default())
+    }
+
+    async fn cost(&self, request: CostRequest) -> Result<CostAnswer, PortError> {
+        let (asked, answer) = &mut *self.cost.lock();
+        *asked = Some(request);
+        Ok(answer.clone())
     }
 
     async fn names(&self, request: NamesRequest) -> Result<NamesAnswer, PortError> {

@@ -1,5 +1,6 @@
 //! `spandrel tenant`.
 
+mod cost;
 mod delete;
 mod keys;
 
@@ -57,6 +58,8 @@ pub enum TenantCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Show how many bytes a tenant's kept spans take, by service, by another field or by attribute
+    Cost(cost::CostArgs),
     /// Show which attributes of a tenant's newest spans have the most values and which are indexed, and suggest rules for them
     Keys {
         /// The tenant
@@ -112,6 +115,10 @@ impl TenantCommand {
     pub(super) fn scope(&mut self) -> Scope<'_> {
         match self {
             Self::Show { name: None, .. } | Self::Losses { name: None, .. } => Scope::AsGiven,
+            Self::Cost(args) => match &mut args.name {
+                Some(name) => Scope::Named(name, &mut args.client),
+                None => Scope::AsGiven,
+            },
             Self::Create { name, client }
             | Self::Show {
                 name: Some(name),
@@ -166,6 +173,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
         TenantCommand::Losses { name, client } => {
             show(name.as_ref().map(TenantId::as_str), &client, render_losses).await
         }
+        TenantCommand::Cost(args) => cost::run(args).await,
         TenantCommand::Keys {
             name,
             recent,

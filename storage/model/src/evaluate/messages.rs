@@ -5,6 +5,7 @@ use hashbrown::HashMap;
 
 use super::column::Column;
 use super::fields::{AttributeFields, Intrinsic, Nested, context_value, value_among};
+use super::key_sizes::KeySizes;
 use super::probe::{Message, Probe};
 use super::rows::{RowsError, SpanRows};
 use crate::ids::SpanId;
@@ -105,6 +106,7 @@ impl SpanRows for MessageRows<'_> {
             (None, Field::Attribute(Scope::Span, key)) => {
                 self.of_spans(|span| value_among(key, pairs(span.bytes, number::SPAN_ATTRIBUTES)))
             }
+            (None, Field::Size) => self.of_spans(|span| Value::of_size(span.bytes.len())),
             (None, _) => self.of_spans(|span| {
                 Intrinsic::of_span(field, span.head()).map_or(Value::Nil, Intrinsic::value)
             }),
@@ -138,6 +140,13 @@ impl SpanRows for MessageRows<'_> {
         self.contexts.iter().for_each(|one| fields.add_context(one));
         self.spans.iter().for_each(|one| fields.add_span(one.bytes));
         Ok(fields.finish())
+    }
+
+    fn add_key_sizes(&mut self, sizes: &mut KeySizes) -> Result<(), RowsError> {
+        for (row, span) in self.spans.iter().enumerate() {
+            sizes.add_span(row, span.bytes, 0.0);
+        }
+        Ok(())
     }
 
     fn passing(&mut self, probe: &Probe, wanted: &[bool]) -> Result<Vec<bool>, RowsError> {

@@ -99,7 +99,7 @@ impl Preparation {
             (Field::SpanId | Field::ParentId, _) => {
                 of_id(field, check).unwrap_or_else(|| Node::Column(field.clone(), check.clone()))
             }
-            (Field::Duration | Field::TraceId | Field::EventTimeSinceStart, _) => {
+            (Field::Duration | Field::Size | Field::TraceId | Field::EventTimeSinceStart, _) => {
                 Node::Column(field.clone(), check.clone())
             }
             _ if field.needs_trace() => Node::Column(field.clone(), check.clone()),

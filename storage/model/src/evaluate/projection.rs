@@ -43,6 +43,7 @@ impl Projection {
             Field::Attribute(Scope::Link, _) | Field::LinkTraceId | Field::LinkSpanId => {
                 self.has_links = true;
             }
+            Field::Size => self.add_anywhere(None),
             _ => {}
         }
     }
@@ -112,6 +113,7 @@ mod tests {
                 "code code:x links",
             ),
             (r#"{} > { any.code = "x:1" }"#, "code code:x events links"),
+            ("{} | max(span:size) > 1", "user code code:x events links"),
             (r#"{ !contains("x") }"#, "user code code:x events links"),
         ] {
             let Ok(Statement::Search(query)) = parse(text) else {

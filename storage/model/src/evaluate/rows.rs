@@ -4,6 +4,7 @@ use std::error::Error;
 
 use super::column::Column;
 use super::fields::{SCOPES, id_text, nanos};
+use super::key_sizes::KeySizes;
 use super::probe::Probe;
 use crate::ids::SpanId;
 use crate::query::{Field, Scope, Value};
@@ -75,6 +76,17 @@ pub trait SpanRows {
 
     /// The attributes that have a value in some row, each with its scope; sorted and distinct.
     fn attribute_fields(&mut self) -> Result<Vec<Field>, RowsError>;
+
+    /// The bytes that all rows take on disk; `None` unless they are a page.
+    fn disk_bytes(&self) -> Option<usize> {
+        None
+    }
+
+    /// Adds the attributes of all spans, events and links.
+    fn add_key_sizes(&mut self, sizes: &mut KeySizes) -> Result<(), RowsError> {
+        let _ = sizes;
+        Err(RowsError::new("the spans lack some of their attributes"))
+    }
 
     /// False when no row can pass a probe, as far as `evidence` tells without reading any row.
     fn may_pass(&mut self, probe: &Probe, evidence: Evidence) -> Result<bool, RowsError> {

@@ -36,6 +36,8 @@ pub enum Field {
     SpanId,
     /// `span:parentID`
     ParentId,
+    /// `span:size`: the bytes of the span's message, without its resource and scope.
+    Size,
     /// `span:childCount`
     ChildCount,
     /// `nestedSetLeft`

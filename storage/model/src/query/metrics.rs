@@ -65,6 +65,9 @@ pub enum Function {
     Quantiles(Field, Vec<Number>),
     /// `compare({ … }, top, from, to)`
     Compare(Selection),
+    /// `cost()`: the [cost](crate::series::Costs) of kept spans by the one field of `by`, or without one by attribute key. It
+    /// gives no series, so only nodes may write it.
+    Cost,
 }
 
 /// The spans that `compare` sets against the others.
@@ -170,7 +173,7 @@ impl Function {
             Self::OverTime(_, field) | Self::Histogram(field) | Self::Quantiles(field, _) => {
                 Some(field)
             }
-            Self::Rate | Self::Count | Self::Compare(_) => None,
+            Self::Rate | Self::Count | Self::Compare(_) | Self::Cost => None,
         }
     }
 }

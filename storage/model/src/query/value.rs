@@ -31,6 +31,12 @@ pub enum Value {
 }
 
 impl Value {
+    /// A number of bytes.
+    #[must_use]
+    pub fn of_size(bytes: usize) -> Self {
+        Self::Int(i64::try_from(bytes).unwrap_or(i64::MAX))
+    }
+
     /// The value as a number; a duration is in nanoseconds. Integers above 2^53 are rounded.
     #[must_use]
     #[allow(clippy::cast_precision_loss)] // see above

@@ -53,6 +53,7 @@ impl Parser<'_> {
         let statistic = words::meaning(words::STATISTICS, name.trim_end_matches("_over_time"));
         let function = match (name, statistic) {
             (_, Some(statistic)) => Function::OverTime(statistic, self.measured(name)?),
+            (words::COST, _) => Function::Cost,
             ("rate", _) => Function::Rate,
             ("count_over_time", _) => Function::Count,
             ("histogram_over_time", _) => Function::Histogram(self.measured(name)?),

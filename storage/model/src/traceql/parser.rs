@@ -13,7 +13,7 @@ use crate::query::Field;
 
 pub(super) type Parsed<T> = Result<T, QueryError>;
 
-/// Who wrote a query, which decides its limits.
+/// Who wrote a query, which decides its limits and its functions.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Origin {
     User,
@@ -34,6 +34,7 @@ pub(super) enum Counted {
 
 pub(super) struct Parser<'t> {
     pub(super) text: &'t str,
+    pub(super) origin: Origin,
     /// The token that is read next.
     pub(super) token: Token,
     /// The end of the token before it.
@@ -65,6 +66,7 @@ impl<'t> Parser<'t> {
         }
         Ok(Self {
             text,
+            origin,
             token: lexer::token_at(text, 0),
             read_to: 0,
             factor,

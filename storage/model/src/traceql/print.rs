@@ -158,6 +158,7 @@ impl Display for Function {
         match self {
             Self::Rate => f.write_str("rate(")?,
             Self::Count => f.write_str("count_over_time(")?,
+            Self::Cost => write!(f, "{}(", super::words::COST)?,
             Self::OverTime(statistic, field) => {
                 write!(f, "{}_over_time({field}", spelling(STATISTICS, statistic))?
             }

@@ -2,7 +2,7 @@
 
 use super::lexer::Kind;
 use super::metrics::Scalar;
-use super::parser::{Counted, Parsed, Parser};
+use super::parser::{Counted, Origin, Parsed, Parser};
 use super::term::{Term, Type};
 use super::words::{self, Level};
 use super::{QueryError, advice};
@@ -116,7 +116,8 @@ impl Parser<'_> {
         let mut stages = Vec::new();
         push_stage(&mut stages, first);
         while self.eat("|") {
-            if words::FUNCTIONS.contains(&self.peek()) {
+            let is_cost = self.origin == Origin::Peer && self.peek() == words::COST;
+            if is_cost || words::FUNCTIONS.contains(&self.peek()) {
                 return self.series(pipeline_of(stages)).map(Part::Series);
             }
             let start = self.token.span.start;

@@ -90,6 +90,7 @@ impl Type {
             Field::Duration
             | Field::TraceDuration
             | Field::EventTimeSinceStart
+            | Field::Size
             | Field::ChildCount
             | Field::NestedSetLeft
             | Field::NestedSetRight

@@ -19,6 +19,7 @@ pub(super) const INTRINSICS: &[(&str, Field)] = &[
     ("nestedSetParent", Field::NestedSetParent),
     ("span:id", Field::SpanId),
     ("span:parentID", Field::ParentId),
+    ("span:size", Field::Size),
     ("span:childCount", Field::ChildCount),
     ("span:name", Field::Name),
     ("span:status", Field::Status),
@@ -134,6 +135,9 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "sum_over_time",
     "compare",
 ];
+
+/// The function by which a node asks another for cost. Users ask through a route of its own.
+pub(super) const COST: &str = "cost";
 
 /// How tightly an operator binds, from the loosest. As in Tempo, `&&` and `||` bind equally.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,3 +4,4 @@ pub(crate) mod hashes;
 pub(crate) mod names;
 pub(crate) mod reader;
 pub(crate) mod rebuild;
+mod sizes;

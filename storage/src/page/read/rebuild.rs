@@ -396,7 +396,7 @@ impl Rebuilder {
                 out.extend_from_slice(value);
             }
             _ => {
-                put_varint(out, bytes_field_len(value) as u64);
+                put_varint(out, bytes_field_len(value.len()) as u64);
                 out.push(0x12);
                 put_bytes(out, value);
             }
@@ -416,7 +416,10 @@ impl Rebuilder {
         let code = code.get(..code_len)?;
         let message = self.cursor(field::STATUS_MESSAGE)?.take()?;
         out.push(0x7a);
-        put_varint(out, (bytes_field_len(message) + 1 + code.len()) as u64);
+        put_varint(
+            out,
+            (bytes_field_len(message.len()) + 1 + code.len()) as u64,
+        );
         out.push(0x12);
         put_bytes(out, message);
         out.push(0x18);
@@ -460,19 +463,27 @@ enum Form {
     Bare,
 }
 
-/// Length of a field with a one-byte tag, a length and `value`.
-fn bytes_field_len(value: &[u8]) -> usize {
-    1 + varint_len(value.len() as u64) + value.len()
+/// Length of a field with a one-byte tag, a length and a value of `len` bytes.
+pub(super) fn bytes_field_len(len: usize) -> usize {
+    1 + varint_len(len as u64) + len
+}
+
+/// The lengths of the `AnyValue` and the `KeyValue` of an attribute whose value has `len` bytes in its column.
+pub(super) fn attribute_lengths(key: &[u8], kind: ValueKind, len: usize) -> (usize, usize) {
+    let any_len = match kind {
+        ValueKind::Text => bytes_field_len(len),
+        ValueKind::Int | ValueKind::Double | ValueKind::Bool => 1 + len,
+        ValueKind::Other => len,
+    };
+    (
+        any_len,
+        bytes_field_len(key.len()) + bytes_field_len(any_len),
+    )
 }
 
 /// Writes `Span.attributes`: a `KeyValue` with key and value in this order.
 fn write_attribute(key: &[u8], kind: ValueKind, value: &[u8], out: &mut Vec<u8>) {
-    let any_len = match kind {
-        ValueKind::Text => bytes_field_len(value),
-        ValueKind::Int | ValueKind::Double | ValueKind::Bool => 1 + value.len(),
-        ValueKind::Other => value.len(),
-    };
-    let pair_len = bytes_field_len(key) + 1 + varint_len(any_len as u64) + any_len;
+    let (any_len, pair_len) = attribute_lengths(key, kind, value.len());
     out.push(0x4a);
     put_varint(out, pair_len as u64);
     out.push(0x0a);

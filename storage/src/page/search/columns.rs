@@ -23,6 +23,10 @@ impl PageRows<'_, '_> {
                 indexes: self.reader.rows()?.row_contexts.clone(),
             });
         }
+        if *field == Field::Size {
+            let sizes = self.reader.span_sizes()?;
+            return Ok(sizes.into_iter().map(Value::of_size).collect());
+        }
         let intrinsic = INTRINSICS.into_iter().find(|(known, _)| known == field);
         let column = match (field, Nested::of(field), intrinsic) {
             (_, Some(nested), _) => self.of_nested(nested, field)?,

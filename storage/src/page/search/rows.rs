@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use spandrel_model::evaluate::{
-    Column, Condition, Evidence, MessageRows, Probe, RowsError, SpanRows,
+    Column, Condition, Evidence, KeySizes, MessageRows, Probe, RowsError, SpanRows,
 };
 use spandrel_model::ids::SpanId;
 use spandrel_model::otlp::RawContext;
@@ -201,6 +201,14 @@ impl SpanRows for PageRows<'_, '_> {
 
     fn attribute_fields(&mut self) -> Result<Vec<Field>, RowsError> {
         Ok(self.read_attribute_fields()?)
+    }
+
+    fn disk_bytes(&self) -> Option<usize> {
+        Some(self.reader.head.disk_bytes())
+    }
+
+    fn add_key_sizes(&mut self, sizes: &mut KeySizes) -> Result<(), RowsError> {
+        Ok(self.reader.add_key_sizes(sizes)?)
     }
 
     fn may_pass(&mut self, probe: &Probe, evidence: Evidence) -> Result<bool, RowsError> {

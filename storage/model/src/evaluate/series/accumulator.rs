@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::SeriesError;
 use super::codec::{Reader, checked, put_value};
 use super::compare::Comparison;
+use super::cost::CostTable;
 use super::exemplars::{Exemplars, Offer};
 use super::hits::{Groups, Hit, Intervals, Measured, at, counted};
 use super::keys::{Keys, normalize};
@@ -14,7 +15,7 @@ use crate::evaluate::{Column, SpanRows};
 use crate::ids::TraceId;
 use crate::limits::{MAX_ACCUMULATOR_ENCODING_BYTES, MAX_SERIES};
 use crate::query::{Aggregation, Field, Function, Value};
-use crate::series::Steps;
+use crate::series::{Costs, Steps};
 use crate::varint::put_varint;
 
 /// The first byte of the encoding.
@@ -36,6 +37,8 @@ pub struct Accumulator {
     pub(super) has_others: bool,
     /// The counts of `compare`, which leaves the fields above empty.
     pub(super) comparison: Option<Comparison>,
+    /// The rows of [`Function::Cost`], which leaves them empty too.
+    cost: Option<Box<CostTable>>,
 }
 
 impl Accumulator {
@@ -58,6 +61,8 @@ impl Accumulator {
             exemplars: Exemplars::new(function, steps, exemplars),
             has_others: false,
             comparison,
+            cost: (*function == Function::Cost)
+                .then(|| Box::new(CostTable::new(aggregation.by.first()))),
         }
     }
 
@@ -107,6 +112,9 @@ impl Accumulator {
         }
         if let Some(comparison) = &mut self.comparison {
             return comparison.add(rows, hits);
+        }
+        if let Some(cost) = &mut self.cost {
+            return Ok(cost.add(rows, &hits)?);
         }
         let (hits, numbers) = match self.function.measured() {
             Some(field) => {
@@ -186,6 +194,9 @@ impl Accumulator {
         if let (Some(comparison), Some(other)) = (&mut self.comparison, other.comparison) {
             comparison.merge(other);
         }
+        if let (Some(cost), Some(other)) = (&mut self.cost, &other.cost) {
+            cost.merge(other);
+        }
         let keys = other.keys.all().iter();
         let series = keys.map(|key| self.keys.number(&Vec::from_iter(key)));
         let series: Vec<u32> = series.collect::<Result<_, _>>()?;
@@ -210,6 +221,15 @@ impl Accumulator {
             + self.sums.memory_bytes()
             + self.exemplars.memory_bytes()
             + self.comparison.as_ref().map_or(0, Comparison::memory_bytes)
+            + self.cost.as_deref().map_or(0, CostTable::memory_bytes)
+    }
+
+    /// The result of [`Function::Cost`].
+    ///
+    /// # Errors
+    /// When it belongs to another function.
+    pub fn into_costs(self) -> Result<Costs, SeriesError> {
+        Ok(self.cost.ok_or(SeriesError::Mismatch)?.finish())
     }
 
     /// Its bytes for another node, at most [`MAX_ACCUMULATOR_ENCODING_BYTES`].
@@ -219,6 +239,10 @@ impl Accumulator {
         put_varint(&mut out, self.steps.count as u64);
         if let Some(comparison) = &self.comparison {
             comparison.encode(&mut out);
+            return out;
+        }
+        if let Some(cost) = &self.cost {
+            cost.encode(&mut out);
             return out;
         }
         out.push(self.has_others.into());
@@ -246,9 +270,10 @@ impl Accumulator {
         let mut decoded = Self::new(aggregation, steps, exemplars);
         let mut reader = Reader(bytes);
         checked(reader.array()? == [ENCODING] && reader.varint()? == steps.count as u64)?;
-        let read = match &mut decoded.comparison {
-            Some(comparison) => comparison.decode(&mut reader),
-            None => decoded.decode_series(&mut reader),
+        let read = match (&mut decoded.comparison, &mut decoded.cost) {
+            (Some(comparison), _) => comparison.decode(&mut reader),
+            (_, Some(cost)) => cost.decode(&mut reader),
+            (None, None) => decoded.decode_series(&mut reader),
         };
         checked(read.is_ok() && reader.0.is_empty()).map(|()| decoded)
     }

@@ -123,6 +123,7 @@ fn table(accumulator: &Accumulator, number: usize) -> Result<Table, SeriesError>
         Function::Histogram(_) => ("histogram_over_time", Some("__bucket"), true),
         Function::Quantiles(..) => ("quantile_over_time", Some("p"), false),
         Function::Compare(_) => return Err(SeriesError::CompareIsOperand),
+        Function::Cost => return Err(SeriesError::Mismatch),
     };
     let by = accumulator.by.iter().map(Field::to_string);
     let labels: Vec<String> = by.chain(extra_label.map(str::to_owned)).collect();

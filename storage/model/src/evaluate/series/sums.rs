@@ -28,9 +28,11 @@ impl Sums {
             Function::OverTime(Statistic::Max, _) => Self::Greatest(Vec::new()),
             Function::OverTime(Statistic::Avg | Statistic::Sum, _) => Self::Totals(Vec::new()),
             Function::Quantiles(..) => Self::Sketches(Vec::new(), SketchSizes::default()),
-            Function::Rate | Function::Count | Function::Histogram(_) | Function::Compare(_) => {
-                Self::Counts(Vec::new())
-            }
+            Function::Rate
+            | Function::Count
+            | Function::Histogram(_)
+            | Function::Compare(_)
+            | Function::Cost => Self::Counts(Vec::new()),
         }
     }
 

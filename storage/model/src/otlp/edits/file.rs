@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::Deserialize;
 
-use super::{EARLIER_NAME, Edit, KeyAction, Mask, Rule, RulesFile, is_protected};
+use super::{EARLIER_NAME, Edit, KeyAction, Mask, Rule, RulesFile, STATUS_MESSAGE, is_protected};
 use crate::ids::TenantId;
 use crate::limits::{
     MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_RULES, MAX_ATTRIBUTE_VALUE_BYTES, MAX_MASK_RULES,
@@ -244,6 +244,26 @@ fn check_new_key(key: &str) -> Result<(), String> {
     }
 }
 
+impl Rule {
+    /// The rule that drops the attributes of a tenant with this key and nothing else. `None` if no file can have one: the
+    /// key is protected, too long, a pattern, or that of the status message, or it has characters that cannot be seen.
+    #[must_use]
+    pub fn dropping(key: &str, tenant: &TenantId) -> Option<Self> {
+        let is_seen = |c: char| c.is_ascii_graphic() || c.escape_debug().len() == 1;
+        let is_exact = !key.ends_with('*') && key != STATUS_MESSAGE && key.chars().all(is_seen);
+        let rule = Self {
+            edit: Edit::Key {
+                key: key.to_owned(),
+                action: KeyAction::Drop,
+            },
+            tenants: vec![tenant.clone()],
+            services: Vec::new(),
+        };
+        let file = RulesFile::parse(&format!("- {rule}")).ok()?;
+        (is_exact && file.rules.first() == Some(&rule)).then_some(rule)
+    }
+}
+
 impl fmt::Display for Rule {
     /// As a line of the file.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -321,6 +341,40 @@ mod tests {
         assert_eq!(action("other"), None);
         assert!(RulesFile::parse("").unwrap().rules.is_empty());
         assert_eq!(RulesFile::parse("[]").unwrap().render(), "[]\n");
+    }
+
+    #[test]
+    fn a_rule_that_drops_a_key_is_read_back_or_not_offered() {
+        let tenant: TenantId = "007".parse().unwrap();
+        for key in [
+            "db.query.text",
+            "a: b, c}",
+            "it's \"#\\",
+            "no",
+            "1e3",
+            " 注文",
+            EARLIER_NAME,
+        ] {
+            let rule = Rule::dropping(key, &tenant).unwrap();
+            let file = RulesFile::parse(&format!("- {rule}\n")).unwrap();
+            assert_eq!(
+                file.rules[0].key_and_action(),
+                Some((key, &KeyAction::Drop))
+            );
+            assert_eq!(file.rules[0].tenants, std::slice::from_ref(&tenant));
+        }
+        let long = "k".repeat(MAX_ATTRIBUTE_KEY_BYTES + 1);
+        let unfit = [
+            "",
+            "a*",
+            "a*b",
+            "service.name",
+            "spandrel.changed",
+            STATUS_MESSAGE,
+        ];
+        for key in unfit.into_iter().chain(["a\nb", "a\u{202e}b", &long]) {
+            assert_eq!(Rule::dropping(key, &tenant), None, "{key:?}");
+        }
     }
 
     /// Older nodes of a cluster can apply the rules that they know.

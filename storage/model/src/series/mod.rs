@@ -1,5 +1,7 @@
 //! Requests and responses of queries for time series.
 
+mod cost;
+
 use std::time::Duration;
 
 use crate::amount::format_period;
@@ -8,6 +10,8 @@ use crate::ids::{SpanId, TenantId, TraceId, UnixNanos};
 use crate::limits::{DEFAULT_STEPS, MAX_STEPS};
 use crate::query::{MetricsQuery, Value};
 use crate::search::Receipt;
+
+pub use cost::{Cost, CostAnswer, CostBy, CostRequest, Costs};
 
 /// One query for time series.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,0 +1,126 @@
+//! `spandrel tenant cost`: the services, values or attributes that take the most room.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::Value;
+use spandrel_api::client::CostParameters;
+use spandrel_api::dto::{CostAmount, CostResponse};
+use spandrel_model::amount::{format_rounded_size, parse_period};
+use spandrel_model::ids::{TenantId, UnixNanos};
+
+use crate::cli::ClientArgs;
+use crate::commands::doctor::instant;
+use crate::commands::{answer, connect};
+use crate::output::{receipt_line, table};
+use crate::waterfall::escape;
+
+/// `spandrel tenant cost`.
+#[derive(Debug, Args)]
+pub struct CostArgs {
+    /// The tenant [default: that of --tenant or of the token]
+    pub name: Option<TenantId>,
+    /// A field of TraceQL such as span.http.route or name, or `key` for the attributes [default: resource.service.name]
+    #[arg(long, value_name = "FIELD")]
+    pub by: Option<String>,
+    /// Earliest start, such as "2026-12-21 21:00" (UTC), "15m ago" or unix time
+    #[arg(long, allow_hyphen_values = true, value_parser = instant)]
+    pub from: Option<UnixNanos>,
+    /// Latest start, as --from [default: now]
+    #[arg(long, allow_hyphen_values = true, value_parser = instant)]
+    pub to: Option<UnixNanos>,
+    /// Length of the range; also spelled --since [default: 1h]
+    #[arg(long, alias = "since", value_name = "PERIOD", value_parser = parse_period, conflicts_with = "from")]
+    pub last: Option<Duration>,
+    /// Most rows, the largest first; at most 1000 [default: 20]
+    #[arg(long)]
+    pub limit: Option<u32>,
+    /// How to reach a node
+    #[command(flatten)]
+    pub client: ClientArgs,
+}
+
+/// Prints the cost of a tenant.
+pub(super) async fn run(args: CostArgs) -> anyhow::Result<()> {
+    let mut client = args.client;
+    client.tenant = args.name.map(|name| name.to_string()).or(client.tenant);
+    let mut parameters = CostParameters::default();
+    (parameters.by, parameters.limit) = (args.by, args.limit);
+    (parameters.from, parameters.to, parameters.last) = (args.from, args.to, args.last);
+    let cost = connect(&client).await?.cost(&parameters).await?;
+    answer(&client, &cost, &render(&cost))
+}
+
+fn render(cost: &CostResponse) -> String {
+    let cells = |label: String, amount: &CostAmount| {
+        vec![
+            label,
+            amount.kept_spans.to_string(),
+            format_rounded_size(amount.kept_bytes),
+            format_rounded_size(amount.disk_bytes),
+            format!("{:.1} %", amount.share * 100.0),
+        ]
+    };
+    let listed = cost
+        .rows
+        .iter()
+        .map(|row| cells(label(&row.value), &row.amount));
+    let mut rows = Vec::from_iter(listed);
+    rows.extend(cost.other.map(|other| cells("(other)".to_owned(), &other)));
+    rows.push(cells("(all spans)".to_owned(), &cost.total));
+    let (by, share) = match cost.by.as_str() {
+        "key" => ("KEY", "OF DISK"),
+        _ => ("VALUE", "OF KEPT"),
+    };
+    let mut text = table(&[by, "SPANS", "KEPT", "DISK", share], &rows);
+    if let Some(rule) = &cost.drop_rule {
+        text += &format!(
+            "\nTo drop the largest from new spans, put this line first in the file of `spandrel rules show`, and apply that:\n{}\n\n",
+            escape(rule)
+        );
+    }
+    for hint in &cost.hints {
+        text += &format!("note: {}\n", escape(hint));
+    }
+    text + &receipt_line(&cost.receipt)
+}
+
+fn label(value: &Value) -> String {
+    match value {
+        Value::Null => "(none)".to_owned(),
+        Value::String(text) if !text.is_empty() => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn rows_are_followed_by_their_sums_and_a_rule_that_can_be_pasted() {
+        let row = |value: Value, bytes: u64, share: f64| json!({"value": value, "keptSpans": 2, "keptBytes": bytes, "diskBytes": 10, "share": share});
+        let (rule, time) = (r#"- {key: "a \"b\\", do: drop}"#, "2026-12-01T00:00:00Z");
+        let cost = json!({
+            "by": "key", "dropRule": rule, "hints": ["an estimate"],
+            "rows": [row(json!("x\u{1b}y"), 600, 0.6), row(json!(null), 300, 0.3)],
+            "other": row(json!(null), 50, 0.05), "total": row(json!(null), 999, 1.0),
+            "receipt": {"complete": true, "from": time, "to": time, "indexWatermark": time,
+                "missing": [], "inspectedSpans": "2", "inspectedBytes": "1"},
+        });
+        let text = render(&serde_json::from_value(cost).unwrap());
+        let firsts = text
+            .lines()
+            .take(5)
+            .map(|line| line.split("  ").next().unwrap());
+        assert_eq!(
+            Vec::from_iter(firsts),
+            ["KEY", "x\\u{1b}y", "(none)", "(other)", "(all spans)"]
+        );
+        assert!(text.lines().nth(1).unwrap().ends_with("60.0 %"), "{text}");
+        assert!(text.lines().any(|line| line == rule), "{text}");
+        assert!(text.contains("note: an estimate\ncomplete from"), "{text}");
+    }
+}
