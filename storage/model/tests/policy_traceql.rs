@@ -68,6 +68,7 @@ fn request(mut seed: u64) -> Bytes {
         let span = Span {
             trace_id: u128::from(number / 2 + 1).to_be_bytes().to_vec(),
             span_id: u64::from(number + 1).to_be_bytes().to_vec(),
+            parent_span_id: vec![9; 8 * usize::from(number % 3 > 0)],
             name: ["x", "GET"][below(2)].to_owned(),
             kind: [1, 2, 3][below(3)],
             status: (below(3) == 0).then(|| Status {
@@ -123,6 +124,7 @@ fn a_trace_is_kept_if_and_only_if_a_search_finds_it() {
         r#"{ resource.service.name =~ "p.*" && name != "GET" && kind = server }"#,
         "{ span.a + 1 > resource.a || span.a = name || span.n = resource.service.name }",
         "{ duration > 200ms && !(status = error) }",
+        r#"{ span:parentID = "0" && kind != server }"#,
         "{ duration * 2 = 200ms }",
         "{ kind = client } && ({ status = error } || { span.n != nil })",
         "({ kind = client } && { kind = server } && {}) || { false }",

@@ -1,5 +1,5 @@
 //! The scanner's headers as rows, for the filters of policies. A follower has no more of a span, so this source reads
-//! nothing else: name, kind, status, times, service, and the attributes that the scan has reported whole.
+//! nothing else: name, kind, status, times, ids, service, and the attributes that the scan has reported whole.
 
 use super::column::Column;
 use super::fields::{AttributeFields, Intrinsic, SERVICE_KEY, is_service, value_among};

@@ -4,8 +4,7 @@ use super::lexer::{Kind, token_at};
 use super::{QueryError, parse, words};
 use crate::query::{Field, Scope, Spansets, Statement};
 
-const FIELDS: &str =
-    "a policy can read only span. and resource. attributes, name, kind, status and duration";
+const FIELDS: &str = "a policy can read only span. and resource. attributes, name, kind, status, duration and span:parentID";
 
 /// Parses filters that are joined by `&&` and `||`, and counts their regular expressions.
 ///
@@ -53,7 +52,9 @@ fn within_filter(kind: &Kind, word: &str) -> Option<String> {
             "; write a pattern, as in name =~ \".*text.*\"".to_owned()
         }
         Kind::Word => match words::meaning(words::INTRINSICS, word)? {
-            Field::Name | Field::Kind | Field::Status | Field::Duration => return None,
+            Field::Name | Field::Kind | Field::Status | Field::Duration | Field::ParentId => {
+                return None;
+            }
             Field::TraceDuration => "; use the policy type `latency`".to_owned(),
             _ => String::new(),
         },

@@ -7,6 +7,8 @@ pub(crate) mod find;
 #[cfg(test)]
 mod import_test;
 mod ottl;
+#[cfg(test)]
+mod ottl_test;
 pub(crate) mod policy;
 pub(crate) mod values;
 

@@ -25,6 +25,14 @@ const KINDS: [&str; 6] = [
     "producer",
     "consumer",
 ];
+/// The functions that turn a duration into a whole number, each with the nanoseconds of its unit.
+const WHOLE_UNITS: [(&str, u64); 3] = [
+    ("Nanoseconds", 1),
+    ("Microseconds", 1_000),
+    ("Milliseconds", 1_000_000),
+];
+/// The filter for a span without a parent.
+const IS_ROOT: &str = "span:parentID = \"0\"";
 const STATUSES: [&str; 3] = ["unset", "ok", "error"];
 
 /// The query for a policy, which applies if any of its conditions holds for a span; or why there is none.
@@ -42,8 +50,8 @@ pub(super) fn translate(block: Block<'_>) -> Result<String, String> {
         filters.push(filter.ok_or_else(|| {
             format!(
                 "the condition `{condition}` is not translated: only comparisons of attributes, name, kind, \
-                 status.code and the duration with constants are, and `IsMatch` with a pattern that no number matches; \
-                 write a `traceql` policy for it"
+                 status.code and the duration with constants are, `IsMatch` with a pattern that no number matches, \
+                 `HasPrefix` and `HasSuffix` of a name, and `IsRootSpan`; write a `traceql` policy for it"
             )
         })?);
     }
@@ -64,8 +72,14 @@ enum Operand {
     Field(Field),
     /// `end_time - start_time`, which compares with a `Duration(...)` only.
     Elapsed,
-    /// The difference of the times in nanoseconds, which compares with a number only.
-    Nanos,
+    /// The duration as a number of units with so many nanoseconds, rounded down.
+    Whole(u64),
+    /// The duration in seconds with a fraction.
+    Seconds,
+    /// The kind as text: `Server`, or in the deprecated form `SPAN_KIND_SERVER`.
+    KindText {
+        is_deprecated: bool,
+    },
     /// A text, as TraceQL.
     Text(String),
     /// A number, or a name such as `true` or `SPAN_KIND_SERVER`.
@@ -85,19 +99,28 @@ impl<'t> Rest<'t> {
     /// A name with its dots, or a number; empty before anything else.
     fn word(&mut self) -> &'t str {
         let text = self.0.trim_start();
-        let unsigned = text.strip_prefix('-').unwrap_or(text);
+        let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         self.0 =
             unsigned.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "_.".contains(c));
         text.split_at(text.len() - self.0.len()).0
     }
 
     fn keyword(&mut self, keyword: &str) -> bool {
+        self.attempt(|rest| (rest.word() == keyword).then_some(()))
+            .is_some()
+    }
+
+    /// Reads a part without consuming it.
+    fn ahead<T>(&self, part: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
+        part(&mut Self(self.0))
+    }
+
+    /// Reads a part, or else nothing.
+    fn attempt<T>(&mut self, part: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         let mut ahead = Self(self.0);
-        let is_next = ahead.word() == keyword;
-        if is_next {
-            *self = ahead;
-        }
-        is_next
+        let found = part(&mut ahead)?;
+        *self = ahead;
+        Some(found)
     }
 
     /// The content of a quoted text.
@@ -157,12 +180,12 @@ impl<'t> Rest<'t> {
         if self.keyword("not") {
             return Some(format!("!({})", self.single(depth + 1)?));
         }
-        if self.symbol("(").is_some() {
+        if self.ahead(Self::elapsed).is_none() && self.symbol("(").is_some() {
             let inner = self.any(depth + 1)?;
             return self.symbol(")").map(|()| inner);
         }
-        if self.keyword("IsMatch") {
-            return self.is_match();
+        if let Some(test) = self.attempt(Self::function) {
+            return self.compared_with_boolean(test);
         }
         let left = self.operand()?;
         let mut comparisons = COMPARISONS.into_iter();
@@ -176,33 +199,52 @@ impl<'t> Rest<'t> {
         compared(&left, comparison, &right).or_else(|| compared(&right, swapped, &left))
     }
 
-    /// `IsMatch` looks anywhere in the text of any value, and its dot matches no newline.
-    fn is_match(&mut self) -> Option<String> {
+    /// A call of a function that returns a boolean.
+    fn function(&mut self) -> Option<String> {
+        let name = self.word();
         self.symbol("(")?;
+        if name == "IsRootSpan" {
+            return self.symbol(")").map(|()| IS_ROOT.to_owned());
+        }
         let Operand::Field(field @ (Field::Name | Field::Attribute(..))) = self.operand()? else {
             return None;
         };
-        let pattern = self.text_between(",", ")")?;
-        let regex = re2::compile(&re2::translate(&pattern)).ok()?;
+        let text = self.text_between(",", ")")?;
         let is_text = field == Field::Name || field == Field::service();
-        if !is_text && may_match_other_types(&regex) {
-            return None;
-        }
-        let flags = if pattern.contains('.') { "-s" } else { "" };
-        let test = format!(
-            "{field} =~ {}",
-            quoted(&format!(".*(?{flags}:{pattern}).*"))
-        );
-        match self.symbol("==").map(|()| self.word()) {
-            None | Some("true") => Some(test),
-            Some("false") => Some(format!("!({test})")),
-            Some(_) => None,
-        }
+        let pattern = match name {
+            // It looks anywhere in the text of any value, and its dot matches no newline.
+            "IsMatch" => {
+                let regex = re2::compile(&re2::translate(&text)).ok()?;
+                let flags = if text.contains('.') { "-s" } else { "" };
+                (is_text || !may_match_other_types(&regex))
+                    .then(|| format!(".*(?{flags}:{text}).*"))?
+            }
+            // These two fail for an attribute that is missing or no text, and the whole condition fails with them.
+            "HasPrefix" if is_text => format!("{}.*", regex::escape(&text)),
+            "HasSuffix" if is_text => format!(".*{}", regex::escape(&text)),
+            _ => return None,
+        };
+        Some(format!("{field} =~ {}", quoted(&pattern)))
+    }
+
+    /// Reads `== false` and the like after a test, if there is any.
+    fn compared_with_boolean(&mut self, test: String) -> Option<String> {
+        let Some(comparison) = ["==", "!="]
+            .into_iter()
+            .find(|it| self.symbol(it).is_some())
+        else {
+            return Some(test);
+        };
+        let is_kept = self.word().parse::<bool>().ok()? == (comparison == "==");
+        Some(if is_kept { test } else { format!("!({test})") })
     }
 
     fn operand(&mut self) -> Option<Operand> {
         if self.0.trim_start().starts_with('"') {
-            return Some(Operand::Text(quoted(&self.text()?).to_string()));
+            return self.text().map(Operand::Text);
+        }
+        if let Some(elapsed) = self.attempt(Self::elapsed) {
+            return Some(elapsed);
         }
         let attribute = |rest: &mut Self, scope| {
             let key = rest.text_between("[", "]")?;
@@ -213,11 +255,51 @@ impl<'t> Rest<'t> {
             "resource.attributes" => attribute(self, Scope::Resource),
             "name" => Some(Operand::Field(Field::Name)),
             "kind" => Some(Operand::Field(Field::Kind)),
+            "kind.string" => Some(Operand::KindText {
+                is_deprecated: false,
+            }),
+            "kind.deprecated_string" => Some(Operand::KindText {
+                is_deprecated: true,
+            }),
             "status.code" => Some(Operand::Field(Field::Status)),
-            "end_time" => self.minus("start_time").map(|()| Operand::Elapsed),
-            "end_time_unix_nano" => self.minus("start_time_unix_nano").map(|()| Operand::Nanos),
             "Duration" => self.text_between("(", ")").map(Operand::Duration),
             word => Some(Operand::Word(word.to_owned())),
+        }
+    }
+
+    /// The duration of the span: the difference of its times, alone, in brackets, divided, or in a function of a unit.
+    fn elapsed(&mut self) -> Option<Operand> {
+        if let Some(bare) = self.attempt(Self::difference) {
+            return Some(bare);
+        }
+        let function = self.word();
+        self.symbol("(")?;
+        let inner = self.difference()?;
+        self.symbol(")")?;
+        match (function, inner) {
+            ("", Operand::Whole(_)) if self.symbol("/").is_some() => self
+                .word()
+                .parse()
+                .ok()
+                .filter(|unit| *unit > 0)
+                .map(Operand::Whole),
+            ("", inner) => Some(inner),
+            ("Seconds", Operand::Elapsed) => Some(Operand::Seconds),
+            (_, Operand::Elapsed) => {
+                let unit = WHOLE_UNITS.into_iter().find(|unit| unit.0 == function);
+                unit.map(|unit| Operand::Whole(unit.1))
+            }
+            _ => None,
+        }
+    }
+
+    fn difference(&mut self) -> Option<Operand> {
+        match self.path() {
+            "end_time" => self.minus("start_time").map(|()| Operand::Elapsed),
+            "end_time_unix_nano" => self
+                .minus("start_time_unix_nano")
+                .map(|()| Operand::Whole(1)),
+            _ => None,
         }
     }
 
@@ -236,139 +318,102 @@ impl<'t> Rest<'t> {
 /// The comparison of a field on the left with a constant on the right.
 fn compared(left: &Operand, comparison: &str, right: &Operand) -> Option<String> {
     let is_equality = matches!(comparison, "==" | "!=");
-    let is_number = |word: &str| {
-        word.trim_start_matches('-')
-            .starts_with(|c: char| c.is_ascii_digit())
-            && word.parse::<f64>().is_ok()
-    };
     let (field, constant) = match (left, right) {
         (Operand::Elapsed, Operand::Duration(period))
             if period.chars().all(|c| c.is_alphanumeric() || c == '.') =>
         {
             (&Field::Duration, period.clone())
         }
-        (Operand::Nanos, Operand::Word(word)) if is_number(word) => {
-            (&Field::Duration, format!("{word}ns"))
+        (Operand::Whole(1), Operand::Word(word)) => (&Field::Duration, number(word)? + "ns"),
+        (Operand::Whole(unit), Operand::Word(word)) => {
+            return whole_units(*unit, comparison, word.parse().ok()?);
+        }
+        (Operand::Seconds, Operand::Word(word)) => (&Field::Duration, number(word)? + "s"),
+        (Operand::KindText { is_deprecated }, Operand::Text(text)) if is_equality => {
+            let kind = KINDS
+                .into_iter()
+                .find(|kind| kind_text(kind, *is_deprecated) == *text);
+            (&Field::Kind, kind?.to_owned())
         }
         (Operand::Field(field @ (Field::Name | Field::Attribute(..))), Operand::Text(text)) => {
-            (field, text.clone())
+            (field, quoted(text).to_string())
         }
         (Operand::Field(field), Operand::Word(word)) => match field {
-            Field::Kind if is_equality => (field, named(word, "SPAN_KIND_", &KINDS)?),
-            Field::Status if is_equality => (field, named(word, "STATUS_CODE_", &STATUSES)?),
-            Field::Attribute(..) if is_number(word) => (field, word.clone()),
+            Field::Kind => return enumerated((field, "SPAN_KIND_", &KINDS), comparison, word),
+            Field::Status => {
+                return enumerated((field, "STATUS_CODE_", &STATUSES), comparison, word);
+            }
             Field::Attribute(..)
                 if is_equality && ["true", "false", "nil"].contains(&word.as_str()) =>
             {
                 (field, word.clone())
             }
+            Field::Attribute(..) => (field, number(word)?),
             _ => return None,
         },
         _ => return None,
     };
-    Some(match comparison {
+    Some(written(field, comparison, &constant))
+}
+
+fn written(field: &Field, comparison: &str, constant: &str) -> String {
+    match comparison {
         "==" => format!("{field} = {constant}"),
         // In the Collector it holds for a span without the attribute too.
         "!=" if constant != "nil" => format!("!({field} = {constant})"),
         _ => format!("{field} {comparison} {constant}"),
+    }
+}
+
+/// A number of OTTL as TraceQL writes it.
+fn number(word: &str) -> Option<String> {
+    let digits = word.trim_start_matches(['-', '+', '.']);
+    let is_number = digits.starts_with(|c: char| c.is_ascii_digit()) && word.parse::<f64>().is_ok();
+    is_number.then(|| word.trim_start_matches('+').to_owned())
+}
+
+/// The comparison of a duration that is rounded down to a unit: 500.9 ms are not more than 500 whole milliseconds.
+fn whole_units(unit: u64, comparison: &str, count: u64) -> Option<String> {
+    let from = count.checked_mul(unit)?;
+    let to = from.checked_add(unit)?;
+    Some(match comparison {
+        ">=" | "<" => format!("duration {comparison} {from}ns"),
+        ">" => format!("duration >= {to}ns"),
+        "<=" => format!("duration < {to}ns"),
+        "==" => format!("(duration >= {from}ns && duration < {to}ns)"),
+        _ => format!("(duration < {from}ns || duration >= {to}ns)"),
     })
 }
 
-/// The word of TraceQL for a constant of OTTL, or for its number.
-fn named(word: &str, prefix: &str, names: &[&str]) -> Option<String> {
-    let by_number = word
-        .parse()
-        .ok()
-        .and_then(|number: usize| names.get(number));
-    let is_it = |name: &&&str| word.strip_prefix(prefix) == Some(&name.to_ascii_uppercase());
-    let name = by_number.or_else(|| names.iter().find(is_it))?;
-    Some((*name).to_owned())
+/// The text that the Collector has for a kind.
+fn kind_text(kind: &str, is_deprecated: bool) -> String {
+    if is_deprecated {
+        return format!("SPAN_KIND_{}", kind.to_ascii_uppercase());
+    }
+    let (first, rest) = kind.split_at(1);
+    first.to_ascii_uppercase() + rest
 }
 
-#[cfg(test)]
-mod tests {
-    use crate::policy::{PolicySet, import_collector};
-    use crate::traceql::parse;
-
-    /// The description of the imported policy, or why there is none.
-    fn imported(block: &str) -> Result<String, String> {
-        let yaml = format!(
-            "tail_sampling: {{policies: [{{name: a, type: ottl_condition, ottl_condition: {{{block}}}}}]}}"
-        );
-        let import = import_collector(&yaml).map_err(|error| error.message)?;
-        assert_eq!(import.not_taken_over, [""; 0]);
-        Ok(PolicySet::parse(&import.yaml, 1)
-            .unwrap()
-            .describe()
-            .concat())
-    }
-
-    #[test]
-    fn simple_conditions_keep_their_meaning() {
-        for (conditions, filter) in [
-            (
-                r#"attributes["a b"] == "x\"y"', '500 <= span.attributes["code"]"#,
-                r#"span."a b" = "x\"y" || span.code >= 500"#,
-            ),
-            (
-                r#"resource.attributes["env"] != "test""#,
-                r#"!(resource.env = "test")"#,
-            ),
-            (
-                r#"attributes["a"] != nil and attributes["b"] == nil"#,
-                "span.a != nil && span.b = nil",
-            ),
-            (
-                r#"name == "a" or kind == SPAN_KIND_SERVER and not (status.code == 1 or attributes["n"] < -0.5)"#,
-                r#"name = "a" || (kind = server && !(status = ok || span.n < -0.5))"#,
-            ),
-            (
-                r#"span.status.code != STATUS_CODE_OK and attributes["b"] == true"#,
-                "status != ok && span.b = true",
-            ),
-            (
-                r#"end_time - start_time > Duration("1.5s")"#,
-                "duration > 1500ms",
-            ),
-            (
-                "end_time_unix_nano - start_time_unix_nano >= 1000",
-                "duration >= 1us",
-            ),
-            (
-                r#"IsMatch(attributes["url"], "^/a|b/") == false"#,
-                r#"!(span.url =~ ".*(?:^/a|b/).*")"#,
-            ),
-            (r#"IsMatch(name, "5.\\d")"#, r#"name =~ ".*(?-s:5.\\d).*""#),
-        ] {
-            let query = parse(&format!("{{ {filter} }}")).unwrap();
-            let found = imported(&format!("error_mode: ignore, span: ['{conditions}']"));
-            assert_eq!(found, Ok(format!("a: keep when a span matches {query}")));
-        }
-    }
-
-    #[test]
-    fn a_policy_with_any_other_condition_is_left_out() {
-        let nested = format!("{}true{}", "(".repeat(5_000), ")".repeat(5_000));
-        for condition in [
-            r#"attributes["a"]["b"] == 1"#,
-            r#"attributes["a"] == attributes["b"]"#,
-            r#"attributes["a"] == 1 + 1"#,
-            r#"attributes["a"] == name"#,
-            r#"attributes["a"] == inf"#,
-            r#"attributes["a"] == "open"#,
-            r#"IsMatch(attributes["code"], "5..")"#,
-            r#"IsMatch(name, "a)|(b")"#,
-            r#"status.message == "x""#,
-            "kind > SPAN_KIND_SERVER",
-            "end_time - start_time > 5",
-            "IsRootSpan()",
-            "",
-            &nested,
-        ] {
-            let reason = imported(&format!("span: ['true', '{condition}']")).unwrap_err();
-            assert!(reason.contains("not translated"), "{condition}: {reason}");
-        }
-        let events = imported(r#"span: ['true'], spanevent: ['name == "x"']"#);
-        assert!(events.unwrap_err().contains("cannot read events"));
-    }
+/// The comparison of a kind or a status with a constant of OTTL or its number. They have no order in TraceQL, so the
+/// values that pass are listed.
+fn enumerated(
+    (field, prefix, names): (&Field, &str, &[&str]),
+    comparison: &str,
+    word: &str,
+) -> Option<String> {
+    let is_it = |name: &&str| word.strip_prefix(prefix) == Some(&name.to_ascii_uppercase());
+    let number = word.parse().ok().or_else(|| names.iter().position(is_it))?;
+    let name = names.get(number)?;
+    let passing = match comparison {
+        "<" => names.get(..number),
+        "<=" => names.get(..=number),
+        ">" => names.get(number + 1..),
+        ">=" => names.get(number..),
+        _ => return Some(written(field, comparison, name)),
+    };
+    let tests = Vec::from_iter(passing?.iter().map(|name| written(field, "==", name)));
+    Some(match tests.as_slice() {
+        [] => "false".to_owned(),
+        tests => format!("({})", tests.join(" || ")),
+    })
 }
