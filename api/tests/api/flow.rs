@@ -326,3 +326,12 @@ async fn a_flood_of_links_is_cut_but_keeps_the_link_that_matters() {
     let (upstream, is_cut) = shape(&flow(&node, 2, "timeoutMs=60000").await);
     assert_eq!((upstream.len(), is_cut), (50, true));
 }
+
+#[tokio::test]
+async fn a_link_with_a_trace_id_of_eight_bytes_is_followed() {
+    let (mut web, mut owner) = (graph(&[(1, &[])]), linking([(1, 1)], span(1, 0, 2, 2)));
+    owner.links[0].trace_id.drain(..8);
+    add(&mut web, 2, "any", [owner]);
+    let answer = flow(&serve(web).await, 2, "").await;
+    assert_eq!(shape(&answer), (vec![(1, -1), (2, 0)], false));
+}

@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use prost::Message;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::otlp::{RawSpan, linked_traces, links_of, service_of, visit_spans};
+use spandrel_model::otlp::{RawSpan, link_target, linked_span, links_of, service_of, visit_spans};
 use spandrel_model::ports::{TraceAnswer, TraceExtent};
 use spandrel_model::search::{Receipt, TraceState};
 
@@ -60,13 +59,6 @@ pub(super) struct Link {
     pub(super) owner: Mark,
     pub(super) trace_id: TraceId,
     pub(super) span_id: u64,
-}
-
-/// A `Link` message without its other fields.
-#[derive(Clone, PartialEq, Message)]
-struct LinkedSpan {
-    #[prost(bytes = "vec", tag = "2")]
-    span_id: Vec<u8>,
 }
 
 /// One trace.
@@ -205,9 +197,7 @@ impl Digester {
     }
 
     fn keep_link(&mut self, owner: Mark, link: &[u8]) -> Option<()> {
-        let target = linked_traces(link).last();
-        let target = target.and_then(|id| id.try_into().ok()).map(TraceId);
-        let Some(trace_id) = target.filter(|id| *id != self.trace_id && id.0 != [0; 16]) else {
+        let Some(trace_id) = link_target(link).filter(|id| *id != self.trace_id) else {
             return Some(());
         };
         let count = self.digest.links.len();
@@ -217,7 +207,7 @@ impl Digester {
         self.digest.links.push(Link {
             owner,
             trace_id,
-            span_id: id_number(&LinkedSpan::decode(link).unwrap_or_default().span_id),
+            span_id: id_number(linked_span(link)),
         });
         Some(())
     }

@@ -33,7 +33,10 @@ pub use edits::{
     AttributeAction, AttributeRule, Edit, EditError, Edited, Filters, IndexRule, IndexRules,
     InvalidRules, KeyAction, Mask, Rule, RuleEngine, RulesFile, TenantKey,
 };
-pub use parts::{RawSpan, bare_links, link_targets, linked_traces, links_of, service_of};
+pub use parts::{
+    RawSpan, bare_links, link_target, link_targets, linked_span, linked_traces, links_of,
+    service_of,
+};
 pub use placeholder::{CUT_KEY, placeholder, visit_placeholders};
 pub use report::{ChangeReason, ChangedSpans, InvalidRequest, RejectReason, RejectedSpans};
 pub use rescan::rescan;

@@ -135,9 +135,21 @@ pub fn linked_traces(link: &[u8]) -> impl Iterator<Item = &[u8]> {
     repeated(link, number::LINK_TRACE_ID)
 }
 
+/// The trace that a `Link` message leads to, if its id is valid. An id of 8 bytes is padded, as that of a span is.
+#[must_use]
+pub fn link_target(link: &[u8]) -> Option<TraceId> {
+    parse_trace_id(single(link, number::LINK_TRACE_ID))
+}
+
+/// The id of the span that a `Link` message leads to; empty if it has none.
+#[must_use]
+pub fn linked_span(link: &[u8]) -> &[u8] {
+    single(link, number::LINK_SPAN_ID)
+}
+
 /// The traces that the links of a `Span` message lead to. Links without a valid trace id are left out.
 pub fn link_targets(span: &[u8]) -> impl Iterator<Item = TraceId> {
-    links_of(span).filter_map(|link| parse_trace_id(single(link, number::LINK_TRACE_ID)))
+    links_of(span).filter_map(link_target)
 }
 
 /// The links of a `Span` message, as fields of such a message, with nothing but their trace ids. It is empty only if
@@ -147,7 +159,7 @@ pub fn bare_links(span: &[u8]) -> Vec<u8> {
     let (mut bare, mut link) = (Vec::new(), Vec::new());
     for whole in links_of(span) {
         link.clear();
-        if let Some(id) = parse_trace_id(single(whole, number::LINK_TRACE_ID)) {
+        if let Some(id) = link_target(whole) {
             put_bytes_field(&mut link, number::LINK_TRACE_ID, &id.0);
         }
         put_bytes_field(&mut bare, number::SPAN_LINKS, &link);
