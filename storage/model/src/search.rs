@@ -272,6 +272,21 @@ impl Receipt {
             .reduce(ColdReads::plus);
         add_missing(&mut self.missing, other.missing);
     }
+
+    /// Notes the reasons for which a node has left out something, anywhere in the range.
+    pub fn add_reasons(&mut self, node: NodeId, reasons: impl IntoIterator<Item = String>) {
+        for reason in reasons {
+            let part = MissingPart {
+                node,
+                shards: Vec::new(),
+                from: self.from,
+                to: self.to,
+                reason,
+            };
+            add_missing(&mut self.missing, [part]);
+            self.complete = false;
+        }
+    }
 }
 
 /// Adds missing parts. A part extends one with the same node, shards and reason if their ranges touch. So a survey of

@@ -58,8 +58,10 @@ pub(crate) async fn diagnose(
     if !listing.is_limited {
         hints.extend(deleted_drops(&request.search, &receipt));
     }
-    let gaps = reading.gaps(is_late).chain(outcome.gaps);
-    add_gaps(&mut receipt, gaps.collect(), admin).await;
+    let gaps = Vec::from_iter(reading.gaps(is_late).chain(outcome.gaps));
+    if !gaps.is_empty() {
+        receipt.add_reasons(admin.status().await.node, gaps);
+    }
     add_missing(&mut receipt.missing, reading.missing);
     Ok(Diagnosis {
         examined_traces: outcome.examined_traces,
@@ -186,20 +188,4 @@ async fn fetch(
         .await?;
     }
     Ok(Fetched::Whole(trace))
-}
-
-async fn add_gaps(receipt: &mut Receipt, reasons: Vec<String>, admin: &dyn Admin) {
-    if reasons.is_empty() {
-        return;
-    }
-    let (node, from, to) = (admin.status().await.node, receipt.from, receipt.to);
-    let parts = reasons.into_iter().map(|reason| MissingPart {
-        node,
-        shards: Vec::new(),
-        from,
-        to,
-        reason,
-    });
-    receipt.missing.extend(parts);
-    receipt.complete = false;
 }

@@ -20,7 +20,6 @@ use self::handovers::handovers;
 use self::walk::{Member, Walk, Walked};
 use super::budget::Budget;
 use super::read::LookupError;
-use super::search::up_to_now;
 use super::slots::offloaded;
 use crate::dto::{FlowTrace, Handover};
 use crate::input::flow::FlowRequest;
@@ -82,7 +81,7 @@ impl Flow {
             traces,
             handovers,
             is_cut: walked.is_cut || has_more,
-            receipt: up_to_now(walked.receipt),
+            receipt: walked.receipt,
         }
     }
 }

@@ -9,12 +9,13 @@ use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::ports::{Admin, Query, TraceLookup};
 use spandrel_model::predicate::Predicate;
-use spandrel_model::search::{MissingPart, Receipt, SearchFilter, SearchRequest, add_missing};
+use spandrel_model::search::{Receipt, SearchFilter, SearchRequest};
 use tokio::time::timeout_at;
 
 use super::digest::{Allowance, Digest, Digester};
 use crate::analysis::budget::{Budget, timed_out};
 use crate::analysis::read::LookupError;
+use crate::analysis::search::up_to_now;
 use crate::input::conditions::links_to;
 use crate::input::flow::FlowRequest;
 use crate::input::time::now;
@@ -138,7 +139,11 @@ impl<'a> Walk<'a> {
             new.truncate(room);
             self.fetch(new).await;
         }
-        self.name_failures(admin).await;
+        self.walked.receipt = up_to_now(self.walked.receipt);
+        if !self.failures.is_empty() {
+            let node = admin.status().await.node;
+            self.walked.receipt.add_reasons(node, self.failures);
+        }
         self.walked
     }
 
@@ -264,25 +269,5 @@ impl<'a> Walk<'a> {
     fn fail(&mut self, what: &str, error: &PortError) {
         self.walked.is_cut = true;
         self.failures.insert(format!("{what}: {error}"));
-    }
-
-    async fn name_failures(&mut self, admin: &dyn Admin) {
-        if self.failures.is_empty() {
-            return;
-        }
-        let node = admin.status().await.node;
-        let receipt = &mut self.walked.receipt;
-        let from = receipt.from;
-        let to = receipt.to.min(now()).max(from);
-        let part = |reason| MissingPart {
-            node,
-            shards: Vec::new(),
-            from,
-            to,
-            reason,
-        };
-        let failures = std::mem::take(&mut self.failures);
-        add_missing(&mut receipt.missing, failures.into_iter().map(part));
-        receipt.complete = false;
     }
 }
