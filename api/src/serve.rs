@@ -142,7 +142,7 @@ pub fn serve(
 #[must_use]
 pub fn native_rights() -> Vec<(&'static str, Right)> {
     let others = tempo::routes()
-        .merge(grpc::routes(AnalysisSlots::default()))
+        .merge(grpc::routes(AnalysisSlots::default(), FlowSlots::default()))
         .merge(jaeger::dependencies::routes())
         .merge(jaeger::sampling::routes());
     [native::routes().rights(), others.rights()].concat()
@@ -188,13 +188,13 @@ async fn queries(
     http_path: Option<PublicPath>,
 ) -> Result<Router, ServeError> {
     let guard = guard(ports);
-    let slots = AnalysisSlots::default();
+    let (slots, flow_slots) = (AnalysisSlots::default(), FlowSlots::default());
     let native = Native {
         ports: Arc::clone(ports),
         addresses,
         http_path,
         analysis_slots: slots.clone(),
-        flow_slots: FlowSlots::default(),
+        flow_slots: flow_slots.clone(),
         samples: SharedSamples::default(),
     };
     let http = native::routes()
@@ -205,7 +205,7 @@ async fn queries(
     let http = native::with_fallbacks(http.merge(foreign), native);
     let http = with_grpc(http, QUERY_SERVICE, proto::DESCRIPTORS).await?;
     Ok(http
-        .merge(over_ports(grpc::routes(slots)))
+        .merge(over_ports(grpc::routes(slots, flow_slots)))
         .merge(jaeger::sampling::router(Arc::clone(ports), &guard)))
 }
 

@@ -44,9 +44,8 @@ use crate::wire::query::converted;
 type Reply<T> = Result<Response<T>, Status>;
 type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The route of all calls.
-pub(crate) fn routes(slots: AnalysisSlots) -> Routes<Arc<Ports>> {
-    let flow_slots = FlowSlots::default();
+/// The route of all calls. HTTP has the same slots, so that their limits hold for the node.
+pub(crate) fn routes(slots: AnalysisSlots, flow_slots: FlowSlots) -> Routes<Arc<Ports>> {
     let queries = post(move |State(ports), request: axum::extract::Request| {
         let server = QueryServiceServer::new(Queries {
             ports,
