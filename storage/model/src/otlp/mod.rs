@@ -44,6 +44,7 @@ pub use rewrite::CHANGED_KEY;
 pub use rules::ScanRules;
 pub use scan::{Scanned, scan_request};
 pub use scoped::{span_start, visit_context_scopes, visit_span_scopes};
+pub use target_keys::named_queue;
 pub use text::with_valid_text;
 pub use threshold::with_sampling_threshold;
 pub use value::RawValue;

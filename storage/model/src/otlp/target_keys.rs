@@ -1,7 +1,9 @@
 //! Notes the attributes of a span that name the other end of its call, while the scanner walks them.
 
+use super::number;
+use super::parts::repeated;
 use super::placeholder::CUT_KEY;
-use super::value::Value;
+use super::value::{Value, walk_key_value};
 use super::wire::Reader;
 use crate::batch::{Slice, SpanKind};
 use crate::services::{Target, TargetKind};
@@ -161,6 +163,18 @@ impl<'a> TargetKeys<'a> {
             _ => self.peer,
         }
     }
+}
+
+/// The queue that the attributes of a `Span` message name, as the scanner reads it; empty without one.
+#[must_use]
+pub fn named_queue(span: &[u8]) -> &[u8] {
+    let mut keys = TargetKeys::default();
+    for pair in repeated(span, number::SPAN_ATTRIBUTES) {
+        if let Ok((key, value)) = walk_key_value(Reader::new(pair, 0), 0) {
+            keys.note(key.rest(), &value);
+        }
+    }
+    keys.queue.text
 }
 
 fn is_positive(value: &Value<'_>) -> bool {
