@@ -94,6 +94,11 @@ pub fn format_period(period: Duration) -> String {
     in_units(period.as_millis(), &UNITS, "ms")
 }
 
+/// As [`format_period`], for a number of milliseconds.
+pub(crate) fn format_period_ms(ms: u64) -> String {
+    format_period(Duration::from_millis(ms))
+}
+
 /// Formats a number with the words that agree with it: `1 span was`, `2 spans were`.
 pub fn counted(number: impl Display, one: &str, several: &str) -> String {
     let number = number.to_string();

@@ -19,6 +19,7 @@ use super::limiters::{LimiterKind, LimiterSpec};
 use super::other_types::Effect;
 use super::yaml::fields::{Fields, Item};
 use super::yaml::tree::{self, Place};
+use crate::amount::format_period_ms;
 use crate::ids::TenantId;
 use crate::interest::Interests;
 use crate::limits::{MAX_DECISION_MS, MAX_POLICIES, MIN_DECISION_MS};
@@ -403,7 +404,8 @@ fn decision_times(item: Option<Item<'_>>) -> Result<(u64, u64), PolicyError> {
     let max_age_ms = time(&max_age, DEFAULT_MAX_AGE_MS)?;
     let idle_ms = time(&idle, DEFAULT_IDLE_MS.min(max_age_ms))?;
     if idle_ms > max_age_ms {
-        let message = format!("must be at most max_age, {max_age_ms} ms, got {idle_ms} ms");
+        let [most, got] = [max_age_ms, idle_ms].map(format_period_ms);
+        let message = format!("must be at most max_age, {most}, got {got}");
         return Err(idle.unwrap_or(item).error(message));
     }
     Ok((idle_ms, max_age_ms))

@@ -88,25 +88,20 @@ fn decision_times() {
     };
     check("idle: 10", (1, 18), "decision.idle", "with its unit");
     check("idle: 10M", (1, 18), "decision.idle", "could mean both");
-    check("idle: 10d", (1, 18), "decision.idle", "got 864000000 ms");
+    check("idle: 10d", (1, 18), "decision.idle", "got 10d");
     check(
         "idle: 99999999999999999999s",
         (1, 18),
         "decision.idle",
         "must be a period",
     );
-    check(
-        "idle: 1ms",
-        (1, 18),
-        "decision.idle",
-        "10 ms to 3600000 ms, got 1 ms",
-    );
-    check("max_age: 2h", (1, 21), "decision.max_age", "got 7200000 ms");
+    check("idle: 1ms", (1, 18), "decision.idle", "10ms to 1h, got 1ms");
+    check("max_age: 2h", (1, 21), "decision.max_age", "got 2h");
     check(
         "idle: 2m",
         (1, 18),
         "decision.idle",
-        "at most max_age, 60000 ms",
+        "at most max_age, 1m, got 2m",
     );
     check(
         "wait: 2m",

@@ -18,7 +18,7 @@ use super::error::PolicyError;
 use super::set::PolicySet;
 use super::yaml::fields::parse_duration_ms;
 use super::yaml::tree::{Node, Place};
-use crate::amount::format_period;
+use crate::amount::{format_period, format_period_ms};
 use crate::limits::{MAX_DECISION_MS, MIN_DECISION_MS};
 use crate::yaml::Out;
 use find::{PROCESSOR, Processor};
@@ -210,7 +210,8 @@ fn time(processor: &Node, key: &str, importer: &mut Importer) -> Option<u64> {
             let bounded = ms.clamp(MIN_DECISION_MS, MAX_DECISION_MS);
             if bounded != ms {
                 importer.note(format!(
-                    "`{key}: {text}`: it became {bounded} ms, the nearest that is allowed"
+                    "`{key}: {text}`: it became {}, the nearest that is allowed",
+                    format_period_ms(bounded)
                 ));
             }
             Some(bounded)

@@ -1,7 +1,7 @@
 //! Reads typed fields from the YAML tree. Errors name the position and path of the value.
 
 use super::tree::{Entry, Node, Place, Value};
-use crate::amount::{parse_period_ms, parse_size};
+use crate::amount::{format_period_ms, parse_period_ms, parse_size};
 use crate::limits::MAX_POLICY_VALUES;
 use crate::policy::error::PolicyError;
 
@@ -89,7 +89,10 @@ impl<'a> Item<'a> {
         let text = self.text()?;
         match parse_period_ms(text) {
             Ok(ms) if (min..=max).contains(&ms) => Ok(ms),
-            Ok(ms) => Err(self.error(format!("must be {min} ms to {max} ms, got {ms} ms"))),
+            Ok(ms) => {
+                let [min, max, ms] = [min, max, ms].map(format_period_ms);
+                Err(self.error(format!("must be {min} to {max}, got {ms}")))
+            }
             Err(invalid) => Err(self.error(format!("{invalid}, got `{text}`"))),
         }
     }
