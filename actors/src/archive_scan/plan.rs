@@ -117,7 +117,7 @@ fn sources(
     mut heads: Vec<Head>,
     sizes: &Sizes,
 ) -> Vec<Arc<Source>> {
-    // Of archives with the same spans the later one is read, so the whole ones come last.
+    // The later of two archives with the same spans is read, so the whole ones come last.
     heads.sort_by_cached_key(|head| lacking(head, sizes).is_none());
     let mut manifest = Manifest::empty(bucket);
     for head in &heads {

@@ -24,7 +24,7 @@ use crate::world::World;
 pub struct FlowTally {
     /// Traces that were kept as `linked`.
     pub linked: usize,
-    /// Those of them that had to be kept, because no fault had disturbed their flow.
+    /// Linked traces that had to be kept, because no fault had disturbed their flow.
     pub demanded: usize,
 }
 

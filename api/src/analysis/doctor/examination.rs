@@ -73,7 +73,7 @@ impl Examination {
             self.cut += 1;
             return;
         }
-        // Of a refused request, only the failed spans are stored, and nothing marks them.
+        // Only the failed spans of a refused request are stored, and nothing marks them.
         let may_lack_spans = trace.facts.iter().all(|span| span.has_failed);
         let mut is_doubtful = false;
         for placed in &tree.spans {

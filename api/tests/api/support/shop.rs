@@ -18,7 +18,7 @@ use spandrel_test_spans::{encoded, int, of_resource, text};
 use crate::support::found;
 use crate::support::stock::END;
 
-/// Of each span and each trace.
+/// The duration of each span and each trace.
 const DURATION_NANOS: u64 = 1_500_000;
 
 /// Three orders from Switzerland. The first fails in the gateway, the second in the payment, the third not at all.

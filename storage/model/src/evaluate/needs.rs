@@ -33,7 +33,7 @@ impl Predicate {
         let alternatives = match self {
             Self::All(parts) => return parts.iter().flat_map(Self::needs).collect(),
             Self::Any(parts) => {
-                // Of each part, the list that is likely to rule out most.
+                // Each part gives the list that is likely to rule out most.
                 let has_keys = |list: &[Need]| list.iter().any(|one| matches!(one, Need::Key(_)));
                 let best = |part: &Self| {
                     let lists = part.needs().into_iter();

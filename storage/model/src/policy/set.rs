@@ -201,7 +201,7 @@ impl PolicySet {
         self.names_where(|_, effect| effect.is_any())
     }
 
-    /// Those of [`Self::matching_other_types`] by which such a value can cause a trace to be dropped.
+    /// The policies among [`Self::matching_other_types`] by which such a value can cause a trace to be dropped.
     #[must_use]
     pub fn dropping_more_by_value(&self) -> Vec<&str> {
         self.names_where(|role, effect| match role {

@@ -3,11 +3,11 @@
 /// A check of propagation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PropagationCheck {
-    /// Of all spans, those whose service has no name.
+    /// Checks all spans, and faults one whose service has no name.
     UnknownService,
-    /// Of the server spans with a parent id, those whose parent is missing.
+    /// Checks server spans with a parent id, and faults one whose parent is missing.
     OrphanSpan,
-    /// Of the consumer spans that are roots, those in whose trace nothing has a link.
+    /// Checks consumer spans that are roots, and faults one in whose trace nothing has a link.
     UnlinkedConsumer,
 }
 

@@ -40,7 +40,7 @@ fn invalid(_: PageError) -> BlockError {
 /// The traces of a write.
 #[derive(Default)]
 struct WrittenTraces {
-    /// Those that have several fragments in the write.
+    /// The traces that have several fragments in the write.
     several: HashSet<(ShardId, TraceId), FixedState>,
     /// The spans that stored fragments and earlier pages of the write have of traces with several fragments.
     spans: HashSet<(TraceId, SpanId), FixedState>,

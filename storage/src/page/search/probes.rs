@@ -104,7 +104,7 @@ impl PageRows<'_, '_> {
         }
         let head = Arc::clone(&self.reader.head);
         let candidates = candidates(&head, probe);
-        // Of many columns most have no such entry, which is seen without their indexes.
+        // Most of many columns have no such entry, which is seen without their indexes.
         let has_many = candidates.iter().filter(|one| !one.is_nested()).count() > 1;
         for candidate in &candidates {
             if candidate.is_nested() {

@@ -141,7 +141,7 @@ fn table(accumulator: &Accumulator, number: usize) -> Result<Table, SeriesError>
                 let value = step.and_then(|step| line.values.get(step));
                 value.map_or(0.0, |value| (value - offered.exemplar.value).abs())
             };
-            // Of several quantiles, the nearest gets the exemplar.
+            // The nearest of several quantiles gets the exemplar.
             let lines = of_key.iter_mut().map(|(_, line)| line);
             if let Some(line) = lines.min_by(|a, b| distance(a).total_cmp(&distance(b))) {
                 line.offered.push(offered);
