@@ -11,7 +11,7 @@ use spandrel_model::ports::{Ingest, Query};
 
 use crate::check::{WaitBounds, violation, visible_once_acknowledged};
 use crate::limits::{CREDIT_WAIT_MS, MAX_TRIES};
-use crate::model::Tally;
+use crate::model::RequestCounts;
 use crate::workload::Request;
 use crate::world::World;
 
@@ -21,7 +21,7 @@ pub(crate) struct Client {
     pub(crate) ingest: Arc<dyn Ingest>,
     pub(crate) query: Arc<dyn Query>,
     /// The counts of its requests, shared with the other clients of the process.
-    pub(crate) tally: Arc<Mutex<Tally>>,
+    pub(crate) tally: Arc<Mutex<RequestCounts>>,
     /// How long its requests may wait.
     pub(crate) wait_bounds: Option<WaitBounds>,
 }

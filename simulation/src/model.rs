@@ -59,7 +59,7 @@ pub(crate) struct TraceRecord {
 
 /// The clients' counts of their requests to one process of the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Tally {
+pub(crate) struct RequestCounts {
     /// Requests that were not answered yet.
     pub(crate) under_way: u64,
     pub(crate) spans: u64,

@@ -33,7 +33,7 @@ use crate::cold::{ProcessStore, check_aged, operate, search_meanwhile};
 use crate::disk::{DiskFault, ProcessDisk, ProcessDiskParts};
 use crate::faults::FaultKind;
 use crate::limits::{AMPLE_CREDIT_BYTES, DISK_RESERVE_BYTES, HALT_MS, LINKER_REST_MS};
-use crate::model::Tally;
+use crate::model::RequestCounts;
 use crate::operators;
 use crate::plan::{Fault, Plan, ProcessPlan};
 use crate::random::{Stream, stream};
@@ -107,7 +107,7 @@ pub(crate) fn run_process(world: &Arc<World>, number: u64, purpose: Purpose) -> 
         }
     };
     let signals = Arc::new(Signals::default());
-    *world.tally() = Tally::default();
+    *world.tally() = RequestCounts::default();
     world.faulted.store(false, Ordering::Relaxed);
     let disk = process_disk(world, &signals);
     let told = Arc::clone(&signals);

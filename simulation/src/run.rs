@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use spandrel_storage::disk::Disk;
 
-use crate::check::{FlowTally, Violation, verdicts_follow_from_their_records, violation};
+use crate::check::{LinkedKeeps, Violation, verdicts_follow_from_their_records, violation};
 use crate::cluster::{self, ClusterPlan};
 use crate::cold::age_alone;
 use crate::events::Printing;
@@ -28,7 +28,7 @@ pub struct Outcome {
     /// Spans that were acknowledged.
     pub acknowledged: usize,
     /// The linked traces that were checked.
-    pub flows: FlowTally,
+    pub flows: LinkedKeeps,
     /// The promise that was broken, if one was.
     pub violation: Option<Violation>,
     /// The last events, as text.
@@ -77,7 +77,7 @@ fn run(
             events: 0,
             elapsed_ms: 0,
             acknowledged: 0,
-            flows: FlowTally::default(),
+            flows: LinkedKeeps::default(),
             violation: Some(violation("answer", "the simulation panicked")),
             last_events: Vec::new(),
             fired: Fired::default(),

@@ -39,7 +39,7 @@ pub struct Soak {
 
 /// The results so far.
 #[derive(Default)]
-struct Tally {
+struct SoakResults {
     ran: u64,
     failed: Vec<u64>,
     fired: Fired,
@@ -67,7 +67,7 @@ impl Soak {
                 });
             }
         });
-        let tally: Tally = tally.into_inner();
+        let tally: SoakResults = tally.into_inner();
         match tally.error {
             Some(error) => Err(error),
             None => Ok(self.judge(tally)),
@@ -79,7 +79,7 @@ impl Soak {
     }
 
     /// Runs one seed; false when the program cannot be run.
-    fn one(&self, seed: u64, tally: &Mutex<Tally>) -> bool {
+    fn one(&self, seed: u64, tally: &Mutex<SoakResults>) -> bool {
         let flags = self.flags.iter().map(String::as_str);
         let ended = replay(&self.program, seed, flags.chain(self.cold_flag(seed)));
         let mut tally = tally.lock();
@@ -101,7 +101,7 @@ impl Soak {
         true
     }
 
-    fn judge(&self, mut tally: Tally) -> bool {
+    fn judge(&self, mut tally: SoakResults) -> bool {
         tally.failed.sort_unstable();
         let never = self.print_fired(&tally.fired);
         let named = |seed: &u64| match self.cold_flag(*seed) {

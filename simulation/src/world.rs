@@ -11,14 +11,14 @@ use spandrel_runtime::Clock;
 use spandrel_storage::disk::SimulatedDisk;
 use tokio::sync::Notify;
 
-use crate::check::{Exemptions, FlowTally, Violation};
+use crate::check::{Exemptions, LinkedKeeps, Violation};
 use crate::clock::SimulatedClock;
 use crate::cold::SimulatedStore;
 use crate::counters::Counters;
 use crate::events::{EventLog, Printing};
 use crate::faults::{Cause, Fired};
 use crate::history::{Failure, History};
-use crate::model::{SpanRecord, Tally, TraceRecord};
+use crate::model::{RequestCounts, SpanRecord, TraceRecord};
 use crate::plan::{Canary, Plan};
 use crate::random::{Stream, stream};
 use crate::workload::{Flow, Request, Workload};
@@ -39,7 +39,7 @@ pub(crate) struct Linking {
     pub(crate) calm_since: Option<UnixNanos>,
     /// The last time at which a linker of a cluster had work, in milliseconds.
     pub(crate) busy_ms: u64,
-    pub(crate) tally: FlowTally,
+    pub(crate) tally: LinkedKeeps,
 }
 
 pub(crate) struct World {
@@ -58,7 +58,7 @@ pub(crate) struct World {
     clients: Mutex<ChaCha8Rng>,
     /// The node's counters over all processes.
     pub(crate) counters: Counters,
-    tally: Arc<Mutex<Tally>>,
+    tally: Arc<Mutex<RequestCounts>>,
     /// The policy files that were in force, by version.
     policies: Mutex<BTreeMap<u32, String>>,
     violation: Mutex<Option<Violation>>,
@@ -150,12 +150,12 @@ impl World {
     }
 
     /// The clients' counts of their requests to this process.
-    pub(crate) fn tally(&self) -> MutexGuard<'_, Tally> {
+    pub(crate) fn tally(&self) -> MutexGuard<'_, RequestCounts> {
         self.tally.lock()
     }
 
     /// The same, for a client to write to.
-    pub(crate) fn shared_tally(&self) -> Arc<Mutex<Tally>> {
+    pub(crate) fn shared_tally(&self) -> Arc<Mutex<RequestCounts>> {
         Arc::clone(&self.tally)
     }
 

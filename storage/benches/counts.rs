@@ -16,12 +16,12 @@ use std::time::{Instant, UNIX_EPOCH};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::search::Receipt;
 use spandrel_model::services::{
-    CountRange, CountTable, EdgeKind, EdgeSums, Grouping, Minute, RowKey, StatisticsRequest,
-    StatisticsSums, Subject, Tally,
+    CallCounts, CountRange, CountTable, EdgeKind, EdgeSums, Grouping, Minute, RowKey,
+    StatisticsRequest, StatisticsSums, Subject,
 };
 use spandrel_model::splitmix;
 use spandrel_storage::counts::{
-    CountStore, NewOrigin, Partial, Save, SheetId, SheetRows, StoredTally,
+    CountStore, NewOrigin, Partial, Save, SheetId, SheetRows, StoredCallCounts,
 };
 use spandrel_storage::disk::RealDisk;
 
@@ -79,9 +79,9 @@ fn save_minute(store: &CountStore, services: &[String], minute: Minute, random: 
 fn read(
     store: &CountStore,
     (subject, range): (Subject, CountRange),
-    mut take: impl FnMut(Minute, RowKey<'_>, StoredTally<'_>, &mut Tally),
+    mut take: impl FnMut(Minute, RowKey<'_>, StoredCallCounts<'_>, &mut CallCounts),
 ) {
-    let (tenant, mut room) = (TenantId::default(), Tally::default());
+    let (tenant, mut room) = (TenantId::default(), CallCounts::default());
     let ids = store.plan((&tenant, subject), range, Minute(0)).unwrap();
     let mut visit = |id: SheetId, rows: Option<&SheetRows>| {
         rows.unwrap().visit(|key, tally| {

@@ -5,7 +5,7 @@ use std::iter::once;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use spandrel_model::services::{MapEdge, NodeType, ServiceTotals, SpanTotal, Tally};
+use spandrel_model::services::{CallCounts, MapEdge, NodeType, ServiceTotals, SpanTotal};
 
 /// The ends of the buckets, as powers of two milliseconds: from 0.002 to 16.384 seconds.
 const BUCKET_EXPONENTS: RangeInclusive<u8> = 1..=14;
@@ -17,7 +17,7 @@ struct Metric {
     name: &'static str,
     kind: &'static str,
     help: &'static str,
-    lines: fn(&str, &str, &Tally) -> String,
+    lines: fn(&str, &str, &CallCounts) -> String,
 }
 
 const OF_SPANS: &[Metric] = &[
@@ -67,8 +67,8 @@ pub(super) fn text(totals: ServiceTotals) -> impl Iterator<Item = String> + Send
 
 /// Adds up series with equal labels, of which Prometheus would keep only one. Labels have bare names, and a queue may
 /// have the name of a service.
-fn merged(series: impl Iterator<Item = (String, Tally)>) -> Arc<[(String, Tally)]> {
-    let mut sums: BTreeMap<String, Tally> = BTreeMap::new();
+fn merged(series: impl Iterator<Item = (String, CallCounts)>) -> Arc<[(String, CallCounts)]> {
+    let mut sums: BTreeMap<String, CallCounts> = BTreeMap::new();
     for (labels, tally) in series {
         sums.entry(labels).or_default().add(&tally);
     }
@@ -77,7 +77,7 @@ fn merged(series: impl Iterator<Item = (String, Tally)>) -> Arc<[(String, Tally)
 
 fn metrics(
     metrics: &'static [Metric],
-    series: Arc<[(String, Tally)]>,
+    series: Arc<[(String, CallCounts)]>,
 ) -> impl Iterator<Item = String> + Send {
     metrics.iter().flat_map(move |metric| {
         let (name, series) = (metric.name, Arc::clone(&series));
@@ -120,16 +120,16 @@ fn escaped(value: &str) -> String {
     value.replace('"', r#"\""#).replace('\n', r"\n")
 }
 
-fn calls(name: &str, labels: &str, tally: &Tally) -> String {
+fn calls(name: &str, labels: &str, tally: &CallCounts) -> String {
     format!("{name}{{{labels}}} {}\n", tally.calls())
 }
 
 /// Written for 0 too: `rate` does not see the first error of a series that begins with it.
-fn errors(name: &str, labels: &str, tally: &Tally) -> String {
+fn errors(name: &str, labels: &str, tally: &CallCounts) -> String {
     format!("{name}{{{labels}}} {}\n", tally.errors())
 }
 
-fn histogram(name: &str, labels: &str, tally: &Tally) -> String {
+fn histogram(name: &str, labels: &str, tally: &CallCounts) -> String {
     let bucket =
         |end: &str, calls: u64| format!("{name}_bucket{{{labels},le=\"{end}\"}} {calls}\n");
     let mut lines = String::new();

@@ -10,8 +10,8 @@ use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::Receipt;
 use spandrel_model::services::{
-    Grouping, KindFilter, MapAnswer, MapEdge, MapNode, NodeType, ServiceTotals, SpanTotal,
-    StatisticsAnswer, StatisticsSeries, StepValues, Tally,
+    CallCounts, Grouping, KindFilter, MapAnswer, MapEdge, MapNode, NodeType, ServiceTotals,
+    SpanTotal, StatisticsAnswer, StatisticsSeries, StepValues,
 };
 
 use crate::client::client;
@@ -28,8 +28,8 @@ fn at(seconds: u64) -> UnixNanos {
 }
 
 /// Spans with these durations in milliseconds. Those of a second or more have failed.
-fn tally(durations: &[u64]) -> Tally {
-    let mut tally = Tally::default();
+fn tally(durations: &[u64]) -> CallCounts {
+    let mut tally = CallCounts::default();
     for ms in durations {
         tally.record(ms * 1_000_000, *ms >= 1_000);
     }

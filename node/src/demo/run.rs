@@ -70,7 +70,7 @@ struct Shared {
 }
 
 /// The results of one connection.
-struct Tally {
+struct ConnectionResults {
     traces: u64,
     made_spans: u64,
     sent_spans: u64,
@@ -138,7 +138,11 @@ pub async fn run(
     Ok(report(&shared, &tallies, processor_ticks() - ticks_before))
 }
 
-async fn connection(shared: Arc<Shared>, client: Client, stream: u64) -> Result<Tally, DemoError> {
+async fn connection(
+    shared: Arc<Shared>,
+    client: Client,
+    stream: u64,
+) -> Result<ConnectionResults, DemoError> {
     let options = &shared.options;
     let connections = u64::from(options.connections.max(1));
     let target = options.spans.map(|spans| spans.div_ceil(connections));
@@ -148,7 +152,7 @@ async fn connection(shared: Arc<Shared>, client: Client, stream: u64) -> Result<
         stream,
         shared.start_unix,
     );
-    let mut tally = Tally::new();
+    let mut tally = ConnectionResults::new();
     let mut stop = shared.stop.clone();
     let end = options.duration.map(|duration| shared.start + duration);
     loop {
@@ -197,7 +201,7 @@ async fn send(
     client: &Client,
     batch: &Batch,
     due: Instant,
-    tally: &mut Tally,
+    tally: &mut ConnectionResults,
 ) -> Result<(), DemoError> {
     let spans = u64::from(batch.spans);
     tally.sent_spans += spans;
@@ -283,7 +287,7 @@ impl Shared {
     }
 }
 
-impl Tally {
+impl ConnectionResults {
     fn new() -> Self {
         Self {
             traces: 0,
@@ -303,8 +307,8 @@ impl Tally {
     }
 }
 
-fn report(shared: &Shared, tallies: &[Tally], ticks: f64) -> DemoReport {
-    let sum = |field: fn(&Tally) -> u64| tallies.iter().map(field).sum::<u64>();
+fn report(shared: &Shared, tallies: &[ConnectionResults], ticks: f64) -> DemoReport {
+    let sum = |field: fn(&ConnectionResults) -> u64| tallies.iter().map(field).sum::<u64>();
     let mut latency = Histogram::new();
     for tally in tallies {
         latency.add(&tally.latency);

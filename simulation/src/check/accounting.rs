@@ -5,12 +5,12 @@
 
 use super::{Violation, violation};
 use crate::counters::Counters;
-use crate::model::Tally;
+use crate::model::RequestCounts;
 
 /// `counted`: the counters of a process; `sent`: the counts of its clients.
 pub(crate) fn everything_sent_is_counted(
     counted: &Counters,
-    sent: &Tally,
+    sent: &RequestCounts,
 ) -> Result<(), Violation> {
     if sent.under_way > 0 {
         return Ok(());

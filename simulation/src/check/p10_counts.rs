@@ -18,8 +18,8 @@ use spandrel_model::ports::Query;
 use spandrel_model::search::{MissingPart, Receipt};
 use spandrel_model::services::limits::MAX_STATISTICS_SERIES;
 use spandrel_model::services::{
-    Grouping, MapAnswer, MapRequest, Minute, NodeType, OTHER, StatisticsAnswer, StatisticsRequest,
-    Tally,
+    CallCounts, Grouping, MapAnswer, MapRequest, Minute, NodeType, OTHER, StatisticsAnswer,
+    StatisticsRequest,
 };
 use spandrel_runtime::Site;
 
@@ -230,7 +230,7 @@ fn check_map(world: &World, tenant: &TenantId, answer: &MapAnswer) -> Result<(),
     compare(world, tenant, &subject, (&counted, &answer.receipt))
 }
 
-fn facets(tally: &Tally) -> impl Iterator<Item = (Facet, u64)> + '_ {
+fn facets(tally: &CallCounts) -> impl Iterator<Item = (Facet, u64)> + '_ {
     let (first, counts) = tally.window();
     let buckets = (first..).zip(counts);
     let buckets = buckets.map(|(bucket, count)| (Facet::Bucket(bucket), *count));
@@ -302,7 +302,7 @@ fn compare(
         let Some(detail) = (subject.detail)(span) else {
             continue;
         };
-        let mut tally = Tally::default();
+        let mut tally = CallCounts::default();
         tally.record(span.nanos, span.is_error);
         let step = (subject.step_of)(span).map(|step| (step, 1));
         for (facet, count) in facets(&tally).chain(step) {

@@ -21,7 +21,7 @@ use crate::world::World;
 
 /// The extent of a run's check, which shows that it is not empty.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct FlowTally {
+pub struct LinkedKeeps {
     /// Traces that were kept as `linked`.
     pub linked: usize,
     /// Linked traces that had to be kept, because no fault had disturbed their flow.
@@ -63,7 +63,7 @@ pub(crate) async fn linked_keeps_follow_seeds(
     let parse = |yaml: &String| PolicySet::parse(yaml, 1).ok()?.flows();
     let policies: Vec<Option<Flows>> = world.policies().values().map(parse).collect();
     let hops = policies.iter().flatten().map(|flows| flows.hops).max();
-    let mut tally = FlowTally::default();
+    let mut tally = LinkedKeeps::default();
     for flow in &world.flows {
         let mut judged = Vec::new();
         for member in flow {

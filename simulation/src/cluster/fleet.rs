@@ -24,7 +24,7 @@ use crate::counters::Counters;
 use crate::disk::{DiskFault, ProcessDisk};
 use crate::faults::FaultKind;
 use crate::limits::HALT_MS;
-use crate::model::Tally;
+use crate::model::RequestCounts;
 use crate::random::{Stream, stream};
 use crate::world::World;
 
@@ -74,7 +74,7 @@ pub(super) struct ProcessState {
     /// Queries only the node's own data.
     alone: Option<Arc<dyn Query>>,
     orders: Option<mpsc::UnboundedSender<Order>>,
-    pub(super) tally: Arc<Mutex<Tally>>,
+    pub(super) tally: Arc<Mutex<RequestCounts>>,
     pub(super) counters: Counters,
     /// Its disk has failed: it may halt, and must restart before the final checks.
     pub(super) has_disk_fault: bool,

@@ -38,7 +38,7 @@ pub use copy::{Copied, Partial, Piece};
 pub use expire::Expiry;
 pub use origin::{Gap, GapCause, Origin};
 pub use save::Save;
-pub use sheet::{SheetId, SheetRows, StoredTally};
+pub use sheet::{SheetId, SheetRows, StoredCallCounts};
 
 const DATABASE: &str = "counts.redb";
 /// The name of a damaged database. The next one replaces it.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use redb::ReadableTable;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::services::limits::{HOUR_BOUNDS, MINUTE_BOUNDS};
-use spandrel_model::services::{Counted, Detail, Minute, Rows, Tally};
+use spandrel_model::services::{CallCounts, Counted, Detail, Minute, Rows};
 
 use super::origin::{Gap, GapCause};
 use super::schema::{Found, Writer, find, key_of};
@@ -72,7 +72,7 @@ struct Saving<'w, 't> {
 
 impl Saving<'_, '_> {
     fn add(&mut self, tenant: &TenantId, sheets: &[Counted]) -> Result<(), BlockError> {
-        let mut sums: BTreeMap<SheetId, Vec<&Rows<Tally>>> = BTreeMap::new();
+        let mut sums: BTreeMap<SheetId, Vec<&Rows<CallCounts>>> = BTreeMap::new();
         for counted in sheets {
             let id = SheetId {
                 minute: counted.minute,
@@ -99,7 +99,7 @@ impl Saving<'_, '_> {
         &mut self,
         tenant: &TenantId,
         id: SheetId,
-        new: &[&Rows<Tally>],
+        new: &[&Rows<CallCounts>],
     ) -> Result<(), BlockError> {
         let bounds = if id.is_hour {
             HOUR_BOUNDS
@@ -118,10 +118,10 @@ impl Saving<'_, '_> {
         &mut self,
         tenant: &TenantId,
         id: SheetId,
-        rows: &mut Rows<Tally>,
+        rows: &mut Rows<CallCounts>,
         detail: Detail,
     ) -> Result<(), BlockError> {
-        let mut room = Tally::default();
+        let mut room = CallCounts::default();
         let loaded = match find(&self.writer.sheets, &self.writer.records, tenant, id)? {
             Found::Absent => Some(()),
             Found::Damaged => None,
@@ -139,7 +139,7 @@ impl Saving<'_, '_> {
         &mut self,
         tenant: &TenantId,
         id: SheetId,
-        rows: &Rows<Tally>,
+        rows: &Rows<CallCounts>,
     ) -> Result<(), BlockError> {
         let (key, record) = (self.writer.next_key(), sheet::encode(tenant, id, rows)?);
         self.writer.append_sheet(key, &record, (tenant, id))

@@ -3,7 +3,7 @@
 use std::io;
 
 use spandrel_model::ids::TenantId;
-use spandrel_model::services::{Minute, RowKey, Rows, Subject, Tally};
+use spandrel_model::services::{CallCounts, Minute, RowKey, Rows, Subject};
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -61,7 +61,11 @@ impl SheetId {
     }
 }
 
-pub(super) fn encode(tenant: &TenantId, id: SheetId, rows: &Rows<Tally>) -> io::Result<Vec<u8>> {
+pub(super) fn encode(
+    tenant: &TenantId,
+    id: SheetId,
+    rows: &Rows<CallCounts>,
+) -> io::Result<Vec<u8>> {
     let mut sorted: Vec<_> = rows.rows().iter().collect();
     sorted.sort_unstable_by_key(|row| row.key());
     let (mut raw, mut tally, mut before) = (Vec::new(), Vec::new(), [&[][..]; 3]);
@@ -91,7 +95,7 @@ pub(super) fn encode(tenant: &TenantId, id: SheetId, rows: &Rows<Tally>) -> io::
 }
 
 /// Replaces `out` by a tally.
-fn put_tally(out: &mut Vec<u8>, tally: &Tally) {
+fn put_tally(out: &mut Vec<u8>, tally: &CallCounts) {
     let (first, counts) = tally.window();
     out.clear();
     put_varint(out, tally.errors());
@@ -143,7 +147,7 @@ pub struct SheetRows(Vec<u8>);
 
 /// The tally of a row, which is decoded only if it is needed.
 #[derive(Debug, Clone, Copy)]
-pub struct StoredTally<'a>(&'a [u8]);
+pub struct StoredCallCounts<'a>(&'a [u8]);
 
 impl SheetRows {
     /// Decodes a record; `None` if it is no intact sheet.
@@ -166,7 +170,7 @@ impl SheetRows {
     /// Calls `visit` with each row. Returns `None` as soon as it does, or at a malformed row.
     pub fn visit(
         &self,
-        mut visit: impl FnMut(RowKey<'_>, StoredTally<'_>) -> Option<()>,
+        mut visit: impl FnMut(RowKey<'_>, StoredCallCounts<'_>) -> Option<()>,
     ) -> Option<()> {
         let (mut reader, mut names) = (Wire::new(&self.0), [&[][..]; 3]);
         while !reader.is_empty() {
@@ -176,15 +180,15 @@ impl SheetRows {
                     *name = reader.bytes()?;
                 }
             }
-            visit(RowKey { names, flags }, StoredTally(reader.bytes()?))?;
+            visit(RowKey { names, flags }, StoredCallCounts(reader.bytes()?))?;
         }
         Some(())
     }
 }
 
-impl StoredTally<'_> {
+impl StoredCallCounts<'_> {
     /// Decodes it into `room`; `None` if it is malformed.
-    pub fn read(self, room: &mut Tally) -> Option<&Tally> {
+    pub fn read(self, room: &mut CallCounts) -> Option<&CallCounts> {
         let mut reader = Wire::new(self.0);
         let sums = (reader.fitting_varint()?, reader.varint_wide()?);
         let (first, len) = (reader.byte()?, reader.count(1)?);

@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use spandrel_model::ids::TenantId;
-use spandrel_model::services::{CountRange, CountTable, RowKey, Subject, Tally};
+use spandrel_model::services::{CallCounts, CountRange, CountTable, RowKey, Subject};
 
 use super::*;
 use crate::disk::SimulatedDisk;
@@ -66,15 +66,16 @@ fn save(store: &CountStore, name: &str, now: u32, minutes: &[u32]) {
 }
 
 /// The sum over a range, and the number of sheets that were read.
-fn sum(store: &CountStore, name: &str, (from, to): (u32, u32)) -> (Tally, usize) {
+fn sum(store: &CountStore, name: &str, (from, to): (u32, u32)) -> (CallCounts, usize) {
     let (from, to, step) = (Minute(DAY + from), Minute(DAY + to), None);
     let (tenant, range) = (tenant(name), CountRange { from, to, step });
     let ids = store
         .plan((&tenant, Subject::Spans), range, Minute(0))
         .unwrap();
-    let (mut sum, mut room) = (Tally::default(), Tally::default());
+    let (mut sum, mut room) = (CallCounts::default(), CallCounts::default());
     let mut visit = |_, rows: Option<&SheetRows>| {
-        let add = |_: RowKey<'_>, it: StoredTally<'_>| it.read(&mut room).map(|it| sum.add(it));
+        let add =
+            |_: RowKey<'_>, it: StoredCallCounts<'_>| it.read(&mut room).map(|it| sum.add(it));
         rows.unwrap().visit(add).unwrap();
     };
     store.read((&tenant, &ids), usize::MAX, &mut visit).unwrap();
@@ -126,7 +127,7 @@ proptest! {
         bytes in 90..600_usize,
     ) {
         let stores = [new_store(1), new_store(2), new_store(3)];
-        let (mut now, mut partial, mut expected) = (60, Partial::default(), Tally::default());
+        let (mut now, mut partial, mut expected) = (60, Partial::default(), CallCounts::default());
         for (origin, pause, spans, parts) in steps {
             now += pause;
             let spans = spans.into_iter().map(|(late, name, nanos)| (now - late, name.to_string(), nanos));
@@ -325,7 +326,7 @@ fn records_of_version_1_are_read_and_every_damaged_byte_is_noticed() {
         .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
         .unwrap();
     let sheet = golden("counts-sheet-1.bin", &copied.pieces[0].bytes);
-    let (mut rows, mut room) = (Vec::new(), Tally::default());
+    let (mut rows, mut room) = (Vec::new(), CallCounts::default());
     SheetRows::decode(&sheet).unwrap().visit(|key, tally| {
         let (it, names) = (
             tally.read(&mut room)?,

@@ -1,11 +1,11 @@
 //! Reads arbitrary bytes as counts. Also used by the fuzz target `count_sheet`.
 
-use spandrel_model::services::Tally;
+use spandrel_model::services::CallCounts;
 use spandrel_storage::counts::{Origin, SheetRows};
 
 /// Reads the bytes as rows of a sheet whose checksum is valid, and as whole records. Nothing may panic.
 pub fn check_any(bytes: &[u8]) {
-    let (mut room, mut sum) = (Tally::default(), Tally::default());
+    let (mut room, mut sum) = (CallCounts::default(), CallCounts::default());
     let rows = SheetRows::unchecked(bytes.to_vec());
     rows.visit(|_, tally| tally.read(&mut room).map(|tally| sum.add(tally)));
     assert_eq!(sum.percentile_ms(99).is_some(), sum.calls() > 0);

@@ -9,12 +9,12 @@ use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::search::{MissingPart, Receipt, add_missing};
 use spandrel_model::services::limits::{MAX_STATISTICS_STEPS, MINUTE_HOURS};
 use spandrel_model::services::{
-    CountRange, EdgeSums, MapAnswer, MapRequest, Minute, RowKey, StatisticsAnswer,
-    StatisticsRequest, StatisticsSums, Subject, Tally,
+    CallCounts, CountRange, EdgeSums, MapAnswer, MapRequest, Minute, RowKey, StatisticsAnswer,
+    StatisticsRequest, StatisticsSums, Subject,
 };
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{Shared, Stage};
-use spandrel_storage::counts::{CountsError, SheetId, SheetRows, StoredTally};
+use spandrel_storage::counts::{CountsError, SheetId, SheetRows, StoredCallCounts};
 use tokio::time::{Instant, timeout_at};
 
 use super::Coordinator;
@@ -32,8 +32,8 @@ trait Sums: Send + 'static {
         &mut self,
         minute: Minute,
         key: RowKey<'_>,
-        tally: StoredTally<'_>,
-        room: &mut Tally,
+        tally: StoredCallCounts<'_>,
+        room: &mut CallCounts,
     ) -> Option<()>;
 
     fn bytes(&self) -> usize;
@@ -44,8 +44,8 @@ impl Sums for StatisticsSums {
         &mut self,
         minute: Minute,
         key: RowKey<'_>,
-        tally: StoredTally<'_>,
-        room: &mut Tally,
+        tally: StoredCallCounts<'_>,
+        room: &mut CallCounts,
     ) -> Option<()> {
         if self.selects(minute, key) {
             self.add(minute, key, tally.read(room)?);
@@ -63,8 +63,8 @@ impl Sums for EdgeSums {
         &mut self,
         _: Minute,
         key: RowKey<'_>,
-        tally: StoredTally<'_>,
-        room: &mut Tally,
+        tally: StoredCallCounts<'_>,
+        room: &mut CallCounts,
     ) -> Option<()> {
         self.add(key, tally.read(room)?);
         Some(())
@@ -83,8 +83,8 @@ impl Sums for EarlierServices {
         &mut self,
         _: Minute,
         key: RowKey<'_>,
-        _: StoredTally<'_>,
-        _: &mut Tally,
+        _: StoredCallCounts<'_>,
+        _: &mut CallCounts,
     ) -> Option<()> {
         self.0.note_earlier(key);
         Some(())
@@ -235,7 +235,7 @@ impl Reading {
                 Arc::clone(&ids),
             );
             let read = move || {
-                let (mut room, mut damaged) = (Tally::default(), Vec::new());
+                let (mut room, mut damaged) = (CallCounts::default(), Vec::new());
                 let mut visit = |id: SheetId, rows: Option<&SheetRows>| {
                     let take = |rows: &SheetRows| {
                         rows.visit(|key, tally| sums.take(id.minute, key, tally, &mut room))

@@ -14,8 +14,8 @@ use spandrel_storage::journal::{Frame, FrameSpan};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::frames::{LiveFrames, WantedFrame};
+use super::partial::{Fault, PartialResult};
 use super::scan::Scan;
-use super::tally::{Fault, Tally};
 use super::whole::{WeighedTrace, count_whole, locate};
 use crate::limits::{
     MAX_SERIES_FRAME_BYTES, SERIES_FRAME_TOLERANCE, SERIES_ROW_BYTES, STEP_FRAME_BYTES,
@@ -54,7 +54,7 @@ pub(super) struct JournalScan {
     held_bytes: usize,
     read_bytes: usize,
     counted: CountedTraces,
-    tally: Tally,
+    partial: PartialResult,
     memory: Paid,
 }
 
@@ -78,17 +78,17 @@ impl JournalScan {
                 spans: HashSet::default(),
                 memory: Paid::for_series(&scan.shared, 0)?,
             },
-            tally: Tally::new(scan)?,
+            partial: PartialResult::new(scan)?,
             memory: Paid::for_series(&scan.shared, 0)?,
         })
     }
 
-    /// Counts as much as the time and the limit of bytes allow, and adds it to `tally`.
+    /// Counts as much as the time and the limit of bytes allow, and adds it to `partial`.
     pub(super) async fn run(
         mut self,
         scan: &Arc<Scan>,
         place: &ScanPermit,
-        tally: &mut Tally,
+        partial: &mut PartialResult,
     ) -> Result<CountedTraces, PortError> {
         let mut is_in_time = true;
         while !self.is_done() && self.read_bytes <= SERIES_FRAME_TOLERANCE * MAX_SERIES_FRAME_BYTES
@@ -101,9 +101,9 @@ impl JournalScan {
             self = scan.step(turn, step).await?;
         }
         self.note_gaps(is_in_time);
-        self.tally.sums.is_journal_sampled = self.factor.is_some();
-        tally.gaps.add(self.live.gaps);
-        tally.merge(self.tally)?;
+        self.partial.sums.is_journal_sampled = self.factor.is_some();
+        partial.gaps.add(self.live.gaps);
+        partial.merge(self.partial)?;
         if scan.archives.get().is_some() {
             drop(self.memory);
             self.counted.listed = self.live.traces.into_keys().collect();
@@ -119,7 +119,7 @@ impl JournalScan {
 
     fn note_gaps(&mut self, is_in_time: bool) {
         let next = self.live.chosen.keys().next().copied();
-        let gaps = &mut self.tally.gaps;
+        let gaps = &mut self.partial.gaps;
         for (trace_id, trace) in &self.live.traces {
             let starts = trace.starts.clone();
             let is_unfinished = next.is_some_and(|next| trace.ranks.1 >= next)
@@ -156,7 +156,7 @@ impl JournalScan {
             let traces: Vec<WeighedTrace> = traces.map(|(_, trace)| trace).collect();
             self.held_bytes -= traces.iter().map(WeighedTrace::memory_bytes).sum::<usize>();
             let counted = self.count_held(scan, traces);
-            return self.tally.tolerate(counted, &scan.starts);
+            return self.partial.tolerate(counted, &scan.starts);
         }
         let until = self.read_bytes + STEP_FRAME_BYTES;
         for _ in 0..STEP_FRAMES {
@@ -164,7 +164,7 @@ impl JournalScan {
                 && let Some((_, wanted)) = self.live.chosen.pop_first()
             {
                 let counted = self.count_frame(scan, &wanted);
-                self.tally.tolerate(counted, &scan.starts)?;
+                self.partial.tolerate(counted, &scan.starts)?;
             }
         }
         Ok(())
@@ -174,7 +174,7 @@ impl JournalScan {
         let frame = scan.shared.storage.journal.frame(*id);
         let frame = frame.map_err(Fault::unreadable)?;
         self.read_bytes += frame.raw_bytes();
-        self.tally.inspected_bytes += frame.raw_bytes() as u64;
+        self.partial.inspected_bytes += frame.raw_bytes() as u64;
         let records = records
             .iter()
             .filter_map(|(shard, lsn)| frame.find(*shard, *lsn));
@@ -191,7 +191,8 @@ impl JournalScan {
         self.memory
             .resize(self.seen.allocation_size() + self.held_bytes)?;
         let factor = self.factor.unwrap_or(1.0);
-        self.tally.add_messages(scan, &mut rows, (&owners, factor))
+        self.partial
+            .add_messages(scan, &mut rows, (&owners, factor))
     }
 
     /// Holds a span back if necessary. Returns the probability of its trace if it counts right away.
@@ -202,7 +203,7 @@ impl JournalScan {
         if !self.seen.insert(xxh3_64(span.bytes)) {
             return Ok(None);
         }
-        self.tally.inspected_spans += 1;
+        self.partial.inspected_spans += 1;
         trace.unread = trace.unread.saturating_sub(1);
         let key = (trace.shard, span.trace_id);
         if trace.is_stored.is_none() {
@@ -212,7 +213,7 @@ impl JournalScan {
                 .iter()
                 .all(|one| scan.cells.contains(one.bucket, one.shard))
             {
-                self.tally.gaps.divided(trace.starts.clone(), trace.shard);
+                self.partial.gaps.divided(trace.starts.clone(), trace.shard);
             }
             trace.is_stored = Some(!stored.is_empty());
         }
@@ -232,7 +233,7 @@ impl JournalScan {
         if scan.selections.of_traces.is_empty() {
             return Ok(());
         }
-        let (ids, gaps) = (traces.iter().map(|it| it.trace_id), &mut self.tally.gaps);
+        let (ids, gaps) = (traces.iter().map(|it| it.trace_id), &mut self.partial.gaps);
         self.counted.traces.extend(ids);
         self.counted.pay()?;
         let (mut whole, mut keys) = (Vec::new(), Vec::new());
@@ -247,7 +248,7 @@ impl JournalScan {
             }
         }
         let stored = locate(scan, &keys, &scan.surroundings())?;
-        count_whole(scan, whole, &stored, &mut self.tally)
+        count_whole(scan, whole, &stored, &mut self.partial)
     }
 
     /// Counts the spans that the snapshot lacks of traces of which it has others.
@@ -276,7 +277,8 @@ impl JournalScan {
             }
         }
         let factor = self.factor.unwrap_or(1.0);
-        self.tally.add_messages(scan, &mut rows, (&owners, factor))
+        self.partial
+            .add_messages(scan, &mut rows, (&owners, factor))
     }
 }
 

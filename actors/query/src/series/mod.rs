@@ -21,13 +21,13 @@ mod gaps;
 mod journal;
 mod page;
 mod pages;
+mod partial;
 mod plan;
 #[cfg(test)]
 mod plan_test;
 mod reply;
 mod scan;
 mod selection;
-mod tally;
 mod whole;
 
 use std::sync::Arc;
@@ -45,17 +45,17 @@ use self::frames::LiveFrames;
 use self::gaps::Gaps;
 use self::journal::JournalScan;
 use self::pages::{HeldBlocks, PageList, PageScan};
+use self::partial::PartialResult;
 use self::scan::{Scan, Starts};
-use self::tally::Tally;
 use crate::QueryPort;
 use crate::limits::{LISTED_SHARDS, SERIES_ATTEMPTS};
 use crate::plan::first_bucket;
 
 pub(crate) use archives::ColdShare;
 pub(crate) use cells::Cells;
+pub(crate) use partial::Sums;
 pub(crate) use plan::{CellPlan, Lack, lacks};
 pub(crate) use selection::needs_traces;
-pub(crate) use tally::Sums;
 
 /// One node's response about some cells.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ pub(crate) struct SeriesPart {
 /// One count of some cells.
 struct Attempt<'a> {
     scan: Arc<Scan>,
-    tally: Tally,
+    partial: PartialResult,
     cold: ColdShare<'a>,
     /// The reads of earlier attempts, which count towards the bound.
     earlier: Option<ColdReads>,
@@ -105,7 +105,7 @@ impl QueryPort {
             let (began, shared) = (Instant::now(), Arc::clone(&self.shared));
             let scan = Arc::new(Scan::new(shared, request.clone(), cells.clone(), deadline));
             let mut attempt = Attempt {
-                tally: Tally::new(&scan)?,
+                partial: PartialResult::new(&scan)?,
                 scan,
                 cold,
                 earlier,
@@ -118,15 +118,15 @@ impl QueryPort {
             (earlier, attempts) = (attempt.reads(), attempts + 1);
             if moved.is_empty() || attempts > SERIES_ATTEMPTS || !has_time {
                 let Attempt {
-                    scan, mut tally, ..
+                    scan, mut partial, ..
                 } = attempt;
                 for starts in moved {
-                    tally.gaps.moved(scan.affected(starts));
+                    partial.gaps.moved(scan.affected(starts));
                 }
                 let known = attempt
                     .edition
                     .unwrap_or_else(|| edition(&self.cold_settings()));
-                return Ok(tally.into_part(&scan, self.index_watermark(), (earlier, known)));
+                return Ok(partial.into_part(&scan, self.index_watermark(), (earlier, known)));
             }
         }
     }
@@ -138,12 +138,15 @@ impl QueryPort {
 
     async fn count_once(&self, attempt: &mut Attempt<'_>) -> Result<(), PortError> {
         let Some(pages) = self.count_live(attempt).await? else {
-            attempt.tally.gaps.out_of_time(attempt.scan.starts.clone());
+            attempt
+                .partial
+                .gaps
+                .out_of_time(attempt.scan.starts.clone());
             return Ok(());
         };
         let pages = Arc::new(pages);
-        pages.run(&mut attempt.tally).await?;
-        count_archives(pages, &mut attempt.tally).await
+        pages.run(&mut attempt.partial).await?;
+        count_archives(pages, &mut attempt.partial).await
     }
 
     /// Counts the live traces, and returns the scan of the pages that goes with them; `None` if the time ended before.
@@ -159,13 +162,13 @@ impl QueryPort {
         let Some(mut list) = PageList::of(scan, &place).await? else {
             return Ok(None);
         };
-        attempt.tally.gaps.add(std::mem::take(&mut list.gaps));
+        attempt.partial.gaps.add(std::mem::take(&mut list.gaps));
         attempt.blocks = std::mem::take(&mut list.blocks);
         if attempt.cold.sharers > 0 && !self.list_archives(attempt, &place).await? {
             return Ok(None);
         }
         let journal = JournalScan::new(scan, frames, Arc::clone(&list.snapshot))?;
-        let counted = journal.run(scan, &place, &mut attempt.tally).await?;
+        let counted = journal.run(scan, &place, &mut attempt.partial).await?;
         PageScan::new(Arc::clone(scan), list, counted).map(Some)
     }
 
@@ -192,7 +195,7 @@ impl QueryPort {
         let held = attempt.blocks.held.clone();
         let list = move |scan: &Scan| (ArchiveList::new(scan, reader, &held, &mut gaps), gaps);
         let (list, gaps) = scan.step(turn, list).await;
-        attempt.tally.gaps.add(gaps);
+        attempt.partial.gaps.add(gaps);
         if let Some(list) = list? {
             scan.archives.get_or_init(|| Arc::new(list));
         }
@@ -203,7 +206,8 @@ impl QueryPort {
     async fn moved_meanwhile(&self, attempt: &mut Attempt<'_>) -> Vec<Starts> {
         let HeldBlocks { mut held, replaced } = std::mem::take(&mut attempt.blocks);
         // The snapshot outlives its blocks, but it has neither their summaries nor the blocks around it.
-        let is_beyond_snapshot = attempt.scan.needs_traces() || attempt.tally.gaps.has_unreadable();
+        let is_beyond_snapshot =
+            attempt.scan.needs_traces() || attempt.partial.gaps.has_unreadable();
         held.retain(|_| is_beyond_snapshot);
         let moved_before = self.cold_settings().moved_before();
         if held.iter().any(|block| block.bucket < moved_before) {

@@ -10,8 +10,8 @@ use spandrel_storage::page::{Contexts, FragmentMark, PageReader, PageRows, Place
 
 use super::gaps::Gaps;
 use super::pages::PageScan;
+use super::partial::{Fault, PartialResult, Weighed, verdict_weight};
 use super::scan::Scan;
-use super::tally::{Fault, Tally, Weighed, verdict_weight};
 use super::whole::{WeighedTrace, count_whole, locate};
 use crate::limits::SERIES_ROW_BYTES;
 use crate::paid::Paid;
@@ -25,7 +25,7 @@ type CountingOf<'a> =
 
 /// The state of one core.
 pub(super) struct PageCounter {
-    pub(super) tally: Tally,
+    pub(super) partial: PartialResult,
     /// The resources and scopes of the block that was read last.
     contexts: Option<(Bucket, Contexts)>,
     memory: Paid,
@@ -43,7 +43,7 @@ struct OpenPage<'a> {
 impl PageCounter {
     pub(super) fn new(scan: &Scan) -> Result<Self, PortError> {
         Ok(Self {
-            tally: Tally::new(scan)?,
+            partial: PartialResult::new(scan)?,
             contexts: None,
             memory: Paid::for_series(&scan.shared, 0)?,
         })
@@ -51,7 +51,7 @@ impl PageCounter {
 
     /// The memory that it holds between two pages.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.tally.sums.memory_bytes() + self.context_bytes()
+        self.partial.sums.memory_bytes() + self.context_bytes()
     }
 
     fn context_bytes(&self) -> usize {
@@ -64,12 +64,12 @@ impl PageCounter {
     pub(super) fn count(&mut self, pages: &PageScan, page: &ListedPage) -> Result<(), PortError> {
         let counted = pages.snapshot.read((page.bucket, page.page), |reader| {
             let counted = self.count_open(pages, page, reader);
-            self.tally.inspected_bytes += reader.fetched_bytes() as u64;
+            self.partial.inspected_bytes += reader.fetched_bytes() as u64;
             counted
         });
         let counted = counted.unwrap_or_else(|error| Err(Fault::unreadable(error)));
         self.memory.resize(self.context_bytes())?;
-        self.tally.tolerate(counted, &page.starts)
+        self.partial.tolerate(counted, &page.starts)
     }
 
     fn count_open(
@@ -78,14 +78,14 @@ impl PageCounter {
         page: &ListedPage,
         reader: &mut PageReader<'_>,
     ) -> Result<(), Fault> {
-        let open = OpenPage::new(pages, page, reader, &mut self.tally)?;
+        let open = OpenPage::new(pages, page, reader, &mut self.partial)?;
         if open.fragments.is_empty() {
             return Ok(());
         }
         let bytes = reader.raw_bytes() + reader.span_count() as usize * SERIES_ROW_BYTES;
         let _memory = Paid::for_series(&open.scan.shared, bytes)?;
         let own = open.fragments.iter().map(|(one, _)| u64::from(one.rows));
-        self.tally.inspected_spans += own.sum::<u64>();
+        self.partial.inspected_spans += own.sum::<u64>();
         let contexts = match self.contexts.take() {
             Some(known) if known.0 == page.bucket => known,
             _ => {
@@ -101,10 +101,10 @@ impl PageCounter {
             open.scan,
             &open.fragments,
             &mut rows,
-            &mut self.tally,
+            &mut self.partial,
             &mut counting,
         )?;
-        open.count_traces(&mut rows, &mut self.tally)
+        open.count_traces(&mut rows, &mut self.partial)
     }
 }
 
@@ -125,7 +125,7 @@ impl<'a> OpenPage<'a> {
         pages: &'a PageScan,
         page: &'a ListedPage,
         reader: &mut PageReader<'_>,
-        tally: &mut Tally,
+        partial: &mut PartialResult,
     ) -> Result<Self, Fault> {
         let scan = &*pages.scan;
         let all = reader.fragments().map_err(Fault::unreadable)?;
@@ -145,7 +145,7 @@ impl<'a> OpenPage<'a> {
         if !foreign.is_empty() {
             for one in locate(scan, &foreign, &scan.starts)?.concat() {
                 if scan.cells.contains(one.bucket, one.shard) {
-                    tally.gaps.divided(scan.starts.clone(), one.shard);
+                    partial.gaps.divided(scan.starts.clone(), one.shard);
                 }
             }
         }
@@ -163,7 +163,11 @@ impl<'a> OpenPage<'a> {
     }
 
     /// Counts for the aggregations that need whole traces.
-    fn count_traces(&self, rows: &mut dyn SpanRows, tally: &mut Tally) -> Result<(), Fault> {
+    fn count_traces(
+        &self,
+        rows: &mut dyn SpanRows,
+        partial: &mut PartialResult,
+    ) -> Result<(), Fault> {
         let (scan, candidates) = (self.scan, candidates(self.pages, &self.fragments, rows)?);
         if candidates.is_empty() {
             return Ok(());
@@ -174,7 +178,7 @@ impl<'a> OpenPage<'a> {
         let (mut wanted, mut places) = (Vec::new(), Vec::new());
         for ((marked, may_match_alone), fragments) in candidates.into_iter().zip(located) {
             let archives = match scan.archives.get() {
-                Some(list) if list.has_trace(scan, key(&marked), &mut tally.gaps)? => Some(list),
+                Some(list) if list.has_trace(scan, key(&marked), &mut partial.gaps)? => Some(list),
                 _ => None,
             };
             let is_wanted = match fragments.len() {
@@ -192,13 +196,13 @@ impl<'a> OpenPage<'a> {
         for ((marked, probability), (fragments, archives)) in weighed.zip(places) {
             let trace = WeighedTrace::new(key(marked), probability);
             if let Some(list) = archives {
-                list.defer(scan, trace, &mut tally.gaps)?;
+                list.defer(scan, trace, &mut partial.gaps)?;
             } else {
                 traces.push(trace);
                 stored.push(fragments);
             }
         }
-        count_whole(scan, traces, &stored, tally)
+        count_whole(scan, traces, &stored, partial)
     }
 }
 
@@ -207,7 +211,7 @@ pub(super) fn count_spans(
     scan: &Scan,
     fragments: &[Marked],
     rows: &mut dyn SpanRows,
-    tally: &mut Tally,
+    partial: &mut PartialResult,
     counting: CountingOf<'_>,
 ) -> Result<(), Fault> {
     let conditions = &scan.selections.of_spans;
@@ -224,11 +228,11 @@ pub(super) fn count_spans(
             .get(at)
             .map_or(TraceId([0; 16]), |one| one.0.head.trace_id)
     };
-    let counting = counting(&wanted, rows, &mut tally.gaps)?;
+    let counting = counting(&wanted, rows, &mut partial.gaps)?;
     let verdicts = verdicts(scan, &wanted, counting, rows.len());
     let weighed = Weighed::new(scan, rows, verdicts, &traces)?;
     for ((number, _), selected) in conditions.iter().zip(&selected) {
-        tally.add((scan, *number), rows, &weighed, (selected, 1.0))?;
+        partial.add((scan, *number), rows, &weighed, (selected, 1.0))?;
     }
     Ok(())
 }

@@ -15,8 +15,8 @@ use spandrel_storage::values::{Lookup, ValueHasher};
 use super::gaps::Gaps;
 use super::journal::CountedTraces;
 use super::page::PageCounter;
+use super::partial::PartialResult;
 use super::scan::{Scan, overlap};
-use super::tally::Tally;
 use crate::limits::{
     FURTHER_CORES_CREDIT_SHARE, MAX_SERIES_BLOCKS, PAGES_PER_CORE, STEP_PAGE_SPANS, STEP_PAGES,
 };
@@ -184,18 +184,21 @@ impl PageScan {
         memory.resize(traces.allocation_size()).map(|()| is_first)
     }
 
-    /// Counts as many pages as the time allows, and adds them to `tally`.
-    pub(super) async fn run(self: &Arc<Self>, tally: &mut Tally) -> Result<(), PortError> {
+    /// Counts as many pages as the time allows, and adds them to `partial`.
+    pub(super) async fn run(
+        self: &Arc<Self>,
+        partial: &mut PartialResult,
+    ) -> Result<(), PortError> {
         // One step alone, which shows how much memory a core needs.
         let first = self.work(PageCounter::new(&self.scan)?, 1).await?;
         let further = (1..self.cores(&first)).map(|_| PageCounter::new(&self.scan));
         let further = further.collect::<Result<Vec<_>, _>>()?;
         let counters = std::iter::once(first).chain(further);
         for counter in try_join_all(counters.map(|one| self.work(one, usize::MAX))).await? {
-            tally.merge(counter.tally)?;
+            partial.merge(counter.partial)?;
         }
         for page in self.pages.lock().drain(..) {
-            tally.gaps.out_of_time(page.starts);
+            partial.gaps.out_of_time(page.starts);
         }
         Ok(())
     }

@@ -5,8 +5,8 @@ use spandrel_model::ids::{ShardId, TraceId};
 use spandrel_model::otlp::RawContext;
 use spandrel_storage::block::FragmentLocation;
 
+use super::partial::{Fault, PartialResult, Weighed, verdict_weight};
 use super::scan::{Scan, Starts};
-use super::tally::{Fault, Tally, Weighed, verdict_weight};
 use crate::limits::EVALUATION_BYTES_PER_SPAN;
 use crate::paid::{Paid, no_memory_for_series};
 use crate::whole::{Group, WholeTrace};
@@ -41,7 +41,7 @@ impl WeighedTrace {
         self.whole.memory_bytes(EVALUATION_BYTES_PER_SPAN)
     }
 
-    fn count(&self, scan: &Scan, tally: &mut Tally) -> Result<(), Fault> {
+    fn count(&self, scan: &Scan, partial: &mut PartialResult) -> Result<(), Fault> {
         let queries = scan.selections.of_traces.iter();
         let set_bytes = queries.map(|(_, one)| one.query.bytes_per_span()).max();
         let _sets = Paid::for_series(
@@ -64,7 +64,7 @@ impl WeighedTrace {
             add_trace_columns(&mut rows, &selection.fields)?;
             let verdicts = vec![verdict_weight(scan, self.probability); rows.len()];
             let weighed = Weighed::new(scan, &mut rows, verdicts, &traces)?;
-            tally.add((scan, *number), &mut rows, &weighed, (&selected, 1.0))?;
+            partial.add((scan, *number), &mut rows, &weighed, (&selected, 1.0))?;
         }
         Ok(())
     }
@@ -87,9 +87,9 @@ pub(super) fn count_whole(
     scan: &Scan,
     traces: Vec<WeighedTrace>,
     stored: &[Vec<FragmentLocation>],
-    tally: &mut Tally,
+    partial: &mut PartialResult,
 ) -> Result<(), Fault> {
-    count_group(scan, traces, tally, |group| {
+    count_group(scan, traces, partial, |group| {
         group.read_stored(&scan.shared, stored, scan.selections.projection.as_ref());
         Ok(())
     })
@@ -100,7 +100,7 @@ pub(super) fn count_whole(
 pub(super) fn count_group(
     scan: &Scan,
     mut traces: Vec<WeighedTrace>,
-    tally: &mut Tally,
+    partial: &mut PartialResult,
     read: impl FnOnce(&mut Group<'_>) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
     let mut paid = Paid::for_series(&scan.shared, 0)?;
@@ -112,7 +112,7 @@ pub(super) fn count_group(
     let mut outcome = Ok(());
     for (trace, whole) in traces.into_iter().zip(read) {
         match whole.unreadable {
-            0 => WeighedTrace { whole, ..trace }.count(scan, tally)?,
+            0 => WeighedTrace { whole, ..trace }.count(scan, partial)?,
             _ => outcome = Err(Fault::unreadable("a fragment of a trace is damaged")),
         }
     }

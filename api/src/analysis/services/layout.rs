@@ -176,7 +176,7 @@ mod tests {
 
     use proptest::collection::btree_set;
     use proptest::prelude::*;
-    use spandrel_model::services::Tally;
+    use spandrel_model::services::CallCounts;
 
     use super::*;
 
@@ -189,7 +189,7 @@ mod tests {
             },
             name: name.to_owned(),
         };
-        let (from, to, mut tally) = (node(from), node(to), Tally::default());
+        let (from, to, mut tally) = (node(from), node(to), CallCounts::default());
         (0..calls).for_each(|_| tally.record(1, false));
         MapEdge { from, to, tally }
     }

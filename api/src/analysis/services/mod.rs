@@ -7,7 +7,8 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
 use spandrel_model::ports::Query;
 use spandrel_model::services::{
-    MapAnswer, MapEdge, MapNode, NodeType, StatisticsAnswer, StatisticsSeries, StepValues, Tally,
+    CallCounts, MapAnswer, MapEdge, MapNode, NodeType, StatisticsAnswer, StatisticsSeries,
+    StepValues,
 };
 
 use super::budget::in_time;
@@ -78,7 +79,7 @@ fn steps(steps: &[StepValues]) -> dto::StatisticsSteps {
 }
 
 /// The 50th, 95th and 99th percentile. The port returns no series or edge without calls.
-fn percentiles(tally: &Tally) -> [f64; 3] {
+fn percentiles(tally: &CallCounts) -> [f64; 3] {
     [50, 95, 99].map(|percent| tally.percentile_ms(percent).map_or(0.0, rounded))
 }
 

@@ -11,7 +11,7 @@ use super::attributes::distinct_attributes;
 use super::sample::{Sampled, rounded};
 use super::selection::Selection;
 use super::surveyor::Surveyor;
-use super::tally::{Side, Tallies};
+use super::value_traces::{Side, TracesByValue};
 use crate::analysis::budget::Budget;
 use crate::analysis::read::read_each;
 use crate::dto::{ComparedTraces, DifferencesResponse};
@@ -28,7 +28,7 @@ pub(crate) async fn differences(
         .weighted()
         .partition(|trace| condition.admits(&trace.found));
     let hasher = RandomState::new();
-    let tallies = Arc::new(Mutex::new(Tallies::new(hasher.clone())));
+    let tallies = Arc::new(Mutex::new(TracesByValue::new(hasher.clone())));
     // If one side is empty, there is nothing to compare and no span is read.
     if !selected.is_empty() && !others.is_empty() {
         let plan = plan(&selected, &others);

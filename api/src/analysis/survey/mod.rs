@@ -15,7 +15,7 @@ mod sample;
 mod selection;
 mod shared;
 mod surveyor;
-mod tally;
+mod value_traces;
 
 pub(crate) use self::columns::Columns;
 pub(crate) use self::differences::differences;

@@ -1,6 +1,6 @@
 //! The requests for statistics and the map, and their answers.
 
-use super::tally::Tally;
+use super::call_counts::CallCounts;
 use crate::batch::{SpanKind, StatusCode};
 use crate::ids::{TenantId, UnixNanos};
 use crate::search::Receipt;
@@ -73,7 +73,7 @@ pub struct StatisticsSeries {
     /// Their version; empty if the resource has none.
     pub version: Option<String>,
     /// The sums over the whole range.
-    pub tally: Tally,
+    pub tally: CallCounts,
     /// One value for each step of the range, from `receipt.from` on; empty without a step.
     pub steps: Vec<StepValues>,
 }
@@ -155,7 +155,7 @@ pub struct MapEdge {
     /// The callee.
     pub to: MapNode,
     /// The calls.
-    pub tally: Tally,
+    pub tally: CallCounts,
 }
 
 /// The answer to a [`MapRequest`].
@@ -181,7 +181,7 @@ pub struct SpanTotal {
     /// Their status.
     pub status: StatusCode,
     /// The spans.
-    pub tally: Tally,
+    pub tally: CallCounts,
 }
 
 /// The counts of a tenant that one node has saved since its start, without series that have been idle for long.

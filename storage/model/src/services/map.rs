@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::answers::{MapAnswer, MapEdge, MapNode, NodeType};
+use super::call_counts::CallCounts;
 use super::keys::{EdgeKind, OTHER, RowKey};
 use super::limits::{MAX_MAP_EDGES, QUERY_BOUNDS};
 use super::rows::{Detail, Rows, clean_name};
-use super::tally::Tally;
 use crate::search::Receipt;
 
 /// The edges of a request while its sheets are read.
 #[derive(Debug)]
 pub struct EdgeSums {
-    edges: Rows<Tally>,
+    edges: Rows<CallCounts>,
     /// The external peers that no service is known for.
     strangers: BTreeSet<Vec<u8>>,
 }
@@ -28,7 +28,7 @@ impl EdgeSums {
     }
 
     /// Adds a row.
-    pub fn add(&mut self, key: RowKey<'_>, tally: &Tally) {
+    pub fn add(&mut self, key: RowKey<'_>, tally: &CallCounts) {
         self.edges.update(key, Detail::Full, |sum| sum.add(tally));
     }
 
@@ -67,7 +67,7 @@ impl EdgeSums {
     #[must_use]
     pub fn finish(self, service: Option<&str>, mut receipt: Receipt) -> MapAnswer {
         let has_folded = self.edges.has_folded();
-        let mut sums: BTreeMap<(MapNode, MapNode), Tally> = BTreeMap::new();
+        let mut sums: BTreeMap<(MapNode, MapNode), CallCounts> = BTreeMap::new();
         for row in self.edges.into_rows() {
             let Some((from, mut to)) = row.key().ends() else {
                 continue;
@@ -129,7 +129,7 @@ mod tests {
     }
 
     fn map(service: Option<&str>) -> Vec<String> {
-        let (mut sums, mut tally) = (EdgeSums::new(1), Tally::default());
+        let (mut sums, mut tally) = (EdgeSums::new(1), CallCounts::default());
         tally.record(5, false);
         for key in [
             key("pay", EdgeKind::FromService, "shop"),
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_folded_caller_may_be_any_service_and_a_folded_queue_is_none() {
-        let (mut sums, mut tally) = (EdgeSums::new(1), Tally::default());
+        let (mut sums, mut tally) = (EdgeSums::new(1), CallCounts::default());
         tally.record(5, false);
         sums.add(key("pay", EdgeKind::ToQueue, OTHER), &tally);
         assert!(!sums.has_lost_services());

@@ -1,11 +1,12 @@
 //! Counts of all spans before sampling: calls, errors and durations by service, and the edges between services.
 //!
-//! Spans and edges are both [`Rows`] with three names and a [`Tally`]. A node counts into its [`CountTable`], and saves
+//! Spans and edges are both [`Rows`] with three names and a [`CallCounts`]. A node counts into its [`CountTable`], and saves
 //! that to sheets, one for each tenant and minute. Queries add sheets up.
 //!
 //! Invariant: a bound never loses a count. It replaces names by [`OTHER`], so totals stay true.
 
 mod answers;
+mod call_counts;
 mod keys;
 pub mod limits;
 mod map;
@@ -14,7 +15,6 @@ mod range;
 mod rows;
 mod statistics;
 mod table;
-mod tally;
 mod target;
 mod totals;
 
@@ -22,6 +22,7 @@ pub use answers::{
     Grouping, KindFilter, MapAnswer, MapEdge, MapNode, MapRequest, NodeType, ServiceTotals,
     SpanTotal, StatisticsAnswer, StatisticsRequest, StatisticsSeries, StepValues,
 };
+pub use call_counts::CallCounts;
 pub use keys::{EdgeKind, OTHER, RowKey, Subject, UNNAMED};
 pub use map::EdgeSums;
 pub use propagation::{Propagation, PropagationCheck};
@@ -29,6 +30,5 @@ pub use range::{CountRange, Minute};
 pub use rows::{Cell, Detail, Row, RowBounds, Rows};
 pub use statistics::StatisticsSums;
 pub use table::{CountTable, Counted, TenantCounter};
-pub use tally::Tally;
 pub use target::{Target, TargetKind};
 pub use totals::Totals;

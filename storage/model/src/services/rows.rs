@@ -297,15 +297,15 @@ pub(super) fn clean_name(name: &[u8]) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::Tally;
+    use crate::services::CallCounts;
     use crate::services::limits::MINUTE_BOUNDS;
 
-    fn count(rows: &mut Rows<Tally>, names: [&[u8]; 3]) {
+    fn count(rows: &mut Rows<CallCounts>, names: [&[u8]; 3]) {
         let key = RowKey { names, flags: 0 };
         rows.update(key, Detail::Full, |tally| tally.record(1, false));
     }
 
-    fn calls(rows: &Rows<Tally>, is_wanted: impl Fn(&Row<Tally>) -> bool) -> u64 {
+    fn calls(rows: &Rows<CallCounts>, is_wanted: impl Fn(&Row<CallCounts>) -> bool) -> u64 {
         let wanted = rows.rows().iter().filter(|row| is_wanted(row));
         wanted.map(|row| row.value.calls()).sum()
     }

@@ -3,24 +3,24 @@
 use super::answers::{
     Grouping, KindFilter, StatisticsAnswer, StatisticsRequest, StatisticsSeries, StepValues,
 };
+use super::call_counts::CallCounts;
 use super::keys::{OTHER, RowKey};
 use super::limits::{MAX_STATISTICS_SERIES, QUERY_BOUNDS};
 use super::range::{CountRange, Minute};
 use super::rows::{Cell, Detail, Row, Rows, clean_name};
-use super::tally::Tally;
 use crate::search::Receipt;
 
 /// The sums of a series. Only the current step has a histogram, so rows must come in the order of time.
 #[derive(Debug, Default)]
 struct Group {
-    earlier: Tally,
+    earlier: CallCounts,
     points: Vec<(u32, StepValues)>,
     step: u32,
-    current: Tally,
+    current: CallCounts,
 }
 
 impl Group {
-    fn add(&mut self, step: u32, tally: &Tally) {
+    fn add(&mut self, step: u32, tally: &CallCounts) {
         if step != self.step {
             self.end_step();
             self.step = step;
@@ -110,7 +110,7 @@ impl StatisticsSums {
     }
 
     /// Adds a selected row. No earlier step may follow.
-    pub fn add(&mut self, minute: Minute, key: RowKey<'_>, tally: &Tally) {
+    pub fn add(&mut self, minute: Minute, key: RowKey<'_>, tally: &CallCounts) {
         let key = key.reduced(self.by.operation, self.by.version, self.by.kind);
         let step = self.range.step_of(minute);
         let add = |group: &mut Group| group.add(step, tally);
@@ -199,7 +199,7 @@ mod tests {
         change(&mut request);
         let (from, to, step) = (Minute(10), Minute(17), request.step_minutes);
         let mut sums = StatisticsSums::new(&request, CountRange { from, to, step }, 1);
-        let mut tally = Tally::default();
+        let mut tally = CallCounts::default();
         tally.record(1_000_000, false);
         for (minute, names) in ROWS {
             let names = names.map(str::as_bytes);

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use super::call_counts::CallCounts;
 use super::keys::{RowKey, Subject};
 use super::limits::MINUTE_BOUNDS;
 use super::propagation::{Propagation, PropagationCheck};
 use super::range::Minute;
 use super::rows::{Detail, Rows};
-use super::tally::Tally;
 use crate::ids::TenantId;
 
 /// New counts for the sheet of a minute.
@@ -18,7 +18,7 @@ pub struct Counted {
     /// The minute in which they count.
     pub minute: Minute,
     /// The counts.
-    pub rows: Rows<Tally>,
+    pub rows: Rows<CallCounts>,
 }
 
 #[derive(Debug, Default)]
@@ -151,7 +151,7 @@ impl TenantCounter<'_> {
             sheets.len() - 1
         });
         let detail = self.budget.detail(self.counts.bytes, self.tenants);
-        let record = |tally: &mut Tally| tally.record(nanos, is_error);
+        let record = |tally: &mut CallCounts| tally.record(nanos, is_error);
         grown += sheets[place].rows.update(key, detail, record);
         self.counts.bytes += grown;
         self.budget.used += grown;

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 
 use super::answers::{MapEdge, ServiceTotals, SpanTotal};
+use super::call_counts::CallCounts;
 use super::keys::Subject;
 use super::limits::{IDLE_TOTAL_SECONDS, MINUTE_BOUNDS};
 use super::rows::{Cell, Row, Rows};
 use super::table::{Budget, Counted};
-use super::tally::Tally;
 use crate::ids::{TenantId, UnixNanos};
 
 #[derive(Debug, Default)]
 struct Total {
-    tally: Tally,
+    tally: CallCounts,
     changed_at: UnixNanos,
 }
 

@@ -16,8 +16,8 @@ use spandrel_storage::block::{BlockInfo, ShardTallies};
 use super::scattered::{Backlog, Scattered};
 use crate::cold::reads::{ArchiveReader, ColdFailure};
 use crate::series::gaps::Gaps;
+use crate::series::partial::Fault;
 use crate::series::scan::{Scan, Starts, overlap};
-use crate::series::tally::Fault;
 use crate::series::whole::WeighedTrace;
 
 /// An archive with spans that the blocks of this node may lack.
@@ -212,8 +212,8 @@ fn list(
         }
         for (entry, shards) in entries.iter().zip(shards_to_read(&entries)) {
             let is_held = |shard: ShardId| {
-                let tally = held.get(&entry.id.bucket).and_then(|held| held.get(&shard));
-                tally.is_some_and(|tally| entry.covers(shard, *tally))
+                let partial = held.get(&entry.id.bucket).and_then(|held| held.get(&shard));
+                partial.is_some_and(|partial| entry.covers(shard, *partial))
             };
             let is_wanted = |shard: &ShardId| of_node.contains(*shard) && !is_held(*shard);
             let shards: ShardSet = shards.iter().filter(is_wanted).collect();

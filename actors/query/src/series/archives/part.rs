@@ -18,8 +18,8 @@ use crate::paid::Paid;
 use crate::series::gaps::Gaps;
 use crate::series::page::{Marked, candidates, count_spans, rows_of};
 use crate::series::pages::PageScan;
+use crate::series::partial::{Fault, PartialResult};
 use crate::series::scan::{Scan, Starts, hull, overlap};
-use crate::series::tally::{Fault, Tally};
 use crate::series::whole::{WeighedTrace, count_group, locate};
 
 /// The probability with which the trace of each fragment was kept, by its summary.
@@ -47,7 +47,7 @@ impl OpenPart<'_> {
     pub(super) fn count(
         &self,
         summaries: Option<&Probabilities>,
-        tally: &mut Tally,
+        partial: &mut PartialResult,
     ) -> Result<Option<Vec<Scattered>>, Fault> {
         let mut reader = PageReader::open(&self.page.bytes).map_err(ColdFailure::from)?;
         let marks = reader.marks().map_err(ColdFailure::from)?;
@@ -58,16 +58,16 @@ impl OpenPart<'_> {
         let bytes = reader.raw_bytes() + reader.span_count() as usize * SERIES_ROW_BYTES;
         let _memory = Paid::for_series(&self.scan().shared, bytes)?;
         let spans = fragments.iter().map(|(one, _)| u64::from(one.rows));
-        tally.inspected_spans += spans.sum::<u64>();
-        tally.inspected_bytes += self.page.bytes.len() as u64;
+        partial.inspected_spans += spans.sum::<u64>();
+        partial.inspected_bytes += self.page.bytes.len() as u64;
         let (mut contexts, mut scattered) = (contexts_of(self.page), Vec::new());
         let mut rows = PageRows::new(&mut reader, &mut contexts);
         let mut counting = |wanted: &[Marked], rows: &mut dyn SpanRows, gaps: &mut Gaps| {
             self.counting(wanted, rows, (&mut scattered, gaps))
         };
-        count_spans(self.scan(), &fragments, &mut rows, tally, &mut counting)?;
+        count_spans(self.scan(), &fragments, &mut rows, partial, &mut counting)?;
         let candidates = candidates(self.pages, &fragments, &mut rows)?;
-        self.count_traces(candidates, &mut scattered, tally)?;
+        self.count_traces(candidates, &mut scattered, partial)?;
         absorb(&mut scattered, self.place, self.page)?;
         Ok(Some(scattered))
     }
@@ -186,7 +186,7 @@ impl OpenPart<'_> {
         &self,
         candidates: Vec<(Marked, bool)>,
         scattered: &mut Vec<Scattered>,
-        tally: &mut Tally,
+        partial: &mut PartialResult,
     ) -> Result<(), Fault> {
         if candidates.is_empty() {
             return Ok(());
@@ -196,7 +196,7 @@ impl OpenPart<'_> {
         let (located, mut single) = (locate(scan, &keys, &surroundings)?, Vec::new());
         let archived = self
             .list
-            .places_of_all(scan, &keys, &surroundings, &mut tally.gaps)?;
+            .places_of_all(scan, &keys, &surroundings, &mut partial.gaps)?;
         let located = candidates.into_iter().zip(located).zip(archived);
         for ((((fragment, mark), may_match_alone), stored), mut places) in located {
             let key = trace_of(&fragment);
@@ -209,7 +209,7 @@ impl OpenPart<'_> {
                     .iter()
                     .all(|one| scan.cells.contains(one.bucket, one.shard))
                 {
-                    tally.gaps.divided(scan.starts.clone(), key.0);
+                    partial.gaps.divided(scan.starts.clone(), key.0);
                 }
                 places.push(self.place.clone());
                 let starts = places
@@ -221,17 +221,17 @@ impl OpenPart<'_> {
                 scattered.push(Scattered::whole(trace, places, starts));
             }
         }
-        self.count_single(single, tally)
+        self.count_single(single, partial)
     }
 
     fn count_single(
         &self,
         single: Vec<(PlacedFragment, WeighedTrace)>,
-        tally: &mut Tally,
+        partial: &mut PartialResult,
     ) -> Result<(), Fault> {
         let (fragments, traces): (Vec<_>, Vec<_>) = single.into_iter().unzip();
         let (scan, fragments) = (self.scan(), Vec::from_iter(&fragments));
-        count_group(scan, traces, tally, |group| {
+        count_group(scan, traces, partial, |group| {
             let mut push = |at, context: &RawContext<'_>, span: &[u8]| {
                 group.push_distinct(at, context, span);
             };

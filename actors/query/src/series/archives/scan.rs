@@ -16,8 +16,8 @@ use super::scattered::Backlog;
 use crate::cold::reads::{ColdFailure, Pieces};
 use crate::limits::{COLD_REQUESTS_AT_ONCE, SERIES_COLD_REQUEST_BYTES, SERIES_COLD_ROUND_BYTES};
 use crate::series::pages::PageScan;
+use crate::series::partial::{Fault, PartialResult};
 use crate::series::scan::{Scan, Starts, overlap};
-use crate::series::tally::{Fault, Tally};
 
 /// A request for the pages of some parts.
 type PageRequest = (Vec<Place>, ArchiveId, Request);
@@ -34,14 +34,14 @@ struct ArchiveScan {
 }
 
 struct State {
-    tally: Tally,
+    partial: PartialResult,
     backlog: Backlog,
 }
 
-/// Counts the archives of a scan whose journal and blocks are counted, and adds them to `tally`.
+/// Counts the archives of a scan whose journal and blocks are counted, and adds them to `partial`.
 pub(in crate::series) async fn count_archives(
     pages: Arc<PageScan>,
-    tally: &mut Tally,
+    partial: &mut PartialResult,
 ) -> Result<(), PortError> {
     let scan = Arc::clone(&pages.scan);
     let Some(list) = scan.archives.get().cloned() else {
@@ -49,7 +49,7 @@ pub(in crate::series) async fn count_archives(
     };
     let backlog = std::mem::replace(&mut *list.deferred.lock(), Backlog::new(&scan)?);
     let state = State {
-        tally: Tally::new(&scan)?,
+        partial: PartialResult::new(&scan)?,
         backlog,
     };
     let mut running = ArchiveScan {
@@ -63,8 +63,11 @@ pub(in crate::series) async fn count_archives(
         list,
     };
     running.run().await?;
-    let counted = std::mem::replace(&mut running.state.lock().tally, Tally::new(&scan)?);
-    tally.merge(counted)
+    let counted = std::mem::replace(
+        &mut running.state.lock().partial,
+        PartialResult::new(&scan)?,
+    );
+    partial.merge(counted)
 }
 
 impl ArchiveScan {
@@ -105,7 +108,7 @@ impl ArchiveScan {
 
     fn leave_out(&mut self, starts: &Starts, failure: ColdFailure) {
         self.is_at_bound |= failure == ColdFailure::Bound;
-        self.state.lock().tally.gaps.cold(starts.clone(), failure);
+        self.state.lock().partial.gaps.cold(starts.clone(), failure);
     }
 
     /// Waits for all answers before it returns any: a request that nobody polls would keep its place among those of
@@ -213,7 +216,7 @@ impl ArchiveScan {
                     }
                     _ => place.starts(),
                 };
-                self.state.lock().tally.tolerate(counted, starts)?;
+                self.state.lock().partial.tolerate(counted, starts)?;
                 if self.state.lock().backlog.is_full() {
                     self.count_backlog().await?;
                 }
@@ -251,7 +254,7 @@ impl ArchiveScan {
                 place: &place,
                 page: &place.head.decode_page(&piece).map_err(ColdFailure::from)?,
             };
-            match part.count(summaries.transpose()?.as_ref(), &mut state.tally)? {
+            match part.count(summaries.transpose()?.as_ref(), &mut state.partial)? {
                 Some(scattered) => Ok(state.backlog.extend(scattered).map(|()| true)?),
                 None => Ok(false),
             }
@@ -267,10 +270,10 @@ impl ArchiveScan {
             };
             let batch = Arc::new(Mutex::new(batch));
             let counted = self.count_batch(&batch).await;
-            let tally = &mut self.state.lock().tally;
+            let partial = &mut self.state.lock().partial;
             match counted {
-                Err(Fault::Cold(failure)) => batch.lock().leave_out(&|_| true, &failure, tally),
-                counted => tally.tolerate(counted, &self.scan().starts)?,
+                Err(Fault::Cold(failure)) => batch.lock().leave_out(&|_| true, &failure, partial),
+                counted => partial.tolerate(counted, &self.scan().starts)?,
             }
         }
     }
@@ -286,8 +289,8 @@ impl ArchiveScan {
                 let add = move |pages: &PageScan, _: &ArchiveList, state: &mut State| {
                     places.first().map_or(Ok(()), |place| {
                         let page = piece.and_then(|piece| Ok(place.head.decode_page(&piece)?));
-                        let tally = &mut state.tally;
-                        batch.lock().add_part(&pages.scan, (place, page), tally)
+                        let partial = &mut state.partial;
+                        batch.lock().add_part(&pages.scan, (place, page), partial)
                     })
                 };
                 self.step(add).await??;
@@ -295,8 +298,8 @@ impl ArchiveScan {
         }
         let batch = Arc::clone(batch);
         let count = move |pages: &PageScan, _: &ArchiveList, state: &mut State| {
-            let (live, tally) = (&pages.live.spans, &mut state.tally);
-            batch.lock().count(&pages.scan, live, tally)
+            let (live, partial) = (&pages.live.spans, &mut state.partial);
+            batch.lock().count(&pages.scan, live, partial)
         };
         self.step(count).await?
     }

@@ -14,8 +14,8 @@ use crate::cold::page::visit_fragments;
 use crate::cold::reads::ColdFailure;
 use crate::limits::{MAX_GROUP_BYTES, STEP_TRACES};
 use crate::paid::Paid;
+use crate::series::partial::{Fault, PartialResult};
 use crate::series::scan::{Scan, Starts};
-use crate::series::tally::{Fault, Tally};
 use crate::series::whole::{WeighedTrace, count_whole, locate};
 
 /// The order in which archived fragments count a span that they share: the rank of the archive, whether it is no
@@ -134,7 +134,7 @@ impl Backlog {
         &mut self,
         scan: &Scan,
         (place, page): (&Place, Result<EncodedPage, ColdFailure>),
-        tally: &mut Tally,
+        partial: &mut PartialResult,
     ) -> Result<(), PortError> {
         let raw_bytes = place
             .head
@@ -146,7 +146,7 @@ impl Backlog {
             usize::try_from(raw_bytes).unwrap_or(usize::MAX),
         )?;
         if let Err(failure) = page.and_then(|page| absorb(&mut self.traces, place, &page)) {
-            self.leave_out(&|trace| trace.needs(place), &failure, tally);
+            self.leave_out(&|trace| trace.needs(place), &failure, partial);
         }
         self.bytes = self.traces.iter().map(Scattered::memory_bytes).sum();
         self.memory.resize(self.bytes)
@@ -157,10 +157,10 @@ impl Backlog {
         &mut self,
         is_left_out: &dyn Fn(&Scattered) -> bool,
         failure: &ColdFailure,
-        tally: &mut Tally,
+        partial: &mut PartialResult,
     ) {
         for trace in self.traces.extract_if(.., |trace| is_left_out(trace)) {
-            tally.gaps.cold(trace.starts, failure.clone());
+            partial.gaps.cold(trace.starts, failure.clone());
         }
     }
 
@@ -169,7 +169,7 @@ impl Backlog {
         &mut self,
         scan: &Scan,
         live: &SpanHashes,
-        tally: &mut Tally,
+        partial: &mut PartialResult,
     ) -> Result<(), Fault> {
         let (mut rows, mut owners) = (MessageRows::default(), Vec::new());
         for Scattered {
@@ -187,7 +187,7 @@ impl Backlog {
                 }
             }
         }
-        tally.add_messages(scan, &mut rows, (&owners, 1.0))?;
+        partial.add_messages(scan, &mut rows, (&owners, 1.0))?;
         drop(rows);
         let whole = self.traces.drain(..).filter(|one| one.fragment.is_none());
         let whole = Vec::from_iter(whole.map(|one| one.trace));
@@ -196,7 +196,7 @@ impl Backlog {
         }
         let keys = Vec::from_iter(whole.iter().map(|trace| (trace.shard, trace.trace_id)));
         let stored = locate(scan, &keys, &scan.surroundings())?;
-        count_whole(scan, whole, &stored, tally)
+        count_whole(scan, whole, &stored, partial)
     }
 }
 

@@ -153,14 +153,14 @@ pub(super) fn verdict_weight(scan: &Scan, probability: u64) -> f64 {
 }
 
 /// The results of some steps of a scan.
-pub(super) struct Tally {
+pub(super) struct PartialResult {
     pub(super) sums: Sums,
     pub(super) gaps: Gaps,
     pub(super) inspected_spans: u64,
     pub(super) inspected_bytes: u64,
 }
 
-impl Tally {
+impl PartialResult {
     pub(super) fn new(scan: &Scan) -> Result<Self, PortError> {
         Ok(Self {
             sums: Sums::new(&scan.shared, &scan.request)?,

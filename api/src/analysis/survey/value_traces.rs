@@ -17,7 +17,7 @@ pub(super) enum Side {
 
 /// The traces with one key and value, in any service or in one service.
 #[derive(Debug, Default)]
-struct Tally {
+struct ValueTraces {
     /// Weighted number of traces, by side.
     weights: [f64; 2],
     traces: u32,
@@ -44,15 +44,15 @@ struct Text {
 ///
 /// Invariant: after each trace there are at most [`MAX_TALLIED_VALUES`] values.
 #[derive(Debug)]
-pub(super) struct Tallies {
+pub(super) struct TracesByValue {
     hasher: RandomState,
-    values: HashMap<u64, Tally>,
+    values: HashMap<u64, ValueTraces>,
     totals: [f64; 2],
     read: [u64; 2],
     traces: u32,
 }
 
-impl Tallies {
+impl TracesByValue {
     pub(super) fn new(hasher: RandomState) -> Self {
         Self {
             hasher,
@@ -125,7 +125,7 @@ impl Tallies {
     /// The attributes that are more frequent in the selected traces, the greatest difference first. Attributes that
     /// only say that something failed are last.
     pub(super) fn differences(&self) -> Vec<DifferingAttribute> {
-        let share = |tally: &Tally, side: Side| {
+        let share = |tally: &ValueTraces, side: Side| {
             let side = side as usize;
             if self.totals[side] > 0.0 {
                 tally.weights[side] / self.totals[side]
@@ -134,7 +134,7 @@ impl Tallies {
             }
         };
         let least = self.least_difference();
-        let mut found: Vec<(&Text, &Tally, f64, f64)> = self
+        let mut found: Vec<(&Text, &ValueTraces, f64, f64)> = self
             .values
             .values()
             .filter_map(|tally| {
@@ -148,7 +148,7 @@ impl Tallies {
             })
             .collect();
         found.sort_by(|one, other| {
-            let rank = |(text, ..): &(&Text, &Tally, f64, f64)| {
+            let rank = |(text, ..): &(&Text, &ValueTraces, f64, f64)| {
                 let is_of_resource = Reverse(text.is_of_resource);
                 let names_program = Reverse(names_program(&text.key));
                 (
@@ -159,7 +159,7 @@ impl Tallies {
                 )
             };
             let symptom = is_symptom(&one.0.key).cmp(&is_symptom(&other.0.key));
-            let weight = |(text, _, selected, others): &(&Text, &Tally, f64, f64)| {
+            let weight = |(text, _, selected, others): &(&Text, &ValueTraces, f64, f64)| {
                 let bonus = if names_program(&text.key) {
                     PROGRAM_BONUS
                 } else {

@@ -20,7 +20,7 @@ const EXPONENT_BIAS: i32 = 1_023;
 ///
 /// Invariants: `counts` are the buckets from `first` on, and add up to `calls`; the first and the last are occupied.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Tally {
+pub struct CallCounts {
     calls: u64,
     errors: u64,
     nanos: u128,
@@ -29,7 +29,7 @@ pub struct Tally {
 }
 
 #[allow(clippy::cast_precision_loss)] // durations and ranks for people
-impl Tally {
+impl CallCounts {
     /// The number of buckets.
     pub const BUCKETS: usize = 128;
 
@@ -171,7 +171,7 @@ impl Tally {
     }
 }
 
-impl Cell for Tally {
+impl Cell for CallCounts {
     fn heap_bytes(&self) -> usize {
         self.counts.capacity() * size_of::<u64>()
     }
@@ -196,8 +196,8 @@ mod tests {
 
     use super::*;
 
-    fn tally_of(durations: &[u64]) -> Tally {
-        let mut tally = Tally::default();
+    fn tally_of(durations: &[u64]) -> CallCounts {
+        let mut tally = CallCounts::default();
         for nanos in durations {
             tally.record(*nanos, nanos % 3 == 0);
         }
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn an_empty_tally_has_no_durations() {
-        let empty = Tally::default();
+        let empty = CallCounts::default();
         assert_eq!((empty.mean_ms(), empty.percentile_ms(50)), (None, None));
     }
 
