@@ -28,5 +28,6 @@ pub mod index;
 pub mod journal;
 pub mod limits;
 pub mod page;
+mod reopened;
 pub mod values;
 mod wire;

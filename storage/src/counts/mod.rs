@@ -20,18 +20,18 @@ mod sheet;
 mod store_test;
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use redb::{Database, ReadTransaction, ReadableDatabase};
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::services::Minute;
 
-use crate::block::{BlockError, durable, panic_as_damage};
-use crate::disk::{Backend, Disk};
+use crate::block::{BlockError, durable};
+use crate::disk::Disk;
 use crate::limits::COUNTS_CACHE_BYTES;
+use crate::reopened::{Reopened, open_database};
 use schema::Writer;
 
 pub use copy::{Copied, Partial, Piece};
@@ -84,7 +84,7 @@ pub struct CountStore {
     dir: PathBuf,
     /// The seed of the tables in which rows are merged.
     seed: u64,
-    database: RwLock<Option<Database>>,
+    database: Reopened<Database>,
     /// Held during a write, so that overviews are published in order.
     writing: Mutex<()>,
     overview: Mutex<Arc<Overview>>,
@@ -98,7 +98,7 @@ impl CountStore {
             disk,
             dir: dir.to_owned(),
             seed,
-            database: RwLock::default(),
+            database: Reopened::closed(),
             writing: Mutex::default(),
             overview: Mutex::default(),
         }
@@ -115,33 +115,13 @@ impl CountStore {
     /// # Errors
     /// When the disk fails.
     pub fn open(&self, new: NewOrigin, now: UnixNanos) -> Result<(), CountsError> {
-        if self.database.read().is_some() {
-            return Ok(());
-        }
-        let mut database = self.database.write();
-        if database.is_none() {
-            let opened = match panic_as_damage(|| self.open_file(new, now)) {
-                Err(error) if error.is_damage() => {
-                    self.set_aside(&error);
-                    panic_as_damage(|| self.open_file(new, now))
-                }
-                opened => opened,
-            };
-            *database = Some(opened.map_err(|error| failed(&error))?);
-        }
-        Ok(())
+        let opened =
+            (self.database).open(|| self.open_file(new, now), |damage| self.set_aside(damage));
+        opened.map_err(|error| failed(&error))
     }
 
     fn open_file(&self, new: NewOrigin, now: UnixNanos) -> Result<Database, BlockError> {
-        let path = self.dir.join(DATABASE);
-        self.disk.create_dir_all(&self.dir)?;
-        let file = match self.disk.open(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => self.disk.create(&path)?,
-            opened => opened?,
-        };
-        let mut builder = redb::Builder::new();
-        builder.set_cache_size(COUNTS_CACHE_BYTES);
-        let database = builder.create_with_backend(Backend(file))?;
+        let database = open_database(&*self.disk, &self.dir, DATABASE, COUNTS_CACHE_BYTES)?;
         self.disk.sync_dir(&self.dir)?;
         self.disk.sync_dir(self.dir.parent().unwrap_or(&self.dir))?;
         let transaction = durable(database.begin_write()?)?;
@@ -173,27 +153,19 @@ impl CountStore {
         }
     }
 
-    /// Runs work on the database. After an error the store is closed, because redb must be opened again.
+    /// Runs work on the database. An error closes the store.
     fn using<T>(
         &self,
         work: impl FnOnce(&Database) -> Result<T, BlockError>,
     ) -> Result<T, CountsError> {
-        let database = self.database.read();
-        let error = match database.as_ref().map(|open| panic_as_damage(|| work(open))) {
-            Some(Ok(value)) => return Ok(value),
-            Some(Err(error)) => error,
-            None => return Err(CountsError("it is not open".to_owned())),
-        };
-        drop(database);
-        let mut database = self.database.write();
-        if let Some(open) = database.take() {
-            // Closing a damaged database may panic too.
-            crate::guard::catch_panic(|| drop(open));
+        let on_close = |error: &BlockError| {
             if error.is_damage() {
-                self.set_aside(&error);
+                self.set_aside(error);
             }
-        }
-        Err(failed(&error))
+        };
+        let done = self.database.using(work, on_close);
+        let done = done.ok_or_else(|| CountsError("it is not open".to_owned()))?;
+        done.map_err(|error| failed(&error))
     }
 
     fn reading<T>(

@@ -9,11 +9,10 @@ mod schema;
 mod write;
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
 use spandrel_model::cold::ArchiveTotals;
 use spandrel_model::ids::Bucket;
@@ -21,9 +20,10 @@ use spandrel_model::ids::Bucket;
 use super::error::ArchiveError;
 use super::head::Head;
 use super::limits::{CATALOGUE_CACHE_BYTES, HEAD_CACHE_BYTES};
-use crate::block::{BlockError, durable, panic_as_damage};
+use crate::block::{BlockError, durable};
 use crate::byte_cache::ByteCache;
-use crate::disk::{Backend, Disk};
+use crate::disk::Disk;
+use crate::reopened::{Reopened, open_database};
 use crate::values::ValueIndex;
 
 pub use directory::LocatedTrace;
@@ -47,7 +47,7 @@ pub struct CatalogueHour {
 pub struct Catalogue {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    files: RwLock<Option<Files>>,
+    files: Reopened<Files>,
     hours: Mutex<Arc<BTreeMap<Bucket, CatalogueHour>>>,
     /// Decoded heads, by their hashes.
     heads: Mutex<ByteCache<u128, Arc<Head>>>,
@@ -67,7 +67,7 @@ impl Catalogue {
         Self {
             disk,
             dir: dir.to_owned(),
-            files: RwLock::default(),
+            files: Reopened::closed(),
             hours: Mutex::default(),
             heads: Mutex::new(ByteCache::new(HEAD_CACHE_BYTES)),
         }
@@ -76,7 +76,7 @@ impl Catalogue {
     /// Whether it can be used. It closes itself after an error that the database does not recover from.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.files.read().is_some()
+        self.files.get().is_some()
     }
 
     /// Opens or creates the catalogue, unless it is open.
@@ -84,33 +84,13 @@ impl Catalogue {
     /// # Errors
     /// When the disk fails.
     pub fn open(&self) -> Result<(), ArchiveError> {
-        if self.is_open() {
-            return Ok(());
-        }
-        let mut files = self.files.write();
-        if files.is_none() {
-            let opened = match panic_as_damage(|| self.open_files()) {
-                Err(error) if error.is_damage() => {
-                    self.delete(&error);
-                    panic_as_damage(|| self.open_files())
-                }
-                opened => opened,
-            };
-            *files = Some(opened.map_err(|error| failed(&error))?);
-        }
-        Ok(())
+        let opened = (self.files).open(|| self.open_files(), |damage| self.delete(damage));
+        opened.map_err(|error| failed(&error))
     }
 
     fn open_files(&self) -> Result<Files, BlockError> {
-        let (path, ids) = (self.dir.join(DATABASE), self.dir.join(DIRECTORY));
-        self.disk.create_dir_all(&self.dir)?;
-        let file = match self.disk.open(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => self.disk.create(&path)?,
-            opened => opened?,
-        };
-        let mut builder = redb::Builder::new();
-        builder.set_cache_size(CATALOGUE_CACHE_BYTES);
-        let database = builder.create_with_backend(Backend(file))?;
+        let ids = self.dir.join(DIRECTORY);
+        let database = open_database(&*self.disk, &self.dir, DATABASE, CATALOGUE_CACHE_BYTES)?;
         let transaction = durable(database.begin_write()?)?;
         schema::create_tables(&transaction)?;
         if transaction.open_table(schema::SERIAL)?.get(())?.is_none() {
@@ -148,37 +128,26 @@ impl Catalogue {
     /// The size of its files in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.files.read().as_ref().map_or(0, |files| {
+        self.files.get().as_ref().map_or(0, |files| {
             let database = self.disk.allocated(&self.dir.join(DATABASE));
             database.unwrap_or(0) + files.directory.bytes()
         })
     }
 
-    /// Runs work on the files. After an error the catalogue is closed, because redb must be opened again.
+    /// Runs work on the files. An error closes the catalogue.
     fn using<T>(
         &self,
         work: impl FnOnce(&Files) -> Result<T, BlockError>,
     ) -> Result<T, ArchiveError> {
-        let error = match self
-            .files
-            .read()
-            .as_ref()
-            .map(|files| panic_as_damage(|| work(files)))
-        {
-            Some(Ok(value)) => return Ok(value),
-            Some(Err(error)) => error,
-            None => return Err(ArchiveError::Catalogue("it is not open".to_owned())),
-        };
-        let mut files = self.files.write();
-        *self.hours.lock() = Arc::default();
-        if let Some(open) = files.take() {
-            // Closing a damaged database may panic too.
-            crate::guard::catch_panic(|| drop(open));
+        let on_close = |error: &BlockError| {
+            *self.hours.lock() = Arc::default();
             if error.is_damage() {
-                self.delete(&error);
+                self.delete(error);
             }
-        }
-        Err(failed(&error))
+        };
+        let done = self.files.using(work, on_close);
+        let done = done.ok_or_else(|| ArchiveError::Catalogue("it is not open".to_owned()))?;
+        done.map_err(|error| failed(&error))
     }
 
     fn reading<T>(
