@@ -149,11 +149,11 @@ fn the_built_in_policies_are_described() {
         [
             "errors: keep when a span's status is error",
             "slow: keep when it took at least 1000 ms",
-            "healthy: keep up to 100 traces a second per node, above that sampled down to it",
+            "healthy: keep up to 100 traces a second per node, preferring those with a rare operation or \"http.response.status_code\"",
             "linked: keep up to 16 traces before and after a kept trace with an error, within 3 links and 900 s, up to 50 a second per node",
         ]
     );
-    assert!(default.keys().is_empty());
+    assert_eq!(default.keys(), ["http.response.status_code"]);
     assert_eq!(default.yaml(), DEFAULT_POLICY);
     let all = PolicySet::parse(KEEP_ALL_POLICY, 2).unwrap();
     assert_eq!(all.describe(), ["everything: keep every trace"]);
@@ -301,5 +301,5 @@ fn the_annotated_sample_is_valid() {
             "{kind}"
         );
     }
-    assert_eq!(set.describe().len(), 20);
+    assert_eq!(set.describe().len(), 21);
 }

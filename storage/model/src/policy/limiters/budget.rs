@@ -45,6 +45,9 @@ struct Account {
     earned: f64,
     /// Bytes; negative for a debt.
     savings: f64,
+    /// Bytes of their share that traces with errors have not used lately. While some are left, these traces are not
+    /// thinned: a few of them in the same second would look like an outage to the rates.
+    error_allowance: f64,
     advanced_to: UnixNanos,
     seconds: Seconds,
     /// Healthy traces, and those with errors.
@@ -74,6 +77,9 @@ impl Account {
         self.earned = earned;
         self.savings = (self.savings + earned * elapsed)
             .clamp(-earned * DAY_SECONDS, earned * MOST_SAVINGS_SECONDS);
+        let for_errors = earned * ERROR_SHARE;
+        let most = for_errors * SPENDING_SECONDS;
+        self.error_allowance = (self.error_allowance + for_errors * elapsed).clamp(-most, most);
         let seconds = self.seconds.advance(now);
         for demand in self.demands.iter_mut().filter(|_| seconds > 0) {
             demand.decided.close(seconds);
@@ -92,10 +98,17 @@ impl Account {
         let [healthy, errors] = self.demands.each_ref().map(Demand::per_second);
         let allowed = self.allowed();
         let for_errors = (allowed * ERROR_SHARE).max(allowed - healthy);
+        match is_error {
+            true if self.error_allowance > 0.0 => 1.0,
+            true => for_errors / errors,
+            false => (allowed - errors.min(for_errors)) / healthy,
+        }
+    }
+
+    fn pay(&mut self, bytes: u64, is_error: bool) {
+        self.savings -= bytes as f64;
         if is_error {
-            for_errors / errors
-        } else {
-            (allowed - errors.min(for_errors)) / healthy
+            self.error_allowance -= bytes as f64;
         }
     }
 
@@ -131,6 +144,7 @@ impl Budgets {
         let account = super::entry_of(&mut self.accounts, facts.tenant, || Account {
             earned,
             savings: earned * FIRST_SAVINGS_SECONDS,
+            error_allowance: 0.0,
             advanced_to: self.now,
             seconds: Seconds::default(),
             demands: Default::default(),
@@ -169,7 +183,7 @@ impl Budgets {
             demand.decided.add(facts.bytes);
             demand.allocation.add(counts.count(facts), facts.bytes);
             if is_kept {
-                account.savings -= facts.bytes as f64;
+                account.pay(facts.bytes, facts.error);
             }
         }
     }
@@ -178,7 +192,7 @@ impl Budgets {
     pub(super) fn charge(&mut self, facts: &TraceFacts<'_>, bytes: u64) {
         if let Some((account, _)) = self.account(facts) {
             account.demands[usize::from(facts.error)].charged.add(bytes);
-            account.savings -= bytes as f64;
+            account.pay(bytes, facts.error);
         }
     }
 }

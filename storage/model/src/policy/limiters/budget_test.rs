@@ -102,7 +102,7 @@ fn twenty_times_the_budget_is_thinned_to_it_in_every_hour() {
         (kept.healthy.weight / kept.healthy.sent - 1.0).abs() < 0.1,
         "{kept:?}"
     );
-    assert!(kept.errors.share() > 0.8, "{kept:?}");
+    assert!(kept.errors.share() > 0.97, "{kept:?}");
     assert!(kept.rare.share() > 5.0 * kept.healthy.share(), "{kept:?}");
 }
 
