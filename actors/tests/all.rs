@@ -26,6 +26,7 @@ mod rates;
 mod replication;
 mod retention;
 mod returning;
+mod sampling;
 mod settings;
 mod shipping;
 mod support;

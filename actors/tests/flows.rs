@@ -26,7 +26,7 @@ const LINKED_S: u64 = 8;
 const CREDIT_BYTES: u64 = 16 << 20;
 
 /// A policy that keeps errors and decides after a second. `more` continues its list of policies.
-fn policy(more: &str) -> String {
+pub(crate) fn policy(more: &str) -> String {
     format!("decision: {{idle: 1s}}\n{ERRORS_ONLY}{more}")
 }
 
@@ -38,7 +38,7 @@ async fn start(cluster: &Cluster, number: u64, start: NodeStart, policy: &str) -
 }
 
 /// Three nodes, each of which leads a shard.
-async fn three(cluster: &Cluster, more: &str) -> [TestNode; 3] {
+pub(crate) async fn three(cluster: &Cluster, more: &str) -> [TestNode; 3] {
     let policy = policy(more);
     let nodes = [
         start(cluster, 1, NodeStart::Found, &policy).await,
@@ -49,7 +49,7 @@ async fn three(cluster: &Cluster, more: &str) -> [TestNode; 3] {
     nodes
 }
 
-async fn stop(nodes: [TestNode; 3]) {
+pub(crate) async fn stop(nodes: [TestNode; 3]) {
     stop_all(nodes.map(|node| node.node)).await;
 }
 
@@ -81,7 +81,7 @@ async fn linked(node: &TestNode, numbers: Range<u32>) -> Vec<u32> {
 }
 
 /// The value of a query for series over the last hour; 0 if it has none.
-async fn value(node: &TestNode, text: &str) -> f64 {
+pub(crate) async fn value(node: &TestNode, text: &str) -> f64 {
     let Ok(Statement::Metrics(query)) = traceql::parse(text) else {
         panic!("{text}");
     };
@@ -100,7 +100,7 @@ async fn value(node: &TestNode, text: &str) -> f64 {
 }
 
 /// The stored spans of a service.
-async fn stored(node: &TestNode, service: &str) -> f64 {
+pub(crate) async fn stored(node: &TestNode, service: &str) -> f64 {
     let spans = format!("{{ resource.service.name = \"{service}\" }}");
     let text = format!("{spans} | count_over_time() with(extrapolate=false)");
     value(node, &text).await

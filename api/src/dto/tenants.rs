@@ -373,6 +373,7 @@ fn advice(loss: &LossRow, tenant: &str) -> String {
             raise(limit)
         ),
         ("policy", "none") => "no sampling policy keeps their traces".to_owned(),
+        ("policy", "kept_bytes_per_day") => "the daily budget thins the traces that the policy keeps: raise it, or see by `spandrel tenant cost` what takes it".to_owned(),
         ("policy", name) => {
             format!("the sampling policy `{name}` drops them, or has reached its rate limit")
         }
