@@ -1,5 +1,5 @@
-//! The cost of counting in the assemblers: time for a span and memory for an open trace, with and without it. 64 shards
-//! take 5,000 traces of 12 spans a second, in simulated time, under the default policy. `TRACES` sets another rate.
+//! The cost of counting and of `dynamic` in the assemblers: time for a span and memory for an open trace, with and without
+//! them. 64 shards take 5,000 traces of 12 spans a second, in simulated time. `TRACES` sets another rate.
 #![allow(
     missing_docs,
     clippy::unwrap_used,
@@ -82,7 +82,7 @@ fn request(settings: &CompiledSettings) -> SpanBatch {
             kind: kind as i32,
             start_time_unix_nano: START.0,
             end_time_unix_nano: START.0 + 1_000_000 + splitmix::next(&mut random) % 90_000_000,
-            attributes: vec![text(key, value)],
+            attributes: vec![text(key, value), text("http.response.status_code", "200")],
             ..Span::default()
         };
         of_service(service, [span])
@@ -107,8 +107,8 @@ fn tick(shard: &mut ShardState, step: &Step<'_>) {
 }
 
 /// Nanoseconds for a span, and bytes for an open trace.
-fn run(counts: bool, traces_per_second: usize) -> (f64, u64) {
-    let set = Arc::new(PolicySet::parse(DEFAULT_POLICY, 1).unwrap());
+fn run(policy: &str, counts: bool, traces_per_second: usize) -> (f64, u64) {
+    let set = Arc::new(PolicySet::parse(policy, 1).unwrap());
     let (limiters, limits) = (Mutex::new(Limiters::new(&set)), TenantLimits::default());
     let settings = CompiledSettings::new(&["http.route".to_owned()], &[set]);
     let table = Arc::new(Mutex::new(CountTable::new(1, 1 << 24)));
@@ -172,9 +172,17 @@ fn run(counts: bool, traces_per_second: usize) -> (f64, u64) {
 
 fn main() {
     let rate = std::env::var("TRACES").map_or(5_000, |text| text.parse().unwrap());
-    let runs = Vec::from_iter((0..RUNS).map(|_| [run(false, rate), run(true, rate)]));
-    for (side, name) in ["without counting", "with counting"].iter().enumerate() {
-        let mut runs = Vec::from_iter(runs.iter().map(|pair| pair[side]));
+    let even = DEFAULT_POLICY.replace("type: dynamic", "type: throughput");
+    let even = even.replace("attributes:", "# attributes:");
+    let sides = [
+        ("without counting", DEFAULT_POLICY, false),
+        ("with counting", DEFAULT_POLICY, true),
+        ("with counting, and throughput for dynamic", &even, true),
+    ];
+    let round = |_| sides.map(|(_, policy, counts)| run(policy, counts, rate));
+    let runs = Vec::from_iter((0..RUNS).map(round));
+    for (side, (name, ..)) in sides.iter().enumerate() {
+        let mut runs = Vec::from_iter(runs.iter().map(|round| round[side]));
         runs.sort_by(|one, other| one.0.total_cmp(&other.0));
         let (nanos, bytes) = runs[RUNS / 2];
         println!("{name}: {nanos:.0} ns a span, {bytes} bytes an open trace");
