@@ -23,7 +23,7 @@ use tokio::runtime::{Builder, RngSeed, Runtime};
 use tokio::sync::Notify;
 
 use crate::check::{
-    Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
+    HostedQuery, Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
     credit_is_held_by_entries, credit_within_pool, everything_sent_is_counted,
     expired_traces_are_gone, halts_after_failed_sync, is_pressed, linked_keeps_follow_seeds,
     retained_until, search_is_exact, series_are_plausible, violation,
@@ -412,7 +412,7 @@ async fn run_node(
         }
         Purpose::Checking => {
             search_is_exact(&world, &query).await?;
-            counts_are_true(&world, &[query]).await?;
+            counts_are_true(&world, &[HostedQuery::here(query)]).await?;
         }
         Purpose::Ageing { until_ms } => {
             let left = Duration::from_millis(until_ms.saturating_sub(world.elapsed_ms()));
@@ -534,7 +534,7 @@ async fn settle(world: &Arc<World>, node: &Node) -> Result<(), Violation> {
     check_all(world, &query, Phase::Settled).await?;
     search_is_exact(world, &query).await?;
     credit_is_held_by_entries(&node.credit())?;
-    counts_are_true(world, &[node.query()]).await?;
+    counts_are_true(world, &[HostedQuery::here(node.query())]).await?;
     idle(world, &query).await?;
     check_all(world, &query, Phase::Settled).await?;
     expired_traces_are_gone(world, &query).await?;

@@ -49,7 +49,7 @@ pub(crate) use p5_search::{await_catalogue, search_is_exact};
 pub(crate) use p5_series::series_are_plausible;
 pub(crate) use p6_visible::visible_once_acknowledged;
 pub(crate) use p7_retention::{expired_traces_are_gone, gone_from, retained_until};
-pub(crate) use p10_counts::counts_are_true;
+pub(crate) use p10_counts::{HostedQuery, counts_are_true};
 pub use p11_flows::LinkedKeeps;
 pub(crate) use p11_flows::linked_keeps_follow_seeds;
 pub(crate) use waits::WaitBounds;

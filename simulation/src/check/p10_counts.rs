@@ -22,6 +22,7 @@ use spandrel_model::services::{
     StatisticsRequest,
 };
 use spandrel_runtime::Site;
+use tokio::runtime::Handle;
 
 use super::p10_bounds::{Bounds, Circumstances};
 use super::{Violation, violation};
@@ -66,12 +67,25 @@ struct Answers {
     map: MapAnswer,
 }
 
+/// The query port of a node, with the runtime of its host. The monotonic clocks of hosts begin at different instants,
+/// so a node that is asked on another host would misjudge the age of its counts.
+#[derive(Clone)]
+pub(crate) struct HostedQuery {
+    query: Arc<dyn Query>,
+    host: Handle,
+}
+
+impl HostedQuery {
+    /// The port of a node on the calling host.
+    pub(crate) fn here(query: Arc<dyn Query>) -> Self {
+        let host = Handle::current();
+        Self { query, host }
+    }
+}
+
 /// Checks the counts of these nodes, which are all that run. Every trace must be decided. Asks again for as long as
 /// saving and copying take.
-pub(crate) async fn counts_are_true(
-    world: &World,
-    nodes: &[Arc<dyn Query>],
-) -> Result<(), Violation> {
+pub(crate) async fn counts_are_true(world: &World, nodes: &[HostedQuery]) -> Result<(), Violation> {
     for tenant in &world.tenants {
         let retention = world.plan.retention_of(tenant);
         if world.now() >= UnixNanos((EPOCH_SECONDS + retention) * UnixNanos::PER_SECOND) {
@@ -91,13 +105,13 @@ pub(crate) async fn counts_are_true(
 
 async fn check_tenant(
     world: &World,
-    nodes: &[Arc<dyn Query>],
+    nodes: &[HostedQuery],
     tenant: &TenantId,
 ) -> Result<(), String> {
     let mut all = Vec::new();
-    for query in nodes {
-        let answers = ask(world, query, tenant).await;
-        all.push(answers.map_err(|error| error.to_string())?);
+    for node in nodes {
+        let answers = ask(world, node, tenant).await;
+        all.push(answers?);
     }
     let Some(first) = all.first() else {
         return Ok(());
@@ -118,11 +132,7 @@ async fn check_tenant(
 }
 
 /// Asks for statistics by the minute, and for the map of whole hours, for which their sums are read.
-async fn ask(
-    world: &World,
-    query: &Arc<dyn Query>,
-    tenant: &TenantId,
-) -> Result<Answers, PortError> {
+async fn ask(world: &World, node: &HostedQuery, tenant: &TenantId) -> Result<Answers, String> {
     let begin = Minute::containing(UnixNanos(EPOCH_SECONDS * UnixNanos::PER_SECOND));
     let last = world.history().attempts().last().map(|one| one.sent_at);
     // A wrong clock can put a span into the minute before the first.
@@ -130,7 +140,7 @@ async fn ask(
         begin.minus(1),
         last.map_or(begin, Minute::not_before).plus(1),
     );
-    let statistics = query.statistics(StatisticsRequest {
+    let statistics = StatisticsRequest {
         tenant: tenant.clone(),
         from: from.start(),
         to: to.start(),
@@ -144,18 +154,23 @@ async fn ask(
         step_minutes: Some(1),
         limit: MAX_STATISTICS_SERIES,
         timeout_ms: SEARCH_TIMEOUT_MS,
-    });
-    let map = query.service_map(MapRequest {
+    };
+    let map = MapRequest {
         tenant: tenant.clone(),
         from: from.hour().start(),
         to: to.next_whole_hour().start(),
         service: None,
         timeout_ms: SEARCH_TIMEOUT_MS,
+    };
+    let query = Arc::clone(&node.query);
+    let answers = node.host.spawn(async move {
+        Ok::<_, PortError>(Answers {
+            statistics: query.statistics(statistics).await?,
+            map: query.service_map(map).await?,
+        })
     });
-    Ok(Answers {
-        statistics: statistics.await?,
-        map: map.await?,
-    })
+    let answers = answers.await.map_err(|error| error.to_string())?;
+    answers.map_err(|error| error.to_string())
 }
 
 fn circumstances(world: &World) -> Circumstances {

@@ -17,6 +17,7 @@ use spandrel_storage::disk::{DiskImage, SimulatedDisk};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::plan::ClusterPlan;
+use crate::check::HostedQuery;
 use crate::check::{Owners, Violation, everything_sent_is_counted, violation};
 use crate::clock::OffsetClock;
 use crate::cold::ProcessStore;
@@ -70,7 +71,7 @@ pub(super) struct ProcessState {
     pub(super) settings: Option<Settings>,
     /// Time at which the node had started, in milliseconds.
     pub(super) started_ms: u64,
-    query: Option<Arc<dyn Query>>,
+    query: Option<HostedQuery>,
     /// Queries only the node's own data.
     alone: Option<Arc<dyn Query>>,
     orders: Option<mpsc::UnboundedSender<Order>>,
@@ -225,7 +226,7 @@ impl Fleet {
         let here = &mut places[place];
         here.now.settings = Some(node.settings().clone());
         here.now.started_ms = self.world.elapsed_ms();
-        here.now.query = Some(node.query());
+        here.now.query = Some(HostedQuery::here(node.query()));
         here.now.alone = Some(node.query_local());
         here.now.orders = Some(orders);
         here.has_started = true;
@@ -428,7 +429,7 @@ impl Fleet {
     }
 
     /// The query ports of all running nodes.
-    pub(super) fn queries(&self) -> Vec<Arc<dyn Query>> {
+    pub(super) fn queries(&self) -> Vec<HostedQuery> {
         let places = self.places();
         let queries = places.iter().filter_map(|here| here.now.query.clone());
         queries.collect()

@@ -9,8 +9,8 @@ use spandrel_model::ids::{TenantId, UnixNanos};
 
 use super::{AGE_FAULTS_MS, FINISH_MS, ages, skip_to};
 use crate::check::{
-    Phase, Violation, check_all, counts_are_true, expired_traces_are_gone, gone_from, kept_spans,
-    retained_until, search_is_exact, spans_are_archived, undeleted, unmoved, violation,
+    HostedQuery, Phase, Violation, check_all, counts_are_true, expired_traces_are_gone, gone_from,
+    kept_spans, retained_until, search_is_exact, spans_are_archived, undeleted, unmoved, violation,
 };
 use crate::process::{End, Purpose};
 use crate::world::World;
@@ -75,7 +75,7 @@ pub(crate) async fn check_aged(world: &Arc<World>, node: &Node) -> Result<(), Vi
     check_all(world, &query, Phase::Settled).await?;
     expired_traces_are_gone(world, &query).await?;
     search_is_exact(world, &query).await?;
-    counts_are_true(world, &[query]).await
+    counts_are_true(world, &[HostedQuery::here(query)]).await
 }
 
 /// The tenants all of whose traces must be gone.
