@@ -73,7 +73,8 @@ impl PolicySet {
     }
 
     /// Decides a dropped trace again, with the facts that its late spans have changed. The readings of the drop still
-    /// hold, so that the trace gets no second chance. Only the budget gives way, if another policy now keeps the trace.
+    /// hold, so that the trace gets no second chance. Only the budget gives way: to a greater probability, or to
+    /// another policy for a trace with an error.
     #[must_use]
     pub fn reconsider(&self, facts: &TraceFacts<'_>, drop: &VerdictRecord) -> Decision {
         let is_same_set = drop.policy_version == self.version();
@@ -83,7 +84,9 @@ impl PolicySet {
             let mut others = readings.clone();
             others.retain(|reading| reading.limiter != BUDGET_READING);
             let unlimited = self.recompute(facts, &others);
-            if unlimited.policy != self.recompute(&drop.facts(), &others).policy {
+            let before = self.recompute(&drop.facts(), &others);
+            let has_failed = facts.error && unlimited.policy != before.policy;
+            if has_failed || unlimited.probability > before.probability {
                 return unlimited;
             }
         }

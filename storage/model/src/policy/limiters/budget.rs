@@ -15,7 +15,7 @@ use crate::policy::decide::probability::from_fraction;
 use crate::verdict::CERTAIN;
 
 const DAY_SECONDS: f64 = 86_400.0;
-/// An account begins with the earnings of this many seconds.
+/// An account begins with the earnings of this many seconds, and thins no trace while it has more.
 const FIRST_SAVINGS_SECONDS: f64 = 60.0;
 /// It saves the earnings of at most this many seconds, so a day exceeds its budget by at most a 24th for them.
 const MOST_SAVINGS_SECONDS: f64 = 3_600.0;
@@ -95,6 +95,10 @@ impl Account {
 
     /// The share of the traces with errors, or of the healthy ones, that the account can afford; 1 or more for all.
     fn affordable_share(&self, is_error: bool) -> f64 {
+        // A burst that the savings cover is no reason to thin, however high its rate is.
+        if self.savings > self.earned * FIRST_SAVINGS_SECONDS {
+            return 1.0;
+        }
         let [healthy, errors] = self.demands.each_ref().map(Demand::per_second);
         let allowed = self.allowed();
         let for_errors = (allowed * ERROR_SHARE).max(allowed - healthy);

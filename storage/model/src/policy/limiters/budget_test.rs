@@ -8,7 +8,7 @@ use crate::ids::UnixNanos;
 use crate::policy::TraceFacts;
 use crate::policy::test_support::{TestTrace, mixed_id, set};
 use crate::splitmix;
-use crate::verdict::Verdict;
+use crate::verdict::{CERTAIN, Verdict};
 
 const ALL: &str = "- {name: all, type: always_sample}";
 const DAY: u64 = 86_400;
@@ -166,4 +166,31 @@ fn a_tenant_below_its_budget_keeps_everything() {
     };
     let kept = run(ALL, &below);
     assert!(kept.healthy.share() > 0.99, "{kept:?}");
+}
+
+#[test]
+fn an_hourly_burst_within_the_budget_is_kept_whole() {
+    let set = set(ALL);
+    let mut limiters = Limiters::new(&set);
+    for number in 0..100 {
+        let trace = TestTrace {
+            trace_id: mixed_id(number),
+            bytes: 10_000,
+            ..TestTrace::default()
+        };
+        let facts = TraceFacts {
+            budget: Some(10_000_000),
+            ..trace.facts()
+        };
+        let hour = number / 20;
+        let decision = set.decide(
+            &facts,
+            &mut limiters,
+            UnixNanos(hour * HOUR * UnixNanos::PER_SECOND),
+        );
+        assert!(
+            hour == 0 || decision.probability == CERTAIN,
+            "trace {number}"
+        );
+    }
 }

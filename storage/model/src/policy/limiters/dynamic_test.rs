@@ -182,3 +182,19 @@ fn too_many_attributes_and_policies_are_refused() {
     }
     assert!(set(DYNAMIC).needs_version_0_2());
 }
+
+/// Open traces of the file before are decided between those of the new one.
+#[test]
+fn a_changed_limit_holds_while_two_files_alternate() {
+    let sets = [set(DYNAMIC), set(&DYNAMIC.replace("100", "50"))];
+    let (mut limiters, mut all) = (Limiters::new(&sets[0]), Kind::default());
+    for number in 0..20 * RATE {
+        let trace = TestTrace {
+            trace_id: mixed_id(number),
+            ..TestTrace::default()
+        };
+        let now = UnixNanos(number * UnixNanos::PER_SECOND / RATE);
+        all.add(&sets[(number % 2) as usize].decide(&trace.facts(), &mut limiters, now));
+    }
+    assert!(all.share() < 0.12, "{all:?}");
+}

@@ -60,6 +60,8 @@ pub struct Limiters {
     fingerprint: u64,
     tightening: u64,
     states: Vec<(LimiterSpec, State)>,
+    /// The other limiters of the set before. Open traces are decided by their own set, so two sets alternate for a while.
+    retired: Vec<(LimiterSpec, State)>,
     budgets: Budgets,
 }
 
@@ -94,6 +96,7 @@ impl Limiters {
             fingerprint: set.fingerprint(),
             tightening: CERTAIN,
             states: Vec::new(),
+            retired: Vec::new(),
             budgets: Budgets::new(),
         };
         limiters.adopt(set);
@@ -102,18 +105,23 @@ impl Limiters {
 
     /// Switches to another policy set: limits that occur in both keep their levels, new ones start fresh.
     pub fn adopt(&mut self, set: &PolicySet) {
-        let mut old = std::mem::take(&mut self.states);
+        if self.fingerprint == set.fingerprint() && self.states.len() == set.limiters().len() {
+            return;
+        }
+        let (mut last, mut retired) = (
+            std::mem::take(&mut self.states),
+            std::mem::take(&mut self.retired),
+        );
         self.fingerprint = set.fingerprint();
-        self.states = set
-            .limiters()
-            .iter()
-            .map(
-                |spec| match old.iter().position(|(known, _)| known == spec) {
-                    Some(index) => old.swap_remove(index),
-                    None => (spec.clone(), State::new(spec.kind)),
-                },
-            )
-            .collect();
+        for spec in set.limiters() {
+            let known = [&mut last, &mut retired].into_iter().find_map(|states| {
+                let index = states.iter().position(|(known, _)| known == spec)?;
+                Some(states.swap_remove(index))
+            });
+            self.states
+                .push(known.unwrap_or_else(|| (spec.clone(), State::new(spec.kind))));
+        }
+        self.retired = last;
     }
 
     /// Scales the limits for healthy traces (those without an error) while the node is under memory pressure, from 1
@@ -156,9 +164,7 @@ impl Limiters {
 
     /// Advances the time, and switches to the given policy set if it changed.
     pub(crate) fn advance(&mut self, set: &PolicySet, now: UnixNanos) {
-        if self.fingerprint != set.fingerprint() {
-            self.adopt(set);
-        }
+        self.adopt(set);
         self.budgets.advance(now);
         for (_, state) in &mut self.states {
             match state {
