@@ -13,7 +13,7 @@ use spandrel_model::settings::{ClusterSetting, Kind, Stored, StoredSettings, Upd
 use spandrel_model::tenancy::{
     Access, AccessMode, AccessRules, AccessToken, AccessView, AllowedSamplers, AuditView, Author,
     Caller, KnownToken, LOCAL_TOKEN_PREFIX, NewToken, NewTokenRequest, Permit, Refusal, Right,
-    Role, StrangerView, TokenView,
+    Role, SignIn, StrangerView, TokenView,
 };
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::Tenancy;
@@ -41,6 +41,7 @@ pub(crate) struct AccessPort {
     local_token: String,
     rules: Derived<AccessRules>,
     samplers: Derived<AllowedSamplers>,
+    sign_in: Derived<Option<Arc<SignIn>>>,
 }
 
 impl AccessPort {
@@ -61,6 +62,7 @@ impl AccessPort {
             local_token: digest(local_token),
             rules: Derived::default(),
             samplers: Derived::default(),
+            sign_in: Derived::default(),
         }
     }
 
@@ -215,6 +217,9 @@ impl Access for AccessPort {
     }
 
     fn authorize_tenant(&self, permit: &Permit, named: &str) -> Result<(), PortError> {
+        if let Some(user) = &permit.user {
+            return user.check_tenant(named);
+        }
         match &permit.tenant {
             Some(own) if own.as_str() != named => {
                 Err(wrong_tenant(&permit.author.token, own, named))
@@ -230,6 +235,14 @@ impl Access for AccessPort {
         let known = known.map_err(|refusal| refuse(&refusal, Right::Read))?;
         let known = known.ok_or_else(|| refuse(&Refusal::UnknownToken, Right::Read))?;
         Ok(new_session(&known.id, &self.tenancy().secret.0, now))
+    }
+
+    fn sign_in(&self) -> Option<Arc<SignIn>> {
+        let state = self.changes.member.settings.state();
+        let setting = self.sign_in.get(&state, |state| {
+            SignIn::in_force(state).map(|setting| Arc::new(setting.within(state)))
+        });
+        Option::clone(&setting)
     }
 
     fn sampling_probability(&self, tenant: &TenantId, service: &str) -> f64 {
@@ -389,5 +402,6 @@ fn permit(caller: &Caller<'_>, token: Option<&AccessToken>) -> Permit {
             address: caller.address.to_canonical().to_string(),
         },
         tenant: token.and_then(|token| token.tenant.clone()),
+        user: None,
     }
 }

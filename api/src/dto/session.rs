@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 pub struct SessionResponse {
     /// The name of the request's token; null if it has none.
     pub token: Option<String>,
+    /// The name of the user whom a proxy has signed in; absent without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// Whether the token came by the cookie that `DELETE /login` deletes.
     pub can_log_out: bool,
     /// The tenant of the request; null if it must name one, or names one that does not exist.

@@ -41,7 +41,7 @@ use serde::Serialize;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::RulesFile;
 use spandrel_model::settings::IndexedKeys;
-use spandrel_model::tenancy::Right;
+use spandrel_model::tenancy::{Right, SignIn};
 
 use self::whole_cluster::whole_cluster;
 use crate::analysis::flow::FlowSlots;
@@ -216,6 +216,7 @@ fn administration() -> Routes<Native> {
             "/v1/admin/access",
             whole_cluster(get(access::access).post(access::set_access)),
         )
+        .merge(settings::file::<SignIn>(ADMIN))
         .add(ADMIN, "/v1/admin/audit", get(access::audit))
 }
 

@@ -6,7 +6,7 @@ use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
 use axum::response::Response;
 use spandrel_model::ids::TenantId;
-use spandrel_model::tenancy::Permit;
+use spandrel_model::tenancy::{Permit, User};
 
 use super::{Native, json_response};
 use crate::dto::SessionResponse;
@@ -19,18 +19,21 @@ pub(super) async fn session(
     Extension(permit): Extension<Permit>,
     headers: HeaderMap,
 ) -> Response {
-    let tenants = match &permit.tenant {
-        Some(own) => vec![own.clone()],
-        None => native.ports.admin.settings().tenants(),
+    let tenants = match (permit.user.as_ref().and_then(User::tenants), &permit.tenant) {
+        (Some(own), _) => own.iter().cloned().collect(),
+        (None, Some(own)) => vec![own.clone()],
+        (None, None) => native.ports.admin.settings().tenants(),
     };
     let tenant = tenant::from_headers(native.ports.ingest.as_ref(), &headers).ok();
     let usual = tenant.iter().filter(|tenant| tenants.contains(tenant));
     let preferred: Vec<TenantId> = usual.chain(&tenants).cloned().collect();
     let with_traces = native.ports.tenants.first_with_traces(&preferred);
-    let token = Some(permit.author.token).filter(|name| !name.is_empty());
+    let user = permit.user.map(|user| user.name);
+    let token = Some(permit.author.token).filter(|name| !name.is_empty() && user.is_none());
     json_response(&SessionResponse {
         can_log_out: token.is_some() && is_by_cookie(&headers),
         token,
+        user,
         tenant: tenant.map(Into::into),
         tenants: tenants.into_iter().map(Into::into).collect(),
         tenant_with_traces: with_traces.map(Into::into),

@@ -6,12 +6,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::header::{HOST, USER_AGENT, VIA};
+use axum::http::header::{HOST, ORIGIN, USER_AGENT, VIA};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, Method};
+use axum::http::{HeaderMap, Method, Uri};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::tenancy::PROXY_SECRET_HEADER;
 
 use crate::server::error::ApiError;
 
@@ -35,11 +36,7 @@ pub(crate) fn refuse_cross_site(
 
 async fn check(State(names): State<HostNames>, request: Request, next: Next) -> Response {
     let headers = request.headers();
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    let authority = match host {
-        Some(host) => host.parse().ok(),
-        None => request.uri().authority().cloned(),
-    };
+    let authority = authority(request.uri(), headers);
     let refused = check_site(request.method(), headers).and_then(|()| match &authority {
         Some(authority) => names.check(authority, headers),
         None => Ok(()),
@@ -48,6 +45,48 @@ async fn check(State(names): State<HostNames>, request: Request, next: Next) -> 
         Ok(()) => next.run(request).await,
         Err(error) => error.answer(headers),
     }
+}
+
+fn authority(uri: &Uri, headers: &HeaderMap) -> Option<Authority> {
+    match headers.get(HOST).and_then(|host| host.to_str().ok()) {
+        Some(host) => host.parse().ok(),
+        None => uri.authority().cloned(),
+    }
+}
+
+/// Refuses the pages of every other origin, even of the same site, for credentials that browsers send by themselves.
+/// Without TLS, browsers send only `Origin`. Other programs send neither header.
+pub(crate) fn check_own_origin(uri: &Uri, headers: &HeaderMap) -> Result<(), ApiError> {
+    let is_own = match headers.get("sec-fetch-site") {
+        Some(site) => site == "same-origin" || site == "none",
+        None => !headers.contains_key(ORIGIN) || own_origin(uri, headers).is_some(),
+    };
+    let message = "a page of another origin may not change anything here. If it is a page of this node, the proxy must pass on the header `Host` with its port";
+    is_own
+        .then_some(())
+        .ok_or_else(|| refusal("cross_site", message.to_owned()))
+}
+
+/// Refuses web pages, for a route that is meant for other programs. An `Origin` passes only if it is this node under an
+/// address or `localhost`, which cannot be rebound.
+pub(crate) fn refuse_pages(uri: &Uri, headers: &HeaderMap) -> Result<(), ApiError> {
+    let is_fixed = |own: Authority| cannot_be_rebound(&own.host().to_ascii_lowercase());
+    if !headers.contains_key(ORIGIN) || own_origin(uri, headers).is_some_and(is_fixed) {
+        return Ok(());
+    }
+    let message = "web pages may not call this route: send the request without the header `Origin`";
+    Err(refusal("cross_site", message.to_owned()))
+}
+
+/// The host and port of the request, if `Origin` has the same.
+fn own_origin(uri: &Uri, headers: &HeaderMap) -> Option<Authority> {
+    let (_, origin) = headers.get(ORIGIN)?.to_str().ok()?.split_once("://")?;
+    authority(uri, headers).filter(|own| own.as_str().eq_ignore_ascii_case(origin))
+}
+
+fn cannot_be_rebound(name: &str) -> bool {
+    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    is_address || name == "localhost" || name.ends_with(".localhost")
 }
 
 /// Browsers mark requests that pages of other sites send. Reads are not checked, because browsers do not show the
@@ -68,9 +107,7 @@ fn check_site(method: &Method, headers: &HeaderMap) -> Result<(), ApiError> {
 impl HostNames {
     fn check(&self, authority: &Authority, headers: &HeaderMap) -> Result<(), ApiError> {
         let name = authority.host().to_ascii_lowercase();
-        let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        let is_local = name == "localhost" || name.ends_with(".localhost");
-        if is_address || is_local || self.names.contains(&name) {
+        if cannot_be_rebound(&name) || self.names.contains(&name) {
             return Ok(());
         }
         // A browser reaches a loopback listener by a name only if that name was made to resolve to 127.0.0.1. Proxies
@@ -101,6 +138,7 @@ fn is_browser(headers: &HeaderMap) -> bool {
 /// Whether a proxy forwarded the request.
 pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(VIA)
+        || headers.contains_key(PROXY_SECRET_HEADER)
         || headers.keys().any(|name| {
             let name = name.as_str();
             name == "forwarded" || name == "x-real-ip" || name.starts_with("x-forwarded-")

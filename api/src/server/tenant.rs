@@ -10,6 +10,10 @@ use crate::server::error::ApiError;
 /// The header, and the gRPC metadata, that names the tenant.
 pub(crate) const TENANT_HEADER: HeaderName = HeaderName::from_static("x-scope-orgid");
 
+/// The guard's value of that header for a user of several tenants who has named none. It is no tenant's name, so such a
+/// request reaches neither `default` nor a tenant that was not meant.
+pub(crate) const NOT_CHOSEN: &str = "*";
+
 /// Reads the tenant from the headers of a request.
 pub(crate) fn from_headers(ingest: &dyn Ingest, headers: &HeaderMap) -> Result<TenantId, ApiError> {
     let mut values = headers.get_all(TENANT_HEADER).iter();
@@ -25,6 +29,10 @@ pub(crate) fn from_headers(ingest: &dyn Ingest, headers: &HeaderMap) -> Result<T
         .map(|value| value.to_str())
         .transpose()
         .map_err(wrong)?;
+    if name == Some(NOT_CHOSEN) {
+        let message = "a request reads one tenant: name it in the header `X-Scope-OrgID`. /v1/session lists those that you may read";
+        return Err(ApiError::invalid("X-Scope-OrgID", message));
+    }
     Ok(ingest.tenant(name)?)
 }
 

@@ -1,5 +1,7 @@
 //! Tokens and rights on all listeners.
 
+mod sign_in;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -21,6 +21,7 @@ pub mod rules;
 pub mod sampling;
 mod scope;
 mod setting;
+pub mod sign_in;
 mod tail;
 pub mod tenant;
 pub mod token;
@@ -84,6 +85,9 @@ pub enum Command {
     /// Show and change whether requests need a token
     #[command(subcommand)]
     Access(access::AccessCommand),
+    /// Let a proxy sign people in, and give their groups tenants and roles
+    #[command(subcommand)]
+    SignIn(sign_in::SignInCommand),
     /// Show who changed which setting
     Audit(access::AuditArgs),
     /// Check settings
@@ -129,6 +133,7 @@ impl Command {
             Self::Retention(command) => command.scope(),
             Self::Cold(command) => command.scope(),
             Self::Access(command) => command.scope(),
+            Self::SignIn(command) => command.scope(),
             Self::Audit(args) => Scope::Cluster(LISTS_ALL, &mut args.client),
         }
     }
@@ -153,6 +158,7 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
         Command::Token(command) => token::run(command).await,
         Command::Sampling(command) => sampling::run(command).await,
         Command::Access(command) => access::run(command).await,
+        Command::SignIn(command) => sign_in::run(command).await,
         Command::Audit(args) => access::audit(args).await,
         Command::Policy(command) => policy::run(command).await,
         Command::Rules(command) => rules::run(command).await,

@@ -121,6 +121,7 @@ mod tests {
             ("token revoke 1f", "whatever its tenant"),
             ("access show", "lists all tenants"),
             ("access set open", "--role ingest --tenant billing"),
+            ("sign-in apply f", "tenants: [billing]"),
             ("audit", "lists all tenants"),
             ("node status", "tenant show billing"),
             ("node leave", "leave the flag out"),

@@ -194,6 +194,14 @@ pub const MAX_POLICY_RATE: u64 = 1_000_000_000_000;
 pub const MAX_ALLOWED_SAMPLERS: usize = 768;
 /// Longest name of such a service in bytes: as that which a sampler may send.
 pub const MAX_ALLOWED_SERVICE_BYTES: usize = 256;
+/// Largest file for sign-in by a proxy in bytes: about two thousand groups. Nodes parse it again as settings change.
+pub const MAX_SIGN_IN_FILE_BYTES: usize = 128 << 10;
+/// Most secrets of proxies: an old and a new one for each of four proxies.
+pub const MAX_PROXY_SECRETS: usize = 8;
+/// Shortest secret of a proxy in bytes: 128 bits in hexadecimal digits. A shorter one might be guessed.
+pub const MIN_PROXY_SECRET_BYTES: usize = 32;
+/// Longest name of a user in bytes: more than an e-mail address may have.
+pub const MAX_USER_NAME_BYTES: usize = 256;
 /// Service name of spans whose resource has none: the fallback that the OpenTelemetry resource conventions define.
 pub const UNKNOWN_SERVICE: &str = "unknown_service";
 

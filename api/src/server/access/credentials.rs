@@ -17,12 +17,19 @@ pub(crate) const SESSION_COOKIE: &str = "spandrel-session";
 /// Cookies count for reading only: browsers send them to every port of a host, also with the spans of other pages. They
 /// come before `Authorization`, which may have the password for a proxy.
 pub(super) fn token(headers: &HeaderMap, right: Right) -> Option<Cow<'_, str>> {
-    if let Some(token) = headers.get(TOKEN_HEADER) {
-        return Some(Cow::Borrowed(token.to_str().ok()?.trim()));
-    }
     let reads = matches!(right, Right::Read | Right::Observe);
-    let session = session(headers).filter(|_| reads).map(Cow::Borrowed);
-    session.or_else(|| authorization(headers))
+    let session = session(headers).filter(|_| reads && !headers.contains_key(TOKEN_HEADER));
+    session
+        .map(Cow::Borrowed)
+        .or_else(|| without_cookie(headers))
+}
+
+/// As [`token`], without the session of a browser.
+pub(super) fn without_cookie(headers: &HeaderMap) -> Option<Cow<'_, str>> {
+    match headers.get(TOKEN_HEADER) {
+        Some(token) => Some(Cow::Borrowed(token.to_str().ok()?.trim())),
+        None => authorization(headers),
+    }
 }
 
 /// The session of a browser.

@@ -3,7 +3,10 @@
 mod credentials;
 mod malformed;
 mod own_machine;
+mod sign_in;
 
+use std::borrow::Cow;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
@@ -17,9 +20,10 @@ use axum::routing::MethodRouter;
 use spandrel_model::tenancy::{Access, Caller, Permit, Right, TOKEN_PREFIX};
 
 pub(crate) use self::credentials::{SESSION_COOKIE, TOKEN_HEADER};
+use self::sign_in::Proxy;
 use crate::server::connection::Peer;
 use crate::server::error::ApiError;
-use crate::server::tenant::TENANT_HEADER;
+use crate::server::tenant::{NOT_CHOSEN, TENANT_HEADER};
 
 /// Routes, each with the right that it needs.
 pub(crate) struct Routes<S> {
@@ -85,7 +89,13 @@ async fn check(
     match permit(guard.access.as_ref(), right, &parts).await {
         Ok(permit) => {
             let tenant = permit.tenant.as_ref();
-            if let Some(Ok(tenant)) = tenant.map(|tenant| HeaderValue::from_str(tenant.as_str())) {
+            if sign_in::has_not_chosen(&permit, &parts.headers) {
+                parts
+                    .headers
+                    .insert(TENANT_HEADER, HeaderValue::from_static(NOT_CHOSEN));
+            } else if let Some(Ok(tenant)) =
+                tenant.map(|tenant| HeaderValue::from_str(tenant.as_str()))
+            {
                 parts.headers.insert(TENANT_HEADER, tenant);
             }
             parts.extensions.insert(permit);
@@ -103,18 +113,47 @@ async fn check(
 }
 
 async fn permit(access: &dyn Access, right: Right, parts: &Parts) -> Result<Permit, ApiError> {
-    let token = credentials::token(&parts.headers, right);
-    let text = |name| {
-        let value: Option<&HeaderValue> = parts.headers.get(name);
-        value.and_then(|value| value.to_str().ok())
-    };
-    let peer = parts.extensions.get::<Peer>();
-    let Some(Peer(address)) = peer else {
+    let Some(&Peer(address)) = parts.extensions.get::<Peer>() else {
         return Err(
             spandrel_model::error::PortError::internal("a request without a sender").into(),
         );
     };
-    let check_sender = || own_machine::check(*address, &parts.method, &parts.uri, &parts.headers);
+    let by_token = |token| permit_by_token(access, right, address, parts, token);
+    let token = credentials::token(&parts.headers, right);
+    match Proxy::of(access, right, &parts.headers) {
+        Proxy::Silent => by_token(token).await,
+        Proxy::Unknown => by_token(token).await.map_err(|mut error| {
+            error.detail.message += ". The proxy's headers were ignored, because its secret is not among those of `spandrel sign-in show`";
+            error
+        }),
+        Proxy::SignedIn(user) => {
+            // A token is sent on purpose and comes first. The cookie of an earlier login is not.
+            let token = credentials::without_cookie(&parts.headers);
+            let is_token = token.as_ref().is_some_and(|token| token.starts_with(TOKEN_PREFIX));
+            if is_token || malformed::find(&parts.headers).is_some() {
+                let permit = by_token(token).await?;
+                // Text that passes as no token must not give a user the rights of the mode `open`.
+                if !permit.author.token.is_empty() {
+                    return Ok(permit);
+                }
+            }
+            sign_in::permit(user?, right, address, parts)
+        }
+    }
+}
+
+async fn permit_by_token(
+    access: &dyn Access,
+    right: Right,
+    address: SocketAddr,
+    parts: &Parts,
+    token: Option<Cow<'_, str>>,
+) -> Result<Permit, ApiError> {
+    let text = |name| {
+        let value: Option<&HeaderValue> = parts.headers.get(name);
+        value.and_then(|value| value.to_str().ok())
+    };
+    let check_sender = || own_machine::check(address, &parts.method, &parts.uri, &parts.headers);
     let is_readable = token
         .as_ref()
         .is_some_and(|token| token.starts_with(TOKEN_PREFIX));
@@ -129,7 +168,7 @@ async fn permit(access: &dyn Access, right: Right, parts: &Parts) -> Result<Perm
     let service = parts.extensions.get::<SampledService>();
     let caller = Caller {
         address: address.ip(),
-        is_local: own_machine::is_local(*address, &parts.headers),
+        is_local: own_machine::is_local(address, &parts.headers),
         token: token.as_deref(),
         malformed,
         tenant: text(&TENANT_HEADER),

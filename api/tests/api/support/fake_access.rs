@@ -1,6 +1,7 @@
 //! A port for access with fixed tokens, which decides by the rules of the model.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
@@ -11,8 +12,8 @@ use spandrel_model::settings::ClusterSetting;
 use spandrel_model::tenancy::{
     Access, AccessMode, AccessRules, AccessView, AllowedSamplers, ArchivesLeft, AuditView, Author,
     Caller, DeletionView, KeysView, KnownToken, Limit, LimitView, LimitsChange, LimitsFile,
-    LossView, NewToken, NewTokenRequest, Origin, OwnLimits, Permit, Right, Setting, StrangerView,
-    TenantView, Tenants, TokenView,
+    LossView, NewToken, NewTokenRequest, Origin, OwnLimits, Permit, Right, Setting, SignIn,
+    StrangerView, TenantView, Tenants, TokenView,
 };
 
 /// The tokens are their own hashes.
@@ -24,6 +25,7 @@ pub struct FakeAccess {
     /// The tokens that were asked for, and by whom.
     pub created: Mutex<Vec<(Author, NewTokenRequest)>>,
     pub allowed: Mutex<AllowedSamplers>,
+    pub sign_in: Mutex<Option<Arc<SignIn>>>,
 }
 
 impl FakeAccess {
@@ -62,10 +64,14 @@ impl Access for FakeAccess {
                 address: caller.address.to_string(),
             },
             tenant: token.and_then(|token| token.tenant.clone()),
+            user: None,
         })
     }
 
     fn authorize_tenant(&self, permit: &Permit, named: &str) -> Result<(), PortError> {
+        if let Some(user) = &permit.user {
+            return user.check_tenant(named);
+        }
         if permit.tenant.iter().all(|own| own.as_str() == named) {
             return Ok(());
         }
@@ -89,6 +95,10 @@ impl Access for FakeAccess {
                 ))
             }
         }
+    }
+
+    fn sign_in(&self) -> Option<Arc<SignIn>> {
+        self.sign_in.lock().clone()
     }
 
     fn sampling_probability(&self, _: &TenantId, service: &str) -> f64 {

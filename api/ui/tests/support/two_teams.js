@@ -15,7 +15,7 @@ import { BINARY, environment, freePorts } from "./program.js";
 const TOKEN = /spandrel-(?:ingest|read|admin)-\S+/g;
 
 /** The first block of code in a language below a heading of the manual. */
-async function fromManual(file, heading, language) {
+export async function fromManual(file, heading, language) {
   const manual = await readFile(new URL(`../../../../docs/${file}`, import.meta.url), "utf8");
   const block = manual.split(`# ${heading}\n`)[1]?.split(`\`\`\`${language}\n`)[1];
   assert.ok(block, `${file} has no block of ${language} below "${heading}"`);
@@ -23,7 +23,7 @@ async function fromManual(file, heading, language) {
 }
 
 /** Runs lines of a shell in the program's directory, and returns their output. */
-async function shell(program, script, settings = {}) {
+export async function shell(program, script, settings = {}) {
   const PATH = dirname(BINARY) + delimiter + process.env.PATH;
   const env = { ...environment(), PATH, SPANDREL_ADDR: program.url, ...settings };
   const options = { cwd: program.directory, env };

@@ -48,7 +48,9 @@ async function enter(known) {
  */
 function findObstacle(known) {
   const tenant = tenantOf(known);
-  const owner = `Your token “${oneLine(known.token ?? "")}” belongs to tenant “${known.tenant}”`;
+  const owner = known.user
+    ? `You may read “${known.tenants.join("”, “")}”`
+    : `Your token “${oneLine(known.token ?? "")}” belongs to tenant “${known.tenant}”`;
   if (!known.tenants.includes(tenant)) {
     const name = `“${oneLine(tenant)}”`;
     if (known.allTenants) return [`There is no tenant ${name}`, "Choose one at the top."];
@@ -67,8 +69,8 @@ function findObstacle(known) {
  */
 function showObstacle(known, title, reason) {
   const links = [
-    element("a", { href: loginAddress() }, "Log in with another token"),
-    element("a", { href: address("/", { tenant: known.tenant }) }, "Search your own traces"),
+    known.user ? null : element("a", { href: loginAddress() }, "Log in with another token"),
+    element("a", { href: address("/", { tenant: known.tenants[0] }) }, "Search your own traces"),
   ];
   const notice = element(
     "main",
@@ -110,7 +112,7 @@ function showAllLinks() {
  * @param {string} named
  */
 function tenantSwitch({ tenants, allTenants }, named) {
-  if (!allTenants || (tenants.length === 1 && tenants[0] === named)) {
+  if (tenants.length === 1 && (!allTenants || tenants[0] === named)) {
     return element("span", {}, "Tenant ", element("b", {}, tenants[0]));
   }
   const select = element(
@@ -136,14 +138,15 @@ function withTenant(tenant) {
 }
 
 /** @param {Session} known */
-function user({ token, canLogOut }) {
-  if (token === null) {
+function user({ token, user, canLogOut }) {
+  const name = user ?? token;
+  if (name === null) {
     const isLoginPage = document.body.classList.contains("login");
     // It does not return here, because the token may be that of another tenant.
     return [isLoginPage ? null : element("a", { href: `${ROOT}/login` }, "Log in")];
   }
   return [
-    element("span", { class: "user" }, "Logged in as ", foreign(oneLine(token))),
+    element("span", { class: "user" }, "Logged in as ", foreign(oneLine(name))),
     canLogOut ? element("button", { type: "button", click: logOut }, "Log out") : null,
   ];
 }

@@ -6,6 +6,7 @@ import { request } from "./api.js";
 /**
  * @typedef {object} Session
  * @property {string | null} token the name of the token
+ * @property {string} [user] signed in by a proxy
  * @property {boolean} canLogOut
  * @property {string | null} tenant the tenant of requests that name none
  * @property {string[]} tenants those that may be read
@@ -37,5 +38,5 @@ export function tenantOf(known) {
  * @param {Session} known
  */
 export function isPlain(known) {
-  return known.token === null && known.tenant !== null && known.tenants.length === 1;
+  return !(known.token ?? known.user) && known.tenant !== null && known.tenants.length === 1;
 }

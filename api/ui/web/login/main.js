@@ -4,6 +4,7 @@ import { parameters, ROOT } from "../lib/address.js";
 import { message, request } from "../lib/api.js";
 import { byId, inputById, notify, oneLine } from "../lib/dom.js";
 import { startOpenFrame } from "../lib/frame.js";
+import { session } from "../lib/session.js";
 
 /** No token contains these, but a file or a message may have them around one. */
 const QUOTES = /["'`‘’“”]/;
@@ -43,3 +44,4 @@ if (tenant) byId("wanted").textContent = `The link is for tenant “${oneLine(te
 if (parameters().has("out")) notify("Logged out.");
 startOpenFrame();
 token.focus();
+if ((await session)?.user) location.replace(nextPage());

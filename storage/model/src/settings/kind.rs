@@ -37,6 +37,8 @@ impl Kind {
     pub const ACCESS: Self = Self::new("access", "access", Cluster("mode"));
     /// The samplers that need no token. All tenants share the list, so that two cannot list a name at the same time.
     pub const SAMPLERS: Self = Self::new("access", "samplers without a token", Cluster("samplers"));
+    /// Sign-in by a proxy.
+    pub const SIGN_IN: Self = Self::new("sign_in", "sign-in", Cluster("proxy"));
     /// The oldest link version that the cluster accepts.
     pub const LINK: Self = Self::new("link", "oldest link version", Cluster("required_version"));
     /// The limits of a tenant.
@@ -63,7 +65,13 @@ impl Kind {
     pub const RESTORE: Self = Self::new("restore", "restore", Named);
 
     /// The kinds that stay out of the copy of the settings in the cold store: secrets, and the state of that store.
-    pub const NOT_SAVED: [Self; 4] = [Self::TOKEN, Self::COLD, Self::COLD_DAY, Self::RESTORE];
+    pub const NOT_SAVED: [Self; 5] = [
+        Self::TOKEN,
+        Self::SIGN_IN,
+        Self::COLD,
+        Self::COLD_DAY,
+        Self::RESTORE,
+    ];
 
     /// Declares a kind.
     #[must_use]

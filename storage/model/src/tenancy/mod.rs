@@ -13,6 +13,7 @@ mod port;
 mod recent_rate;
 mod samplers;
 mod shares;
+mod sign_in;
 mod tenants_port;
 
 pub use access::{
@@ -34,6 +35,7 @@ pub use port::{
 pub use recent_rate::RecentRate;
 pub use samplers::{SamplingGoal, SamplingGoals, ServiceGoals, goal_of, steer};
 pub use shares::{ClusterTokenBucket, Demand, RateLimit, Share};
+pub use sign_in::{PROXY_SECRET_HEADER, SignIn, User};
 pub use tenants_port::{
     KeyState, KeysView, LimitView, LossView, SamplingView, TenantView, Tenants,
 };

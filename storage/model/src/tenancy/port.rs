@@ -1,11 +1,12 @@
 //! The port that decides about requests, and that manages tokens.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::{AccessMode, MalformedToken, Right, Role};
+use super::{AccessMode, MalformedToken, Right, Role, SignIn, User};
 use crate::error::PortError;
 use crate::ids::{NodeId, TenantId, UnixNanos};
 
@@ -31,7 +32,7 @@ pub struct Caller<'a> {
 /// The person or program that changes a setting.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Author {
-    /// The name of its token; empty if it has none.
+    /// The name of its token, or `user NAME` after a sign-in by a proxy; empty with neither.
     pub token: String,
     /// Its address; empty for the node itself.
     pub address: String,
@@ -42,8 +43,10 @@ pub struct Author {
 pub struct Permit {
     /// Its sender.
     pub author: Author,
-    /// The tenant that its token belongs to; `None` if the request names one.
+    /// The tenant that its token belongs to; `None` if the request may name any.
     pub tenant: Option<TenantId>,
+    /// The user, if a proxy has signed one in. `tenant` is then one of theirs.
+    pub user: Option<User>,
 }
 
 /// The properties of a token that is to be created.
@@ -128,7 +131,7 @@ pub struct AccessView {
 pub struct AuditView {
     /// When.
     pub at: UnixNanos,
-    /// Name of the token, or `loopback`.
+    /// Name of the token, `user NAME`, or `loopback`.
     pub by: String,
     /// Address of the client.
     pub address: String,
@@ -162,6 +165,9 @@ pub trait Access: Send + Sync {
     /// # Errors
     /// `Unauthenticated` or `Forbidden` for a token that may not read.
     fn log_in(&self, token: &str) -> Result<String, PortError>;
+
+    /// The setting for sign-in by a proxy, without tenants that do not exist; `None` if there is none.
+    fn sign_in(&self) -> Option<Arc<SignIn>>;
 
     /// The probability with which the programs of a service should sample.
     fn sampling_probability(&self, tenant: &TenantId, service: &str) -> f64;
