@@ -2,7 +2,7 @@
 //! Tempo's query API, and Jaeger's remote sampling and dependencies; and [`client`], a typed client. docs/api.md
 //! describes them for users.
 //!
-//! **Order.** `serve` puts the protocols (`otlp`, `native`, `grpc`, `tempo`, `jaeger`) on the listeners of `server`. No
+//! **Order.** `serve` puts the protocols (`otlp`, `native`, `grpc`, `tempo`, `jaeger`, `mcp`) on the listeners of `server`. No
 //! protocol imports another, and `server` imports none. `analysis` computes answers from the ports without HTTP. Below
 //! lie `wire`, [`dto`] and `input`, which the client and the reader of [`files`] share. ARCHITECTURE.md has the table, and a test guards it.
 //!
@@ -27,6 +27,7 @@ mod grpc;
 mod input;
 mod jaeger;
 pub mod limits;
+mod mcp;
 mod native;
 mod otlp;
 mod serve;

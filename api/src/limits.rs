@@ -318,6 +318,41 @@ pub const LEADER_SILENT_MS: u64 = 3_000;
 /// Messages that wait in a stream of the query service.
 pub const STREAM_QUEUE: usize = 4;
 
+/// Largest request of MCP in bytes: a query of 8 KiB, escaped, and the description of the client.
+pub const MAX_MCP_REQUEST_BYTES: usize = 32 << 10;
+/// Milliseconds in which the body of such a request must arrive.
+pub const MCP_BODY_MS: u64 = 10_000;
+/// Largest response of MCP in bytes: a small part of the context of an agent.
+pub const MAX_MCP_ANSWER_BYTES: usize = 20_000;
+/// Bytes of it that are kept for the envelope, the notice, and the sentences about what is left out.
+pub const MCP_RESERVED_BYTES: usize = 1_800;
+/// Most bytes of a receipt, of the single fields together, or of one row in such a response, so that none fills it.
+pub const MAX_MCP_PART_BYTES: usize = 3_000;
+/// Most bytes of a row of an outline there. Only names make one that long, and the whole span has them too.
+pub const MAX_MCP_OUTLINE_ROW_BYTES: usize = 800;
+/// Most bytes of an id or a name from a request that its response repeats. A UUID has 36.
+pub const MAX_MCP_NAME_BYTES: usize = 128;
+/// Milliseconds for which clients may keep the list of tools, which changes only with an upgrade.
+pub const MCP_LIST_LIFETIME_MS: u64 = 3_600_000;
+/// Traces of a search by MCP without a limit: they fit with their failures and a span each.
+pub const DEFAULT_MCP_TRACES: u64 = 10;
+/// Most traces of such a search: more do not fit even without spans.
+pub const MAX_MCP_TRACES: u64 = 50;
+/// Most spans that it shows of each set: more do not fit into a row.
+pub const MAX_MCP_SHOWN_SPANS: u64 = 10;
+/// Most whole spans of a call by MCP, so that each has room for its usual attributes.
+pub const MAX_MCP_SPANS: usize = 10;
+/// Names that MCP lists without a limit: about as many keys of attributes as fit.
+pub const DEFAULT_MCP_NAMES: u64 = 200;
+/// Most names that it lists: more do not fit even if they are short.
+pub const MAX_MCP_NAMES: u64 = 1_000;
+/// Steps of a series by MCP without `step`: enough to see when something began.
+pub const DEFAULT_MCP_STEPS: u64 = 20;
+/// Most steps of such a series: an hour in minutes, whose times fit into `MAX_MCP_PART_BYTES`.
+pub const MAX_MCP_STEPS: u64 = 60;
+/// Exemplars of all series of such an answer: a few traces to go on with.
+pub const MCP_EXEMPLARS: u64 = 5;
+
 /// Most rows of an outline; further spans are only counted. A row has about 50 bytes in the response. A trace of 5 MB
 /// has far fewer.
 pub const MAX_OUTLINE_SPANS: usize = 250_000;

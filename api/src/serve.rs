@@ -15,6 +15,7 @@ use crate::analysis::flow::FlowSlots;
 use crate::analysis::slots::AnalysisSlots;
 use crate::analysis::survey::SharedSamples;
 use crate::limits::DEFAULT_MAX_REQUEST_BYTES;
+use crate::mcp::{self, Mcp};
 use crate::native::{Addresses, Native};
 use crate::otlp::{CorsOrigin, Exports};
 use crate::server::access::{Guard, Routes};
@@ -145,7 +146,12 @@ pub fn native_rights() -> Vec<(&'static str, Right)> {
         .merge(grpc::routes(AnalysisSlots::default(), FlowSlots::default()))
         .merge(jaeger::dependencies::routes())
         .merge(jaeger::sampling::routes());
-    [native::routes().rights(), others.rights()].concat()
+    [
+        native::routes().rights(),
+        others.rights(),
+        mcp::routes().rights(),
+    ]
+    .concat()
 }
 
 /// As [`native_rights`], for both OTLP ports.
@@ -200,6 +206,12 @@ async fn queries(
     let http = native::routes()
         .into_router(&guard)
         .with_state(native.clone());
+    let agents = mcp::routes().into_router(&guard).with_state(Mcp {
+        ports: Arc::clone(ports),
+        analysis_slots: slots.clone(),
+        flow_slots: native.flow_slots.clone(),
+    });
+    let http = http.merge(agents);
     let over_ports = |routes: Routes<_>| routes.into_router(&guard).with_state(Arc::clone(ports));
     let foreign = over_ports(tempo::routes().merge(jaeger::dependencies::routes()));
     let http = native::with_fallbacks(http.merge(foreign), native);

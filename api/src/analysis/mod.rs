@@ -1,6 +1,7 @@
 //! Answers that are computed from the port `Query`, for any protocol. Nothing here knows HTTP or gRPC.
 
 pub(crate) mod budget;
+pub(crate) mod chosen;
 pub(crate) mod completion;
 pub(crate) mod cost;
 pub(crate) mod cuts;

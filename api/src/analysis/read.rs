@@ -9,6 +9,7 @@ use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::{Query, TraceAbsence, TraceAnswer, TraceLookup};
 
 use super::budget::{Budget, in_time};
+use crate::dto::TraceHead;
 use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, MAX_SURVEYED_TRACE_BYTES, TRACES_READ_AT_ONCE};
 
 /// The reason why a trace cannot be fetched.
@@ -29,6 +30,21 @@ pub(crate) async fn lookup(
     match in_time(DEFAULT_QUERY_TIMEOUT_MS, query.trace(tenant, trace_id)).await? {
         TraceLookup::Found(answer) => Ok(answer),
         TraceLookup::Absent(absence) => Err(LookupError::Absent(tenant.clone(), absence)),
+    }
+}
+
+/// The head as it is known before the spans are read: without the limits that have cut the trace.
+pub(crate) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
+    TraceHead {
+        trace_id: trace_id.to_string(),
+        state: answer.state.as_str().to_owned(),
+        complete: answer.complete,
+        missing: answer.missing.iter().cloned().map(Into::into).collect(),
+        decision: answer.decision.clone().map(Into::into),
+        span_count: answer.span_count,
+        cut_by: Vec::new(),
+        extent: answer.extent.map(Into::into),
+        cold: answer.is_cold,
     }
 }
 

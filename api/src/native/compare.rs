@@ -7,7 +7,7 @@ use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::TraceAnswer;
 
 use super::{Native, Question, to_json};
-use crate::analysis::outline::{self, Spans};
+use crate::analysis::chosen;
 use crate::analysis::read::lookup;
 use crate::input::parameters::Parameters;
 use crate::input::trace_id::parse_id;
@@ -23,25 +23,9 @@ pub(super) async fn compare(
     parameters.finish()?;
     let a = one(&native, &tenant, "a", ids[0]).await?;
     let b = one(&native, &tenant, "b", ids[1]).await?;
-    let extents = [a.extent, b.extent].map(|extent| extent.map(Into::into));
     let answer = JsonAnswer::to(&request);
-
-    let analysis = native
-        .analysis_slots
-        .begin((Spans::default(), Spans::default()))
-        .await?;
-    let analysis = analysis.read(a.reader, |(spans, _), piece| Ok(spans.add(&piece)?));
-    let analysis = analysis
-        .await?
-        .read(b.reader, |(_, spans), piece| Ok(spans.add(&piece)?));
-    let compared = move |(a, b): (Spans, Spans)| {
-        let (a, b) = (a.placed_within(extents[0]), b.placed_within(extents[1]));
-        let mut compared = outline::compare(&a, &b);
-        compared.a.trace_id = ids[0].to_string();
-        compared.b.trace_id = ids[1].to_string();
-        Ok(answer.response(to_json(&compared)?))
-    };
-    analysis.await?.finish(compared).await?
+    let answer = move |compared| Ok(answer.response(to_json(&compared)?));
+    chosen::compare(&native.analysis_slots, ids, [a, b], answer).await?
 }
 
 fn id(parameters: &mut Parameters, name: &str) -> Result<TraceId, ApiError> {

@@ -302,6 +302,7 @@ async fn observe(request: Request, next: Next) -> Response {
         Some("query/series" | "cost") => "series",
         Some("query/read" | "query/complete") => "names",
         Some(_) => "admin",
+        None if path == "/api/mcp" => "mcp",
         None if path.starts_with("/api/") || path.starts_with("/tempopb.") => "tempo",
         None if path.starts_with("/jaeger/api/") => "jaeger",
         None if path.starts_with("/spandrel.v1.") => "query_grpc",

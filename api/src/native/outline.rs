@@ -4,10 +4,9 @@ use axum::extract::{Path, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 
-use super::traces::head_of;
 use super::{Native, Question, to_json};
 use crate::analysis::outline::{Outline, Spans};
-use crate::analysis::read::lookup;
+use crate::analysis::read::{head_of, lookup};
 use crate::input::trace_id::parse_id;
 use crate::server::compression::JsonAnswer;
 use crate::server::error::ApiError;

@@ -4,13 +4,11 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
-use spandrel_model::ids::TraceId;
-use spandrel_model::ports::TraceAnswer;
 
 use super::{Native, Question, json_response};
 use crate::analysis::budget::in_time;
-use crate::analysis::read::lookup;
-use crate::dto::{FlowResponse, NamedTrace, PromoteResponse, TraceHead};
+use crate::analysis::read::{head_of, lookup};
+use crate::dto::{FlowResponse, NamedTrace, PromoteResponse};
 use crate::input::flow::FlowInput;
 use crate::input::parameters::Parameters;
 use crate::input::trace_id::{find_trace_id, parse_id};
@@ -93,19 +91,4 @@ pub(super) async fn named(uri: Uri) -> Result<Response, ApiError> {
     parameters.finish()?;
     let trace_id = find_trace_id(&text).map(|id| id.to_string());
     Ok(json_response(&NamedTrace { trace_id }))
-}
-
-/// The head as it is known before the spans are read: without the limits that have cut the trace.
-pub(super) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
-    TraceHead {
-        trace_id: trace_id.to_string(),
-        state: answer.state.as_str().to_owned(),
-        complete: answer.complete,
-        missing: answer.missing.iter().cloned().map(Into::into).collect(),
-        decision: answer.decision.clone().map(Into::into),
-        span_count: answer.span_count,
-        cut_by: Vec::new(),
-        extent: answer.extent.map(Into::into),
-        cold: answer.is_cold,
-    }
 }

@@ -17,6 +17,7 @@ mod doctor;
 mod dry_run;
 mod flow;
 mod hints;
+mod mcp;
 mod native;
 mod otlp_grpc;
 mod otlp_http;

@@ -27,13 +27,15 @@ const ROOMS: &[(&str, &[&str], &[&str])] = &[
     ),
     ("grpc", BELOW_PROTOCOLS, &[]),
     ("jaeger", BELOW_PROTOCOLS, &[]),
+    ("mcp", BELOW_PROTOCOLS, &[]),
     ("native", BELOW_PROTOCOLS, &[]),
     ("otlp", BELOW_PROTOCOLS, &[]),
     ("tempo", BELOW_PROTOCOLS, &[]),
     (
         "serve",
         &[
-            "grpc", "jaeger", "native", "otlp", "tempo", "server", "analysis", "wire", "limits",
+            "grpc", "jaeger", "mcp", "native", "otlp", "tempo", "server", "analysis", "wire",
+            "limits",
         ],
         &[],
     ),

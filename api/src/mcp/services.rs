@@ -1,0 +1,94 @@
+//! The tools about services: their statistics, the map, and the doctor.
+
+use std::cmp::Reverse;
+
+use serde_json::json;
+use spandrel_model::ids::TenantId;
+
+use super::Mcp;
+use super::answer::{Answer, List, value_of};
+use crate::analysis::doctor::diagnose;
+use crate::analysis::services::{self, map_response, statistics_response};
+use crate::analysis::slots::offloaded;
+use crate::dto::Receipt;
+use crate::input::doctor::DoctorInput;
+use crate::input::parameters::Parameters;
+use crate::input::services::{MapInput, StatisticsInput};
+use crate::input::time::now;
+use crate::server::error::ApiError;
+
+const FEWER_ERRORS: &str = "The others have no more errors than the last one: name a `service`.";
+const NOT_BUSIEST: &str = "Only the rows with the most calls were considered: name a `service`.";
+
+/// `get_services`.
+pub(super) async fn statistics(
+    mcp: Mcp,
+    tenant: TenantId,
+    mut parameters: Parameters,
+) -> Result<Answer, ApiError> {
+    let mut input = StatisticsInput::from_parameters(&mut parameters)?;
+    parameters.finish()?;
+    // The port chooses by calls, and a rare operation may have the most errors.
+    input.limit = Some(spandrel_model::services::limits::MAX_STATISTICS_SERIES as u64);
+    let found = services::statistics(mcp.query(), tenant, input).await?;
+    let answer = move || {
+        let mut found = statistics_response(found);
+        found.series.sort_by_key(|series| Reverse(series.errors));
+        let mut answer = Answer::new(found.receipt);
+        if found.is_cut {
+            answer.leave_out(NOT_BUSIEST);
+        }
+        let rows = found.series.iter().map(|series| {
+            let mut row = value_of(series);
+            row.as_object_mut().and_then(|row| row.remove("histogram"));
+            row
+        });
+        answer.list(List::new("services", FEWER_ERRORS), rows);
+        Ok(answer)
+    };
+    Ok(offloaded(answer).await?)
+}
+
+/// `get_service_map`. The ids in the edges say all about their nodes, except where to draw them.
+pub(super) async fn map(
+    mcp: Mcp,
+    tenant: TenantId,
+    mut parameters: Parameters,
+) -> Result<Answer, ApiError> {
+    let input = MapInput::from_parameters(&mut parameters)?;
+    parameters.finish()?;
+    let found = services::map(mcp.query(), tenant, input).await?;
+    let answer = move || {
+        let mut found = map_response(found);
+        found.edges.sort_by_key(|edge| Reverse(edge.errors));
+        let mut answer = Answer::new(found.receipt);
+        if found.is_cut {
+            answer.leave_out(NOT_BUSIEST);
+        }
+        answer.list(List::new("edges", FEWER_ERRORS), found.edges.iter());
+        Ok(answer)
+    };
+    Ok(offloaded(answer).await?)
+}
+
+/// `check_propagation`.
+pub(super) async fn doctor(
+    mcp: Mcp,
+    tenant: TenantId,
+    parameters: Parameters,
+) -> Result<Answer, ApiError> {
+    let request = DoctorInput::from_parameters(parameters)?.into_request(tenant, now())?;
+    let admin = mcp.ports.admin.as_ref();
+    let found = diagnose(mcp.query(), admin, &mcp.analysis_slots, &request).await?;
+    let mut answer = Answer::new(Receipt::from(found.receipt));
+    answer.facts(json!({"examinedTraces": found.examined_traces, "hints": found.hints}));
+    if found.is_sample {
+        answer.leave_out("`limit` or the time limit left traces of the range unexamined.");
+    }
+    let list = List::new(
+        "findings",
+        "Errors come first. For others, name a `service`.",
+    );
+    answer.list(list, found.findings.iter());
+    Ok(answer)
+}
