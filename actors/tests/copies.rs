@@ -205,6 +205,12 @@ async fn the_only_copy_is_removed_only_if_its_loss_is_accepted() {
     // Its shards wait for it too, but the older data is reported first.
     assert_eq!(refused.code, "only_copy");
     assert!(refused.message.contains("--i-accept-loss"), "{refused}");
+    // No other node can take its shards over, so the advice must not be to wait.
+    let admin = first.node.admin();
+    let refused = admin.remove_node(NodeId(3), true).await.unwrap_err();
+    assert_eq!(refused.code, "node_in_use");
+    let advice = "node recover --data-dir DIRECTORY --lost 3";
+    assert!(refused.message.contains(advice), "{refused}");
     stop_all([first.node, second.node]).await;
 }
 

@@ -6,7 +6,7 @@ use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_raft::state::{JoinToken, NodeState};
-use spandrel_raft::{Command, Conflict, ProposeError};
+use spandrel_raft::{ClusterState, Command, Conflict, ProposeError};
 use spandrel_runtime::Env;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 
@@ -124,9 +124,9 @@ impl Member {
         match self.settings.propose(command).await {
             Ok(_) => Ok(()),
             Err(ProposeError::Conflict(conflict @ Conflict::NodeInUse { .. })) => {
-                let message = format!(
+                let message = why_shards_wait(&state, node).unwrap_or_else(|| format!(
                     "{conflict}: wait until other nodes hold its shards; `spandrel node status` shows how far they are"
-                );
+                ));
                 Err(refused("node_in_use", message))
             }
             Err(ProposeError::Conflict(Conflict::UnknownNode { .. })) => Err(unknown(node)),
@@ -156,6 +156,18 @@ impl Member {
             Err(error) => Err(unavailable(error)),
         }
     }
+}
+
+/// Advice for a node that is down and the only in-sync replica of some shards. Only an in-sync replica can take a shard
+/// over, so waiting does not help.
+fn why_shards_wait(state: &ClusterState, node: NodeId) -> Option<String> {
+    let is_down = state.nodes.get(&node)?.state == NodeState::Down;
+    let records = state.shard_map.iter();
+    let waiting = records.filter(|record| record.isr == [node]).count();
+    let (id, shards) = (node.0, counted(waiting, "shard", "shards"));
+    (is_down && waiting > 0).then(|| format!(
+        "node {id} is the only in-sync replica of {shards}, which no other node can take over: start it again on its directory. If that is lost, stop the other nodes and run `spandrel node recover --data-dir DIRECTORY --lost {id}`, which says what would be lost"
+    ))
 }
 
 fn unknown(node: NodeId) -> PortError {
