@@ -29,7 +29,7 @@ use crate::credit_account::CreditAccount;
 use crate::dry_run::{self, DryRunPort, DryRunServer};
 use crate::housekeeping::default_reserve_bytes;
 use crate::identity::{Identity, RandomIds, StartIds};
-use crate::membership::{Contact, Member, NodeStart};
+use crate::membership::{Contact, JoinSecret, Member, NodeStart};
 use crate::opening::{guard_disk, open_storage};
 use crate::recovery::{Recovery, report_damage};
 use crate::starting::{Replayed, Stop, start_actors, start_controller};
@@ -62,6 +62,8 @@ pub struct NodeOptions {
     pub start: NodeStart,
     /// Whether nodes that join through this one need a token.
     pub require_join_token: bool,
+    /// A secret that all nodes share. It serves as a join token that never expires, both to join and to let others join.
+    pub join_secret: Option<JoinSecret>,
     /// The first settings of a new cluster; ignored by joining nodes and with a used directory.
     pub seed: ClusterSeed,
     /// A random number: the id of a new data directory.

@@ -180,6 +180,34 @@ async fn nodes_that_do_not_fit_the_cluster_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_with_the_join_secret_waits_for_a_member_and_needs_no_token() {
+    let cluster = Cluster::new();
+    let start = |number, start, secret: Option<&str>| {
+        let mut options = cluster.options(number, start);
+        options.join_secret = secret.map(JoinSecret::from_text);
+        Node::start(options, cluster.environment(number))
+    };
+    let founds_late = async {
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        start(1, NodeStart::Found, Some("shared")).await
+    };
+    let (first, second) = tokio::join!(founds_late, start(2, join_at(&[1]), Some("shared")));
+    let (first, second) = (first.unwrap(), second.unwrap());
+    for (secret, reason) in [(None, "is required"), (Some("other"), "--join-secret-file")] {
+        let refused = start(3, join_at(&[1]), secret).await.err().unwrap();
+        assert!(refused.reason.contains(reason), "{refused}");
+    }
+    let token = first.admin().create_join_token().await.unwrap();
+    let with_token = NodeStart::Join {
+        addresses: vec![address(1)],
+        token: Some(JoinSecret::from_text(&token.token)),
+        expected_shards: None,
+    };
+    let third = start(3, with_token, Some("other")).await.unwrap();
+    stop_all([first, second, third]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_new_nodes_need_a_join_token() {
     let cluster = Cluster {
         require_join_token: true,

@@ -6,6 +6,9 @@
 #   the same, no peer runs (or none
 #   is named), ordinal 0 and
 #   SPANDREL_FOUND=true            -> spandrel node start: founds the cluster. Take the variable away afterwards
+#   an empty one, ordinal 0 and
+#   SPANDREL_FOUND=if-all-empty    -> founds the cluster once every other peer answers that it is empty too, so the
+#                                     variable may stay. The first peer is this node, and all need a join secret
 #
 # SPANDREL_PEERS       link addresses of all nodes, host:port, separated by blanks; this node's own may be among them
 # SPANDREL_PEERS_HTTP  their HTTP addresses, http://host:port: where it is asked whether a peer runs
@@ -70,6 +73,49 @@ if [ -z "$peers" ] || [ -z "$peers_http" ]; then
     exit 1
 fi
 
+join() {
+    say "$data is empty: join $peers"
+    # shellcheck disable=SC2086 # the addresses are words
+    exec "$binary" node join $peers "$@"
+}
+
+# Sets `found` to "member" if another node serves, to "empty" if all others ask to join, and else to the reason for
+# waiting. A peer that is silent proves nothing: its directory may hold the cluster.
+ask_the_others() {
+    found=empty
+    # shellcheck disable=SC2086 # the addresses are words
+    set -- $peers_http
+    shift
+    for peer in "$@"; do
+        said=$("$binary" node status --addr "$peer" --timeout 3s 2>&1 >/dev/null) || case $said in
+            *"its directory is empty"*) continue ;;
+            *"a token is needed"*) ;;
+            *) found="$peer: $said" && continue ;;
+        esac
+        found=member
+        return
+    done
+}
+
+if [ "${SPANDREL_FOUND:-false}" = if-all-empty ]; then
+    # While it asks to join, a node tells ordinal 0 that it is empty.
+    [ "$ordinal" = 0 ] || join "$@"
+    told=''
+    while ask_the_others; do
+        case $found in
+            member) join "$@" ;;
+            empty)
+                say "$data is empty, and so are all peers: found a cluster"
+                exec "$binary" node start "$@"
+                ;;
+            "$told") ;;
+            *) say "$data is empty: waiting until a peer serves, or all are empty; $found" ;;
+        esac
+        told=$found
+        sleep 1
+    done
+fi
+
 waits=false
 until a_peer_runs; do
     if may_found; then
@@ -82,6 +128,4 @@ until a_peer_runs; do
     fi
     sleep 1
 done
-say "$data is empty: join $peers"
-# shellcheck disable=SC2086 # the addresses are words
-exec "$binary" node join $peers "$@"
+join "$@"

@@ -305,6 +305,7 @@ pub(crate) fn options_of(plan: &Plan) -> NodeOptions {
         require_tenant: false,
         start: NodeStart::Found,
         require_join_token: false,
+        join_secret: None,
         seed: ClusterSeed {
             cluster_id: random.next_u64().max(1),
             routing_key: random.next_u64(),

@@ -11,8 +11,9 @@ use spandrel_runtime::wire::refusal::Reason;
 use tokio::sync::Semaphore;
 
 use super::message::{Answer, Description, Join, Joined, Protocols, Refused, Request};
-use super::token::is_valid_token;
+use super::token::{JoinSecret, is_valid_token};
 use crate::limits::MAX_PEER_CALLS;
+use crate::node::NodeOptions;
 
 /// The versions of the protocol between nodes (membership, shards, queries) that this program speaks.
 const PROTOCOLS: Protocols = Protocols {
@@ -40,15 +41,17 @@ struct Admission {
     env: Env,
     settings: Settings,
     token_required: bool,
+    secret: Option<JoinSecret>,
 }
 
 impl MembershipHandler {
-    pub(crate) fn new(env: Env, settings: Settings, token_required: bool) -> Self {
+    pub(crate) fn new(env: Env, settings: Settings, options: &NodeOptions) -> Self {
         Self {
             admission: Admission {
                 env,
                 settings,
-                token_required,
+                token_required: options.require_join_token || options.join_secret.is_some(),
+                secret: options.join_secret.clone(),
             },
             permits: Arc::new(Semaphore::new(MAX_PEER_CALLS)),
         }
@@ -135,6 +138,10 @@ impl Admission {
             return Err(refused(Reason::Refused, message));
         }
         self.check_token(join, &newest)?;
+        // Nodes may ask while the founder starts. It must be the first member, and begin the shards alone.
+        if newest.shard_map.is_empty() {
+            return Err(refused(Reason::Unavailable, "the cluster is being founded"));
+        }
         if ColdTier::in_force(&*newest).is_some_and(|tier| tier.url.is_none()) {
             let message = "the cold store lies in the data directory of the only node, where no other node reaches it: copy it to a shared store, and name that with `spandrel cold on URL`";
             return Err(refused(Reason::Refused, message));
@@ -169,10 +176,15 @@ impl Admission {
             let message = format!("a join token is required: {advice}");
             return Err(refused(Reason::Token, message));
         };
-        if is_valid_token(state, token, self.env.now()) {
+        let is_secret = self.secret.as_ref().is_some_and(|own| own.matches(token));
+        if is_secret || is_valid_token(state, token, self.env.now()) {
             return Ok(());
         }
-        let message = format!("the join token is not known or has expired: {advice}");
+        let message = if self.secret.is_some() {
+            "the node has neither this member's join secret nor a valid join token: give all nodes the same --join-secret-file, and restart those that have read an earlier one".to_owned()
+        } else {
+            format!("the join token is not known or has expired: {advice}")
+        };
         Err(refused(Reason::Token, message))
     }
 }

@@ -25,11 +25,13 @@ enum Reply {
     Unavailable(String),
 }
 
-/// Asks the addresses in turn until a member accepts the node, a member refuses it, or the deadline has passed.
+/// Asks the addresses in turn until a member accepts the node, a member refuses it, or, if the node
+/// `gives_up`, the deadline has passed.
 pub(crate) async fn ask_to_join(
     link: &dyn Link,
     addresses: &[String],
     join: &Join,
+    gives_up: bool,
 ) -> Result<Joined, StartError> {
     let error = start_error("join the cluster");
     check_addresses(addresses)?;
@@ -47,7 +49,7 @@ pub(crate) async fn ask_to_join(
             }
         }
         let pause = Duration::from_millis(JOIN_PAUSE_MS);
-        if Instant::now() + pause >= deadline {
+        if gives_up && Instant::now() + pause >= deadline {
             let reasons = reasons.join("; ");
             let seconds = JOIN_DEADLINE_MS / 1_000;
             return Err(error(&format!(

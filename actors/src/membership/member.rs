@@ -16,7 +16,7 @@ use spandrel_raft::state::{NodeRegistration, NodeState, ShardRecord};
 use spandrel_raft::{
     ClusterState, Command, DirectoryIdentity, RaftOptions, Settings, Start, survey,
 };
-use spandrel_runtime::{Env, required_version};
+use spandrel_runtime::{Env, StartPhase, required_version};
 
 use super::handler::{MembershipHandler, describe};
 use super::join::{ask_to_join, check_membership, check_newest};
@@ -108,8 +108,7 @@ impl Member {
             PeerService::Raft,
             Arc::new(RaftHandler::new(settings.clone())),
         );
-        let handler =
-            MembershipHandler::new(env.clone(), settings.clone(), options.require_join_token);
+        let handler = MembershipHandler::new(env.clone(), settings.clone(), options);
         let peers = peer_addresses(&settings.state(), origin.node);
         // The response of a member is newer than the state that this node stored before it stopped.
         let mut reachable = peers.clone();
@@ -338,9 +337,14 @@ async fn determine_origin(
                 expected_shards,
             },
         ) => {
-            let join = join(None, token.clone(), *expected_shards);
+            let token = token.clone().or_else(|| options.join_secret.clone());
+            let join = join(None, token, *expected_shards);
             let link = joining_link(env, start_ids).await?;
-            let joined = ask_to_join(link.as_ref(), addresses, &join).await;
+            // Nodes with a secret start unattended, perhaps long before the first member.
+            let gives_up = options.join_secret.is_none();
+            (env.start_phase)(StartPhase::AskingToJoin);
+            let joined = ask_to_join(link.as_ref(), addresses, &join, gives_up).await;
+            (env.start_phase)(StartPhase::Opening);
             link.close().await;
             let joined = joined?;
             tracing::info!(

@@ -40,6 +40,11 @@ impl JoinSecret {
         &self.0
     }
 
+    /// Whether both are the same. Takes constant time.
+    pub(crate) fn matches(&self, other: &Self) -> bool {
+        self.hash().0.ct_eq(&other.hash().0).into()
+    }
+
     /// The hash that the cluster stores.
     pub(crate) fn hash(&self) -> TokenHash {
         TokenHash(Sha256::digest(self.0.as_bytes()).into())

@@ -88,6 +88,7 @@ pub fn options(dir: &Path, policy: &str) -> NodeOptions {
         require_tenant: false,
         start: NodeStart::Found,
         require_join_token: false,
+        join_secret: None,
         seed: ClusterSeed {
             cluster_id: 1,
             routing_key: 2,

@@ -26,6 +26,7 @@ fn checked(args: NodeArgs) -> anyhow::Result<String> {
     super::node_start::founding_policy(&options)?;
     CertificateFiles::open(&options)?;
     link_streams::configured_tls(&options)?;
+    super::node_join::secret(&options)?;
     let mut settings = options.as_settings();
     if let Err(error) = Retention(options.retention_seconds).check_for(options.shards) {
         if options.given_seeds.contains(&"retention") {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use spandrel_actors::membership::{JoinSecret, NodeStart};
 use spandrel_runtime::Clock;
 
@@ -10,6 +10,12 @@ use super::{config, node_start};
 use crate::cli::JoinArgs;
 use crate::config::NodeStartOptions;
 use crate::host_port::HostPort;
+use crate::text_file;
+
+/// Fewest characters of a join secret. It never expires, so it must be too long to guess: 128 bits in hexadecimal digits.
+const MIN_SECRET_CHARS: usize = 32;
+/// Most characters of a join secret. A longer file is another one, such as a private key, and must not be sent.
+const MAX_SECRET_CHARS: usize = 128;
 
 /// Runs a node until it gets a signal to stop.
 ///
@@ -32,6 +38,23 @@ pub async fn run(args: JoinArgs, clock: Arc<dyn Clock>) -> anyhow::Result<()> {
         expected_shards: expected_shards.then_some(options.shards),
     };
     node_start::run(options, start, clock).await
+}
+
+/// Reads the secret of `--join-secret-file`.
+pub(super) fn secret(options: &NodeStartOptions) -> anyhow::Result<Option<JoinSecret>> {
+    let Some(path) = &options.join_secret_file else {
+        return Ok(None);
+    };
+    let shown = path.display();
+    let text =
+        text_file::read(path).with_context(|| format!("the join secret {shown} cannot be read"))?;
+    let secret = JoinSecret::from_text(&text);
+    let text = secret.reveal();
+    ensure!(
+        text.is_ascii() && (MIN_SECRET_CHARS..=MAX_SECRET_CHARS).contains(&text.len()),
+        "the join secret {shown} must have {MIN_SECRET_CHARS} to {MAX_SECRET_CHARS} characters of ASCII: make one with `openssl rand -hex 32`"
+    );
+    Ok(Some(secret))
 }
 
 /// Checks the address of a member, and that this member could reach the node in turn.
@@ -59,6 +82,22 @@ mod tests {
             ..NodeSettings::default()
         };
         settings.resolve().unwrap()
+    }
+
+    #[test]
+    fn a_secret_is_long_and_never_shown() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut options = options("127.0.0.1:7201", None);
+        assert_eq!(secret(&options).unwrap(), None);
+        options.join_secret_file = Some(file.path().to_owned());
+        for count in [0, MIN_SECRET_CHARS - 1, MAX_SECRET_CHARS + 1] {
+            std::fs::write(&file, "z".repeat(count) + "\n").unwrap();
+            let error = secret(&options).unwrap_err().to_string();
+            assert!(error.contains("32 to 128") && !error.contains("zzzzzzzz"));
+        }
+        let text = "z".repeat(MIN_SECRET_CHARS);
+        std::fs::write(&file, format!("{text}\n")).unwrap();
+        assert_eq!(secret(&options).unwrap().unwrap().reveal(), text);
     }
 
     #[test]

@@ -253,6 +253,7 @@ fn node_options(options: &NodeStartOptions, start: NodeStart) -> anyhow::Result<
         start,
         // On loopback, only processes on this machine can connect.
         require_join_token: !options.link_addr.ip().is_loopback(),
+        join_secret: super::node_join::secret(options)?,
         seed: ClusterSeed {
             cluster_id: random.next_u64().max(1),
             routing_key: random.next_u64(),

@@ -29,6 +29,8 @@ pub struct NodeStartOptions {
     pub link_version: u16,
     /// Directory with the TLS files for links between nodes; `None` for links without TLS.
     pub link_tls_dir: Option<PathBuf>,
+    /// File with the secret that lets nodes join; `None` if only join tokens do.
+    pub join_secret_file: Option<PathBuf>,
     /// Certificate for clients; `None` without TLS.
     pub tls_cert: Option<PathBuf>,
     /// Its private key; given exactly if the certificate is.
@@ -88,6 +90,7 @@ impl NodeStartOptions {
             link_addr: Some(self.link_addr),
             advertise_addr: Some(self.advertise_addr.to_string()),
             link_tls_dir: self.link_tls_dir.clone(),
+            join_secret_file: self.join_secret_file.clone(),
             tls_cert: self.tls_cert.clone(),
             tls_key: self.tls_key.clone(),
             tls_optional: Some(self.tls_optional),

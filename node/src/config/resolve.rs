@@ -39,6 +39,7 @@ impl NodeSettings {
             },
             link_version: self.link_version.unwrap_or(NEWEST_VERSION),
             link_tls_dir: self.link_tls_dir,
+            join_secret_file: self.join_secret_file,
             tls_cert: self.tls_cert,
             tls_key: self.tls_key,
             tls_optional: self.tls_optional.unwrap_or(false),

@@ -42,6 +42,11 @@ pub struct NodeSettings {
     #[arg(long, env = "SPANDREL_LINK_TLS_DIR", value_name = "DIRECTORY", value_parser = user_path())]
     #[serde(deserialize_with = "user_path::deserialize")]
     pub link_tls_dir: Option<PathBuf>,
+    /// File with a secret of at least 32 characters that all nodes share; it replaces join tokens, and a new node then
+    /// waits for a member without a deadline [default: none]
+    #[arg(long, env = "SPANDREL_JOIN_SECRET_FILE", value_name = "FILE", value_parser = user_path())]
+    #[serde(deserialize_with = "user_path::deserialize")]
+    pub join_secret_file: Option<PathBuf>,
     /// Certificate for clients, a PEM file with any intermediate certificates; clients on other machines then have to
     /// use https:// [default: no TLS]
     #[arg(long, env = "SPANDREL_TLS_CERT", value_name = "FILE", value_parser = user_path())]
@@ -183,6 +188,7 @@ impl NodeSettings {
             link_addr: self.link_addr.or(other.link_addr),
             advertise_addr: self.advertise_addr.or(other.advertise_addr),
             link_tls_dir: self.link_tls_dir.or(other.link_tls_dir),
+            join_secret_file: self.join_secret_file.or(other.join_secret_file),
             tls_cert: self.tls_cert.or(other.tls_cert),
             tls_key: self.tls_key.or(other.tls_key),
             tls_optional: self.tls_optional.or(other.tls_optional),

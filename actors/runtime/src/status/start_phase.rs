@@ -5,9 +5,12 @@ use std::fmt;
 /// The step that a starting node is at. Both waiting steps may last forever, if other nodes do not return.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum StartPhase {
-    /// Opens its directory and, if it is new, asks to join.
+    /// Opens its directory.
     #[default]
     Opening,
+    /// Belongs to no cluster, and asks members to accept it. The entry script founds a cluster if all other nodes
+    /// answer with the text of this phase.
+    AskingToJoin,
     /// Waits for the leader to send the cluster's settings.
     WaitingForSettings,
     /// Waits for a majority of the voters to accept its registration.
@@ -22,6 +25,7 @@ impl fmt::Display for StartPhase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Opening => "the node is starting",
+            Self::AskingToJoin => "the node is starting: its directory is empty, and it asks to join",
             Self::WaitingForSettings => {
                 "the node is starting: it waits for the leader to send the cluster's settings"
             }
