@@ -16,6 +16,7 @@ mod cluster_ten_nodes;
 mod cluster_upgrade;
 mod command_line;
 mod damaged_index;
+mod helm;
 mod kill_minus_nine;
 mod limits_shown;
 mod memory;

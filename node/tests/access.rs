@@ -121,7 +121,7 @@ fn the_recipe_and_the_shipped_files_always_need_a_token() {
     for (file, setting) in [
         ("env", "SPANDREL_ACCESS=always"),
         ("Dockerfile", "SPANDREL_ACCESS=always"),
-        ("kubernetes.yaml", "SPANDREL_ACCESS, value: always"),
+        ("values.yaml", "  access: always"),
         ("../tenants.md", "spandrel access set always  "),
     ] {
         let text = std::fs::read_to_string(format!("{DEPLOY}/{file}")).unwrap();

@@ -11,29 +11,6 @@ fn read(path: &str) -> String {
 
 const IMAGE: &str = concat!("spandrel:", env!("CARGO_PKG_VERSION"));
 
-/// A pod is ready only once a majority runs, so pods that start in order wait for ever after all were gone.
-#[test]
-fn pods_start_together_and_listen_on_both_address_families() {
-    let text = read("docs/deploy/kubernetes.yaml");
-    let documents = text.split("\n---\n");
-    let mut documents = documents.map(|text| serde_saphyr::from_str::<Value>(text).unwrap());
-    let set = documents.find(|document| document["kind"] == "StatefulSet");
-    let set = &set.unwrap()["spec"];
-    assert_eq!(set["podManagementPolicy"], "Parallel");
-    let container = &set["template"]["spec"]["containers"][0];
-    assert_eq!(container["image"], IMAGE);
-    let variable = |name: &str| {
-        let mut variables = container["env"].as_array().unwrap().iter();
-        variables.find(|variable| variable["name"] == name).unwrap()
-    };
-    for listener in ["HTTP", "OTLP_GRPC", "OTLP_HTTP", "LINK"] {
-        let address = &variable(&format!("SPANDREL_{listener}_ADDR"))["value"];
-        assert!(address.as_str().unwrap().starts_with("[::]:"), "{address}");
-    }
-    // Otherwise applying the file again lets a pod that has lost its volume found a second cluster.
-    assert!(variable("SPANDREL_FOUND")["value"].is_null());
-}
-
 /// Node 0 had no join token, so it could not come back after its volume was lost.
 #[test]
 fn every_node_of_the_compose_file_can_join() {

@@ -1,0 +1,252 @@
+//! The Helm chart of `docs/deploy`: its objects, and real nodes with its commands and environment.
+
+mod chart;
+mod pods;
+
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use spandrel_chaos::http;
+
+use self::chart::{DEPLOY, Helm, items, text};
+use self::pods::{ENTRYPOINT, Pods};
+
+const STATUS: &str = "spandrel node status";
+const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+
+fn read(file: &str) -> String {
+    std::fs::read_to_string(format!("{DEPLOY}/{file}")).unwrap()
+}
+
+#[test]
+fn the_objects_fit_the_image_and_each_other() {
+    let Some(helm) = Helm::find() else { return };
+    let values = json!({
+        "monitoring": {"podMonitor": true, "alerts": true, "dashboard": true},
+        "volume": {"size": "1Ti", "storageClass": "fast"},
+        "cold": {"credentialsSecretName": "store"},
+        "networkPolicy": {"clients": []},
+    });
+    helm.run(&["lint", "--strict"], &values).unwrap();
+    let objects = helm.render(&values);
+    // Nothing is random or depends on the revision, so Argo CD and an upgrade render the same.
+    let rendered = |flag| helm.run(&["template", "traces", flag], &values).unwrap();
+    assert_eq!(rendered("--is-upgrade=false"), rendered("--is-upgrade"));
+
+    let (set, node) = (objects.spec("StatefulSet"), &objects.pod()["containers"][0]);
+    // A pod is ready only once a majority runs, so pods that start in order wait for ever after all were gone.
+    assert_eq!(set["podManagementPolicy"], "Parallel");
+    let names = &objects.named("Service", &set["serviceName"])["spec"];
+    assert_eq!(names["publishNotReadyAddresses"], true);
+    let labels = &set["template"]["metadata"]["labels"];
+    assert_eq!(names["selector"], *labels);
+    for kind in ["StatefulSet", "PodDisruptionBudget", "PodMonitor"] {
+        assert_eq!(objects.spec(kind)["selector"]["matchLabels"], *labels);
+    }
+    assert_eq!(objects.spec("PodDisruptionBudget")["maxUnavailable"], 1);
+    // A rule without senders would admit everybody.
+    assert_eq!(items(&objects.spec("NetworkPolicy")["ingress"]).len(), 1);
+
+    assert_eq!(
+        node["image"],
+        concat!("spandrel:", env!("CARGO_PKG_VERSION"))
+    );
+    assert!(read("Dockerfile").contains(&format!("entrypoint.sh {ENTRYPOINT}\n")));
+    let variables = items(&node["env"]).iter();
+    let listeners = variables.filter(|one| one["value"].to_string().starts_with("\"[::]:"));
+    assert_eq!(listeners.count(), 4);
+    assert_eq!(node["envFrom"][1]["secretRef"]["name"], "store");
+    let claim = &set["volumeClaimTemplates"][0]["spec"];
+    assert_eq!(claim["storageClassName"], "fast");
+    assert_eq!(claim["resources"]["requests"]["storage"], "1Ti");
+
+    let alerts: Value = serde_saphyr::from_str(&read("monitoring/alerts.yaml")).unwrap();
+    assert_eq!(*objects.spec("PrometheusRule"), alerts);
+    let dashboard = objects.named("ConfigMap", &json!("traces-spandrel-dashboard"));
+    let dashboard = text(&dashboard["data"]["spandrel.json"]);
+    assert_eq!(dashboard, read("monitoring/grafana.json"));
+}
+
+#[test]
+fn misspelt_values_are_refused() {
+    let Some(helm) = Helm::find() else { return };
+    let defaults: Value = serde_saphyr::from_str(&read("values.yaml")).unwrap();
+    // These maps are those of Kubernetes, and take any key.
+    let open = [
+        "nodeSelector",
+        "podAnnotations",
+        "podLabels",
+        "podSecurityContext",
+    ];
+    let mut values = json!({"replicaCount": 3});
+    let mut expected = vec!["replicaCount".to_owned()];
+    for (section, default) in defaults.as_object().unwrap() {
+        if default.is_object() && !open.contains(&section.as_str()) {
+            let key = format!("misspelt_in_{section}");
+            values[section] = json!({&key: "1"});
+            expected.push(key);
+        }
+    }
+    values["founding"]["shards"] = json!(100);
+    values["cold"]["after"] = json!("3 days");
+    expected.extend(["shards", "after"].map(str::to_owned));
+    let refused = helm.run(&["template", "traces"], &values).unwrap_err();
+    for key in expected {
+        assert!(refused.contains(&key), "{key}: {refused}");
+    }
+}
+
+/// Real nodes catch up too fast to be seen, so a script prints the status in their place.
+#[test]
+fn the_startup_probe_waits_for_a_node_that_catches_up() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = directory.path().join("spandrel");
+    // Written by another process: a thread of this one that forks meanwhile would keep the file busy.
+    let write = "printf '#!/bin/sh\\necho \"$STATUS\"\\n' >\"$0\"";
+    let written = Command::new("sh")
+        .args(["-c", write])
+        .arg(&program)
+        .status();
+    assert!(written.unwrap().success());
+    std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
+    let token = std::fs::File::create(directory.path().join("local.token")).unwrap();
+    let passes = |other: &str, joining: u8, replicas: &str| {
+        let status = format!(
+            "1  up  leader  a:7200  0.2.0  2  here  0  9  {joining}\n2  {other}  voter  b:7200  0.2.0  1  5 ms ago  9  9  0\n{replicas}"
+        );
+        let path = std::env::var("PATH").unwrap();
+        let mut probe = Command::new("sh");
+        probe.arg(format!("{DEPLOY}/pod/caught-up.sh"));
+        probe.env("PATH", format!("{}:{path}", directory.path().display()));
+        probe.env("SPANDREL_DATA_DIR", directory.path());
+        let output = probe.env("STATUS", status).output();
+        output.unwrap().status.success()
+    };
+    let lacking = "UNDER-REPLICATED";
+    assert!(passes("up", 0, "replicas    all 64 shards have 2"));
+    assert!(!passes("up", 5, lacking) && !passes("up", 0, lacking));
+    assert!(!passes("down", 5, lacking) && passes("down", 0, lacking));
+    token.set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert!(passes("up", 5, lacking));
+}
+
+#[tokio::test]
+async fn pods_found_one_cluster_come_back_and_grow() {
+    let Some(helm) = Helm::find() else { return };
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let mut values = json!({
+        "founding": {"shards": 4},
+        "node": {"diskReserve": "0B"},
+        "cold": {"url": url},
+        "settings": {
+            "retention": "3d",
+            "policy": "policies: [{name: from-values, type: always_sample}]",
+            "rules": "- {key: user.email, do: drop}",
+            "tenants": "tenants:\n  shop: {queries: 32}\n",
+        },
+    });
+    let mut pods = Pods::new(helm.render(&values), 4);
+    let cluster = from_nothing(&mut pods).await;
+    for (line, wanted) in [
+        ("spandrel cold status", url.as_str()),
+        ("spandrel retention show", "3d"),
+        ("spandrel tenant list", "shop"),
+        ("spandrel rules show", "user.email"),
+        ("spandrel policy show", "from-values"),
+    ] {
+        pods.until_printed(1, line, wanted).await;
+    }
+    send_a_trace(&pods).await;
+
+    // After all were gone.
+    pods.kill_all();
+    (0..3).for_each(|pod| pods.start(pod));
+    all_serve(&pods, 3, &cluster).await;
+    let fetch = format!("spandrel query trace {TRACE}");
+    pods.until_printed(2, &fetch, "first span").await;
+
+    // With one more, and another setting. The other pods go on running.
+    values["replicas"] = json!(4);
+    values["settings"]["retention"] = json!("9d");
+    let upgraded = helm.render(&values);
+    let template = |objects: &chart::Objects| objects.spec("StatefulSet")["template"].clone();
+    assert_eq!(template(&upgraded), template(&pods.objects));
+    pods.objects = upgraded;
+    pods.write_volumes(0);
+    pods.start(3);
+    all_serve(&pods, 4, &cluster).await;
+    pods.until_printed(3, &fetch, "first span").await;
+    pods.until_printed(3, "spandrel retention show", "9d").await;
+
+    after_pod_0_has_lost_its_volume(&mut pods, &cluster).await;
+}
+
+/// Starts three pods, and returns the words of `node status` that name their cluster.
+async fn from_nothing(pods: &mut Pods) -> String {
+    (0..2).for_each(|pod| pods.start(pod));
+    // One empty peer is not enough.
+    pod_0_waits_for(pods, 2).await;
+    assert!(pods.exec(1, &pods.startup_probe()).is_none());
+    pods.start(2);
+    let status = pods.until_printed(0, STATUS, " of cluster ").await;
+    let named = &status[status.find(" of cluster ").unwrap()..];
+    let cluster = named.split(',').next().unwrap().to_owned();
+    all_serve(pods, 3, &cluster).await;
+    let needs_token = async || {
+        let answer = http::get(pods.address(2, 3200), "/metrics", "*/*").await;
+        answer.is_ok_and(|answer| answer.status == 401)
+    };
+    pods.until("a token is needed", needs_token).await;
+    cluster
+}
+
+/// The worst moment: no other pod runs that could tell pod 0 of the cluster.
+async fn after_pod_0_has_lost_its_volume(pods: &mut Pods, cluster: &str) {
+    pods.kill_all();
+    std::fs::remove_dir_all(pods.volume(0, "data")).unwrap();
+    pods.start(0);
+    pod_0_waits_for(pods, 3).await;
+    (1..4).for_each(|pod| pods.start(pod));
+    pods.until_ready(0).await;
+    let as_a_new_node = format!("node        5{cluster}");
+    pods.until_printed(0, STATUS, &as_a_new_node).await;
+}
+
+async fn pod_0_waits_for(pods: &Pods, silent: usize) {
+    let waits = format!("all are empty; http://{}", pods.address(silent, 3200));
+    let has_said = async || pods.log(0, "spandrel").contains(&waits);
+    pods.until(&waits, has_said).await;
+    assert!(!pods.volume(0, "data").join("node/raft").exists());
+}
+
+/// Waits until the pods are ready and are all the members of the cluster, which can then lose one.
+async fn all_serve(pods: &Pods, count: usize, cluster: &str) {
+    for pod in 0..count {
+        pods.until_ready(pod).await;
+        pods.until_printed(pod, STATUS, cluster).await;
+    }
+    let is_whole = async || {
+        let status = pods.exec(0, STATUS).unwrap_or_default();
+        let rows = |word| status.matches(word).count();
+        (rows("  127.0.0.1:"), rows("  voter ")) == (count, 2)
+            && status.contains("replicas    all 4 shards have 3")
+    };
+    pods.until("the cluster is whole", is_whole).await;
+}
+
+async fn send_a_trace(pods: &Pods) {
+    let span = json!({
+        "traceId": TRACE, "spanId": "00f067aa0ba902b7", "name": "first span",
+        "startTimeUnixNano": "1700000000000000000", "endTimeUnixNano": "1700000001000000000",
+    });
+    let request = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]});
+    std::fs::write(
+        pods.volume(1, "data").join("trace.json"),
+        request.to_string(),
+    )
+    .unwrap();
+    pods.until_printed(1, "spandrel import /data/trace.json", "")
+        .await;
+}

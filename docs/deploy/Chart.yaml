@@ -1,0 +1,8 @@
+# This folder is a Helm chart: docs/kubernetes.md describes it.
+apiVersion: v2
+name: spandrel
+description: A store for OpenTelemetry traces, with tail sampling built in
+type: application
+version: 0.2.0
+appVersion: "0.2.0"
+kubeVersion: ">=1.25.0-0"

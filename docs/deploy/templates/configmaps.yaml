@@ -1,0 +1,42 @@
+{{- $name := include "spandrel.name" . }}
+{{- $links := list }}
+{{- $https := list }}
+{{- range until (int .Values.replicas) }}
+{{- $links = append $links (printf "%s-%d.%s-nodes:7200" $name . $name) }}
+{{- $https = append $https (printf "http://%s-%d.%s-nodes:3200" $name . $name) }}
+{{- end -}}
+# Only a node with an empty volume needs these variables. They are not in the template of the pods, so that adding a
+# node restarts no other.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-founding
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "spandrel.labels" . | nindent 4 }}
+data:
+  SPANDREL_PEERS: {{ join " " $links | quote }}
+  SPANDREL_PEERS_HTTP: {{ join " " $https | quote }}
+  SPANDREL_FOUND: {{ ternary "if-all-empty" "false" .Values.founding.enabled | quote }}
+  SPANDREL_REPLICATION: {{ .Values.founding.replication | quote }}
+  SPANDREL_SHARDS: {{ .Values.founding.shards | quote }}
+  SPANDREL_ACCESS: {{ .Values.founding.access | quote }}
+  {{- with .Values.settings.retention }}
+  SPANDREL_RETENTION: {{ quote . }}
+  {{- end }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-files
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "spandrel.labels" . | nindent 4 }}
+data:
+  {{- (.Files.Glob "pod/*.sh").AsConfig | nindent 2 }}
+  {{- range $setting, $text := .Values.settings }}
+  {{- with $text }}
+  {{ $setting }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
+  {{- with .Values.cold.url }}
+  cold: {{ printf "%s %s\n" $.Values.cold.after . | toJson }}
+  {{- end }}

@@ -1,0 +1,116 @@
+# The values of the chart, with their defaults. values.schema.json refuses all others. NAME is that of the StatefulSet.
+
+image:
+  # No image is published: build the Dockerfile beside this file, and push it to your registry.
+  repository: spandrel
+  # The default is the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of nodes. Before you lower it, let the last nodes leave (docs/kubernetes.md).
+replicas: 3
+
+# With true a new pod only sleeps, so that `spandrel node recover` can use its volume.
+maintenance: false
+
+# These values are read only when a cluster is founded.
+founding:
+  # Pod 0 founds a cluster if the volumes of all pods are empty. With false it never does.
+  enabled: true
+  replication: 3
+  shards: 64
+  # Which requests need a token: always, remote or open.
+  access: always
+
+joining:
+  # The Secret whose key `secret` lets pods join. You create it; the default name is NAME-join.
+  secretName: ""
+  # A Secret with ca.pem, node.pem and node.key, for TLS between the nodes.
+  tlsSecretName: ""
+
+# Pod 0 applies these settings to the cluster, and no pod restarts for them. An empty one is left as it is.
+settings:
+  # Such as 14d. It is not shortened this way, because that deletes traces.
+  retention: ""
+  # The texts of the files for `spandrel policy apply`, `rules apply` and `tenant apply`.
+  policy: ""
+  rules: ""
+  tenants: ""
+
+cold:
+  # Such as s3://traces/prod?region=eu-west-1. Pod 0 applies it like the settings.
+  url: ""
+  # The age at which hours leave the volumes.
+  after: 7d
+  # A Secret whose keys become variables of the nodes, such as AWS_ACCESS_KEY_ID.
+  credentialsSecretName: ""
+
+# Kubernetes does not let an upgrade change these two.
+volume:
+  size: 100Gi
+  # The default is the default class of the Kubernetes cluster.
+  storageClass: ""
+
+# These need the Prometheus Operator, and Grafana's sidecar for dashboards.
+monitoring:
+  podMonitor: false
+  # The Secret whose key `token` is one of `spandrel token create --role read --tenant '*'`. The default name is
+  # NAME-metrics, and with the access mode open there is none.
+  tokenSecretName: ""
+  alerts: false
+  dashboard: false
+  # The labels by which Prometheus selects the PodMonitor and the PrometheusRule.
+  labels: {}
+
+# Settings of each node. An empty one has the default of the program.
+node:
+  requireTenant: false
+  httpPath: ""
+  corsOrigins: []
+  journalRecoveryWindow: ""
+  journalMaxBytes: ""
+  diskReserve: ""
+  log: info
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+networkPolicy:
+  # Only the nodes reach port 7200.
+  enabled: true
+  # Who may send, ask and scrape.
+  clients:
+    - podSelector: {}
+    - namespaceSelector: {matchLabels: {spandrel-client: "true"}}
+
+serviceAccount:
+  # For a workload identity that may use the cold store.
+  annotations: {}
+
+resources:
+  requests: {cpu: "2", memory: 2Gi}
+  # The node takes half of it; the rest is page cache.
+  limits: {memory: 2Gi}
+
+# Whether each pod needs a machine of its own (required), prefers one (preferred), or does not mind (none).
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+# Further variables and volumes of the nodes, as Kubernetes spells them.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
