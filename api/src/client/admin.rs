@@ -44,7 +44,9 @@ impl Client {
         &self,
         yaml: String,
     ) -> Result<SettingResponse, ClientError> {
-        self.post(S::PATH, &ApplySettingRequest { yaml }).await
+        let version = None;
+        self.post(S::PATH, &ApplySettingRequest { yaml, version })
+            .await
     }
 
     /// The policy in force.

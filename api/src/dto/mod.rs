@@ -128,14 +128,15 @@ pub struct Decision {
     pub verdict: String,
     /// Name of the policy that decided; empty when none voted.
     pub policy: String,
-    /// The policy that would have kept a dropped trace without its rate limit.
+    /// The policy that would have kept a dropped trace without its rate limit, or `kept_bytes_per_day` if the tenant's
+    /// daily budget dropped it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub limited_by: String,
     /// `idle`, `max_age`, `cap`, `early_keep`, `pressure`, `late_span` or `promoted`.
     pub trigger: String,
     /// Version of the policy set.
     pub policy_version: u32,
-    /// Probability with which such a trace is kept, 0 to 1. It is 0 for the policy `linked`, which takes no sample.
+    /// Probability with which this trace was kept, 0 to 1. It is 0 for the policy `linked`, which takes no sample.
     pub probability: f64,
     /// When the trace was decided, by the clock of the node that decided.
     pub decided_at: Instant,
@@ -474,7 +475,7 @@ pub struct PolicyResponse {
     pub warnings: Vec<String>,
 }
 
-/// `POST /v1/admin/policy`.
+/// `POST /v1/admin/policy`, whichever version is in force.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ApplyPolicyRequest {
@@ -500,9 +501,12 @@ pub struct SettingResponse {
 pub struct ApplySettingRequest {
     /// The file's text.
     pub yaml: String,
+    /// The version that the file replaces. If another one is in force, the request fails with the code `changed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
 }
 
-pub use self::{ApplySettingRequest as ApplyRulesRequest, SettingResponse as RulesResponse};
+pub use self::{ApplyPolicyRequest as ApplyRulesRequest, SettingResponse as RulesResponse};
 
 /// `POST /v1/admin/retention`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

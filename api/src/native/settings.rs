@@ -79,9 +79,25 @@ async fn store<S: FileSetting>(
     let yaml = without_byte_order_mark(body.yaml);
     check_yaml(&yaml).map_err(invalid::<S>)?;
     let (admin, setting) = (&native.ports.admin, S::parse(&yaml)?);
-    let warnings = setting.warnings(&*admin.settings());
-    let stored = admin.set(&permit.author, &setting).await?;
-    Ok((setting, stored, warnings))
+    let cluster = admin.settings();
+    let update = Update::new(&*cluster, &setting)?;
+    check_version(&update, body.version)?;
+    let warnings = setting.warnings(&*cluster);
+    admin.store(&permit.author, update).await?;
+    Ok((setting, admin.settings().current(S::KIND), warnings))
+}
+
+/// Refuses an update whose sender has read another version than the one that it would replace. The cluster refuses it
+/// too if that version is replaced before the update is stored.
+fn check_version(update: &Update, read: Option<u32>) -> Result<(), PortError> {
+    let in_force = update.replaced.version;
+    let Some(read) = read.filter(|read| *read != in_force) else {
+        return Ok(());
+    };
+    let message = format!(
+        "the setting has version {in_force}, not {read}: read it again, and repeat the change"
+    );
+    Err(PortError::new(ErrorClass::Invalid, "changed", message))
 }
 
 fn response(stored: Stored, warnings: Vec<String>) -> Response {
@@ -105,13 +121,7 @@ pub(super) async fn set_indexed_keys(
     let (admin, keys) = (&native.ports.admin, IndexedKeys::new(body.keys)?);
     let cluster = admin.settings();
     let update = Update::new(&*cluster, &keys)?;
-    let in_force = update.replaced.version;
-    if let Some(version) = body.version.filter(|version| *version != in_force) {
-        let message = format!(
-            "the indexed keys have version {in_force}, not {version}: read them again, and repeat the change"
-        );
-        return Err(PortError::new(ErrorClass::Invalid, "changed", message).into());
-    }
+    check_version(&update, body.version)?;
     admin.store(&permit.author, update).await?;
     Ok(keys_response(&*admin.settings(), keys.warnings(&*cluster)))
 }

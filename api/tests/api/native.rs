@@ -277,6 +277,11 @@ async fn administration_is_for_local_programs_only() {
         .post("/v1/admin/policy", &json!({"yaml": POLICY}).to_string())
         .await;
     assert_eq!(applied.json(), json!({"version": 4, "yaml": POLICY}));
+    let replacing = |version: u32| json!({"yaml": POLICY, "version": version}).to_string();
+    let outdated = node.post("/v1/admin/policy", &replacing(3)).await;
+    assert_eq!(outdated.json()["error"]["code"], "changed");
+    let replaced = node.post("/v1/admin/policy", &replacing(4)).await;
+    assert_eq!(replaced.status, StatusCode::OK);
     let bad = node.post("/v1/admin/policy", r#"{"yaml":"bad"}"#).await;
     assert_eq!(bad.status, StatusCode::BAD_REQUEST);
     assert_eq!(
