@@ -45,6 +45,12 @@ const KINDS = {
   policy: "dropped by the policy",
 };
 
+/** The causes of the kind `policy` that are not names of policies. */
+const OTHER_DROPS = new Map([
+  ["none", "dropped"],
+  ["kept_bytes_per_day", "dropped by the daily budget, kept_bytes_per_day"],
+]);
+
 /** @type {Record<string, string>} */
 const MEANINGS = {
   spans_per_second: "spans a second",
@@ -60,6 +66,7 @@ const MEANINGS = {
   weight: "share of a full node",
   retention: "how long traces are stored",
   stored_bytes: "size of all kept traces",
+  kept_bytes_per_day: "daily budget of kept spans, in bytes as received",
 };
 
 async function load() {
@@ -89,8 +96,8 @@ function draw({ tenant, tier, limits, losses, silentNodes }) {
 
 /** @param {Loss} loss */
 function lossItem({ kind, cause, spans, services, advice }) {
-  const isUnmatched = kind === "policy" && cause === "none";
-  const reason = isUnmatched ? ["dropped"] : [`${KINDS[kind] ?? kind} `, foreign(oneLine(cause))];
+  const drop = kind === "policy" && OTHER_DROPS.get(cause);
+  const reason = drop ? [drop] : [`${KINDS[kind] ?? kind} `, foreign(oneLine(cause))];
   const named = services
     .slice(0, NAMED_SERVICES)
     .flatMap((one, at) => [

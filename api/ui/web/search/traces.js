@@ -180,7 +180,7 @@ export class Traces {
     byId("more").hidden = answer.nextCursor === null;
     const isSample = answer.traces.some((trace) => trace.probability < 1 && !isLinked(trace));
     const complete = isSample
-      ? "Complete. Healthy traces are a sample: their numbers are estimates."
+      ? "Complete. Some of these traces were kept as a sample, so numbers of traces are estimates."
       : "Complete.";
     const isEmpty = byId("list").childElementCount === 0;
     const none = isEmpty ? "No trace is like that. " : "";

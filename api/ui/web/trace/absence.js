@@ -4,7 +4,7 @@ import { parameters } from "../lib/address.js";
 import { message, Refusal } from "../lib/api.js";
 import { byId, element, fill, notify } from "../lib/dom.js";
 import { sentence, timeAndAge } from "../lib/format.js";
-import { decision } from "./head.js";
+import { reason } from "./reason.js";
 
 /**
  * @param {string} traceId
@@ -18,7 +18,7 @@ export function showAbsence(traceId, error) {
   if (detail?.reason !== "unknown") notes.push(sentence(message(error)));
   if (detail?.decision) {
     const made = { ...detail.decision, recoverableUntil: null };
-    notes.push(decision({ state: "dropped", decision: made }));
+    notes.push(reason({ state: "dropped", decision: made }));
   }
   if (detail?.retainedSince) {
     const since = timeAndAge(detail.retainedSince, Date.now());

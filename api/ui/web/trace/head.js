@@ -4,9 +4,9 @@ import { address, here, parameters } from "../lib/address.js";
 import { ask, message } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
 import { byId, element, fill, foreign, notify, oneLine } from "../lib/dom.js";
-import { about, counted, duration, timeAndAge, timeOfDay } from "../lib/format.js";
-import { isLinked } from "../lib/linked.js";
+import { counted, duration, timeAndAge } from "../lib/format.js";
 import { ERROR, MISSING } from "./outline.js";
+import { reason } from "./reason.js";
 
 /** Gaps that the head names. The axis names the others where it has room. */
 const MAX_NAMED_GAPS = 3;
@@ -37,7 +37,7 @@ export function drawHead(outline, page) {
     element("p", {}, ...durations(head), ` · ${facts.join(" · ")}`),
     waits(outline.gaps),
     failedFirst(outline, page.select),
-    element("p", {}, decision(head)),
+    element("p", {}, reason(head, firstErrorEnd(outline))),
     ...notes(outline, page.aligned).map((note) => element("p", {}, note)),
   );
   fill(byId("actions"), ...actions(outline, root, page.reload));
@@ -92,29 +92,17 @@ function failedFirst(outline, select) {
 }
 
 /**
- * @param {{ state: string, decision: import("../lib/types.js").Decision | null }} trace
- * @returns {string} why the trace is kept or dropped
+ * @param {import("./outline.js").Outline} outline
+ * @returns {number | null} the earliest end of a failed span, in milliseconds since 1970; `null` if it is not known
  */
-export function decision({ state, decision: made }) {
-  if (!made) return "Still open: more spans may come before it is decided whether to keep it.";
-  const policy = made.policy ? `policy “${made.policy}”` : "no policy";
-  if (state === "dropped") {
-    const until = made.recoverableUntil
-      ? ` Its spans are held until about ${timeOfDay(made.recoverableUntil).slice(0, 5)} UTC.`
-      : "";
-    if (made.limitedBy)
-      return `Dropped: the limit of policy “${made.limitedBy}” was reached.${until}`;
-    return made.policy ? `Dropped by ${policy}.${until}` : `Dropped: no policy keeps it.${until}`;
+function firstErrorEnd(outline) {
+  const { errorCount, complete, leftOutSpans, startTime } = outline.head;
+  if (errorCount === 0 || !complete || leftOutSpans > 0) return null;
+  let end = Infinity;
+  for (let row = 0; row < outline.length; row += 1) {
+    if (outline.has(row, ERROR)) end = Math.min(end, outline.start[row] + outline.duration[row]);
   }
-  if (isLinked(made)) {
-    return "Kept because it is linked to a trace that failed. It stands for no other traces, and estimates leave it out.";
-  }
-  if (made.trigger === "promoted") return "Kept because somebody asked for it.";
-  const share =
-    made.probability >= 1
-      ? "all such traces"
-      : `about 1 in ${about(1 / made.probability)} such traces`;
-  return `Kept by ${policy}, which keeps ${share}.`;
+  return end < Infinity ? Date.parse(startTime) + end / 1e6 : null;
 }
 
 /**

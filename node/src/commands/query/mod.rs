@@ -14,6 +14,7 @@ use spandrel_api::time::{format_second, now, parse_time};
 use spandrel_api::trace_id::parse_trace_id;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::UnixNanos;
+use spandrel_model::tenancy::Limit;
 
 pub(super) use self::found::{render_hints, render_spans, row};
 use self::found::{render_notes, render_traces};
@@ -174,7 +175,11 @@ fn explain_absence(trace_id: &str, error: ClientError) -> anyhow::Error {
 
 /// The line may be truncated, so the most important words come first.
 fn decision_line(decision: &Decision) -> String {
+    let budget = Limit::KeptBytesPerDay.name();
     let mut line = match (decision.verdict.as_str(), decision.policy.as_str()) {
+        ("drop", _) if decision.limited_by == budget => {
+            format!("drop: over the tenant's daily budget, {budget}")
+        }
         ("drop", "") if decision.limited_by.is_empty() => "drop: no policy keeps it".to_owned(),
         ("drop", "") => format!(
             "drop: {} has reached its limit, no other policy keeps it",
@@ -395,6 +400,15 @@ mod tests {
         let line = decision_line(&limited);
         assert!(
             line.starts_with("drop: healthy has reached its limit, "),
+            "{line}"
+        );
+        let over_budget = Decision {
+            limited_by: "kept_bytes_per_day".to_owned(),
+            ..limited
+        };
+        let line = decision_line(&over_budget);
+        assert!(
+            line.starts_with("drop: over the tenant's daily budget, kept_bytes_per_day, trigger"),
             "{line}"
         );
     }
