@@ -1,7 +1,8 @@
 // Checks of every page: accessibility and size.
 
 import assert from "node:assert/strict";
-import { readdir, readFile } from "node:fs/promises";
+import { readdir } from "node:fs/promises";
+import { join, relative } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
@@ -13,10 +14,27 @@ import { setStage } from "./support/stage.js";
 import { checkout, clockAhead, lateJob, linkedFlow, unlinkedConsumer } from "./support/traces.js";
 
 const WEB = fileURLToPath(new URL("../web/", import.meta.url));
-const MAX_PAGE_BYTES = 50_000;
-/** The code of charts is loaded in addition, and only once a query asks for series. */
-const MAX_CHART_BYTES = 18_000;
-const MAX_BYTES = 150_000;
+/** The gzipped bytes that each page may load. No page gets more than 50,000, and 18,000 for the code of charts. */
+const MAX_BYTES = {
+  search: 44_000,
+  spans: 44_000,
+  series: 60_000,
+  trace: 45_900,
+  queue: 45_900,
+  flow: 30_500,
+  compare: 21_500,
+  services: 34_500,
+  service: 48_500,
+  map: 41_000,
+  doctor: 30_000,
+  cluster: 21_000,
+  sampling: 30_000,
+  limits: 17_000,
+  login: 14_500,
+  unknown: 13_500,
+};
+/** Files that no page requests: types, the parts of which the node makes pages, and the icon of the browser's tab. */
+const NOT_LOADED = /(\btypes\.js|\.html|^icon\.svg)$/;
 
 const [a, b] = [checkout(), checkout({ slowerMs: 500 })];
 const [job, flow] = [lateJob(), linkedFlow()];
@@ -44,7 +62,7 @@ const PAGES = {
   map: ["/map", (page) => page.getByRole("table", { name: "Edges" })],
   doctor: ["/doctor?settled=true", (page) => page.getByText("Fix:")],
   cluster: ["/cluster", (page) => page.getByRole("heading", { name: "The node is up" })],
-  sampling: ["/policies", (page) => page.getByRole("rowheader")],
+  sampling: ["/policies", (page) => page.getByRole("table", { name: "Cost by attribute" })],
   limits: ["/limits", (page) => page.getByRole("rowheader")],
   login: ["/login", (page) => page.getByLabel("Token")],
   unknown: ["/no/such/page", (page) => page.getByText("Tenant")],
@@ -97,30 +115,28 @@ test("the search box at the top shows its whole placeholder", () =>
     }
   }));
 
-test("what a page loads is small", (t) =>
+test("what a page loads is small, and every file counts for a page", (t) =>
   stage.withPage(async (page) => {
+    const entries = await readdir(WEB, { recursive: true, withFileTypes: true });
+    const paths = entries
+      .filter((entry) => entry.isFile())
+      .map((file) => relative(WEB, join(file.path, file.name)));
+    const uncounted = new Set(paths.filter((path) => !NOT_LOADED.test(path)));
     for (const name of Object.keys(PAGES)) {
       const files = [];
       const note = (response) => {
-        if (!new URL(response.url()).pathname.startsWith("/v1/")) files.push(response.body());
+        const { pathname } = new URL(response.url());
+        if (!pathname.startsWith("/v1/")) files.push(response.body());
+        uncounted.delete(pathname.replace(/^\/ui\/\w+\//, ""));
       };
       page.on("response", note);
       await open(page, name);
       page.off("response", note);
       const bytes = gzippedBytes(await Promise.all(files));
       t.diagnostic(`${name}: ${bytes} bytes in ${files.length} files`);
-      const most = MAX_PAGE_BYTES + (name === "series" ? MAX_CHART_BYTES : 0);
-      assert.ok(files.length > 3 && bytes <= most, `${name} loads ${bytes} bytes`);
+      assert.ok(files.length > 3 && bytes <= MAX_BYTES[name], `${name} loads ${bytes} bytes`);
     }
+    assert.deepEqual([...uncounted], []);
   }, NOT_FOUND));
-
-test("all files together are small", async (t) => {
-  const entries = await readdir(WEB, { recursive: true, withFileTypes: true });
-  const files = entries.filter((entry) => entry.isFile());
-  const contents = files.map((file) => readFile(`${file.path}/${file.name}`));
-  const bytes = gzippedBytes(await Promise.all(contents));
-  t.diagnostic(`${bytes} bytes in ${files.length} files`);
-  assert.ok(bytes <= MAX_BYTES, `${bytes} bytes`);
-});
 
 const gzippedBytes = (files) => files.reduce((sum, file) => sum + gzipSync(file).length, 0);
