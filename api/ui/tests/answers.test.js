@@ -29,7 +29,8 @@ const SPANS = encodeURIComponent(
   "{ status = error } | by(kind) | count() > 0 | select(statusMessage)",
 );
 const SERIES = encodeURIComponent("{ status = error } | rate() by (name)");
-/** The path of each request, with the file and the name of its response type. */
+const KEEP_ALL = "policies: [{name: all, type: always_sample}]";
+/** The path of each request, the file and the name of its response type, and the body of a POST. */
 const ANSWERS = [
   [`/v1/traces/${id}/outline`, "lib/types.js", "TraceOutline"],
   [`/v1/traces/${job.traceId}/outline`, "lib/types.js", "TraceOutline"],
@@ -45,7 +46,11 @@ const ANSWERS = [
   [`/v1/query/series?q=${SERIES}&last=5m&step=1m`, "lib/types.js", "SeriesAnswer"],
   ["/v1/traces/distribution?last=15m", "lib/types.js", "Distribution"],
   ["/v1/traces/differences?last=15m", "lib/types.js", "Differences"],
-  ["/v1/sampling/outcomes", "sampling/main.js", "Outcomes"],
+  ["/v1/sampling/outcomes", "sampling/outcomes.js", "Outcomes"],
+  ["/v1/sampling/try", "sampling/result.js", "DryRun", { yaml: KEEP_ALL }],
+  ["/v1/admin/policy", "sampling/apply.js", "Policy"],
+  ["/v1/cost", "sampling/cost.js", "Cost"],
+  ["/v1/cost?by=key", "sampling/cost.js", "Cost"],
   ["/v1/session", "lib/session.js", "Session"],
   ["/v1/tenant", "limits/main.js", "Tenant"],
   ["/v1/cluster", "cluster/health.js", "Cluster"],
@@ -65,8 +70,10 @@ function literal(value) {
 
 test("what the program answers is what the pages expect", async () => {
   const parts = await Promise.all(
-    ANSWERS.map(async ([path, file, type], at) => {
-      const answer = await fetch(`${stage.programs[0].url}${path}`);
+    ANSWERS.map(async ([path, file, type, body], at) => {
+      const headers = { "Content-Type": "application/json" };
+      const post = body && { method: "POST", headers, body: JSON.stringify(body) };
+      const answer = await fetch(`${stage.programs[0].url}${path}`, post);
       const sample = literal(await answer.json());
       const expected = `import(${JSON.stringify(join(UI, "web", file))}).${type}`;
       // Assigning through a variable allows additional fields, which no page reads.

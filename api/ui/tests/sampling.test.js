@@ -18,7 +18,7 @@ test("a dropped trace can be kept, and the page of the policies counts it", () =
     await page.goto(`/trace/${paid.traceId}`);
     await page.getByText(/^Still open/).waitFor();
     // The page refreshes by itself.
-    await page.getByText("Dropped: no policy keeps it").waitFor();
+    await page.getByText("Dropped: no policy kept it").waitFor();
 
     await page.goto("/policies");
     const row = (name) =>

@@ -15,6 +15,11 @@ export class Refusal extends Error {
   }
 }
 
+/**
+ * @template Answer
+ * @typedef {RequestInit & { read?: (response: Response) => Promise<Answer> }} Options `read` is for other formats than JSON
+ */
+
 // Errors that a login mends.
 const LOGIN_CODES = new Set(["token_required", "unknown_token", "expired_token"]);
 
@@ -33,14 +38,14 @@ export function holdRequests(until) {
  * Asks for data of the page's tenant, and leads to the login if that is needed.
  * @template Answer
  * @param {string} path from `address`
- * @param {{ signal?: AbortSignal, method?: string }} [options]
+ * @param {Options<Answer>} [options]
  * @returns {Promise<Answer>}
  */
 export async function ask(path, options = {}) {
   await held;
   const tenant = parameters().get("tenant");
-  /** @type {Record<string, string>} */
-  const headers = tenant ? { "X-Scope-OrgID": tenant } : {};
+  const headers = new Headers(options.headers);
+  if (tenant) headers.set("X-Scope-OrgID", tenant);
   try {
     return await request(path, { ...options, headers });
   } catch (error) {
@@ -52,13 +57,13 @@ export async function ask(path, options = {}) {
 /**
  * @template Answer
  * @param {string} path
- * @param {RequestInit} [options]
+ * @param {Options<Answer>} [options]
  * @returns {Promise<Answer>}
  */
 export async function request(path, options = {}) {
   for (let tries = 1; ; tries += 1) {
     const response = await send(path, options);
-    if (response.ok) return response.json();
+    if (response.ok) return options.read ? options.read(response) : response.json();
     const detail = await refusal(response);
     if (!detail.retryAfterMs || tries === MAX_TRIES) throw new Refusal(response.status, detail);
     await pause(detail.retryAfterMs, options.signal ?? undefined);
