@@ -210,7 +210,13 @@ pub const DRY_RUN_STEP_WORK: usize = 1 << 20;
 pub const DRY_RUN_FRAME_WORK: usize = 2_048;
 /// The work of a tick for each entry, in the same unit.
 pub const DRY_RUN_ENTRY_WORK: usize = 16;
-/// Milliseconds after which a replay looks again whether exports still wait for memory.
+/// Use of the credit pool, in percent, above which dry runs are given up. It is below [`PRESSURE_RELEASE_PERCENT`], so
+/// that their memory never causes a live trace to be decided early.
+pub const DRY_RUN_CREDIT_PERCENT: u64 = 70;
+/// Undecided traces, in percent of the compared ones, above which the window ends `decision.max_age` ago: the daily
+/// figures would be too low by as much.
+pub const DRY_RUN_UNDECIDED_PERCENT: u64 = 5;
+/// Milliseconds for which a replay pauses when exports wait for memory. It is given up if they still do.
 pub const DRY_RUN_PAUSE_MS: u64 = 20;
 /// Most dry runs on a node. One replays; the others wait for their turn, or for other nodes.
 pub const MAX_DRY_RUNS: usize = 8;

@@ -15,7 +15,9 @@ use spandrel_runtime::wire::dry_run_reply::Body as Reply;
 
 use super::message::decode_tally;
 use super::parts::{Part, Parts, Peers};
-use crate::limits::{DRY_RUN_SETTLE_MS, DRY_RUN_TIMEOUT_MS, MAX_DRY_RUN_OPERATION_KEYS};
+use crate::limits::{
+    DRY_RUN_SETTLE_MS, DRY_RUN_TIMEOUT_MS, DRY_RUN_UNDECIDED_PERCENT, MAX_DRY_RUN_OPERATION_KEYS,
+};
 
 /// The port for dry runs of a node.
 pub(crate) struct DryRunPort(pub(crate) Peers);
@@ -70,6 +72,23 @@ async fn run(
         ));
     }
     let mut answer = merge(&mut parts, from, to).await?;
+    // Traces without a root wait for `max_age`.
+    let max_age = peers
+        .shared
+        .settings
+        .load()
+        .current()
+        .set()
+        .decision_max_age_ms();
+    let decided = until.minus((max_age + DRY_RUN_SETTLE_MS) * UnixNanos::PER_MILLI);
+    let tolerated = answer
+        .tally
+        .traces
+        .saturating_mul(DRY_RUN_UNDECIDED_PERCENT)
+        / 100;
+    if answer.tally.undecided > tolerated && from < decided && decided < to {
+        answer = merge(&mut parts, from, decided).await?;
+    }
     (answer.begins_late, answer.ends_early) = (from > wanted, is_cut);
     progress(1.0);
     Ok(answer)

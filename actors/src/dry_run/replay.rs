@@ -14,8 +14,8 @@ use spandrel_storage::journal::{Frame, FrameId, JournalError, RecordKind};
 use super::coverage::{complete_since, stored_sample};
 use super::message::Failure;
 use crate::limits::{
-    DRY_RUN_CREDIT_SHARE, DRY_RUN_ENTRY_WORK, DRY_RUN_FRAME_WORK, DRY_RUN_STEP_WORK,
-    DRY_RUN_WARM_UP_MS, MAX_DRY_RUN_SPANS,
+    DRY_RUN_CREDIT_PERCENT, DRY_RUN_CREDIT_SHARE, DRY_RUN_ENTRY_WORK, DRY_RUN_FRAME_WORK,
+    DRY_RUN_STEP_WORK, DRY_RUN_WARM_UP_MS, MAX_DRY_RUN_SPANS,
 };
 
 /// A node's part of a dry run.
@@ -76,7 +76,8 @@ impl Replay {
     ) -> Result<Self, Failure> {
         let tried = PolicySet::parse(&task.yaml, 0).map_err(Failure::other)?;
         let fixed_bytes = tried.memory_bytes();
-        let credit = shared.scans.pool.try_take(fixed_bytes);
+        let mut credit = shared.scans.pool.try_take(0).ok_or(Failure::Pressure)?;
+        grow(&shared, &mut credit, fixed_bytes)?;
         let warm = task.from.minus(DRY_RUN_WARM_UP_MS * UnixNanos::PER_MILLI);
         let since = complete_since(&shared, &task.tenant, &task.shards, recovery_window_nanos);
         let start = warm.max(since).min(task.from);
@@ -113,7 +114,7 @@ impl Replay {
                 lacks_frames: shared.storage.journal.complete_since() > task.from,
                 ..Inspected::default()
             },
-            credit: credit.ok_or(Failure::Pressure)?,
+            credit,
             fixed_bytes,
             shared,
         })
@@ -245,9 +246,7 @@ impl Replay {
     fn cover(&mut self, more: usize) -> Result<u64, Failure> {
         let needed = self.fixed_bytes + self.run.memory_bytes() + more as u64;
         let lacking = needed.saturating_sub(self.credit.bytes());
-        if lacking > 0 && !self.credit.try_grow(lacking) {
-            return Err(Failure::Pressure);
-        }
+        grow(&self.shared, &mut self.credit, lacking)?;
         Ok(needed)
     }
 
@@ -264,9 +263,7 @@ impl Replay {
         let needed = comparison.memory_bytes();
         self.credit.shrink_to(needed);
         let lacking = needed - self.credit.bytes();
-        if lacking > 0 && !self.credit.try_grow(lacking) {
-            return Err(Failure::Pressure);
-        }
+        grow(&self.shared, &mut self.credit, lacking)?;
         Ok(Replayed {
             comparison,
             tenant: self.tenant,
@@ -287,4 +284,15 @@ impl Replayed {
             ..self.comparison.tally(&(self.from..to))
         }
     }
+}
+
+/// Whether the node could give so many more bytes to a dry run, and still be well away from deciding live traces early.
+pub(super) fn has_room(shared: &Shared, more: u64) -> bool {
+    let most = shared.pool.capacity() / 100 * DRY_RUN_CREDIT_PERCENT;
+    shared.pressure.level() == 0 && shared.pool.used().saturating_add(more) <= most
+}
+
+fn grow(shared: &Shared, credit: &mut Credit, more: u64) -> Result<(), Failure> {
+    let has_grown = more == 0 || (has_room(shared, more) && credit.try_grow(more));
+    has_grown.then_some(()).ok_or(Failure::Pressure)
 }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::coverage::complete_since;
 use super::message::{Failure, encode_tally};
-use super::replay::{Replay, Replayed, Task};
+use super::replay::{Replay, Replayed, Task, has_room};
 use crate::limits::{
     DRY_RUN_LEASE_MS, DRY_RUN_PAUSE_MS, DRY_RUN_POLL_MS, MAX_DRY_RUN_OPERATION_KEYS, MAX_DRY_RUNS,
     MAX_TENANT_DRY_RUNS,
@@ -158,7 +158,7 @@ impl Server {
     }
 
     /// Replays, and keeps the result, for as long as the coordinator wants it.
-    async fn hold(&self, id: u64, run: &Run, task: Task) {
+    async fn hold(&self, id: u64, run: &Arc<Run>, task: Task) {
         let wanted = Box::pin(async {
             let lease = Duration::from_millis(DRY_RUN_LEASE_MS);
             while timeout(lease, run.called.notified()).await.is_ok()
@@ -170,9 +170,26 @@ impl Server {
         {
             let state = ended.unwrap_or_else(|failure| Reply::Failure(failure.encode()));
             run.state.send_replace(state);
-            wanted.await;
+            if let Either::Left(((), wanted)) = select(Box::pin(self.shortage()), wanted).await {
+                let failure = Reply::Failure(Failure::Pressure.encode());
+                run.state.send_replace(failure);
+                // A report may hold the lock for a moment.
+                let run = Arc::clone(run);
+                self.shared
+                    .env
+                    .block(move || *run.result.lock() = None)
+                    .await;
+                wanted.await;
+            }
         }
         self.runs.lock().remove(&id);
+    }
+
+    /// Waits until the node needs the memory of its dry runs.
+    async fn shortage(&self) {
+        while has_room(&self.shared, 0) {
+            sleep(Duration::from_millis(DRY_RUN_POLL_MS)).await;
+        }
     }
 
     async fn replay(&self, run: &Run, task: Task) -> Result<Reply, Failure> {
@@ -195,18 +212,18 @@ impl Server {
         Ok(Reply::Replayed(wire::DryRunReplayed { until, is_cut }))
     }
 
-    /// Runs a step on a blocking thread, in turn with the scans of queries. It waits while exports wait for memory. If
+    /// Runs a step on a blocking thread, in turn with the scans of queries. It gives up if exports wait for memory. If
     /// records were committed meanwhile, it then rests for as long as it has worked, so ingest keeps most of even one core.
     async fn in_turn<T: Send + 'static>(
         &self,
         run: &Run,
         step: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let (shared, pause) = (&self.shared, Duration::from_millis(DRY_RUN_PAUSE_MS));
-        while shared.pressure.level() == 0 && shared.pool.waiting() > 0 {
-            sleep(pause).await;
+        let shared = &self.shared;
+        if shared.pool.waiting() > 0 {
+            sleep(Duration::from_millis(DRY_RUN_PAUSE_MS)).await;
         }
-        if shared.pressure.level() > 0 {
+        if shared.pool.waiting() > 0 || !has_room(shared, 0) {
             return Err(Failure::Pressure);
         }
         let place = shared.scans.place(&run.tenant).await;
@@ -245,9 +262,11 @@ impl Server {
         read: impl FnOnce(&mut Replayed) -> Reply + Send + 'static,
     ) -> Result<Reply, Failure> {
         let run = self.run(id)?;
+        let state = run.state.subscribe();
         let read = move || run.result.lock().as_mut().map(read);
         let reply = self.shared.block(Stage::DryRun, read).await;
-        reply.ok_or_else(|| Failure::other("its replay has not ended"))
+        // Without a result, the state says why.
+        Ok(reply.unwrap_or_else(|| state.borrow().clone()))
     }
 
     async fn report(&self, id: u64, to: UnixNanos) -> Result<Reply, Failure> {

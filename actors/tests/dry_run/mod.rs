@@ -322,3 +322,26 @@ async fn the_budget_of_the_tenant_applies() {
     assert_eq!(tally.tried.traces + tally.over_budget, 600);
     node.node.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_window_ends_before_the_traces_that_wait_for_their_root() {
+    let policy = format!("decision: {{idle: 1s, max_age: 10s}}\n{ERRORS_ONLY}");
+    let (_cluster, node) = alone(&policy).await;
+    for trace in 0..30 {
+        send(
+            &node,
+            &TenantId::default(),
+            [span(trace, 2, "query", "plain")],
+        )
+        .await;
+        pass(1).await;
+    }
+    let answer = try_file(&node, &policy).await;
+    let seconds = answer.receipt.to.since(answer.receipt.from) / 1_000_000_000;
+    assert_eq!(answer.tally.undecided, 0);
+    assert!(
+        seconds >= 18 && answer.tally.traces.abs_diff(seconds) <= 1,
+        "{answer:?}"
+    );
+    node.node.stop().await;
+}

@@ -49,7 +49,7 @@ async fn a_run_shows_progress_and_returns_its_credit_also_when_it_is_abandoned()
     assert_eq!(answer.tally.traces, 500);
     let (progress, credit): (Vec<f64>, Vec<u64>) = seen.lock().iter().copied().unzip();
     assert!(progress.is_sorted() && progress.iter().any(|done| (0.1..0.9).contains(done)));
-    assert!(credit.iter().any(|bytes| *bytes > 400_000), "{credit:?}");
+    assert!(credit.iter().any(|bytes| *bytes > 650_000), "{credit:?}");
     sleep(Duration::from_millis(10)).await;
     assert_eq!(credit_in_use(&node), 0);
 

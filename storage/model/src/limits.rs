@@ -181,6 +181,8 @@ pub const MAX_REGEX_BYTES: usize = 256 * 1_024;
 pub const MAX_REGEX_DEPTH: u32 = 50;
 /// Shortest wait before a decision, in milliseconds: the spans of one trace do not arrive closer together.
 pub const MIN_DECISION_MS: u64 = 10;
+/// Bytes of the keys that a `dynamic` policy or the budgets know, for which a dry run takes credit.
+pub const KEY_TABLE_BYTES: usize = 256 * 1_024;
 /// Examples that a dry run gives of the traces that would be gained or lost: enough to open a few.
 pub const DRY_RUN_EXAMPLES: usize = 10;
 /// Most operations that a dry run lists as lost: with the longest names they take 200 KiB.

@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::{IntoResponse, Response};
-use futures_util::stream::{self, StreamExt};
+use futures_util::stream::{self, PollNext, StreamExt};
 use spandrel_model::amount::parse_period;
 use spandrel_model::settings::{ClusterSetting, PolicyFile, invalid};
 use spandrel_model::tenancy::Permit;
@@ -81,7 +81,8 @@ fn lines(native: Native, trial: Trial) -> Response {
             Err(error) => DryRunLine::Error(ApiError::from(error).detail),
         }
     });
-    let lines = stream::select(ReceiverStream::new(progress), last);
+    let progress_first = |(): &mut ()| PollNext::Left;
+    let lines = stream::select_with_strategy(ReceiverStream::new(progress), last, progress_first);
     let lines = lines.scan(false, |has_ended, line| {
         let is_last = !matches!(line, DryRunLine::Progress(_));
         ready((!std::mem::replace(has_ended, is_last)).then_some(line))

@@ -100,6 +100,8 @@ impl Trial {
 
     fn window_notes(&self, answer: &DryRunAnswer) -> Vec<String> {
         let is_empty = answer.receipt.from >= answer.receipt.to;
+        let length = Duration::from_nanos(answer.receipt.to.since(answer.receipt.from));
+        let is_explained = is_empty || answer.begins_late || answer.ends_early;
         let notes = [
             (
                 !answer.receipt.complete,
@@ -120,6 +122,14 @@ impl Trial {
             (
                 answer.ends_early,
                 "The window ends early, because a node has replayed as much as it may; a shorter period shows newer traces.",
+            ),
+            (
+                !is_explained && length + Duration::from_secs(1) < self.request.last,
+                "The window ends early, because many newer traces are not decided yet.",
+            ),
+            (
+                self.has_rate_limits,
+                "Rate limits start afresh, so even an unchanged one loses some traces and gains others.",
             ),
             (
                 self.has_rate_limits && !self.request.may_read_all,
@@ -143,7 +153,10 @@ impl Trial {
             ),
             (tally.linked, linked),
             (tally.promoted, "promoted, and left out"),
-            (tally.undecided, "not decided yet, and left out"),
+            (
+                tally.undecided,
+                "not decided yet, and left out, which makes the daily figures too low",
+            ),
             (
                 tally.of_earlier_policy,
                 "decided by an earlier version of the policy than the one in force",

@@ -10,7 +10,7 @@ use super::PolicySet;
 use super::decide::leaf::{LeafTest, ValueTest};
 use crate::error::PortError;
 use crate::ids::{TenantId, TraceId, UnixNanos};
-use crate::limits::{DRY_RUN_EXAMPLES, MAX_REGEX_BYTES};
+use crate::limits::{DRY_RUN_EXAMPLES, KEY_TABLE_BYTES, MAX_REGEX_BYTES};
 use crate::search::Receipt;
 
 /// Replays the journals of the cluster under another policy.
@@ -232,7 +232,8 @@ impl PolicySet {
         names.take_while(|name| !name.is_empty())
     }
 
-    /// A generous estimate of its memory in bytes. Regular expressions take the most; a filter counts as one.
+    /// A generous estimate of its memory in bytes, with its limiters and that of the budgets. A filter counts as one
+    /// regular expression, and each limiter as a `dynamic` one.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let patterns = self.leaves().iter().map(|leaf| match &leaf.test {
@@ -243,6 +244,7 @@ impl PolicySet {
             LeafTest::Filter(..) => 1,
             _ => 0,
         });
-        (patterns.sum::<usize>() * MAX_REGEX_BYTES + 4 * self.yaml().len()) as u64
+        let tables = (self.limiters().len() + 1) * KEY_TABLE_BYTES;
+        (patterns.sum::<usize>() * MAX_REGEX_BYTES + tables + 4 * self.yaml().len()) as u64
     }
 }
