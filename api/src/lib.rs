@@ -1,6 +1,6 @@
 //! The protocols of Spandrel's clients: OTLP by gRPC and HTTP, the native HTTP and gRPC API with the web interface,
-//! Tempo's query API, and Jaeger's remote sampling and dependencies; and [`client`], a typed client. docs/api.md
-//! describes them for users.
+//! the query APIs of Tempo and Jaeger, Jaeger's remote sampling and Zipkin's spans; and [`client`], a typed client.
+//! docs/api.md describes them for users.
 //!
 //! **Order.** `serve` puts the protocols (`otlp`, `native`, `grpc`, `tempo`, `jaeger`, `mcp`) on the listeners of `server`. No
 //! protocol imports another, and `server` imports none. `analysis` computes answers from the ports without HTTP. Below
@@ -14,8 +14,8 @@
 //! others.
 //!
 //! An export passes `server/connection` (bounds on connections, headers and streams), `otlp/body` (credit),
-//! `otlp/decompress` and, if it is JSON, `wire/otlp_json`, which writes protobuf while it reads. gRPC messages are framed
-//! and never decoded. [`limits`] has every bound. `server/error` has the only mapping of errors to HTTP and gRPC.
+//! `otlp/decompress` and, if it is JSON, `wire/otlp_json` or `wire/zipkin`, which write protobuf while they read. gRPC
+//! messages are framed and never decoded. [`limits`] has every bound. `server/error` has the only mapping of errors to HTTP and gRPC.
 //!
 //! `tests/api` runs the whole crate over loopback sockets with fakes behind the ports; its OTLP client is tonic's.
 

@@ -155,6 +155,23 @@ pub const COLD_FLOW_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
 pub const MAP_SWEEPS: usize = 7;
 /// Milliseconds that Jaeger's dependencies look back by default: a day, as in Jaeger.
 pub const DEFAULT_DEPENDENCIES_LOOKBACK_MS: u64 = 24 * 3_600 * 1_000;
+/// Milliseconds that a search through Jaeger's API may take with its traces. Grafana gives up after 30 s.
+pub const JAEGER_TIMEOUT_MS: u64 = 25_000;
+/// Milliseconds that a search for summaries may take. Jaeger UI gives up after 10 s, and would show no partial answer.
+pub const JAEGER_SUMMARIES_TIMEOUT_MS: u64 = 9_000;
+/// Percent of either time that finding the traces may take. The rest is left for reading them.
+pub const JAEGER_FINDING_PERCENT: u32 = 70;
+/// Nanoseconds that such a search looks back by default: two days, as in Jaeger.
+pub const DEFAULT_JAEGER_LOOKBACK_NANOS: u64 = 2 * 24 * 3_600 * 1_000_000_000;
+/// Traces of such a search by default, as in Jaeger.
+pub const DEFAULT_JAEGER_TRACES: usize = 100;
+/// Most traces of such a search, each of which is fetched: the most that the form of Jaeger UI allows.
+pub const MAX_JAEGER_TRACES: usize = 1_500;
+/// Bytes of a trace that are held while Jaeger's form of it is sent: about one piece. A larger trace is fetched twice.
+pub const JAEGER_HELD_TRACE_BYTES: usize = 1 << 20;
+/// Bytes of the distinct resources of a trace, with their JSON, that are held for the `processes` after its spans: some
+/// thousand pods.
+pub const MAX_JAEGER_PROCESSES_BYTES: usize = 4 << 20;
 
 /// Milliseconds that a query through Tempo's API may take. Grafana gives up after 30 s, and would show no partial answer.
 pub const TEMPO_TIMEOUT_MS: u64 = 25_000;

@@ -144,12 +144,12 @@ pub fn serve(
 pub fn native_rights() -> Vec<(&'static str, Right)> {
     let others = tempo::routes()
         .merge(grpc::routes(AnalysisSlots::default(), FlowSlots::default()))
-        .merge(jaeger::dependencies::routes())
         .merge(jaeger::sampling::routes());
     [
         native::routes().rights(),
         others.rights(),
         mcp::routes().rights(),
+        jaeger::routes().rights(),
     ]
     .concat()
 }
@@ -213,7 +213,7 @@ async fn queries(
     });
     let http = http.merge(agents);
     let over_ports = |routes: Routes<_>| routes.into_router(&guard).with_state(Arc::clone(ports));
-    let foreign = over_ports(tempo::routes().merge(jaeger::dependencies::routes()));
+    let foreign = over_ports(tempo::routes()).merge(jaeger::router(ports, slots.clone(), &guard));
     let http = native::with_fallbacks(http.merge(foreign), native);
     let http = with_grpc(http, QUERY_SERVICE, proto::DESCRIPTORS).await?;
     Ok(http

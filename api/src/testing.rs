@@ -3,6 +3,7 @@
 pub use crate::input::oracle::check_query_parameters;
 pub use crate::otlp::decompress_oracle::check_decompression;
 pub use crate::wire::otlp_json::oracle::check_otlp_json;
+pub use crate::wire::zipkin::oracle::check_zipkin_json;
 
 #[cfg(test)]
 mod tests {
@@ -20,6 +21,7 @@ mod tests {
         };
         check_seeds("decompress", check_decompression);
         check_seeds("otlp_json", check_otlp_json);
+        check_seeds("zipkin_json", check_zipkin_json);
         check_seeds("query_parameters", |seed| {
             check_query_parameters(&String::from_utf8_lossy(seed))
         });

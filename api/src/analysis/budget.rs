@@ -22,7 +22,7 @@ impl Budget {
     }
 
     /// A share of the remaining time.
-    pub(super) fn share(self, percent: u32) -> Self {
+    pub(crate) fn share(self, percent: u32) -> Self {
         let left = self.deadline.saturating_duration_since(Instant::now());
         Self {
             deadline: Instant::now() + left * percent / 100,
@@ -34,7 +34,7 @@ impl Budget {
         self.share(50)
     }
 
-    pub(super) fn deadline(self) -> Instant {
+    pub(crate) fn deadline(self) -> Instant {
         self.deadline
     }
 

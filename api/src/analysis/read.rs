@@ -48,6 +48,17 @@ pub(crate) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
     }
 }
 
+/// The message of a partial trace; `None` for a whole one.
+pub(crate) fn what_lacks(complete: bool, cut_by: &[String]) -> Option<String> {
+    let unanswered = "some nodes that may hold spans of this trace did not answer";
+    let cuts = cut_by
+        .iter()
+        .map(|limit| format!("spans were rejected because the trace reached the limit {limit}"));
+    let unanswered = (!complete).then(|| unanswered.to_owned());
+    let reasons: Vec<String> = unanswered.into_iter().chain(cuts).collect();
+    (!reasons.is_empty()).then(|| reasons.join("; "))
+}
+
 /// Reads traces and calls `work` with the spans and the index of each, off the network threads. Returns the results up
 /// to the deadline.
 ///

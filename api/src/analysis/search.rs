@@ -13,7 +13,7 @@ use super::slowest::slowest;
 use super::survey::Selection;
 use crate::input::query::{SearchOrder, next_cursor};
 use crate::input::time::now;
-use crate::limits::DEFAULT_QUERY_TIMEOUT_MS;
+use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, MAX_NAMED_REASONS};
 
 /// A page of results.
 pub(crate) struct ResultPage {
@@ -99,6 +99,24 @@ pub(crate) async fn names(
     let mut answer = in_time(DEFAULT_QUERY_TIMEOUT_MS, query.names(request)).await?;
     answer.receipt = up_to_now(answer.receipt);
     Ok(answer)
+}
+
+/// A sentence about the data that was not read, for protocols without a receipt.
+pub(crate) fn unread(receipt: &Receipt) -> Option<String> {
+    if receipt.complete {
+        return None;
+    }
+    let parts = receipt.missing.iter();
+    let mut reasons: Vec<String> = parts
+        .map(|part| format!("node {}: {}", part.node.0, part.reason))
+        .collect();
+    reasons.sort();
+    reasons.dedup();
+    reasons.truncate(MAX_NAMED_REASONS);
+    if reasons.is_empty() {
+        reasons.push("the time ran out".to_owned());
+    }
+    Some(format!("some data was not read ({})", reasons.join("; ")))
 }
 
 /// The receipt as the client sees it: its range ends now, even if the search covered later times.

@@ -6,6 +6,7 @@ pub(crate) mod cursor;
 pub(crate) mod doctor;
 pub(crate) mod error;
 pub(crate) mod flow;
+pub(crate) mod jaeger;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod oracle;
 pub(crate) mod parameters;

@@ -19,6 +19,7 @@ use spandrel_model::traceql;
 use crate::input::conditions::Conditions;
 use crate::input::cursor::PageCursor;
 use crate::input::error::InputError;
+use crate::input::jaeger::{JaegerSearch, V1, V3};
 use crate::input::parameters::Parameters;
 use crate::input::query::{NamesInput, SearchInput, SearchOrder, next_cursor};
 use crate::input::series::SeriesInput;
@@ -45,6 +46,13 @@ pub(crate) fn check_query(query: &str) {
     if let Some(search) = accepted(search(query)) {
         check_search(&search);
         check_continued(&search);
+    }
+    for names in [&V1, &V3] {
+        let read = |mut given| JaegerSearch::from_parameters(&mut given, names, NOW);
+        if let Some(search) = accepted(Parameters::parse(Some(query)).and_then(read)) {
+            assert!(search.filter.from < search.filter.to && search.limit > 0);
+            check_printed(&Statement::Search(search.filter.query));
+        }
     }
     if let Some(series) = accepted(series(query)) {
         assert!(series.steps.is_valid() && series.exemplars <= MAX_EXEMPLARS);

@@ -9,7 +9,7 @@ use spandrel_model::predicate::{Check, Comparison, Number, NumberCondition, Pred
 use spandrel_model::query::{Field, Pattern};
 
 /// The kinds that a search can name.
-pub(super) const KINDS: [SpanKind; 5] = [
+pub(crate) const KINDS: [SpanKind; 5] = [
     SpanKind::Internal,
     SpanKind::Server,
     SpanKind::Client,
@@ -203,7 +203,7 @@ pub(super) fn attribute(key: &str, operator: Operator, value: &str) -> Result<Pr
 }
 
 /// The condition on a property of the span that Jaeger and Zipkin show as an attribute with this key.
-fn property(key: &str, value: &str, pattern: Option<&Pattern>) -> Option<Predicate> {
+pub(super) fn property(key: &str, value: &str, pattern: Option<&Pattern>) -> Option<Predicate> {
     let is = |word: &str| value.eq_ignore_ascii_case(word);
     let failed = || Predicate::from(Test::Status(StatusCode::Error));
     let test = match key {

@@ -1,41 +1,23 @@
 //! `GET /jaeger/api/dependencies`: the map in the form of Jaeger's query API.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use axum::Json;
-use axum::extract::State;
-use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::response::Response;
 use serde::Serialize;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::services::{MapAnswer, MapEdge, NodeType};
-use spandrel_model::tenancy::Right;
 
+use super::answer::{Lacks, V1Error, envelope};
+use super::question::Question;
 use crate::analysis::services;
 use crate::input::parameters::Parameters;
 use crate::input::query::RangeInput;
 use crate::input::services::MapInput;
 use crate::input::time::format_second;
-use crate::limits::{DEFAULT_DEPENDENCIES_LOOKBACK_MS, DEFAULT_RETRY_MS};
-use crate::server::access::Routes;
-use crate::server::error::ApiError;
-use crate::server::ports::Ports;
-use crate::server::tenant;
+use crate::limits::DEFAULT_DEPENDENCIES_LOOKBACK_MS;
 
 const NANOS_PER_MS: u64 = 1_000_000;
-
-/// The body of every answer of Jaeger's query API. It may have both data and errors.
-#[derive(Default, Serialize)]
-struct Envelope {
-    data: Option<Vec<Dependency>>,
-    total: usize,
-    limit: usize,
-    offset: usize,
-    errors: Option<Vec<Fault>>,
-}
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -45,40 +27,13 @@ struct Dependency {
     call_count: u64,
 }
 
-#[derive(Serialize)]
-struct Fault {
-    /// The status of a failed request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    code: Option<u16>,
-    msg: String,
-}
-
-pub(crate) fn routes() -> Routes<Arc<Ports>> {
-    let handler = async |State(ports): State<Arc<Ports>>, request: Parts| {
-        let answer = dependencies(&ports, &request).await;
-        answer.map(Json).map_err(refusal)
-    };
-    Routes::new().add(Right::Read, "/jaeger/api/dependencies", get(handler))
-}
-
-async fn dependencies(ports: &Ports, request: &Parts) -> Result<Envelope, ApiError> {
-    let tenant = tenant::from_headers(ports.ingest.as_ref(), &request.headers)?;
-    let input = input(Parameters::parse(request.uri.query())?)?;
-    let map = services::map(ports.query.as_ref(), tenant, input).await?;
-    let lacks = lacks(&map);
+pub(super) async fn dependencies(question: Question<V1Error>) -> Result<Response, V1Error> {
+    let (source, input) = (question.source, input(question.parameters)?);
+    let map = services::map(source.query.as_ref(), source.tenant, input).await?;
+    let lacks = Lacks::from_iter(lacks(&map));
     let data = between_names(map.edges);
-    if let Some(lack) = lacks.first().filter(|_| data.is_empty()) {
-        // Jaeger's page ignores errors beside data, and would say that there are no dependencies.
-        let message = format!("no dependency was found, but {lack}");
-        return Err(PortError::unavailable("incomplete", message, DEFAULT_RETRY_MS).into());
-    }
-    let faults = lacks.into_iter().map(|msg| Fault { code: None, msg });
-    Ok(Envelope {
-        total: data.len(),
-        data: Some(data),
-        errors: Some(Vec::from_iter(faults)).filter(|faults| !faults.is_empty()),
-        ..Envelope::default()
-    })
+    lacks.refuse_if(data.is_empty(), "dependency")?;
+    Ok(envelope(&data, &lacks))
 }
 
 fn input(mut parameters: Parameters) -> Result<MapInput, PortError> {
@@ -141,19 +96,4 @@ fn lacks(map: &MapAnswer) -> Vec<String> {
         lacks.push("only the busiest dependencies are listed".to_owned());
     }
     lacks
-}
-
-fn refusal(error: ApiError) -> Response {
-    let retry_after = error
-        .retry_after()
-        .map(|it| [(http::header::RETRY_AFTER, it)]);
-    let fault = Fault {
-        code: Some(error.status.as_u16()),
-        msg: error.detail.message,
-    };
-    let envelope = Envelope {
-        errors: Some(vec![fault]),
-        ..Envelope::default()
-    };
-    (error.status, retry_after, Json(envelope)).into_response()
 }

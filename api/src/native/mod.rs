@@ -247,8 +247,8 @@ async fn no_such_route(
         return page;
     }
     let mut error = nothing_at(&uri);
-    if uri.path().starts_with("/opentelemetry.proto.collector.") {
-        let advice = "this port takes no spans: OTLP goes to the ports 4317 and 4318 by default";
+    if uri.path().starts_with("/opentelemetry.proto.collector.") || uri.path() == "/api/v2/spans" {
+        let advice = "this port takes no spans: Zipkin's JSON or OTLP goes to the ports 4317 and 4318 by default";
         advice.clone_into(&mut error.detail.message);
     }
     error.answer(&headers)

@@ -1,4 +1,6 @@
 //! OTLP/HTTP: `POST /v1/traces` in protobuf or JSON. The response has the encoding of the request.
+//!
+//! Zipkin's `POST /api/v2/spans` is a third format of the same export, so that it is admitted and acknowledged alike.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,18 +34,28 @@ use crate::server::access::{Guard, Routes};
 use crate::server::error::ApiError;
 use crate::server::telemetry::{Observed, received, refused};
 use crate::server::tenant;
-use crate::wire::otlp_json::{TranscodeError, to_utf8, transcode_request};
-
-const API: &str = "otlp_http";
+use crate::wire::otlp_json::{TranscodeError, Transcoded, to_utf8, transcode_request};
+use crate::wire::zipkin::transcode_spans;
 
 /// The encoding of request and response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Format {
     Protobuf,
     Json,
+    Zipkin,
 }
 
-/// The route of an export. Web pages of `cors_origins` may use it.
+impl Format {
+    /// The label `api` of the metrics.
+    fn api(self) -> &'static str {
+        match self {
+            Self::Protobuf | Self::Json => "otlp_http",
+            Self::Zipkin => "zipkin",
+        }
+    }
+}
+
+/// The routes of exports. Web pages of `cors_origins` may use them.
 pub(crate) fn router(
     exports: Exports,
     access: Arc<dyn Access>,
@@ -64,25 +76,47 @@ pub(crate) fn router(
 }
 
 pub(crate) fn routes() -> Routes<Exports> {
-    Routes::new().add(Right::Ingest, "/v1/traces", post(export).fallback(no_route))
+    Routes::new()
+        .add(Right::Ingest, "/v1/traces", post(otlp).fallback(no_route))
+        .add(
+            Right::Ingest,
+            "/api/v2/spans",
+            post(zipkin).fallback(no_route),
+        )
 }
 
-async fn export(State(exports): State<Exports>, request: Request<Body>) -> Response {
-    let observed = Observed::start(API);
+async fn otlp(State(exports): State<Exports>, request: Request<Body>) -> Response {
     let format = format_of(request.headers());
+    let advice = "the content type must be application/x-protobuf or application/json";
+    let request = format.map(|_| request).ok_or(advice);
+    export(&exports, format.unwrap_or(Format::Protobuf), request).await
+}
+
+async fn zipkin(State(exports): State<Exports>, request: Request<Body>) -> Response {
+    // Zipkin itself takes a body without a type, but any web page could send that without a preflight.
+    let is_json = format_of(request.headers()) == Some(Format::Json);
+    let advice = "Zipkin's spans are taken as JSON v2 with the content type application/json, not as protobuf or \
+                  Thrift: set the reporter's encoding to JSON";
+    let request = is_json.then_some(request).ok_or(advice);
+    export(&exports, Format::Zipkin, request).await
+}
+
+/// Answers an export. In place of a request with a wrong content type it gets the advice for the sender.
+async fn export(
+    exports: &Exports,
+    format: Format,
+    request: Result<Request<Body>, &str>,
+) -> Response {
+    let observed = Observed::start(format.api());
     let deadline = Duration::from_millis(DEFAULT_EXPORT_DEADLINE_MS);
-    let result = match format {
-        Some(format) => within_deadline(deadline, receive(&exports, request, format)).await,
-        None => {
-            let message = "the content type must be application/x-protobuf or application/json";
-            Err(ApiError::unsupported("content-type", message))
-        }
+    let result = match request {
+        Ok(request) => within_deadline(deadline, receive(exports, request, format)).await,
+        Err(advice) => Err(ApiError::unsupported("content-type", advice)),
     };
-    let format = format.unwrap_or(Format::Protobuf);
     let response = match result {
         Ok(outcome) => accepted(format, outcome),
         Err(error) => {
-            refused(API, &error.detail.code);
+            refused(format.api(), &error.detail.code);
             failed(format, &error)
         }
     };
@@ -141,7 +175,7 @@ async fn read(
     let body = request.into_body();
     let read = read_whole(body, announced, chunk_bytes, most_bytes, admission);
     let (wire, mut credit) = read.await?;
-    received(API, wire.len());
+    received(format.api(), wire.len());
     let used = credit.bytes();
     let expected = expected_in_memory(encoding, format, &wire, most_bytes);
     if expected > 0 {
@@ -152,7 +186,8 @@ async fn read(
         let mut budget = budget;
         let body = decompress(encoding, wire, &mut budget, most_bytes)?;
         match format {
-            Format::Json => from_json(body, budget),
+            Format::Json => from_json(body, budget, transcode_request),
+            Format::Zipkin => from_json(body, budget, transcode_spans),
             Format::Protobuf => Ok((body, budget.into_credit(), String::new())),
         }
     };
@@ -179,17 +214,26 @@ fn expected_in_memory(
     let decompressed = expected_bytes(encoding, wire, most_bytes);
     let transcoded = match format {
         Format::Protobuf => 0,
+        // Most of such a span are its tags, which are a little longer as attributes.
+        Format::Zipkin => (decompressed.max(wire.len()) / 2 * 3).max(GROWTH_STEP_BYTES),
         // Protobuf has about half the size of JSON, in a buffer that is up to half empty.
         Format::Json => (decompressed.max(wire.len()) / 4 * 3).max(GROWTH_STEP_BYTES),
     };
     decompressed + transcoded
 }
 
+/// A reader of JSON. It calls the function with the number of bytes before its output grows.
+type Transcode = fn(&[u8], &mut dyn FnMut(u64) -> bool) -> Result<Transcoded, TranscodeError>;
+
 /// Transcodes an export from JSON.
-fn from_json(body: Bytes, mut budget: Budget) -> Result<(Bytes, Credit, String), ApiError> {
+fn from_json(
+    body: Bytes,
+    mut budget: Budget,
+    transcode: Transcode,
+) -> Result<(Bytes, Credit, String), ApiError> {
     let body = to_utf8(body, &mut |more| budget.take(more).is_ok()).map_err(refusal)?;
     let before = budget.used();
-    let read = transcode_request(&body, &mut |more| budget.take(more).is_ok()).map_err(refusal)?;
+    let read = transcode(&body, &mut |more| budget.take(more).is_ok()).map_err(refusal)?;
     drop(body);
     // Keep only the credit for the protobuf form: the JSON is freed.
     budget.keep((budget.used() - before).max(read.request.len() as u64));
@@ -198,7 +242,7 @@ fn from_json(body: Bytes, mut budget: Budget) -> Result<(Bytes, Credit, String),
 
 fn refusal(error: TranscodeError) -> ApiError {
     match error {
-        TranscodeError::Invalid(_) | TranscodeError::Foreign(_) => {
+        TranscodeError::Invalid(_) | TranscodeError::Foreign(_) | TranscodeError::NoZipkin(_) => {
             ApiError::invalid("body", error.to_string())
         }
         TranscodeError::NoCredit => no_credit(),
@@ -209,7 +253,8 @@ fn accepted(format: Format, outcome: ExportOutcome) -> Response {
     let answer = response_of(outcome);
     let body = match format {
         Format::Protobuf => answer.encode_to_vec(),
-        Format::Json => match answer.partial_success {
+        Format::Json | Format::Zipkin => match answer.partial_success {
+            None if format == Format::Zipkin => Vec::new(),
             None => b"{}".to_vec(),
             Some(partial) => json!({"partialSuccess": {
                 "rejectedSpans": partial.rejected_spans.to_string(),
@@ -219,7 +264,11 @@ fn accepted(format: Format, outcome: ExportOutcome) -> Response {
             .into_bytes(),
         },
     };
-    respond(format, StatusCode::OK, body)
+    let status = match format {
+        Format::Protobuf | Format::Json => StatusCode::OK,
+        Format::Zipkin => StatusCode::ACCEPTED,
+    };
+    respond(format, status, body)
 }
 
 /// Errors are a `google.rpc.Status` in the encoding of the request (OTLP, "Failures").
@@ -227,7 +276,7 @@ fn failed(format: Format, error: &ApiError) -> Response {
     let status = error.rpc_status();
     let body = match format {
         Format::Protobuf => status.encode_to_vec(),
-        Format::Json => {
+        Format::Json | Format::Zipkin => {
             let mut body = json!({"code": status.code, "message": status.message});
             if let Some(millis) = error.detail.retry_after_ms {
                 let delay = format!("{}.{:03}s", millis / 1_000, millis % 1_000);
@@ -248,7 +297,7 @@ fn respond(format: Format, status: StatusCode, body: Vec<u8>) -> Response {
     *response.status_mut() = status;
     let content_type = HeaderValue::from_static(match format {
         Format::Protobuf => "application/x-protobuf",
-        Format::Json => "application/json",
+        Format::Json | Format::Zipkin => "application/json",
     });
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response

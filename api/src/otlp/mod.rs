@@ -1,4 +1,4 @@
-//! Receives spans by OTLP/gRPC and OTLP/HTTP.
+//! Receives spans by OTLP/gRPC and OTLP/HTTP, and in Zipkin's JSON.
 
 mod admission;
 mod body;

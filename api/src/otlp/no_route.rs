@@ -32,15 +32,20 @@ fn advice(method: &Method, path: &str) -> (StatusCode, String) {
         let advice = format!("{signal} are not stored here, only traces: set {setting}");
         return (StatusCode::NOT_FOUND, advice);
     }
-    if path == "/v1/traces" && method == Method::OPTIONS {
+    if path == "/api/v1/spans" {
+        let advice = "Zipkin's v1 is not taken: send JSON v2 to /api/v2/spans";
+        return (StatusCode::NOT_FOUND, advice.to_owned());
+    }
+    let takes_spans = ["/v1/traces", "/api/v2/spans"].contains(&path);
+    if takes_spans && method == Method::OPTIONS {
         let advice = "a web page may send traces when the node is started with --cors-origin and the page's origin";
         return (StatusCode::METHOD_NOT_ALLOWED, advice.to_owned());
     }
-    if path == "/v1/traces" {
+    if takes_spans {
         let advice = format!("{method} is not served here: send traces by POST");
         return (StatusCode::METHOD_NOT_ALLOWED, advice);
     }
-    let advice = "this port takes traces only, by OTLP/gRPC or by POST to /v1/traces; queries go to the port of the native API, 3200 by default";
+    let advice = "this port takes traces only, by OTLP/gRPC or by POST to /v1/traces, and Zipkin's by POST to /api/v2/spans; queries go to the port of the native API, 3200 by default";
     (StatusCode::NOT_FOUND, advice.to_owned())
 }
 
@@ -66,6 +71,8 @@ mod tests {
             ),
             (Method::GET, "/v1/traces", 405, "by POST"),
             (Method::OPTIONS, "/v1/traces", 405, "--cors-origin"),
+            (Method::POST, "/api/v1/spans", 404, "JSON v2"),
+            (Method::GET, "/api/v2/spans", 405, "by POST"),
             (Method::POST, "/", 404, "/v1/traces"),
             (Method::GET, "/", 404, "3200"),
         ] {

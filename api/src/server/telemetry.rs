@@ -22,7 +22,7 @@ pub fn describe_metrics() {
     ] {
         describe_counter!(name, text);
     }
-    for api in ["otlp_grpc", "otlp_http"] {
+    for api in ["otlp_grpc", "otlp_http", "zipkin"] {
         counter!("spandrel_api_received_bytes_total", "api" => api).increment(0);
     }
     describe_gauge!("spandrel_api_connections", "Open connections of clients");

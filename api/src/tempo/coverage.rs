@@ -4,7 +4,8 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::Receipt;
 
-use crate::limits::{DEFAULT_RETRY_MS, MAX_NAMED_REASONS};
+use crate::analysis::search::unread;
+use crate::limits::DEFAULT_RETRY_MS;
 use crate::wire::proto::tempo::{MetadataMetrics, SearchMetrics};
 
 /// The sum of the queries behind an answer. Each is one job.
@@ -37,20 +38,7 @@ impl Coverage {
 
     /// A sentence about the data that was not read, if there is any.
     pub(super) fn lack(&self) -> Option<String> {
-        if self.receipt.complete {
-            return None;
-        }
-        let parts = self.receipt.missing.iter();
-        let mut reasons: Vec<String> = parts
-            .map(|part| format!("node {}: {}", part.node.0, part.reason))
-            .collect();
-        reasons.sort();
-        reasons.dedup();
-        reasons.truncate(MAX_NAMED_REASONS);
-        if reasons.is_empty() {
-            reasons.push("the time ran out".to_owned());
-        }
-        Some(format!("some data was not read ({})", reasons.join("; ")))
+        unread(&self.receipt)
     }
 
     /// Refuses a partial answer that is empty: Grafana would show "no data", as if there were none.

@@ -12,7 +12,7 @@ use serde_json::json;
 use spandrel_model::ports::TraceAnswer;
 
 use super::PlainError;
-use crate::analysis::read::lookup;
+use crate::analysis::read::{lookup, what_lacks};
 use crate::input::trace_id::parse_id;
 use crate::server::error::ApiError;
 use crate::server::pieces::{Pieces, Rendering, wants_protobuf};
@@ -58,17 +58,6 @@ pub(super) async fn trace_v2(
     let start = "{\"trace\":{\"resourceSpans\":[";
     let rendering = Rendering::json(Mapping::Protobuf, start, end);
     send(answer, rendering, "application/json").await
-}
-
-/// The message of a partial trace; `None` for a whole one.
-fn what_lacks(complete: bool, cut_by: &[String]) -> Option<String> {
-    let unanswered = "some nodes that may hold spans of this trace did not answer";
-    let cuts = cut_by
-        .iter()
-        .map(|limit| format!("spans were rejected because the trace reached the limit {limit}"));
-    let unanswered = (!complete).then(|| unanswered.to_owned());
-    let reasons: Vec<String> = unanswered.into_iter().chain(cuts).collect();
-    (!reasons.is_empty()).then(|| reasons.join("; "))
 }
 
 pub(super) async fn trace_v1(

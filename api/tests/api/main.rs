@@ -16,6 +16,7 @@ mod credit;
 mod doctor;
 mod dry_run;
 mod flow;
+mod foreign;
 mod hints;
 mod mcp;
 mod native;

@@ -10,7 +10,7 @@ pub(crate) struct LeftOut {
 }
 
 impl LeftOut {
-    pub(super) fn note(&mut self, why: impl FnOnce() -> String) {
+    pub(crate) fn note(&mut self, why: impl FnOnce() -> String) {
         if self.values == 0 {
             self.first = why();
         }

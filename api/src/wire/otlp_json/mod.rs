@@ -9,7 +9,8 @@ mod schema;
 mod text;
 mod write;
 
-pub(crate) use read::{TranscodeError, transcode_request};
+pub(crate) use left_out::LeftOut;
+pub(crate) use read::{TranscodeError, Transcoded, transcode_request};
 pub(crate) use text::to_utf8;
 pub(crate) use write::{
     Mapping, RenderedTraces, trace_document, trace_document_end, trace_document_start,

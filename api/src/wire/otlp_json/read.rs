@@ -6,12 +6,13 @@ use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use prost::encoding::WireType;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use super::left_out::LeftOut;
 use super::schema::{Field, INT_VALUE_AS_DOUBLE, INT_VALUE_AS_TEXT, Kind, Schema, TRACES};
-use crate::limits::{GROWTH_STEP_BYTES, MAX_JSON_DEPTH};
+use crate::limits::MAX_JSON_DEPTH;
+use crate::wire::protobuf_writer::ProtobufWriter;
 
 /// Why a request could not be transcoded.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +25,9 @@ pub(crate) enum TranscodeError {
         "the body has no `resourceSpans`, but `{0}`: only traces in OTLP's JSON are taken, not those of Jaeger or Zipkin"
     )]
     Foreign(String),
+    /// The body for Zipkin's route is no list of its spans.
+    #[error("the body is no list of spans in Zipkin's JSON v2: {0}")]
+    NoZipkin(serde_json::Error),
     /// No credit was left for the protobuf form.
     #[error("no room for the request")]
     NoCredit,
@@ -47,9 +51,7 @@ pub(crate) fn transcode_request(
     admit: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Transcoded, TranscodeError> {
     let mut out = Output {
-        bytes: Vec::new(),
-        admit,
-        refused: None,
+        protobuf: ProtobufWriter::new(admit),
         left_out: LeftOut::default(),
         fields: RequestFields::default(),
     };
@@ -61,8 +63,8 @@ pub(crate) fn transcode_request(
             depth: 1,
         };
         let read = seed.deserialize(&mut reader);
-        if let Some(refused) = out.refused.take() {
-            return Err(refused);
+        if out.protobuf.is_refused() {
+            return Err(TranscodeError::NoCredit);
         }
         read?;
         let fields = std::mem::take(&mut out.fields);
@@ -72,7 +74,7 @@ pub(crate) fn transcode_request(
         // An error means that more input follows: the next iteration reads or rejects it.
         if reader.end().is_ok() {
             return Ok(Transcoded {
-                request: out.bytes.into(),
+                request: out.protobuf.finish(),
                 left_out: out.left_out,
             });
         }
@@ -91,9 +93,7 @@ const STANDARD: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIEN
 const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, LENIENT);
 
 struct Output<'a> {
-    bytes: Vec<u8>,
-    admit: &'a mut dyn FnMut(u64) -> bool,
-    refused: Option<TranscodeError>,
+    protobuf: ProtobufWriter<'a>,
     left_out: LeftOut,
     fields: RequestFields,
 }
@@ -105,53 +105,6 @@ struct RequestFields {
     has_spans: bool,
     /// The first unknown field.
     foreign: Option<String>,
-}
-
-impl Output<'_> {
-    /// Reserves `more` bytes, for which credit is taken.
-    fn reserve<E: Error>(&mut self, more: usize) -> Result<(), E> {
-        if self.bytes.capacity() - self.bytes.len() >= more {
-            return Ok(());
-        }
-        let step = more.max(GROWTH_STEP_BYTES).max(self.bytes.len() / 2);
-        let grown = (self.bytes.len() + step).saturating_sub(self.bytes.capacity());
-        if !(self.admit)(grown as u64) {
-            self.refused = Some(TranscodeError::NoCredit);
-            return Err(E::custom("no room"));
-        }
-        self.bytes.reserve_exact(step);
-        Ok(())
-    }
-
-    fn scalar<E: Error>(&mut self, number: u32, wire: WireType, value: &[u8]) -> Result<(), E> {
-        self.reserve(20 + value.len())?;
-        encode_key(number, wire, &mut self.bytes);
-        if wire == WireType::LengthDelimited {
-            encode_varint(value.len() as u64, &mut self.bytes);
-        }
-        self.bytes.extend_from_slice(value);
-        Ok(())
-    }
-
-    fn varint<E: Error>(&mut self, number: u32, value: u64) -> Result<(), E> {
-        self.reserve(20)?;
-        encode_key(number, WireType::Varint, &mut self.bytes);
-        encode_varint(value, &mut self.bytes);
-        Ok(())
-    }
-
-    /// Inserts the length of the data since `start` in front of it.
-    fn close<E: Error>(&mut self, start: usize) -> Result<(), E> {
-        let end = self.bytes.len();
-        let length = (end - start) as u64;
-        let width = encoded_len_varint(length);
-        self.reserve(width)?;
-        self.bytes.resize(end + width, 0);
-        self.bytes.copy_within(start..end, start + width);
-        let mut place = self.bytes.get_mut(start..start + width).unwrap_or_default();
-        encode_varint(length, &mut place);
-        Ok(())
-    }
 }
 
 struct MessageSeed<'o, 'a> {
@@ -268,7 +221,9 @@ impl ValueSeed<'_, '_> {
             return Ok(());
         }
         let wire = WireType::LengthDelimited;
-        self.out.scalar(self.field.number, wire, text.as_bytes())
+        self.out
+            .protobuf
+            .scalar(self.field.number, wire, text.as_bytes())
     }
 
     fn integer<E: Error>(self, value: i128) -> Result<(), E> {
@@ -282,21 +237,28 @@ impl ValueSeed<'_, '_> {
         let written = match self.field.kind {
             Kind::Fixed64 => u64::try_from(value).map(|value| {
                 let value = value.to_le_bytes();
-                self.out.scalar(number, WireType::SixtyFourBit, &value)
+                self.out
+                    .protobuf
+                    .scalar(number, WireType::SixtyFourBit, &value)
             }),
             Kind::Fixed32 => u32::try_from(value).map(|value| {
                 let value = value.to_le_bytes();
-                self.out.scalar(number, WireType::ThirtyTwoBit, &value)
+                self.out
+                    .protobuf
+                    .scalar(number, WireType::ThirtyTwoBit, &value)
             }),
             Kind::Uint32 => {
-                u32::try_from(value).map(|value| self.out.varint(number, u64::from(value)))
+                u32::try_from(value).map(|value| self.out.protobuf.varint(number, u64::from(value)))
             }
             Kind::Int64 => match i64::try_from(value) {
-                Ok(value) => Ok(self.out.varint(number, value.cast_unsigned())),
+                Ok(value) => Ok(self.out.protobuf.varint(number, value.cast_unsigned())),
                 Err(_) => return self.integer_as_text(&value.to_string()),
             },
-            Kind::Enum(_) => i32::try_from(value)
-                .map(|value| self.out.varint(number, i64::from(value).cast_unsigned())),
+            Kind::Enum(_) => i32::try_from(value).map(|value| {
+                self.out
+                    .protobuf
+                    .varint(number, i64::from(value).cast_unsigned())
+            }),
             // Exact up to 2^53; beyond it the nearest double, as in any JSON reader.
             #[allow(clippy::cast_precision_loss)]
             Kind::Double => return self.double(value as f64),
@@ -324,14 +286,16 @@ impl ValueSeed<'_, '_> {
     /// Stores an integer above 64 bits as text.
     fn integer_as_text<E: Error>(self, text: &str) -> Result<(), E> {
         let wire = WireType::LengthDelimited;
-        self.out.scalar(INT_VALUE_AS_TEXT, wire, text.as_bytes())
+        self.out
+            .protobuf
+            .scalar(INT_VALUE_AS_TEXT, wire, text.as_bytes())
     }
 
     fn double<E: Error>(self, value: f64) -> Result<(), E> {
         if self.skips(value == 0.0) {
             return Ok(());
         }
-        self.out.scalar(
+        self.out.protobuf.scalar(
             self.field.number,
             WireType::SixtyFourBit,
             &value.to_le_bytes(),
@@ -359,6 +323,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_, '_> {
         match (self.element, self.field.kind) {
             (true, Kind::Message(_)) => {
                 self.out
+                    .protobuf
                     .scalar(self.field.number, WireType::LengthDelimited, &[])
             }
             _ => Ok(()),
@@ -369,7 +334,10 @@ impl<'de> Visitor<'de> for ValueSeed<'_, '_> {
         match self.field.kind {
             _ if self.field.repeated && !self.element => self.mismatch("a boolean"),
             Kind::Bool if self.skips(!value) => Ok(()),
-            Kind::Bool => self.out.varint(self.field.number, u64::from(value)),
+            Kind::Bool => self
+                .out
+                .protobuf
+                .varint(self.field.number, u64::from(value)),
             Kind::Text => self.text(if value { "true" } else { "false" }),
             _ => self.mismatch("a boolean"),
         }
@@ -393,7 +361,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_, '_> {
             Kind::Int64 if !is_whole => {
                 let value = value.to_le_bytes();
                 let wire = WireType::SixtyFourBit;
-                self.out.scalar(INT_VALUE_AS_DOUBLE, wire, &value)
+                self.out.protobuf.scalar(INT_VALUE_AS_DOUBLE, wire, &value)
             }
             // Clients compute times from milliseconds: a fraction of a nanosecond is a rounding error.
             Kind::Fixed64 if value.abs() < 2f64.powi(64) => self.whole(value),
@@ -420,15 +388,15 @@ impl<'de> Visitor<'de> for ValueSeed<'_, '_> {
                     hex_into(text, &mut id)
                 };
                 match read {
-                    Some(bytes) => self.out.scalar(number, wire, bytes),
+                    Some(bytes) => self.out.protobuf.scalar(number, wire, bytes),
                     // An id of one byte is invalid: the scanner rejects only this span, with a reason.
-                    None => self.out.scalar(number, wire, &[0]),
+                    None => self.out.protobuf.scalar(number, wire, &[0]),
                 }
             }
             Kind::Base64 => {
-                self.out.reserve(text.len())?;
+                self.out.protobuf.reserve(text.len())?;
                 match STANDARD.decode(text).or_else(|_| URL_SAFE.decode(text)) {
-                    Ok(bytes) => self.out.scalar(number, wire, &bytes),
+                    Ok(bytes) => self.out.protobuf.scalar(number, wire, &bytes),
                     Err(_) => self.mismatch("text that is no base64"),
                 }
             }
@@ -491,20 +459,14 @@ impl<'de> Visitor<'de> for ValueSeed<'_, '_> {
             while map.next_entry::<IgnoredAny, IgnoredAny>()?.is_some() {}
             return Ok(());
         };
-        self.out.reserve(20)?;
-        encode_key(
-            self.field.number,
-            WireType::LengthDelimited,
-            &mut self.out.bytes,
-        );
-        let start = self.out.bytes.len();
+        let start = self.out.protobuf.open(self.field.number)?;
         MessageSeed {
             schema,
             out: &mut *self.out,
             depth: self.depth,
         }
         .visit_map(map)?;
-        self.out.close(start)
+        self.out.protobuf.close(start)
     }
 }
 

@@ -1,0 +1,44 @@
+//! Properties of the reader of Zipkin's JSON for any bytes.
+
+// The checks report by panicking, also outside of tests.
+#![allow(clippy::expect_used, clippy::panic)]
+
+use std::sync::Arc;
+
+use serde::de::IgnoredAny;
+use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::otlp::{ScanRules, scan_request};
+
+use super::transcode_spans;
+use crate::wire::otlp_json::{TranscodeError, to_utf8};
+
+/// Checks that only lists are taken, that a list is refused only for v1, that the output has credit, and that the
+/// scanner accepts or rejects each element.
+pub fn check_zipkin_json(input: &[u8]) {
+    let body = to_utf8(input.to_vec().into(), &mut |_| true).expect("there is room");
+    let mut credit = 0;
+    let read = transcode_spans(&body, &mut |more| {
+        credit += more;
+        true
+    });
+    match (read, serde_json::from_slice::<Vec<IgnoredAny>>(&body)) {
+        (Ok(read), Ok(list)) => {
+            assert!(credit >= read.request.len() as u64);
+            let now = UnixNanos(1_700_000_000 * UnixNanos::PER_SECOND);
+            let scanned = scan_request(
+                read.request,
+                TenantId::default(),
+                now,
+                &ScanRules::new(Arc::default()),
+            );
+            let scanned = scanned.expect("a fault costs one span");
+            let spans = scanned.batch.spans.len() as u64 + scanned.rejected.total();
+            assert_eq!(spans, list.len() as u64);
+            let without_credit = transcode_spans(&body, &mut |_| false);
+            assert!(list.is_empty() || matches!(without_credit, Err(TranscodeError::NoCredit)));
+        }
+        (Err(error), Ok(_)) => assert!(error.to_string().contains("v1"), "{error}"),
+        (Ok(_), Err(error)) => panic!("no list was taken: {error}"),
+        (Err(error), Err(_)) => assert!(error.to_string().len() < 300, "{error}"),
+    }
+}

@@ -1,0 +1,4 @@
+//! The protocols of other tracing systems.
+
+mod jaeger;
+mod zipkin;
