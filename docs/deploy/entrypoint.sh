@@ -75,6 +75,8 @@ fi
 
 join() {
     say "$data is empty: join $peers"
+    # With this value the number is meant for founding alone, and the cluster may have another.
+    [ "${SPANDREL_FOUND:-false}" != if-all-empty ] || unset SPANDREL_SHARDS
     # shellcheck disable=SC2086 # the addresses are words
     exec "$binary" node join $peers "$@"
 }

@@ -18,7 +18,9 @@ data:
   SPANDREL_PEERS_HTTP: {{ join " " $https | quote }}
   SPANDREL_FOUND: {{ ternary "if-all-empty" "false" .Values.founding.enabled | quote }}
   SPANDREL_REPLICATION: {{ .Values.founding.replication | quote }}
+  {{- if .Values.founding.enabled }}
   SPANDREL_SHARDS: {{ .Values.founding.shards | quote }}
+  {{- end }}
   SPANDREL_ACCESS: {{ .Values.founding.access | quote }}
   {{- with .Values.settings.retention }}
   SPANDREL_RETENTION: {{ quote . }}
