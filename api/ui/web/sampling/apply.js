@@ -1,11 +1,12 @@
 // Applies a policy file. The browser's login may only read, so this asks for an admin token. The token goes into the
-// header of one request, and is stored nowhere.
+// header of one request, and is stored nowhere. An administrator whom a proxy has signed in needs none.
 
 import { ROOT } from "../lib/address.js";
 import { message, Refusal, request } from "../lib/api.js";
 import { openDialog } from "../lib/dialog.js";
 import { element } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
+import { session } from "../lib/session.js";
 
 /** @typedef {{ version: number, yaml: string, warnings?: string[] }} Policy */
 
@@ -18,14 +19,15 @@ const TOKEN = /^[!#-&(-_a-~]+$/;
  * @param {string} remark on the dry run of this text
  * @param {{ applied: (policy: Policy) => void, refused: (error: unknown) => void }} page
  */
-export function askToApply(body, remark, page) {
+export async function askToApply(body, remark, page) {
+  const isSignedIn = Boolean((await session)?.user);
   // Browsers offer to save passwords despite `off`, but not codes for one use.
   const field = element("input", {
     id: "admin-token",
     type: "password",
     autocomplete: "one-time-code",
     maxlength: 1024,
-    required: true,
+    required: !isSignedIn,
   });
   const refusal = element("p", { class: "error", role: "alert" });
   const button = element("button", { type: "submit", class: "boxed" }, "Apply");
@@ -59,7 +61,11 @@ export function askToApply(body, remark, page) {
     element(
       "p",
       { class: "soft" },
-      "It is sent with this change and not stored. A page needs it in every access mode. To get one, run ",
+      "It is sent with this change and not stored. ",
+      isSignedIn
+        ? "Leave it out if you are signed in as an administrator of all tenants."
+        : "A page needs it in every access mode.",
+      " To get one, run ",
       element("code", {}, "spandrel token create --role admin --name NAME"),
       " on a node's machine.",
     ),
@@ -72,17 +78,20 @@ export function askToApply(body, remark, page) {
 /**
  * The request names no tenant, because the file is for all of them.
  * @param {{ yaml: string, version: number }} body
- * @param {string} token
+ * @param {string} token empty to rely on the sign-in
  * @returns {Promise<Policy>}
  */
 async function send(body, token) {
-  if (!TOKEN.test(token)) {
+  if (token && !TOKEN.test(token)) {
     const message = "This is not a token. Paste it alone, without quotes.";
     throw new Refusal(401, { code: "malformed_token", message });
   }
   return request(`${ROOT}/v1/admin/policy`, {
     method: "POST",
-    headers: { "Content-Type": "application/json", "X-Spandrel-Token": token },
+    headers: {
+      "Content-Type": "application/json",
+      ...(token ? { "X-Spandrel-Token": token } : {}),
+    },
     body: JSON.stringify(body),
   });
 }
