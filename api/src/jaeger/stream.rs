@@ -168,6 +168,9 @@ impl TraceStream {
                 Err(error) => {
                     let error = ApiError::from(error);
                     self.lacks.add(Some(id), error.detail.message.clone());
+                    // A missing trace must not hide that another could not be read.
+                    self.first_error
+                        .take_if(|first| first.code == tonic::Code::NotFound);
                     self.first_error.get_or_insert(error);
                 }
             }
