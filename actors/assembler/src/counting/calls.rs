@@ -7,6 +7,7 @@
 use std::hash::Hasher;
 
 use foldhash::fast::FoldHasher;
+use smallvec::SmallVec;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::services::limits::MAX_COUNTED_NAME_BYTES;
 use spandrel_model::services::{
@@ -291,11 +292,17 @@ impl<'a> Settling<'a, '_> {
         let (entry, is_whole) = (self.entry, self.is_whole());
         let is_paged = matches!(&entry.phase, Phase::Kept(kept) if kept.paging);
         let mut has_orphans = false;
+        // Zipkin's libraries give a server span the id of its client span, instead of making it the child.
+        let id_of = |call: &Call| u64::from_ne_bytes(entry.rows[call.row as usize].span_id);
+        let servers = calls.iter().filter(|call| call.kind == SpanKind::Server);
+        let mut server_ids: SmallVec<[u64; 16]> = servers.map(id_of).collect();
+        server_ids.sort_unstable();
         for call in calls.iter().filter(|call| call.has_edge) {
             let lacks = |kind| self.child(calls, call.row, kind).is_none();
             let kind = match call.kind {
                 SpanKind::Server if !call.has_caller => EdgeKind::FromUnknown,
                 SpanKind::Consumer if lacks(SpanKind::Consumer) => EdgeKind::FromQueue,
+                SpanKind::Client if server_ids.binary_search(&id_of(call)).is_ok() => continue,
                 SpanKind::Client
                     if is_whole && lacks(SpanKind::Server) && lacks(SpanKind::Client) =>
                 {

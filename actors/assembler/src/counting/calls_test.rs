@@ -353,3 +353,16 @@ fn propagation_is_checked_in_traces_that_have_ended() {
     let queued = [sent(1, 0, "shop", Producer), sent(2, 1, "mail", Consumer)];
     assert_eq!(checked(&queued), [(2, 0), (0, 0), (0, 0)]);
 }
+
+#[test]
+fn both_halves_of_a_shared_span_are_one_call() {
+    let mut shard = CountingShard::new();
+    let spans = [
+        sent(1, 0, "shop", Internal),
+        sent(2, 1, "shop", Client),
+        sent(2, 1, "pay", Server),
+    ];
+    shard.apply(&spans, true);
+    shard.wait(IDLE_SECONDS);
+    assert_eq!(Vec::from_iter(shard.sums().1.into_keys()), ["shop > pay"]);
+}
