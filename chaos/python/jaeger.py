@@ -154,7 +154,7 @@ def comparable_tags(tags: list[Json]) -> list[tuple[str, str, object]]:
             kind, value = "bool", False
         is_implied = (key, value) in [("peer.service", ""), ("span.kind", "internal"), ("otel.status_code", "ERROR")]
         if key not in ONLY_JAEGER | ONLY_OURS and not is_implied:
-            found[RENAMED.get(key, key)] = (kind, value)
+            found[RENAMED.get(str(key), str(key))] = (kind, value)
     return sorted((key, *typed) for key, typed in found.items())
 
 

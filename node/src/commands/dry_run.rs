@@ -49,7 +49,7 @@ pub(super) async fn run(args: DryRunArgs) -> anyhow::Result<()> {
 /// The losses come first, because only they cannot be undone.
 fn render(found: &DryRunResponse) -> String {
     let mut text = if found.traces == 0 {
-        "No decided trace arrived in the window: check --tenant and --since.\n".to_owned()
+        "No decided trace arrived in the window. If a node has just started or joined, try again in a minute; otherwise check --tenant and --since.\n".to_owned()
     } else {
         [changes(found), volumes(found), policies(found)].join("\n")
     };

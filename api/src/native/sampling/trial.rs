@@ -117,7 +117,7 @@ impl Trial {
             ),
             (
                 answer.begins_late && !is_empty,
-                "The window begins later than was asked for, because the journals reach no further back.",
+                "The window begins later than was asked for, because the journals reach no further back: a node is new, has got shards lately, or has trimmed its journal.",
             ),
             (
                 answer.ends_early,

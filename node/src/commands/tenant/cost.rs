@@ -75,7 +75,7 @@ fn render(cost: &CostResponse) -> String {
     let mut text = table(&[by, "SPANS", "KEPT", "DISK", share], &rows);
     if let Some(rule) = &cost.drop_rule {
         text += &format!(
-            "\nTo drop the largest from new spans, put this line first in the file of `spandrel rules show`, and apply that:\n{}\n\n",
+            "\nIf no search or sampling policy needs the largest, drop it from new spans: put this line first in the file of `spandrel rules show`, and apply that:\n{}\n\n",
             escape(rule)
         );
     }
