@@ -71,6 +71,7 @@ tenants: {shop: {tier: gold, queries: 8}, team: {}}";
         "weight 1 built-in",
         "retention 7d cluster",
         "stored_bytes unlimited built-in",
+        "kept_bytes_per_day unlimited built-in",
     ];
     assert_eq!(shown.collect::<Vec<_>>(), expected);
     assert_eq!(view.losses.len(), 1);

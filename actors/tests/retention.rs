@@ -3,7 +3,7 @@
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::search::SearchFilter;
-use spandrel_model::tenancy::Author;
+use spandrel_model::tenancy::{Author, Limit};
 
 use crate::limits::apply;
 use crate::support::members::{Cluster, stop_all};
@@ -147,7 +147,8 @@ async fn a_tenant_with_too_much_storage_loses_its_oldest_hours() {
     }
     let stored = async || {
         let view = tenants.tenant(&shop).await.unwrap();
-        view.limits.last().unwrap().now.unwrap()
+        let stored = view.limits.iter().find(|it| it.limit == Limit::StoredBytes);
+        stored.unwrap().now.unwrap()
     };
     let all = stored().await;
     assert!((2e6..4e6).contains(&all), "{all}");
