@@ -108,6 +108,6 @@ async fn the_keys_change_and_searches_find_the_same() {
     let client = node.client().await.unwrap();
     let outdated = client.set_indexed_keys(Vec::new(), Some(0)).await;
     let refused = outdated.unwrap_err().to_string();
-    assert!(refused.contains("read them again"), "{refused}");
+    assert!(refused.contains("read it again"), "{refused}");
     assert_eq!(json(&node, "index add shop.tier").await, in_force);
 }
