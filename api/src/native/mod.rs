@@ -40,7 +40,7 @@ use axum::routing::{delete, get, post, put};
 use serde::Serialize;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::RulesFile;
-use spandrel_model::settings::IndexedKeys;
+use spandrel_model::settings::{IndexedKeys, SpanLinks};
 use spandrel_model::tenancy::{Right, SignIn};
 
 use self::whole_cluster::whole_cluster;
@@ -104,6 +104,7 @@ pub(crate) fn routes() -> Routes<Native> {
         .add(Right::Read, "/v1/session", get(session::session))
         .add(Right::Read, "/v1/tenant", get(tenants::own_tenant))
         .add(Right::Read, "/v1/tenant/keys", get(tenants::own_keys))
+        .add(Right::Read, "/v1/links", get(settings::span_links))
         .merge(traces())
         .add(Right::Observe, "/metrics", get(metrics))
         .add(Right::Observe, "/v1/status", get(admin::status))
@@ -217,6 +218,7 @@ fn administration() -> Routes<Native> {
             whole_cluster(get(access::access).post(access::set_access)),
         )
         .merge(settings::file::<SignIn>(ADMIN))
+        .merge(settings::file::<SpanLinks>(ADMIN))
         .add(ADMIN, "/v1/admin/audit", get(access::audit))
 }
 

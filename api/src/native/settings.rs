@@ -7,14 +7,15 @@ use axum::routing::{MethodRouter, get, post};
 use spandrel_model::amount::parse_period;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::settings::{
-    FileSetting, IndexedKeys, Kind, PolicyFile, Retention, Stored, StoredSettings, Update, invalid,
+    ClusterSetting, FileSetting, IndexedKeys, Kind, PolicyFile, Retention, SpanLinks, Stored,
+    StoredSettings, Update, invalid,
 };
 use spandrel_model::tenancy::{Permit, Right};
 use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
 
 use super::admin::read_json;
 use super::whole_cluster::whole_cluster;
-use super::{Native, json_response};
+use super::{Native, Question, json_response};
 use crate::analysis::hints::policy::for_policy;
 use crate::dto::{
     ApplySettingRequest, DoneResponse, IndexedKeysResponse, SetIndexedKeysRequest,
@@ -106,6 +107,18 @@ fn response(stored: Stored, warnings: Vec<String>) -> Response {
         yaml: stored.text,
         warnings,
     })
+}
+
+/// `GET /v1/links`: the links that the trace page shows for the spans of the request's tenant.
+pub(super) async fn span_links(
+    State(native): State<Native>,
+    Question(tenant, parameters): Question,
+) -> Result<Response, ApiError> {
+    parameters.finish()?;
+    let file = SpanLinks::in_force(&*native.ports.admin.settings());
+    let links = file.iter().flat_map(SpanLinks::links);
+    let links: Vec<_> = links.filter(|link| link.is_for(&tenant)).collect();
+    Ok(json_response(&serde_json::json!({"links": links})))
 }
 
 pub(super) async fn indexed_keys(State(native): State<Native>) -> Response {

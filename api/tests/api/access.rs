@@ -1,5 +1,6 @@
 //! Tokens and rights on all listeners.
 
+mod links;
 mod sign_in;
 
 use std::collections::BTreeMap;

@@ -8,6 +8,7 @@ pub mod demo;
 pub mod doctor;
 mod dry_run;
 pub mod index;
+pub mod links;
 pub mod node;
 pub mod node_join;
 pub mod node_recover;
@@ -88,6 +89,9 @@ pub enum Command {
     /// Let a proxy sign people in, and give their groups tenants and roles
     #[command(subcommand)]
     SignIn(sign_in::SignInCommand),
+    /// Show and change the links from a span to its logs and to other tools
+    #[command(subcommand)]
+    Links(links::LinksCommand),
     /// Show who changed which setting
     Audit(access::AuditArgs),
     /// Check settings
@@ -134,6 +138,7 @@ impl Command {
             Self::Cold(command) => command.scope(),
             Self::Access(command) => command.scope(),
             Self::SignIn(command) => command.scope(),
+            Self::Links(command) => command.scope(),
             Self::Audit(args) => Scope::Cluster(LISTS_ALL, &mut args.client),
         }
     }
@@ -159,6 +164,7 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
         Command::Sampling(command) => sampling::run(command).await,
         Command::Access(command) => access::run(command).await,
         Command::SignIn(command) => sign_in::run(command).await,
+        Command::Links(command) => links::run(command).await,
         Command::Audit(args) => access::audit(args).await,
         Command::Policy(command) => policy::run(command).await,
         Command::Rules(command) => rules::run(command).await,

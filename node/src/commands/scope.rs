@@ -122,6 +122,7 @@ mod tests {
             ("access show", "lists all tenants"),
             ("access set open", "--role ingest --tenant billing"),
             ("sign-in apply f", "tenants: [billing]"),
+            ("links apply f", "tenants: [billing]"),
             ("audit", "lists all tenants"),
             ("node status", "tenant show billing"),
             ("node leave", "leave the flag out"),

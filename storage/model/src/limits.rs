@@ -204,6 +204,18 @@ pub const MAX_PROXY_SECRETS: usize = 8;
 pub const MIN_PROXY_SECRET_BYTES: usize = 32;
 /// Longest name of a user in bytes: more than an e-mail address may have.
 pub const MAX_USER_NAME_BYTES: usize = 256;
+/// Largest file of links from spans in bytes: about a hundred links. A node parses it for each trace page.
+pub const MAX_SPAN_LINKS_FILE_BYTES: usize = 32 << 10;
+/// Longest template of such a link in bytes: half of the request line that common proxies accept.
+pub const MAX_SPAN_LINK_URL_BYTES: usize = 4 << 10;
+/// Longest name of such a link: it fits on one line of a span's details.
+pub const MAX_SPAN_LINK_NAME_CHARACTERS: usize = 40;
+/// Most escapes of one placeholder: each can double the length of a value, and the known tools need two.
+pub const MAX_SPAN_LINK_ESCAPES: usize = 3;
+/// The time that a link adds before a start and after an end, because logs often get their time from a collector.
+pub const DEFAULT_SPAN_LINK_MARGIN_MS: u64 = 60_000;
+/// Longest such margin: enough for logs that are written in a wrong time zone.
+pub const MAX_SPAN_LINK_MARGIN_HOURS: u64 = 24;
 /// Service name of spans whose resource has none: the fallback that the OpenTelemetry resource conventions define.
 pub const UNKNOWN_SERVICE: &str = "unknown_service";
 

@@ -39,6 +39,8 @@ impl Kind {
     pub const SAMPLERS: Self = Self::new("access", "samplers without a token", Cluster("samplers"));
     /// Sign-in by a proxy.
     pub const SIGN_IN: Self = Self::new("sign_in", "sign-in", Cluster("proxy"));
+    /// The links from a span to other tools.
+    pub const SPAN_LINKS: Self = Self::new("span_links", "links", Cluster("templates"));
     /// The oldest link version that the cluster accepts.
     pub const LINK: Self = Self::new("link", "oldest link version", Cluster("required_version"));
     /// The limits of a tenant.

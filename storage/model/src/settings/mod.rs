@@ -7,6 +7,7 @@ mod indexed_keys;
 mod kind;
 mod policy_file;
 mod retention;
+mod span_links;
 mod stored;
 mod update;
 
@@ -23,6 +24,7 @@ pub use indexed_keys::IndexedKeys;
 pub use kind::{Kind, Scope};
 pub use policy_file::PolicyFile;
 pub use retention::{Retention, longest_retention};
+pub use span_links::{SpanLink, SpanLinks};
 pub use stored::{Stored, StoredSettings};
 pub use update::{Difference, Update};
 
