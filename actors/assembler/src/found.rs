@@ -69,6 +69,7 @@ impl ResultFacts<'_> {
             trace_id: self.trace_id,
             root_service: text(|root| &root.service),
             root_operation: text(|root| &root.operation),
+            root_is_guessed: self.root.is_some_and(|root| !root.parentless),
             start: self.start,
             earliest: self.earliest,
             duration: self.duration,

@@ -37,6 +37,9 @@ pub struct FlowTrace {
     /// Name of that span.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_operation: Option<String>,
+    /// Whether the earliest span stands in for the root, because every span has a parent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub root_is_guessed: bool,
     /// Start of the trace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_time: Option<Instant>,

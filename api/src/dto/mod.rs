@@ -267,6 +267,9 @@ pub struct FoundTrace {
     pub root_service: String,
     /// Name of its root.
     pub root_operation: String,
+    /// Whether the earliest span stands in for the root, because every span has a parent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub root_is_guessed: bool,
     /// Start of the trace.
     pub start_time: Instant,
     /// Duration in milliseconds with a fraction.

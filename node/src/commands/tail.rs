@@ -198,6 +198,7 @@ mod tests {
             trace_id: id.to_owned(),
             root_service: String::new(),
             root_operation: String::new(),
+            root_is_guessed: false,
             start_time: StartTime(NOW.minus(ago_nanos)),
             duration_ms,
             status: "ok".to_owned(),

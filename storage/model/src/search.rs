@@ -105,6 +105,8 @@ pub struct FoundTrace {
     pub root_service: String,
     /// Name of its root span.
     pub root_operation: String,
+    /// Whether the earliest span stands in for the root, because every span has a parent.
+    pub root_is_guessed: bool,
     /// Its place in the order of results, and the time that search ranges are compared with. For a kept trace it is
     /// the earliest start that the verdict knew, so spans that arrive later do not move it.
     pub start: UnixNanos,

@@ -16,6 +16,7 @@ pub(super) fn trace(number: u8, start: u64, span_count: u32) -> FoundTrace {
         trace_id: TraceId([number; 16]),
         root_service: String::new(),
         root_operation: String::new(),
+        root_is_guessed: false,
         start: UnixNanos(start),
         earliest: UnixNanos(start),
         duration: 0,

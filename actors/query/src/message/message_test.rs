@@ -143,6 +143,7 @@ fn found() -> impl Strategy<Value = FoundTrace> {
             FoundTrace {
                 trace_id,
                 root_service: texts.0,
+                root_is_guessed: texts.1.len() % 2 == 1,
                 root_operation: texts.1,
                 services: texts.2,
                 start: UnixNanos(numbers.0),
@@ -463,6 +464,7 @@ fn a_page_that_is_too_large_for_a_message_is_cut_and_marked() {
         trace_id: TraceId((u128::from(number) + 1).to_be_bytes()),
         root_service: long.clone(),
         root_operation: long.clone(),
+        root_is_guessed: false,
         start: UnixNanos(5_000 - number),
         earliest: UnixNanos(5_000 - number),
         duration: 0,

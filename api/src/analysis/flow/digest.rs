@@ -68,6 +68,7 @@ pub(super) struct Digest {
     pub(super) extent: TraceExtent,
     pub(super) root_service: String,
     pub(super) root_operation: String,
+    pub(super) root_is_guessed: bool,
     pub(super) error_count: u32,
     /// Sorted by id, with a producer before other spans of its id.
     pub(super) spans: Vec<Mark>,
@@ -120,6 +121,7 @@ impl Digester {
                 },
                 root_service: String::new(),
                 root_operation: String::new(),
+                root_is_guessed: false,
                 error_count: 0,
                 spans: Vec::new(),
                 links: Vec::new(),
@@ -168,11 +170,13 @@ impl Digester {
             end: UnixNanos(span.end.max(span.start)),
         };
         self.extent = Some(self.extent.map_or(own, |extent| extent.joined(own)));
-        let rank = (id_number(span.parent_id) != 0, span.start);
+        let has_parent = id_number(span.parent_id) != 0;
+        let rank = (has_parent, span.start);
         if self.root.is_none_or(|root| rank < root) {
             self.root = Some(rank);
             service.clone_into(&mut digest.root_service);
             digest.root_operation = String::from_utf8_lossy(span.name).into_owned();
+            digest.root_is_guessed = has_parent;
         }
     }
 

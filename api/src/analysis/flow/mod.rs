@@ -94,6 +94,7 @@ fn listed((trace_id, member): (TraceId, Member)) -> FlowTrace {
         state: digest.map_or("absent", |it| it.state.as_str()).to_owned(),
         root_service: digest.map(|it| it.root_service.clone()),
         root_operation: digest.map(|it| it.root_operation.clone()),
+        root_is_guessed: digest.is_some_and(|it| it.root_is_guessed),
         start_time: digest.map(|it| Instant(it.extent.start)),
         duration_ms: digest.map(|it| nanos_to_ms(it.extent.end.since(it.extent.start))),
         error_count: digest.map(|it| it.error_count),

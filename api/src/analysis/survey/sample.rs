@@ -100,6 +100,7 @@ pub(super) mod test_support {
             trace_id: TraceId(id),
             root_service: "shop".to_owned(),
             root_operation: "GET /".to_owned(),
+            root_is_guessed: false,
             start: UnixNanos(start),
             earliest: UnixNanos(start),
             duration,

@@ -183,6 +183,7 @@ pub fn found() -> FoundTrace {
         trace_id: TraceId([0xaa; 16]),
         root_service: "shop".to_owned(),
         root_operation: "<script>alert(1)</script>".to_owned(),
+        root_is_guessed: false,
         start: UnixNanos(1_700_000_000_000_000_000),
         earliest: UnixNanos(1_700_000_000_000_000_000),
         duration: 12_500_000,

@@ -34,6 +34,7 @@ pub fn stored(number: u32, before_ms: u64, duration_ms: u64) -> Stored {
             trace_id: TraceId(id),
             root_service: "api-gateway".to_owned(),
             root_operation: "POST /checkout".to_owned(),
+            root_is_guessed: false,
             start,
             earliest: start,
             duration: duration_ms * 1_000_000,
