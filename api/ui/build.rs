@@ -35,7 +35,13 @@ fn main() -> Result<(), Failure> {
     for file in &files {
         let path = file.strip_prefix(web)?.to_string_lossy().replace('\\', "/");
         if let Some(kind) = content_type(&path) {
-            embed(&mut table, &out, &path, kind, &fs::read(file)?)?;
+            embed(
+                &mut table,
+                &out,
+                &path,
+                kind,
+                &served(&path, fs::read(file)?),
+            )?;
         }
     }
     let frame = fs::read_to_string("web/frame.html")?;

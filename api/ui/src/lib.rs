@@ -3,7 +3,7 @@
 //!
 //! `web/` has a folder for each page and `lib/` for what they share; `counts/` serves the pages of services, the map
 //! and the doctor, and `time/` the time axis of traces and flows. All are plain modules without a framework, and there
-//! is no build step.
+//! is no build step, except that scripts are served without their comment lines.
 //! Types are JSDoc. After `npm ci` in this crate, `npm run check`, `npm run lint` and `npm test` check the pages.
 //!
 //! May depend on: nothing. Must never: know of requests, of the API's answers or of spans.
@@ -103,7 +103,7 @@ mod disk {
         debug_assert_eq!(content_type(path), Some(kind));
         Some(Asset {
             content_type: kind,
-            plain: Cow::Owned(read(path)?),
+            plain: Cow::Owned(served(path, read(path)?)),
             gzipped: None,
         })
     }
@@ -119,6 +119,17 @@ mod disk {
             plain: Cow::Owned(page.into_bytes()),
             gzipped: None,
         })
+    }
+
+    #[test]
+    fn scripts_lose_only_lines_of_comments() {
+        let code = "/** @type {A} */ (a).b();\nc(\"//\");\nd(`\n// text\n`);\n";
+        let source = format!("// A `.\n/**\n * B.\n */\n  /** C. */\n{code}").into_bytes();
+        assert_eq!(served("a.css", source.clone()), source);
+        assert_eq!(
+            served("a.js", source),
+            format!("\n\n\n\n\n{code}").as_bytes()
+        );
     }
 }
 

@@ -38,3 +38,32 @@ fn content_type(path: &str) -> Option<&'static str> {
         _ => None,
     }
 }
+
+/// The bytes of a file as they are served. In scripts, lines with nothing but a comment are emptied: they hold the
+/// types, which no browser needs. All other lines keep their numbers and their text.
+fn served(path: &str, source: Vec<u8>) -> Vec<u8> {
+    if !path.ends_with(".js") {
+        return source;
+    }
+    let mut script = String::new();
+    let (mut is_in_comment, mut is_in_template) = (false, false);
+    for line in String::from_utf8_lossy(&source).lines() {
+        let text = line.trim_start();
+        let comment_end = text.split_once("*/").map(|(_, code)| code);
+        let begins_comment = text.starts_with("/*") && comment_end.is_none_or(str::is_empty);
+        let code = if is_in_template {
+            line
+        } else if is_in_comment || begins_comment {
+            is_in_comment = comment_end.is_none();
+            comment_end.unwrap_or_default()
+        } else if text.starts_with("//") {
+            ""
+        } else {
+            line
+        };
+        // A string may span lines from here on. Only a parser could find its end, so the rest of the file stays whole.
+        is_in_template |= code.matches('`').count() % 2 == 1;
+        script.extend([code, "\n"]);
+    }
+    script.into_bytes()
+}
