@@ -1,7 +1,7 @@
 // Derives the problems of a cluster from its status: whether each one resolves by itself, and the command to run if
 // not.
 
-import { counted, timeOfDay } from "../lib/format.js";
+import { counted, dayAndTime, ZONE } from "../lib/format.js";
 
 /**
  * @typedef {object} Node
@@ -78,7 +78,7 @@ function allIsWell({ nodes, effectiveReplication }) {
 function noMajority({ asked, nodes }, since) {
   const names = list(nodes.filter(isSilent));
   const cause = since
-    ? `Node ${asked} has heard from no majority since ${since.slice(0, 10)} ${timeOfDay(since).slice(0, 5)} UTC`
+    ? `Node ${asked} has heard from no majority since ${dayAndTime(since).slice(0, 16)} ${ZONE}`
     : `Node ${asked} knows no leader that a majority follows`;
   return {
     text: since ? "Most of the nodes that vote cannot be reached." : "The cluster has no leader.",

@@ -3,7 +3,7 @@
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill, foreign } from "../lib/dom.js";
-import { count, counted, duration, size, timeAndAge, timeOfDay } from "../lib/format.js";
+import { count, counted, duration, size, timeAndAge, timeOfDay, ZONE } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
 import { findings, isSilent } from "./health.js";
@@ -44,7 +44,7 @@ async function follow() {
       /** @type {Status} */
       const status = await ask(address("/v1/status"));
       draw(cluster, status);
-      seen = ` What follows was so at ${timeOfDay(new Date().toISOString()).slice(0, 8)} UTC.`;
+      seen = ` What follows was so at ${timeOfDay(Date.now()).slice(0, 8)} ${ZONE}.`;
     } catch (error) {
       if (isAbort(error)) return;
       const advice = element("p", {}, `The page asks again every two seconds.${seen}`);

@@ -3,7 +3,7 @@
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill, foreign } from "../lib/dom.js";
-import { count, counted, sentence, size } from "../lib/format.js";
+import { count, counted, dayAndTime, sentence, size, ZONE } from "../lib/format.js";
 
 /**
  * @typedef {object} NodeStorage
@@ -65,12 +65,12 @@ function summary(storage) {
   const state = storage.readOnly ? "read-only" : switched;
   if (!url) return [`The cold tier is ${state}.`];
   const content = `${counted(archives, "archive")} with ${counted(Number(spans), "span")}`;
-  const before = movedBefore?.slice(0, 16).replace("T", " ");
+  const before = movedBefore && dayAndTime(movedBefore).slice(0, 16);
   return [
     `The cold tier is ${state}. `,
     foreign(url),
     ` has ${size(Number(bytes))} in ${content}.`,
-    before ? ` The hours before ${before} UTC have moved.` : null,
+    before ? ` The hours before ${before} ${ZONE} have moved.` : null,
     ...storage.warnings.map((warning) => ` ${sentence(warning)}`),
   ];
 }

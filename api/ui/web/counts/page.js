@@ -185,7 +185,7 @@ function periodForm() {
     { id: "period", hidden: true },
     element("label", {}, "From ", time("period-from")),
     element("label", {}, "to ", time("period-to")),
-    element("span", { class: "soft" }, "UTC"),
+    element("span", { id: "period-zone", class: "soft" }),
     element("button", { type: "submit", class: "boxed" }, "Show"),
   );
 }

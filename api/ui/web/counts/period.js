@@ -1,5 +1,6 @@
 // The time range of an answer and its steps, from which counts become rates.
 
+import { ZONE } from "../lib/format.js";
 import { stamp } from "../search/series/scale.js";
 
 const MINUTE_MS = 60_000;
@@ -76,6 +77,6 @@ export class Period {
 
   text() {
     const [from, to] = [this.from, this.to].map((time) => stamp(time).slice(0, 11));
-    return `${from} to ${to.startsWith(from.slice(0, 5)) ? to.slice(6) : to} UTC`;
+    return `${from} to ${to.startsWith(from.slice(0, 5)) ? to.slice(6) : to} ${ZONE}`;
   }
 }

@@ -4,7 +4,7 @@ import { CountsPage } from "../counts/page.js";
 import { address, parameters } from "../lib/address.js";
 import { ask } from "../lib/api.js";
 import { byId, element, fill, foreign, inputById, offer, oneLine } from "../lib/dom.js";
-import { count, counted, sentence } from "../lib/format.js";
+import { count, counted, sentence, ZONE } from "../lib/format.js";
 import { growing } from "../search/series/parts.js";
 import { stamp } from "../search/series/scale.js";
 import { card, verdict } from "./findings.js";
@@ -36,7 +36,7 @@ async function draw(reading) {
   fill(list);
   fill(byId("more"), growing(list, findings, card, FIRST_FINDINGS));
   const [from, to] = [receipt.from, receipt.to].map((time) => stamp(Date.parse(time)));
-  const range = `${from} to ${to.startsWith(from.slice(0, 5)) ? to.slice(6) : to} UTC`;
+  const range = `${from} to ${to.startsWith(from.slice(0, 5)) ? to.slice(6) : to} ${ZONE}`;
   return `Examined ${counted(examinedTraces, "trace")}, ${range}.${answer.isSample ? SAMPLE : ""}`;
 }
 

@@ -6,6 +6,7 @@
  * @property {number} distance negative upstream
  * @property {"open" | "kept" | "dropped" | "absent"} state
  * @property {string} [rootService]
+ * @property {boolean} [rootIsGuessed]
  * @property {string} [rootOperation]
  * @property {string} [startTime]
  * @property {number} [durationMs]

@@ -1,4 +1,4 @@
-// Copies a link to the clipboard.
+// Copies links and values to the clipboard.
 
 import { openDialog } from "./dialog.js";
 import { element, notify } from "./dom.js";
@@ -14,14 +14,23 @@ export async function copy(address) {
   if (known && !url.searchParams.has("tenant")) {
     url.search += `${url.search ? "&" : ""}tenant=${tenantOf(known)}`;
   }
-  const link = url.href;
+  await copyText(url.href, "Link");
+}
+
+/**
+ * @param {string} text
+ * @param {"Link" | "Value"} label
+ */
+export async function copyText(text, label) {
+  const noun = label.toLowerCase();
   try {
-    await navigator.clipboard.writeText(link);
-    notify("The link is copied.");
+    await navigator.clipboard.writeText(text);
+    notify(`The ${noun} is copied.`);
   } catch {
     // Browsers give no clipboard access to pages from another machine over plain HTTP.
-    const field = element("input", { readonly: true, value: link, "aria-label": "Link" });
-    openDialog("Copy this link", element("p", { class: "link" }, field));
+    const attributes = { class: "copied value", rows: 5, readonly: true, "aria-label": label };
+    const field = element("textarea", attributes, text);
+    openDialog(`Copy this ${noun}`, field);
     field.select();
   }
 }

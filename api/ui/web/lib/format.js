@@ -2,6 +2,12 @@
 
 const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 
+export const ZONE_SETTING = "spandrel.zone";
+/** Whether the reader has chosen the browser's time zone. Addresses and requests always have UTC. */
+export const IS_LOCAL = localStorage.getItem(ZONE_SETTING) === "local";
+/** The zone of several times, between which the offset may change. */
+export const ZONE = IS_LOCAL ? "local time" : "UTC";
+
 /** @param {number} number */
 export function count(number) {
   return WHOLE.format(number);
@@ -99,15 +105,60 @@ export function nanosOf(instant) {
   return BigInt(Date.parse(`${instant.slice(0, 19)}Z`)) * 1_000_000n + BigInt(fraction);
 }
 
+/** @param {string | number} instant milliseconds, or a text, which without an offset is in UTC as in the API */
+function millisecondsOf(instant) {
+  if (typeof instant === "number") return instant;
+  return Date.parse(/T[\d:.]+$/.test(instant) ? `${instant}Z` : instant);
+}
+
 /**
- * The time of day in UTC with milliseconds, as in logs.
- * @param {string} instant
+ * The milliseconds by which the chosen zone is ahead of UTC at that time.
+ * @param {string | number} instant
+ */
+export function zoneOffsetMs(instant) {
+  return IS_LOCAL ? -60_000 * new Date(millisecondsOf(instant)).getTimezoneOffset() : 0;
+}
+
+/**
+ * The chosen zone at that time, such as `UTC` or `UTC+5:30`.
+ * @param {string | number} instant
+ */
+export function zoneAt(instant) {
+  const offset = zoneOffsetMs(instant);
+  if (!offset) return "UTC";
+  const size = new Date(Math.abs(offset)).toISOString().slice(11, 16);
+  return `UTC${offset < 0 ? "−" : "+"}${size.replace(/^0|:00$/g, "")}`;
+}
+
+/**
+ * Day and time in the chosen zone, such as `2026-12-21 22:00:00.000`. A text that is no time stays as it is.
+ * @param {string | number} instant
+ */
+export function dayAndTime(instant) {
+  const shifted = new Date(millisecondsOf(instant) + zoneOffsetMs(instant));
+  if (Number.isNaN(shifted.getTime())) return String(instant);
+  return shifted.toISOString().slice(0, -1).replace("T", " ");
+}
+
+/**
+ * The instant that a field for day and time means in the chosen zone.
+ * @param {string} typed
+ */
+export function typedInstant(typed) {
+  return new Date(IS_LOCAL ? typed : `${typed}Z`).toISOString();
+}
+
+/** @param {string | number} instant */
+export function dayOf(instant) {
+  return dayAndTime(instant).slice(0, 10);
+}
+
+/**
+ * The time of day in the chosen zone with milliseconds, as in logs.
+ * @param {string | number} instant
  */
 export function timeOfDay(instant) {
-  return instant
-    .slice(11, 23)
-    .replace(/Z$/, "")
-    .padEnd(12, instant.includes(".") ? "0" : ".000");
+  return dayAndTime(instant).slice(11);
 }
 
 /**
@@ -115,10 +166,8 @@ export function timeOfDay(instant) {
  * @param {number} now milliseconds
  */
 export function timeAndAge(instant, now) {
-  const day = instant.slice(0, 10);
-  const today = new Date(now).toISOString().slice(0, 10);
-  const time = `${day === today ? "" : `${day} `}${timeOfDay(instant)} UTC`;
-  return `${time}, ${ago(now - Date.parse(instant))}`;
+  const time = dayOf(instant) === dayOf(now) ? timeOfDay(instant) : dayAndTime(instant);
+  return `${time} ${zoneAt(instant)}, ${ago(now - Date.parse(instant))}`;
 }
 
 /** @param {number} milliseconds */

@@ -4,7 +4,7 @@ import { address, here, loginAddress, parameters, ROOT, setParameters } from "./
 import { holdRequests, logIn, message, needsLogin, request } from "./api.js";
 import { byId, element, fill, foreign, notify, oneLine } from "./dom.js";
 import { startFinder } from "./finder.js";
-import { sentence } from "./format.js";
+import { IS_LOCAL, sentence, ZONE_SETTING } from "./format.js";
 import { asked, isPlain, session, tenantOf } from "./session.js";
 
 /** @typedef {import("./session.js").Session} Session */
@@ -15,6 +15,7 @@ import { asked, isPlain, session, tenantOf } from "./session.js";
  */
 export function startFrame(search) {
   startFinder(search);
+  offerZones();
   linkPages(parameters().get("tenant"));
   holdRequests(asked.then(enter, (error) => (needsLogin(error) ? logIn() : showAllLinks())));
 }
@@ -101,6 +102,23 @@ function linkPages(tenant) {
     if (!link.matches(".brand, .top nav a")) continue;
     link.search = tenant ? new URLSearchParams({ tenant }).toString() : "";
   }
+}
+
+/** The choice between UTC and the browser's zone, unless they are the same. */
+function offerZones() {
+  const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
+  if (timeZone === "UTC" && !IS_LOCAL) return;
+  const change = () => {
+    localStorage.setItem(ZONE_SETTING, select.value);
+    location.reload();
+  };
+  const select = element(
+    "select",
+    { id: "zone", "aria-label": "Time zone", title: `Show times in UTC or in ${timeZone}`, change },
+    element("option", { value: "utc" }, "UTC"),
+    element("option", { value: "local", selected: IS_LOCAL }, "Local"),
+  );
+  byId("find").after(select);
 }
 
 function showAllLinks() {

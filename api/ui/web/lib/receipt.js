@@ -1,6 +1,6 @@
 // Sentences about the parts that are missing from a response, and those that come from archives.
 
-import { counted, timeOfDay } from "./format.js";
+import { counted, dayOf, timeOfDay, ZONE } from "./format.js";
 
 /**
  * @param {import("./types.js").Receipt} receipt
@@ -8,13 +8,13 @@ import { counted, timeOfDay } from "./format.js";
  */
 export function missing(receipt) {
   if (receipt.complete) return null;
-  const today = new Date().toISOString().slice(0, 10);
+  const today = dayOf(Date.now());
   const parts = receipt.missing.slice(0, 3).map((part) => {
     const [from, to] = [part.from, part.to].map((at) => {
-      const day = at.slice(0, 10);
+      const day = dayOf(at);
       return `${day === today ? "" : `${day} `}${timeOfDay(at).slice(0, 8)}`;
     });
-    return `node ${part.node}, ${from} to ${to} UTC: ${part.reason}`;
+    return `node ${part.node}, ${from} to ${to} ${ZONE}: ${part.reason}`;
   });
   const more = receipt.missing.length > 3 ? `; and ${receipt.missing.length - 3} more` : "";
   return `Incomplete. ${parts.join("; ")}${more}.`;

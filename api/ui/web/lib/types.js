@@ -168,6 +168,7 @@
  * @typedef {object} FoundTrace
  * @property {string} traceId
  * @property {string} rootService
+ * @property {boolean} [rootIsGuessed]
  * @property {string} rootOperation
  * @property {string} startTime
  * @property {number} durationMs

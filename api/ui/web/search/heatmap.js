@@ -1,7 +1,7 @@
 // The heat map of traces by time and duration. Dragging selects a box in it.
 
 import { byId, element, fill } from "../lib/dom.js";
-import { about, count, counted, timeOfDay } from "../lib/format.js";
+import { about, count, counted, dayOf, timeOfDay, zoneAt } from "../lib/format.js";
 
 /** @typedef {import("../lib/types.js").Distribution} Distribution */
 
@@ -58,16 +58,17 @@ export class HeatMap {
     const mark = element("span", { class: "error" }, "✗");
     mark.style.top = `${rowsMs.length * ROW + 4}px`;
     fill(byId("durations"), ...labels, mark);
-    const isDated = distribution.from.slice(0, 10) !== distribution.to.slice(0, 10);
+    const isDated = dayOf(distribution.from) !== dayOf(distribution.to);
     const middle = new Date(
       (Date.parse(distribution.from) + Date.parse(distribution.to)) / 2,
     ).toISOString();
     const times = [distribution.from, middle, distribution.to].map(
-      (at) => `${isDated ? `${at.slice(5, 10)} ` : ""}${timeOfDay(at).slice(0, 5)}`,
+      (at) =>
+        `${isDated ? `${dayOf(at).slice(5)} ` : ""}${timeOfDay(at).slice(0, 5)} ${zoneAt(at)}`,
     );
-    fill(byId("times"), ...times.map((time) => element("span", {}, `${time} UTC`)));
+    fill(byId("times"), ...times.map((time) => element("span", {}, time)));
     const total = isEstimate ? `about ${about(traces)} traces` : counted(traces, "trace");
-    const text = `${total} by time and duration, ${count(failed)} failed; times from ${times[0]} to ${times[2]} UTC`;
+    const text = `${total} by time and duration, ${count(failed)} failed; times from ${times[0]} to ${times[2]}`;
     this.canvas.setAttribute("aria-label", text);
     this.paint();
     this.showBox(selected);

@@ -1,8 +1,9 @@
 // The list of traces.
 
 import { byId, element, foreign, oneLine } from "../lib/dom.js";
-import { duration, timeOfDay } from "../lib/format.js";
+import { dayOf, duration, timeOfDay } from "../lib/format.js";
 import { isLinked } from "../lib/linked.js";
+import { guessedRoot } from "../lib/root.js";
 import { spanAddress } from "../lib/span.js";
 import { spanSets } from "./spans.js";
 
@@ -36,7 +37,7 @@ export function items(traces, options) {
  * @param {Options} options
  */
 function link(trace, { longestMs, isLive, isDated }) {
-  const day = isDated ? `${trace.startTime.slice(5, 10)} ` : "";
+  const day = isDated ? `${dayOf(trace.startTime).slice(5)} ` : "";
   const failed = trace.errorCount > 0;
   const href = spanAddress(trace.traceId, trace.failedIn?.spanId, trace.failedIn?.kind);
   const bar = element("i", { class: "bar", "aria-hidden": "true" });
@@ -51,6 +52,7 @@ function link(trace, { longestMs, isLive, isDated }) {
   } else if (!trace.cutBy) {
     root.append(element("span", { class: "soft" }, "root not received yet"));
   }
+  if (trace.rootIsGuessed) root.prepend(guessedRoot(), " ");
   if (trace.cutBy) {
     root.prepend(element("span", { class: "soft" }, `cut by ${trace.cutBy.join(" and ")}`), " ");
   }

@@ -1,7 +1,7 @@
 // The choice of the time range.
 
 import { byId, element, fill, inputById } from "../lib/dom.js";
-import { timeOfDay } from "../lib/format.js";
+import { dayAndTime, dayOf, timeOfDay, typedInstant, ZONE } from "../lib/format.js";
 import { isInstant, RANGES } from "./query.js";
 
 /** @typedef {import("./query.js").Query} Query */
@@ -30,7 +30,7 @@ export class TimeRange {
     const options = RANGES.map(({ last, label }) => element("option", { value: last }, label));
     const { last, from, to } = query;
     if (!last || !RANGES.some((range) => range.last === last)) {
-      const begin = isInstant(from) ? `${from.slice(0, 10)} ${clock(from)}` : from;
+      const begin = isInstant(from) ? `${dayOf(from)} ${clock(from)}` : from;
       const text = last ? `last ${last}` : `${begin ?? ""} – ${clock(to) || "now"}`;
       options.push(element("option", { value: last ?? "fixed" }, text));
     }
@@ -57,17 +57,16 @@ export class TimeRange {
     const now = Date.now();
     const from = isInstant(this.query.from) ? this.query.from : now - 3_600_000;
     const to = isInstant(this.query.to) ? this.query.to : now;
-    inputById("period-from").value = new Date(from).toISOString().slice(0, SECOND);
-    inputById("period-to").value = new Date(to).toISOString().slice(0, SECOND);
+    inputById("period-from").value = dayAndTime(from).slice(0, SECOND);
+    inputById("period-to").value = dayAndTime(to).slice(0, SECOND);
+    byId("period-zone").textContent = ZONE;
     inputById("period-from").focus();
   }
 
   /** @param {Event} event */
   setPeriod(event) {
     event.preventDefault();
-    const [from, to] = ["period-from", "period-to"].map((id) =>
-      new Date(`${inputById(id).value}Z`).toISOString(),
-    );
+    const [from, to] = ["period-from", "period-to"].map((id) => typedInstant(inputById(id).value));
     this.query.setRange({ from, to });
     byId("period").hidden = true;
     this.changed();

@@ -3,7 +3,7 @@
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill } from "../lib/dom.js";
-import { sentence } from "../lib/format.js";
+import { dayOf, sentence } from "../lib/format.js";
 import { isLinked } from "../lib/linked.js";
 import { fromArchives, missing } from "../lib/receipt.js";
 import { drawDifferences, drawSelection } from "./differences.js";
@@ -157,7 +157,7 @@ export class Traces {
   show(answer, selected) {
     this.shownSelection = selected;
     const longestMs = Math.max(0, ...answer.traces.map((trace) => trace.durationMs));
-    const isDated = answer.receipt.from.slice(0, 10) !== new Date().toISOString().slice(0, 10);
+    const isDated = dayOf(answer.receipt.from) !== dayOf(Date.now());
     this.drawing = { longestMs, isLive: false, isDated, hasSpans: this.spansPerSet !== "0" };
     this.note(answer);
     byId("list").classList.toggle("dated", isDated);

@@ -2,7 +2,7 @@
 
 import { nameOf } from "../counts/names.js";
 import { element, fill, oneLine } from "../lib/dom.js";
-import { count, stepText } from "../lib/format.js";
+import { count, stepText, ZONE } from "../lib/format.js";
 import { Chart, swatch } from "../search/series/chart.js";
 import { COLOURS, colourOf, lineFigure } from "../search/series/figures.js";
 import { Fold, valueTable } from "../search/series/parts.js";
@@ -41,7 +41,7 @@ export function drawCharts(place, lines, period, zoom) {
   const key = drawn.map(({ name, colour }) => element("li", {}, swatch(colour), nameOf(name)));
   const cut =
     lines.length > COLOURS ? ` ${COLOURS} of ${count(lines.length)} lines are drawn.` : "";
-  const help = `Steps of ${stepText(steps.stepMs)}; times are UTC; drag to zoom. A step that is not over has no rate yet.`;
+  const help = `Steps of ${stepText(steps.stepMs)}; times are ${ZONE}; drag to zoom. A step that is not over has no rate yet.`;
   fill(
     place,
     key.length > 1 ? element("ul", { class: "key", "aria-label": "Legend" }, ...key) : null,

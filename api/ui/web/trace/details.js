@@ -2,10 +2,12 @@
 
 import { address } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
+import { copyText } from "../lib/clipboard.js";
 import { element, fill, foreign, oneLine } from "../lib/dom.js";
 import { count, counted, duration } from "../lib/format.js";
 import { KINDS } from "../lib/span.js";
-import { valueNode } from "../lib/values.js";
+import { breakable, plainText, textNode, wholeText } from "../lib/values.js";
+import { loadLinks } from "./links.js";
 import { BACKWARDS, CYCLE, EARLY, ERROR, FOLD, MISSING } from "./outline.js";
 
 /** @typedef {import("./outline.js").Outline} Outline */
@@ -15,8 +17,6 @@ import { BACKWARDS, CYCLE, EARLY, ERROR, FOLD, MISSING } from "./outline.js";
 /** Delay before a span is fetched, so that holding an arrow key does not fetch every span on the way. */
 const REST_MS = 80;
 const MAX_REMEMBERED = 200;
-/** Longer values use the full width of the panel. */
-const WIDE_LETTERS = 80;
 
 export class Details {
   /**
@@ -30,6 +30,7 @@ export class Details {
     this.known = new Map();
     this.fetching = new AbortController();
     this.timer = 0;
+    this.links = loadLinks();
   }
 
   /** Clears the cache, because an open trace may have new spans. */
@@ -50,7 +51,7 @@ export class Details {
     const id = outline.id(row);
     const known = this.known.get(id);
     if (known) {
-      this.panel.append(...whole(known, outline, row));
+      this.panel.append(...whole(known, outline, row, this.links));
       return;
     }
     this.fetching = new AbortController();
@@ -64,7 +65,7 @@ export class Details {
         const answer = await ask(path, { signal });
         if (this.known.size >= MAX_REMEMBERED) this.known.clear();
         this.known.set(id, answer);
-        rest = whole(answer, outline, row);
+        rest = whole(answer, outline, row, this.links);
       } catch (error) {
         if (isAbort(error)) return;
         rest = [element("p", { class: "error" }, message(error))];
@@ -90,7 +91,7 @@ function summary(outline, row) {
   }
   const service = foreign(oneLine(outline.serviceName(row)));
   const mark = outline.has(row, ERROR) ? element("span", { class: "error" }, "✗ ") : null;
-  const title = element("h2", {}, mark, foreign(oneLine(outline.spanName(row))));
+  const title = element("h2", {}, mark, breakable(oneLine(outline.spanName(row))));
   const fold = outline.folds.get(row);
   if (fold) {
     const mean = duration(fold.total / fold.count);
@@ -139,9 +140,10 @@ function timing(outline, row) {
  * @param {import("../lib/types.js").SpansAnswer} answer the spans with the id of the row
  * @param {Outline} outline
  * @param {number} row
+ * @param {ReturnType<typeof loadLinks>} links
  * @returns {Node[]}
  */
-function whole(answer, outline, row) {
+function whole(answer, outline, row, links) {
   const spans = (answer.resourceSpans ?? []).flatMap(({ resource, scopeSpans = [] }) =>
     scopeSpans.flatMap(({ scope = {}, spans = [] }) =>
       spans.map((span) => ({ resource, scope, span })),
@@ -151,14 +153,22 @@ function whole(answer, outline, row) {
   if (!found) return [element("p", { class: "soft" }, "The span is not there any more.")];
   const { resource, scope, span } = found;
   /** @type {KeyValue[]} */
-  const identity = [{ key: "span id", value: { stringValue: span.spanId } }];
+  const identity = [
+    { key: "trace id", value: { stringValue: span.traceId } },
+    { key: "span id", value: { stringValue: span.spanId } },
+  ];
   if (scope.name) {
     const library = `${scope.name} ${scope.version ?? ""}`.trim();
     identity.push({ key: "library", value: { stringValue: library } });
   }
   if (span.traceState)
     identity.push({ key: "tracestate", value: { stringValue: span.traceState } });
+  const elsewhere = element("p", { class: "elsewhere" });
+  const service = outline.serviceName(row);
+  const subject = { span, resource: resource?.attributes, service, trace: outline.head };
+  links.then((draw) => fill(elsewhere, ...draw(subject)));
   return [
+    elsewhere,
     ...statusNodes(span),
     // Exceptions come first: most users look for the cause of a failure.
     ...eventNodes(span, true),
@@ -173,9 +183,22 @@ function whole(answer, outline, row) {
 /** @param {Span} span */
 function statusNodes(span) {
   const text = span.status?.message;
-  return text
-    ? [element("p", { class: span.status?.code === 2 ? "error" : "" }, foreign(text))]
-    : [];
+  if (!text || span.events?.some((event) => repeats(text, event))) return [];
+  const look = span.status?.code === 2 ? "entry error" : "entry";
+  return [element("p", { class: look }, textNode(text), copyButton("the status message", text))];
+}
+
+/**
+ * Whether a status message says no more than an exception, whose attributes follow it directly.
+ * @param {string} status
+ * @param {import("../lib/types.js").SpanEvent} event
+ */
+function repeats(status, { name, attributes = [] }) {
+  const [type, text] = ["exception.type", "exception.message"].map((wanted) =>
+    plainText(attributes.find(({ key }) => key === wanted)?.value),
+  );
+  const forms = [text, `${type}: ${text}`, `${type?.split(".").at(-1)}: ${text}`];
+  return name === "exception" && forms.includes(status);
 }
 
 /**
@@ -195,28 +218,33 @@ function section(title, values, canSearch) {
 function pairs(values, canSearch) {
   const list = element("dl");
   for (const { key, value } of values) {
-    const { node, text } = valueNode(value);
+    const [text, shown] = [plainText(value), wholeText(value)];
     const name = breakable(oneLine(key));
     const isShort = text !== null && text.length > 0 && text.length + key.length < 1000;
     const search = { tag: `${key}:${text}` };
     const hint = `Find traces with this ${key}`;
     const title =
       canSearch && isShort ? element("a", { href: address("/", search), title: hint }, name) : name;
-    const isWide = text === null || text.includes("\n") || text.length > WIDE_LETTERS;
-    const place = isWide ? "value wide" : "value";
-    list.append(element("dt", { class: isWide ? "wide" : null }, title));
-    list.append(element("dd", { class: place }, node));
+    const content = element("dd", { class: "value" }, textNode(shown), copyButton(key, shown));
+    list.append(element("div", { class: "entry" }, element("dt", {}, title), content));
   }
   return list;
 }
 
 /**
- * Allows line breaks after the separators of a key.
- * @param {string} key
+ * @param {string} name
+ * @param {string} text
  */
-function breakable(key) {
-  const parts = key.split(/(?<=[._/])/).flatMap((part) => [element("wbr"), part]);
-  return element("bdi", {}, ...parts);
+function copyButton(name, text) {
+  const label = `Copy ${oneLine(name)}`;
+  const click = () => copyText(text, "Value");
+  return element("button", {
+    type: "button",
+    class: "copy",
+    title: label,
+    "aria-label": label,
+    click,
+  });
 }
 
 /**
@@ -227,12 +255,14 @@ function eventNodes(span, isException) {
   const events = (span.events ?? []).filter(({ name }) => (name === "exception") === isException);
   if (events.length === 0) return [];
   /** @type {Node[]} */
-  const nodes = [
-    element("h3", {}, events.length === 1 ? "Event" : counted(events.length, "event")),
-  ];
+  const nodes = isException
+    ? []
+    : [element("h3", {}, events.length === 1 ? "Event" : counted(events.length, "event"))];
   for (const event of events) {
     const after = Number(BigInt(event.timeUnixNano ?? 0) - BigInt(span.startTimeUnixNano));
-    const title = element("p", {}, `+${duration(after)} `, foreign(oneLine(event.name ?? "")));
+    const title = isException
+      ? element("h3", { class: "error" }, `Exception after ${duration(after)}`)
+      : element("p", {}, `+${duration(after)} `, foreign(oneLine(event.name ?? "")));
     nodes.push(title, pairs(event.attributes ?? [], false));
   }
   return nodes;

@@ -5,7 +5,8 @@ import { ask, message } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
 import { byId, element, fill, foreign, notify, oneLine } from "../lib/dom.js";
 import { counted, duration, timeAndAge } from "../lib/format.js";
-import { ERROR, MISSING } from "./outline.js";
+import { ABOUT_GUESSED_ROOT, guessedRoot } from "../lib/root.js";
+import { ERROR } from "./outline.js";
 import { reason } from "./reason.js";
 
 /** Gaps that the head names. The axis names the others where it has room. */
@@ -17,14 +18,12 @@ const MAX_NAMED_GAPS = 3;
  */
 export function drawHead(outline, page) {
   const { head } = outline;
-  const root = Math.max(
-    0,
-    outline.flags.findIndex((flags) => (flags & MISSING) === 0),
-  );
+  const root = outline.root();
   const name = `${oneLine(outline.serviceName(root))} ${oneLine(outline.spanName(root))}`;
   document.title = `${name} · Spandrel`;
   const failed = outline.has(root, ERROR) || head.errorCount > 0;
   fill(byId("title"), failed ? element("span", { class: "error" }, "✗ ") : null, foreign(name));
+  if (outline.rootIsGuessed) byId("title").append(" ", guessedRoot());
   const spans = outline.flags.filter((flags) => (flags & 6) === 0).length + head.leftOutSpans;
   const facts = [
     counted(spans, "span"),
@@ -113,6 +112,7 @@ function firstErrorEnd(outline) {
 function notes(outline, aligned) {
   const { head } = outline;
   const notes = head.missing.map((part) => `Incomplete: node ${part.node}: ${part.reason}.`);
+  if (outline.rootIsGuessed) notes.push(ABOUT_GUESSED_ROOT);
   if (head.cold) notes.push("Read from the archives of the cold tier.");
   for (const limit of head.cutBy ?? []) {
     notes.push(`Cut by the limit ${limit}: later spans of this trace were rejected.`);

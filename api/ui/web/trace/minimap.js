@@ -93,17 +93,18 @@ export class Minimap {
     context.fillStyle = colours.getPropertyValue("--fold");
     for (const gap of scale.gaps) context.fillRect(xOf(gap.from), 0, gap.width * factor, height);
     const line = Math.min(Math.max(height / outline.length, pixel), 4 * pixel);
-    const fill = (/** @type {boolean} */ failed) => {
-      context.fillStyle = colours.getPropertyValue(failed ? "--error" : "--bar");
+    const variables = outline.head.services.map((_, service) => outline.colours.variable(service));
+    const fill = (/** @type {string} */ colour) => {
+      context.fillStyle = colours.getPropertyValue(colour);
       for (let row = 0; row < outline.length; row += 1) {
-        if (outline.has(row, FOLD | MISSING) || outline.has(row, ERROR) !== failed) continue;
+        const own = outline.has(row, ERROR) ? "--error" : variables[outline.service[row]];
+        if (own !== colour || outline.has(row, FOLD | MISSING)) continue;
         const start = outline.startOf(row, this.aligned);
         const x = Math.min(xOf(start), width - pixel);
         const length = Math.max(xOf(start + outline.duration[row]) - x, pixel);
         context.fillRect(x, (row / outline.length) * (height - line), length, line);
       }
     };
-    fill(false);
-    fill(true);
+    for (const colour of [...new Set(variables), "--error"]) fill(colour);
   }
 }

@@ -4,6 +4,7 @@ import { nanosOf } from "../lib/format.js";
 import { KINDS } from "../lib/span.js";
 import { shapeOf } from "../lib/tree.js";
 import { waitName } from "../time/scale.js";
+import { Colours } from "./colours.js";
 
 /** @typedef {import("../lib/types.js").TraceOutline} TraceOutline */
 
@@ -30,6 +31,9 @@ export class Outline {
     this.name = Int32Array.from(spans.name);
     this.kind = Uint8Array.from(spans.kind);
     this.flags = Uint16Array.from(spans.flags);
+    /** Spans without a parent come first, so the first row tells whether there is one. */
+    this.rootIsGuessed = this.has(0, MISSING | CYCLE);
+    this.colours = new Colours(head.services, this.service);
     this.clock = spans.clockNanos.length > 0 ? Float64Array.from(spans.clockNanos) : null;
     this.path = pieces(criticalPath, this.length);
     this.pathRows = [...new Set(criticalPath.row)];
@@ -44,6 +48,17 @@ export class Outline {
       to: toNanos,
       name: waitName(waitNanos, isQueue ? queue : null),
     }));
+  }
+
+  /** The row that names the trace. Without a root it is the earliest span, as in the results of a search. */
+  root() {
+    if (!this.rootIsGuessed) return 0;
+    let earliest = -1;
+    for (let row = 0; row < this.length; row += 1) {
+      if (this.has(row, MISSING | FOLD)) continue;
+      if (earliest < 0 || this.start[row] < this.start[earliest]) earliest = row;
+    }
+    return Math.max(0, earliest);
   }
 
   /** @param {number} row */
@@ -117,10 +132,11 @@ export class Outline {
   }
 
   /**
-   * Whether the service differs from the parent's. Only then it is displayed.
+   * Whether the row names its service: if that differs from the parent's, or has no colour.
    * @param {number} row
    */
-  changesService(row) {
+  namesService(row) {
+    if (!this.colours.given.has(this.service[row])) return true;
     const parent = this.shape.parent[row];
     return parent < 0 || this.service[parent] !== this.service[row];
   }

@@ -3,13 +3,13 @@
 import { element, fill, foreign, oneLine } from "../lib/dom.js";
 import { count, duration } from "../lib/format.js";
 import { Scale } from "../time/scale.js";
+import { MAX_INDENT } from "./branches.js";
 import { CYCLE, EARLY, ERROR, FOLD, MISSING } from "./outline.js";
 
 /** Extra rows above and below the visible ones, so that scrolling shows no gap. */
 const SPARE = 8;
 /** Most segments of the critical path per row. More would be less than two pixels apart. */
 const MAX_PIECES = 24;
-const MAX_INDENT = 24;
 
 /** @typedef {import("../time/scale.js").Window} Window */
 
@@ -179,7 +179,10 @@ class Row {
     node.classList.toggle("hit", rows.isHit(row));
     this.fold.textContent = hasChildren ? (isClosed ? "+" : "−") : "";
     this.name.style.setProperty("--depth", String(Math.min(outline.shape.depth[row], MAX_INDENT)));
+    node.style.setProperty("--branches", tree.branches.background(row, hasChildren && !isClosed));
+    node.style.setProperty("--service", `var(${outline.colours.variable(outline.service[row])})`);
     fill(this.label, ...label(outline, row));
+    this.label.title = this.label.textContent;
     this.took.textContent = outline.has(row, FOLD)
       ? duration(outline.folds.get(row)?.total ?? 0)
       : duration(outline.duration[row]);
@@ -237,8 +240,8 @@ function label(outline, row) {
   const fold = outline.folds.get(row);
   return [
     outline.has(row, ERROR) ? element("span", { class: "error" }, "✗ ") : null,
-    outline.changesService(row) ? foreign(service, "service") : null,
-    outline.changesService(row) ? " " : null,
+    outline.namesService(row) ? foreign(service, "service") : null,
+    outline.namesService(row) ? " " : null,
     foreign(oneLine(outline.spanName(row))),
     fold ? ` × ${count(fold.count)}` : null,
     outline.has(row, EARLY)

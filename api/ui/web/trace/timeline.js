@@ -35,7 +35,7 @@ export class Timeline {
     const extent = outline.extent(aligned);
     const gaps = outline.gaps.filter(({ from, to }) => from >= extent.from && to <= extent.to);
     const isTrue = parameters().get("scale") === "true";
-    for (const id of ["true-scale", "axis-row"]) byId(id).hidden = gaps.length === 0;
+    byId("true-scale").hidden = gaps.length === 0;
     byId("true-scale").setAttribute("aria-pressed", String(isTrue));
     this.rows.scale = new Scale(extent, isTrue ? [] : gaps);
     this.minimap.show(outline, aligned, this.rows.scale);

@@ -1,6 +1,7 @@
 // The tree of a trace. Groups of similar siblings are folded at first.
 
 import { Tree } from "../lib/tree.js";
+import { Branches } from "./branches.js";
 import { ERROR, FOLD } from "./outline.js";
 
 export class SpanTree extends Tree {
@@ -11,6 +12,7 @@ export class SpanTree extends Tree {
   constructor(outline, before) {
     super(outline.shape, [...outline.folds.keys(), ...foldedBefore(outline, before)]);
     this.outline = outline;
+    this.branches = new Branches(outline.shape);
   }
 
   /** Rows of failed spans, in the order of drawing. */

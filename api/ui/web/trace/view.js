@@ -6,6 +6,7 @@ import { byId, element, fill } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { listen } from "../lib/keys.js";
 import { Details } from "./details.js";
+import { Divider } from "./divider.js";
 import { Finding } from "./finding.js";
 import { drawHead } from "./head.js";
 import { Rows } from "./rows.js";
@@ -31,6 +32,7 @@ export class View {
     });
     this.timeline = new Timeline(this.rows);
     this.details = new Details(byId("details"), traceId);
+    this.divider = new Divider();
     this.sheet = new Sheet(this.rows);
     byId("next-error").addEventListener("click", () => this.nextError());
     byId("next-piece").addEventListener("click", () => this.nextPiece());
@@ -54,6 +56,7 @@ export class View {
     this.tree.select(found >= 0 ? found : (outline.head.firstError?.row ?? 0));
     this.timeline.show(outline);
     this.drawHead();
+    fill(byId("services"), ...outline.colours.legend());
     this.details.forget();
     // After a refresh, keep the scroll position instead of returning to the selected row.
     if (before) this.rows.draw();
@@ -181,6 +184,7 @@ export class View {
         press: change((tree) => tree.unfold()),
       },
       { keys: ["Enter"], does: "go to the details", press: () => this.sheet.focus() },
+      { keys: ["w"], does: "widen or narrow the details", press: () => this.divider.toggle() },
       { keys: ["e"], does: "next error", press: () => this.nextError() },
       { keys: ["c"], does: "next piece of the critical path", press: () => this.nextPiece() },
       { keys: ["+"], does: "zoom in", press: () => this.timeline.zoomBy(0.5) },

@@ -1,7 +1,7 @@
 // A figure with its axes and exemplars, the values under the pointer, and zooming by a drag.
 
 import { element, fill, foreign } from "../../lib/dom.js";
-import { count } from "../../lib/format.js";
+import { count, ZONE } from "../../lib/format.js";
 import { spanAddress } from "../../lib/span.js";
 import { amount, stamp, timeTicks } from "./scale.js";
 
@@ -102,7 +102,7 @@ export class Chart {
   draw(figure, exemplars, description) {
     this.figure = figure;
     this.exemplars = exemplars;
-    const times = `from ${stamp(this.from)} to ${stamp(this.to)} UTC`;
+    const times = `from ${stamp(this.from)} to ${stamp(this.to)} ${ZONE}`;
     this.canvas.setAttribute(
       "aria-label",
       `${description} ${times}. The table below has the values.`,
@@ -236,7 +236,7 @@ export class Chart {
   aboutExemplar({ traceId, time, value }) {
     const measure = this.isOnAxis ? `, ${amount(value, "seconds")}` : "";
     return [
-      element("p", { class: "soft" }, `${stamp(Date.parse(time))} UTC${measure}`),
+      element("p", { class: "soft" }, `${stamp(Date.parse(time))} ${ZONE}${measure}`),
       element("p", {}, `Open the trace ${traceId.slice(0, 8)}…`),
     ];
   }
@@ -273,7 +273,7 @@ export class Chart {
       element(
         "p",
         { class: "soft" },
-        `${stamp(end - this.steps.stepMs)} – ${stamp(end).slice(6)} UTC${open}`,
+        `${stamp(end - this.steps.stepMs)} – ${stamp(end).slice(6)} ${ZONE}${open}`,
       ),
       ...rows,
       element("p", { class: "soft" }, rows.length === 0 ? "no value" : rest),

@@ -1,7 +1,7 @@
 // Long lists that grow on demand, and the tables that hold what the chart draws.
 
 import { element, fill, foreign } from "../../lib/dom.js";
-import { count } from "../../lib/format.js";
+import { count, ZONE } from "../../lib/format.js";
 import { spanAddress } from "../../lib/span.js";
 import { amount, stamp } from "./scale.js";
 
@@ -71,7 +71,7 @@ export function valueTable({ columns, unit }, { first, stepMs, count: length }) 
   const head = element(
     "tr",
     {},
-    element("th", { scope: "col" }, "Step until (UTC)"),
+    element("th", { scope: "col" }, `Step until (${ZONE})`),
     ...shown.map(({ name }) => element("th", { scope: "col", class: "number" }, foreign(name))),
   );
   const body = element("tbody");

@@ -1,6 +1,6 @@
 // Ticks of the axes, and values with their units.
 
-import { duration } from "../../lib/format.js";
+import { dayAndTime, duration, zoneOffsetMs } from "../../lib/format.js";
 
 /** @typedef {import("../../lib/types.js").SeriesAnswer["unit"] | "share"} Unit */
 
@@ -55,18 +55,22 @@ export function timeTicks(from, to, most) {
   const seconds = PERIODS.find((period) => period * 1000 >= rough);
   const step = seconds ? seconds * 1000 : Math.ceil(rough / DAY_MS) * DAY_MS;
   const ticks = [];
-  for (let time = Math.ceil(from / step) * step; time <= to; time += step) {
+  const offset = zoneOffsetMs(from);
+  for (let even = Math.ceil((from + offset) / step) * step - offset; even <= to; even += step) {
+    // Ticks that are hours apart stay at their times of day when the clocks change.
+    const time = step > 3_600_000 ? even + offset - zoneOffsetMs(even) : even;
+    if (time < from || time > to) continue;
     const text = stamp(time);
     const clock = text.slice(6, step < 60_000 ? 14 : 11);
-    ticks.push({ time, text: time % DAY_MS === 0 ? text.slice(0, 5) : clock });
+    ticks.push({ time, text: text.endsWith("00:00:00") ? text.slice(0, 5) : clock });
   }
   return ticks;
 }
 
 /**
- * Day and time in UTC, such as `12-21 22:00:00`.
+ * Day and time in the chosen zone, such as `12-21 22:00:00`.
  * @param {number} milliseconds
  */
 export function stamp(milliseconds) {
-  return new Date(milliseconds).toISOString().slice(5, 19).replace("T", " ");
+  return dayAndTime(milliseconds).slice(5, 19);
 }

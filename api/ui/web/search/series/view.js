@@ -1,7 +1,7 @@
 // The answer to a metrics query: a chart with its legend and tables, or a comparison.
 
 import { element, fill, foreign, oneLine } from "../../lib/dom.js";
-import { count, stepText } from "../../lib/format.js";
+import { count, stepText, ZONE } from "../../lib/format.js";
 import { fromArchives, missing } from "../../lib/receipt.js";
 import { Chart, swatch } from "./chart.js";
 import { comparison, isComparison } from "./comparison.js";
@@ -179,7 +179,7 @@ class View {
       this.isHistogram &&
         drawn.length > 1 &&
         `This is the sum of ${count(drawn.length)} histograms.`,
-      "Times are UTC; drag to zoom.",
+      `Times are ${ZONE}; drag to zoom.`,
       exemplars.length > 0 && "A ◇ opens a trace.",
       this.lines.length > 1 && "Click on names to show only those.",
     ];
