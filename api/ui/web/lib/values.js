@@ -69,7 +69,7 @@ function excerpt(lines) {
  */
 export function breakable(text) {
   const shown = visible(text);
-  const parts = shown.split(/(?<=[./\\,;:=&?(])(?=[\p{L}_"])|(?<=[/,])(?=\d)/u, MAX_BREAKS);
+  const parts = shown.split(/(?<=\S[./\\,;:=&?(])(?=[\p{L}_"])|(?<=[/,])(?=\d)/u, MAX_BREAKS);
   const rest = shown.slice(parts.join("").length);
   const broken = parts.flatMap((part) => [element("wbr"), part]).slice(1);
   return element("bdi", {}, ...broken, rest);
