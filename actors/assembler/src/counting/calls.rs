@@ -4,6 +4,7 @@
 //! consumer counts only if no consumer below it does. Spans arrive in any order, so these wait in their entry until the
 //! trace has ended. A verdict would be too early, because an error keeps a trace before its other spans arrive.
 
+use std::cell::LazyCell;
 use std::hash::Hasher;
 
 use foldhash::fast::FoldHasher;
@@ -294,17 +295,22 @@ impl<'a> Settling<'a, '_> {
         let mut has_orphans = false;
         // Zipkin's libraries give a server span the id of its client span, instead of making it the child.
         let id_of = |call: &Call| u64::from_ne_bytes(entry.rows[call.row as usize].span_id);
-        let servers = calls.iter().filter(|call| call.kind == SpanKind::Server);
-        let mut server_ids: SmallVec<[u64; 16]> = servers.map(id_of).collect();
-        server_ids.sort_unstable();
+        let server_ids = LazyCell::new(|| {
+            let servers = calls.iter().filter(|call| call.kind == SpanKind::Server);
+            let mut ids: SmallVec<[u64; 16]> = servers.map(id_of).collect();
+            ids.sort_unstable();
+            ids
+        });
         for call in calls.iter().filter(|call| call.has_edge) {
             let lacks = |kind| self.child(calls, call.row, kind).is_none();
             let kind = match call.kind {
                 SpanKind::Server if !call.has_caller => EdgeKind::FromUnknown,
                 SpanKind::Consumer if lacks(SpanKind::Consumer) => EdgeKind::FromQueue,
-                SpanKind::Client if server_ids.binary_search(&id_of(call)).is_ok() => continue,
                 SpanKind::Client
-                    if is_whole && lacks(SpanKind::Server) && lacks(SpanKind::Client) =>
+                    if is_whole
+                        && lacks(SpanKind::Server)
+                        && lacks(SpanKind::Client)
+                        && server_ids.binary_search(&id_of(call)).is_err() =>
                 {
                     if !entry.calls.is_idle {
                         let names = [self.service(call), self.name(call.target)];

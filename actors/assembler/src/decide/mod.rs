@@ -143,6 +143,14 @@ impl ShardState {
         };
         let facts = self.facts(entry, step);
         let policy = step.settings.policy(entry.policy_version).set();
+        // One lock covers this and the decision, so that no other shard can turn an early keep into an early drop.
+        let mut locked = None;
+        if trigger == Trigger::EarlyKeep && facts.budget.is_some() {
+            let limiters = locked.insert(step.limiters.lock());
+            if limiters.budget_thins(&facts, step.now) {
+                return;
+            }
+        }
         let mut keys: SmallVec<[SamplingKey; 32]> = SmallVec::new();
         if policy.has_dynamic() || facts.budget.is_some() {
             let classes = entry.classes().iter();
@@ -155,11 +163,7 @@ impl ShardState {
             ..facts
         };
         let decision = {
-            // One lock covers both, so that no other shard can turn an early keep into an early drop.
-            let mut limiters = step.limiters.lock();
-            if trigger == Trigger::EarlyKeep && limiters.budget_thins(&facts, step.now) {
-                return;
-            }
+            let mut limiters = locked.unwrap_or_else(|| step.limiters.lock());
             policy.decide(&facts, &mut limiters, step.now)
         };
         let record = self.record(entry, &facts, decision, trigger, step);
@@ -207,8 +211,8 @@ impl ShardState {
 
     /// Takes bytes of a trace from its tenant's budget, if there is one.
     pub(super) fn charge_budget(&self, entry: &Entry, bytes: u64, step: &Step<'_>) {
-        let facts = self.facts(entry, step);
-        if facts.budget.is_some() {
+        if budget(&self.tenants[entry.tenant as usize], step).is_some() {
+            let facts = self.facts(entry, step);
             step.limiters.lock().charge_budget(&facts, bytes, step.now);
         }
     }
