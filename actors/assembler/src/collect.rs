@@ -79,6 +79,7 @@ impl ShardState {
                     row_of_batch: row,
                 }),
                 Arrival::Other | Arrival::Repeated => entry.calls.lacks_children = true,
+                Arrival::Tried => {}
             }
             entry.add_reference(lsn);
             entry.start = entry.start.min(span.start);
@@ -130,7 +131,8 @@ impl ShardState {
             Phase::LateDropped(_) | Phase::Deciding(_) => applied.late = applied.spans,
             Phase::Open | Phase::Unconfirmed(_) => {}
         }
-        if arrival == Arrival::Own && applied.late > 0 && entry.is_kept_or_about_to() {
+        let is_charged = matches!(arrival, Arrival::Own | Arrival::Tried);
+        if is_charged && applied.late > 0 && entry.is_kept_or_about_to() {
             self.charge_budget(&entry, entry.bytes - bytes_before, step);
         }
         self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;

@@ -17,6 +17,7 @@ use spandrel_model::services::{
 use spandrel_model::summary::SpanClass;
 
 use super::departed::PeerCall;
+use crate::decide::Waited;
 use crate::entry::{Entry, Phase};
 use crate::state::ShardState;
 use crate::symbols::{Symbol, Symbols};
@@ -133,7 +134,7 @@ impl Calls {
 
 impl ShardState {
     /// Settles an entry that is idle and has a root, or that has become old.
-    pub(crate) fn settle_if_due(&mut self, slot: u32, is_idle: bool, is_old: bool) {
+    pub(crate) fn settle_if_due(&mut self, slot: u32, Waited { is_idle, is_old }: Waited) {
         // Most entries are neither, and a tick must not load their calls into the cache.
         let entry = self.slots[slot as usize].as_mut();
         let Some(entry) = entry.filter(|_| is_idle || is_old) else {

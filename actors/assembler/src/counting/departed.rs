@@ -51,8 +51,8 @@ impl DepartedTrace {
 
     fn is_due(&self, step: &Step<'_>) -> bool {
         let last_at = self.ended_at.unwrap_or(self.opened_at);
-        let (is_idle, is_old) = step.waits(self.policy_version, self.opened_at, last_at);
-        is_old || (is_idle && self.ended_at.is_some())
+        let waited = step.waited(self.policy_version, self.opened_at, last_at);
+        waited.is_old || (waited.is_idle && self.ended_at.is_some())
     }
 }
 

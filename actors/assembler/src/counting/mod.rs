@@ -33,6 +33,8 @@ pub(crate) enum Arrival {
     Other,
     /// It repeats spans for joining replicas.
     Repeated,
+    /// A dry run applies it. Its late spans are charged to the budget, but nothing is counted.
+    Tried,
 }
 
 /// A new span of the record that is being applied.

@@ -27,20 +27,23 @@ pub enum Promotion {
     Absent,
 }
 
+/// The waits of a policy that are over for a trace.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Waited {
+    /// The trace has had no span for `idle`.
+    pub(crate) is_idle: bool,
+    /// The trace has been open for `max_age`.
+    pub(crate) is_old: bool,
+}
+
 impl Step<'_> {
-    /// Whether a trace has had no span for the policy's `idle`, and whether it has been open for its `max_age`.
-    pub(crate) fn waits(
-        &self,
-        version: u32,
-        opened_at: UnixNanos,
-        last_at: UnixNanos,
-    ) -> (bool, bool) {
+    pub(crate) fn waited(&self, version: u32, opened_at: UnixNanos, last_at: UnixNanos) -> Waited {
         let set = self.settings.policy(version).set();
         let has_passed = |at, ms: u64| self.now.since(at) >= ms * UnixNanos::PER_MILLI;
-        (
-            has_passed(last_at, set.decision_idle_ms()),
-            has_passed(opened_at, set.decision_max_age_ms()),
-        )
+        Waited {
+            is_idle: has_passed(last_at, set.decision_idle_ms()),
+            is_old: has_passed(opened_at, set.decision_max_age_ms()),
+        }
     }
 }
 
@@ -313,24 +316,25 @@ impl ShardState {
             let Some(entry) = self.slots[number].as_ref() else {
                 continue;
             };
-            let (idle, old) = step.waits(entry.policy_version, entry.opened_at, entry.last_at);
+            let waited = step.waited(entry.policy_version, entry.opened_at, entry.last_at);
+            let Waited { is_idle, is_old } = waited;
             let slot = u32::try_from(number).unwrap_or(u32::MAX);
             match &entry.phase {
-                Phase::Kept(kept) if kept.ready || idle || old => {
+                Phase::Kept(kept) if kept.ready || is_idle || is_old => {
                     if !kept.ready {
                         self.mark_ready(slot);
                     }
                     self.offer_seed(slot);
                 }
                 _ if !step.decides => {}
-                Phase::Open if idle && entry.has_root => {
+                Phase::Open if is_idle && entry.has_root => {
                     self.decide(slot, Trigger::Idle, step, effects);
                 }
-                Phase::Open if old => self.decide(slot, Trigger::MaxAge, step, effects),
-                Phase::LateDropped(_) if idle || old => self.extend_drop(slot, step, effects),
+                Phase::Open if is_old => self.decide(slot, Trigger::MaxAge, step, effects),
+                Phase::LateDropped(_) if is_idle || is_old => self.extend_drop(slot, step, effects),
                 _ => {}
             }
-            self.settle_if_due(slot, idle, old);
+            self.settle_if_due(slot, waited);
         }
     }
 

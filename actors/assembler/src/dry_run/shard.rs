@@ -101,10 +101,8 @@ impl ScratchShard {
             // Repeated spans open no entry for a trace that was decided.
             if !(record.is_repeated && late.is_some()) {
                 let step = rules.step(&self.traces, now);
-                // The budget is charged for the late spans of own records only. They are not counted, though.
                 let (state, effects) = (&mut self.state, &mut self.effects);
-                let applied = state.apply_as(Arrival::Own, lsn, batch, rows, &step, effects);
-                state.counting.new_spans.clear();
+                let applied = state.apply_as(Arrival::Tried, lsn, batch, rows, &step, effects);
                 has_new |= applied.spans > 0;
             }
             if let Some(place) = place.filter(|_| record.is_repeated && has_new) {
