@@ -58,7 +58,7 @@ impl Effect {
             | Expression::Tier(_)
             | Expression::Sample { .. }
             | Expression::Bucket { .. }
-            | Expression::Throughput { .. } => Self::default(),
+            | Expression::Adaptive { .. } => Self::default(),
         }
     }
 

@@ -29,7 +29,7 @@ impl Compiler {
         };
         let limiter = self.limiter(kind, spec)?;
         Ok(Compiled::amount(
-            Expression::Throughput { limiter },
+            Expression::Adaptive { limiter },
             format!(
                 "up to {} a second per node, above that sampled down to it",
                 counted(rate, "trace", "traces")
@@ -66,7 +66,7 @@ impl Compiler {
         };
         let limiter = self.limiter(kind, spec)?;
         Ok(Compiled::amount(
-            Expression::Throughput { limiter },
+            Expression::Adaptive { limiter },
             format!(
                 "up to {} a second per node, preferring those with a rare operation{by}",
                 counted(per_second, "trace", "traces")

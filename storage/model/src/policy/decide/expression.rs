@@ -32,7 +32,7 @@ pub(crate) enum Expression {
     /// The token bucket with this ordinal has enough tokens.
     Bucket { limiter: u8, cost: Cost },
     /// The `throughput` or `dynamic` limiter with this ordinal keeps an adaptive share of the traces.
-    Throughput { limiter: u8 },
+    Adaptive { limiter: u8 },
     /// All parts hold. They are ordered by [`Class`], so that limiters are read last.
     All(Vec<Expression>),
     /// At least one of the conditions holds; they contain neither sampler nor limit.
@@ -189,7 +189,7 @@ impl Expression {
             | Self::Any(_)
             | Self::Not(_) => Class::Condition,
             Self::Sample { .. } => Class::Sampled,
-            Self::Bucket { .. } | Self::Throughput { .. } | Self::Composite(_) => Class::Limited,
+            Self::Bucket { .. } | Self::Adaptive { .. } | Self::Composite(_) => Class::Limited,
             Self::All(parts) => parts
                 .iter()
                 .map(Self::class)
@@ -218,7 +218,7 @@ impl Expression {
             Self::Bucket { limiter, cost } => {
                 Vote::condition(levels.bucket_has(*limiter, cost.of(facts)))
             }
-            Self::Throughput { limiter } => {
+            Self::Adaptive { limiter } => {
                 let probability = levels.read(*limiter).min(CERTAIN);
                 sampled(Randomness::Trace, probability, facts, levels)
             }
@@ -244,7 +244,7 @@ impl Expression {
                 probability,
                 randomness,
             } => randomness.keeps(facts, *probability),
-            Self::Bucket { .. } | Self::Throughput { .. } | Self::Composite(_) => false,
+            Self::Bucket { .. } | Self::Adaptive { .. } | Self::Composite(_) => false,
             Self::All(parts) => parts.iter().all(|part| part.is_finally_true(facts)),
             Self::Any(parts) => parts.iter().any(|part| part.is_finally_true(facts)),
             Self::Not(part) => part.is_finally_false(facts),
@@ -254,7 +254,7 @@ impl Expression {
     /// True when it does not keep the trace and no later span can change that.
     pub(crate) fn is_finally_false(&self, facts: &TraceFacts<'_>) -> bool {
         match self {
-            Self::Always | Self::Leaf(_) | Self::Bucket { .. } | Self::Throughput { .. } => false,
+            Self::Always | Self::Leaf(_) | Self::Bucket { .. } | Self::Adaptive { .. } => false,
             Self::Duration { max_ms, .. } => max_ms.is_some_and(|max| duration_ms(facts) > max),
             Self::SpanCount { max, .. } => max.is_some_and(|max| facts.span_count > max),
             Self::Tenant(tenants) => !tenants.contains(facts.tenant),
@@ -276,7 +276,7 @@ impl Expression {
     /// keeps for certain until it is empty. `tier` has the conditions that the tenant's tier satisfies.
     pub(crate) fn samples_all(&self, tenant: &TenantId, tier: LeafBits) -> bool {
         match self {
-            Self::Always | Self::Throughput { .. } => true,
+            Self::Always | Self::Adaptive { .. } => true,
             Self::Sample { probability, .. } => *probability > 0,
             Self::Tenant(tenants) => tenants.contains(tenant),
             Self::Tier(bit) => tier & bit != 0,

@@ -24,10 +24,15 @@ pub(crate) fn from_percentage(percentage: f64) -> u64 {
     }
 }
 
+/// Converts a fraction to units of 2^-32, from 0 to 1.
+#[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // the cast saturates
+pub(crate) fn in_units(fraction: f64) -> u64 {
+    ((fraction * 4_294_967_296.0).round() as u64).min(CERTAIN)
+}
+
 /// Converts a fraction to a probability from 2^-32 to 1.
-#[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // clamped
 pub(crate) fn from_fraction(fraction: f64) -> u64 {
-    ((fraction * 4_294_967_296.0).round() as u64).clamp(1, CERTAIN)
+    in_units(fraction).max(1)
 }
 
 /// Converts a probability in units of 2^-32 to a fraction.

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 
 use super::decide::facts::TraceFacts;
 use super::decide::keys::Sources;
+use super::decide::probability::in_units;
 use super::set::PolicySet;
 use crate::ids::{TenantId, UnixNanos};
 use crate::verdict::{BUDGET_READING, CERTAIN};
@@ -92,20 +93,19 @@ impl Limiters {
     /// Limiters with full buckets and no traffic so far.
     #[must_use]
     pub fn new(set: &PolicySet) -> Self {
-        let mut limiters = Self {
+        let fresh = |spec: &LimiterSpec| (spec.clone(), State::new(spec.kind));
+        Self {
             fingerprint: set.fingerprint(),
             tightening: CERTAIN,
-            states: Vec::new(),
+            states: set.limiters().iter().map(fresh).collect(),
             retired: Vec::new(),
             budgets: Budgets::new(),
-        };
-        limiters.adopt(set);
-        limiters
+        }
     }
 
     /// Switches to another policy set: limits that occur in both keep their levels, new ones start fresh.
     pub fn adopt(&mut self, set: &PolicySet) {
-        if self.fingerprint == set.fingerprint() && self.states.len() == set.limiters().len() {
+        if self.fingerprint == set.fingerprint() {
             return;
         }
         let (mut last, mut retired) = (
@@ -127,15 +127,11 @@ impl Limiters {
     /// Scales the limits for healthy traces (those without an error) while the node is under memory pressure, from 1
     /// (unchanged) to 0 (nothing). Traces with an error always get the whole limit. NaN counts as 1.
     pub fn set_tightening(&mut self, factor: f64) {
-        let factor = if factor.is_nan() {
-            1.0
+        self.tightening = if factor.is_nan() {
+            CERTAIN
         } else {
-            factor.clamp(0.0, 1.0)
+            in_units(factor)
         };
-        // The clamp guarantees a value from 0 to 2^32.
-        #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
-        let scaled = (factor * 4_294_967_296.0).round() as u64;
-        self.tightening = scaled;
     }
 
     /// Gives the node its part of each tenant's budget: it leads `led` of `all` shards. Until then it has the whole.
