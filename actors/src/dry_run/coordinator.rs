@@ -13,7 +13,7 @@ use spandrel_runtime::wire;
 use spandrel_runtime::wire::dry_run_call::Body as Call;
 use spandrel_runtime::wire::dry_run_reply::Body as Reply;
 
-use super::message::decode_tally;
+use super::message::decode_sums;
 use super::parts::{Part, Parts, Peers};
 use crate::limits::{
     DRY_RUN_SETTLE_MS, DRY_RUN_TIMEOUT_MS, DRY_RUN_UNDECIDED_PERCENT, MAX_DRY_RUN_OPERATION_KEYS,
@@ -81,12 +81,8 @@ async fn run(
         .set()
         .decision_max_age_ms();
     let decided = until.minus((max_age + DRY_RUN_SETTLE_MS) * UnixNanos::PER_MILLI);
-    let tolerated = answer
-        .tally
-        .traces
-        .saturating_mul(DRY_RUN_UNDECIDED_PERCENT)
-        / 100;
-    if answer.tally.undecided > tolerated && from < decided && decided < to {
+    let tolerated = answer.sums.traces.saturating_mul(DRY_RUN_UNDECIDED_PERCENT) / 100;
+    if answer.sums.undecided > tolerated && from < decided && decided < to {
         answer = merge(&mut parts, from, decided).await?;
     }
     (answer.begins_late, answer.ends_early) = (from > wanted, is_cut);
@@ -171,7 +167,7 @@ async fn merge(
     };
     let receipt = &mut answer.receipt;
     for (node, sums) in sums {
-        answer.tally.add(&decode_tally(&sums));
+        answer.sums.add(&decode_sums(&sums));
         receipt.inspected_spans = receipt.inspected_spans.saturating_add(sums.inspected_spans);
         receipt.inspected_bytes = receipt.inspected_bytes.saturating_add(sums.inspected_bytes);
         if sums.lacks_frames {

@@ -2,7 +2,7 @@
 
 use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::limits::{DRY_RUN_EXAMPLES, MAX_POLICIES};
-use spandrel_model::policy::dry_run::{Changed, DryRunTally, PolicyTally, Volume};
+use spandrel_model::policy::dry_run::{Changed, DryRunSums, PolicySums, Volume};
 use spandrel_runtime::wire;
 
 /// The reason why a node has no result.
@@ -39,39 +39,39 @@ impl Failure {
     }
 }
 
-/// The message with a tally; its other fields are empty.
-pub(super) fn encode_tally(tally: &DryRunTally) -> wire::DryRunSums {
-    let policy = |policy: &PolicyTally| wire::DryRunPolicy {
+/// The message with these sums; its other fields are empty.
+pub(super) fn encode_sums(sums: &DryRunSums) -> wire::DryRunSums {
+    let policy = |policy: &PolicySums| wire::DryRunPolicy {
         kept: Some(encode_volume(policy.kept)),
         dropped: policy.dropped,
     };
     wire::DryRunSums {
-        traces: tally.traces,
-        current: Some(encode_volume(tally.current)),
-        tried: Some(encode_volume(tally.tried)),
-        policies: tally.policies.iter().map(policy).collect(),
-        gained: Some(encode_changed(&tally.gained)),
-        lost: Some(encode_changed(&tally.lost)),
-        lost_errors: Some(encode_changed(&tally.lost_errors)),
-        promoted: tally.promoted,
-        linked: tally.linked,
-        undecided: tally.undecided,
-        over_budget: tally.over_budget,
-        of_earlier_policy: tally.of_earlier_policy,
-        with_unlisted_operations: tally.with_unlisted_operations,
-        stored_spans: tally.stored_spans,
-        stored_bytes: tally.stored_bytes,
+        traces: sums.traces,
+        current: Some(encode_volume(sums.current)),
+        tried: Some(encode_volume(sums.tried)),
+        policies: sums.policies.iter().map(policy).collect(),
+        gained: Some(encode_changed(&sums.gained)),
+        lost: Some(encode_changed(&sums.lost)),
+        lost_errors: Some(encode_changed(&sums.lost_errors)),
+        promoted: sums.promoted,
+        linked: sums.linked,
+        undecided: sums.undecided,
+        over_budget: sums.over_budget,
+        of_earlier_policy: sums.of_earlier_policy,
+        with_unlisted_operations: sums.with_unlisted_operations,
+        stored_spans: sums.stored_spans,
+        stored_bytes: sums.stored_bytes,
         ..wire::DryRunSums::default()
     }
 }
 
-pub(super) fn decode_tally(sums: &wire::DryRunSums) -> DryRunTally {
-    let policy = |policy: &wire::DryRunPolicy| PolicyTally {
+pub(super) fn decode_sums(sums: &wire::DryRunSums) -> DryRunSums {
+    let policy = |policy: &wire::DryRunPolicy| PolicySums {
         kept: decode_volume(policy.kept),
         dropped: policy.dropped,
     };
     let policies = sums.policies.iter().take(MAX_POLICIES);
-    DryRunTally {
+    DryRunSums {
         traces: sums.traces,
         current: decode_volume(sums.current),
         tried: decode_volume(sums.tried),

@@ -6,7 +6,7 @@ use spandrel_assembler::{Comparison, DryRun, DryRunOptions};
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::{ShardId, TenantId, UnixNanos};
 use spandrel_model::policy::PolicySet;
-use spandrel_model::policy::dry_run::DryRunTally;
+use spandrel_model::policy::dry_run::DryRunSums;
 use spandrel_runtime::Shared;
 use spandrel_shards::limits::{ASSEMBLER_TICK_MS, ASSEMBLER_TICK_TURNS};
 use spandrel_storage::journal::{Frame, FrameId, JournalError, RecordKind};
@@ -276,12 +276,12 @@ impl Replay {
 
 impl Replayed {
     /// Sums up the window that ends at `to`. Blocks.
-    pub(super) fn tally(&mut self, shared: &Shared, to: UnixNanos) -> DryRunTally {
+    pub(super) fn sums(&mut self, shared: &Shared, to: UnixNanos) -> DryRunSums {
         let (stored_spans, stored_bytes) = stored_sample(shared, &self.tenant);
-        DryRunTally {
+        DryRunSums {
             stored_spans,
             stored_bytes,
-            ..self.comparison.tally(&(self.from..to))
+            ..self.comparison.sums(&(self.from..to))
         }
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::coverage::complete_since;
-use super::message::{Failure, encode_tally};
+use super::message::{Failure, encode_sums};
 use super::replay::{Replay, Replayed, Task, has_room};
 use crate::limits::{
     DRY_RUN_LEASE_MS, DRY_RUN_PAUSE_MS, DRY_RUN_POLL_MS, MAX_DRY_RUN_OPERATION_KEYS, MAX_DRY_RUNS,
@@ -272,7 +272,7 @@ impl Server {
     async fn report(&self, id: u64, to: UnixNanos) -> Result<Reply, Failure> {
         let shared = Arc::clone(&self.shared);
         let report = move |result: &mut Replayed| {
-            let sums = encode_tally(&result.tally(&shared, to));
+            let sums = encode_sums(&result.sums(&shared, to));
             let lost = &result.comparison;
             Reply::Sums(wire::DryRunSums {
                 lost_operations: lost.lost_operations(MAX_DRY_RUN_OPERATION_KEYS),

@@ -30,12 +30,12 @@ async fn three_nodes_give_the_sum_and_absent_ones_are_named() {
     let tried = file(&[GOLD]);
     for node in &nodes {
         let answer = try_file(node, &tried).await;
-        let tally = &answer.tally;
-        let kept = (tally.current.traces, tally.tried.traces);
-        assert_eq!((tally.traces, kept), (101, (41, 61)));
-        assert_eq!((tally.gained.traces, tally.lost_errors.traces), (60, 40));
+        let sums = &answer.sums;
+        let kept = (sums.current.traces, sums.tried.traces);
+        assert_eq!((sums.traces, kept), (101, (41, 61)));
+        assert_eq!((sums.gained.traces, sums.lost_errors.traces), (60, 40));
         assert_eq!(
-            (tally.lost.examples.len(), answer.receipt.inspected_spans),
+            (sums.lost.examples.len(), answer.receipt.inspected_spans),
             (10, 101)
         );
         let lost = answer.lost_operations.iter();
@@ -55,7 +55,7 @@ async fn three_nodes_give_the_sum_and_absent_ones_are_named() {
         [NodeId(2), NodeId(3)]
     );
     assert!(missing[0].reason.contains("older version"), "{missing:?}");
-    assert!(!answer.receipt.complete && (1..101).contains(&answer.tally.traces));
+    assert!(!answer.receipt.complete && (1..101).contains(&answer.sums.traces));
     cluster.network.heal(&address(3));
     stop_all(nodes.map(|node| node.node)).await;
 }

@@ -149,11 +149,11 @@ async fn the_policy_in_force_gives_what_was_really_decided() {
     }
     pass(5).await;
     let answer = try_file(&node, &policy).await;
-    let (tally, kept) = (&answer.tally, really_kept(&node, 0..150).await);
+    let (sums, kept) = (&answer.sums, really_kept(&node, 0..150).await);
     assert!((30..120).contains(&kept), "{kept}");
-    assert_eq!((tally.traces, tally.current.traces), (150, kept));
-    assert_eq!(tally.tried, tally.current);
-    assert_eq!((tally.gained.traces, tally.lost.traces), (0, 0));
+    assert_eq!((sums.traces, sums.current.traces), (150, kept));
+    assert_eq!(sums.tried, sums.current);
+    assert_eq!((sums.gained.traces, sums.lost.traces), (0, 0));
     assert!(answer.lost_operations.is_empty());
     node.node.stop().await;
 }
@@ -165,11 +165,11 @@ async fn late_spans_decide_and_a_repeated_request_counts_once() {
     send(&node, &own, roots(0..3, "GET /", "plain")).await;
     send(&node, &own, roots(3..5, "GET /", "gold")).await;
     pass(5).await;
-    let before = try_file(&node, &file(&[GOLD])).await.tally.tried;
+    let before = try_file(&node, &file(&[GOLD])).await.sums.tried;
     assert_eq!((before.traces, before.spans), (2, 2));
     send(&node, &own, roots(3..5, "GET /", "gold")).await;
     pass(5).await;
-    assert_eq!(try_file(&node, &file(&[GOLD])).await.tally.tried, before);
+    assert_eq!(try_file(&node, &file(&[GOLD])).await.sums.tried, before);
 
     let late = [
         span(0, 2, "mail", "gold"),
@@ -178,12 +178,12 @@ async fn late_spans_decide_and_a_repeated_request_counts_once() {
     send(&node, &own, late).await;
     pass(5).await;
     let answer = try_file(&node, &file(&[GOLD])).await;
-    let tally = &answer.tally;
+    let sums = &answer.sums;
     assert_eq!(
-        (tally.traces, tally.tried.traces, tally.tried.spans),
+        (sums.traces, sums.tried.traces, sums.tried.spans),
         (5, 3, 4)
     );
-    assert_eq!(tally.lost_errors.examples[0].1, stage_id(1));
+    assert_eq!(sums.lost_errors.examples[0].1, stage_id(1));
     let lost = answer.lost_operations.iter();
     assert_eq!(
         Vec::from_iter(lost.map(|it| (&*it.operation, it.traces))),
@@ -219,11 +219,8 @@ async fn a_trace_belongs_to_the_window_of_its_first_span() {
     .await
     .unwrap();
     assert_eq!(answer.receipt.to.since(answer.receipt.from), 30_000_000_000);
-    let tally = &answer.tally;
-    assert_eq!(
-        (tally.traces, tally.tried.spans, tally.undecided),
-        (1, 2, 0)
-    );
+    let sums = &answer.sums;
+    assert_eq!((sums.traces, sums.tried.spans, sums.undecided), (1, 2, 0));
     assert!(!answer.begins_late && !answer.ends_early);
     node.node.stop().await;
 }
@@ -243,10 +240,10 @@ async fn promoted_and_linked_traces_are_counted_apart() {
     pass(8).await;
     node.node.query().promote(&own, stage_id(2)).await.unwrap();
     assert_eq!(really_kept(&node, 0..4).await, 3);
-    let tally = try_file(&node, &policy).await.tally;
-    assert_eq!((tally.traces, tally.promoted, tally.linked), (3, 1, 1));
+    let sums = try_file(&node, &policy).await.sums;
+    assert_eq!((sums.traces, sums.promoted, sums.linked), (3, 1, 1));
     assert_eq!(
-        (tally.current.traces, tally.tried.traces, tally.lost.traces),
+        (sums.current.traces, sums.tried.traces, sums.lost.traces),
         (1, 1, 0)
     );
     node.node.stop().await;
@@ -290,13 +287,13 @@ async fn beside_another_tenant(traces: u32, tier: &str) -> [DryRunAnswer; 2] {
 async fn the_answer_does_not_change_with_another_tenant() {
     let [own, all] = beside_another_tenant(1, "plain").await;
     let [own_beside_gold, all_beside_gold] = beside_another_tenant(40, "gold").await;
-    assert_eq!(own.tally.traces, 160);
-    assert!((1..160).contains(&own.tally.tried.traces), "{own:?}");
+    assert_eq!(own.sums.traces, 160);
+    assert!((1..160).contains(&own.sums.tried.traces), "{own:?}");
     assert_eq!(own, own_beside_gold);
     // A token of all tenants sees that they share the limit.
-    assert_eq!(all.tally.tried, own.tally.tried);
-    assert!(all_beside_gold.tally.tried.traces < own.tally.tried.traces);
-    assert_eq!(all_beside_gold.tally.traces, 160);
+    assert_eq!(all.sums.tried, own.sums.tried);
+    assert!(all_beside_gold.sums.tried.traces < own.sums.tried.traces);
+    assert_eq!(all_beside_gold.sums.traces, 160);
 }
 
 #[tokio::test(start_paused = true)]
@@ -310,16 +307,16 @@ async fn the_budget_of_the_tenant_applies() {
     }
     pass(12).await;
     assert_eq!(
-        try_file(&node, KEEP_ALL_POLICY).await.tally.tried.traces,
+        try_file(&node, KEEP_ALL_POLICY).await.sums.tried.traces,
         600
     );
     // About a twentieth of the traffic.
     let limits = "tenants: {default: {kept_bytes_per_day: 90MB}}";
     crate::limits::apply(&*node.node.tenants(), limits).await;
     pass(2).await;
-    let tally = try_file(&node, KEEP_ALL_POLICY).await.tally;
-    assert!((10..200).contains(&tally.tried.traces), "{tally:?}");
-    assert_eq!(tally.tried.traces + tally.over_budget, 600);
+    let sums = try_file(&node, KEEP_ALL_POLICY).await.sums;
+    assert!((10..200).contains(&sums.tried.traces), "{sums:?}");
+    assert_eq!(sums.tried.traces + sums.over_budget, 600);
     node.node.stop().await;
 }
 
@@ -338,9 +335,9 @@ async fn the_window_ends_before_the_traces_that_wait_for_their_root() {
     }
     let answer = try_file(&node, &policy).await;
     let seconds = answer.receipt.to.since(answer.receipt.from) / 1_000_000_000;
-    assert_eq!(answer.tally.undecided, 0);
+    assert_eq!(answer.sums.undecided, 0);
     assert!(
-        seconds >= 18 && answer.tally.traces.abs_diff(seconds) <= 1,
+        seconds >= 18 && answer.sums.traces.abs_diff(seconds) <= 1,
         "{answer:?}"
     );
     node.node.stop().await;

@@ -46,7 +46,7 @@ async fn a_run_shows_progress_and_returns_its_credit_also_when_it_is_abandoned()
     let (port, seen) = (node.node.dry_runs(), Mutex::new(Vec::new()));
     let note = |done| seen.lock().push((done, credit_in_use(&node)));
     let answer = port.run(request(&file(&[GOLD])), &note).await.unwrap();
-    assert_eq!(answer.tally.traces, 500);
+    assert_eq!(answer.sums.traces, 500);
     let (progress, credit): (Vec<f64>, Vec<u64>) = seen.lock().iter().copied().unzip();
     assert!(progress.is_sorted() && progress.iter().any(|done| (0.1..0.9).contains(done)));
     assert!(credit.iter().any(|bytes| *bytes > 650_000), "{credit:?}");

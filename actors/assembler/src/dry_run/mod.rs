@@ -10,7 +10,7 @@
 
 mod operations;
 mod shard;
-mod tally;
+mod sums;
 #[cfg(test)]
 mod tests;
 mod traces;
@@ -31,7 +31,7 @@ use crate::state::ShardOptions;
 use operations::Operations;
 use shard::ScratchShard;
 
-pub use tally::{Comparison, OperationCounts};
+pub use sums::{Comparison, OperationCounts};
 
 pub struct DryRunOptions {
     /// The tenant whose traces are compared.

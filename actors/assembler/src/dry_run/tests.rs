@@ -1,7 +1,7 @@
 //! Records that a test with whole nodes cannot easily cause: repeated ones, and traces that began before the replay.
 
 use spandrel_model::policy::KEEP_ALL_POLICY;
-use spandrel_model::policy::dry_run::DryRunTally;
+use spandrel_model::policy::dry_run::DryRunSums;
 
 use super::*;
 use crate::test_shard::{ERRORS_ONLY, SECOND, TestShard, TestSpan, error_span, span};
@@ -57,8 +57,8 @@ impl Pair {
         self.run.note_recorded(ShardId(0), &self.real.commit());
     }
 
-    fn tally(self) -> DryRunTally {
-        self.run.finish().tally(&(UnixNanos(0)..self.real.now))
+    fn sums(self) -> DryRunSums {
+        self.run.finish().sums(&(UnixNanos(0)..self.real.now))
     }
 }
 
@@ -79,8 +79,8 @@ fn a_trace_whose_first_spans_are_not_replayed_is_left_out() {
     pair.wait(70);
     pair.send(5, &[span(1, 0)]);
     pair.wait(1);
-    let tally = pair.tally();
-    let counts = (tally.traces, tally.gained.traces, tally.undecided);
+    let sums = pair.sums();
+    let counts = (sums.traces, sums.gained.traces, sums.undecided);
     assert_eq!(counts, (1, 1, 1));
 }
 
@@ -99,8 +99,8 @@ fn repeated_records_add_nothing_but_reveal_missing_spans() {
     pair.repeat(4, &[span(2, 1)]);
     pair.repeat(5, &[span(1, 0)]);
     pair.wait(11);
-    let tally = pair.tally();
-    let counts = (tally.traces, tally.tried.spans, tally.undecided);
+    let sums = pair.sums();
+    let counts = (sums.traces, sums.tried.spans, sums.undecided);
     assert_eq!(counts, (2, 2, 0));
 }
 
@@ -113,7 +113,7 @@ fn a_run_stops_at_its_memory_limit() {
     }
     assert!(pair.run.is_cut() && pair.run.now() < pair.real.now);
     assert!(pair.run.memory_bytes() < 20 << 10);
-    let tally = pair.tally();
-    assert!((50..200).contains(&tally.traces), "{tally:?}");
-    assert_eq!(tally.gained.traces, tally.traces);
+    let sums = pair.sums();
+    assert!((50..200).contains(&sums.traces), "{sums:?}");
+    assert_eq!(sums.gained.traces, sums.traces);
 }

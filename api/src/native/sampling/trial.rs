@@ -7,7 +7,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::policy::PolicySet;
 use spandrel_model::policy::dry_run::{
-    Changed, DryRunAnswer, DryRunRequest, DryRunTally, DryRuns, Volume,
+    Changed, DryRunAnswer, DryRunRequest, DryRunSums, DryRuns, Volume,
 };
 
 use crate::dto::{
@@ -56,17 +56,17 @@ impl Trial {
     }
 
     fn response(self, answer: DryRunAnswer) -> DryRunResponse {
-        let notes = [self.window_notes(&answer), self.trace_notes(&answer.tally)].concat();
-        let (from, to, tally) = (answer.receipt.from, answer.receipt.to, answer.tally);
+        let notes = [self.window_notes(&answer), self.trace_notes(&answer.sums)].concat();
+        let (from, to, sums) = (answer.receipt.from, answer.receipt.to, answer.sums);
         let nanos = to.since(from);
         let policies = self.policies.into_iter().enumerate();
         let policies = policies.map(|(ordinal, policy)| {
-            let sums = tally.policies.get(ordinal).copied().unwrap_or_default();
+            let of_policy = sums.policies.get(ordinal).copied().unwrap_or_default();
             TriedPolicy {
                 policy,
-                kept_traces: sums.kept.traces,
-                dropped_traces: sums.dropped,
-                bytes_per_day: per_day(sums.kept.bytes, nanos),
+                kept_traces: of_policy.kept.traces,
+                dropped_traces: of_policy.dropped,
+                bytes_per_day: per_day(of_policy.kept.bytes, nanos),
             }
         });
         let lost_operations = answer.lost_operations.into_iter();
@@ -81,18 +81,18 @@ impl Trial {
                 to: Instant(to),
                 seconds: nanos_to_ms(nanos) / 1_000.0,
             },
-            traces: tally.traces,
-            current: kept(tally.current, &tally, nanos),
-            tried: kept(tally.tried, &tally, nanos),
+            traces: sums.traces,
+            current: kept(sums.current, &sums, nanos),
+            tried: kept(sums.tried, &sums, nanos),
             policies: policies.collect(),
-            gained: changed(&tally.gained),
-            lost: changed(&tally.lost),
-            lost_errors: changed(&tally.lost_errors),
+            gained: changed(&sums.gained),
+            lost: changed(&sums.lost),
+            lost_errors: changed(&sums.lost_errors),
             lost_operations: lost_operations.collect(),
-            promoted_traces: tally.promoted,
-            linked_traces: tally.linked,
-            undecided_traces: tally.undecided,
-            over_budget_traces: tally.over_budget,
+            promoted_traces: sums.promoted,
+            linked_traces: sums.linked,
+            undecided_traces: sums.undecided,
+            over_budget_traces: sums.over_budget,
             notes,
             receipt: proto::Receipt::from(answer.receipt).into(),
         }
@@ -140,7 +140,7 @@ impl Trial {
         notes.map(|(_, note)| note.to_owned()).collect()
     }
 
-    fn trace_notes(&self, tally: &DryRunTally) -> Vec<String> {
+    fn trace_notes(&self, sums: &DryRunSums) -> Vec<String> {
         let linked = if self.has_flows {
             "kept as linked to a failed one, and counted as dropped: links are not replayed"
         } else {
@@ -148,21 +148,21 @@ impl Trial {
         };
         let counts = [
             (
-                tally.over_budget,
+                sums.over_budget,
                 "kept by the file, but would be dropped by the tenant's `kept_bytes_per_day`",
             ),
-            (tally.linked, linked),
-            (tally.promoted, "promoted, and left out"),
+            (sums.linked, linked),
+            (sums.promoted, "promoted, and left out"),
             (
-                tally.undecided,
+                sums.undecided,
                 "not decided yet, and left out, which makes the daily figures too low",
             ),
             (
-                tally.of_earlier_policy,
+                sums.of_earlier_policy,
                 "decided by an earlier version of the policy than the one in force",
             ),
             (
-                tally.with_unlisted_operations,
+                sums.with_unlisted_operations,
                 "too varied to compare all operations, so the list of lost operations may be inexact",
             ),
         ];
@@ -184,14 +184,14 @@ fn per_day(amount: u64, window_nanos: u64) -> u64 {
     scaled(amount, day, window_nanos)
 }
 
-fn kept(volume: Volume, tally: &DryRunTally, window_nanos: u64) -> KeptVolume {
+fn kept(volume: Volume, sums: &DryRunSums, window_nanos: u64) -> KeptVolume {
     let spans_per_day = per_day(volume.spans, window_nanos);
-    let disk = scaled(spans_per_day, tally.stored_bytes, tally.stored_spans);
+    let disk = scaled(spans_per_day, sums.stored_bytes, sums.stored_spans);
     KeptVolume {
         traces: volume.traces,
         bytes: volume.bytes,
         bytes_per_day: per_day(volume.bytes, window_nanos),
-        disk_bytes_per_day: (tally.stored_spans >= MIN_DISK_SAMPLE_SPANS).then_some(disk),
+        disk_bytes_per_day: (sums.stored_spans >= MIN_DISK_SAMPLE_SPANS).then_some(disk),
     }
 }
 

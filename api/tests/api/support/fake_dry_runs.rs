@@ -52,15 +52,15 @@ impl DryRuns for FakeDryRuns {
             receipt: Receipt::empty(UnixNanos(0), UnixNanos(600 * UnixNanos::PER_SECOND)),
             ..DryRunAnswer::default()
         };
-        let tally = &mut answer.tally;
-        tally.tried = Volume {
+        let sums = &mut answer.sums;
+        sums.tried = Volume {
             traces: 2,
             spans: 10,
             bytes: 5_000,
         };
-        tally.policy(0).kept = tally.tried;
-        tally.lost.count(UnixNanos(1), TraceId([1; 16]));
-        (tally.traces, tally.stored_spans, tally.stored_bytes) = (3, 2_000, 200_000);
+        sums.policy(0).kept = sums.tried;
+        sums.lost.count(UnixNanos(1), TraceId([1; 16]));
+        (sums.traces, sums.stored_spans, sums.stored_bytes) = (3, 2_000, 200_000);
         Ok(answer)
     }
 }

@@ -48,7 +48,7 @@ pub struct DryRunRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DryRunAnswer {
     /// The sums over the nodes that answered.
-    pub tally: DryRunTally,
+    pub sums: DryRunSums,
     /// Operations that have kept traces now and would have none, the rarest first.
     pub lost_operations: Vec<LostOperation>,
     /// The window begins later than was asked for, because a journal has no older spans.
@@ -78,7 +78,7 @@ pub fn operation_key(service: &str, operation: &str) -> u64 {
 
 /// The sums of a dry run, for one node or for several.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DryRunTally {
+pub struct DryRunSums {
     /// The traces that both policies have decided.
     pub traces: u64,
     /// Those that a policy has really kept.
@@ -86,7 +86,7 @@ pub struct DryRunTally {
     /// Those that the file keeps.
     pub tried: Volume,
     /// The decisions of the file's policies, by ordinal. Policies at the end without any are absent.
-    pub policies: Vec<PolicyTally>,
+    pub policies: Vec<PolicySums>,
     /// Dropped traces that the file keeps.
     pub gained: Changed,
     /// Kept traces that the file drops.
@@ -124,7 +124,7 @@ pub struct Volume {
 
 /// The traces that one policy decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct PolicyTally {
+pub struct PolicySums {
     /// Those that it keeps.
     pub kept: Volume,
     /// The number that it drops.
@@ -179,11 +179,11 @@ impl Changed {
     }
 }
 
-impl DryRunTally {
+impl DryRunSums {
     /// The sums of the policy with this ordinal.
-    pub fn policy(&mut self, ordinal: usize) -> &mut PolicyTally {
+    pub fn policy(&mut self, ordinal: usize) -> &mut PolicySums {
         if self.policies.len() <= ordinal {
-            self.policies.resize(ordinal + 1, PolicyTally::default());
+            self.policies.resize(ordinal + 1, PolicySums::default());
         }
         &mut self.policies[ordinal]
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::limits::MAX_POLICIES;
-use spandrel_model::policy::dry_run::{DryRunTally, Volume};
+use spandrel_model::policy::dry_run::{DryRunSums, Volume};
 use spandrel_model::verdict::Verdict;
 
 use super::operations::Operations;
@@ -48,8 +48,8 @@ impl Comparison {
     }
 
     /// Sums up the traces whose first span arrived in the window, and counts their operations.
-    pub fn tally(&mut self, window: &Range<UnixNanos>) -> DryRunTally {
-        let mut tally = DryRunTally::default();
+    pub fn sums(&mut self, window: &Range<UnixNanos>) -> DryRunSums {
+        let mut sums = DryRunSums::default();
         let mut of_sets = vec![OperationCounts::default(); self.operations.sets.len()];
         let traces = self.shards.iter().flat_map(|shard| &shard.list);
         for trace in traces.filter(|trace| window.contains(&trace.arrival)) {
@@ -57,11 +57,11 @@ impl Comparison {
                 (Recorded::BeganEarlier, _) => {}
                 // Late spans of a kept trace get no verdict of their own.
                 (Recorded::Nothing, _) if trace.arrival < self.decided_before => {}
-                (Recorded::Promoted, _) => tally.promoted += 1,
-                (Recorded::Nothing, _) | (_, None) => tally.undecided += 1,
+                (Recorded::Promoted, _) => sums.promoted += 1,
+                (Recorded::Nothing, _) | (_, None) => sums.undecided += 1,
                 (recorded, Some(tried)) => {
                     let kept = (recorded == Recorded::Kept, tried == Verdict::Keep);
-                    count(&mut tally, trace, kept);
+                    count(&mut sums, trace, kept);
                     if let Some(counts) = of_sets.get_mut(trace.operations.0 as usize) {
                         counts.current += u64::from(kept.0);
                         counts.tried += u64::from(kept.1);
@@ -77,7 +77,7 @@ impl Comparison {
                 counts.tried += of_set.tried;
             }
         }
-        tally
+        sums
     }
 
     /// The keys of at most so many operations that would lose all their kept traces in these shards, the rarest first.
@@ -104,26 +104,26 @@ impl Comparison {
 }
 
 /// Counts a trace that is kept now or not, and would be kept or not.
-fn count(tally: &mut DryRunTally, trace: &Trace, (is_kept, would_be_kept): (bool, bool)) {
+fn count(sums: &mut DryRunSums, trace: &Trace, (is_kept, would_be_kept): (bool, bool)) {
     let volume = Volume {
         traces: 1,
         spans: trace.spans.into(),
         bytes: trace.bytes,
     };
-    tally.traces += 1;
-    tally.linked += u64::from(trace.recorded == Recorded::Linked);
-    tally.over_budget += u64::from(trace.is_over_budget);
-    tally.of_earlier_policy += u64::from(trace.is_of_earlier_policy);
-    tally.with_unlisted_operations +=
+    sums.traces += 1;
+    sums.linked += u64::from(trace.recorded == Recorded::Linked);
+    sums.over_budget += u64::from(trace.is_over_budget);
+    sums.of_earlier_policy += u64::from(trace.is_of_earlier_policy);
+    sums.with_unlisted_operations +=
         u64::from(trace.has_unlisted_operations && (is_kept || would_be_kept));
     if is_kept {
-        tally.current.add(volume);
+        sums.current.add(volume);
     }
     if would_be_kept {
-        tally.tried.add(volume);
+        sums.tried.add(volume);
     }
     if usize::from(trace.policy) < MAX_POLICIES {
-        let policy = tally.policy(trace.policy.into());
+        let policy = sums.policy(trace.policy.into());
         if would_be_kept {
             policy.kept.add(volume);
         } else {
@@ -131,11 +131,11 @@ fn count(tally: &mut DryRunTally, trace: &Trace, (is_kept, would_be_kept): (bool
         }
     }
     match (is_kept, would_be_kept) {
-        (false, true) => tally.gained.count(trace.arrival, trace.id),
+        (false, true) => sums.gained.count(trace.arrival, trace.id),
         (true, false) => {
-            tally.lost.count(trace.arrival, trace.id);
+            sums.lost.count(trace.arrival, trace.id);
             if trace.has_error {
-                tally.lost_errors.count(trace.arrival, trace.id);
+                sums.lost_errors.count(trace.arrival, trace.id);
             }
         }
         _ => {}
