@@ -5,6 +5,7 @@ mod demo;
 mod environment;
 mod node;
 mod query;
+mod range;
 
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ pub use query::{
     OrderChoice, QueryArgs, QueryCommand, RangeArgs, SearchArgs, StatisticsArgs, StatusChoice,
     TraceArgs,
 };
+pub use range::StartRange;
+pub(crate) use range::name_default;
 
 use crate::commands::{Command, TenantSource};
 

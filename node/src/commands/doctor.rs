@@ -2,19 +2,16 @@
 
 use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Args;
 use spandrel_api::DoctorCheck;
 use spandrel_api::client::{ClientError, DoctorParameters};
 use spandrel_api::dto::{DoctorResponse, Finding};
 use spandrel_api::limits::{DEFAULT_DOCTOR_TRACES, MAX_DOCTOR_TRACES};
-use spandrel_api::time::{now, parse_time};
-use spandrel_model::amount::{counted, parse_period};
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::amount::counted;
 
 use super::connect;
-use crate::cli::ClientArgs;
+use crate::cli::{ClientArgs, StartRange, name_default};
 use crate::output::{colour, receipt_line, remark};
 use crate::waterfall::{Colour, Style, escape};
 
@@ -23,16 +20,11 @@ const WRONG_ARGUMENTS: u8 = 2;
 
 /// `spandrel doctor`.
 #[derive(Debug, Clone, Args)]
+#[command(mut_args = name_default("to", "90 s ago; now with --settled"), mut_args = name_default("last", "15m"))]
 pub struct DoctorArgs {
-    /// Earliest start, such as "2026-12-21 21:00" (UTC), "15m ago" or unix time
-    #[arg(long, allow_hyphen_values = true, value_parser = instant)]
-    pub from: Option<UnixNanos>,
-    /// Latest start, as --from [default: 90 s ago; now with --settled]
-    #[arg(long, allow_hyphen_values = true, value_parser = instant)]
-    pub to: Option<UnixNanos>,
-    /// Length of the range; also spelled --since [default: 15m]
-    #[arg(long, alias = "since", value_name = "PERIOD", value_parser = parse_period, conflicts_with = "from")]
-    pub last: Option<Duration>,
+    /// The range of time.
+    #[command(flatten)]
+    pub range: StartRange,
     /// Only traces with a span of this service; repeat it for any of several
     #[arg(long)]
     pub service: Vec<String>,
@@ -54,10 +46,6 @@ pub struct DoctorArgs {
     /// The node and the form of the answer.
     #[command(flatten)]
     pub client: ClientArgs,
-}
-
-pub(super) fn instant(text: &str) -> Result<UnixNanos, String> {
-    parse_time(text, now()).map_err(|error| format!("it {error}"))
 }
 
 fn limit(text: &str) -> Result<u32, String> {
@@ -116,7 +104,8 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
         return Ok(wrong_arguments(message));
     }
     let mut parameters = DoctorParameters::default();
-    (parameters.from, parameters.to, parameters.last) = (args.from, args.to, args.last);
+    (parameters.from, parameters.to, parameters.last) =
+        (args.range.from, args.range.to, args.range.last);
     (parameters.settled, parameters.limit) = (args.settled, args.limit);
     parameters.services.clone_from(&args.service);
     let mut answer = match connect(&args.client).await?.doctor(&parameters).await {

@@ -42,8 +42,8 @@ pub struct NodeSettings {
     #[arg(long, env = "SPANDREL_LINK_TLS_DIR", value_name = "DIRECTORY", value_parser = user_path())]
     #[serde(deserialize_with = "user_path::deserialize")]
     pub link_tls_dir: Option<PathBuf>,
-    /// File with a secret of at least 32 characters that all nodes share; it replaces join tokens, and a new node then
-    /// waits for a member without a deadline [default: none]
+    /// File with a secret of at least 32 characters that all nodes share; it admits a node as a join token does, and a
+    /// new node then waits for a member without a deadline [default: none]
     #[arg(long, env = "SPANDREL_JOIN_SECRET_FILE", value_name = "FILE", value_parser = user_path())]
     #[serde(deserialize_with = "user_path::deserialize")]
     pub join_secret_file: Option<PathBuf>,

@@ -1,37 +1,29 @@
 //! `spandrel tenant cost`: the services, values or attributes that take the most room.
 
-use std::time::Duration;
-
 use clap::Args;
 use serde_json::Value;
 use spandrel_api::client::CostParameters;
 use spandrel_api::dto::{CostAmount, CostResponse};
-use spandrel_model::amount::{format_rounded_size, parse_period};
-use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::amount::format_rounded_size;
+use spandrel_model::ids::TenantId;
 
-use crate::cli::ClientArgs;
-use crate::commands::doctor::instant;
+use crate::cli::{ClientArgs, StartRange, name_default};
 use crate::commands::{answer, connect};
 use crate::output::{receipt_line, table};
 use crate::waterfall::escape;
 
 /// `spandrel tenant cost`.
 #[derive(Debug, Args)]
+#[command(mut_args = name_default("to", "now"), mut_args = name_default("last", "1h"))]
 pub struct CostArgs {
     /// The tenant [default: that of --tenant or of the token]
     pub name: Option<TenantId>,
     /// A field of TraceQL such as span.http.route or name, or `key` for the attributes [default: resource.service.name]
     #[arg(long, value_name = "FIELD")]
     pub by: Option<String>,
-    /// Earliest start, such as "2026-12-21 21:00" (UTC), "15m ago" or unix time
-    #[arg(long, allow_hyphen_values = true, value_parser = instant)]
-    pub from: Option<UnixNanos>,
-    /// Latest start, as --from [default: now]
-    #[arg(long, allow_hyphen_values = true, value_parser = instant)]
-    pub to: Option<UnixNanos>,
-    /// Length of the range; also spelled --since [default: 1h]
-    #[arg(long, alias = "since", value_name = "PERIOD", value_parser = parse_period, conflicts_with = "from")]
-    pub last: Option<Duration>,
+    /// The range of time.
+    #[command(flatten)]
+    pub range: StartRange,
     /// Most rows, the largest first; at most 1000 [default: 20]
     #[arg(long)]
     pub limit: Option<u32>,
@@ -46,7 +38,8 @@ pub(super) async fn run(args: CostArgs) -> anyhow::Result<()> {
     client.tenant = args.name.map(|name| name.to_string()).or(client.tenant);
     let mut parameters = CostParameters::default();
     (parameters.by, parameters.limit) = (args.by, args.limit);
-    (parameters.from, parameters.to, parameters.last) = (args.from, args.to, args.last);
+    (parameters.from, parameters.to, parameters.last) =
+        (args.range.from, args.range.to, args.range.last);
     let cost = connect(&client).await?.cost(&parameters).await?;
     answer(&client, &cost, &render(&cost))
 }
