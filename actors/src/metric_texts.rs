@@ -32,6 +32,10 @@ const PLAIN: &[(&str, &str)] = &[
         "Shards that failed over to another replica",
     ),
     (
+        "spandrel_linker_links_shed_total",
+        "Links between traces that arrived faster than the linker took them",
+    ),
+    (
         "spandrel_linker_jobs_shed_total",
         "Failed traces whose neighbours the linker no longer looks for, because it has too many",
     ),

@@ -1,15 +1,17 @@
 //! Carries new links and seeds from the assemblers to the linker, which empties it several times a second.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use metrics::counter;
 use parking_lot::Mutex;
-use spandrel_assembler::{FlowNews, Link};
+use spandrel_assembler::{FlowNews, Link, Seed};
+use spandrel_model::ids::TenantId;
 
 use crate::limits::{FLOW_INBOX_SHARE, MAX_FLOW_INBOX};
 
 pub struct FlowInbox {
-    news: Mutex<FlowNews>,
+    news: Mutex<(Waiting<Link>, Waiting<Seed>)>,
     /// The most links, and the most seeds.
     most: usize,
     credit_bytes: AtomicU64,
@@ -27,20 +29,25 @@ impl FlowInbox {
         }
     }
 
-    /// Adds as much as there is room for.
+    /// Adds links and seeds. If there is no room, the tenants with the most lose their newest.
     pub fn add(&self, new: FlowNews) {
-        let mut news = self.news.lock();
-        let rooms = (self.most - news.links.len(), self.most - news.seeds.len());
-        if new.seeds.len() > rooms.1 {
-            counter!("spandrel_linker_jobs_shed_total")
-                .increment((new.seeds.len() - rooms.1) as u64);
+        let (links, seeds) = &mut *self.news.lock();
+        links.extend(new.links, |link| &link.tenant);
+        seeds.extend(new.seeds, |seed| &seed.tenant);
+        if links.len > self.most {
+            counter!("spandrel_linker_links_shed_total").increment(links.shed_to(self.most));
         }
-        news.links.extend(new.links.into_iter().take(rooms.0));
-        news.seeds.extend(new.seeds.into_iter().take(rooms.1));
+        if seeds.len > self.most {
+            counter!("spandrel_linker_jobs_shed_total").increment(seeds.shed_to(self.most));
+        }
     }
 
     pub fn take(&self) -> FlowNews {
-        std::mem::take(&mut self.news.lock())
+        let (links, seeds) = std::mem::take(&mut *self.news.lock());
+        FlowNews {
+            links: links.into_list(),
+            seeds: seeds.into_list(),
+        }
     }
 
     /// Publishes the credit that the linker holds, in bytes.
@@ -59,5 +66,72 @@ impl FlowInbox {
 
     pub fn steps(&self) -> u64 {
         self.steps.load(Ordering::Relaxed)
+    }
+}
+
+/// Links or seeds, by tenant.
+///
+/// Invariant: `len` is the sum of the lists' lengths.
+struct Waiting<T> {
+    lists: BTreeMap<TenantId, Vec<T>>,
+    len: usize,
+}
+
+impl<T> Default for Waiting<T> {
+    fn default() -> Self {
+        Self {
+            lists: BTreeMap::new(),
+            len: 0,
+        }
+    }
+}
+
+impl<T> Waiting<T> {
+    fn extend(&mut self, new: Vec<T>, tenant: impl Fn(&T) -> &TenantId) {
+        self.len += new.len();
+        for one in new {
+            self.lists
+                .entry(tenant(&one).clone())
+                .or_default()
+                .push(one);
+        }
+    }
+
+    /// Shortens the longest lists until `most` items are left, and returns the number of the others.
+    fn shed_to(&mut self, most: usize) -> u64 {
+        let before = self.len;
+        while self.len > most
+            && let Some(longest) = self.lists.values_mut().max_by_key(|list| list.len())
+        {
+            // Once it has lost an eighth, another list may be the longest.
+            let shed = (self.len - most).min(longest.len().div_ceil(8));
+            longest.truncate(longest.len() - shed);
+            self.len -= shed;
+        }
+        (before - self.len) as u64
+    }
+
+    fn into_list(self) -> Vec<T> {
+        self.lists.into_values().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A tenant that had filled the inbox made all others lose their links.
+    #[test]
+    fn a_flood_sheds_only_its_own_items() {
+        let [flood, quiet] = ["flood", "quiet"].map(|name| name.parse::<TenantId>().unwrap());
+        let mut waiting = Waiting::default();
+        waiting.extend(vec![flood.clone(); 150], |tenant| tenant);
+        assert_eq!(waiting.shed_to(100), 50);
+        waiting.extend(vec![quiet.clone(); 30], |tenant| tenant);
+        assert_eq!(waiting.shed_to(100), 30);
+        assert_eq!(
+            waiting.into_list(),
+            [vec![flood; 70], vec![quiet; 30]].concat()
+        );
     }
 }
