@@ -141,16 +141,16 @@ fn index_step(shared: &Shared, bucket: Bucket, block_id: u64, done: u64) -> Resu
     let in_memory = recent
         .first()
         .is_some_and(|(sequence, _)| *sequence == done + 1);
-    let summaries: Vec<(u64, TraceSummary)> = if in_memory {
+    let summaries: Vec<(u64, Arc<TraceSummary>)> = if in_memory {
         recent
-            .into_iter()
-            .map(|(at, summary)| (at, (*summary).clone()))
-            .collect()
     } else {
-        shared
+        let read = shared
             .storage
             .blocks
-            .summaries(bucket, done, INDEX_MAX_STEP)?
+            .summaries(bucket, done, INDEX_MAX_STEP)?;
+        read.into_iter()
+            .map(|(at, summary)| (at, Arc::new(summary)))
+            .collect()
     };
     let Some(last) = summaries.last().map(|(sequence, _)| *sequence) else {
         return Err(WriteError::NoSummary {
@@ -160,7 +160,7 @@ fn index_step(shared: &Shared, bucket: Bucket, block_id: u64, done: u64) -> Resu
     };
     let settings = shared.settings.load();
     let keys = settings.indexed_keys();
-    let summaries: Vec<TraceSummary> = summaries.into_iter().map(|(_, summary)| summary).collect();
+    let summaries: Vec<_> = summaries.into_iter().map(|(_, summary)| summary).collect();
     shared
         .storage
         .index

@@ -11,6 +11,7 @@ use super::blob::pack;
 use super::limits::MAX_BUILD_BYTES;
 use super::schema::{DocumentSchema, build_settings, merge_settings};
 use super::segment::OpenSegment;
+use super::term_table::TermTable;
 
 /// Documents to add between two checks of the segment's memory use.
 const DOCUMENTS_PER_CHECK: usize = 64;
@@ -40,10 +41,10 @@ pub(super) fn build(
         .schema(schema.schema.clone())
         .settings(build_settings())
         .single_segment_index_writer(raw.clone(), budget)?;
-    let mut taken = 0;
+    let (mut terms, mut taken) = (TermTable::new(keys), 0);
     for chunk in summaries.chunks(DOCUMENTS_PER_CHECK) {
         for summary in chunk {
-            writer.add_document(schema.document(summary, keys))?;
+            writer.add_document(schema.document(summary, &mut terms))?;
         }
         taken += chunk.len();
         if writer.mem_usage() >= MAX_BUILD_BYTES {

@@ -22,6 +22,7 @@ mod schema;
 mod search;
 mod segment;
 mod store;
+mod term_table;
 mod terms;
 mod write;
 

@@ -1,6 +1,6 @@
 //! The documents of the index: the terms of a summary, and the columns from which hits are built.
 
-use spandrel_model::ids::{TenantId, TraceId};
+use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_INDEXED_VALUE_BYTES;
 use spandrel_model::summary::TraceSummary;
 use tantivy::TantivyDocument;
@@ -8,8 +8,10 @@ use tantivy::schema::{BytesOptions, FAST, Field, Schema};
 use tantivy::store::Compressor;
 use tantivy::{IndexSettings, IndexSortByField, Order};
 
-use super::limits::MAX_TERM_BYTES;
-use super::terms::TenantTerms;
+use super::term_table::TermTable;
+
+/// Bytes that a new document has room for: the terms of a trace with some twenty classes.
+const DOCUMENT_BYTES: usize = 3 << 10;
 
 pub(super) const TERMS: &str = "terms";
 pub(super) const START: &str = "start";
@@ -46,11 +48,14 @@ impl DocumentSchema {
         }
     }
 
-    /// `keys` are those of the segment, sorted.
-    pub(super) fn document(&self, summary: &TraceSummary, keys: &[String]) -> TantivyDocument {
-        let mut document = TantivyDocument::new();
-        for term in terms_of(summary, keys) {
-            document.add_bytes(self.terms, &term);
+    pub(super) fn document<'a>(
+        &self,
+        summary: &'a TraceSummary,
+        terms: &mut TermTable<'a>,
+    ) -> TantivyDocument {
+        let mut document = TantivyDocument::with_capacity(DOCUMENT_BYTES);
+        for term in terms.terms_of(summary) {
+            document.add_bytes(self.terms, term);
         }
         let (high, low) = trace_halves(summary.trace_id);
         document.add_u64(self.start, summary.start.0);
@@ -95,44 +100,6 @@ pub(super) fn trace_halves(trace_id: TraceId) -> (u64, u64) {
 /// The inverse of [`trace_halves`].
 pub(super) fn trace_of_halves(high: u64, low: u64) -> TraceId {
     TraceId((u128::from(high) << 64 | u128::from(low)).to_be_bytes())
-}
-
-/// True when the terms do not cover everything in the trace.
-fn is_truncated(summary: &TraceSummary, longest_term: usize) -> bool {
-    summary.truncated || longest_term > MAX_TERM_BYTES
-}
-
-/// The distinct terms of a summary. For each of the keys they name all values, or say that these are unknown.
-fn terms_of(summary: &TraceSummary, keys: &[String]) -> Vec<Vec<u8>> {
-    let tenant: &TenantId = &summary.tenant;
-    let terms = TenantTerms::of(tenant);
-    let mut found = Vec::with_capacity(2 + 4 * summary.classes.len() + summary.attributes.len());
-    for class in &summary.classes {
-        let (service, operation) = (&*class.service, &*class.operation);
-        found.push(terms.status(class.status));
-        found.push(terms.service_status(service, class.status));
-        found.push(terms.operation_status(operation, class.status));
-        found.push(terms.class(service, operation, class.kind, class.status));
-    }
-    for attribute in &summary.attributes {
-        if keys
-            .binary_search_by(|key| key.as_str().cmp(&attribute.key))
-            .is_ok()
-        {
-            found.push(terms.attribute(&attribute.key, &attribute.value));
-        }
-    }
-    let unlisted = keys.iter().filter(|key| !summary.added_keys.lists(key));
-    found.extend(unlisted.map(|key| terms.unlisted(key)));
-    let longest = found.iter().map(Vec::len).max().unwrap_or_default();
-    if is_truncated(summary, longest) {
-        found.retain(|term| term.len() <= MAX_TERM_BYTES);
-        found.push(terms.truncated());
-    }
-    found.push(terms.document());
-    found.sort_unstable();
-    found.dedup();
-    found
 }
 
 /// True when an indexed text equal to `value` may be the beginning of a longer one that was cut.

@@ -1,5 +1,6 @@
 //! The search index of a node: opening, adding, removing.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -127,7 +128,7 @@ impl IndexStore {
         bucket: Bucket,
         block_id: u128,
         up_to_sequence: u64,
-        summaries: &[TraceSummary],
+        summaries: &[impl Borrow<TraceSummary>],
         indexed_keys: &[String],
     ) -> Result<(), IndexError> {
         let mut writer = self.writer.lock();
@@ -144,8 +145,9 @@ impl IndexStore {
             return Ok(());
         }
         let mut written = Vec::new();
+        let summaries: Vec<&TraceSummary> = summaries.iter().map(Borrow::borrow).collect();
         let addition = Addition {
-            summaries,
+            summaries: &summaries,
             indexed_keys,
             up_to_sequence,
         };

@@ -21,7 +21,7 @@ use super::terms::TenantTerms;
 
 /// The arguments of [`IndexStore::add`].
 pub(super) struct Addition<'a> {
-    pub(super) summaries: &'a [TraceSummary],
+    pub(super) summaries: &'a [&'a TraceSummary],
     pub(super) indexed_keys: &'a [String],
     pub(super) up_to_sequence: u64,
 }
@@ -77,10 +77,10 @@ impl IndexStore {
     fn supersede<'a>(
         &self,
         manifest: &mut Manifest,
-        summaries: &'a [TraceSummary],
+        summaries: &[&'a TraceSummary],
     ) -> Result<Vec<&'a TraceSummary>, Fault> {
         let mut newest: BTreeMap<(TraceId, &TenantId), &TraceSummary> = BTreeMap::new();
-        for summary in summaries {
+        for &summary in summaries {
             let known = newest
                 .entry((summary.trace_id, &summary.tenant))
                 .or_insert(summary);
