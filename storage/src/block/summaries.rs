@@ -1,8 +1,10 @@
 //! Encodes batches of summaries: each distinct class and attribute once per batch, then compressed.
 
-use std::collections::BTreeMap;
+use std::hash::Hash;
 use std::sync::Arc;
 
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, SpanId, TenantId, TraceId, UnixNanos};
@@ -28,14 +30,14 @@ const HAS_ADDED_KEYS: u8 = 8;
 
 /// Numbers values in the order of their first occurrence.
 struct Dictionary<T> {
-    numbers: BTreeMap<T, u64>,
+    numbers: HashMap<T, u64, FixedState>,
     entries: Vec<T>,
 }
 
-impl<T: Ord + Clone> Dictionary<T> {
+impl<T: Hash + Eq + Clone> Dictionary<T> {
     fn new() -> Self {
         Self {
-            numbers: BTreeMap::new(),
+            numbers: HashMap::with_capacity_and_hasher(SUMMARY_BATCH, FixedState::default()),
             entries: Vec::new(),
         }
     }
@@ -88,11 +90,11 @@ pub(crate) fn encode(tenant: &TenantId, summaries: &[&TraceSummary]) -> std::io:
         put_varint(&mut body, u64::from(summary.error_count));
         put_varint(&mut body, summary.classes.len() as u64);
         for class in &summary.classes {
-            put_varint(&mut body, classes.number(class));
+            put_varint(&mut body, classes.number(&class));
         }
         put_varint(&mut body, summary.attributes.len() as u64);
         for attribute in &summary.attributes {
-            put_varint(&mut body, attributes.number(attribute));
+            put_varint(&mut body, attributes.number(&attribute));
         }
         if added != 0 {
             let keys: Vec<&Arc<str>> = summary.added_keys.iter().collect();

@@ -78,7 +78,7 @@ pub(super) fn gather(
 ) -> Result<Vec<TraceWithSpans>, WriteError> {
     let mut wanted: BTreeSet<(ShardId, Lsn)> = BTreeSet::new();
     let mut numbers: HashMap<(ShardId, TraceId), SmallVec<[u32; 1]>, FixedState> =
-        HashMap::default();
+        HashMap::with_capacity_and_hasher(kept.len(), FixedState::default());
     let mut gathered: Vec<TraceWithSpans> = Vec::with_capacity(kept.len());
     let bytes: u64 = kept.iter().map(|(_, kept)| kept.bytes).sum();
     arena.reserve(usize::try_from(bytes).unwrap_or(0) + CONTEXT_BYTES);
@@ -86,12 +86,16 @@ pub(super) fn gather(
         wanted.extend(kept.references.iter().map(|lsn| (shard, *lsn)));
         let same = numbers.entry((shard, kept.trace_id)).or_default();
         same.push(number);
+        let counted = kept
+            .summary
+            .as_ref()
+            .map_or(0, |summary| summary.span_count);
         gathered.push(TraceWithSpans {
             shard,
             kept,
             hashes: Hashes::default(),
             hash_sum: 0,
-            spans: SpanList::default(),
+            spans: SpanList::with_capacity(counted as usize),
         });
     }
     let (mut frames, records) = (0u32, wanted.len());
@@ -102,6 +106,8 @@ pub(super) fn gather(
             continue;
         };
         frames += 1;
+        // The numbers that the contexts of this frame have in the arena.
+        let mut contexts = vec![None; frame.context_count()];
         for (number, head) in frame.records().iter().enumerate() {
             if !wanted.remove(&(head.shard, head.lsn)) {
                 continue;
@@ -116,7 +122,9 @@ pub(super) fn gather(
                     let hash = xxh3_64(span.bytes);
                     if one.kept.tenant == *tenant && one.hashes.insert(hash) {
                         one.hash_sum = one.hash_sum.wrapping_add(hash);
-                        arena.push(&mut one.spans, &span.context, span.bytes);
+                        let context = &mut contexts[span.context_number as usize];
+                        let context = *context.get_or_insert_with(|| arena.context(&span.context));
+                        arena.push_in(&mut one.spans, context, span.bytes);
                     }
                 }
             }

@@ -14,6 +14,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub struct SpanList(Vec<(u32, Slice)>);
 
 impl SpanList {
+    pub fn with_capacity(spans: usize) -> Self {
+        Self(Vec::with_capacity(spans))
+    }
+
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -61,11 +65,17 @@ impl SpanArena {
 
     pub fn push(&mut self, list: &mut SpanList, context: &RawContext<'_>, span: &[u8]) {
         let number = self.context(context);
-        let slice = self.store(span);
-        list.0.push((number, slice));
+        self.push_in(list, number, span);
     }
 
-    fn context(&mut self, context: &RawContext<'_>) -> u32 {
+    /// Adds a span whose context has this number from [`Self::context`].
+    pub fn push_in(&mut self, list: &mut SpanList, context: u32, span: &[u8]) {
+        let slice = self.store(span);
+        list.0.push((context, slice));
+    }
+
+    /// The number of a context, which is stored if it is new.
+    pub fn context(&mut self, context: &RawContext<'_>) -> u32 {
         let place = [
             context.resource.as_ptr() as usize,
             context.scope.as_ptr() as usize,

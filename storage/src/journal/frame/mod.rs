@@ -134,6 +134,12 @@ impl Frame {
         }
     }
 
+    /// Number of distinct contexts. Each [`FrameSpan::context_number`] is below it.
+    #[must_use]
+    pub fn context_count(&self) -> usize {
+        self.contexts.len()
+    }
+
     /// Number of spans in a record; 0 for records of other kinds.
     #[must_use]
     pub fn span_count(&self, record: usize) -> usize {
@@ -295,7 +301,7 @@ struct Decoder {
 impl Decoder {
     fn run(opened: encoded::Opened) -> Option<Frame> {
         let raw = Bytes::from(opened.raw);
-        let tail = raw.get(opened.tail_offset..)?.to_vec();
+        let tail = raw.slice_ref(raw.get(opened.tail_offset..)?);
         let mut decoder = Self {
             frame: Frame {
                 raw,

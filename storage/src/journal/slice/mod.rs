@@ -327,6 +327,11 @@ impl Slice {
                 {
                     return Err(damaged("pieces of the frame are missing"));
                 }
+                if expected == 0
+                    && let Some(sealed) = self.piece_seal.read(piece.value())
+                {
+                    bytes.reserve_exact(usize::from(sealed.head.pieces) * payload.len());
+                }
                 bytes.extend_from_slice(payload);
             }
             if bytes.is_empty() {
