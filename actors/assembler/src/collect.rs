@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use spandrel_model::batch::{AttributeValue, Run, SpanBatch, SpanKind, StatusCode};
+use spandrel_model::batch::{AttributeValue, Run, Slice, SpanBatch, SpanKind, StatusCode};
 use spandrel_model::ids::Lsn;
 use spandrel_model::interest::Listing;
 use spandrel_model::limits::{
@@ -16,6 +16,7 @@ use super::entry::{Entry, NO_CLASS, Phase, Row, RowInsertion};
 use super::state::{Applied, ShardState, Step};
 use crate::limits::FREE_CONTEXT_BYTES;
 use crate::settings::CompiledSettings;
+use crate::symbols::SharedTexts;
 
 /// Number of classes that any span may add to an entry. The rest is reserved for services that the trace does not have
 /// yet.
@@ -42,11 +43,14 @@ impl ShardState {
         let policy = settings.policy(entry.policy_version);
         let is_observed = policy.set().version() == entry.policy_version;
         let scanned_for = settings.rules().interests().added();
-        if entry.rows.is_empty() {
+        let is_new = entry.rows.is_empty();
+        if is_new {
+            entry.reserve(rows.len());
             entry.added_keys = scanned_for.clone();
         } else {
             entry.added_keys.intersect(scanned_for);
         }
+        load_texts(batch, rows);
         let mut context_seen = u32::MAX;
         for &row in rows {
             let Some(span) = batch.spans.get(row as usize) else {
@@ -54,13 +58,8 @@ impl ShardState {
             };
             let context = batch.context(span);
             let service = batch.service(&context);
-            let class = self.class_position(
-                &mut entry,
-                service,
-                batch.bytes(span.name),
-                span.kind,
-                span.status,
-            );
+            let class = (service, batch.bytes(span.name), span.kind, span.status);
+            let class = self.class_position(&mut entry, class, &settings.texts);
             match entry.insert_row(Row::new(span.span_id, span.hash, class)) {
                 RowInsertion::Duplicate => {
                     applied.duplicates += 1;
@@ -114,6 +113,9 @@ impl ShardState {
             }
             self.add_attributes(&mut entry, batch, span.attributes, settings);
         }
+        if is_new {
+            entry.release_spare();
+        }
         if applied.spans > 0 {
             entry.last_at = entry.last_at.max(step.now);
             entry.calls.is_idle = false;
@@ -143,12 +145,10 @@ impl ShardState {
     fn class_position(
         &mut self,
         entry: &mut Entry,
-        service: &[u8],
-        operation: &[u8],
-        kind: SpanKind,
-        status: StatusCode,
+        borrowed: (&[u8], &[u8], SpanKind, StatusCode),
+        texts: &SharedTexts,
     ) -> u8 {
-        let borrowed = (service, operation, kind, status);
+        let (service, ..) = borrowed;
         let full = match entry.classes().len() {
             MAX_SUMMARY_CLASSES.. => true,
             UNRESERVED_CLASSES.. => entry.classes().iter().any(|&class| {
@@ -160,7 +160,7 @@ impl ShardState {
         let number = if full {
             self.classes.find(borrowed)
         } else {
-            Some(self.classes.intern(borrowed))
+            Some(self.classes.intern(borrowed, texts))
         };
         let position =
             number.and_then(|number| entry.classes().iter().position(|&known| known == number));
@@ -204,15 +204,21 @@ impl ShardState {
                 }
             };
             match listing {
-                Listing::Standard => self.list_standard(entry, key, text),
-                Listing::Added => self.list_added(entry, key, text),
+                Listing::Standard => self.list_standard(entry, key, text, &settings.texts),
+                Listing::Added => self.list_added(entry, key, text, &settings.texts),
                 Listing::LeftOut => entry.added_keys.remove(key),
             }
         }
     }
 
     /// Lists a value of a standard key, or marks the entry as truncated.
-    fn list_standard(&mut self, entry: &mut Entry, key: &Arc<str>, text: &[u8]) {
+    fn list_standard(
+        &mut self,
+        entry: &mut Entry,
+        key: &Arc<str>,
+        text: &[u8],
+        texts: &SharedTexts,
+    ) {
         let (text, cut) = indexed_part(text);
         entry.truncated |= cut;
         let borrowed = (key, text);
@@ -221,7 +227,7 @@ impl ShardState {
         let number = if full {
             self.attributes.find(borrowed)
         } else {
-            Some(self.attributes.intern(borrowed))
+            Some(self.attributes.intern(borrowed, texts))
         };
         match number {
             Some(number) if entry.attributes().contains(&number) => {}
@@ -235,7 +241,7 @@ impl ShardState {
 
     /// Lists a value of an added key, or stops listing that key. So a key with very many values makes no search for
     /// anything else slower.
-    fn list_added(&mut self, entry: &mut Entry, key: &Arc<str>, text: &[u8]) {
+    fn list_added(&mut self, entry: &mut Entry, key: &Arc<str>, text: &[u8], texts: &SharedTexts) {
         if !entry.added_keys.contains(key) {
             return;
         }
@@ -252,11 +258,27 @@ impl ShardState {
             entry.added_keys.remove(key);
             return;
         }
-        let number = known.unwrap_or_else(|| self.attributes.intern((key, text)));
+        let number = known.unwrap_or_else(|| self.attributes.intern((key, text), texts));
         self.attributes.retain(number);
         entry.push_attribute(number);
         entry.added_values += 1;
     }
+}
+
+/// Reads one byte of each text that the spans will be asked for. The request has left the processor's cache while it was
+/// committed. These reads do not depend on each other, so their misses overlap, which those of the lookups do not.
+fn load_texts(batch: &SpanBatch, rows: &[u32]) {
+    let first = |text: Slice| batch.buffer.get(text.offset as usize).copied().unwrap_or(0);
+    let mut read = 0;
+    for span in rows.iter().filter_map(|row| batch.spans.get(*row as usize)) {
+        read ^= first(span.name) ^ first(span.target.name);
+        for attribute in batch.attributes(span.attributes) {
+            if let AttributeValue::Text(text) = attribute.value {
+                read ^= first(text);
+            }
+        }
+    }
+    std::hint::black_box(read);
 }
 
 /// The part of a value that is indexed, cut at a character boundary, and whether it was cut.

@@ -252,6 +252,21 @@ impl Entry {
         }
     }
 
+    /// Makes room for the first spans in one step. [`Self::release_spare`] follows when they are added.
+    pub(crate) fn reserve(&mut self, spans: usize) {
+        self.rows.reserve_exact(spans.next_multiple_of(ROWS_STEP));
+        self.symbols
+            .reserve_exact((spans * SYMBOLS_STEP).min(2 * MANY_SYMBOLS));
+    }
+
+    /// Frees the room that the first spans did not need.
+    pub(crate) fn release_spare(&mut self) {
+        self.rows
+            .shrink_to(self.rows.len().next_multiple_of(ROWS_STEP));
+        self.symbols
+            .shrink_to(self.symbols.len().next_multiple_of(SYMBOLS_STEP));
+    }
+
     /// Adds a row unless the entry has it.
     pub(crate) fn insert_row(&mut self, row: Row) -> RowInsertion {
         let (known, conflict) = match &self.row_table {

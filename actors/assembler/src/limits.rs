@@ -23,3 +23,7 @@ pub const ASSUMED_SPAN_BYTES: u64 = 512;
 /// Most operations that a dry run remembers of a trace. An entry has at most 96, and late spans add theirs; each addition
 /// copies the set.
 pub const MAX_DRY_RUN_TRACE_OPERATIONS: usize = 256;
+/// Texts that the shards of a node share: more than the names of most systems, in at most 0.8 MB.
+pub const SHARED_TEXTS: usize = 4_096;
+/// Bytes of the longest of them. Longer texts seldom repeat.
+pub const MAX_SHARED_TEXT_BYTES: usize = 128;

@@ -8,6 +8,7 @@ use spandrel_model::otlp::ScanRules;
 use spandrel_model::policy::{BoundPolicy, PolicySet};
 
 use crate::limits::MAX_LIVE_POLICIES;
+use crate::symbols::SharedTexts;
 
 /// One version of the compiled settings. A batch of spans keeps a reference to the version that it was scanned with,
 /// because the numbers of its attribute keys belong to that version.
@@ -17,6 +18,8 @@ pub struct CompiledSettings {
     policies: Vec<BoundPolicy>,
     indexed_keys: Vec<String>,
     keys_version: u32,
+    /// All shards that use these settings take their texts from here.
+    pub(crate) texts: SharedTexts,
 }
 
 impl CompiledSettings {
@@ -35,6 +38,7 @@ impl CompiledSettings {
             policies,
             indexed_keys: indexed_keys.to_vec(),
             keys_version: 0,
+            texts: SharedTexts::default(),
         }
     }
 
@@ -47,6 +51,7 @@ impl CompiledSettings {
             rules: ScanRules::new(interests),
             indexed_keys: Vec::new(),
             keys_version: 0,
+            texts: SharedTexts::default(),
         }
     }
 

@@ -39,7 +39,7 @@ impl Name {
 
     /// Takes a reference to a name.
     pub(crate) fn retain(names: &mut Symbols<Self>, name: &[u8]) -> u32 {
-        let number = names.intern(Self::cut(name));
+        let number = names.intern(Self::cut(name), &());
         names.retain(number);
         number
     }
@@ -47,6 +47,8 @@ impl Name {
 
 impl Symbol for Name {
     type Borrowed<'a> = &'a [u8];
+    /// A name need not be UTF-8, so it is not shared.
+    type Texts = ();
 
     fn hash(name: &[u8], hasher: &mut FoldHasher<'_>) {
         hasher.write(name);
@@ -56,7 +58,7 @@ impl Symbol for Name {
         *self.0 == *name
     }
 
-    fn own(name: &[u8]) -> Self {
+    fn own(name: &[u8], (): &()) -> Self {
         Self(name.into())
     }
 

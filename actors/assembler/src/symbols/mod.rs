@@ -1,5 +1,7 @@
 //! Interned strings: many entries of a shard share them, so each is stored once with a reference count.
 
+mod shared_texts;
+
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 
@@ -8,6 +10,8 @@ use hashbrown::HashTable;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::summary::{AttributeText, SpanClass};
 
+pub(crate) use shared_texts::SharedTexts;
+
 /// Memory of a symbol in bytes without its text: slot, table and two reference-counted headers.
 const SYMBOL_OVERHEAD_BYTES: u64 = 112;
 
@@ -15,9 +19,11 @@ const SYMBOL_OVERHEAD_BYTES: u64 = 112;
 /// nothing.
 pub(crate) trait Symbol: Sized {
     type Borrowed<'a>: Copy;
+    /// The source of the texts of new values.
+    type Texts;
     fn hash(borrowed: Self::Borrowed<'_>, hasher: &mut FoldHasher<'_>);
     fn matches(&self, borrowed: Self::Borrowed<'_>) -> bool;
-    fn own(borrowed: Self::Borrowed<'_>) -> Self;
+    fn own(borrowed: Self::Borrowed<'_>, texts: &Self::Texts) -> Self;
     fn borrow(&self) -> Self::Borrowed<'_>;
     fn text_bytes(&self) -> usize;
 }
@@ -71,12 +77,12 @@ impl<S: Symbol> Symbols<S> {
     }
 
     /// Interns a value and returns its number. Does not count a reference: call [`Self::retain`] for each.
-    pub(crate) fn intern(&mut self, borrowed: S::Borrowed<'_>) -> u32 {
+    pub(crate) fn intern(&mut self, borrowed: S::Borrowed<'_>, texts: &S::Texts) -> u32 {
         if let Some(number) = self.find(borrowed) {
             return number;
         }
         let hash = Self::hash(&self.seed, borrowed);
-        let value = S::own(borrowed);
+        let value = S::own(borrowed, texts);
         self.bytes += value.text_bytes() as u64 + SYMBOL_OVERHEAD_BYTES;
         let slot = Slot {
             value: Some(value),
@@ -156,14 +162,9 @@ impl<S: Symbol> Symbols<S> {
     }
 }
 
-/// Copies a text. Callers pass bytes because the scanner has checked the encoding: checking it again would cost more
-/// than the lookup.
-fn text(bytes: &[u8]) -> Arc<str> {
-    Arc::from(String::from_utf8_lossy(bytes))
-}
-
 impl Symbol for SpanClass {
     type Borrowed<'a> = (&'a [u8], &'a [u8], SpanKind, StatusCode);
+    type Texts = SharedTexts;
 
     fn hash((service, operation, kind, status): Self::Borrowed<'_>, hasher: &mut FoldHasher<'_>) {
         hasher.write(service);
@@ -178,10 +179,10 @@ impl Symbol for SpanClass {
             && self.service.as_bytes() == service
     }
 
-    fn own((service, operation, kind, status): Self::Borrowed<'_>) -> Self {
+    fn own((service, operation, kind, status): Self::Borrowed<'_>, texts: &SharedTexts) -> Self {
         Self {
-            service: text(service),
-            operation: text(operation),
+            service: texts.get(service),
+            operation: texts.get(operation),
             kind,
             status,
         }
@@ -203,6 +204,7 @@ impl Symbol for SpanClass {
 
 impl Symbol for AttributeText {
     type Borrowed<'a> = (&'a Arc<str>, &'a [u8]);
+    type Texts = SharedTexts;
 
     fn hash((key, value): Self::Borrowed<'_>, hasher: &mut FoldHasher<'_>) {
         hasher.write(key.as_bytes());
@@ -210,13 +212,13 @@ impl Symbol for AttributeText {
     }
 
     fn matches(&self, (key, value): Self::Borrowed<'_>) -> bool {
-        self.value.as_bytes() == value && *self.key == **key
+        self.value.as_bytes() == value && (Arc::ptr_eq(&self.key, key) || self.key == *key)
     }
 
-    fn own((key, value): Self::Borrowed<'_>) -> Self {
+    fn own((key, value): Self::Borrowed<'_>, texts: &SharedTexts) -> Self {
         Self {
             key: Arc::clone(key),
-            value: text(value),
+            value: texts.get(value),
         }
     }
 
@@ -236,20 +238,24 @@ mod tests {
     #[test]
     fn symbols_are_shared_until_the_last_reference_is_released() {
         let mut classes = Symbols::<SpanClass>::new(7);
+        let texts = SharedTexts::default();
         let checkout = (
             &b"shop"[..],
             &b"POST /checkout"[..],
             SpanKind::Server,
             StatusCode::Ok,
         );
-        let first = classes.intern(checkout);
-        assert_eq!(classes.intern(checkout), first);
-        let failed = classes.intern((
-            b"shop",
-            b"POST /checkout",
-            SpanKind::Server,
-            StatusCode::Error,
-        ));
+        let first = classes.intern(checkout, &texts);
+        assert_eq!(classes.intern(checkout, &texts), first);
+        let failed = classes.intern(
+            (
+                b"shop",
+                b"POST /checkout",
+                SpanKind::Server,
+                StatusCode::Error,
+            ),
+            &texts,
+        );
         assert_ne!(first, failed);
         classes.retain(first);
         classes.retain(first);
