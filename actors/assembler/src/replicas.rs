@@ -165,10 +165,8 @@ impl ShardState {
 
     /// Marks all kept traces as ready for their page, without waiting for more spans.
     pub fn mark_kept_ready(&mut self) {
-        for entry in self.slots.iter_mut().flatten() {
-            if let Phase::Kept(kept) = &mut entry.phase {
-                kept.ready = true;
-            }
+        for slot in (0..).take(self.slots.len()) {
+            self.mark_ready(slot);
         }
     }
 

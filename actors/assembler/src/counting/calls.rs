@@ -17,9 +17,8 @@ use spandrel_model::services::{
 use spandrel_model::summary::SpanClass;
 
 use super::departed::PeerCall;
-use crate::decide::Waited;
 use crate::entry::{Entry, Phase};
-use crate::state::ShardState;
+use crate::state::{ShardState, Waited};
 use crate::symbols::{Symbol, Symbols};
 
 /// Calls that are allocated at once while an entry is small. Most traces need no second allocation.

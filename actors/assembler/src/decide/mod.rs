@@ -4,14 +4,15 @@
 mod sampling_test;
 
 use smallvec::SmallVec;
-use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Lsn, TenantId, TraceId};
 use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
 use spandrel_model::policy::{Decision, LeafBits, PolicySet, SamplingKey, TraceFacts, Upstream};
 use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{CERTAIN, PROMOTED_POLICY, Trigger, Verdict, VerdictRecord};
 
 use super::entry::{Deciding, Entry, Kept, Phase};
-use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step};
+use super::paging::Progress;
+use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step, Waited};
 use crate::limits::ASSUMED_SPAN_BYTES;
 
 /// Result of a promotion.
@@ -25,26 +26,6 @@ pub enum Promotion {
     Busy,
     /// The shard has no entry for it: search the journal and call [`ShardState::promote_dropped`].
     Absent,
-}
-
-/// The waits of a policy that are over for a trace.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Waited {
-    /// The trace has had no span for `idle`.
-    pub(crate) is_idle: bool,
-    /// The trace has been open for `max_age`.
-    pub(crate) is_old: bool,
-}
-
-impl Step<'_> {
-    pub(crate) fn waited(&self, version: u32, opened_at: UnixNanos, last_at: UnixNanos) -> Waited {
-        let set = self.settings.policy(version).set();
-        let has_passed = |at, ms: u64| self.now.since(at) >= ms * UnixNanos::PER_MILLI;
-        Waited {
-            is_idle: has_passed(last_at, set.decision_idle_ms()),
-            is_old: has_passed(opened_at, set.decision_max_age_ms()),
-        }
-    }
 }
 
 impl ShardState {
@@ -344,6 +325,7 @@ impl ShardState {
             .map(|entry| &mut entry.phase)
         {
             kept.ready = true;
+            self.paging_marks.set(slot, Progress::Ready);
         }
     }
 

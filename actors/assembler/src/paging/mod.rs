@@ -1,5 +1,7 @@
 //! Hands kept traces to the pager, and removes them when their pages are durable.
 
+mod marks;
+
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::VerdictRecord;
@@ -7,6 +9,8 @@ use spandrel_model::verdict::VerdictRecord;
 use super::entry::{Entry, Kept, Phase};
 use super::state::ShardState;
 use crate::limits::ASSUMED_SPAN_BYTES;
+
+pub(crate) use marks::{PagingMarks, Progress};
 
 /// A kept trace for the pager.
 #[derive(Debug, Clone, PartialEq)]
@@ -87,10 +91,9 @@ impl ShardState {
     /// are more.
     #[must_use]
     pub fn kept_backlog(&self, bytes: u64, scope: PagingScope) -> (Vec<(UnixNanos, u64)>, bool) {
-        let pageable = self.slots.iter().flatten();
-        let pageable = pageable.filter(|entry| self.is_pageable(entry, scope));
-        let mut backlog: Vec<(UnixNanos, u64)> = pageable
-            .map(|entry| (entry.last_at, paging_bytes(entry).max(1)))
+        let mut backlog: Vec<(UnixNanos, u64)> = self
+            .pageable(scope)
+            .map(|(_, entry)| (entry.last_at, paging_bytes(entry).max(1)))
             .collect();
         backlog.sort_unstable();
         let mut listed = 0;
@@ -111,11 +114,9 @@ impl ShardState {
         scope: PagingScope,
         policy_name: &dyn Fn(&VerdictRecord) -> std::sync::Arc<str>,
     ) -> Vec<KeptTrace> {
-        let slots = (0u32..).zip(&self.slots);
-        let ready = slots.filter_map(|(slot, entry)| {
-            let entry = entry.as_ref()?;
-            (self.is_pageable(entry, scope) && entry.last_at <= until).then_some(slot)
-        });
+        let ready = self
+            .pageable(scope)
+            .filter_map(|(slot, entry)| (entry.last_at <= until).then_some(slot));
         let ready: Vec<u32> = ready.collect();
         let taken = ready.into_iter();
         taken
@@ -226,6 +227,19 @@ impl ShardState {
         own.records = others_from.records_since(own_from);
         shipped.records = others_from.records_since(shipped_from);
         (own, shipped)
+    }
+
+    /// The entries that can be written to a page, with their slots.
+    fn pageable(&self, scope: PagingScope) -> impl Iterator<Item = (u32, &Entry)> {
+        let least = if scope.all {
+            Progress::Kept
+        } else {
+            Progress::Ready
+        };
+        self.paging_marks.at_least(least).filter_map(move |slot| {
+            let entry = self.slots[slot as usize].as_ref()?;
+            self.is_pageable(entry, scope).then_some((slot, entry))
+        })
     }
 
     fn is_pageable(&self, entry: &Entry, scope: PagingScope) -> bool {

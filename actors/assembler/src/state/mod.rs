@@ -1,103 +1,25 @@
 //! State of a shard's assembler: open traces, and kept ones that wait for a page. It is pure: the time, the settings
 //! and the verdicts in the journal are arguments, and work outside the state is returned as [`Effects`].
 
+mod step;
+
 use hashbrown::HashTable;
-use parking_lot::Mutex;
 use spandrel_model::batch::SpanBatch;
-use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, Term, TraceId, UnixNanos};
-use spandrel_model::policy::Limiters;
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, Term, TraceId};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::summary::{AttributeText, SpanClass};
-use spandrel_model::tenancy::TenantLimits;
-use spandrel_model::verdict::{Verdict, VerdictRecord};
+use spandrel_model::verdict::Verdict;
 
 use super::counting::{Arrival, Counting};
 use super::entry::{Entry, EntrySize, Phase};
 use super::flows::FlowNews;
 use super::late_keeps::LateKeeps;
+use super::paging::{PagingMarks, Progress};
 use super::repeated_late_spans::RepeatedLateSpans;
 use super::symbols::Symbols;
-use crate::settings::CompiledSettings;
 
-/// Whether a trace without an entry was decided before.
-#[derive(Debug, Clone, PartialEq)]
-pub enum PriorVerdict {
-    /// It was not decided within the time that the journal covers.
-    None,
-    /// It may have been: search the journal and call [`ShardState::confirm`].
-    Ask,
-    Decided(Box<EarlierVerdict>),
-}
-
-/// An earlier decision about a trace.
-#[derive(Debug, Clone, PartialEq)]
-pub struct EarlierVerdict {
-    /// The newest one.
-    pub record: VerdictRecord,
-    /// False for a kept trace that is in no block of this node, because it was kept before the node joined the shard or
-    /// because a block is damaged.
-    pub is_here: bool,
-}
-
-/// Knows which traces were decided before, from memory alone.
-pub trait VerdictHistory {
-    /// Looks up the trace of a span in record `lsn`.
-    fn prior(&self, shard: ShardId, tenant: &TenantId, trace_id: TraceId, lsn: Lsn)
-    -> PriorVerdict;
-}
-
-/// Inputs of a step from outside the state.
-#[derive(Clone, Copy)]
-pub struct Step<'a> {
-    /// The settings that the spans were scanned with, or the current ones.
-    pub settings: &'a CompiledSettings,
-    /// The current tiers and limits of the tenants.
-    pub limits: &'a TenantLimits,
-    /// Earlier decisions.
-    pub decided: &'a dyn VerdictHistory,
-    /// Rate limiters of the node.
-    pub limiters: &'a Mutex<Limiters>,
-    /// Memory pressure of the node, 0 to 3.
-    pub pressure: u8,
-    /// Time by the clock of the primary.
-    pub now: UnixNanos,
-    /// This node is the primary of the shard and decides. A follower applies the verdicts in the records.
-    pub decides: bool,
-}
-
-/// A kept trace that may have spans on other nodes which this node or other replicas lack.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Recall {
-    pub tenant: TenantId,
-    pub trace_id: TraceId,
-    /// The keep, if it is from an earlier term. A replica that has joined since may not know it, and would wait for a
-    /// verdict on the late spans forever.
-    pub keep: Option<VerdictRecord>,
-}
-
-/// Work that a step leaves to the caller.
-#[derive(Debug, Default, PartialEq)]
-pub struct Effects {
-    /// Verdicts to write to the journal as one record of the shard; then call [`ShardState::verdicts_committed`].
-    pub verdicts: Vec<VerdictRecord>,
-    /// Traces to search for in the journal; then call [`ShardState::confirm`].
-    pub confirm: Vec<(TenantId, TraceId)>,
-    /// Traces whose missing spans must be fetched from the nodes that have them.
-    pub recall: Vec<Recall>,
-}
-
-/// Counts of the spans that a step has applied.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Applied {
-    /// New spans.
-    pub spans: u64,
-    /// Spans that the entry had already, with the same bytes.
-    pub duplicates: u64,
-    /// New spans with the id of another span of the trace.
-    pub conflicts: u64,
-    /// New spans of traces that were decided before.
-    pub late: u64,
-}
+pub(crate) use step::Waited;
+pub use step::{Applied, EarlierVerdict, Effects, PriorVerdict, Recall, Step, VerdictHistory};
 
 /// The records of the shard that this replica has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,6 +66,7 @@ pub struct ShardState {
     pub(crate) repeated_late_spans: RepeatedLateSpans,
     pub(crate) late_keeps: LateKeeps,
     pub(crate) slots: Vec<Option<Entry>>,
+    pub(crate) paging_marks: PagingMarks,
     free: Vec<u32>,
     table: HashTable<u32>,
     pub(crate) classes: Symbols<SpanClass>,
@@ -173,6 +96,7 @@ impl ShardState {
             repeated_late_spans: RepeatedLateSpans::default(),
             late_keeps: LateKeeps::default(),
             slots: Vec::new(),
+            paging_marks: PagingMarks::default(),
             free: Vec::new(),
             table: HashTable::new(),
             classes: Symbols::new(seed),
@@ -323,6 +247,7 @@ impl ShardState {
         let hash = self.hash(tenant, entry.trace_id);
         self.entry_bytes += entry.memory_bytes();
         self.live += 1;
+        let progress = Progress::of(&entry.phase);
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.slots[slot as usize] = Some(entry);
@@ -333,6 +258,7 @@ impl ShardState {
                 u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
             }
         };
+        self.paging_marks.set(slot, progress);
         let (slots, tenants, router) = (&self.slots, &self.tenants, self.options.router);
         self.table.insert_unique(hash, slot, |&other| {
             slots[other as usize].as_ref().map_or(0, |entry| {
@@ -368,6 +294,7 @@ impl ShardState {
             self.kept_spans -= u64::from(entry.span_count());
             self.kept_span_bytes -= entry.bytes;
         }
+        self.paging_marks.set(slot, Progress::NotKept);
         self.free.push(slot);
     }
 
@@ -379,6 +306,7 @@ impl ShardState {
         let before = entry.memory_bytes();
         let was_kept = matches!(entry.phase, Phase::Kept(_));
         let is_kept = matches!(phase, Phase::Kept(_));
+        self.paging_marks.set(slot, Progress::of(&phase));
         entry.phase = phase;
         self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;
         if is_kept && !was_kept {
@@ -561,6 +489,7 @@ impl ShardState {
         assert_eq!(entry_bytes, self.entry_bytes, "entry bytes");
         assert_eq!(self.entries().count(), self.live, "live entries");
         assert_eq!(self.table.len(), self.live, "table entries");
+        self.paging_marks.check(&self.slots);
         let kept = self
             .entries()
             .filter(|entry| matches!(entry.phase, Phase::Kept(_)));
