@@ -18,13 +18,38 @@ pub struct Interests {
     keys: Vec<Arc<str>>,
     /// By number, as `keys`.
     listings: Vec<Option<Listing>>,
-    numbers: HashMap<Arc<str>, u16, FixedState>,
+    numbers: HashMap<Box<[u8]>, u16, FixedState>,
+    sieve: KeySieve,
     added: AddedKeys,
     /// The further numbers of each added key, by its own.
     further: HashMap<u16, FurtherNumbers, FixedState>,
     /// The numbers under which attributes are reported whole.
     whole: HashMap<Box<[u8]>, u16, FixedState>,
     fingerprint: u64,
+}
+
+/// A bit for each combination of the length of a key and its outer bytes.
+#[derive(Debug, Clone, Default)]
+struct KeySieve([u64; 32]);
+
+impl KeySieve {
+    #[inline(always)]
+    fn place(&self, key: &[u8]) -> (usize, u64) {
+        let outer = key.first().zip(key.last());
+        let mixed = outer.map_or(0, |(first, last)| (first << 1) ^ last);
+        (key.len() % self.0.len(), 1 << (mixed % 64))
+    }
+
+    fn insert(&mut self, key: &[u8]) {
+        let (word, bit) = self.place(key);
+        self.0[word] |= bit;
+    }
+
+    #[inline(always)]
+    fn may_have(&self, key: &[u8]) -> bool {
+        let (word, bit) = self.place(key);
+        self.0[word] & bit != 0
+    }
 }
 
 /// The meaning of a reported attribute for the summary of its trace.
@@ -119,7 +144,7 @@ impl Interests {
         self.number(key).or_else(|| {
             let key: Arc<str> = Arc::from(key);
             let number = self.push(&key, None)?;
-            self.numbers.insert(key, number);
+            self.numbers.insert(key.as_bytes().into(), number);
             Some(number)
         })
     }
@@ -127,15 +152,28 @@ impl Interests {
     fn push(&mut self, key: &Arc<str>, listing: Option<Listing>) -> Option<u16> {
         let number = u16::try_from(self.keys.len()).ok()?;
         self.keys.push(Arc::clone(key));
+        self.sieve.insert(key.as_bytes());
         self.listings.push(listing);
         Some(number)
     }
 
-    /// The number of a key, if the set has it. Hot path: one fast hash of the key.
+    /// The number of a key, if the set has it.
     #[inline]
     #[must_use]
     pub fn number(&self, key: &str) -> Option<u16> {
+        self.number_of_bytes(key.as_bytes())
+    }
+
+    /// The same for a key that need not be UTF-8.
+    #[inline]
+    pub(crate) fn number_of_bytes(&self, key: &[u8]) -> Option<u16> {
         self.numbers.get(key).copied()
+    }
+
+    /// False for nearly all keys that have no number of any kind. It takes no hash.
+    #[inline(always)]
+    pub(crate) fn may_have(&self, key: &[u8]) -> bool {
+        self.sieve.may_have(key)
     }
 
     /// The number under which the attributes with a key are reported whole, if they are.

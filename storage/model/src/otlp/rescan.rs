@@ -5,7 +5,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::report::InvalidRequest;
 use super::scan::{check_size, joined, normalise_times, run};
-use super::walk::{KeyLengths, Walker};
+use super::walk::Walker;
 use super::wire::Reader;
 use crate::batch::{Context, Slice, SpanBatch, SpanHeader};
 use crate::ids::{TenantId, UnixNanos};
@@ -30,7 +30,6 @@ pub fn rescan(
     check_size(buffer.len())?;
     let walker = Walker {
         interests,
-        lengths: KeyLengths::of(interests),
         checks_limits: false,
         strict: false,
     };

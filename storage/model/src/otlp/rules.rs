@@ -2,24 +2,20 @@
 
 use std::sync::Arc;
 
-use super::walk::{KeyLengths, Walker};
+use super::walk::Walker;
 use crate::interest::Interests;
 
 /// The attribute keys to report. Immutable; share it through an `Arc`.
 #[derive(Debug, Clone)]
 pub struct ScanRules {
     interests: Arc<Interests>,
-    lengths: KeyLengths,
 }
 
 impl ScanRules {
     /// Compiles the rules.
     #[must_use]
     pub fn new(interests: Arc<Interests>) -> Self {
-        Self {
-            lengths: KeyLengths::of(&interests),
-            interests,
-        }
+        Self { interests }
     }
 
     /// The attribute keys that a scan reports.
@@ -32,7 +28,6 @@ impl ScanRules {
     pub(super) fn walker(&self) -> Walker<'_> {
         Walker {
             interests: &self.interests,
-            lengths: self.lengths,
             checks_limits: true,
             strict: true,
         }

@@ -9,6 +9,7 @@ use super::parts::{pairs, repeated};
 use super::wire::{Field, Reader, WireFault};
 use crate::batch::AttributeValue;
 use crate::limits::{MAX_ATTRIBUTE_KEY_BYTES, MAX_VALUE_DEPTH};
+use crate::varint;
 
 /// An attribute value that borrows from the buffer.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -212,6 +213,10 @@ fn short_key_value(message: Reader<'_>) -> Option<(Reader<'_>, Value<'_>)> {
         [0x18, low @ 0x80..=0xff, high @ 0..0x80] => {
             Value::Int(i64::from(*low & 0x7f) | i64::from(*high) << 7)
         }
+        [0x18, digits @ ..] => match varint::read(digits)? {
+            (value, len) if len == digits.len() => Value::Int(value.cast_signed()),
+            _ => return None,
+        },
         [0x21, a, b, c, d, e, f, g, h] => {
             Value::Double(f64::from_le_bytes([*a, *b, *c, *d, *e, *f, *g, *h]))
         }

@@ -13,33 +13,10 @@ use crate::limits::{
     MAX_SPAN_ATTRIBUTES, MAX_SPAN_EVENTS, MAX_SPAN_LINKS, MIN_TIME_NANOS,
 };
 
-/// The lengths of the keys of interest: bit n for n bytes, bit 63 for 63 and more. Most other keys need not be
-/// hashed.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct KeyLengths(u64);
-
-impl KeyLengths {
-    pub(super) fn of(interests: &Interests) -> Self {
-        let bit = |len: usize| 1_u64 << len.min(63);
-        Self(
-            interests
-                .keys()
-                .iter()
-                .fold(0, |bits, key| bits | bit(key.len())),
-        )
-    }
-
-    #[inline(always)]
-    fn contains(self, len: usize) -> bool {
-        self.0 >> len.min(63) & 1 == 1
-    }
-}
-
 /// The rules of a walk.
 #[derive(Clone, Copy)]
 pub(super) struct Walker<'w> {
     pub(super) interests: &'w Interests,
-    pub(super) lengths: KeyLengths,
     /// When true, the walk reports whether limits require a rewrite.
     pub(super) checks_limits: bool,
     /// True at ingest. On replay, a value of interest that is not UTF-8 is skipped: its key may not have been of
@@ -285,14 +262,14 @@ impl Walker<'_> {
         attributes: &mut Vec<Attribute>,
     ) -> Result<(), RejectReason> {
         self.report_maps(found, attributes);
-        if !self.lengths.contains(found.key.len()) {
+        if !self.interests.may_have(found.key.rest()) {
             return Ok(());
         }
         if let Some(key) = self.interests.whole_number(found.key.rest()) {
             let value = AttributeValue::Message(found.message.slice());
             attributes.push(Attribute { key, value });
         }
-        let Some(key) = self.number(found) else {
+        let Some(key) = self.interests.number_of_bytes(found.key.rest()) else {
             return Ok(());
         };
         match found.value {
@@ -321,16 +298,6 @@ impl Walker<'_> {
         }
     }
 
-    /// The number of the attribute's key, if that is of interest.
-    #[inline(always)]
-    fn number(&self, found: &Found<'_>) -> Option<u16> {
-        if !self.lengths.contains(found.key.len()) {
-            return None;
-        }
-        let key = std::str::from_utf8(found.key.rest()).unwrap_or_default();
-        self.interests.number(key)
-    }
-
     /// Walks an attribute of an event, a link or a scope, and appends it if its key is an added one. Returns true when
     /// it may need a rewrite.
     #[inline(always)]
@@ -353,7 +320,7 @@ impl Walker<'_> {
         attributes: &mut Vec<Attribute>,
     ) -> Result<(), WireFault> {
         self.report_maps(found, attributes);
-        let own = self.number(found);
+        let own = self.interests.number_of_bytes(found.key.rest());
         let Some(further) = own.and_then(|own| self.interests.further(own)) else {
             return Ok(());
         };
@@ -369,9 +336,7 @@ impl Walker<'_> {
     #[inline(always)]
     fn scalar(&self, value: Value<'_>) -> Result<Option<AttributeValue>, RejectReason> {
         Ok(Some(match value {
-            Value::Text(text) if std::str::from_utf8(text.rest()).is_ok() => {
-                AttributeValue::Text(text.slice())
-            }
+            Value::Text(text) if check_text(text).is_ok() => AttributeValue::Text(text.slice()),
             Value::Text(_) if self.strict => return Err(RejectReason::InvalidUtf8),
             Value::Int(value) => AttributeValue::Int(value),
             Value::Double(value) => AttributeValue::Double(value),
@@ -484,11 +449,11 @@ impl Walker<'_> {
     }
 }
 
+#[inline]
 fn check_text(text: Reader<'_>) -> Result<(), RejectReason> {
-    match std::str::from_utf8(text.rest()) {
-        Ok(_) => Ok(()),
-        Err(_) => Err(RejectReason::InvalidUtf8),
-    }
+    // The test for ASCII is inlined, and much faster for short texts.
+    let is_valid = text.rest().is_ascii() || std::str::from_utf8(text.rest()).is_ok();
+    is_valid.then_some(()).ok_or(RejectReason::InvalidUtf8)
 }
 
 /// True when a limit may change the attribute. It knows only the length of the whole `KeyValue`, so it can return true
