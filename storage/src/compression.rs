@@ -1,14 +1,39 @@
-//! zstd decompression with reused contexts. A new context costs an allocation of about 100 KB; with an allocator that
+//! zstd with reused contexts. A new context costs an allocation of about 100 KB; with an allocator that
 //! returns memory immediately, that means system calls and page faults for every column group.
 
 use std::io;
 
 use parking_lot::Mutex;
-use zstd::bulk::Decompressor;
+use zstd::bulk::{Compressor, Decompressor};
+use zstd::zstd_safe::{CParameter, compress_bound};
 
-use crate::limits::MAX_IDLE_DECOMPRESSORS;
+use crate::limits::{FRAME_HASH_BITS, MAX_IDLE_DECOMPRESSORS};
 
 static IDLE: Mutex<Vec<Decompressor<'static>>> = Mutex::new(Vec::new());
+
+/// Compresses the frames of the journal into a buffer that it keeps.
+pub(crate) struct FrameCompressor {
+    context: Compressor<'static>,
+    buffer: Vec<u8>,
+}
+
+impl FrameCompressor {
+    pub(crate) fn new(level: i32) -> io::Result<Self> {
+        let mut context = Compressor::new(level)?;
+        context.set_parameter(CParameter::HashLog(FRAME_HASH_BITS))?;
+        Ok(Self {
+            context,
+            buffer: Vec::new(),
+        })
+    }
+
+    pub(crate) fn compress(&mut self, raw: &[u8]) -> io::Result<&[u8]> {
+        self.buffer.clear();
+        self.buffer.reserve_exact(compress_bound(raw.len()));
+        self.context.compress_to_buffer(raw, &mut self.buffer)?;
+        Ok(&self.buffer)
+    }
+}
 
 /// Decompresses one zstd frame of at most `max_raw_len` bytes.
 ///

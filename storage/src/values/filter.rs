@@ -51,7 +51,10 @@ impl FrameHashes {
         }
         let known = self.contexts.get_mut(number);
         if known.is_some_and(|known| known.replace(*hasher) != Some(*hasher)) {
-            self.add_message(hasher, Message::Resource, context.resource);
+            // A resource comes once with each of its scopes. The inverse keeps it apart from an attribute with equal bytes.
+            if self.is_new(!hasher.pair(context.resource)) {
+                self.add_message(hasher, Message::Resource, context.resource);
+            }
             self.add_message(hasher, Message::Scope, context.scope);
         }
         self.add_message(hasher, Message::Span, span);

@@ -2,6 +2,7 @@
 //! compresses once.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
@@ -11,11 +12,11 @@ use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId};
 use spandrel_model::interest::Interests;
 use spandrel_model::varint::put_varint;
 use spandrel_model::verdict::VerdictRecord;
-use zstd::bulk::Compressor;
 
 use super::encoded::{EncodedFrame, VerdictKey};
 use super::scan::ScanWriter;
 use super::verdict_codec;
+use crate::compression::FrameCompressor;
 use crate::journal::error::JournalError;
 use crate::journal::record::{LsnRange, RecordHead, RecordKind};
 use crate::journal::wire::put_difference;
@@ -32,7 +33,7 @@ const MAX_ROW_OVERHEAD_BYTES: usize = 51;
 /// Invariants: `raw` holds the bodies of the records in the order of `directory`; `contexts` and `tenants` have no
 /// duplicates.
 pub struct FrameBuilder {
-    compressor: Compressor<'static>,
+    compressor: FrameCompressor,
     raw: Vec<u8>,
     directory: Vec<u8>,
     records: u64,
@@ -53,7 +54,7 @@ impl FrameBuilder {
     /// # Errors
     /// [`JournalError::Disk`] when zstd refuses the level or is out of memory.
     pub fn new(level: i32) -> Result<Self, JournalError> {
-        let compressor = Compressor::new(level).map_err(JournalError::io("start zstd"))?;
+        let compressor = FrameCompressor::new(level).map_err(JournalError::io("start zstd"))?;
         Ok(Self {
             compressor,
             raw: Vec::new(),
@@ -387,7 +388,7 @@ impl Contexts {
 
     /// The number of the context in `scratch`; adds it if it is new.
     fn intern(&mut self) -> u32 {
-        let mut hash = xxhash_rust::xxh3::xxh3_64(&self.scratch);
+        let mut hash = FixedState::default().hash_one(&self.scratch);
         while let Some(number) = self.numbers.get(&hash) {
             if self.encoded_context(*number) == self.scratch {
                 return *number;

@@ -7,14 +7,13 @@ use bytes::Bytes;
 use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::interest::Interests;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
-use zstd::bulk::Compressor;
 
 use super::filters::filter_of;
 use super::numbering::Numbering;
 use super::scan::{FrameScan, ScanWriter};
 use super::sent::SentFrame;
 use super::{Frame, ranges_of};
-use crate::compression::decompress_into;
+use crate::compression::{FrameCompressor, decompress_into};
 use crate::journal::error::{InvalidFrame, JournalError};
 use crate::journal::record::{LsnRange, RecordHead, RecordKind};
 use crate::limits::{MAX_FRAME_BYTES, MAX_FRAME_RAW_BYTES, MAX_SENT_FILTER_BYTES};
@@ -53,7 +52,7 @@ pub struct EncodedFrame {
 
 impl EncodedFrame {
     pub(crate) fn compress(
-        compressor: &mut Compressor<'_>,
+        compressor: &mut FrameCompressor,
         raw: &[u8],
         tail_offset: usize,
         kinds: u8,
@@ -73,9 +72,9 @@ impl EncodedFrame {
         bytes.extend_from_slice(&[VERSION, kinds, ZSTD, 0]);
         bytes.extend_from_slice(&u32::try_from(raw.len()).map_err(too_large)?.to_le_bytes());
         bytes.extend_from_slice(&u32::try_from(tail_offset).map_err(too_large)?.to_le_bytes());
-        let checksum = checksum(&bytes, &compressed);
+        let checksum = checksum(&bytes, compressed);
         bytes.extend_from_slice(&checksum.to_le_bytes());
-        bytes.extend_from_slice(&compressed);
+        bytes.extend_from_slice(compressed);
         Ok(Self {
             bytes: Bytes::from(bytes),
             raw_bytes: raw.len(),
