@@ -1,8 +1,8 @@
 //! Decides traces before they have ended: because the node lacks memory, or because a tenant has too many.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
 
-use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::Trigger;
 
@@ -66,19 +66,24 @@ impl ShardState {
                 .filter(|entry| entry.phase == Phase::Open && excess.contains_key(&entry.tenant))?;
             let set = step.settings.policy(entry.policy_version).set();
             let priority = set.priority(&self.facts(entry, step));
-            Some((priority, entry.opened_at, entry.trace_id, slot))
+            Some(Reverse((priority, entry.opened_at, entry.trace_id, slot)))
         });
-        let mut open: Vec<(u8, UnixNanos, TraceId, u32)> = open.collect();
-        open.sort_unstable();
-        for (_, _, _, slot) in open {
+        // Usually a small part of them is decided, so they are not sorted.
+        let mut open: BinaryHeap<_> = open.collect();
+        while !excess.is_empty()
+            && let Some(Reverse((.., slot))) = open.pop()
+        {
             let Some(entry) = self.slots[slot as usize].as_ref() else {
                 continue;
             };
             // The last trace of a tenant may be larger than what is left.
-            let Some(left) = excess.get_mut(&entry.tenant).filter(|left| **left > 0) else {
+            let Some(left) = excess.get_mut(&entry.tenant) else {
                 continue;
             };
             *left = left.saturating_sub(measure(entry));
+            if *left == 0 {
+                excess.remove(&entry.tenant);
+            }
             self.decide(slot, Trigger::Pressure, step, effects);
         }
     }
