@@ -174,6 +174,7 @@ pub struct Context {
 
 impl Context {
     /// Bytes that are stored for it.
+    #[inline]
     #[must_use]
     pub fn stored_bytes(&self) -> usize {
         let parts = [
@@ -278,6 +279,7 @@ impl SpanBatch {
     }
 
     /// The context of a span.
+    #[inline]
     #[must_use]
     pub fn context(&self, span: &SpanHeader) -> Context {
         self.contexts

@@ -219,7 +219,7 @@ pub(crate) fn route(router: ShardRouter, batch: &SpanBatch) -> (Arc<[u32]>, Vec<
     let (mut previous, mut bytes, mut context) = (None, 0, None);
     for (at, (key, row)) in keyed.iter().enumerate() {
         let span = &batch.spans[*row as usize];
-        let shard = router.shard(router.hash(seed, span.trace_id));
+        let shard = ShardId((key >> 48) as u16); // 16 bits are left
         let new_trace = previous != Some(*key);
         previous = Some(*key);
         let growth = ENTRY_BYTES_PER_SPAN

@@ -23,10 +23,10 @@ impl WriterState {
         let mut taken = Vec::new();
         let mut bytes = 0;
         while bytes < MAX_READY_FRAMES / 4 * FRAME_RAW_BYTES {
-            let Some(record) = self.queue.pop() else {
+            let Some((record, raw_bytes)) = self.queue.pop() else {
                 break;
             };
-            bytes += record.raw_bytes();
+            bytes += raw_bytes;
             taken.push(record);
             if self.shared.env.buggify.triggers(Site::SmallFrame) {
                 break;
