@@ -402,3 +402,26 @@ fn a_name_that_is_too_long_for_a_term_must_be_verified() {
     // then: it is found as a hit that must be verified
     assert_eq!(find(&store, BUCKET, &long).unwrap(), [(1, 1)]);
 }
+
+#[test]
+fn a_segment_has_all_terms_although_their_table_overflows() {
+    // given: each name takes two terms, and the names come round again after the table has started anew
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let name = |trace: u8, class: usize| format!("{}-{class:04000}", trace % 100);
+    let classes = super::limits::MAX_TERM_TABLE_BYTES / (100 * 8_000) + 1;
+    let with_names = |trace| TraceSummary {
+        classes: (0..classes)
+            .flat_map(|class| summary(trace, 1, &name(trace, class)).classes)
+            .collect(),
+        ..summary(trace, 1, "cart")
+    };
+    let summaries: Vec<_> = (1..=110).map(with_names).collect();
+    store.add(BUCKET, BLOCK, 1, &summaries, &[]).unwrap();
+    // then
+    for trace in 1..=10 {
+        let mut found = find(&store, BUCKET, &name(trace, 0)).unwrap();
+        found.sort_unstable();
+        assert_eq!(found, [(trace, 1), (trace + 100, 1)]);
+    }
+}

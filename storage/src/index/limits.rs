@@ -6,7 +6,7 @@ pub const MAX_SEGMENT_DOCUMENTS: usize = 50_000;
 /// Memory limit of a segment under construction, in bytes; at this size it is finished early. Finishing it takes
 /// about the same amount again for the blob.
 pub(super) const MAX_BUILD_BYTES: usize = 64 << 20;
-/// Memory for the known terms of a segment under construction, in bytes: about 10,000 classes. Beyond it the table starts
+/// Memory for the known terms of a segment under construction, in bytes: some thousand classes. Beyond it the table starts
 /// anew, because traces with so many repeat few of them.
 pub(super) const MAX_TERM_TABLE_BYTES: usize = 4 << 20;
 /// Longest index term in bytes. Names have at most 1 KiB, and a class joins two of them; tantivy's own limit is near
