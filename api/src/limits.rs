@@ -210,23 +210,42 @@ pub const DROPPED_COLUMNS: u32 = 6;
 pub const OUTCOME_EXAMPLES: usize = 3;
 /// Least page size of a search whose results must be filtered here, because the store cannot evaluate the selection.
 pub const SELECTED_STEP_TRACES: usize = 200;
-/// Traces of each side whose spans are read for differences. The shares are then usually off by 7 points at most.
-pub const DIFFERENCE_TRACES: usize = 200;
 /// Traces whose spans one query reads at a time. The rest of the tenant's 16 concurrent queries stays free.
 pub const TRACES_READ_AT_ONCE: usize = 4;
 /// Bytes of one trace that a survey reads, plus at most a piece of about 1 MiB. A trace has no more bytes at its
 /// decision.
 pub const MAX_SURVEYED_TRACE_BYTES: usize = 5 << 20;
-/// Longest key or value that is compared, in bytes. Longer ones are statements and stack traces.
+/// Longest key that is compared, in bytes. Keys of the semantic conventions are far shorter.
 pub const MAX_SURVEYED_TEXT_BYTES: usize = 256;
+/// Longest value that is compared, and the part of a message or statement that is grouped, in bytes. Most statements of
+/// an ORM fit; longer values are stack traces and bodies.
+pub const MAX_SURVEYED_VALUE_BYTES: usize = 1_024;
 /// Most distinct attributes of one trace that are compared. A trace of 1,000 spans has some 10,000, mostly ids.
 pub const MAX_SURVEYED_TRACE_VALUES: usize = 20_000;
 /// Most values that a comparison counts, of 64 bytes each, plus the text of values that occurred twice. Beyond the
 /// limit it forgets the rarest values.
-pub const MAX_TALLIED_VALUES: usize = 100_000;
+pub const MAX_TALLIED_VALUES: usize = 50_000;
 /// Least difference between two shares that is reported.
 pub const MIN_DIFFERENCE: f64 = 0.15;
-/// Most differences in a response.
+/// Most traces whose spans are read for differences. Each takes about 2 ms.
+pub const MAX_DIFFERENCE_READS: usize = 160;
+/// Most selected traces among them. A share is then usually off by 11 points at most.
+pub const SELECTED_READS: usize = 80;
+/// Reads that are reserved for traces with many spans: one each for the root operations that most likely have a loop.
+pub const LARGE_TRACE_READS: usize = 16;
+/// Fewest equal calls of a trace that count as a loop. Retries are fewer.
+pub const MIN_REPEATS: usize = 10;
+/// Nanoseconds from which a loop is reported even if it takes less than a tenth of its trace, which may wait in a queue.
+pub const NOTABLE_LOOP_NANOS: u64 = 100_000_000;
+/// Most distinct calls of one trace that are counted, of up to some kilobytes each.
+pub const MAX_SURVEYED_TRACE_CALLS: usize = 1_000;
+/// Most attributes that are folded into the row of another. All attributes of one process would be dozens.
+pub const MAX_FOLDED_ATTRIBUTES: usize = 5;
+/// Most traces whose spans are held for the next query of a page: those of two pages. They are searched one by one.
+pub const MAX_SHARED_SPAN_TRACES: usize = 2 * (MAX_FAILURES_READ + MAX_DIFFERENCE_READS);
+/// Most bytes of these spans: enough for one page with traces of 20 KB.
+pub const MAX_SHARED_SPAN_BYTES: usize = 4 << 20;
+/// Most differences, root operations and loops in a response.
 pub const MAX_DIFFERENCES: usize = 8;
 /// Most failed traces per page whose spans are read to find the first failure.
 pub const MAX_FAILURES_READ: usize = 50;

@@ -13,7 +13,7 @@ use tonic_health::ServingStatus;
 
 use crate::analysis::flow::FlowSlots;
 use crate::analysis::slots::AnalysisSlots;
-use crate::analysis::survey::SharedSamples;
+use crate::analysis::survey::{SharedSamples, SharedSpans};
 use crate::limits::DEFAULT_MAX_REQUEST_BYTES;
 use crate::mcp::{self, Mcp};
 use crate::native::{Addresses, Native};
@@ -202,6 +202,7 @@ async fn queries(
         analysis_slots: slots.clone(),
         flow_slots: flow_slots.clone(),
         samples: SharedSamples::default(),
+        spans: SharedSpans::default(),
     };
     let http = native::routes()
         .into_router(&guard)

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::FailedSpan;
 use crate::input::time::Instant;
 
 /// `GET /v1/traces/compare`.
@@ -41,6 +42,9 @@ pub struct ComparedTrace {
     /// The limits that have cut the trace, such as `trace_spans`: spans of it were rejected. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut_by: Vec<String>,
+    /// The span that failed first. Absent if none failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_in: Option<FailedSpan>,
 }
 
 /// Spans with the same service, name and kind below the same operations.

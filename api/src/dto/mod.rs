@@ -1,6 +1,7 @@
 //! The JSON bodies of the native API. The server writes them and the client reads them.
 
 mod access;
+mod causes;
 mod cluster;
 mod cold;
 mod compare;
@@ -26,6 +27,7 @@ pub use self::access::{
     AccessResponse, AuditResponse, AuditRow, CallerWithoutToken, CreateTokenRequest, CreatedToken,
     SetAccessRequest, TokenRow, TokensResponse,
 };
+pub use self::causes::{ExampleSpan, FailureGroup, RepeatedCall, SelectedOperation};
 pub use self::cluster::{
     ClusterNode, ClusterResponse, JoinTokenResponse, LackingShard, LostMajority, RemoveNodeRequest,
 };
@@ -324,6 +326,12 @@ pub struct FailedSpan {
     pub operation: String,
     /// Status message, or the message of the exception; empty without both.
     pub message: String,
+    /// The type of its last exception, or else its `error.type`; may be empty.
+    #[serde(default)]
+    pub exception_type: String,
+    /// The type and the message for people, or an HTTP status without a message; may be empty.
+    #[serde(default)]
+    pub description: String,
 }
 
 /// `GET /v1/traces/search`.

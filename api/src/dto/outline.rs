@@ -67,11 +67,18 @@ pub struct OutlineGap {
 
 /// The span that failed first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct FirstErrorRow {
     /// Its row.
     pub row: usize,
     /// Its status message, or the message of its exception; may be empty.
     pub message: String,
+    /// The type of its last exception, or else its `error.type`; may be empty.
+    #[serde(default)]
+    pub exception_type: String,
+    /// The type and the message for people, or an HTTP status without a message; may be empty.
+    #[serde(default)]
+    pub description: String,
 }
 
 /// Segments of the critical path.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Receipt;
+use super::{FailureGroup, Receipt, RepeatedCall, SelectedOperation};
 use crate::input::time::Instant;
 
 /// `GET /v1/traces/distribution`.
@@ -33,6 +33,7 @@ pub struct DistributionResponse {
 
 /// `GET /v1/traces/differences`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct DifferencesResponse {
     /// The traces that `selected` names.
     pub selected: ComparedTraces,
@@ -40,6 +41,27 @@ pub struct DifferencesResponse {
     pub others: ComparedTraces,
     /// The greatest difference first; attributes that only say that something failed are last.
     pub attributes: Vec<DifferingAttribute>,
+    /// True when the spans of only a sample of the traces were compared.
+    #[serde(default)]
+    pub is_estimate: bool,
+    /// All traces whose spans were read: those of both sides, and large ones for `repeats`.
+    #[serde(default)]
+    pub read: u64,
+    /// The selected traces that the shares describe: those whose root operation was also read among the others.
+    #[serde(default)]
+    pub compared: u64,
+    /// The root operations with the most selected traces.
+    #[serde(default)]
+    pub operations: Vec<SelectedOperation>,
+    /// The failures of the selected traces, the most frequent first.
+    #[serde(default)]
+    pub failures: Vec<FailureGroup>,
+    /// True when every selected trace that failed was read.
+    #[serde(default)]
+    pub failures_are_exact: bool,
+    /// The loops in traces of either side, the longest first.
+    #[serde(default)]
+    pub repeats: Vec<RepeatedCall>,
     /// The times and nodes that the response covers.
     pub receipt: Receipt,
 }
@@ -65,8 +87,20 @@ pub struct DifferingAttribute {
     pub service: Option<String>,
     /// Share of the selected traces that have it, 0 to 1.
     pub selected_share: f64,
-    /// Share of the others.
+    /// Share of the others, weighted to the same mix of root operations.
     pub other_share: f64,
+    /// True when `value` is only the host, a path segment or a parameter of the attribute's addresses.
+    #[serde(default)]
+    pub is_part: bool,
+    /// A long value without the beginning and the end that it shares with a value of the others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub excerpt: Option<String>,
+    /// Some further attributes that nearly the same traces have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub alike: Vec<DifferingAttribute>,
+    /// The search as TraceQL, narrowed to the traces with this attribute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query: Option<String>,
 }
 
 /// `GET /v1/sampling/outcomes`.

@@ -72,7 +72,7 @@ fn answer(outline: &Outline, rows: Range<usize>, mut head: TraceHead) -> Answer 
         "startTime": Instant(outline.start),
         "durationMs": ms(outline.duration_nanos),
         "errorCount": outline.error_count,
-        "firstError": first_error.map(|first| json!({"row": first.row, "message": first.message})),
+        "firstError": first_error.map(|first| json!({"row": first.row, "message": first.description})),
         "noCriticalPath": outline.critical_path.as_ref().err(),
     }));
     if !outline.cut_by.is_empty() {

@@ -16,7 +16,7 @@ use crate::analysis::budget::Budget;
 use crate::analysis::search::{self, ResultPage};
 use crate::analysis::series::ExplainedSeries;
 use crate::analysis::slots::offloaded;
-use crate::analysis::survey::{self, Columns, Selection, Surveyor, add_failures};
+use crate::analysis::survey::{self, Columns, Selection, Surveyor, TraceReader, add_failures};
 use crate::dto::{self, FoundTrace, Receipt};
 use crate::input::conditions::Condition;
 use crate::input::parameters::Parameters;
@@ -40,6 +40,14 @@ fn search_input(mut parameters: Parameters) -> Result<SearchInput, ApiError> {
     Ok(input)
 }
 
+fn reader<'a>(mcp: &'a Mcp, tenant: &'a TenantId) -> TraceReader<'a> {
+    TraceReader {
+        query: mcp.query(),
+        tenant,
+        shared: None,
+    }
+}
+
 /// `search_traces`.
 pub(super) async fn search(
     mcp: Mcp,
@@ -60,7 +68,7 @@ pub(super) async fn search(
         ..FoundTrace::from(trace)
     };
     let mut traces: Vec<FoundTrace> = page.traces.into_iter().map(found).collect();
-    add_failures(mcp.query(), &request.tenant, &mut traces, budget).await;
+    add_failures(reader(&mcp, &request.tenant), &mut traces, budget).await;
 
     let mut answer = Answer::new(Receipt::from(page.receipt));
     answer.facts(json!({
@@ -104,16 +112,45 @@ pub(super) async fn differences(
         shared: None,
     };
     let budget = Budget::new(request.timeout_ms);
-    let found = survey::differences(&surveyor, &selection, budget).await?;
+    let reader = reader(&mcp, &request.tenant);
+    let mut found = survey::differences(&surveyor, reader, &selection, budget).await?;
     let mut answer = Answer::new(found.receipt);
     let (selected, others) = (found.selected, found.others);
-    answer.facts(json!({"selected": selected, "others": others}));
-    if selected.read == 0 || others.read == 0 {
-        answer.leave_out("Nothing was compared, because one side has no traces: widen `q` or the range, so that it finds both the selected traces and others.");
-    } else if selected.read < selected.traces || others.read < others.traces {
+    answer.facts(json!({
+        "selected": selected,
+        "others": others,
+        "compared": found.compared,
+        "isEstimate": found.is_estimate,
+    }));
+    if found.compared == 0 {
+        answer.leave_out("Nothing was compared, because no root operation has traces on both sides: widen `q` or the range, so that it finds both the selected traces and others.");
+    } else if found.is_estimate {
         answer.leave_out(
             "The shares are estimates: of the `traces` of a side, only `read` were read.",
         );
+    }
+    if !found.failures_are_exact && !found.failures.is_empty() {
+        answer.leave_out("The `traces` of failures are estimates. A failure may have begun before its `firstTime`, and rare ones may be missing.");
+    }
+    let part = |name, advice| List {
+        percent: 35,
+        ..List::new(name, advice)
+    };
+    answer.list(
+        part("failures", "The others are rarer."),
+        found.failures.iter(),
+    );
+    answer.list(
+        part("repeats", "The others take less time."),
+        found.repeats.iter(),
+    );
+    answer.list(
+        part("operations", "The others have fewer selected traces."),
+        found.operations.iter(),
+    );
+    // The query of a row finds nearly the same traces.
+    for folded in found.attributes.iter_mut().flat_map(|row| &mut row.alike) {
+        folded.query = None;
     }
     let list = List::new("attributes", "The others differ less.");
     answer.list(list, found.attributes.iter());

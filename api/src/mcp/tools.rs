@@ -97,9 +97,9 @@ static TOOLS: [Tool; 11] = [
     },
     Tool {
         name: "find_differences",
-        description: "The attribute values, such as a version, host or customer, that failed or slow traces have more \
-            often than the other traces that `q` finds; the greatest difference first. `q` must find healthy traces \
-            too. Shares are estimates from a sample, and show correlation, not cause.",
+        description: "Why traces fail or are slow: their failures in groups, calls that are repeated in a loop, and the \
+            attribute values, such as a version, that they have more often than other traces of the same root \
+            operations. `q` must find healthy traces too. Shares are estimates from a sample, and show correlation, not cause.",
         arguments: &[
             FILTER,
             optional(

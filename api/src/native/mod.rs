@@ -46,7 +46,7 @@ use spandrel_model::tenancy::{Right, SignIn};
 use self::whole_cluster::whole_cluster;
 use crate::analysis::flow::FlowSlots;
 use crate::analysis::slots::AnalysisSlots;
-use crate::analysis::survey::SharedSamples;
+use crate::analysis::survey::{SharedSamples, SharedSpans};
 use crate::input::parameters::Parameters;
 use crate::server::access::Routes;
 use crate::server::error::ApiError;
@@ -66,6 +66,7 @@ pub(crate) struct Native {
     pub(crate) analysis_slots: AnalysisSlots,
     pub(crate) flow_slots: FlowSlots,
     pub(crate) samples: SharedSamples,
+    pub(crate) spans: SharedSpans,
 }
 
 impl Native {

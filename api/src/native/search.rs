@@ -8,7 +8,7 @@ use super::survey::surveyor;
 use super::{Native, Question, json_response};
 use crate::analysis::budget::Budget;
 use crate::analysis::search::ResultPage;
-use crate::analysis::survey::{Selection, Surveyor, add_failures, search_selected};
+use crate::analysis::survey::{Selection, Surveyor, TraceReader, add_failures, search_selected};
 use crate::analysis::words::resolve_search;
 use crate::dto::{FoundTrace, SearchResponse};
 use crate::input::cursor::PageCursor;
@@ -64,7 +64,12 @@ pub(super) async fn search(
         receipt: page.receipt.into(),
     };
     if wants_failures {
-        add_failures(query, &request.tenant, &mut response.traces, budget).await;
+        let reader = TraceReader {
+            query,
+            tenant: &request.tenant,
+            shared: shares.then_some(&native.spans),
+        };
+        add_failures(reader, &mut response.traces, budget).await;
     }
     Ok(json_response(&response))
 }

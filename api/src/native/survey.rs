@@ -8,7 +8,7 @@ use spandrel_model::search::SearchRequest;
 use super::search::search_input;
 use super::{Native, Question, json_response};
 use crate::analysis::budget::Budget;
-use crate::analysis::survey::{self, Columns, Selection, Surveyor};
+use crate::analysis::survey::{self, Columns, Selection, Surveyor, TraceReader};
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, SearchInput};
 use crate::input::time::now;
@@ -46,7 +46,12 @@ pub(super) async fn differences(
         ..surveyor(&native, &request, DEFAULT_COLUMNS)
     };
     let budget = Budget::new(request.timeout_ms);
-    let differences = survey::differences(&surveyor, &selection, budget).await?;
+    let reader = TraceReader {
+        query: surveyor.query,
+        tenant: &request.tenant,
+        shared: shares.then_some(&native.spans),
+    };
+    let differences = survey::differences(&surveyor, reader, &selection, budget).await?;
     Ok(json_response(&differences))
 }
 

@@ -82,7 +82,7 @@ async fn outline_has_columns_in_display_order() {
         "requestNanos": null, "gaps": [], "leftOutSpans": 0,
         "services": ["pay", "stock", "shop", "mail"],
         "names": ["charge", "SELECT", "reserve", "checkout", "receipt"],
-        "firstError": {"row": 11, "message": "card refused"},
+        "firstError": {"row": 11, "message": "card refused", "exceptionType": "", "description": "card refused"},
         "criticalPath": {
             "row": [0, 1, 9, 10, 1, 11, 0],
             "fromNanos": [0, 10_000_000, 12_000_000, 17_000_000, 22_000_000, 100_000_000, 200_000_000],

@@ -69,10 +69,10 @@ async fn linked_traces_have_no_weight() {
 async fn the_version_that_fails_is_the_first_difference() {
     let node = node(incident()).await;
     let answer = ask(&node, "traces/differences", "selected=failed").await;
-    assert_eq!(answer["selected"], json!({"traces": 300, "read": 200}));
+    assert_eq!(answer["selected"], json!({"traces": 300, "read": 80}));
     let others = answer["others"]["traces"].as_f64().unwrap();
     assert!((28_000.0..32_000.0).contains(&others), "{others}");
-    assert_eq!(answer["others"]["read"], 200);
+    assert_eq!(answer["others"]["read"], 64);
     let attributes = answer["attributes"].as_array().unwrap();
     let cause = &attributes[0];
     assert_eq!(
@@ -85,10 +85,17 @@ async fn the_version_that_fails_is_the_first_difference() {
     );
     assert_eq!(cause["selectedShare"], 1.0);
     assert!(cause["otherShare"].as_f64().unwrap() < 0.1, "{cause}");
-    // The host of that version has the same traces and is left out. The error's type is a symptom, not a cause, and
-    // comes last.
-    let keys = attributes.iter().map(|one| one["key"].as_str().unwrap());
-    assert_eq!(keys.collect::<Vec<_>>(), ["service.version", "error.type"]);
+    // The host of that version and the error's type have nearly the same traces. The type is a symptom, and comes last.
+    let keys = cause["alike"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|one| &one["key"]);
+    assert_eq!(keys.collect::<Vec<_>>(), ["host.name", "error.type"]);
+    assert_eq!(attributes.len(), 1);
+    assert_eq!(answer["isEstimate"], true);
+    assert_eq!(answer["failures"][0]["traces"], 300);
+    assert_eq!(answer["failuresAreExact"], false);
     assert_eq!(answer["receipt"]["complete"], true);
 
     let slow = ask(&node, "traces/differences", "selected=,,500,").await;
@@ -191,6 +198,8 @@ async fn failed_traces_name_the_failed_span() {
             "service": "payment-service",
             "operation": "PSP HTTP Call",
             "message": "payment authorization failed",
+            "exceptionType": "Declined",
+            "description": "Declined: payment authorization failed",
         })
     );
     let healthy = answer["traces"][1].as_object().unwrap();

@@ -45,7 +45,7 @@ const ANSWERS = [
   ["/v1/query/complete?q=%7Bsta&at=4", "lib/types.js", "Completion"],
   [`/v1/query/series?q=${SERIES}&last=5m&step=1m`, "lib/types.js", "SeriesAnswer"],
   ["/v1/traces/distribution?last=15m", "lib/types.js", "Distribution"],
-  ["/v1/traces/differences?last=15m", "lib/types.js", "Differences"],
+  ["/v1/traces/differences?last=15m", "search/types.js", "Differences"],
   ["/v1/sampling/outcomes", "sampling/outcomes.js", "Outcomes"],
   ["/v1/sampling/try", "sampling/result.js", "DryRun", { yaml: KEEP_ALL }],
   ["/v1/admin/policy", "sampling/apply.js", "Policy"],

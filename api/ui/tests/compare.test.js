@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { order, spansOf } from "./support/flask_shop.js";
 import { setStage } from "./support/stage.js";
 import { checkout, FAILED_SPAN } from "./support/traces.js";
 
@@ -19,4 +20,27 @@ test("the operation that became slower is named and selected", () =>
       .waitFor();
     const selected = page.getByRole("row", { selected: true });
     assert.match(await selected.textContent(), new RegExp(FAILED_SPAN));
+  }));
+
+// Tail sampling keeps all slow traces and few others, so the median of the kept ones was an outlier.
+test("the usual trace is chosen by weight, and the failure is named", () =>
+  stage.withPage(async (page) => {
+    const root = { service: "storefront", name: "POST /checkout" };
+    const failed = spansOf(order(7, "FAILURE"), Date.now() - 5000);
+    const healthy = [291, 2700, 2800, 2900].map((durationMs) => ({ ...root, durationMs }));
+    await stage.send([...failed, ...healthy]);
+    // The stage keeps every trace, so the answer gets the verdicts of a sampler.
+    await page.route(/traces\/search/, async (route) => {
+      const json = await (await route.fetch()).json();
+      for (const trace of json.traces) {
+        Object.assign(trace, { state: "kept", probability: trace.durationMs < 1000 ? 0.05 : 1 });
+      }
+      await route.fulfill({ json });
+    });
+    await page.goto(`/trace/${failed[0].traceId}`);
+    await page.getByRole("link", { name: "Compare" }).click();
+    await page.getByText("A storefront POST /checkout 291 ms").waitFor();
+    await page
+      .getByRole("heading", { name: /^B failed first in worker .*: ValueError: user 7/ })
+      .waitFor();
   }));

@@ -204,7 +204,7 @@ impl<'d> Canvas<'d> {
                 .map(|row| self.outline.names_of(row));
             let (service, name) = names.unwrap_or_default();
             let place = format!("failed first in {} {}", escape(service), escape(name));
-            let text = match &*first.message {
+            let text = match &*first.description {
                 "" => place,
                 message => format!("{place}: {}", escape(message)),
             };

@@ -32,6 +32,8 @@ impl Outline {
             first_error: self.first_error.map(|first| FirstErrorRow {
                 row: first.row,
                 message: first.message,
+                exception_type: first.exception_type,
+                description: first.description,
             }),
             critical_path: SegmentColumns {
                 row: path.iter().map(|segment| segment.row).collect(),

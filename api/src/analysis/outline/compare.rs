@@ -102,6 +102,9 @@ impl Merged {
             span_count: spans.facts.len() + spans.left_out,
             error_count: spans.facts.iter().filter(|span| span.is_error).count(),
             cut_by: spans.cuts.names(),
+            failed_in: spans
+                .first_failure_in(&tree, &aligned)
+                .map(|(span, _)| span),
             ..ComparedTrace::default()
         };
         // Spans below a missing parent are treated as roots, because only the id of the parent is known.

@@ -1,8 +1,47 @@
 //! Finds the span that failed first.
 
+use spandrel_model::ids::SpanId;
+
 use super::clocks::Aligned;
-use super::spans::Facts;
+use super::fault::Fault;
+use super::spans::{Facts, Spans};
 use super::tree::{Subject, Tree};
+use crate::dto::FailedSpan;
+
+impl Spans {
+    /// The span that the outline names as the first failure.
+    pub(crate) fn first_failure(&self) -> Option<(FailedSpan, &Fault)> {
+        let tree = Tree::new(&self.facts);
+        self.first_failure_in(&tree, &Aligned::new(&tree, &self.facts))
+    }
+
+    pub(super) fn first_failure_in(
+        &self,
+        tree: &Tree,
+        aligned: &Aligned,
+    ) -> Option<(FailedSpan, &Fault)> {
+        let failed = failed_nodes(tree, &self.facts);
+        self.failure_at(tree, first_failure(tree, &failed, aligned)?)
+    }
+
+    pub(super) fn failure_at(&self, tree: &Tree, node: usize) -> Option<(FailedSpan, &Fault)> {
+        let Subject::Span(at) = tree.nodes[node].subject else {
+            return None;
+        };
+        let span = &self.facts[at];
+        let fault = span.fault.as_deref()?;
+        let failed = FailedSpan {
+            span_id: SpanId(span.id.to_be_bytes()).to_string(),
+            kind: span.kind,
+            service: self.services.text(span.service).to_owned(),
+            operation: self.names.text(span.name).to_owned(),
+            message: fault.message.text.clone(),
+            exception_type: fault.exception_type.text.clone(),
+            description: fault.description(),
+        };
+        Some((failed, fault))
+    }
+}
 
 /// For each node, whether it or a span below it failed.
 pub(super) fn failed_nodes(tree: &Tree, spans: &[Facts]) -> Vec<bool> {

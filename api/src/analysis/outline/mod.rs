@@ -10,6 +10,7 @@ mod columns;
 mod compare;
 mod critical_path;
 mod failures;
+mod fault;
 mod folds;
 mod gaps;
 mod own_time;
@@ -28,7 +29,9 @@ mod shared_ids_test;
 mod test_support;
 
 pub use self::compare::compare;
+pub(crate) use self::fault::{Fault, FieldText};
 pub use self::gaps::long_gaps;
 pub use self::rows::{Content, FirstError, Outline, Row, Segment};
 pub(crate) use self::spans::{Names, id_number, kind_number};
 pub use self::spans::{Spans, UnreadableSpans};
+pub(crate) use self::wire::SpanMessage;

@@ -112,6 +112,10 @@ pub struct FirstError {
     pub row: usize,
     /// The message of its status or of its exception; may be empty.
     pub message: String,
+    /// The type of its last exception, or else its `error.type`; may be empty.
+    pub exception_type: String,
+    /// The type and the message for people, or an HTTP status without a message; may be empty.
+    pub description: String,
 }
 
 /// A part of the critical path.
@@ -161,10 +165,15 @@ impl Outline {
         }
         .rows();
 
-        let message = |node: usize| match tree.nodes[node].subject {
-            Subject::Span(at) => facts[at].message.to_string(),
-            Subject::Missing(_) => String::new(),
-        };
+        let first_error = first_failure.and_then(|node| {
+            let (span, _) = spans.failure_at(&tree, node)?;
+            Some(FirstError {
+                row: row_of[node],
+                message: span.message,
+                exception_type: span.exception_type,
+                description: span.description,
+            })
+        });
         let duration_nanos = tree.nodes.iter().map(|node| node.end).max().unwrap_or(0);
         let root = only_root(&tree.nodes).ok();
         Self {
@@ -178,10 +187,7 @@ impl Outline {
             left_out_spans: spans.left_out,
             spans_ahead: facts.iter().filter(|span| span.is_ahead).count(),
             cut_by: spans.cuts.names(),
-            first_error: first_failure.map(|node| FirstError {
-                row: row_of[node],
-                message: message(node),
-            }),
+            first_error,
             services: spans.services.into_texts(),
             names: spans.names.into_texts(),
         }

@@ -8,7 +8,8 @@ use spandrel_model::batch::SpanKind;
 use spandrel_model::limits::UNKNOWN_SERVICE;
 use spandrel_model::otlp::visit_spans;
 
-use super::wire::{EventMessage, ResourceMessage, SpanMessage, text_of};
+use super::fault::Fault;
+use super::wire::{ResourceMessage, SpanMessage, text_of};
 use crate::analysis::cuts::Cuts;
 use crate::analysis::queue::queue_of;
 use crate::limits::MAX_OUTLINE_SPANS;
@@ -53,8 +54,8 @@ pub(super) struct Facts {
     pub(super) is_error: bool,
     pub(super) has_events: bool,
     pub(super) has_links: bool,
-    /// The message of a failed span; empty for others.
-    pub(super) message: Box<str>,
+    /// The reasons of a failed span.
+    pub(super) fault: Option<Box<Fault>>,
 }
 
 /// The bytes are not valid spans.
@@ -98,7 +99,8 @@ impl Spans {
                     let name = self.names.number(&String::from_utf8_lossy(&span.name));
                     let queue = queue_of(message, SpanKind::from_wire(span.kind));
                     let queue = queue.map(|queue| self.queues.number(&queue));
-                    self.facts.push(Facts::of(&span, service, name, queue));
+                    self.facts
+                        .push(Facts::of(&span, message, service, name, queue));
                 }
                 Err(error) => outcome = Err(UnreadableSpans::because(error)),
             }
@@ -109,14 +111,15 @@ impl Spans {
 }
 
 impl Facts {
-    fn of(span: &SpanMessage, service: usize, name: usize, queue: Option<usize>) -> Self {
+    fn of(
+        span: &SpanMessage,
+        encoded: &[u8],
+        service: usize,
+        name: usize,
+        queue: Option<usize>,
+    ) -> Self {
         let status = span.status.as_ref();
         let is_error = status.is_some_and(|status| status.code == STATUS_ERROR);
-        let message = match status {
-            Some(status) if is_error && !status.message.is_empty() => lossy(&status.message),
-            _ if is_error => exception_message(span),
-            _ => Box::default(),
-        };
         Self {
             id: id_number(&span.span_id),
             parent_id: id_number(&span.parent_span_id),
@@ -130,7 +133,7 @@ impl Facts {
             is_error,
             has_events: !span.events.is_empty(),
             has_links: !span.links.is_empty(),
-            message,
+            fault: is_error.then(|| Box::new(Fault::of(span, encoded))),
         }
     }
 
@@ -149,16 +152,6 @@ pub(crate) fn kind_number(kind: i32) -> u8 {
 fn service_name(resource: &[u8]) -> Box<str> {
     let resource = ResourceMessage::decode(resource).unwrap_or_default();
     text_of(&resource.attributes, "service.name").map_or_else(|| UNKNOWN_SERVICE.into(), lossy)
-}
-
-/// The message of the last exception of a span. Programs have often handled the earlier ones.
-fn exception_message(span: &SpanMessage) -> Box<str> {
-    let mut exceptions = span.events.iter().rev();
-    let message = exceptions.find_map(|event| {
-        let event = EventMessage::decode(event.as_slice()).ok()?;
-        text_of(&event.attributes, "exception.message").map(lossy)
-    });
-    message.unwrap_or_default()
 }
 
 fn lossy(text: &[u8]) -> Box<str> {

@@ -5,19 +5,19 @@ use prost::Message;
 
 /// A `Span`.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct SpanMessage {
+pub(crate) struct SpanMessage {
     #[prost(bytes = "vec", tag = "2")]
-    pub(super) span_id: Vec<u8>,
+    pub(crate) span_id: Vec<u8>,
     #[prost(bytes = "vec", tag = "4")]
     pub(super) parent_span_id: Vec<u8>,
     #[prost(bytes = "vec", tag = "5")]
-    pub(super) name: Vec<u8>,
+    pub(crate) name: Vec<u8>,
     #[prost(int32, tag = "6")]
-    pub(super) kind: i32,
+    pub(crate) kind: i32,
     #[prost(fixed64, tag = "7")]
-    pub(super) start: u64,
+    pub(crate) start: u64,
     #[prost(fixed64, tag = "8")]
-    pub(super) end: u64,
+    pub(crate) end: u64,
     /// Decoded only if the span failed.
     #[prost(bytes = "vec", repeated, tag = "11")]
     pub(super) events: Vec<Vec<u8>>,

@@ -1,20 +1,17 @@
 //! Finds the span in which a trace failed first.
 
 use bytes::Bytes;
-use spandrel_model::ids::{TenantId, TraceId};
-use spandrel_model::ports::Query;
 
+use super::trace_reader::TraceReader;
 use crate::analysis::budget::Budget;
-use crate::analysis::outline::{Content, Outline, Spans};
-use crate::analysis::read::read_each;
+use crate::analysis::outline::Spans;
 use crate::dto::{FailedSpan, FoundTrace};
 use crate::limits::MAX_FAILURES_READ;
 
 /// Reads the spans of the failed traces of a page and adds the first failure of each, as far as the time allows.
 /// Unreadable traces are left without one, because the page is useful anyway.
 pub(crate) async fn add_failures(
-    query: &dyn Query,
-    tenant: &TenantId,
+    reader: TraceReader<'_>,
     traces: &mut [FoundTrace],
     budget: Budget,
 ) {
@@ -25,13 +22,11 @@ pub(crate) async fn add_failures(
             failed.push(trace);
         }
     }
-    let ids: Vec<TraceId> = failed
+    let wanted = failed
         .iter()
-        .filter_map(|trace| trace.trace_id.parse().ok())
+        .filter_map(|trace| Some((trace.trace_id.parse().ok()?, trace.span_count)))
         .collect();
-    let read = read_each(query, tenant, ids, budget, |_, pieces| {
-        first_failure(pieces)
-    });
+    let read = reader.read(wanted, budget, |_, pieces| first_failure(pieces));
     for (number, failure) in read.await.unwrap_or_default() {
         if let Some(trace) = failed.get_mut(number) {
             trace.failed_in = Some(failure);
@@ -41,25 +36,16 @@ pub(crate) async fn add_failures(
 
 /// The first failure according to the outline of the trace.
 fn first_failure(pieces: &[Bytes]) -> Option<FailedSpan> {
+    spans_of(pieces).first_failure().map(|(span, _)| span)
+}
+
+pub(super) fn spans_of(pieces: &[Bytes]) -> Spans {
     let mut spans = Spans::default();
     for piece in pieces {
         // If the data is invalid, the spans before the fault are used.
         let _ = spans.add(piece);
     }
-    let outline = Outline::of(spans);
-    let failure = outline.first_error.as_ref()?;
-    let row = outline.rows.get(failure.row)?;
-    let Content::Span { id, .. } = row.content else {
-        return None;
-    };
-    let (service, operation) = outline.names_of(row);
-    Some(FailedSpan {
-        span_id: id.to_string(),
-        kind: row.kind,
-        service: service.to_owned(),
-        operation: operation.to_owned(),
-        message: failure.message.clone(),
-    })
+    spans
 }
 
 #[cfg(test)]
@@ -70,7 +56,7 @@ mod tests {
 
     use spandrel_test_spans::text;
 
-    use super::super::attributes::test_support::process;
+    use super::super::differences::test_support::process;
     use super::*;
 
     fn span(id: u8, parent: u8, end: u64, error: Option<&str>) -> Span {

@@ -4,7 +4,6 @@
 //! Everything is based on `Query::search` and `Query::trace`, so that it works in clusters with older nodes. If there
 //! are many traces, a sample is read, and each trace in it has a weight.
 
-mod attributes;
 mod columns;
 mod differences;
 mod distribution;
@@ -15,7 +14,7 @@ mod sample;
 mod selection;
 mod shared;
 mod surveyor;
-mod value_traces;
+mod trace_reader;
 
 pub(crate) use self::columns::Columns;
 pub(crate) use self::differences::differences;
@@ -26,3 +25,4 @@ pub(crate) use self::page::search_selected;
 pub(crate) use self::selection::Selection;
 pub(crate) use self::shared::SharedSamples;
 pub(crate) use self::surveyor::Surveyor;
+pub(crate) use self::trace_reader::{SharedSpans, TraceReader};

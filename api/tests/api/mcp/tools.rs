@@ -89,6 +89,7 @@ async fn differences_name_the_faulty_version_or_say_that_nothing_was_compared() 
     let to = (END + 1).to_string();
     let (found, left_out) = call(&node, "find_differences", json!({"to": to})).await;
     assert_eq!(found["attributes"][0]["value"], "2.4.1");
+    assert_eq!(found["failures"][0]["traces"], 20);
     assert_eq!(left_out, "[]");
     let (_, left_out) = call(&node, "find_differences", json!({})).await;
     assert!(left_out.contains("Nothing was compared"), "{left_out}");

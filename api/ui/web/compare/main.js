@@ -7,10 +7,12 @@ import { byId, element, fill, foreign, inputById, oneLine } from "../lib/dom.js"
 import { counted, duration, sentence, timeAndAge } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
+import { spanAddress } from "../lib/span.js";
 import { Table } from "./table.js";
+import { usualTrace } from "./usual.js";
 
-/** Number of traces among which a typical one is searched. */
-const CANDIDATES = 200;
+/** Number of traces among which a typical one is searched. In an incident most kept ones are slow or failed. */
+const CANDIDATES = 1000;
 
 class ComparePage {
   constructor() {
@@ -80,26 +82,29 @@ class ComparePage {
       const answer = await ask(
         address("/v1/traces/search", { service, operation, from, to, limit }),
       );
-      const usual = answer.traces
+      const healthy = answer.traces
         .filter((trace) => trace.errorCount === 0 && trace.traceId !== query.get("b"))
         .filter((trace) => trace.rootOperation === operation && trace.state !== "open")
-        .sort((one, other) => one.durationMs - other.durationMs);
-      if (usual.length === 0) {
+        .filter((trace) => trace.rootService === service);
+      const usual = usualTrace(healthy);
+      if (!usual) {
         const none =
           "No healthy trace of this operation was found near it. Paste the id of one as A.";
         fill(byId("message"), none);
         inputById("a").focus();
         return;
       }
-      inputById("a").value = usual[usual.length >> 1].traceId;
+      inputById("a").value = usual.traceId;
       setParameters({ service: null, operation: null, from: null, to: null });
-      await this.load();
+      const among = counted(healthy.length, "healthy trace");
+      await this.load(`A is the median of ${among}, weighted by the traces that each stands for.`);
     } catch (error) {
       showError(error);
     }
   }
 
-  async load() {
+  /** @param {string} [choice] says how A was chosen */
+  async load(choice) {
     const [a, b] = ["a", "b"].map((side) => inputById(side).value.trim());
     setParameters({ a, b });
     fill(byId("message"), "Comparing…");
@@ -110,9 +115,7 @@ class ComparePage {
       /** @type {import("./table.js").Comparison} */
       const comparison = await ask(address("/v1/traces/compare", { a, b }), { signal });
       setParameters({ a: comparison.a.traceId, b: comparison.b.traceId });
-      const summary = comparison.summary ?? "The two traces took equally long.";
-      fill(byId("title"), summary);
-      fill(byId("message"), describe("A", comparison.a), describe("B", comparison.b));
+      drawSummary(comparison, choice);
       byId("rows").hidden = false;
       this.table = new Table(comparison);
     } catch (error) {
@@ -121,6 +124,36 @@ class ComparePage {
       showError(error);
     }
   }
+}
+
+/**
+ * If only one trace has failed, that is the main difference. It often explains the durations too.
+ * @param {import("./table.js").Comparison} comparison
+ * @param {string} [choice]
+ */
+function drawSummary({ a, b, summary }, choice) {
+  const times = [summary ?? "The two traces took equally long."];
+  const failures = [failure("A", a), failure("B", b)].filter((parts) => parts !== null);
+  const [title, ...rest] = failures.length === 1 ? [...failures, times] : [times, ...failures];
+  if (choice) rest.push([choice]);
+  const lines = rest.map((parts) => element("span", { class: "side" }, ...parts));
+  fill(byId("title"), ...title);
+  fill(byId("message"), describe("A", a), describe("B", b), ...lines);
+}
+
+/**
+ * @param {string} letter
+ * @param {import("./table.js").Head} head
+ */
+function failure(letter, { traceId, failedIn }) {
+  if (!failedIn) return null;
+  const { spanId, kind, service, operation, description } = failedIn;
+  const place = foreign(`${oneLine(service)} ${oneLine(operation)}`);
+  return [
+    element("span", { class: "error" }, `${letter} failed first in `),
+    element("a", { href: spanAddress(traceId, spanId, kind) }, place),
+    ...(description ? [": ", foreign(oneLine(description))] : []),
+  ];
 }
 
 /** @param {unknown} error */

@@ -17,6 +17,7 @@ import { shapeOf, Tree } from "../lib/tree.js";
  * @property {number} spanCount
  * @property {number} errorCount
  * @property {string[]} [cutBy]
+ * @property {import("../lib/types.js").FailedSpan} [failedIn]
  */
 /** @typedef {{ a: Head, b: Head, summary: string | null, rows: MergedRow[] }} Comparison */
 

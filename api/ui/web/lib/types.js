@@ -74,7 +74,7 @@
  * @property {string[]} [cutBy] the limits that have cut the trace
  * @property {string[]} services
  * @property {string[]} names
- * @property {{ row: number, message: string } | null} firstError
+ * @property {{ row: number, description: string } | null} firstError
  * @property {{ row: number[], fromNanos: number[], toNanos: number[] }} criticalPath
  * @property {string | null} noCriticalPath
  * @property {{ row: number[], count: number[], totalNanos: number[] }} folds
@@ -179,7 +179,7 @@
  * @property {string} policy
  * @property {number} probability
  * @property {string[]} [cutBy] the limits that have cut the trace
- * @property {{ spanId: string, kind: number, service: string, operation: string, message: string } | null} [failedIn]
+ * @property {FailedSpan | null} [failedIn]
  * @property {SpanSet[]} [spanSets]
  */
 
@@ -244,21 +244,6 @@
  * @property {Receipt} receipt
  */
 
-/**
- * @typedef {object} Difference
- * @property {string} key
- * @property {string} value
- * @property {string | null} service
- * @property {number} selectedShare
- * @property {number} otherShare
- */
-
-/**
- * @typedef {object} Differences
- * @property {{ traces: number, read: number }} selected
- * @property {{ traces: number, read: number }} others
- * @property {Difference[]} attributes
- * @property {Receipt} receipt
- */
+/** @typedef {{ spanId: string, kind: number, service: string, operation: string, description: string }} FailedSpan */
 
 export {};

@@ -5,8 +5,8 @@ import { about, count, counted, dayOf, timeOfDay, zoneAt } from "../lib/format.j
 
 /** @typedef {import("../lib/types.js").Distribution} Distribution */
 
-/** Heights in pixels: a row of cells, and the strip of failures below them. */
-const ROW = 11;
+/** Heights in pixels: all rows of cells, and the strip of failures below them. overview.css reserves their sum. */
+const CELLS = 112;
 const FAILURES = 16;
 
 /** Length of a time in the URL. Seconds are precise enough for a box. */
@@ -47,16 +47,15 @@ export class HeatMap {
     this.shown = distribution;
     this.selected = selected;
     const { rowsMs, traces, failed, isEstimate } = distribution;
-    this.plot.style.height = `${rowsMs.length * ROW + FAILURES}px`;
     const labels = rowsMs.map((lower, row) => {
       const isDecade = Math.abs(Math.log10(lower) - Math.round(Math.log10(lower))) < 0.01;
       if (!isDecade) return null;
       const label = element("span", {}, axis(lower));
-      label.style.top = `${(rowsMs.length - row - 1) * ROW}px`;
+      label.style.top = `${(rowsMs.length - row) * this.rowHeight}px`;
       return label;
     });
     const mark = element("span", { class: "error" }, "✗");
-    mark.style.top = `${rowsMs.length * ROW + 4}px`;
+    mark.style.top = `${CELLS + FAILURES}px`;
     fill(byId("durations"), ...labels, mark);
     const isDated = dayOf(distribution.from) !== dayOf(distribution.to);
     const middle = new Date(
@@ -79,6 +78,10 @@ export class HeatMap {
     return Math.max(1, Math.ceil((Date.parse(to) - Date.parse(from)) / columnMs));
   }
 
+  get rowHeight() {
+    return CELLS / (this.shown?.rowsMs.length || 1);
+  }
+
   paint() {
     const { shown, canvas } = this;
     if (!shown || this.plot.clientWidth === 0) return;
@@ -88,7 +91,7 @@ export class HeatMap {
     const context = /** @type {CanvasRenderingContext2D} */ (canvas.getContext("2d"));
     const colours = getComputedStyle(canvas);
     const width = canvas.width / this.columns;
-    const height = ROW * scale;
+    const height = this.rowHeight * scale;
     const rows = shown.rowsMs.length;
     const gap = width > 4 * scale ? scale : 0;
     const most = Math.max(...shown.cells.map(([, , traces]) => traces), 1);
@@ -162,7 +165,7 @@ export class HeatMap {
     const [left, right] = [Math.min(a.x, b.x), Math.max(a.x, b.x)].map((x) => x / column);
     const instant = (/** @type {number} */ at) =>
       `${new Date(Date.parse(from) + at * columnMs).toISOString().slice(0, SECOND)}Z`;
-    const row = (/** @type {number} */ y) => rowsMs.length - 1 - Math.floor(y / ROW);
+    const row = (/** @type {number} */ y) => rowsMs.length - 1 - Math.floor(y / this.rowHeight);
     const [upper, lower] = [row(Math.min(a.y, b.y)), row(Math.max(a.y, b.y))];
     const least = lower <= 0 ? "" : String(rowsMs[lower]);
     // The strip below the rows has failures of any duration.
@@ -183,10 +186,10 @@ export class HeatMap {
       ((Date.parse(at) - Date.parse(from)) / columnMs) * column;
     const y = (/** @type {string} */ ms, /** @type {number} */ missing) => {
       const row = rowsMs.findIndex((lower) => lower >= Number(ms) * 0.999);
-      return ms === "" || row < 0 ? missing : (rowsMs.length - row) * ROW;
+      return ms === "" || row < 0 ? missing : (rowsMs.length - row) * this.rowHeight;
     };
     const [left, right] = [x(parts[0]), x(parts[1])];
-    const [top, bottom] = [y(parts[3], 0), y(parts[2], rowsMs.length * ROW)];
+    const [top, bottom] = [y(parts[3], 0), y(parts[2], CELLS)];
     this.frame(
       { x: Math.max(left, 0), y: top },
       { x: Math.min(right, this.plot.clientWidth), y: bottom },

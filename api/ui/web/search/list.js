@@ -86,11 +86,13 @@ function why(trace, isLive) {
   }
   const place = trace.failedIn;
   if (!place) return [];
+  const text = place.description && oneLine(place.description);
   return [
     "in ",
     element("b", {}, foreign(oneLine(place.service))),
     " ",
     foreign(oneLine(place.operation)),
+    ...(text ? [": ", element("span", { class: "message", title: text }, foreign(text))] : []),
   ];
 }
 

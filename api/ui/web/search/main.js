@@ -288,7 +288,8 @@ export class SearchPage {
     const isMarked = isWrongQuery(error) && error.detail.field === "q" && !this.editor.isEdited;
     if (isMarked) this.editor.mark(error.detail);
     else byId("problem").textContent = sentence(message(error));
-    byId("differences").classList.remove("waiting");
+    fill(byId("causes"));
+    if (byId("overview").classList.contains("waiting")) byId("overview").hidden = true;
     // The list is done if only the heat map or the differences failed. Else what is shown answers another query.
     if (!byId("results").classList.contains("waiting")) return;
     for (const id of ["list", "receipt", "series"]) fill(byId(id));

@@ -6,6 +6,7 @@ import { byId, element, fill } from "../lib/dom.js";
 import { dayOf, sentence } from "../lib/format.js";
 import { isLinked } from "../lib/linked.js";
 import { fromArchives, missing } from "../lib/receipt.js";
+import { drawCauses } from "./causes.js";
 import { drawDifferences, drawSelection } from "./differences.js";
 import { HeatMap } from "./heatmap.js";
 import { drawHints } from "./hints.js";
@@ -78,6 +79,10 @@ export class Traces {
    * @param {AbortSignal} signal
    */
   async survey(signal) {
+    // The overview takes its room before any answer, so that the list does not move.
+    byId("overview").hidden = false;
+    byId("overview").classList.add("waiting");
+    for (const id of ["causes", "differences"]) fill(byId(id));
     // Few traces link to one trace, and the healthy ones are wanted too.
     const chosen = this.page.query.selected ?? (this.page.query.linkedTo ? "all" : null);
     // The threshold for slow traces is known only after the heat map is loaded.
@@ -95,6 +100,7 @@ export class Traces {
     const selected = chosen ?? (isFound ? "failed" : slowest);
     const isEmpty = distribution.traces === 0;
     byId("overview").hidden = isEmpty;
+    byId("overview").classList.remove("waiting");
     if (!isEmpty) {
       this.heatMap.draw(distribution, selected);
       drawSelection(distribution, selected, (next) => this.page.select(next));
@@ -103,34 +109,29 @@ export class Traces {
     if (!isFound) this.show(await this.search(selected, signal, query), selected);
     hideStart();
     if (isEmpty) await this.waitForFirst(signal);
-    else await this.compare(selected, signal, query);
+    else await this.compare(selected, signal, query, distribution);
   }
 
   /**
    * @param {string} selected
    * @param {AbortSignal} signal
    * @param {URLSearchParams} surveyed
+   * @param {Distribution} distribution
    */
-  async compare(selected, signal, surveyed) {
-    const place = byId("differences");
-    if (selected === "all") {
-      place.classList.remove("waiting");
-      drawDifferences(null, () => {});
-      this.restorePlace();
-      return;
-    }
-    place.classList.add("waiting");
-    if (!place.hasChildNodes()) fill(place, element("p", { class: "soft" }, "Comparing…"));
+  async compare(selected, signal, surveyed, { isEstimate }) {
+    fill(byId("causes"), element("p", { class: "soft" }, "Looking for causes…"));
     this.restorePlace();
     const query = new URLSearchParams(surveyed);
     query.set("selected", selected);
-    /** @type {import("../lib/types.js").Differences} */
+    /** @type {import("./types.js").Differences} */
     const answer = await ask(address("/v1/traces/differences", query), { signal });
-    place.classList.remove("waiting");
-    drawDifferences(answer, ({ key, value }) => {
-      if (key === "service.name") this.page.add({ name: "service", value });
-      else this.page.add({ name: "tag", value: `${key}:${value}` });
-    });
+    /** @type {import("./types.js").Narrow} */
+    const narrow = (q, next) => {
+      if (next) this.page.query.selected = next;
+      this.page.replace(q);
+    };
+    drawCauses(answer, isEstimate, narrow);
+    drawDifferences(answer, narrow);
   }
 
   /**
@@ -144,6 +145,7 @@ export class Traces {
     const query = this.withSpans(filter);
     query.set("selected", selected);
     query.set("failures", "true");
+    query.set("shared", "true");
     const restored = cursor ? 0 : Math.min(history.state?.shown ?? 0, MAX_RESTORED);
     query.set("limit", String(Math.max(PAGE_TRACES, restored)));
     if (cursor) query.set("cursor", cursor);

@@ -85,8 +85,8 @@ function failedFirst(outline, select) {
     {},
     element("span", { class: "error" }, "✗ Failed first in "),
     place,
-    first.message ? ": " : null,
-    first.message ? foreign(oneLine(first.message)) : null,
+    first.description ? ": " : null,
+    first.description ? foreign(oneLine(first.description)) : null,
   );
 }
 

@@ -10,11 +10,15 @@ use spandrel_model::otlp::{
     RawContext, RawValue, visit_attributes, visit_resource_attributes, visit_spans,
 };
 
-use crate::limits::{MAX_SURVEYED_TEXT_BYTES, MAX_SURVEYED_TRACE_VALUES};
+use crate::limits::{MAX_SURVEYED_TEXT_BYTES, MAX_SURVEYED_TRACE_VALUES, MAX_SURVEYED_VALUE_BYTES};
+
+/// The signs between the parts of an address.
+pub(super) const ADDRESS_SEPARATORS: [char; 4] = ['/', '?', '&', '#'];
 
 /// Attributes with arbitrary numbers. A process may have the same number in most failed traces, which explains nothing.
-const ARBITRARY_KEYS: [&str; 8] = [
+const ARBITRARY_KEYS: [&str; 9] = [
     "client.port",
+    "net.sock.peer.port",
     "network.local.port",
     "network.peer.port",
     "process.parent_pid",
@@ -32,6 +36,8 @@ pub(super) struct Attribute<'a> {
     pub(super) value: Cow<'a, str>,
     pub(super) service: &'a str,
     pub(super) is_of_resource: bool,
+    /// The value is one part of an address. Whole addresses often have ids, so that no two are equal.
+    pub(super) is_part: bool,
     /// The hash of key and value.
     pub(super) hash: u64,
     /// The hash of key, value and service.
@@ -63,6 +69,27 @@ pub(super) fn distinct_attributes<'a>(
     distinct.attributes
 }
 
+/// The name of the service of an encoded resource.
+pub(super) fn service_of(resource: &[u8]) -> &str {
+    let mut service = UNKNOWN_SERVICE;
+    let _ = visit_resource_attributes(resource, &mut |key, value| match value {
+        RawValue::Text(name) if key == "service.name" && !name.is_empty() => service = name,
+        _ => {}
+    });
+    service
+}
+
+/// The host, the path segments and the parameters of a URL or a path; nothing for other texts.
+fn address_parts(text: &str) -> impl Iterator<Item = &str> {
+    let url = text
+        .strip_prefix("http://")
+        .or_else(|| text.strip_prefix("https://"));
+    let address = url.or_else(|| text.strip_prefix('/')).unwrap_or_default();
+    address
+        .split(ADDRESS_SEPARATORS)
+        .filter(|part| !part.is_empty())
+}
+
 struct Distinct<'a, 'h> {
     hasher: &'h RandomState,
     /// The service of the current resource.
@@ -73,13 +100,7 @@ struct Distinct<'a, 'h> {
 
 impl<'a> Distinct<'a, '_> {
     fn add_resource(&mut self, context: &RawContext<'a>) {
-        self.service = UNKNOWN_SERVICE;
-        let _ = visit_resource_attributes(context.resource, &mut |key, value| match value {
-            RawValue::Text(name) if key == "service.name" && !name.is_empty() => {
-                self.service = name;
-            }
-            _ => {}
-        });
+        self.service = service_of(context.resource);
         let _ = visit_resource_attributes(context.resource, &mut |key, value| {
             self.add_each(key, value, true);
         });
@@ -94,33 +115,40 @@ impl<'a> Distinct<'a, '_> {
     }
 
     fn add(&mut self, key: &'a str, value: RawValue<'a>, is_of_resource: bool) {
-        let Some(value) = value.text() else {
+        if ARBITRARY_KEYS.contains(&key) || key.len() > MAX_SURVEYED_TEXT_BYTES {
             return;
+        }
+        let address = match value {
+            RawValue::Text(text) if !is_of_resource => text,
+            _ => "",
         };
-        if ARBITRARY_KEYS.contains(&key) {
-            return;
-        }
-        let is_long = key.len().max(value.len()) > MAX_SURVEYED_TEXT_BYTES;
-        if is_long || self.seen.len() >= MAX_SURVEYED_TRACE_VALUES {
-            return;
-        }
-        let hash = self.hasher.hash_one((key, &*value));
-        let service_hash = self.hasher.hash_one((hash, self.service));
-        if self.seen.insert(service_hash) {
-            self.attributes.push(Attribute {
-                key,
-                value,
-                service: self.service,
-                is_of_resource,
-                hash,
-                service_hash,
-            });
+        let whole = value.text().map(|text| (text, false));
+        let parts = address_parts(address).map(|part| (Cow::Borrowed(part), true));
+        for (value, is_part) in whole.into_iter().chain(parts) {
+            if value.len() > MAX_SURVEYED_VALUE_BYTES
+                || self.seen.len() >= MAX_SURVEYED_TRACE_VALUES
+            {
+                continue;
+            }
+            let hash = self.hasher.hash_one((key, &*value, is_part));
+            let service_hash = self.hasher.hash_one((hash, self.service));
+            if self.seen.insert(service_hash) {
+                self.attributes.push(Attribute {
+                    key,
+                    value,
+                    service: self.service,
+                    is_of_resource,
+                    is_part,
+                    hash,
+                    service_hash,
+                });
+            }
         }
     }
 }
 
 #[cfg(test)]
-pub(super) mod test_support {
+pub(in crate::analysis::survey) mod test_support {
     use opentelemetry_proto::tonic::trace::v1::Span;
     use spandrel_test_spans::{encoded, of_resource, text};
 
@@ -156,7 +184,7 @@ mod tests {
 
     #[test]
     fn attributes_are_returned_once_per_service() {
-        let long = "x".repeat(MAX_SURVEYED_TEXT_BYTES + 1);
+        let long = "x".repeat(MAX_SURVEYED_VALUE_BYTES + 1);
         let spans = || vec![span(&[("a", "1"), ("b", &long)]), span(&[("a", "1")])];
         let pieces = [
             process(&[("host", "h"), ("service.name", "shop")], spans()),

@@ -1,0 +1,134 @@
+//! Explains the selected traces from the spans of a few: how they failed, which attributes set them apart from other
+//! traces of the same root operations, and which calls are made in a loop.
+
+mod attributes;
+mod excerpt;
+mod failure_groups;
+mod narrowing;
+mod plan;
+mod ranking;
+mod repeats;
+mod roots;
+mod strata;
+mod template;
+mod trace_set;
+mod value_traces;
+
+use std::hash::RandomState;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use spandrel_model::error::PortError;
+
+use self::attributes::distinct_attributes;
+#[cfg(test)]
+pub(super) use self::attributes::test_support;
+use self::failure_groups::{Failure, failure_groups};
+use self::narrowing::Narrowing;
+use self::plan::{Plan, Side};
+use self::ranking::ranked;
+use self::repeats::{Repeat, repeated_calls, repeats_of};
+use self::trace_set::TraceSet;
+use self::value_traces::TracesByValue;
+use super::sample::rounded;
+use super::selection::Selection;
+use super::surveyor::Surveyor;
+use super::trace_reader::TraceReader;
+use crate::analysis::budget::Budget;
+use crate::analysis::slots::offloaded;
+use crate::dto::{ComparedTraces, DifferencesResponse, Receipt};
+
+/// The findings in the spans of one trace, apart from its attributes.
+struct Reading {
+    /// The place of the trace in the plan.
+    number: usize,
+    failure: Option<Failure>,
+    repeats: Vec<Repeat>,
+}
+
+/// Reads the spans of some selected and some other traces, each once, and compares them.
+pub(crate) async fn differences(
+    surveyor: &Surveyor<'_>,
+    reader: TraceReader<'_>,
+    selection: &Selection,
+    budget: Budget,
+) -> Result<DifferencesResponse, PortError> {
+    let (sample, condition) = surveyor.selected(selection, budget.half()).await?;
+    let receipt = Receipt::from(sample.receipt.clone());
+    let plan = offloaded(move || Ok(Plan::new(&sample, |found| condition.admits(found))));
+    let plan = Arc::new(plan.await?);
+    let values = Arc::new(Mutex::new(TracesByValue::default()));
+    let read = {
+        let (plan, values, hasher) = (Arc::clone(&plan), Arc::clone(&values), RandomState::new());
+        move |number: usize, pieces: &[Bytes]| {
+            let planned = plan.traces.get(number).filter(|_| !pieces.is_empty())?;
+            if planned.side.is_some() {
+                let attributes = distinct_attributes(pieces, &hasher);
+                values.lock().add(number, &attributes);
+            }
+            Some(Reading {
+                number,
+                failure: planned
+                    .is_selected_failure()
+                    .then(|| Failure::of(pieces))
+                    .flatten(),
+                repeats: repeats_of(pieces, planned.found.duration),
+            })
+        }
+    };
+    let wanted = plan
+        .traces
+        .iter()
+        .map(|one| (one.found.trace_id, one.found.span_count));
+    let readings = reader.read(wanted.collect(), budget, read).await?;
+    let readings: Vec<Reading> = readings.into_iter().filter_map(|(_, one)| one).collect();
+    let narrowing = Narrowing(surveyor.request.filter.query.clone());
+    offloaded(move || {
+        Ok(response(
+            &plan,
+            &readings,
+            &values.lock(),
+            &narrowing,
+            receipt,
+        ))
+    })
+    .await
+}
+
+fn response(
+    plan: &Plan,
+    readings: &[Reading],
+    values: &TracesByValue,
+    narrowing: &Narrowing,
+    receipt: Receipt,
+) -> DifferencesResponse {
+    let read: TraceSet = readings.iter().map(|one| one.number).collect();
+    let weights = plan.weights(read);
+    let compared = plan.within_roots(&weights);
+    let [selected, others] = [Side::Selected, Side::Others].map(|side| ComparedTraces {
+        traces: rounded(plan.roots.total(side)),
+        read: read
+            .iter()
+            .filter(|at| plan.traces[*at].side == Some(side))
+            .count() as u64,
+    });
+    let explained = readings.iter().filter(|one| one.failure.is_some()).count();
+    let has_all_failures = receipt.complete && plan.exact_failures == Some(explained);
+    let is_whole = [selected, others]
+        .iter()
+        .all(|side| side.read == side.traces);
+    DifferencesResponse {
+        selected,
+        others,
+        is_estimate: !(is_whole && receipt.complete),
+        read: readings.len() as u64,
+        compared: rounded(compared[Side::Selected as usize].iter().sum()),
+        operations: plan.roots.most_selected(narrowing),
+        attributes: ranked(values, &compared, narrowing),
+        failures: failure_groups(plan, readings, &weights, narrowing),
+        failures_are_exact: has_all_failures,
+        repeats: repeated_calls(plan, readings, narrowing),
+        receipt,
+    }
+}

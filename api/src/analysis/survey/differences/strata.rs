@@ -1,0 +1,95 @@
+//! Stratified sampling: traces that look alike in their summaries form a stratum, and some of each stratum are read.
+//! A rare kind of failure is then not missed among frequent ones, and counts vary little.
+
+use std::collections::BTreeMap;
+
+use spandrel_model::search::FoundTrace;
+
+use super::super::sample::{has_failed, rounded};
+
+/// A trace that may be read.
+#[derive(Clone, Copy)]
+pub(super) struct Candidate<'a> {
+    pub(super) found: &'a FoundTrace,
+    pub(super) root: usize,
+    pub(super) weight: f64,
+}
+
+/// Similar traces in the order of their starts, and how many of them are read.
+pub(super) struct Stratum<'a> {
+    members: Vec<Candidate<'a>>,
+    pub(super) weight: f64,
+    reads: usize,
+}
+
+impl<'a> Stratum<'a> {
+    fn new(mut members: Vec<Candidate<'a>>) -> Self {
+        members.sort_by_key(|one| (one.found.start, one.found.trace_id));
+        Self {
+            weight: members.iter().map(|one| one.weight).sum(),
+            members,
+            reads: 1,
+        }
+    }
+
+    /// Takes the earliest trace out if it has failed. It tells when the failure began, and stands only for itself.
+    pub(super) fn split_first_failure(&mut self) -> Option<Self> {
+        (self.members.len() > 1 && has_failed(self.members[0].found)).then(|| {
+            let first = self.members.remove(0);
+            self.weight -= first.weight;
+            Self::new(vec![first])
+        })
+    }
+
+    /// The traces to read: one from each of as many equal parts. The position differs between parts, and by `seed`.
+    /// Otherwise periodic traces would be in all parts or in none.
+    pub(super) fn chosen(&self, seed: usize) -> impl Iterator<Item = Candidate<'a>> {
+        (0..self.reads).map(move |part| {
+            let [start, end] = [part, part + 1].map(|at| at * self.members.len() / self.reads);
+            // Multiples of the golden ratio, in units of 2^-16, are distributed evenly.
+            let place = (part + seed + 1) * 40_503 % (1 << 16);
+            self.members[start + (((end - start) * place) >> 16)]
+        })
+    }
+}
+
+/// Sorts traces into at most `most` strata. The lightest ones share the last.
+pub(super) fn stratify<'a>(
+    candidates: impl Iterator<Item = Candidate<'a>>,
+    most: usize,
+) -> Vec<Stratum<'a>> {
+    let mut alike: BTreeMap<_, Vec<Candidate<'a>>> = BTreeMap::new();
+    for one in candidates {
+        let failure = has_failed(one.found).then_some((one.found.error_count, &one.found.services));
+        // Tail sampling keeps many slow traces that stand for few, which must not take all reads.
+        let rarity = rounded(one.found.probability.recip()).max(1).ilog(4);
+        alike
+            .entry((one.root, failure, rarity))
+            .or_default()
+            .push(one);
+    }
+    let mut strata: Vec<Stratum<'a>> = alike.into_values().map(Stratum::new).collect();
+    strata.sort_by(|one, other| other.weight.total_cmp(&one.weight));
+    if strata.len() > most {
+        let rest = strata
+            .drain(most - 1..)
+            .flat_map(|one| one.members)
+            .collect();
+        strata.push(Stratum::new(rest));
+    }
+    strata
+}
+
+/// Shares out reads in proportion to the weights. Each stratum already has one.
+pub(super) fn allot(strata: &mut [Stratum<'_>], reads: usize) {
+    let need = |one: &Stratum<'_>| one.weight / one.reads as f64;
+    for _ in strata.len()..reads {
+        let open = strata
+            .iter_mut()
+            .filter(|one| one.reads < one.members.len());
+        match open.max_by(|one, other| need(one).total_cmp(&need(other))) {
+            Some(neediest) => neediest.reads += 1,
+            None => return,
+        }
+    }
+}

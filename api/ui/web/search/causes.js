@@ -1,0 +1,137 @@
+// The causes beside the heat map: groups of failures, calls in a loop, and the root operations of the selected traces.
+
+import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
+import {
+  about,
+  count,
+  counted,
+  dayOf,
+  duration,
+  percent,
+  timeOfDay,
+  zoneAt,
+} from "../lib/format.js";
+import { spanAddress } from "../lib/span.js";
+import { finding, folding } from "./findings.js";
+
+/** @typedef {import("./types.js").Narrow} Narrow */
+/** @typedef {import("../lib/dom.js").Child} Child */
+
+/** The entries that fit without scrolling, and how many of them loops get however many failures there are. */
+const ENTRIES = 6;
+const LOOP_ENTRIES = 2;
+
+/**
+ * @param {import("./types.js").Differences} answer
+ * @param {boolean} isEstimate whether the numbers of traces are estimates
+ * @param {Narrow} narrow
+ */
+export function drawCauses(answer, isEstimate, narrow) {
+  const isExact = answer.failuresAreExact;
+  const failures = answer.failures.map((group) => failure(group, isExact, narrow));
+  const loops = answer.repeats.map((call) => loop(call, narrow));
+  const roots = answer.operations.map((one) => root(one, isEstimate, narrow));
+  const shownLoops = Math.min(loops.length, LOOP_ENTRIES);
+  const shownFailures = Math.min(failures.length, ENTRIES - shownLoops);
+  const sample = `estimated from ${counted(answer.selected.read, "trace")}`;
+  fill(
+    byId("causes"),
+    part("Failures", isExact ? "" : sample, failures, shownFailures),
+    part("Repeated calls", "selected or not", loops, shownLoops),
+    part("Root operations", "", roots, ENTRIES - shownFailures - shownLoops),
+  );
+}
+
+/**
+ * @param {string} title
+ * @param {string} note
+ * @param {HTMLElement[]} entries
+ * @param {number} shown
+ */
+function part(title, note, entries, shown) {
+  if (entries.length === 0) return null;
+  const head = element(
+    "div",
+    { class: "head" },
+    element("h3", {}, title),
+    element("span", { class: "soft" }, note),
+    folding(entries.slice(shown), "more"),
+  );
+  return element("div", {}, head, element("ul", { "aria-label": title }, ...entries));
+}
+
+/**
+ * @param {Child} amount
+ * @param {HTMLElement} name
+ * @param {...Child} details
+ */
+function entry(amount, name, ...details) {
+  const text = element("div", {}, name, " ", element("p", { class: "soft" }, ...details));
+  return element("li", {}, element("b", {}, amount), " ", text);
+}
+
+/**
+ * @param {import("./types.js").ExampleSpan} span
+ * @param {string} text
+ */
+function example({ traceId, spanId, kind }, text) {
+  return element("a", { href: spanAddress(traceId, spanId, kind) }, text);
+}
+
+/**
+ * @param {import("./types.js").FailureGroup} group
+ * @param {boolean} isExact
+ * @param {Narrow} narrow
+ */
+function failure(group, isExact, narrow) {
+  const { traces, firstTime } = group;
+  const text = oneLine(group.description || "Failed without a message");
+  const day = dayOf(firstTime) === dayOf(Date.now()) ? "" : `${dayOf(firstTime)} `;
+  const time = `${day}${timeOfDay(firstTime).slice(0, 8)} ${zoneAt(firstTime)}`;
+  return entry(
+    element("span", { class: "error" }, isExact ? count(traces) : `≈ ${about(traces)}`),
+    finding(group.query, narrow, text, foreign(text)),
+    "in ",
+    foreign(`${oneLine(group.service)} ${oneLine(group.operation)}`),
+    " · ",
+    example(group.example, `first at ${time}`),
+    isExact ? null : " or earlier",
+  );
+}
+
+/**
+ * @param {import("./types.js").RepeatedCall} call
+ * @param {Narrow} narrow
+ */
+function loop(call, narrow) {
+  const text = oneLine(call.statement || call.operation);
+  const [own, whole] = [call.durationMs, call.traceDurationMs].map((ms) => duration(ms * 1e6));
+  return entry(
+    `${count(call.times)} ×`,
+    // A loop fails nothing, so its traces are seldom among the selected ones.
+    finding(call.query, (query) => narrow(query, "all"), text, foreign(text)),
+    "by ",
+    foreign(oneLine(call.service)),
+    " for ",
+    foreign(oneLine(call.rootOperation)),
+    " · ",
+    example(call.example, `${own} of ${whole}`),
+    ` · in ${count(call.foundIn)} of ${count(call.read)} read`,
+  );
+}
+
+/**
+ * @param {import("./types.js").SelectedOperation} operation
+ * @param {boolean} isEstimate
+ * @param {Narrow} narrow
+ */
+function root({ service, operation, selected, others, query }, isEstimate, narrow) {
+  const text = service ? `${oneLine(service)} ${oneLine(operation)}` : "root not received yet";
+  const all = selected + others;
+  const total = isEstimate ? `about ${about(all)} traces` : counted(all, "trace");
+  return entry(
+    isEstimate ? `≈ ${about(selected)}` : count(selected),
+    finding(query, narrow, text, foreign(text)),
+    others === 0 ? "all of its traces" : `${percent(selected / all)} of ${total}`,
+  );
+}
