@@ -23,6 +23,7 @@ fn generate(criterion: &mut Criterion) {
         errors_before: 0.01,
         slow: 0.01,
         breaks_propagation: false,
+        repeated_keys: 0.0,
         nanos_per_span: None,
         record: false,
     };

@@ -56,6 +56,9 @@ pub struct DemoArgs {
     /// Let notification-service lose the context of some messages, for `spandrel doctor` to find
     #[arg(long)]
     pub break_propagation: bool,
+    /// Share of the spans that have an attribute key twice, as some clients send them, 0 to 1
+    #[arg(long, value_name = "FRACTION", default_value_t = 0.0)]
+    pub repeated_keys: f64,
     /// Write a line of JSON for each acknowledged request to this file
     #[arg(long, value_name = "FILE", value_parser = user_path())]
     pub history: Option<PathBuf>,

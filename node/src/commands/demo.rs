@@ -12,7 +12,11 @@ use crate::demo::{self, DemoOptions};
 /// # Errors
 /// The endpoint cannot be reached, or an option is invalid.
 pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
-    for (option, share) in [("--errors", args.errors), ("--slow", args.slow)] {
+    for (option, share) in [
+        ("--errors", args.errors),
+        ("--slow", args.slow),
+        ("--repeated-keys", args.repeated_keys),
+    ] {
         anyhow::ensure!(
             (0.0..=1.0).contains(&share),
             "{option} must be from 0 to 1, got {share}"
@@ -42,6 +46,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         slow: args.slow,
         grouping: args.grouping,
         breaks_propagation: args.break_propagation,
+        repeated_keys: args.repeated_keys,
         history: args.history,
         progress: !args.json,
     };

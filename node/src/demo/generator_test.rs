@@ -21,6 +21,7 @@ fn shape(grouping: Grouping) -> Shape {
         errors_before: 0.02,
         slow: 0.02,
         breaks_propagation: false,
+        repeated_keys: 0.0,
         nanos_per_span: Some(100_000.0),
         record: true,
     }
@@ -80,6 +81,24 @@ fn bytes_depend_on_the_seed_only() {
         assert_ne!(other.request, first[0].request);
         let stream = Generator::new(shape(grouping), 1, START).next_batch(START);
         assert_ne!(stream.request, first[0].request);
+    }
+}
+
+#[test]
+fn the_stated_share_of_spans_repeats_a_key() {
+    for (repeated_keys, percent) in [(0.0, 0..=0), (0.33, 30..=36)] {
+        let shape = Shape {
+            repeated_keys,
+            ..shape(Grouping::Trace)
+        };
+        let mut generator = Generator::new(shape, 0, START);
+        let spans = Vec::from_iter((0..20).flat_map(|_| decode(&generator.next_batch(START))));
+        let repeating = spans.iter().filter(|(_, span)| {
+            let keys = BTreeSet::from_iter(span.attributes.iter().map(|pair| &pair.key));
+            keys.len() < span.attributes.len()
+        });
+        let found = (repeating.count() * 100).div_ceil(spans.len());
+        assert!(percent.contains(&found), "{found}");
     }
 }
 

@@ -61,6 +61,9 @@ pub(super) struct Library {
     /// Variants of checkouts that the release makes slower, for each outcome.
     delayed: Vec<Vec<usize>>,
     breaks_propagation: bool,
+    repeated_keys: f64,
+    /// The number of spans that should have repeated a key so far, and have not.
+    owed_repeats: f64,
 }
 
 impl Library {
@@ -73,6 +76,8 @@ impl Library {
             faulty: Vec::new(),
             delayed: Vec::new(),
             breaks_propagation: shape.breaks_propagation,
+            repeated_keys: shape.repeated_keys,
+            owed_repeats: 0.0,
         };
         for flow in Flow::ALL {
             for outcome in Outcome::ALL {
@@ -147,10 +152,21 @@ impl Library {
             if self.breaks_propagation {
                 plan.spans.iter_mut().for_each(|span| span.links.clear());
             }
-            self.traces.push(TraceTemplate::of(&plan, None));
-            self.traces.len() - 1
+            self.push(plan, None)
         });
-        self.traces.push(TraceTemplate::of(plan, follow_up));
+        self.push(plan.clone(), follow_up)
+    }
+
+    /// Repeated keys take no random numbers, so a seed gives the same traces with and without them.
+    fn push(&mut self, mut plan: TracePlan, follow_up: Option<usize>) -> usize {
+        for span in &mut plan.spans {
+            self.owed_repeats += self.repeated_keys;
+            if self.owed_repeats >= 1.0 && !span.attributes.is_empty() {
+                span.attributes.extend_from_within(..1);
+                self.owed_repeats -= 1.0;
+            }
+        }
+        self.traces.push(TraceTemplate::of(&plan, follow_up));
         self.traces.len() - 1
     }
 }

@@ -39,6 +39,8 @@ pub struct Shape {
     pub slow: f64,
     /// Whether the notifications that are traces of their own lack their links.
     pub breaks_propagation: bool,
+    /// Share of the spans that have an attribute key twice, 0 to 1.
+    pub repeated_keys: f64,
     /// Nanoseconds between spans of this stream; `None` for no pace.
     pub nanos_per_span: Option<f64>,
     /// Whether each batch lists its traces and spans.
@@ -78,6 +80,8 @@ pub struct DemoOptions {
     pub grouping: Grouping,
     /// Whether the notifications that are traces of their own lack their links.
     pub breaks_propagation: bool,
+    /// Share of the spans that have an attribute key twice, 0 to 1.
+    pub repeated_keys: f64,
     /// The file to record acknowledged spans in.
     pub history: Option<PathBuf>,
     /// Whether to show progress on standard error.
@@ -104,6 +108,7 @@ impl DemoOptions {
             slow: 0.03,
             grouping: Grouping::Service,
             breaks_propagation: false,
+            repeated_keys: 0.0,
             history: None,
             progress: false,
         }
@@ -121,6 +126,7 @@ impl DemoOptions {
             errors_before: self.errors_before,
             slow: self.slow,
             breaks_propagation: self.breaks_propagation,
+            repeated_keys: self.repeated_keys,
             nanos_per_span,
             record: self.history.is_some(),
         }
