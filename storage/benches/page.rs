@@ -47,8 +47,18 @@ fn contexts_of(page: &EncodedPage) -> Contexts {
 
 fn pages(criterion: &mut Criterion) {
     let resources = resources();
-    for size in [1_000, 5_000] {
-        let traces = traces(1, size / SPANS_PER_TRACE);
+    // Each is appended to every third span.
+    let repeated_key = b"\x4a\x14\x0a\x0btenant.plan\x12\x05\x0a\x03pro".repeat(2);
+    for (size, oddity, fields) in [
+        (1_000, "", &[][..]),
+        (5_000, "", &[]),
+        (5_000, ", repeated keys", &repeated_key),
+        (5_000, ", unknown fields", &[0xf8, 0x06, 0x05]),
+    ] {
+        let mut traces = traces(1, size / SPANS_PER_TRACE);
+        let all = traces.iter_mut().flat_map(|trace| &mut trace.spans);
+        all.step_by(3).for_each(|(_, span)| span.extend(fields));
+        let size = format!("{size}{oddity}");
         let spans = traces.len() * SPANS_PER_TRACE;
         let mut builder = PageBuilder::new();
         let page = encode(&mut builder, &resources, &traces);

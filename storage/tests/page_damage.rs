@@ -8,6 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 const GOLDEN: &[u8] = include_bytes!("../src/page/testdata/page_v1.bin");
+const GOLDEN_2: &[u8] = include_bytes!("../src/page/testdata/page_v2.bin");
 
 #[test]
 fn opening_and_sealing_a_page_does_not_change_it() {
@@ -23,14 +24,15 @@ fn opening_and_sealing_a_page_does_not_change_it() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(500))]
+    #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
     fn damaged_content_causes_no_panic(
+        golden in prop::sample::select(vec![GOLDEN, GOLDEN_2]),
         damage in vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         cut in prop::option::weighted(0.2, any::<prop::sample::Index>()),
     ) {
-        let mut open = sealed_page::open(GOLDEN);
+        let mut open = sealed_page::open(golden);
         for (at, byte) in damage {
             *at.get_mut(&mut open) = byte;
         }

@@ -39,11 +39,16 @@ pub(crate) const SHAPES: Step = 23;
 pub(crate) const SHAPE: Step = 24;
 pub(crate) const PARENT_IDS: Step = 25;
 pub(crate) const MARKS: Step = 26;
+/// A field that OTLP does not have yet, with its tag.
+pub(crate) const UNKNOWN: Step = 27;
+/// A known field with its tag, whose encoding the other steps cannot rebuild. The steps of its meaning follow, and add no
+/// bytes to the message.
+pub(crate) const AS_SENT: Step = 28;
 /// Attribute column `n` has the step `FIRST_ATTRIBUTE + n`.
 pub(crate) const FIRST_ATTRIBUTE: Step = 32;
 
 /// Steps whose values are in a [`values`](super::values) column with the same number, in the order of the page.
-pub(crate) const VALUE_COLUMNS: [Step; 12] = [
+pub(crate) const VALUE_COLUMNS: [Step; 14] = [
     NAME,
     KIND,
     STATUS_CODE,
@@ -56,6 +61,8 @@ pub(crate) const VALUE_COLUMNS: [Step; 12] = [
     EVENT,
     LINK,
     RAW,
+    UNKNOWN,
+    AS_SENT,
 ];
 
 /// The type of an attribute's value. The numbers are stored on disk: never reuse one.

@@ -6,17 +6,17 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use zstd::bulk::Compressor;
 
 use super::error::{PageError, corrupt};
-use super::field::{FIRST_ATTRIBUTE, Step, ValueKind};
+use super::field::{AS_SENT, FIRST_ATTRIBUTE, Step, UNKNOWN, ValueKind};
 use super::limits::{
     GROUP_TARGET_BYTES, MAX_ATTRIBUTE_COLUMNS, MAX_COLUMN_KEY_BYTES, MAX_GROUP_RAW_BYTES,
     MAX_HEAD_RAW_BYTES, MAX_PAGE_SPANS,
 };
+use super::version::PageVersion;
 use crate::wire::{Wire, put_bytes};
 
 /// Size of the prefix: magic number, version, lengths and checksum of the head.
 pub(crate) const PREFIX_BYTES: usize = 24;
 const MAGIC: [u8; 4] = *b"SPPG";
-const VERSION: u32 = 1;
 /// The part of the prefix that the checksum covers.
 const PREFIX_COVERED: usize = 16;
 
@@ -237,7 +237,13 @@ impl Head {
     }
 }
 
+/// The version in the prefix of a page; `None` when the prefix is malformed.
+pub(super) fn version_of(page: &[u8]) -> Option<PageVersion> {
+    Prefix::read(page).ok().map(|prefix| prefix.version)
+}
+
 struct Prefix {
+    version: PageVersion,
     stored_len: usize,
     raw_len: usize,
     checksum: u64,
@@ -251,9 +257,9 @@ impl Prefix {
         if magic != Some(MAGIC) {
             return Err(corrupt("magic number"));
         }
-        if version != Some(VERSION) {
+        let Some(version) = version.and_then(PageVersion::from_number) else {
             return Err(corrupt("version"));
-        }
+        };
         let stored_len = wire.array().map(u32::from_le_bytes);
         let raw_len = wire.array().map(u32::from_le_bytes);
         let (Some(stored_len), Some(raw_len), Some(checksum)) = (stored_len, raw_len, wire.u64())
@@ -261,6 +267,7 @@ impl Prefix {
             return Err(corrupt("prefix"));
         };
         let prefix = Self {
+            version,
             stored_len: stored_len as usize,
             raw_len: raw_len as usize,
             checksum,
@@ -289,6 +296,7 @@ pub(crate) struct GroupWriter {
     columns: Vec<u8>,
     column_count: u64,
     opens_group: bool,
+    version: PageVersion,
 }
 
 impl Default for GroupWriter {
@@ -303,6 +311,7 @@ impl Default for GroupWriter {
             columns: Vec::new(),
             column_count: 0,
             opens_group: false,
+            version: PageVersion::RawSpans,
         }
     }
 }
@@ -310,6 +319,9 @@ impl Default for GroupWriter {
 impl GroupWriter {
     /// Adds the fixed column of a step.
     pub(crate) fn fixed(&mut self, step: Step, column: &[u8]) {
+        if matches!(step, UNKNOWN | AS_SENT) {
+            self.version = PageVersion::RawFields;
+        }
         self.begin_column(column.len());
         self.columns.push(u8::try_from(step).unwrap_or(u8::MAX));
         self.end_column(column);
@@ -383,7 +395,7 @@ impl GroupWriter {
         let compressed = zstd::bulk::compress(&head, LEVEL)?;
         let mut page = Vec::with_capacity(PREFIX_BYTES + compressed.len() + self.stored.len());
         page.extend_from_slice(&MAGIC);
-        page.extend_from_slice(&VERSION.to_le_bytes());
+        page.extend_from_slice(&(self.version as u32).to_le_bytes());
         for len in [compressed.len(), head.len()] {
             let len = u32::try_from(len).map_err(std::io::Error::other)?;
             page.extend_from_slice(&len.to_le_bytes());
@@ -410,6 +422,7 @@ impl GroupWriter {
         let last = head.groups.last()?;
         writer.stored = page.get(groups_at..last.offset + last.stored_len)?.to_vec();
         writer.opens_group = true;
+        writer.version = version_of(page)?;
         Some((writer, head.counts))
     }
 
@@ -427,6 +440,7 @@ impl GroupWriter {
         self.stored.clear();
         self.groups.clear();
         self.columns.clear();
+        self.version = PageVersion::RawSpans;
         (self.group_count, self.column_count, self.opens_group) = (0, 0, false);
     }
 }

@@ -7,6 +7,9 @@ pub const MAX_PAGE_SPAN_BYTES: usize = 256 << 20;
 /// Most attribute columns (key and type) in a page. Each takes about 25 bytes in the directory; a span with a key
 /// that gets no column is stored as raw bytes.
 pub const MAX_ATTRIBUTE_COLUMNS: usize = 4_096;
+/// Most columns of one key and type: a span needs one for each time that it has the key, and is stored as raw bytes if it
+/// needs more. A query that reads the key holds four bytes for each row of each of them.
+pub const MAX_KEY_COLUMNS: usize = 16;
 /// Longest attribute key in bytes that gets a column; a span with a longer one is stored as raw bytes.
 pub const MAX_COLUMN_KEY_BYTES: usize = 512;
 /// Most fields of one span that are stored as columns: 1,000 attributes and the scalar fields fit. Each event and link

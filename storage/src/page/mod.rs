@@ -5,10 +5,10 @@
 //! attribute key has a column of its own. Columns are compressed in small groups, so that a reader fetches only those
 //! that it needs.
 //!
-//! A span that the columns cannot express exactly keeps its bytes: one with unknown or repeated fields, a repeated
-//! attribute key, ids of an unusual length, another trace id than its fragment, varints not in their shortest form, or
-//! more than `limits` allow. So a rebuilt span always equals its original, and so does the hash that recognises
-//! duplicates.
+//! A repeated attribute key gets a further column. A field that is unknown or has an unusual encoding keeps its bytes, and
+//! the columns have its meaning too, so searches never read those bytes. A whole span keeps its bytes only if it repeats
+//! a single field such as its name, has ids of an unusual length, another trace id than its fragment, or more than
+//! `limits` allow. So a rebuilt span always equals its original, and so does the hash that recognises duplicates.
 
 mod context;
 mod error;
@@ -20,6 +20,7 @@ mod read;
 mod search;
 mod shapes;
 mod values;
+mod version;
 mod write;
 
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub use read::reader::{AttributeColumnView, PageBytes, PagePart, PageReader, Unp
 pub use read::rebuild::RebuiltSpan;
 pub use search::contexts::Contexts;
 pub use search::rows::PageRows;
+pub use version::PageVersion;
 pub use write::builder::{EncodedPage, FragmentHead, PageBuilder, PageSpan, PlacedFragment};
 pub use write::cardinality::{Cardinality, KeyValues};
 

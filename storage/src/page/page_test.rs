@@ -12,8 +12,12 @@ use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::query::Field;
 use spandrel_model::series::{CostBy, CostRequest, SeriesRequest};
 
-use super::testing::{OwnedContext, OwnedFragment, any_edit, contexts, fragments, legal_edit};
+use super::testing::{
+    Edit, OwnedContext, OwnedFragment, any_edit, contexts, edited, fragments, legal_edit,
+};
 use super::*;
+use crate::block::BlockWrite;
+use crate::block::block_test::write;
 
 fn encode(builder: &mut PageBuilder, fragments: &[OwnedFragment]) -> EncodedPage {
     let contexts = contexts();
@@ -119,6 +123,14 @@ proptest! {
     }
 
     #[test]
+    fn a_node_of_0_1_gets_the_same_spans_in_the_first_version(fragments in fragments(any_edit())) {
+        let pages = vec![encode(&mut PageBuilder::new(), &fragments)];
+        let write = BlockWrite { pages, ..write(5, "a", 0..1) }.up_to(PageVersion::RawSpans).unwrap();
+        prop_assert_eq!(write.pages[0].version(), PageVersion::RawSpans);
+        assert_rebuilt(&write.pages[0], fragments);
+    }
+
+    #[test]
     fn columns_have_the_values_of_messages_in_any_encoding(fragments in fragments(legal_edit())) {
         let page = encode(&mut PageBuilder::new(), &fragments);
         let (fragments, contexts) = (sorted(fragments), contexts());
@@ -168,7 +180,8 @@ fn sample() -> (EncodedPage, Vec<OwnedFragment>) {
         };
         fragments.push(OwnedFragment { head, spans });
     }
-    (encode(&mut PageBuilder::new(), &fragments), fragments)
+    let mut builder = PageBuilder::up_to(PageVersion::RawSpans);
+    (encode(&mut builder, &fragments), fragments)
 }
 
 fn sample_span(trace: u8, number: u64) -> Span {
@@ -251,6 +264,45 @@ fn the_golden_page_can_be_read_and_written() {
         golden.as_slice(),
         "the encoder writes another form: is it a new version?"
     );
+}
+
+fn has_raw_spans(page: &EncodedPage) -> bool {
+    let reader = PageReader::open(&page.bytes).unwrap();
+    reader.head.place(field::RAW).is_some()
+}
+
+#[test]
+fn the_golden_page_of_version_2_keeps_only_odd_fields_raw() {
+    let (_, mut fragments) = sample();
+    let mut span = sample_span(1, 3);
+    span.attributes.extend_from_within(..2);
+    let edits = [Edit::UnknownInnerFields, Edit::PaddedLengths];
+    fragments[0]
+        .spans
+        .extend(edits.map(|edit| (0, edited(&span, edit))));
+    let mut page = encode(&mut PageBuilder::new(), &fragments);
+    assert_eq!(page.bytes, include_bytes!("testdata/page_v2.bin")[..]);
+    page.bytes = page.marked(&|_| FragmentMark::default()).unwrap();
+    assert_eq!(page.version(), PageVersion::RawFields);
+    assert!(!has_raw_spans(&page));
+    assert_rebuilt(&page, fragments);
+}
+
+/// A span that repeated a key was stored as raw bytes, which made every scan of its page several times slower.
+#[test]
+fn a_repeated_key_has_columns_of_the_first_version_up_to_the_limit() {
+    let head = sample().1[0].head;
+    for times in [2, limits::MAX_KEY_COLUMNS, limits::MAX_KEY_COLUMNS + 1] {
+        let mut span = sample_span(1, 1);
+        span.attributes
+            .extend((0..times as u64).map(|n| spandrel_test_spans::int("n", n)));
+        let spans = vec![(0, span.encode_to_vec()); 2];
+        let fragments = vec![OwnedFragment { head, spans }];
+        let page = encode(&mut PageBuilder::new(), &fragments);
+        assert_eq!(page.version(), PageVersion::RawSpans);
+        assert_eq!(has_raw_spans(&page), times > limits::MAX_KEY_COLUMNS);
+        assert_rebuilt(&page, fragments);
+    }
 }
 
 #[test]

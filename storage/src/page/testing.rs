@@ -11,8 +11,10 @@ use proptest::option;
 use proptest::prelude::*;
 use prost::Message;
 use spandrel_model::ids::{Lsn, ShardId, TraceId, UnixNanos};
+use spandrel_model::varint::put_varint;
 
 use super::write::builder::FragmentHead;
+use crate::wire::{Field, Wire, put_bytes};
 
 /// An owned resource and scope.
 #[derive(Debug, Clone, Default)]
@@ -176,6 +178,10 @@ pub(crate) enum Edit {
     EmptyMessages,
     UnknownField,
     LongVarint,
+    /// Adds an unknown field to each attribute, event and link, and to the status.
+    UnknownInnerFields,
+    /// Writes the length of each field with two bytes more.
+    PaddedLengths,
     /// Repeats the name.
     RepeatedName,
     /// An attribute value that is not UTF-8.
@@ -191,14 +197,16 @@ pub(crate) enum Edit {
 
 pub(crate) fn legal_edit() -> impl Strategy<Value = Edit> {
     prop_oneof![
-        8 => Just(Edit::None),
-        2 => Just(Edit::EmptyMessages),
-        1 => Just(Edit::UnknownField),
-        1 => Just(Edit::LongVarint),
-        1 => Just(Edit::RepeatedName),
-        1 => Just(Edit::FieldsReversed),
-        1 => Just(Edit::ForeignTraceId),
-    ]
+            8 => Just(Edit::None),
+            2 => Just(Edit::EmptyMessages),
+            1 => Just(Edit::UnknownField),
+            1 => Just(Edit::LongVarint),
+    1 => Just(Edit::UnknownInnerFields),
+    1 => Just(Edit::PaddedLengths),
+            1 => Just(Edit::RepeatedName),
+            1 => Just(Edit::FieldsReversed),
+            1 => Just(Edit::ForeignTraceId),
+        ]
 }
 
 pub(crate) fn any_edit() -> impl Strategy<Value = Edit> {
@@ -210,13 +218,42 @@ pub(crate) fn any_edit() -> impl Strategy<Value = Edit> {
     ]
 }
 
-fn edited(span: &Span, edit: Edit) -> Vec<u8> {
+/// Lets `write` append the length and the content of each field that has a length, given its number.
+fn rewritten(span: &[u8], write: impl Fn(u64, &[u8], &mut Vec<u8>)) -> Vec<u8> {
+    let (mut wire, mut out) = (Wire::new(span), Vec::new());
+    while !wire.is_empty() {
+        let start = wire.position();
+        match wire.field().unwrap() {
+            (number, Field::Bytes(content)) => {
+                out.push(span[start]);
+                write(number, content, &mut out);
+            }
+            _ => out.extend(&span[start..wire.position()]),
+        }
+    }
+    out
+}
+
+pub(crate) fn edited(span: &Span, edit: Edit) -> Vec<u8> {
     let mut bytes = span.encode_to_vec();
     match edit {
         Edit::None => {}
         Edit::EmptyMessages => bytes.extend_from_slice(&[0x22, 0, 0x7a, 0]),
         Edit::UnknownField => bytes.extend_from_slice(&[0xf8, 0x06, 0x05, 0xfa, 0x06, 1, 9]),
         Edit::LongVarint => bytes.extend_from_slice(&[0x50, 0x81, 0x00]),
+        Edit::UnknownInnerFields => {
+            bytes = rewritten(&bytes, |number, content, out| match number {
+                9 | 11 | 13 | 15 => put_bytes(out, &[content, &[0xf8, 0x06, 0x05]].concat()),
+                _ => put_bytes(out, content),
+            });
+        }
+        Edit::PaddedLengths => {
+            bytes = rewritten(&bytes, |_, content, out| {
+                put_varint(out, content.len() as u64);
+                *out.last_mut().unwrap() |= 0x80;
+                out.extend([0x80, 0].iter().chain(content));
+            });
+        }
         Edit::RepeatedName => bytes.extend_from_slice(&[0x2a, 1, b'a']),
         Edit::InvalidText => {
             bytes.extend_from_slice(&[0x4a, 9, 0x0a, 1, b'k', 0x12, 4, 0x0a, 2, 0xff, 0xfe]);

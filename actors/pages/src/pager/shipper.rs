@@ -1,5 +1,5 @@
 //! The shipper: one actor per node that sends the pages of its pager to the followers, one shipment at a time to each.
-//! A follower builds the pages itself that it does not get or refuses.
+//! A follower builds the pages itself that it does not get or refuses. It gets none of a version that it cannot read.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -89,8 +89,11 @@ impl ShipperState {
             .env
             .buggify
             .triggers(Site::PagesNotShipped);
+        let peers = self.arguments.link.peers();
+        let link_version = peers.borrow().get(&node).map_or(0, |peer| peer.version);
+        let is_readable = shipment.is_readable_with(link_version);
         match self.queues.get_mut(&node) {
-            _ if is_skipped => meters::pages_shipped("skipped"),
+            _ if is_skipped || !is_readable => meters::pages_shipped("skipped"),
             None => {
                 self.queues.insert(node, VecDeque::new());
                 self.send(myself, node, shipment);

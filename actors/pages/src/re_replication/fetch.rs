@@ -45,6 +45,7 @@ impl PartFetcher {
             after_tenant: self.after.tenant.into(),
             after_page: self.after.page,
             offset: self.part.len() as u64,
+            reads_raw_fields: true,
             ..request
         };
         let piece = request_piece(link, from, &request).await?;

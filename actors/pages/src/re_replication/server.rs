@@ -19,7 +19,7 @@ use spandrel_runtime::wire::copy_answer::Answer;
 use spandrel_runtime::wire::{CopyAnswer, CopyPiece, CopyRefusal, CopyRequest, NamedTraces};
 use spandrel_runtime::{AssemblerMessage, Shared, Site, Stage};
 use spandrel_storage::block::PagePlace;
-use spandrel_storage::page::FragmentHead;
+use spandrel_storage::page::{FragmentHead, PageVersion};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::limits::{
@@ -49,6 +49,8 @@ struct PartSelection {
     /// If set, only these traces, of one shard.
     traces: Option<(TenantId, BTreeSet<TraceId>)>,
     after: PagePlace,
+    /// The newest version of pages that the other node reads.
+    newest: PageVersion,
 }
 
 /// Packed fragments. Empty if the pages that were read contain none of the requested data.
@@ -140,6 +142,11 @@ impl CopyServer {
             tenant,
             page: request.after_page,
         };
+        let newest = if request.reads_raw_fields {
+            PageVersion::RawFields
+        } else {
+            PageVersion::RawSpans
+        };
         let selection = match &request.traces {
             // A comparison accepts incomplete data.
             Some(named) => {
@@ -149,6 +156,7 @@ impl CopyServer {
                     shards: BTreeSet::from([shard]),
                     traces: Some((tenant, traces.into_iter().collect())),
                     after,
+                    newest,
                 }
             }
             None => {
@@ -160,6 +168,7 @@ impl CopyServer {
                     shards: keys.iter().map(|key| key.shard).collect(),
                     traces: None,
                     after,
+                    newest,
                 }
             }
         };
@@ -292,7 +301,9 @@ fn export(shared: &Shared, selection: &PartSelection) -> Result<Part, String> {
         _ => blocks.export(bucket, &wanted, node, after),
     };
     let exported = exported.map_err(|error| error.to_string())?;
-    let packed = exported.write.map(|write| write.pack()).transpose();
+    let write = exported.write.map(|write| write.up_to(selection.newest));
+    let write = write.transpose().map_err(|error| error.to_string())?;
+    let packed = write.map(|write| write.pack()).transpose();
     let bytes = packed.map_err(|error| error.to_string())?;
     Ok(Part {
         bytes: bytes.unwrap_or_default(),

@@ -17,9 +17,10 @@ use crate::block::read::stored_page::{count_spans, page_spans, read_fragments};
 use crate::block::schema::{LOCATOR, Located, PAGES, RESOURCES, TENANTS, locator_key};
 use crate::block::store::BlockStore;
 use crate::block::summaries::{self, Batch};
-use crate::block::write::commit::BlockWrite;
+use crate::block::write::commit::{BlockWrite, only_fragments};
 use crate::page::{
-    ContextHash, EncodedPage, FragmentHead, PageBuilder, PageReader, PlacedFragment, StoredContext,
+    ContextHash, EncodedPage, FragmentHead, PageBuilder, PageReader, PageVersion, PlacedFragment,
+    StoredContext,
 };
 use crate::wire::{Wire, put_bytes};
 
@@ -212,6 +213,17 @@ pub(crate) fn tenant_name(view: &View, number: u16) -> Result<TenantId, BlockErr
 }
 
 impl BlockWrite {
+    /// The same spans for a node that reads no page version after `newest`. Newer pages are encoded again.
+    ///
+    /// # Errors
+    /// When a page is malformed, or memory is short.
+    pub fn up_to(mut self, newest: PageVersion) -> Result<Self, BlockError> {
+        for page in self.pages.iter_mut().filter(|page| page.version() > newest) {
+            *page = only_fragments(page, &page.fragments, newest)?;
+        }
+        Ok(self)
+    }
+
     /// The form in which it goes to another node: docs/formats.md, Block.
     ///
     /// # Errors

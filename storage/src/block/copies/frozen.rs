@@ -206,7 +206,7 @@ impl FrozenBlock {
             if wanted.len() == whole.fragments.len() {
                 return Ok(Some(whole));
             }
-            let mut part = only_fragments(&whole, &wanted)?;
+            let mut part = only_fragments(&whole, &wanted, whole.version())?;
             if let Some(marks) = marks {
                 let keys = whole.fragments.iter().map(|fragment| fragment.head.key());
                 let marks: BTreeMap<_, _> = keys.zip(marks).collect();

@@ -17,7 +17,8 @@ use crate::block::schema::{
 };
 use crate::block::summaries;
 use crate::page::{
-    EncodedPage, PageBuilder, PageReader, PageSpan, PlacedFragment, RebuiltSpan, read_context,
+    EncodedPage, PageBuilder, PageReader, PageSpan, PageVersion, PlacedFragment, RebuiltSpan,
+    read_context,
 };
 
 /// The data that one transaction adds to a block.
@@ -161,7 +162,7 @@ pub(crate) fn apply(
             0 => continue,
             all if all == page.fragments.len() => page,
             _ => {
-                stripped = only_fragments(page, &new_fragments)?;
+                stripped = only_fragments(page, &new_fragments, PageVersion::default())?;
                 &stripped
             }
         };
@@ -292,12 +293,13 @@ fn new_fragments(
     Ok(new_fragments)
 }
 
-/// A copy of the page with only some of its fragments; the block already has the others.
+/// A copy of the page with only some of its fragments, in a version up to `newest`.
 pub(crate) fn only_fragments(
     page: &EncodedPage,
     wanted: &[PlacedFragment],
+    newest: PageVersion,
 ) -> Result<EncodedPage, BlockError> {
-    let mut builder = PageBuilder::new();
+    let mut builder = PageBuilder::up_to(newest);
     let contexts: BTreeMap<_, &Bytes> = page
         .contexts
         .iter()

@@ -317,7 +317,7 @@ impl Rebuilder {
         self.left_out.get(usize::from(step)) == Some(&true)
     }
 
-    /// Skips a span.
+    /// Skips a span, or some of its steps.
     fn skip(&mut self, shape: &[Step]) {
         for &step in shape {
             match counted_column(step) {
@@ -342,7 +342,14 @@ impl Rebuilder {
         let mut steps = shape.iter().copied();
         while let Some(step) = steps.next() {
             match step {
-                field::RAW => out.extend_from_slice(self.cursor(step)?.take()?),
+                field::RAW | field::UNKNOWN => out.extend_from_slice(self.cursor(step)?.take()?),
+                field::AS_SENT => {
+                    out.extend_from_slice(self.cursor(step)?.take()?);
+                    match steps.next()? {
+                        first @ field::STATUS_MESSAGE_CODE => self.skip(&[first, steps.next()?]),
+                        meaning => self.skip(&[meaning]),
+                    }
+                }
                 field::TRACE_ID => {
                     out.push(0x0a);
                     put_bytes(out, &self.trace_id.0);

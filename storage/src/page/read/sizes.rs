@@ -20,6 +20,8 @@ struct SizedField<'v> {
     value: &'v [u8],
     /// Its bytes in the message, with tag and length.
     bytes: usize,
+    /// Those bytes, if they are stored beside the value.
+    as_sent: Option<&'v [u8]>,
 }
 
 /// All columns whose values differ in length.
@@ -69,9 +71,14 @@ impl Measurer {
         let damaged = || corrupt("columns of a span");
         for (row, shape) in rows.row_shapes.iter().enumerate() {
             let mut steps = rows.shapes.steps(*shape).iter().copied();
+            let mut as_sent = None;
             while let Some(step) = steps.next() {
                 let value = take(step).ok_or_else(damaged)?;
                 let bytes = match step {
+                    field::AS_SENT => {
+                        as_sent = Some(value);
+                        continue;
+                    }
                     // The code is the next step, but the same field.
                     field::STATUS_MESSAGE_CODE => (steps.next())
                         .filter(|next| *next == field::STATUS_CODE)
@@ -84,7 +91,8 @@ impl Measurer {
                     row,
                     step,
                     value,
-                    bytes,
+                    bytes: as_sent.map_or(bytes, <[u8]>::len),
+                    as_sent: as_sent.take(),
                 });
             }
         }
@@ -94,7 +102,7 @@ impl Measurer {
     /// The bytes of a field whose value has `len` bytes in its column.
     fn field_bytes(&self, step: Step, len: usize) -> Option<usize> {
         Some(match step {
-            field::RAW => len,
+            field::RAW | field::UNKNOWN => len,
             field::TRACE_ID => bytes_field_len(16),
             field::SPAN_ID | field::PARENT => bytes_field_len(8),
             field::PARENT_EMPTY | field::STATUS_EMPTY => bytes_field_len(0),
@@ -119,7 +127,12 @@ impl Measurer {
     #[allow(clippy::cast_precision_loss)] // a page has far fewer than 2^52 bytes
     fn disk_per_byte(&self, rows: &Rows) -> Result<Vec<f64>, PageError> {
         let mut sums = vec![0usize; self.columns.len()];
-        self.visit(rows, |field| add(&mut sums, field.step.into(), field.bytes))?;
+        self.visit(rows, |one| {
+            add(&mut sums, one.step.into(), one.bytes);
+            if one.as_sent.is_some() {
+                add(&mut sums, field::AS_SENT.into(), one.bytes);
+            }
+        })?;
         let ratio = |(sum, step): (usize, Step)| self.head.disk_bytes_of(step) / sum.max(1) as f64;
         Ok(sums.into_iter().zip(0..).map(ratio).collect())
     }
@@ -148,6 +161,7 @@ impl PageReader<'_> {
         let ratios = measurer.disk_per_byte(rows)?;
         let columns = measurer.head.attributes.iter();
         let keys = Vec::from_iter(columns.map(|column| sizes.number(&column.key)));
+        let ratio_of = |step: Step| ratios.get(usize::from(step)).copied().unwrap_or(0.0);
         measurer.visit(
             rows,
             |SizedField {
@@ -155,8 +169,12 @@ impl PageReader<'_> {
                  step,
                  value,
                  bytes,
+                 as_sent,
              }| {
-                let ratio = ratios.get(usize::from(step)).copied().unwrap_or(0.0);
+                let ratio = ratio_of(step);
+                if let Some(message) = as_sent {
+                    return sizes.add_span(row, message, ratio + ratio_of(field::AS_SENT));
+                }
                 match step {
                     field::RAW => sizes.add_span(row, value, ratio),
                     field::EVENT => sizes.add_nested(row, (Nested::Event, value), ratio),

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use smallvec::SmallVec;
 use spandrel_model::evaluate::{
     AttributeFields, Column, Intrinsic, MessageRows, Nested, RowsError, SpanRows, attribute_value,
     leads_to,
@@ -103,7 +106,7 @@ impl PageRows<'_, '_> {
         Ok(column)
     }
 
-    /// A key has one column for each type of its values, and may lead into the maps of others.
+    /// A key has one column for each type of its values and each repetition, and may lead into the maps of others.
     fn of_attribute(&mut self, key: &str) -> Result<Column, PageError> {
         let head = Arc::clone(&self.reader.head);
         let mut columns = Vec::new();
@@ -140,6 +143,7 @@ impl PageRows<'_, '_> {
             found.collect::<Vec<_>>()
         };
         let by_shape: Vec<_> = (0u32..).take(page.shapes.len()).map(parts_of).collect();
+        let mut lists: HashMap<SmallVec<[u32; 4]>, u32, FixedState> = HashMap::default();
         for (row, &shape) in page.row_shapes.iter().enumerate() {
             let parts = by_shape.get(shape as usize).map_or(&[][..], Vec::as_slice);
             let mut indexes = parts
@@ -147,10 +151,10 @@ impl PageRows<'_, '_> {
                 .filter_map(|(_, offset, indexes)| Some(offset.saturating_add(*indexes.get(row)?)));
             let index = match parts.len() {
                 0 | 1 => indexes.next().unwrap_or(0),
-                _ => {
-                    let value = Value::joined(indexes.map(|index| joined.entry(index).clone()));
+                _ => *lists.entry(indexes.collect()).or_insert_with_key(|list| {
+                    let value = Value::joined(list.iter().map(|at| joined.entry(*at).clone()));
                     joined.add_entry(value)
-                }
+                }),
             };
             joined.indexes.push(index);
         }

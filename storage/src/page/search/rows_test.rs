@@ -1,7 +1,5 @@
 //! Compares pages and messages with the naive evaluator, on generated spans and predicates.
 
-use std::collections::BTreeSet;
-
 use prost::Message;
 use spandrel_model::added_keys::is_decided_by_list;
 use spandrel_model::batch::SpanKind;
@@ -15,7 +13,7 @@ use spandrel_model::traceql;
 
 use super::generated::{Choices, INTRINSICS, KEYS, SCOPES, id};
 use super::naive::{Row, scalars};
-use crate::page::testing::OwnedContext;
+use crate::page::testing::{Edit, OwnedContext, edited};
 use crate::page::{
     Contexts, EncodedPage, FragmentHead, PageBuilder, PageError, PageReader, PageRows, PageSpan,
     field,
@@ -38,14 +36,17 @@ impl Sample {
         for trace in 1..=3 {
             let first = encoded.len();
             for _ in 0..=choices.below(12) {
-                let mut span = choices.span(trace, is_nested);
-                let mut keys = BTreeSet::new();
-                // A span with a repeated key is stored as raw bytes, and so is one with an unknown field.
-                span.attributes
-                    .retain(|pair| keys.insert(pair.key.clone()) || has_raw);
-                let mut bytes = span.encode_to_vec();
-                if has_raw && choices.below(6) == 0 {
-                    bytes.extend([0xf8, 0x06, 0x05]);
+                let span = choices.span(trace, is_nested);
+                let edit = match choices.below(8) {
+                    0 => Edit::UnknownField,
+                    1 => Edit::UnknownInnerFields,
+                    2 => Edit::PaddedLengths,
+                    _ => Edit::None,
+                };
+                let mut bytes = edited(&span, edit);
+                if has_raw && choices.below(3) == 0 {
+                    // A span that has its number of dropped links twice is stored as raw bytes.
+                    bytes.extend([0x70, 0, 0x70, 0]);
                 }
                 let (resource, scope) = contexts[usize::from(choices.below(3))].clone();
                 let context = OwnedContext {
@@ -72,6 +73,11 @@ impl Sample {
             builder.push(head, &spans.collect::<Vec<_>>()).unwrap();
         }
         let page = builder.finish().unwrap().unwrap();
+        let raw = PageReader::open(&page.bytes)
+            .unwrap()
+            .head
+            .place(field::RAW);
+        assert!(has_raw || raw.is_none());
         Self {
             rows,
             encoded,

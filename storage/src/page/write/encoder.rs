@@ -19,6 +19,7 @@ use crate::page::limits::{LINEAR_PARENT_SEARCH_SPANS, MAX_SHAPE_FIELDS};
 use crate::page::search::nested::visit_nested;
 use crate::page::shapes::ShapesBuilder;
 use crate::page::values::{ValuesBuilder, index_mode, write_indexes};
+use crate::page::version::PageVersion;
 
 /// A span of the page: the position of its message in the arena, and the number of its context.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +45,8 @@ struct FieldValue {
 /// The columns of the page that is being encoded; their memory is reused for the next page.
 #[derive(Default)]
 pub(crate) struct Encoder {
+    /// The newest version that its pages may have.
+    pub(super) newest: PageVersion,
     keys: Keys,
     shapes: ShapesBuilder,
     fixed: [ValuesBuilder; FIRST_ATTRIBUTE as usize],
@@ -154,6 +157,7 @@ impl Encoder {
             arena,
             trace_id,
             number,
+            newest: self.newest,
             keys: &mut self.keys,
             row: &mut self.row,
             span_id: [0; 8],
@@ -373,6 +377,7 @@ struct RowFields<'e, 'a> {
     arena: &'a [u8],
     trace_id: &'a [u8; 16],
     number: u32,
+    newest: PageVersion,
     keys: &'e mut Keys,
     row: &'e mut Vec<FieldValue>,
     span_id: [u8; 8],
@@ -406,6 +411,7 @@ impl<'a> Fields<'a> for RowFields<'_, 'a> {
     fn value(&mut self, step: Step, value: &'a [u8]) -> Option<()> {
         match step {
             field::TRACE_ID if value != self.trace_id => return None,
+            field::UNKNOWN | field::AS_SENT if self.newest < PageVersion::RawFields => return None,
             field::SPAN_ID => self.span_id = value.try_into().ok()?,
             field::PARENT => self.parent = Some(value.try_into().ok()?),
             field::START => self.start = u64::from_le_bytes(value.try_into().ok()?),

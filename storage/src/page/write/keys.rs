@@ -5,7 +5,7 @@ use hashbrown::HashTable;
 use std::hash::BuildHasher;
 
 use crate::page::field::{FIRST_ATTRIBUTE, Step, ValueKind};
-use crate::page::limits::{MAX_ATTRIBUTE_COLUMNS, MAX_COLUMN_KEY_BYTES};
+use crate::page::limits::{MAX_ATTRIBUTE_COLUMNS, MAX_COLUMN_KEY_BYTES, MAX_KEY_COLUMNS};
 
 const NONE: u16 = u16::MAX;
 
@@ -15,11 +15,19 @@ struct Key {
     offset: usize,
     len: usize,
     hash: u64,
+    /// The first column of each type.
     columns: [u16; ValueKind::COUNT],
-    /// The last row with this key, plus one.
-    seen: u32,
     /// The key that came after this one last time: SDKs write the keys of an operation in a fixed order.
     next_key: u16,
+}
+
+#[derive(Debug)]
+struct Column {
+    key: u16,
+    kind: ValueKind,
+    last_row: u32,
+    /// The column for the next time that a span has the same key and type.
+    next: u16,
 }
 
 /// Numbers keys and columns in the order of their first occurrence.
@@ -27,8 +35,7 @@ struct Key {
 pub(crate) struct Keys {
     table: HashTable<u16>,
     keys: Vec<Key>,
-    /// Key number and type of each column.
-    columns: Vec<(u16, ValueKind)>,
+    columns: Vec<Column>,
     previous: Option<u16>,
     first: Option<u16>,
 }
@@ -51,7 +58,7 @@ impl Keys {
         &'a self,
         arena: &'a [u8],
     ) -> impl Iterator<Item = (&'a [u8], ValueKind)> {
-        self.columns.iter().map(|&(key, kind)| {
+        self.columns.iter().map(|&Column { key, kind, .. }| {
             let key = self.keys.get(usize::from(key));
             let bytes = key.and_then(|key| arena.get(key.offset..key.offset + key.len));
             (bytes.unwrap_or_default(), kind)
@@ -59,7 +66,7 @@ impl Keys {
     }
 
     /// The step of the column for an attribute of `row`, whose key is at `offset` in the arena; `None` when the span
-    /// already had the key, or when the page has no more room for columns.
+    /// has the key too often, or when the page has no more room for columns.
     #[inline]
     pub(crate) fn step(
         &mut self,
@@ -72,19 +79,30 @@ impl Keys {
         let number = self.number(arena, offset, bytes)?;
         self.remember_order(number);
         let key = self.keys.get_mut(usize::from(number))?;
-        if key.seen == row + 1 {
-            return None;
-        }
-        key.seen = row + 1;
-        let column = key.columns.get_mut(kind as usize)?;
-        if *column == NONE {
-            if self.columns.len() >= MAX_ATTRIBUTE_COLUMNS {
-                return None;
+        let new = u16::try_from(self.columns.len()).ok()?;
+        let mut link = key.columns.get_mut(kind as usize)?;
+        for _ in 0..MAX_KEY_COLUMNS {
+            let at = *link;
+            if at == NONE {
+                if usize::from(new) >= MAX_ATTRIBUTE_COLUMNS {
+                    return None;
+                }
+                *link = new;
+                self.columns.push(Column {
+                    key: number,
+                    kind,
+                    last_row: row,
+                    next: NONE,
+                });
+                return Some(FIRST_ATTRIBUTE + new);
             }
-            *column = u16::try_from(self.columns.len()).ok()?;
-            self.columns.push((number, kind));
+            let column = self.columns.get_mut(usize::from(at))?;
+            if std::mem::replace(&mut column.last_row, row) != row {
+                return Some(FIRST_ATTRIBUTE + at);
+            }
+            link = &mut column.next;
         }
-        Some(FIRST_ATTRIBUTE + *column)
+        None
     }
 
     fn remember_order(&mut self, number: u16) {
@@ -136,7 +154,6 @@ impl Keys {
             len: bytes.len(),
             hash,
             columns: [NONE; ValueKind::COUNT],
-            seen: 0,
             next_key: NONE,
         });
         Some(number)

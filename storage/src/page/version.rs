@@ -1,0 +1,31 @@
+//! The versions of the page format.
+
+use super::EncodedPage;
+use super::layout::version_of;
+
+/// A page has the lowest version that can express it, so most pages have the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[repr(u32)]
+pub enum PageVersion {
+    /// A span with an unknown or unusually encoded field keeps all its bytes. Spandrel 0.1 reads only this version.
+    RawSpans = 1,
+    /// Only that field keeps its bytes.
+    #[default]
+    RawFields = 2,
+}
+
+impl PageVersion {
+    /// Decodes the number that is stored on disk.
+    pub(super) fn from_number(number: u32) -> Option<Self> {
+        let mut all = [Self::RawSpans, Self::RawFields].into_iter();
+        all.find(|version| *version as u32 == number)
+    }
+}
+
+impl EncodedPage {
+    /// The version that a node must know to read the page.
+    #[must_use]
+    pub fn version(&self) -> PageVersion {
+        version_of(&self.bytes).unwrap_or_default()
+    }
+}
