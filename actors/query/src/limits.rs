@@ -71,6 +71,8 @@ pub const MAX_SEARCH_FRAME_BYTES: u64 = 1 << 30;
 pub const MAX_NAME_FRAME_BYTES: usize = 16 << 20;
 /// Most of these frames: each costs a read, however small it is.
 pub const MAX_NAME_FRAMES: usize = 4_096;
+/// Bytes in which a list of names remembers those that it has met: about 3,000. Further ones are only slower to add.
+pub const MAX_SEEN_NAME_BYTES: usize = 256 << 10;
 /// Journal frames in which a search looks for a rare value before it asks for candidates: 10 ms. If more may have the
 /// value, it is so common that the newest traces fill the page sooner.
 pub const MAX_NEEDLE_FRAMES: usize = 64;

@@ -12,6 +12,7 @@
 //! only when nodes compare their blocks.
 
 mod copies;
+mod digests;
 mod error;
 mod file;
 mod filter;

@@ -1,6 +1,8 @@
 //! Resources and scopes, which a block stores once under the hash of their content.
 
 use bytes::Bytes;
+use foldhash::fast::FixedState;
+use hashbrown::HashSet;
 use spandrel_model::otlp::RawContext;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -46,4 +48,16 @@ pub fn read_context(stored: &[u8]) -> Option<RawContext<'_>> {
         scope_schema_url: wire.minimal_bytes()?,
     };
     wire.is_empty().then_some(context)
+}
+
+/// The contexts, with each resource only in the first one that has it: a process has one resource and many scopes.
+pub(crate) fn distinct_parts(contexts: &[StoredContext]) -> impl Iterator<Item = RawContext<'_>> {
+    let mut seen = HashSet::with_hasher(FixedState::default());
+    contexts.iter().filter_map(move |stored| {
+        let mut context = read_context(&stored.bytes)?;
+        if !seen.insert(context.resource) {
+            context.resource = &[];
+        }
+        Some(context)
+    })
 }

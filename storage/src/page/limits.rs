@@ -36,3 +36,9 @@ pub const CARDINALITY_REGISTERS: usize = 1_024;
 /// Memory in bytes in which a scan keeps resources and scopes, and as much again for their values: some thousands of
 /// them. Any others are read again when they are needed.
 pub const MAX_CACHED_CONTEXT_BYTES: usize = 2 << 20;
+/// Most bytes of the attribute keys in a digest, and in a stored list of them: about 1,500 keys. Each page that is
+/// committed writes that list again. The keys of a page with more are read from the page itself.
+pub const MAX_KEY_LIST_BYTES: usize = 32_000;
+/// Most keys of a page whose numbers have a range of their own, of 20 bytes each, so that they fit redb's page of 4 KiB.
+/// All further keys share one range.
+pub const MAX_BOUNDED_KEYS: usize = 192;

@@ -11,6 +11,7 @@
 //! `limits` allow. So a rebuilt span always equals its original, and so does the hash that recognises duplicates.
 
 mod context;
+mod digest;
 mod error;
 mod field;
 mod layout;
@@ -41,6 +42,7 @@ pub use version::PageVersion;
 pub use write::builder::{EncodedPage, FragmentHead, PageBuilder, PageSpan, PlacedFragment};
 pub use write::cardinality::{Cardinality, KeyValues};
 
+pub(crate) use digest::{Bounds, Digest, KeyList};
 pub(crate) use search::compare::stored_value;
 pub(crate) use write::dissect::split_attribute;
 pub(crate) use write::sketch::Sketch;

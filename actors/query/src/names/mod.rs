@@ -1,5 +1,6 @@
 //! Lists services, operations, tags and values, from live traces, recent summaries, the index and pages.
 
+mod seen;
 mod set;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use spandrel_storage::index::IndexError;
 use spandrel_storage::journal::Frame;
 use spandrel_storage::page::{ValueKind, visit_texts};
 
+use self::seen::SeenNames;
 use self::set::NameSet;
 pub(crate) use self::set::merge_names;
 use super::found::NamesPart;
@@ -38,6 +40,7 @@ struct Names<'a> {
     request: &'a NamesRequest,
     settings: Arc<CompiledSettings>,
     names: NameSet<'a>,
+    seen: SeenNames,
     /// A summary or the index listed a value that may be cut. Only the pages have it whole.
     has_met_cut_value: bool,
 }
@@ -79,6 +82,7 @@ impl QueryPort {
                 request: &request,
                 settings: shared.settings.load(),
                 names: NameSet::new(&request.kind, request.limit),
+                seen: SeenNames::default(),
                 has_met_cut_value: false,
             };
             live.iter().for_each(|live| names.live(live));
@@ -116,7 +120,7 @@ impl QueryPort {
 
 impl Names<'_> {
     fn add(&mut self, name: &str, kind: Option<SpanKind>, scope: Option<&'static str>) {
-        if !name.starts_with(&self.request.prefix) {
+        if !name.starts_with(&self.request.prefix) || self.seen.repeats(name, (kind, scope)) {
             return;
         }
         let is_tag = matches!(wanted(self.request), Some((_, None)));

@@ -143,7 +143,12 @@ fn add_block(
     {
         return Ok((Vec::new(), Some(block.block_id)));
     }
-    let pages = snapshot.add(block.bucket, &scan.starts, found.as_ref())?;
+    let pages = snapshot.add(
+        block.bucket,
+        &scan.starts,
+        &scan.selections.any,
+        found.as_ref(),
+    )?;
     let now = scan.shared.storage.blocks.block(block.bucket)?;
     Ok((pages, now.map(|now| now.block_id)))
 }

@@ -22,7 +22,7 @@ use crate::block::open_files::Purpose;
 use crate::block::read::stored_page::{page_error, read_resource, remove_chunks};
 use crate::block::read::{fragments_of, stored_page};
 use crate::block::schema::{
-    CHUNKS, LOCATOR, Located, PAGES, RESOURCES, locator_key, split_locator_key,
+    BOUNDS, CHUNKS, LOCATOR, Located, PAGES, RESOURCES, locator_key, split_locator_key,
 };
 use crate::block::store::BlockStore;
 use crate::block::write::commit;
@@ -233,6 +233,7 @@ impl BlockStore {
                 }
                 let mut chunks = transaction.open_table(CHUNKS)?;
                 remove_chunks(&mut chunks, (tenant, page))?;
+                transaction.open_table(BOUNDS)?.remove((tenant, page))?;
                 if let Some(row) = transaction.open_table(PAGES)?.remove((tenant, page))? {
                     meta.spans = meta.spans.saturating_sub(u64::from(row.value().0));
                 }

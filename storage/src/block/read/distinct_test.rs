@@ -62,7 +62,11 @@ fn snapshot(store: &Arc<BlockStore>) -> (BlockSnapshot, Vec<ListedPage>) {
     let mut snapshot = BlockSnapshot::new(Arc::clone(store), tenant("a"));
     let (always, mut pages) = (UnixNanos(0)..=UnixNanos(u64::MAX), Vec::new());
     for block in store.buckets().unwrap() {
-        pages.extend(snapshot.add(block.bucket, &always, None).unwrap());
+        pages.extend(
+            snapshot
+                .add(block.bucket, &always, &Default::default(), None)
+                .unwrap(),
+        );
     }
     (snapshot, pages)
 }

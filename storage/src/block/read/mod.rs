@@ -15,7 +15,6 @@ pub(crate) mod snapshot;
 pub(crate) mod stored_page;
 pub(crate) mod usage;
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use redb::{AccessGuard, ReadableTableMetadata, StorageError};
@@ -23,6 +22,7 @@ use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::otlp::{RawValue, visit_context_scopes};
 use spandrel_model::query::Scope;
 
+use super::digests::visit_listed_keys;
 use super::error::{BlockError, KeyOrder, check_place, corrupt, panic_as_damage};
 use super::file::View;
 use super::limits::{LEAF_LOCATORS, MAX_NESTED_PAGES};
@@ -159,7 +159,8 @@ impl BlockStore {
         })
     }
 
-    /// The attribute keys of a tenant in a block, with their scopes. Corrupt pages are skipped.
+    /// The attribute keys of a tenant in a block, with their scopes. Only pages without a digest are read, and corrupt
+    /// ones are skipped.
     ///
     /// # Errors
     /// When the block cannot be read.
@@ -180,13 +181,23 @@ impl BlockStore {
                     keys.insert((key.to_owned(), scope));
                 }
             };
+            let mut unlisted = page_numbers(&view, tenant)?;
+            visit_listed_keys(&view, tenant, &mut unlisted, &mut add)?;
+            if unlisted.is_empty() {
+                return Ok(keys);
+            }
             self.visit_resources(&view, tenant, &mut |scope, key, value| {
                 value.visit_leaves(key, &mut |key, _| add(scope, key));
             })?;
             if is_in_pages(wanted) {
-                visit_pages(&view, (bucket, tenant), &mut |reader, with_nested| {
-                    reader.attribute_keys(with_nested, &mut add).map(|()| true)
-                })?;
+                visit_pages(
+                    &view,
+                    (bucket, tenant),
+                    &unlisted,
+                    &mut |reader, with_nested| {
+                        reader.attribute_keys(with_nested, &mut add).map(|()| true)
+                    },
+                )?;
             }
             Ok(keys)
         })
@@ -225,9 +236,15 @@ impl BlockStore {
                 }
             })?;
             if is_in_pages(wanted_scope) {
-                visit_pages(&view, (bucket, tenant), &mut |reader, with_nested| {
-                    reader.attribute_texts((wanted_scope, wanted), with_nested, &mut add)
-                })?;
+                let pages = page_numbers(&view, tenant)?;
+                visit_pages(
+                    &view,
+                    (bucket, tenant),
+                    &pages,
+                    &mut |reader, with_nested| {
+                        reader.attribute_texts((wanted_scope, wanted), with_nested, &mut add)
+                    },
+                )?;
             }
             Ok(values)
         })
@@ -285,19 +302,26 @@ pub(crate) fn current_location(
 
 type Chunks = redb::ReadOnlyTable<(u16, u64, u32), &'static [u8]>;
 
-/// Visits the pages of a tenant, newest first, until `visit` returns false. Its flag says whether the page is new enough
+/// The pages of a tenant, ascending.
+fn page_numbers(view: &View, tenant: u16) -> Result<Vec<u64>, BlockError> {
+    let (mut pages, mut order) = (Vec::new(), KeyOrder::of_table("list of pages"));
+    for row in view.table(PAGES)?.range((tenant, 0)..=(tenant, u64::MAX))? {
+        let (owner, page) = row?.0.value();
+        order.check(page, owner == tenant)?;
+        pages.push(page);
+    }
+    Ok(pages)
+}
+
+/// Visits some pages of a tenant, newest first, until `visit` returns false. Its flag says whether the page is new enough
 /// to read its nested attributes too. Corrupt pages are skipped.
 fn visit_pages(
     view: &View,
     (bucket, tenant): (Bucket, u16),
+    pages: &[u64],
     visit: &mut dyn FnMut(&mut PageReader<'_>, bool) -> Result<bool, PageError>,
 ) -> Result<(), BlockError> {
-    let mut order = KeyOrder::of_table("list of pages");
-    let pages = view.table(PAGES)?;
-    let pages = pages.range((tenant, 0)..=(tenant, u64::MAX))?.rev();
-    for (row, newer) in pages.zip(0..) {
-        let (owner, page) = row?.0.value();
-        order.check(Reverse(page), owner == tenant)?;
+    for (&page, newer) in pages.iter().rev().zip(0..) {
         let source = stored_page(view, tenant, page)?;
         let with_nested = newer < MAX_NESTED_PAGES;
         match PageReader::open(&source).and_then(|mut reader| visit(&mut reader, with_nested)) {

@@ -8,6 +8,7 @@ use super::matching::block_contexts;
 use super::snapshot::{ListedPage, pages_of};
 use super::stored_page;
 use super::stored_page::page_error;
+use crate::block::digests::retain_within_bounds;
 use crate::block::error::{BlockError, panic_as_damage};
 use crate::block::file::View;
 use crate::block::open_files::Purpose;
@@ -97,6 +98,7 @@ impl BlockStore {
                     && *page.starts.start() < request.to
                     && request.found.is_none_or(|found| found.contains(page.page))
             });
+            retain_within_bounds(&view, tenant, request.condition, &mut pages)?;
             let by_start = |page: &ListedPage| (page.starts.end().0, page.page, page.spans);
             let mut pages: Vec<_> = pages.iter().map(by_start).collect();
             pages.sort_unstable();

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use redb::ReadableTable;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::predicate::Predicate;
 
 use super::locations::overlaps;
 use super::matching::block_contexts;
 use super::stored_page::page_error;
 use super::{FragmentLocation, fragments_of, stored_page};
+use crate::block::digests::retain_within_bounds;
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
 use crate::block::open_files::Purpose;
@@ -70,7 +72,8 @@ impl BlockSnapshot {
         }
     }
 
-    /// Adds a block, and returns the tenant's pages that may have spans with such starts and are among those `found`.
+    /// Adds a block, and returns the tenant's pages among those `found` that may have spans with such starts which meet
+    /// a condition.
     ///
     /// # Errors
     /// When the block cannot be read; it is not added.
@@ -78,6 +81,7 @@ impl BlockSnapshot {
         &mut self,
         bucket: Bucket,
         starts: &RangeInclusive<UnixNanos>,
+        condition: &Predicate,
         found: Option<&FoundPages>,
     ) -> Result<Vec<ListedPage>, BlockError> {
         panic_as_damage(|| {
@@ -92,6 +96,7 @@ impl BlockSnapshot {
                     && starts.start() <= page.starts.end()
                     && found.is_none_or(|found| found.contains(page.page))
             });
+            retain_within_bounds(&view, tenant, condition, &mut pages)?;
             let meta = view.meta()?;
             self.blocks.insert(bucket, HeldBlock { view, meta, tenant });
             Ok(pages)

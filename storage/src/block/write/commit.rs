@@ -8,6 +8,7 @@ use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 
 use super::marks::Marks;
+use crate::block::digests::put_digest;
 use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::{CHUNK_BYTES, MAX_BLOCK_TENANTS, SUMMARY_BATCH};
 use crate::block::open_files::Opened;
@@ -331,7 +332,7 @@ pub(crate) fn only_fragments(
         .ok_or(BlockError::Invalid { part: "page" })
 }
 
-/// Writes the chunks, the directory row and the resources of a page.
+/// Writes the chunks, the directory row, the digest and the resources of a page.
 pub(crate) fn put_page(
     transaction: &WriteTransaction,
     tenant: u16,
@@ -348,6 +349,7 @@ pub(crate) fn put_page(
     transaction
         .open_table(PAGES)?
         .insert((tenant, page_id), row)?;
+    put_digest(transaction, (tenant, page_id), page)?;
     let mut resources = transaction.open_table(RESOURCES)?;
     for context in &page.contexts {
         let key = resource_key(tenant, context.hash);

@@ -11,7 +11,8 @@ use crate::block::error::{BlockError, corrupt, panic_as_damage};
 use crate::block::file::{BlockFile, View};
 use crate::block::open_files::Purpose;
 use crate::block::schema::{
-    CHUNKS, FILTER, LOCATOR, Meta, PAGES, RESOURCES, SUMMARIES, TENANTS, split_locator_key,
+    BOUNDS, CHUNKS, FILTER, KEYS, LOCATOR, Meta, PAGES, RESOURCES, SUMMARIES, TENANTS,
+    split_locator_key,
 };
 use crate::block::store::BlockStore;
 
@@ -99,6 +100,12 @@ fn copy_without(
     // A tenant that gets spans again must not get the number of another one.
     copy(view, &transaction, TENANTS, |_| true)?;
     copy(view, &transaction, PAGES, |(tenant, _)| stays(tenant))?;
+    for digests in [BOUNDS, KEYS] {
+        // Blocks of 0.1 have none.
+        if view.table(digests).is_ok() {
+            copy(view, &transaction, digests, |(tenant, _)| stays(tenant))?;
+        }
+    }
     copy(view, &transaction, CHUNKS, |(tenant, _, _)| stays(tenant))?;
     copy(view, &transaction, RESOURCES, |key| of_key(key))?;
     copy(view, &transaction, LOCATOR, |key| {

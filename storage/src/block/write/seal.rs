@@ -15,7 +15,7 @@ use crate::block::read::stored_page::{
     ReadFragment, StoredPage, page_spans, read_fragments, remove_chunks,
 };
 use crate::block::schema::{
-    CHUNKS, FILTER, LOCATOR, Located, Meta, PAGES, RESOURCES, TENANTS, locator_key,
+    BOUNDS, CHUNKS, FILTER, LOCATOR, Located, Meta, PAGES, RESOURCES, TENANTS, locator_key,
 };
 use crate::block::store::BlockStore;
 use crate::page::{EncodedPage, PageBuilder};
@@ -227,6 +227,7 @@ fn replace(
         let mut pages = transaction.open_table(PAGES)?;
         for (page, _) in old {
             remove_chunks(&mut chunks, (tenant, *page))?;
+            transaction.open_table(BOUNDS)?.remove((tenant, *page))?;
             if let Some(row) = pages.remove((tenant, *page))? {
                 latest_start = latest_start.max(UnixNanos(row.value().3));
             }

@@ -88,7 +88,7 @@ impl PageReader<'_> {
 
     /// Visits the attributes that have no column: those of spans stored as raw bytes, and of events and links if `wanted`
     /// includes them.
-    fn visit_messages(
+    pub(crate) fn visit_messages(
         &mut self,
         wanted: Scope,
         with_nested: bool,

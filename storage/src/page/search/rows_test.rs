@@ -1,11 +1,15 @@
 //! Compares pages and messages with the naive evaluator, on generated spans and predicates.
 
+use std::collections::BTreeSet;
+
 use prost::Message;
 use spandrel_model::added_keys::is_decided_by_list;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::evaluate::{Condition, MessageRows, Need, SpanRows};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::otlp::{IndexRules, visit_context_attributes};
+use spandrel_model::otlp::{
+    IndexRules, RawValue, visit_context_attributes, visit_context_scopes, visit_span_scopes,
+};
 use spandrel_model::predicate::{Answer, Check, Comparison, Predicate, Test};
 use spandrel_model::query::{Expression, Field, Scope, Spansets, Statement, Value};
 use spandrel_model::summary::SpanClass;
@@ -15,8 +19,8 @@ use super::generated::{Choices, INTRINSICS, KEYS, SCOPES, id};
 use super::naive::{Row, scalars};
 use crate::page::testing::{Edit, OwnedContext, edited};
 use crate::page::{
-    Contexts, EncodedPage, FragmentHead, PageBuilder, PageError, PageReader, PageRows, PageSpan,
-    field,
+    Bounds, Contexts, Digest, EncodedPage, FragmentHead, PageBuilder, PageError, PageReader,
+    PageRows, PageSpan, field,
 };
 use crate::values::{FrameFilter, FrameHashes, Lookup, PageValues, ValueHasher};
 
@@ -330,6 +334,47 @@ fn the_value_index_and_the_filters_of_frames_find_every_match() {
         looked_up > 200,
         "only {looked_up} matching predicates had a lookup"
     );
+}
+
+#[test]
+fn bounds_rule_out_no_page_with_a_match() {
+    let (mut excluded, mut admitted) = (0, 0);
+    with_samples(8, 150, |sample, choices| {
+        let bounds = Digest::of(&sample.page).unwrap().bounds;
+        for depth in [0, 0, 2].repeat(150) {
+            let predicate = choices.predicate(depth, Choices::test);
+            if bounds.admit(&predicate) {
+                admitted += usize::from(Bounds::can_exclude(&predicate));
+            } else {
+                assert!(!sample.meeting(&predicate).contains(&true), "{predicate}");
+                assert!(Bounds::can_exclude(&predicate), "{predicate}");
+                excluded += 1;
+            }
+        }
+    });
+    assert!(
+        excluded > 1_000 && admitted > 1_000,
+        "{excluded} {admitted}"
+    );
+}
+
+#[test]
+fn a_digest_has_the_keys_of_the_messages() {
+    with_samples(9, 30, |sample, _| {
+        let mut expected = BTreeSet::new();
+        let mut add = |scope, key: &str, value: RawValue<'_>| {
+            value.visit_leaves(key, &mut |key, _| {
+                expected.extend([(scope, key.to_owned())])
+            });
+        };
+        for (context, span) in &sample.encoded {
+            visit_context_scopes(&context.raw(), &mut add);
+            visit_span_scopes(span, &mut add);
+        }
+        let keys = Digest::of(&sample.page).unwrap().keys;
+        let keys = keys.iter().map(|(scope, key)| (scope, key.to_owned()));
+        assert_eq!(BTreeSet::from_iter(keys), expected);
+    });
 }
 
 #[test]

@@ -8,7 +8,7 @@ use spandrel_model::otlp::{RawContext, visit_context_attributes};
 
 use super::cardinality::Cardinality;
 use super::encoder::{Encoder, Row};
-use crate::page::context::{ContextHash, StoredContext, put_context, read_context};
+use crate::page::context::{ContextHash, StoredContext, distinct_parts, put_context};
 use crate::page::error::PageFull;
 use crate::page::limits::{MAX_PAGE_SPAN_BYTES, MAX_PAGE_SPANS};
 use crate::page::version::PageVersion;
@@ -209,8 +209,7 @@ impl PageBuilder {
             return Ok(None);
         };
         self.encoder.count(&self.arena, tenant, cardinality);
-        let contexts = page.contexts.iter();
-        for context in contexts.filter_map(|stored| read_context(&stored.bytes)) {
+        for context in distinct_parts(&page.contexts) {
             // The rest of a malformed resource cannot be interpreted.
             let _ = visit_context_attributes(&context, &mut |key, value| {
                 cardinality.add_attribute(tenant, key, value);
