@@ -25,6 +25,9 @@ pub const MAX_GROUP_RAW_BYTES: usize = 512 << 20;
 pub const MAX_HEAD_RAW_BYTES: usize = 8 << 20;
 /// After this many values, a column with few repetitions stops building a dictionary.
 pub const DICTIONARY_TRIAL_VALUES: usize = 256;
+/// Keys, and as many values, whose numbers the encoder remembers in front of its dictionaries; a power of two. A page has
+/// some hundred frequent ones, and at 48 bytes each they stay in the processor's cache.
+pub const RECENT_SLOTS: usize = 1_024;
 /// Fragments with at most this many spans find a span's parent by comparing all ids, which is faster than a hash
 /// table.
 pub const LINEAR_PARENT_SEARCH_SPANS: usize = 32;

@@ -42,7 +42,6 @@ pub(crate) struct ValuesBuilder {
     table: HashTable<u32>,
     entries: Vec<Entry>,
     indexes: Vec<u32>,
-    last: Option<u32>,
     without_repetition: bool,
 }
 
@@ -52,7 +51,6 @@ impl ValuesBuilder {
         self.table.clear();
         self.entries.clear();
         self.indexes.clear();
-        self.last = None;
         self.without_repetition = false;
     }
 
@@ -60,29 +58,29 @@ impl ValuesBuilder {
         self.indexes.is_empty()
     }
 
-    /// Adds the value at `offset` of the arena.
+    /// False once it has stopped looking for repeated values.
+    pub(crate) fn has_dictionary(&self) -> bool {
+        !self.without_repetition
+    }
+
+    /// Adds a value by the number of its [`entry`](Self::entry).
     #[inline]
-    pub(crate) fn push(&mut self, arena: &[u8], offset: u32, len: u32) {
+    pub(crate) fn push(&mut self, entry: u32) {
+        self.indexes.push(entry);
+    }
+
+    /// The number of the entry for the value at `offset` of the arena, which is added if necessary.
+    pub(crate) fn entry(&mut self, arena: &[u8], offset: u32, len: u32) -> u32 {
         let mut entry = Entry {
             offset,
             len,
             hash: 0,
         };
         let value = entry.of(arena);
-        if let Some(last) = self.last
-            && self
-                .entries
-                .get(last as usize)
-                .is_some_and(|entry| entry.len == len && entry.of(arena) == value)
-        {
-            self.indexes.push(last);
-            return;
-        }
         let next = u32::try_from(self.entries.len()).unwrap_or(NONE);
         if self.without_repetition {
             self.entries.push(entry);
-            self.indexes.push(next);
-            return;
+            return next;
         }
         entry.hash = value_hash(value);
         let entries = &self.entries;
@@ -91,7 +89,7 @@ impl ValuesBuilder {
                 .get(index as usize)
                 .is_some_and(|known| known.len == len && known.of(arena) == value)
         });
-        let index = match found {
+        match found {
             Some(&index) => index,
             None => {
                 self.table.insert_unique(entry.hash, next, |&index| {
@@ -101,9 +99,7 @@ impl ValuesBuilder {
                 self.stop_dictionary_without_repetition();
                 next
             }
-        };
-        self.last = Some(index);
-        self.indexes.push(index);
+        }
     }
 
     fn stop_dictionary_without_repetition(&mut self) {

@@ -12,6 +12,7 @@ use super::builder::PlacedFragment;
 use super::cardinality::Cardinality;
 use super::dissect::{Fields, dissect};
 use super::keys::Keys;
+use super::recent::{FieldValue, Recent};
 use crate::page::context::ContextHash;
 use crate::page::field::{self, FIRST_ATTRIBUTE, Step, VALUE_COLUMNS, ValueKind};
 use crate::page::layout::{Counts, GroupWriter};
@@ -35,19 +36,13 @@ pub(crate) struct Encoded {
     pub(crate) counts: Counts,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct FieldValue {
-    step: Step,
-    offset: u32,
-    len: u32,
-}
-
 /// The columns of the page that is being encoded; their memory is reused for the next page.
 #[derive(Default)]
 pub(crate) struct Encoder {
     /// The newest version that its pages may have.
     pub(super) newest: PageVersion,
     keys: Keys,
+    recent: Recent,
     shapes: ShapesBuilder,
     fixed: [ValuesBuilder; FIRST_ATTRIBUTE as usize],
     attributes: Vec<ValuesBuilder>,
@@ -135,6 +130,7 @@ impl Encoder {
 
     fn clear(&mut self) {
         self.keys.clear();
+        self.recent.clear();
         self.shapes.clear();
         self.fixed.iter_mut().for_each(ValuesBuilder::clear);
         self.attributes.iter_mut().for_each(ValuesBuilder::clear);
@@ -152,7 +148,6 @@ impl Encoder {
             .unwrap_or_default();
         self.row.clear();
         self.shape.clear();
-        self.keys.begin_row();
         let mut fields = RowFields {
             arena,
             trace_id,
@@ -197,7 +192,15 @@ impl Encoder {
                 }
             };
             if let Some(column) = column {
-                column.push(arena, value.offset, value.len);
+                let has_dictionary = column.has_dictionary();
+                let mut look_up = || Some(column.entry(arena, value.offset, value.len));
+                // Values that do not repeat would only displace others.
+                let entry = if has_dictionary {
+                    self.recent.number(arena, *value, look_up)
+                } else {
+                    look_up()
+                };
+                column.push(entry.unwrap_or_default());
             }
         }
     }
@@ -209,7 +212,8 @@ impl Encoder {
         self.times.push((raw.start, raw.end));
         self.shape.push(field::RAW);
         if let Some(column) = self.fixed.get_mut(usize::from(field::RAW)) {
-            column.push(arena, row.offset, row.len);
+            let entry = column.entry(arena, row.offset, row.len);
+            column.push(entry);
         }
     }
 
@@ -342,11 +346,12 @@ impl Encoder {
 }
 
 /// The column with the value of a step; `None` when the value is stored elsewhere or the step has none.
+#[inline]
 pub(crate) fn value_column(step: Step) -> Option<Step> {
     match step {
         field::STATUS_MESSAGE_CODE => Some(field::STATUS_MESSAGE),
-        step if VALUE_COLUMNS.contains(&step) || step >= FIRST_ATTRIBUTE => Some(step),
-        _ => None,
+        FIRST_ATTRIBUTE.. => Some(step),
+        _ => VALUE_COLUMNS.contains(&step).then_some(step),
     }
 }
 
@@ -387,21 +392,20 @@ struct RowFields<'e, 'a> {
 }
 
 impl RowFields<'_, '_> {
-    /// The offset of `value`, which is a slice of the arena.
-    fn offset(&self, value: &[u8]) -> usize {
-        value
-            .as_ptr()
-            .addr()
-            .wrapping_sub(self.arena.as_ptr().addr())
+    /// The position of `value`, which is a slice of the arena.
+    #[inline]
+    fn locate(&self, step: Step, value: &[u8]) -> Option<FieldValue> {
+        let (start, arena) = (value.as_ptr().addr(), self.arena.as_ptr().addr());
+        Some(FieldValue {
+            step,
+            offset: u32::try_from(start.wrapping_sub(arena)).ok()?,
+            len: u32::try_from(value.len()).ok()?,
+        })
     }
 
     #[inline]
     fn push(&mut self, step: Step, value: &[u8]) -> Option<()> {
-        self.row.push(FieldValue {
-            step,
-            offset: u32::try_from(self.offset(value)).ok()?,
-            len: u32::try_from(value.len()).ok()?,
-        });
+        self.row.push(self.locate(step, value)?);
         Some(())
     }
 }
@@ -421,10 +425,10 @@ impl<'a> Fields<'a> for RowFields<'_, 'a> {
         self.push(step, value)
     }
 
-    #[inline]
+    #[inline(always)]
     fn attribute(&mut self, key: &'a [u8], kind: ValueKind, value: &'a [u8]) -> Option<()> {
-        let offset = self.offset(key);
-        let step = self.keys.step(self.arena, offset, key, kind, self.number)?;
+        let key = self.locate(FIRST_ATTRIBUTE, key)?;
+        let step = self.keys.step(self.arena, key, kind, self.number)?;
         self.push(step, value)
     }
 }

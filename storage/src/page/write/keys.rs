@@ -4,6 +4,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use std::hash::BuildHasher;
 
+use super::recent::{FieldValue, Recent};
 use crate::page::field::{FIRST_ATTRIBUTE, Step, ValueKind};
 use crate::page::limits::{MAX_ATTRIBUTE_COLUMNS, MAX_COLUMN_KEY_BYTES, MAX_KEY_COLUMNS};
 
@@ -11,14 +12,10 @@ const NONE: u16 = u16::MAX;
 
 #[derive(Debug)]
 struct Key {
-    /// In the arena.
-    offset: usize,
-    len: usize,
+    name: FieldValue,
     hash: u64,
     /// The first column of each type.
     columns: [u16; ValueKind::COUNT],
-    /// The key that came after this one last time: SDKs write the keys of an operation in a fixed order.
-    next_key: u16,
 }
 
 #[derive(Debug)]
@@ -36,8 +33,7 @@ pub(crate) struct Keys {
     table: HashTable<u16>,
     keys: Vec<Key>,
     columns: Vec<Column>,
-    previous: Option<u16>,
-    first: Option<u16>,
+    recent: Recent,
 }
 
 impl Keys {
@@ -45,12 +41,7 @@ impl Keys {
         self.table.clear();
         self.keys.clear();
         self.columns.clear();
-        (self.previous, self.first) = (None, None);
-    }
-
-    /// Starts a new span.
-    pub(crate) fn begin_row(&mut self) {
-        self.previous = None;
+        self.recent.clear();
     }
 
     /// Key and type of each column, in order.
@@ -60,24 +51,25 @@ impl Keys {
     ) -> impl Iterator<Item = (&'a [u8], ValueKind)> {
         self.columns.iter().map(|&Column { key, kind, .. }| {
             let key = self.keys.get(usize::from(key));
-            let bytes = key.and_then(|key| arena.get(key.offset..key.offset + key.len));
+            let bytes = key.map(|key| key.name.of(arena));
             (bytes.unwrap_or_default(), kind)
         })
     }
 
-    /// The step of the column for an attribute of `row`, whose key is at `offset` in the arena; `None` when the span
+    /// The step of the column for an attribute of `row`, whose key is `name`; `None` when the span
     /// has the key too often, or when the page has no more room for columns.
-    #[inline]
-    pub(crate) fn step(
+    #[inline(always)]
+    pub(super) fn step(
         &mut self,
         arena: &[u8],
-        offset: usize,
-        bytes: &[u8],
+        name: FieldValue,
         kind: ValueKind,
         row: u32,
     ) -> Option<Step> {
-        let number = self.number(arena, offset, bytes)?;
-        self.remember_order(number);
+        let number = self.recent.number(arena, name, || {
+            look_up(&mut self.table, &mut self.keys, arena, name).map(u32::from)
+        });
+        let number = u16::try_from(number?).ok()?;
         let key = self.keys.get_mut(usize::from(number))?;
         let new = u16::try_from(self.columns.len()).ok()?;
         let mut link = key.columns.get_mut(kind as usize)?;
@@ -104,58 +96,34 @@ impl Keys {
         }
         None
     }
+}
 
-    fn remember_order(&mut self, number: u16) {
-        match self.previous {
-            None => self.first = Some(number),
-            Some(previous) => {
-                if let Some(key) = self.keys.get_mut(usize::from(previous)) {
-                    key.next_key = number;
-                }
-            }
-        }
-        self.previous = Some(number);
+/// The number of a key, which it gets unless it has one; `None` when it is too long or there is no room.
+fn look_up(
+    table: &mut HashTable<u16>,
+    keys: &mut Vec<Key>,
+    arena: &[u8],
+    name: FieldValue,
+) -> Option<u16> {
+    let bytes = name.of(arena);
+    if bytes.len() > MAX_COLUMN_KEY_BYTES {
+        return None;
     }
-
-    #[inline]
-    fn number(&mut self, arena: &[u8], offset: usize, bytes: &[u8]) -> Option<u16> {
-        let is = |key: &Key| {
-            key.len == bytes.len() && arena.get(key.offset..key.offset + key.len) == Some(bytes)
-        };
-        let guess = match self.previous {
-            None => self.first,
-            Some(previous) => self.keys.get(usize::from(previous)).map(|key| key.next_key),
-        };
-        if let Some(guess) = guess
-            && self.keys.get(usize::from(guess)).is_some_and(is)
-        {
-            return Some(guess);
-        }
-        if bytes.len() > MAX_COLUMN_KEY_BYTES {
-            return None;
-        }
-        let hash = FixedState::default().hash_one(bytes);
-        let keys = &self.keys;
-        let found = self.table.find(hash, |&number| {
-            keys.get(usize::from(number)).is_some_and(is)
-        });
-        if let Some(&number) = found {
-            return Some(number);
-        }
-        if keys.len() >= MAX_ATTRIBUTE_COLUMNS {
-            return None;
-        }
-        let number = u16::try_from(keys.len()).ok()?;
-        self.table.insert_unique(hash, number, |&number| {
-            keys.get(usize::from(number)).map_or(0, |key| key.hash)
-        });
-        self.keys.push(Key {
-            offset,
-            len: bytes.len(),
-            hash,
-            columns: [NONE; ValueKind::COUNT],
-            next_key: NONE,
-        });
-        Some(number)
+    let hash = FixedState::default().hash_one(bytes);
+    let known = |number: &u16| keys.get(usize::from(*number));
+    let is = |number: &u16| known(number).is_some_and(|key| key.name.of(arena) == bytes);
+    if let Some(&number) = table.find(hash, is) {
+        return Some(number);
     }
+    if keys.len() >= MAX_ATTRIBUTE_COLUMNS {
+        return None;
+    }
+    let number = u16::try_from(keys.len()).ok()?;
+    table.insert_unique(hash, number, |one| known(one).map_or(0, |key| key.hash));
+    keys.push(Key {
+        name,
+        hash,
+        columns: [NONE; ValueKind::COUNT],
+    });
+    Some(number)
 }

@@ -5,4 +5,5 @@ pub(crate) mod cardinality;
 pub(crate) mod dissect;
 pub(crate) mod encoder;
 pub(crate) mod keys;
+mod recent;
 pub(crate) mod sketch;
