@@ -100,9 +100,10 @@ impl<'a> Difference<'a> {
     /// Whether the difference is large and unlikely to be chance, by the test of two proportions.
     fn is_clear(&self, [selected, others]: [f64; 2]) -> bool {
         let pooled = (self.selected * selected + self.others * others) / (selected + others);
-        let variance = pooled * (1.0 - pooled) * (selected.recip() + others.recip());
-        let least =
-            (LEAST_ERRORS * variance.max(0.0).sqrt()).clamp(MIN_DIFFERENCE, PLAIN_DIFFERENCE);
+        let step = selected.recip() + others.recip();
+        let error = (pooled * (1.0 - pooled) * step).max(0.0).sqrt();
+        // Without Yates's correction, an address that two of nine failed traces happen to share would pass.
+        let least = (LEAST_ERRORS * error + step / 2.0).clamp(MIN_DIFFERENCE, PLAIN_DIFFERENCE);
         self.traces.len() > 1 && self.selected - self.others > least
     }
 
