@@ -121,8 +121,6 @@ pub const DEFAULT_LOOKBACK_NANOS: u64 = 3_600 * 1_000_000_000;
 pub const MAX_QUERY_STRING_BYTES: usize = 16 << 10;
 /// Most parameters of a query string.
 pub const MAX_PARAMETERS: usize = 128;
-/// Traces that one step of a search for the slowest ones reads at least: each step costs a question to every node.
-pub const SLOWEST_STEP_TRACES: usize = 100;
 /// Most values of a parameter that may be repeated, and most conditions of a typed text.
 pub const MAX_CONDITIONS: usize = 32;
 /// Longest text of one condition in bytes.

@@ -13,7 +13,7 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::predicate::Test;
-use spandrel_model::search::SearchFilter;
+use spandrel_model::search::{SearchFilter, SearchOrder};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::splitmix::mix;
 use spandrel_model::summary::{AttributeText, SpanClass, SummaryDecision, TraceSummary};
@@ -154,6 +154,7 @@ fn searching(criterion: &mut Criterion) {
             tenant: &TenantId::default(),
             plan: &SearchPlan::new(&filter),
             shards: None,
+            order: SearchOrder::Newest,
             cursor: None,
             limit: 20,
         };

@@ -12,7 +12,7 @@ use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::otlp::scan_request;
 use spandrel_model::policy::{Limiters, PolicySet};
 use spandrel_model::routing::ShardRouter;
-use spandrel_model::search::SearchFilter;
+use spandrel_model::search::{SearchFilter, SearchOrder};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
@@ -274,6 +274,7 @@ pub(crate) fn search_of(filter: &SearchFilter, limits: HitLimits) -> ShardSearch
     ShardSearch {
         tenant: TenantId::default(),
         plan: Arc::new(SearchPlan::new(filter)),
+        order: SearchOrder::Newest,
         cursor: None,
         limits,
         include_dropped: false,

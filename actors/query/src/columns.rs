@@ -1,14 +1,17 @@
 //! Finds traces by a scan of page columns, for attributes that are not indexed. Pages with the newest spans come first,
 //! and only as many are read as a page of results needs.
+//!
+//! That is too many for a common value. One long trace makes a page look newer than its other traces are, so a scan reads
+//! all pages of as many seconds, and the summary of each match. So at the first page with many matches the index takes
+//! over for some rounds: it names the first traces in the order, and [`sift`] reads only their pages.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{ShardId, TraceId, UnixNanos};
 use spandrel_model::predicate::{Answer, Predicate};
-use spandrel_model::search::Cursor;
+use spandrel_model::search::{Cursor, SearchOrder};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Shared;
 use spandrel_storage::block::{BlockError, BlockInfo, BlockScan, FoundFragment, ScanRequest};
@@ -16,11 +19,11 @@ use spandrel_storage::values::{Lookup, ValueHasher};
 use tokio::time::Instant;
 
 use super::planned::PlannedSearch;
-use super::sources::{
-    Batch, Candidate, Key, Origin, Scanned, after, blocks_in_range, judge_summary, key,
-};
+use super::sources::{Batch, Candidate, Origin, Scanned, blocks_in_range, judge_summary};
 use super::verify::Inspected;
 use super::{block_error, stored_fragments};
+use crate::limits::{COMMON_PAGE_TRACES, INDEX_LED_ROUNDS};
+use crate::port::fragments_of_all;
 
 /// A running scan.
 ///
@@ -42,6 +45,11 @@ pub(super) struct ColumnScan {
     predicate: Predicate,
     /// The hashes that the value index looks up.
     hashes: Lookup,
+    order: SearchOrder,
+    /// The rounds that the index has left; `None` before it takes over.
+    index_rounds: Option<u32>,
+    /// The matches of the page at which it took over. They become candidates if the scan continues.
+    deferred: Vec<FoundFragment>,
 }
 
 impl ColumnScan {
@@ -70,10 +78,14 @@ impl ColumnScan {
             seen: BTreeSet::new(),
             shards,
             candidates: Vec::new(),
+            order: request.order,
+            index_rounds: None,
+            deferred: Vec::new(),
         }
     }
 
-    /// The next `limit` candidates. Returns false if the time ended before they were found.
+    /// The next `limit` candidates. Returns false if the time ended before they were found, and `None` if the index
+    /// must find the candidates of this round.
     pub(super) fn next(
         &mut self,
         shared: &Shared,
@@ -82,10 +94,21 @@ impl ColumnScan {
         limit: usize,
         deadline: Instant,
         inspected: &mut Inspected,
-    ) -> Result<(Batch, bool), PortError> {
+    ) -> Result<Option<(Batch, bool)>, PortError> {
+        if let Some(left @ 1..) = &mut self.index_rounds {
+            *left -= 1;
+            return Ok(None);
+        }
+        let deferred = std::mem::take(&mut self.deferred);
+        self.add(shared, request, deferred, inspected)?;
         let mut in_time = true;
         while in_time && self.ready(cursor) <= limit && self.bound().is_some() {
-            self.page(shared, request, inspected)?;
+            let found = self.page(shared, request, inspected)?;
+            if found.len() >= COMMON_PAGE_TRACES && self.index_rounds.is_none() {
+                (self.index_rounds, self.deferred) = (Some(INDEX_LED_ROUNDS - 1), found);
+                return Ok(None);
+            }
+            self.add(shared, request, found, inspected)?;
             in_time = Instant::now() < deadline;
         }
         let bound = self.bound();
@@ -93,7 +116,7 @@ impl ColumnScan {
         let rest = rest.filter(|candidate| is_ready(candidate, cursor, bound));
         let mut batch = Batch::of(rest.cloned().collect(), limit);
         batch.bound = batch.bound.or(bound);
-        Ok((batch, in_time || bound.is_none()))
+        Ok(Some((batch, in_time || bound.is_none())))
     }
 
     pub(super) fn scanned(&self) -> &Scanned {
@@ -101,15 +124,18 @@ impl ColumnScan {
     }
 
     /// Traces that are not found yet come after this key; `None` if all were found.
-    fn bound(&self) -> Option<Key> {
+    fn bound(&self) -> Option<Cursor> {
         let in_block = self.block.as_ref().and_then(BlockScan::next_start);
         let later = self.blocks.iter().map(|block| block.max_start);
         let latest = in_block.into_iter().chain(later).max()?;
-        Some((Reverse(latest), TraceId([0; 16])))
+        Some(self.order.before(latest))
     }
 
     fn ready(&self, cursor: Option<Cursor>) -> usize {
         let bound = self.bound();
+        if bound == Some(Cursor::FIRST) {
+            return 0;
+        }
         let ready = self.candidates.iter();
         ready
             .filter(|candidate| is_ready(candidate, cursor, bound))
@@ -117,12 +143,12 @@ impl ColumnScan {
     }
 
     /// Scans the next page, and opens the next block when the current one is finished.
-    fn page(
+    pub(super) fn page(
         &mut self,
         shared: &Shared,
         request: &PlannedSearch,
         inspected: &mut Inspected,
-    ) -> Result<(), PortError> {
+    ) -> Result<Vec<FoundFragment>, PortError> {
         if self
             .block
             .as_ref()
@@ -134,15 +160,13 @@ impl ColumnScan {
             };
         }
         let Some(block) = &mut self.block else {
-            return Ok(());
+            return Ok(Vec::new());
         };
-        if let Some(page) = block.next_page().map_err(block_error)? {
-            inspected.spans += page.spans;
-            inspected.bytes += page.bytes;
-            inspected.unreadable.add_anywhere(page.corrupt.into());
-            self.add(shared, request, page.found, inspected)?;
-        }
-        Ok(())
+        let page = block.next_page().map_err(block_error)?.unwrap_or_default();
+        inspected.spans += page.spans;
+        inspected.bytes += page.bytes;
+        inspected.unreadable.add_anywhere(page.corrupt.into());
+        Ok(page.found)
     }
 
     fn open(
@@ -227,18 +251,49 @@ pub(super) fn stored_candidates(
             summary => summary.map_err(block_error)?,
         };
         let summary = summary.filter(|one| judge_summary(one, &request.plan) != Answer::No);
-        candidates.extend(summary.map(|summary| Candidate {
-            key: key(summary.start, summary.trace_id),
-            origin: Origin::Stored {
-                shard: summary.shard,
-                fragment: summary.fragment,
-            },
-            exact: false,
-        }));
+        candidates.extend(summary.map(|summary| Candidate::stored(&summary, request)));
     }
     Ok(candidates)
 }
 
-fn is_ready(candidate: &Candidate, cursor: Option<Cursor>, bound: Option<Key>) -> bool {
-    after(cursor, candidate.key) && bound.is_none_or(|bound| candidate.key < bound)
+/// Removes the stored candidates that have no span which meets the condition. It opens each of their pages once, and reads
+/// no summary. Candidates that cannot be read stay, so that their verification reports the damage.
+pub(super) fn sift(
+    shared: &Shared,
+    request: &PlannedSearch,
+    candidates: &mut Vec<Candidate>,
+    inspected: &mut Inspected,
+) {
+    let Some(condition) = request.plan.span() else {
+        return;
+    };
+    let in_block = |one: &Candidate| match &one.origin {
+        _ if one.exact => None,
+        Origin::Stored { shard, .. } => Some((*shard, one.key.trace_id)),
+        Origin::Recent(summary) => Some((summary.shard, summary.trace_id)),
+        Origin::Live(_) | Origin::Unverified(_) => None,
+    };
+    let traces = Vec::from_iter(candidates.iter().filter_map(in_block));
+    let fragments = fragments_of_all(shared, &request.tenant, &traces)
+        .unwrap_or_default()
+        .concat();
+    let Ok(matched) = shared
+        .storage
+        .blocks
+        .matching_spans(&fragments, condition, 1)
+    else {
+        return;
+    };
+    let mut ruled_out = BTreeSet::from_iter(fragments.iter().map(|one| one.trace_id));
+    for (fragment, spans) in fragments.iter().zip(matched) {
+        inspected.spans += u64::from(fragment.rows);
+        if spans.is_none_or(|spans| !spans.is_empty()) {
+            ruled_out.remove(&fragment.trace_id);
+        }
+    }
+    candidates.retain(|one| in_block(one).is_none_or(|(_, id)| !ruled_out.contains(&id)));
+}
+
+fn is_ready(candidate: &Candidate, cursor: Option<Cursor>, bound: Option<Cursor>) -> bool {
+    candidate.key.is_after(cursor) && bound.is_none_or(|bound| candidate.key < bound)
 }

@@ -1,7 +1,6 @@
 //! Finds dropped traces by their verdicts in the journal, which a search reads once, newest first. Traces that a shard
 //! holds again because of late spans come from the shard.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -19,13 +18,14 @@ use tokio::time::Instant;
 use super::live::Stop;
 use super::planned::PlannedSearch;
 use super::reader::{TraceParts, distinct_spans};
-use super::sources::{Batch, Candidate, Key, Origin, after, key};
+use super::sources::{Batch, Candidate, Origin};
 use super::verify::Inspected;
 use super::{storage_error, stored_fragments};
 use crate::limits::{MAX_DROPPED_PLACES, MAX_SEARCH_FRAME_BYTES};
 
-/// The key before all others.
-const FIRST: Key = (Reverse(UnixNanos(u64::MAX)), TraceId([0; 16]));
+/// The reason why the shards of [`recently_joined`] are missing.
+pub(super) const RECENTLY_JOINED: &str = "it got its replicas recently, and dropped traces are not copied: \
+     those from before are left out until the recovery window has passed";
 
 /// The state at the start of a round of the shards whose dropped traces are searched. The journal is read as of that
 /// moment, so that a trace that is decided meanwhile is found in either the shard or the journal.
@@ -44,7 +44,7 @@ impl DroppedView {
     }
 }
 
-/// A drop, which has its position in the order from the start of its trace.
+/// A drop, which has its position in the order from the times in its verdict.
 #[derive(Debug, Clone, Copy)]
 struct FoundDrop {
     shard: ShardId,
@@ -60,7 +60,7 @@ struct FoundDrop {
 /// cursor, except, if `is_cut`, those after the last place.
 #[derive(Debug, Default)]
 pub(super) struct DroppedScan {
-    places: BTreeMap<Key, FoundDrop>,
+    places: BTreeMap<Cursor, FoundDrop>,
     /// Places after the last one were discarded.
     is_cut: bool,
     /// The newest frame that was read.
@@ -99,7 +99,7 @@ impl DroppedScan {
         inspected: &mut Inspected,
     ) -> Result<(Batch, bool), PortError> {
         let cursor = round.cursor;
-        self.places.retain(|place, _| after(cursor, *place));
+        self.places.retain(|place, _| place.is_after(cursor));
         if !self.has_walked || (self.is_cut && self.places.is_empty()) {
             self.is_cut = false;
             self.walk_back(round, inspected)?;
@@ -111,7 +111,7 @@ impl DroppedScan {
         let mut stale = Vec::new();
         let last = self.places.keys().next_back().copied();
         let mut bound = last.filter(|_| self.is_cut);
-        let mut passed = cursor.map_or(FIRST, |cursor| key(cursor.start, cursor.trace_id));
+        let mut passed = cursor.unwrap_or(Cursor::FIRST);
         for (place, found) in &self.places {
             in_time = Instant::now() < round.deadline;
             if candidates.len() >= round.limit || !in_time {
@@ -120,7 +120,7 @@ impl DroppedScan {
             }
             passed = *place;
             let is_in_effect = round.view.in_effect.get(&found.shard) >= Some(&found.lsn);
-            if !is_in_effect || round.view.held.contains(&place.1) {
+            if !is_in_effect || round.view.held.contains(&place.trace_id) {
                 continue;
             }
             match current_drop(round, *place, found, inspected)? {
@@ -229,12 +229,16 @@ impl DroppedScan {
 
     fn add(&mut self, round: &DroppedRound<'_>, verdict: &VerdictRecord, place: FoundDrop) {
         let plan = &round.request.plan;
-        let at = key(verdict.start, verdict.trace_id);
+        let at = round.request.order.place(
+            verdict.trace_id,
+            verdict.start,
+            verdict.end.since(verdict.start),
+        );
         if verdict.verdict != Verdict::Drop
             || verdict.tenant != round.request.tenant
             || !plan.admits(verdict.start, (verdict.start, verdict.end))
             || !plan.admits_id(verdict.trace_id)
-            || !after(round.cursor, at)
+            || !at.is_after(round.cursor)
         {
             return;
         }
@@ -256,12 +260,12 @@ impl DroppedScan {
 /// kept after all and is in a block.
 fn current_drop(
     round: &DroppedRound<'_>,
-    place: Key,
+    place: Cursor,
     found: &FoundDrop,
     inspected: &mut Inspected,
 ) -> Result<Option<UnverifiedTrace>, PortError> {
     let (shared, tenant) = (round.shared, &round.request.tenant);
-    let (shard, trace_id) = (found.shard, place.1);
+    let (shard, trace_id) = (found.shard, place.trace_id);
     let in_effect = round.view.in_effect.get(&shard).copied();
     let in_effect = in_effect.unwrap_or_default();
     let newest = match shared
@@ -308,16 +312,25 @@ fn current_drop(
         }
     }
     Ok(Some(UnverifiedTrace {
-        trace_id,
+        whole: is_whole,
+        ..dropped_trace(shared, &record)
+    }))
+}
+
+/// The trace of a drop. The journal may lack some of its records.
+pub(super) fn dropped_trace(shared: &Shared, record: &VerdictRecord) -> UnverifiedTrace {
+    UnverifiedTrace {
+        trace_id: record.trace_id,
         start: record.start,
+        extent: (record.start, record.end),
         state: TraceState::Dropped,
         sampling: Sampling {
-            policy: shared.settings.policy_name(&record),
+            policy: shared.settings.policy_name(record),
             probability: record.probability,
         },
         references: record.references.to_vec(),
-        whole: is_whole,
-    }))
+        whole: false,
+    }
 }
 
 /// The shards of `live` whose dropped traces node `me` may lack, because it did not hold the shard during the whole

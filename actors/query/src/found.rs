@@ -1,7 +1,7 @@
 //! The results of queries on one node.
 
 use spandrel_model::ids::NodeId;
-use spandrel_model::search::{Cursor, MissingPart, NamesAnswer, SearchAnswer, SearchFilter};
+use spandrel_model::search::{Cursor, MissingPart, NamesAnswer, SearchAnswer, SearchRequest};
 
 /// One node's page of a search.
 #[derive(Debug)]
@@ -34,11 +34,12 @@ pub(crate) struct NamesPart {
 /// The part of a search's range that comes after `last`. That may be before the range, if traces may overlap it.
 pub(crate) fn unread_part(
     node: NodeId,
-    filter: &SearchFilter,
+    request: &SearchRequest,
     last: Option<Cursor>,
     reason: String,
 ) -> MissingPart {
-    let to = last.map_or(filter.to, |last| last.start.max(filter.from).plus(1));
+    let (filter, latest) = (&request.filter, request.order.latest_start(last));
+    let to = latest.max(filter.from).plus(1).min(filter.to);
     MissingPart {
         node,
         shards: Vec::new(),

@@ -28,6 +28,18 @@ pub const MAX_SHARD_CANDIDATES: usize = 512;
 /// Candidates that a search verifies together: enough that one page of a block serves several, few enough that the
 /// deadline is checked every few milliseconds.
 pub const SEARCH_GROUP: usize = 64;
+/// Matching traces in one page from which on a value is common: one in sixty of a full page.
+pub const COMMON_PAGE_TRACES: usize = 8;
+/// Rounds in which the index finds the candidates for a common value: they cover 85 times the traces of the first one.
+/// If the page is not full by then, the value is not common everywhere, and the scan continues.
+pub const INDEX_LED_ROUNDS: u32 = 4;
+/// Most candidates that a round takes from the index: about 2 MB with their locations.
+pub const MAX_STORED_CANDIDATES: usize = 8_192;
+/// Most parts that the value run of an archive may name for a search in the order of durations to read them all. With
+/// more, it reads the parts with the longest traces first.
+pub const FEW_NAMED_PARTS: usize = 8;
+/// Traces that a step of a search for the slowest ones reads at least from a node of version 0.1: each costs a question.
+pub const SLOWEST_STEP_TRACES: usize = 100;
 /// Deepest nesting of a condition in a question of version 0.1; prost stops at about 50.
 pub const MAX_PREDICATE_DEPTH: usize = 32;
 /// Parts of such a condition: each is evaluated on every span.

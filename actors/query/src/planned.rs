@@ -4,8 +4,9 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use spandrel_model::evaluate::TraceQuery;
-use spandrel_model::search::SearchRequest;
+use spandrel_model::search::{Cursor, SearchRequest};
 use spandrel_model::search_plan::SearchPlan;
+use spandrel_model::summary::TraceSummary;
 
 /// A request with its plan.
 pub(super) struct PlannedSearch {
@@ -21,6 +22,12 @@ impl PlannedSearch {
             request,
             query: OnceLock::new(),
         }
+    }
+
+    /// The place of a trace by its summary.
+    pub(super) fn place(&self, summary: &TraceSummary) -> Cursor {
+        self.order
+            .place(summary.trace_id, summary.start, summary.duration_nanos())
     }
 
     /// The query for whole traces, which many searches never need.

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use ractor::ActorRef;
 use spandrel_assembler::Depth;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{ShardId, TenantId, TraceId};
+use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::policy::fraction;
 use spandrel_model::ports::DecisionView;
-use spandrel_model::summary::SummaryDecision;
+use spandrel_model::summary::{SummaryDecision, TraceSummary};
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
@@ -109,6 +109,40 @@ pub(crate) fn stored_fragments(
     let oldest = shared.hidden_before(tenant);
     let blocks = &shared.storage.blocks;
     blocks.fragments_since(oldest, tenant, shard, trace_id)
+}
+
+/// [`stored_fragments`] for many traces. It is several times as fast, but may not notice a damaged locator.
+pub(crate) fn fragments_of_all(
+    shared: &Shared,
+    tenant: &TenantId,
+    traces: &[(ShardId, TraceId)],
+) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
+    let (oldest, any_start) = (
+        shared.hidden_before(tenant),
+        UnixNanos(0)..=UnixNanos(u64::MAX),
+    );
+    shared
+        .storage
+        .blocks
+        .fragments_of_all(oldest, tenant, traces, &any_start)
+}
+
+/// The newest summary of each trace in the blocks; `None` for one that has none that can be read.
+pub(crate) fn stored_summaries(
+    shared: &Shared,
+    tenant: &TenantId,
+    traces: impl Iterator<Item = TraceId>,
+) -> Vec<Option<TraceSummary>> {
+    let traces = Vec::from_iter(traces.map(|id| (shared.storage.shard(tenant, id), id)));
+    let Ok(fragments) = fragments_of_all(shared, tenant, &traces) else {
+        return vec![None; traces.len()];
+    };
+    let summaries = shared
+        .storage
+        .blocks
+        .newest_summaries(&fragments)
+        .into_iter();
+    summaries.map(Result::unwrap_or_default).collect()
 }
 
 /// Converts a block error. Another node may have damaged data intact, and a failed read may succeed later.

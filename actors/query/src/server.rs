@@ -230,8 +230,9 @@ impl QueryServer {
     ) -> Result<Answer, PortError> {
         self.check_in_sync(sender, &part).await?;
         request.timeout_ms = left_ms(deadline);
+        let order = request.order;
         let found = self.local.find(request, &part).await?;
-        Ok(Answer::Search(encode_search(found)))
+        Ok(Answer::Search(encode_search(found, order)))
     }
 
     async fn series(

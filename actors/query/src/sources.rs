@@ -10,19 +10,16 @@ use spandrel_assembler::{MemoryHit, MemoryHits, UnverifiedTrace};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::predicate::Answer;
-use spandrel_model::search::{Cursor, FoundTrace};
+use spandrel_model::search::{Cursor, FoundTrace, SearchOrder};
 use spandrel_model::search_plan::{KnownTrace, SearchPlan};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::Shared;
 use spandrel_storage::block::{BlockError, BlockInfo};
-use spandrel_storage::index::{IndexError, IndexQuery};
+use spandrel_storage::index::{IndexError, IndexHit, IndexQuery};
 
 use super::planned::PlannedSearch;
 use super::{block_error, storage_error};
-
-/// The total order of results: newest start first, then trace id.
-pub(super) type Key = (Reverse<UnixNanos>, TraceId);
 
 /// Summaries that are read from a block at a time if the index is behind.
 const SUMMARY_CHUNK: usize = 5_000;
@@ -30,7 +27,7 @@ const SUMMARY_CHUNK: usize = 5_000;
 /// A trace that may be a result.
 #[derive(Debug, Clone)]
 pub(super) struct Candidate {
-    pub(super) key: Key,
+    pub(super) key: Cursor,
     pub(super) origin: Origin,
     /// The trace meets the conditions. If false, its spans must be read.
     pub(super) exact: bool,
@@ -59,12 +56,38 @@ impl Origin {
     }
 }
 
-pub(super) fn key(start: UnixNanos, trace_id: TraceId) -> Key {
-    (Reverse(start), trace_id)
-}
+impl Candidate {
+    /// A trace of the journal whose spans must be read.
+    pub(super) fn unverified(trace: UnverifiedTrace, order: SearchOrder) -> Self {
+        Self {
+            key: trace.place(order),
+            origin: Origin::Unverified(trace),
+            exact: false,
+        }
+    }
 
-pub(super) fn after(cursor: Option<Cursor>, candidate: Key) -> bool {
-    cursor.is_none_or(|cursor| candidate > key(cursor.start, cursor.trace_id))
+    /// A trace in a block that may match by its summary.
+    pub(super) fn stored(summary: &TraceSummary, request: &PlannedSearch) -> Self {
+        Self {
+            key: request.place(summary),
+            origin: Origin::Stored {
+                shard: summary.shard,
+                fragment: summary.fragment,
+            },
+            exact: false,
+        }
+    }
+
+    pub(super) fn indexed(hit: &IndexHit, order: SearchOrder) -> Self {
+        Self {
+            key: hit.place(order),
+            origin: Origin::Stored {
+                shard: hit.shard,
+                fragment: hit.fragment,
+            },
+            exact: hit.exact,
+        }
+    }
 }
 
 /// The request of one round to the stores.
@@ -91,7 +114,7 @@ pub(super) struct Batch {
     /// In the total order.
     pub(super) candidates: Vec<Candidate>,
     /// All other candidates of the source come after this one; `None` if it has no others.
-    pub(super) bound: Option<Key>,
+    pub(super) bound: Option<Cursor>,
 }
 
 impl Batch {
@@ -112,18 +135,14 @@ impl Batch {
     }
 
     /// The candidates of a shard.
-    pub(super) fn live(found: MemoryHits) -> Self {
+    pub(super) fn live(found: MemoryHits, order: SearchOrder) -> Self {
         let candidates = found.hits.into_iter().map(|hit| match hit {
             MemoryHit::Meets(found, trace) => Candidate {
-                key: key(found.start, found.trace_id),
+                key: order.place_of(&found),
                 origin: Origin::Live(Box::new((*found, trace))),
                 exact: true,
             },
-            MemoryHit::Unverified(trace) => Candidate {
-                key: key(trace.start, trace.trace_id),
-                origin: Origin::Unverified(trace),
-                exact: false,
-            },
+            MemoryHit::Unverified(trace) => Candidate::unverified(trace, order),
         });
         let candidates: Vec<Candidate> = candidates.collect();
         let last = candidates.last().map(|candidate| candidate.key);
@@ -263,8 +282,8 @@ pub(super) fn recent(shared: &Shared, wanted: &Wanted<'_>) -> Result<(Batch, u64
     };
     let unreadable = visit_unindexed(shared, wanted.blocks, &mut offer)?;
     let candidates = newest.into_values().filter_map(|(_, summary)| {
-        let key = key(summary.start, summary.trace_id);
-        if !after(wanted.cursor, key) {
+        let key = request.place(&summary);
+        if !key.is_after(wanted.cursor) {
             return None;
         }
         let answer = judge_summary(&summary, plan);
@@ -325,17 +344,22 @@ pub(super) fn index(shared: &Shared, wanted: &Wanted<'_>) -> Result<Option<Batch
         ..SearchPlan::clone(&request.plan)
     });
     for (block, plan) in index_lookups(wanted, before_range.as_ref()) {
-        let enough = candidates.len() > limit
-            && candidates
-                .get(limit)
-                .is_some_and(|last| last.key.0.0 > block.max_start);
-        if enough {
+        let last = candidates.get(limit).map(|last| last.key);
+        if last.is_some_and(|last| last < request.order.before(block.max_start)) {
             break;
         }
+        // Most segments have no trace that is as slow as those of a full page.
+        let slower = last
+            .filter(|_| request.order == SearchOrder::Slowest)
+            .map(|last| SearchPlan {
+                min_duration: Some(last.rank),
+                ..plan.clone()
+            });
         let query = IndexQuery {
             tenant: &request.tenant,
-            plan,
+            plan: slower.as_ref().unwrap_or(plan),
             shards,
+            order: request.order,
             cursor,
             limit: limit + 1,
         };
@@ -347,15 +371,10 @@ pub(super) fn index(shared: &Shared, wanted: &Wanted<'_>) -> Result<Option<Batch
             Err(IndexError::Corrupt { .. }) => return Ok(None),
             answer => answer.map_err(storage_error)?,
         };
-        candidates.extend(answer.hits.into_iter().map(|hit| Candidate {
-            key: key(hit.start, hit.trace_id),
-            origin: Origin::Stored {
-                shard: hit.shard,
-                fragment: hit.fragment,
-            },
-            exact: hit.exact,
-        }));
+        let hits = answer.hits.iter();
+        candidates.extend(hits.map(|hit| Candidate::indexed(hit, request.order)));
         candidates.sort_by_key(|candidate| candidate.key);
+        candidates.truncate(limit + 1);
     }
     Ok(Some(Batch::of(candidates, limit)))
 }

@@ -8,10 +8,10 @@ use spandrel_assembler::{ResultFacts, Sampling, UnverifiedTrace};
 use spandrel_model::amount::counted;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{ShardId, SpanId, TraceId};
+use spandrel_model::ids::{NodeId, ShardId, SpanId, TraceId};
 use spandrel_model::limits::MAX_MATCHED_SPANS;
 use spandrel_model::predicate::{Answer, Predicate, Test};
-use spandrel_model::search::{FoundTrace, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, MissingPart, TraceState};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::TraceSummary;
@@ -22,8 +22,10 @@ use spandrel_storage::block::{BlockError, FragmentLocation};
 use super::planned::PlannedSearch;
 use super::reader::TraceParts;
 use super::search::evaluation::{Facts, Pending};
-use super::sources::{Candidate, Key, Origin, judge_summary, key};
+use super::sources::{Candidate, Origin, judge_summary};
 use super::{block_error, stored_fragments};
+use crate::found::unread_part;
+use crate::whole::WholeReader;
 
 /// The amount of data that a search has read.
 #[derive(Debug, Default)]
@@ -32,6 +34,8 @@ pub(super) struct Inspected {
     pub(super) bytes: u64,
     /// Raw bytes of the journal frames among it.
     pub(super) frame_bytes: u64,
+    /// Candidates that were evaluated on all their spans.
+    pub(super) evaluated: usize,
     pub(super) unreadable: Unreadable,
     /// Traces whose spans were needed but did not fit into memory.
     pub(super) too_large: Vec<TraceId>,
@@ -71,6 +75,26 @@ impl Unreadable {
         self.anywhere |= count > 0;
     }
 
+    /// The part of a search's range after `last` that may lack traces; `None` if everything could be read.
+    pub(super) fn damage(
+        &self,
+        node: NodeId,
+        request: &PlannedSearch,
+        last: Option<Cursor>,
+    ) -> Option<MissingPart> {
+        (self.count > 0).then(|| {
+            let parts = counted(
+                self.count,
+                "record, fragment or page",
+                "records, fragments or pages",
+            );
+            MissingPart {
+                shards: self.shards(),
+                ..unread_part(node, request, last, format!("{parts} cannot be read"))
+            }
+        })
+    }
+
     /// The shards that may lack data; empty if that may be any.
     pub(super) fn shards(&self) -> Vec<ShardId> {
         if self.anywhere {
@@ -97,7 +121,7 @@ impl Prepared {
         let (answer, summary) = (judge_summary(&summary, &request.plan), Arc::new(summary));
         (answer != Answer::No).then(|| Self {
             candidate: Candidate {
-                key: key(summary.start, summary.trace_id),
+                key: request.place(&summary),
                 origin: Origin::Recent(Arc::clone(&summary)),
                 exact: answer == Answer::Yes,
             },
@@ -138,17 +162,55 @@ pub(super) enum Checked {
     Pending(Box<Pending>),
 }
 
-/// Checks some candidates as far as that is possible without reading whole traces.
-pub(super) fn check(
-    shared: &Shared,
-    request: &PlannedSearch,
-    group: Vec<Candidate>,
-    inspected: &mut Inspected,
-) -> Result<Vec<(Key, Checked)>, PortError> {
-    let prepared = prepare(shared, request, group, inspected)?.into_iter();
-    Ok(prepared
-        .map(|one| (one.candidate.key, check_one(shared, request, one)))
-        .collect())
+/// Candidates that are verified together.
+pub(super) struct Verification<'a> {
+    shared: &'a Shared,
+    request: &'a PlannedSearch,
+    checked: VecDeque<(Cursor, Checked)>,
+    reader: WholeReader,
+}
+
+impl<'a> Verification<'a> {
+    /// Checks some candidates as far as that is possible without reading whole traces.
+    pub(super) fn new(
+        shared: &'a Shared,
+        request: &'a PlannedSearch,
+        group: Vec<Candidate>,
+        inspected: &mut Inspected,
+    ) -> Result<Self, PortError> {
+        let prepared = prepare(shared, request, group, inspected)?.into_iter();
+        let checked = prepared.map(|one| (one.candidate.key, check_one(shared, request, one)));
+        Ok(Self {
+            shared,
+            request,
+            checked: checked.collect(),
+            reader: WholeReader::new(shared, request.query()),
+        })
+    }
+
+    /// The place of the next candidate; `None` after the last one.
+    pub(super) fn next_place(&self) -> Option<Cursor> {
+        self.checked.front().map(|(place, _)| *place)
+    }
+
+    /// Takes the next candidate, and returns it if it matches.
+    pub(super) fn take(&mut self, inspected: &mut Inspected) -> Option<FoundTrace> {
+        match self.checked.pop_front()?.1 {
+            Checked::No => None,
+            Checked::Found(found) => Some(*found),
+            Checked::Pending(pending) => {
+                let later = self.checked.iter().filter_map(|(_, one)| match one {
+                    Checked::Pending(pending) => Some(&pending.parts),
+                    _ => None,
+                });
+                let read = self
+                    .reader
+                    .next(self.shared, [&pending.parts].into_iter().chain(later));
+                inspected.evaluated += 1;
+                pending.evaluate(self.shared, self.request, read, inspected)
+            }
+        }
+    }
 }
 
 /// Reads the summaries and the matching spans of some candidates.
@@ -163,12 +225,16 @@ fn prepare(
         let fragments = match &candidate.origin {
             // A replica that has joined may hold a part of a trace in memory that a block has in full.
             Origin::Live(live) if live.0.state == TraceState::Kept => {
-                let shard = shared.storage.shard(&request.tenant, candidate.key.1);
+                let shard = shared
+                    .storage
+                    .shard(&request.tenant, candidate.key.trace_id);
                 fragments(shared, request, shard, &candidate)?
             }
             Origin::Live(_) => Vec::new(),
             Origin::Unverified(_) => {
-                let shard = shared.storage.shard(&request.tenant, candidate.key.1);
+                let shard = shared
+                    .storage
+                    .shard(&request.tenant, candidate.key.trace_id);
                 fragments(shared, request, shard, &candidate)?
             }
             Origin::Recent(summary) => fragments(shared, request, summary.shard, &candidate)?,
@@ -201,7 +267,7 @@ fn fragments(
     shard: ShardId,
     candidate: &Candidate,
 ) -> Result<Vec<FragmentLocation>, PortError> {
-    stored_fragments(shared, &request.tenant, shard, candidate.key.1).map_err(block_error)
+    stored_fragments(shared, &request.tenant, shard, candidate.key.trace_id).map_err(block_error)
 }
 
 fn read_summaries(
@@ -218,7 +284,7 @@ fn read_summaries(
     for (one, summary) in without.iter_mut().zip(summaries) {
         one.summary = match summary {
             Err(error @ (BlockError::Corrupt { .. } | BlockError::NoBlock { .. })) => {
-                tracing::error!(%error, trace = %one.candidate.key.1, "trace left out of a search");
+                tracing::error!(%error, trace = %one.candidate.key.trace_id, "trace left out of a search");
                 match one.candidate.origin {
                     Origin::Stored { shard, .. } => inspected.unreadable.add_in_shard(shard, 1),
                     _ => inspected.unreadable.add_anywhere(1),
@@ -281,7 +347,7 @@ pub(super) fn check_one(shared: &Shared, request: &PlannedSearch, prepared: Prep
         prepared.needs_spans(request),
         prepared.needs_columns(request),
     );
-    let trace_id = prepared.candidate.key.1;
+    let trace_id = prepared.candidate.key.trace_id;
     let unknown = |trace: UnverifiedTrace| {
         let facts = Facts::Unknown(trace.start, trace.state, trace.sampling);
         (facts, trace.references)

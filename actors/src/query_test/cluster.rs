@@ -15,7 +15,7 @@ use spandrel_link::{
 };
 use spandrel_model::ids::{Bucket, NodeId, ShardId, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::ports::{Query, TraceAnswer, TraceLookup};
-use spandrel_model::search::{SearchAnswer, SearchFilter, SearchRequest};
+use spandrel_model::search::{SearchAnswer, SearchFilter, SearchOrder, SearchRequest};
 use spandrel_pages::{SpansFrom, commit_pages};
 use spandrel_query::{Coordinator, CoordinatorParts, QueryServer};
 use spandrel_raft::ClusterState;
@@ -429,6 +429,7 @@ pub(super) fn request(filter: SearchFilter, limit: usize) -> SearchRequest {
             ..filter
         },
         limit,
+        order: SearchOrder::Newest,
         cursor: None,
         include_dropped: false,
         spans_per_set: 0,

@@ -29,7 +29,7 @@ use super::traceql::{TRACES, pages, random_request, search_for};
 use crate::Node;
 use crate::membership::NodeStart;
 
-const QUERIES: usize = 30;
+const QUERIES: usize = 45;
 const MILLI: u64 = UnixNanos::PER_MILLI;
 const DAY_S: u64 = 86_400;
 /// Seconds in which a finished hour is sealed, archived and, if it is due, moved.

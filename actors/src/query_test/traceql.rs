@@ -1,5 +1,6 @@
 //! Compares TraceQL searches with an evaluation of all spans of each trace, wherever the traces are.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -12,7 +13,9 @@ use spandrel_model::otlp::RawContext;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::ports::Query;
 use spandrel_model::query::{Spansets, Statement};
-use spandrel_model::search::{FoundTrace, SearchFilter, SearchRequest, SpanDetails, TraceState};
+use spandrel_model::search::{
+    FoundTrace, SearchFilter, SearchOrder, SearchRequest, SpanDetails, TraceState,
+};
 use spandrel_model::traceql::parse;
 use spandrel_runtime::Clock;
 use spandrel_test_spans::{encoded, of_service, text};
@@ -22,7 +25,7 @@ use super::cluster::{ALONE, Fault, TWICE, TestCluster, id, request, send_traces,
 use super::predicates::Numbers;
 
 pub(super) const TRACES: u8 = 48;
-const QUERIES: usize = 120;
+const QUERIES: usize = 180;
 const MILLI: u64 = UnixNanos::PER_MILLI;
 
 fn query(text: &str) -> Spansets {
@@ -97,6 +100,12 @@ fn evaluated(query: &Spansets, trace: &[ResourceSpans]) -> Option<SpanDetails> {
     (!sets.is_empty()).then(|| query.details(&mut rows, &sets, 2).unwrap())
 }
 
+fn duration_of(trace: &[ResourceSpans]) -> u64 {
+    let start = spans_of(trace).map(|span| span.start_time_unix_nano).min();
+    let end = spans_of(trace).map(|span| span.end_time_unix_nano).max();
+    end.unwrap() - start.unwrap()
+}
+
 fn is_in_range(filter: &SearchFilter, trace: &[ResourceSpans]) -> bool {
     let start = spans_of(trace).map(|span| span.start_time_unix_nano).min();
     let end = spans_of(trace).map(|span| span.end_time_unix_nano).max();
@@ -105,7 +114,10 @@ fn is_in_range(filter: &SearchFilter, trace: &[ResourceSpans]) -> bool {
 }
 
 /// Sends traces so that some are in each place. A higher number starts later.
-async fn fill(cluster: &TestCluster, numbers: &mut Numbers) -> BTreeMap<u8, Vec<ResourceSpans>> {
+pub(super) async fn fill(
+    cluster: &TestCluster,
+    numbers: &mut Numbers,
+) -> BTreeMap<u8, Vec<ResourceSpans>> {
     let first = now(cluster).minus(20_000 * MILLI);
     let tree = |trace| {
         (
@@ -156,6 +168,11 @@ pub(super) fn random_request(numbers: &mut Numbers, first: UnixNanos) -> SearchR
     let mut request = request(SearchFilter::of(query), numbers.of(&[3, 50]));
     request.include_dropped = numbers.below(3) > 0;
     request.spans_per_set = numbers.of(&[0, 2]);
+    request.order = numbers.of(&[
+        SearchOrder::Newest,
+        SearchOrder::Newest,
+        SearchOrder::Slowest,
+    ]);
     if numbers.below(2) == 0 {
         let from = first.plus(numbers.below(8_000) as u64 * MILLI);
         (request.filter.from, request.filter.to) = (from, from.plus(2_000 * MILLI));
@@ -190,6 +207,9 @@ async fn searches_find_what_an_evaluation_of_all_spans_finds() {
             (is_visible && is_in_range(&request.filter, spans)).then_some((*trace, details))
         });
         let mut expected: Vec<_> = expected.collect();
+        if request.order == SearchOrder::Slowest {
+            expected.sort_by_key(|(trace, _)| (Reverse(duration_of(&traces[trace])), id(*trace)));
+        }
         matches += expected.len();
         let found = async |port: &dyn Query| -> Vec<_> {
             let found = pages(port, request.clone()).await.into_iter();

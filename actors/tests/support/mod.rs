@@ -30,7 +30,7 @@ use spandrel_link::NoLinks;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{ExportOutcome, Query, TraceAnswer, TraceLookup};
-use spandrel_model::search::{FoundTrace, SearchFilter, SearchRequest};
+use spandrel_model::search::{FoundTrace, SearchFilter, SearchOrder, SearchRequest};
 use spandrel_model::settings::{ClusterSetting, Stored};
 use spandrel_model::tenancy::Author;
 use spandrel_raft::ClusterSeed;
@@ -266,6 +266,7 @@ impl TestNode {
                 ..filter
             },
             limit: 100,
+            order: SearchOrder::Newest,
             cursor: None,
             include_dropped: false,
             spans_per_set: 0,

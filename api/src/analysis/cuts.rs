@@ -7,7 +7,7 @@ use spandrel_model::limits::MAX_SEARCH_LIMIT;
 use spandrel_model::otlp::{CUT_KEY, visit_placeholders};
 use spandrel_model::ports::Query;
 use spandrel_model::predicate::Test;
-use spandrel_model::search::{FoundTrace, SearchFilter, SearchRequest};
+use spandrel_model::search::{FoundTrace, SearchFilter, SearchOrder, SearchRequest};
 
 use super::budget::{Budget, in_time};
 
@@ -63,6 +63,7 @@ impl CutResults {
                     overlaps: false,
                 },
                 limit: MAX_SEARCH_LIMIT,
+                order: SearchOrder::Newest,
                 cursor: None,
                 include_dropped: request.include_dropped,
                 spans_per_set: 0,

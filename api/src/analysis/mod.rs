@@ -18,6 +18,5 @@ pub(crate) mod search;
 pub(crate) mod series;
 pub(crate) mod services;
 pub(crate) mod slots;
-mod slowest;
 pub(crate) mod survey;
 pub(crate) mod words;

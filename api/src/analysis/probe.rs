@@ -4,7 +4,7 @@ use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::ports::Query;
 use spandrel_model::query::Spansets;
 use spandrel_model::search::{
-    NamesAnswer, NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchRequest,
+    NamesAnswer, NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchOrder, SearchRequest,
 };
 use tokio::time::timeout_at;
 
@@ -84,6 +84,7 @@ impl<'a> Probe<'a> {
                 overlaps: false,
             },
             limit,
+            order: SearchOrder::Newest,
             cursor: None,
             include_dropped: self.include_dropped,
             spans_per_set: 0,

@@ -9,9 +9,9 @@ use spandrel_model::search::{
 use super::budget::{Budget, in_time};
 use super::cuts::CutResults;
 use super::hints::{self, Found, Hints};
-use super::slowest::slowest;
+
 use super::survey::Selection;
-use crate::input::query::{SearchOrder, next_cursor};
+use crate::input::query::next_cursor;
 use crate::input::time::now;
 use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, MAX_NAMED_REASONS};
 
@@ -25,20 +25,15 @@ pub(crate) struct ResultPage {
 }
 
 impl ResultPage {
-    /// Searches in the given order.
+    /// Runs a search.
     pub(crate) async fn search(
         query: &dyn Query,
         request: &SearchRequest,
-        order: SearchOrder,
+
         budget: Budget,
     ) -> Result<Self, PortError> {
-        let answer = match order {
-            SearchOrder::Newest => {
-                in_time(request.timeout_ms, query.search(request.clone())).await?
-            }
-            SearchOrder::Slowest => slowest(query, request).await?,
-        };
-        let next_cursor = next_cursor(&request.filter, &answer, order);
+        let answer = in_time(request.timeout_ms, query.search(request.clone())).await?;
+        let next_cursor = next_cursor(&request.filter, &answer, request.order);
         Ok(Self::explain(query, request, answer, next_cursor, budget).await)
     }
 

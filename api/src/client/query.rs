@@ -398,10 +398,10 @@ mod tests {
             from: UnixNanos(10),
             to: UnixNanos(90),
             after: Cursor {
-                start: UnixNanos(50),
+                rank: 50,
                 trace_id: TraceId([1; 16]),
             },
-            order: crate::input::query::SearchOrder::Newest,
+            order: spandrel_model::search::SearchOrder::Newest,
             min_duration: None,
         };
         let covers = |ends: &[u64], has_cursor: bool| {

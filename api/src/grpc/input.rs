@@ -2,11 +2,12 @@
 
 use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::UnixNanos;
+use spandrel_model::search::SearchOrder;
 
 use crate::input::conditions::Conditions;
 use crate::input::error::InputError;
 use crate::input::parameters::Parameters;
-use crate::input::query::{RangeInput, SearchInput, SearchOrder};
+use crate::input::query::{RangeInput, SearchInput};
 use crate::input::series::SeriesInput;
 use crate::wire::convert::status_word;
 use crate::wire::proto;

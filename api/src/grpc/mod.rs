@@ -132,10 +132,10 @@ impl Queries {
         let query = self.ports.query.as_ref();
         let mut input = input::search(request.into_inner())?;
         resolve_search(query, &tenant, &mut input).await?;
-        let (order, without_hints) = (input.order, input.without_hints);
+        let without_hints = input.without_hints;
         let search = input.into_newest_request(tenant, now())?;
         let budget = Budget::new(search.timeout_ms);
-        let mut page = ResultPage::search(query, &search, order, budget).await?;
+        let mut page = ResultPage::search(query, &search, budget).await?;
         if !without_hints {
             page.add_hints(query, &search, None, budget).await;
         }

@@ -14,9 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::search::Cursor;
-
-use crate::input::query::SearchOrder;
+use spandrel_model::search::{Cursor, SearchOrder};
 
 const VERSION: u8 = 1;
 const BYTES: usize = 1 + 3 * 8 + 16;
@@ -43,8 +41,8 @@ impl PageCursor {
             (SearchOrder::Newest, None) => VERSION,
             (SearchOrder::Newest, Some(_)) => SLOW_VERSION,
         }];
-        for nanos in [self.from, self.to, self.after.start] {
-            bytes.extend_from_slice(&nanos.0.to_be_bytes());
+        for nanos in [self.from.0, self.to.0, self.after.rank] {
+            bytes.extend_from_slice(&nanos.to_be_bytes());
         }
         bytes.extend_from_slice(&self.after.trace_id.0);
         if let Some(nanos) = self.min_duration {
@@ -82,7 +80,7 @@ impl PageCursor {
             from: nanos(0)?,
             to: nanos(1)?,
             after: Cursor {
-                start: nanos(2)?,
+                rank: nanos(2)?.0,
                 trace_id: TraceId(rest.get(24..40)?.try_into().ok()?),
             },
             order,
@@ -102,7 +100,7 @@ mod tests {
         fn cursors_round_trip(
             from: u64,
             to: u64,
-            start: u64,
+            rank: u64,
             id: [u8; 16],
             (order, min_duration) in prop_oneof![
                 any::<Option<u64>>().prop_map(|least| (SearchOrder::Newest, least)),
@@ -112,7 +110,7 @@ mod tests {
             let cursor = PageCursor {
                 from: UnixNanos(from),
                 to: UnixNanos(to),
-                after: Cursor { start: UnixNanos(start), trace_id: TraceId(id) },
+                after: Cursor { rank, trace_id: TraceId(id) },
                 order,
                 min_duration,
             };

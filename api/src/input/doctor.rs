@@ -4,7 +4,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::MAX_SEARCH_LIMIT;
 use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::search::{SearchFilter, SearchRequest};
+use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
 
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, check_text, limit, timeout_ms};
@@ -75,6 +75,7 @@ impl DoctorInput {
                 tenant,
                 filter: SearchFilter { from, to, ..filter },
                 limit: MAX_SEARCH_LIMIT,
+                order: SearchOrder::Newest,
                 cursor: None,
                 include_dropped: true,
                 spans_per_set: 0,

@@ -3,7 +3,9 @@
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_SEARCH_LIMIT, MAX_TIME_AHEAD_NANOS};
-use spandrel_model::search::{NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchRequest};
+use spandrel_model::search::{
+    NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchOrder, SearchRequest,
+};
 
 use crate::input::conditions::Conditions;
 use crate::input::cursor::PageCursor;
@@ -16,27 +18,15 @@ use crate::limits::{
     MAX_SHOWN_SPANS,
 };
 
-/// The order of results.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum SearchOrder {
-    /// Newest start first.
-    #[default]
-    Newest,
-    /// Longest duration first.
-    Slowest,
-}
-
-impl SearchOrder {
-    /// From the parameter `order`.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
-        match parameters.one("order")?.as_deref() {
-            None | Some("newest") => Ok(Self::Newest),
-            Some("slowest") => Ok(Self::Slowest),
-            Some(_) => {
-                let message = "`order` must be newest or slowest";
-                Err(PortError::invalid("order", message))
-            }
-        }
+/// Takes the parameter `order`.
+fn order(parameters: &mut Parameters) -> Result<SearchOrder, PortError> {
+    match parameters.one("order")?.as_deref() {
+        None | Some("newest") => Ok(SearchOrder::Newest),
+        Some("slowest") => Ok(SearchOrder::Slowest),
+        Some(_) => Err(PortError::invalid(
+            "order",
+            "`order` must be newest or slowest",
+        )),
     }
 }
 
@@ -102,7 +92,7 @@ impl SearchInput {
             range: RangeInput::from_parameters(parameters)?,
             limit: parameters.number("limit")?,
             cursor: parameters.one("cursor")?,
-            order: SearchOrder::from_parameters(parameters)?,
+            order: order(parameters)?,
             include_dropped: includes_dropped(parameters)?,
             spans_per_set: parameters.number("spss")?,
             without_hints: parameters.flag("hints")? == Some(false),
@@ -162,6 +152,7 @@ impl SearchInput {
                 overlaps: false,
             },
             limit: limit(self.limit, DEFAULT_SEARCH_LIMIT, MAX_SEARCH_LIMIT)?,
+            order: self.order,
             cursor: cursor.map(|cursor| cursor.after),
             include_dropped: self.include_dropped,
             spans_per_set,

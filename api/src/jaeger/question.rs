@@ -10,7 +10,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
 use spandrel_model::limits::MAX_SEARCH_LIMIT;
 use spandrel_model::ports::Query;
-use spandrel_model::search::{FoundTrace, Receipt, SearchRequest};
+use spandrel_model::search::{FoundTrace, Receipt, SearchOrder, SearchRequest};
 
 use super::Jaeger;
 use super::answer::Lacks;
@@ -72,6 +72,7 @@ impl Source {
                 tenant: self.tenant.clone(),
                 filter: search.filter.clone(),
                 limit: (search.limit - traces.len()).min(MAX_SEARCH_LIMIT),
+                order: SearchOrder::Newest,
                 cursor,
                 include_dropped: false,
                 spans_per_set: 0,

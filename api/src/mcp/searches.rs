@@ -58,10 +58,9 @@ pub(super) async fn search(
     input.limit.get_or_insert(DEFAULT_MCP_TRACES);
     let shown_spans = u64::from(input.conditions.has_query);
     input.spans_per_set.get_or_insert(shown_spans);
-    let order = input.order;
     let request = input.into_newest_request(tenant, now())?;
     let budget = Budget::new(request.timeout_ms);
-    let mut page = ResultPage::search(mcp.query(), &request, order, budget).await?;
+    let mut page = ResultPage::search(mcp.query(), &request, budget).await?;
     page.add_hints(mcp.query(), &request, None, budget).await;
     let found = |(trace, cut_by)| FoundTrace {
         cut_by,

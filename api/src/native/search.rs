@@ -3,6 +3,7 @@
 use axum::extract::State;
 use axum::response::Response;
 use spandrel_model::ids::TenantId;
+use spandrel_model::search::SearchOrder;
 
 use super::survey::surveyor;
 use super::{Native, Question, json_response};
@@ -13,7 +14,7 @@ use crate::analysis::words::resolve_search;
 use crate::dto::{FoundTrace, SearchResponse};
 use crate::input::cursor::PageCursor;
 use crate::input::parameters::Parameters;
-use crate::input::query::{SearchInput, SearchOrder};
+use crate::input::query::SearchInput;
 use crate::input::time::now;
 use crate::limits::DEFAULT_COLUMNS;
 use crate::server::error::ApiError;
@@ -39,7 +40,7 @@ pub(super) async fn search(
     let budget = Budget::new(request.timeout_ms);
     let query = native.ports.query.as_ref();
     let mut page = match selection {
-        None => ResultPage::search(query, &request, order, budget).await?,
+        None => ResultPage::search(query, &request, budget).await?,
         Some(selection) => {
             let surveyor = Surveyor {
                 shared: shares.then_some(&native.samples),

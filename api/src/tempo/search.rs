@@ -3,7 +3,7 @@
 use spandrel_model::error::PortError;
 use spandrel_model::limits::MAX_RESULT_SPANS;
 use spandrel_model::query::{Spansets, Statement};
-use spandrel_model::search::{FoundSpanset, FoundTrace, SearchFilter, SearchRequest};
+use spandrel_model::search::{FoundSpanset, FoundTrace, SearchFilter, SearchOrder, SearchRequest};
 
 use super::attributes::attributes;
 use super::coverage::Coverage;
@@ -165,6 +165,7 @@ pub(super) fn request(
             overlaps: true,
         },
         limit: TEMPO_PAGE_TRACES,
+        order: SearchOrder::Newest,
         cursor: None,
         include_dropped: false,
         timeout_ms: source.budget.left_ms(),

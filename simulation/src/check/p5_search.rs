@@ -12,7 +12,9 @@ use std::time::Duration;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::Query;
 use spandrel_model::predicate::Test;
-use spandrel_model::search::{FoundTrace, MissingPart, SearchFilter, SearchRequest, TraceState};
+use spandrel_model::search::{
+    FoundTrace, MissingPart, SearchFilter, SearchOrder, SearchRequest, TraceState,
+};
 
 use super::p5_series::series_are_exact;
 use super::{
@@ -286,6 +288,7 @@ async fn search(
             ..wanted.filter()
         },
         limit: SEARCH_PAGE,
+        order: SearchOrder::Newest,
         cursor: None,
         include_dropped: false,
         spans_per_set: 0,

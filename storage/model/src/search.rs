@@ -1,5 +1,7 @@
 //! Requests and responses of searches and name lists, already parsed and validated.
 
+use std::cmp::Ordering;
+
 use crate::batch::{SpanKind, StatusCode};
 use crate::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use crate::predicate::{Predicate, Test};
@@ -44,14 +46,81 @@ impl SearchFilter {
     }
 }
 
-/// The last trace of a page of results; the next page begins after it. Results are ordered by start, newest first,
-/// then by trace id.
+/// The order of results.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum SearchOrder {
+    /// Newest start first.
+    #[default]
+    Newest,
+    /// Longest duration first.
+    Slowest,
+}
+
+impl SearchOrder {
+    /// The place of a trace with this start and this duration in nanoseconds.
+    #[must_use]
+    pub fn place(self, trace_id: TraceId, start: UnixNanos, duration: u64) -> Cursor {
+        let rank = match self {
+            Self::Newest => start.0,
+            Self::Slowest => duration,
+        };
+        Cursor { rank, trace_id }
+    }
+
+    /// The place of a result.
+    #[must_use]
+    pub fn place_of(self, found: &FoundTrace) -> Cursor {
+        self.place(found.trace_id, found.start, found.duration)
+    }
+
+    /// A place before all traces that start at `latest` or earlier.
+    #[must_use]
+    pub fn before(self, latest: UnixNanos) -> Cursor {
+        self.place(Cursor::FIRST.trace_id, latest, u64::MAX)
+    }
+
+    /// The latest start that a trace can have at this place or after it.
+    #[must_use]
+    pub fn latest_start(self, place: Option<Cursor>) -> UnixNanos {
+        let known = place.filter(|_| self == Self::Newest);
+        UnixNanos(known.map_or(u64::MAX, |place| place.rank))
+    }
+}
+
+/// A place in the total order of results: the highest rank comes first, then the least trace id. A page begins after the
+/// place of the last trace before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor {
-    /// Start of the last trace of the page.
-    pub start: UnixNanos,
-    /// Its id.
+    /// The value by which the [`SearchOrder`] sorts, in nanoseconds.
+    pub rank: u64,
+    /// The trace.
     pub trace_id: TraceId,
+}
+
+impl Cursor {
+    /// The place before all traces.
+    pub const FIRST: Self = Self {
+        rank: u64::MAX,
+        trace_id: TraceId([0; 16]),
+    };
+
+    /// Whether this place is on a page that begins after `cursor`.
+    #[must_use]
+    pub fn is_after(self, cursor: Option<Self>) -> bool {
+        cursor.is_none_or(|cursor| self > cursor)
+    }
+}
+
+impl Ord for Cursor {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (other.rank, &self.trace_id).cmp(&(self.rank, &other.trace_id))
+    }
+}
+
+impl PartialOrd for Cursor {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 /// One search.
@@ -63,6 +132,8 @@ pub struct SearchRequest {
     pub filter: SearchFilter,
     /// Most traces to return, 1 to 1,000.
     pub limit: usize,
+    /// The order of the results.
+    pub order: SearchOrder,
     /// Return only traces that come after this position.
     pub cursor: Option<Cursor>,
     /// Include dropped traces that the journal still holds.
@@ -291,8 +362,8 @@ impl Receipt {
     }
 }
 
-/// Adds missing parts. A part extends one with the same node, shards and reason if their ranges touch. So a survey of
-/// sixty columns names a silent node once, and a range that was read is never called missing.
+/// Adds missing parts. A part extends one with the same node, shards and reason if their ranges touch. So a search of
+/// many rounds names a silent node once, and a range that was read is never called missing.
 pub fn add_missing(sum: &mut Vec<MissingPart>, parts: impl IntoIterator<Item = MissingPart>) {
     for part in parts {
         let touches = |known: &&mut MissingPart| {
@@ -312,7 +383,7 @@ pub fn add_missing(sum: &mut Vec<MissingPart>, parts: impl IntoIterator<Item = M
 /// The answer to a search.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct SearchAnswer {
-    /// Ordered by start, newest first, then by trace id.
+    /// In the order of the request.
     pub traces: Vec<FoundTrace>,
     /// Position for the next page; `None` when there are no more traces.
     pub next: Option<Cursor>,

@@ -8,7 +8,7 @@ use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::predicate::Test;
-use spandrel_model::search::{Cursor, NamesKind, SearchFilter};
+use spandrel_model::search::{Cursor, NamesKind, SearchFilter, SearchOrder};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::summary::{SpanClass, SummaryDecision, TraceSummary};
 
@@ -55,6 +55,7 @@ fn find(store: &IndexStore, bucket: Bucket, service: &str) -> Result<Vec<(u8, u6
         tenant: &TenantId::default(),
         plan: &SearchPlan::new(&filter),
         shards: None,
+        order: SearchOrder::Newest,
         cursor: None,
         limit: 100,
     };
@@ -220,6 +221,7 @@ fn an_index_of_another_block_is_not_used() {
         tenant: &TenantId::default(),
         plan: &SearchPlan::new(&filter),
         shards: None,
+        order: SearchOrder::Newest,
         cursor: None,
         limit: 9,
     };
@@ -359,13 +361,14 @@ fn traces_with_equal_starts_are_paged_by_trace_id() {
             tenant: &TenantId::default(),
             plan: &SearchPlan::new(&filter),
             shards: None,
+            order: SearchOrder::Newest,
             cursor,
             limit: 70,
         };
         let hits = store.search(BUCKET, BLOCK, &query).unwrap().hits;
         let Some(last) = hits.last() else { break };
         cursor = Some(Cursor {
-            start: last.start,
+            rank: last.start.0,
             trace_id: last.trace_id,
         });
         seen.extend(hits.iter().map(|hit| u128::from_be_bytes(hit.trace_id.0)));
@@ -383,6 +386,7 @@ fn an_unbounded_limit_is_refused() {
         tenant: &TenantId::default(),
         plan: &SearchPlan::new(&filter),
         shards: None,
+        order: SearchOrder::Newest,
         cursor: None,
         limit: MAX_HITS + 1,
     };

@@ -9,7 +9,7 @@ use spandrel_model::added_keys::AddedKeys;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::predicate::Test;
-use spandrel_model::search::{Cursor, NamesKind, SearchFilter, TagCondition};
+use spandrel_model::search::{Cursor, NamesKind, SearchFilter, SearchOrder, TagCondition};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::summary::{AttributeText, SpanClass, SummaryDecision, TraceSummary};
@@ -287,6 +287,7 @@ fn search(
         tenant,
         plan: &SearchPlan::new(filter),
         shards: None,
+        order: SearchOrder::Newest,
         cursor,
         limit,
     };
@@ -349,7 +350,7 @@ proptest! {
                     tenant: &tenant,
                     plan: &SearchPlan::new(filter),
                     shards: Some(&shards),
-                    cursor: None,
+                    order: SearchOrder::Newest, cursor: None,
                     limit,
                 };
                 let hits = store.search(BUCKET, BLOCK, &query).unwrap().hits;

@@ -1,7 +1,9 @@
-//! Searches the index of a bucket, newest traces first, and stops when the page is full.
+//! Searches the index of a bucket, for the first traces in an order.
+
+use std::ops::Range;
 
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::search::Cursor;
+use spandrel_model::search::{Cursor, SearchOrder};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::shard_set::ShardSet;
 
@@ -21,6 +23,8 @@ pub struct IndexQuery<'a> {
     pub plan: &'a SearchPlan,
     /// Only traces of these shards; `None` for all shards.
     pub shards: Option<&'a ShardSet>,
+    /// The order of the hits.
+    pub order: SearchOrder,
     /// Only traces after this position.
     pub cursor: Option<Cursor>,
     /// Most hits to return, up to [`MAX_HITS`].
@@ -38,8 +42,18 @@ pub struct IndexHit {
     pub fragment: Lsn,
     /// The start of the trace.
     pub start: UnixNanos,
+    /// Its duration in nanoseconds.
+    pub duration: u64,
     /// True when it certainly matches; false when its spans must be checked.
     pub exact: bool,
+}
+
+impl IndexHit {
+    /// Its place in an order.
+    #[must_use]
+    pub fn place(&self, order: SearchOrder) -> Cursor {
+        order.place(self.trace_id, self.start, self.duration)
+    }
 }
 
 /// The result of a search in one bucket.
@@ -48,7 +62,7 @@ pub struct IndexAnswer {
     /// The search covers the summaries of the block up to this sequence number; 0 when there is no index of that
     /// block.
     pub up_to_sequence: u64,
-    /// Ordered by start, newest first, then by trace id. Fewer hits than the limit mean that there are no more.
+    /// In the order of the query. Fewer hits than the limit mean that there are no more.
     pub hits: Vec<IndexHit>,
 }
 
@@ -91,9 +105,7 @@ impl IndexStore {
         let mut segments: Vec<&SegmentEntry> = manifest.segments.iter().collect();
         segments.sort_by_key(|entry| (std::cmp::Reverse(entry.max_start), entry.number));
         for entry in segments {
-            let reached =
-                entry.min_start <= page.latest.0 && page.wants(UnixNanos(entry.max_start));
-            if query.limit > 0 && reached {
+            if query.limit > 0 && page.may_use(entry) {
                 let segment = self.segment(manifest.bucket, entry)?;
                 let plan = Plan::new(query.tenant, query.plan, &entry.keys);
                 page.collect(&segment, entry, &plan)?;
@@ -101,7 +113,7 @@ impl IndexStore {
         }
         Ok(IndexAnswer {
             up_to_sequence: manifest.checkpoint,
-            hits: page.finish(),
+            hits: page.hits,
         })
     }
 }
@@ -111,35 +123,38 @@ const SLACK_HITS: usize = 1_024;
 
 /// A page of hits that is filled segment by segment.
 ///
-/// Invariant: no hit with a start before `floor` can be on the page.
+/// Invariant: no hit with a rank below `floor` can be on the page.
 struct Page<'a> {
     query: &'a IndexQuery<'a>,
     /// Latest possible start on the page.
     latest: UnixNanos,
-    floor: UnixNanos,
+    floor: u64,
     hits: Vec<IndexHit>,
 }
 
 impl<'a> Page<'a> {
     fn new(query: &'a IndexQuery<'a>) -> Self {
-        let before_end = query.plan.to.minus(1);
-        let after_cursor = query.cursor.map_or(before_end, |cursor| cursor.start);
-        // A range that ends at the epoch contains no start.
-        let nothing = query.plan.to.0 == 0;
         Self {
             query,
-            latest: before_end.min(after_cursor),
-            floor: match () {
-                () if nothing => UnixNanos(u64::MAX),
-                () if query.plan.overlaps => UnixNanos(0),
-                () => query.plan.from,
+            latest: query
+                .plan
+                .to
+                .minus(1)
+                .min(query.order.latest_start(query.cursor)),
+            floor: match query.order {
+                SearchOrder::Newest => 0,
+                SearchOrder::Slowest => query.plan.min_duration.unwrap_or(0),
             },
             hits: Vec::new(),
         }
     }
 
-    fn wants(&self, start: UnixNanos) -> bool {
-        start >= self.floor
+    /// Whether the starts of a segment admit a hit.
+    fn may_use(&self, entry: &SegmentEntry) -> bool {
+        let (plan, latest) = (self.query.plan, UnixNanos(entry.max_start));
+        entry.min_start <= self.latest.0
+            && (plan.overlaps || latest >= plan.from)
+            && self.query.order.before(latest).rank >= self.floor
     }
 
     fn collect(
@@ -149,74 +164,74 @@ impl<'a> Page<'a> {
         plan: &Plan,
     ) -> Result<(), Fault> {
         let mut candidates = segment.candidates(plan)?;
-        let mut next = segment.first_at_or_before(self.latest, 0);
-        // A trace that starts before this cannot last into the range.
-        let earliest = self.query.plan.from.minus(segment.longest_duration());
+        let wanted = self.query.plan;
+        // A trace that starts earlier than that cannot last into the range.
+        let lead = if wanted.overlaps {
+            segment.longest_duration()
+        } else {
+            0
+        };
+        let mut documents = segment.starting_in(wanted.from.minus(lead), self.latest);
         let mut found = 0;
-        while let Some(candidate) = candidates.seek(next) {
+        while let Some(next) = self.next_above_floor(segment, documents.clone())
+            && let Some(candidate) = candidates.seek(next)
+            && candidate.document < documents.end
+        {
             let document = candidate.document;
-            let start = segment.start(document);
-            if document >= segment.documents() || !self.wants(start) || start < earliest {
-                break;
-            }
-            next = document + 1;
+            documents.start = document + 1;
             if entry.stale.binary_search(&document).is_ok() || !self.admits(segment, document) {
                 continue;
             }
-            self.hits.push(hit(segment, candidate, plan));
-            found += 1;
-            if found == self.query.limit {
-                // The documents are ordered newest first, so all others in this segment are beyond the page.
-                self.floor = self.floor.max(start);
-            }
-            if self.hits.len() > 2 * self.query.limit + SLACK_HITS {
-                self.prune();
+            let hit = hit(segment, candidate, plan);
+            if hit.place(self.query.order).is_after(self.query.cursor) {
+                self.hits.push(hit);
+                found += 1;
+                // In the order of starts, the floor then excludes the rest of this segment.
+                if found == self.query.limit || self.hits.len() > 2 * self.query.limit + SLACK_HITS
+                {
+                    self.prune();
+                }
             }
         }
         self.prune();
         Ok(())
     }
 
-    /// Whether a document matches by shard, time, cursor and duration.
+    /// The first of these documents whose rank reaches the floor.
+    fn next_above_floor(&self, segment: &OpenSegment, mut documents: Range<u32>) -> Option<u32> {
+        match self.query.order {
+            SearchOrder::Newest => documents
+                .next()
+                .filter(|first| segment.start(*first).0 >= self.floor),
+            SearchOrder::Slowest if segment.longest_duration() < self.floor => None,
+            SearchOrder::Slowest => documents.find(|one| segment.duration(*one) >= self.floor),
+        }
+    }
+
+    /// Whether a document matches by shard, time and duration.
     fn admits(&self, segment: &OpenSegment, document: u32) -> bool {
         let shards = self.query.shards;
         if shards.is_some_and(|shards| !shards.contains(segment.shard(document))) {
             return false;
         }
         let start = segment.start(document);
-        let after_cursor = self.query.cursor.is_none_or(|cursor| {
-            start < cursor.start
-                || (start == cursor.start && segment.trace_id(document) > cursor.trace_id)
-        });
         // A trace with late spans before its start ends earlier than this.
         let end = start.plus(segment.duration(document));
-        after_cursor && self.query.plan.admits(start, (start, end))
+        self.query.plan.admits(start, (start, end))
     }
 
-    /// Keeps the best hits. When the page is full, raises the floor to the worst of them.
+    /// Keeps the best hits, in order. When the page is full, raises the floor to the worst of them.
     fn prune(&mut self) {
-        let limit = self.query.limit;
-        if self.hits.len() < limit {
-            return;
-        }
-        self.hits.sort_unstable_by_key(order);
+        let (limit, order) = (self.query.limit, self.query.order);
+        self.hits.sort_unstable_by_key(|hit| hit.place(order));
         self.hits.truncate(limit);
-        if let Some(worst) = self.hits.last() {
-            self.floor = self.floor.max(worst.start);
+        if let Some(worst) = self.hits.last().filter(|_| self.hits.len() == limit) {
+            self.floor = self.floor.max(worst.place(order).rank);
         }
     }
-
-    fn finish(mut self) -> Vec<IndexHit> {
-        self.hits.sort_unstable_by_key(order);
-        self.hits
-    }
 }
 
-fn order(hit: &IndexHit) -> (std::cmp::Reverse<UnixNanos>, TraceId) {
-    (std::cmp::Reverse(hit.start), hit.trace_id)
-}
-
-fn hit(segment: &OpenSegment, candidate: Candidate, plan: &Plan) -> IndexHit {
+pub(super) fn hit(segment: &OpenSegment, candidate: Candidate, plan: &Plan) -> IndexHit {
     let exact = if candidate.truncated {
         plan.exact_when_truncated
     } else {
@@ -227,6 +242,7 @@ fn hit(segment: &OpenSegment, candidate: Candidate, plan: &Plan) -> IndexHit {
         shard: segment.shard(candidate.document),
         fragment: segment.fragment(candidate.document),
         start: segment.start(candidate.document),
+        duration: segment.duration(candidate.document),
         exact: exact && candidate.holds_conditions,
     }
 }

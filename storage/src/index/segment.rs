@@ -1,5 +1,6 @@
 //! An open segment: its terms, its columns, and the search for documents with given terms.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use smallvec::SmallVec;
@@ -121,6 +122,15 @@ impl OpenSegment {
             }
         }
         low
+    }
+
+    /// The documents that start between two times, both included.
+    pub(super) fn starting_in(&self, earliest: UnixNanos, latest: UnixNanos) -> Range<DocId> {
+        let first = self.first_at_or_before(latest, 0);
+        let before = earliest.0.checked_sub(1).map(UnixNanos);
+        first..before.map_or(self.documents, |before| {
+            self.first_at_or_before(before, first)
+        })
     }
 
     /// The documents that may match a plan.

@@ -4,10 +4,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::search::{Cursor, FoundTrace, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, SearchOrder, TraceState};
 
 use super::super::found::Reached;
-use super::super::sources::{Key, after, key};
 
 /// A trace as one node knows it.
 #[derive(Debug)]
@@ -32,10 +31,6 @@ pub(super) struct Page {
     pub(super) reached: Reached,
 }
 
-fn place(found: &FoundTrace) -> Key {
-    key(found.start, found.trace_id)
-}
-
 /// The position up to which all responses to a request with this cursor are complete.
 pub(super) fn least_reached(
     reached: impl Iterator<Item = Reached>,
@@ -46,9 +41,7 @@ pub(super) fn least_reached(
         // Such a node has reached no further than the cursor.
         Reached::Until(reached) => Some(reached.or(cursor)),
     });
-    let least =
-        bounds.min_by_key(|reached| reached.map(|cursor| key(cursor.start, cursor.trace_id)));
-    least.map_or(Reached::End, Reached::Until)
+    bounds.min().map_or(Reached::End, Reached::Until)
 }
 
 /// Merges responses into one page of at most `limit` traces after the cursor, without duplicates.
@@ -57,15 +50,16 @@ pub(super) fn least_reached(
 /// wait for the next page, because that node may have others before them.
 pub(super) fn merge_page(
     answers: Vec<Found>,
-    cursor: Option<Cursor>,
+    (order, cursor): (SearchOrder, Option<Cursor>),
     limit: usize,
     seen: &BTreeSet<TraceId>,
 ) -> Page {
     let bound = least_reached(answers.iter().map(|answer| answer.reached), cursor);
+    let place = |found: &FoundTrace| order.place_of(found);
     let is_reached = |found: &FoundTrace| match bound {
         Reached::End => true,
         Reached::Until(None) => false,
-        Reached::Until(Some(bound)) => place(found) <= key(bound.start, bound.trace_id),
+        Reached::Until(Some(bound)) => place(found) <= bound,
     };
 
     let mut versions: BTreeMap<TraceId, Version> = BTreeMap::new();
@@ -85,16 +79,13 @@ pub(super) fn merge_page(
     let mut traces: Vec<FoundTrace> = versions
         .into_values()
         .map(|version| version.found)
-        .filter(|found| is_reached(found) && after(cursor, place(found)))
+        .filter(|found| is_reached(found) && place(found).is_after(cursor))
         .filter(|found| !seen.contains(&found.trace_id))
         .collect();
     traces.sort_unstable_by_key(place);
     let is_cut = traces.len() > limit;
     traces.truncate(limit);
-    let last = traces.last().map(|last| Cursor {
-        start: last.start,
-        trace_id: last.trace_id,
-    });
+    let last = traces.last().map(place);
     let reached = if is_cut { Reached::Until(last) } else { bound };
     Page { traces, reached }
 }

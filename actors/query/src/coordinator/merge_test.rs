@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::search::{Cursor, FoundTrace, SpanDetails, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, SearchOrder, SpanDetails, TraceState};
 
 use super::super::found::Reached;
 use super::merge::{Found, Page, Version, merge_page};
@@ -38,7 +38,7 @@ fn place(found: &FoundTrace) -> (Reverse<UnixNanos>, TraceId) {
 
 fn cursor(found: &FoundTrace) -> Cursor {
     Cursor {
-        start: found.start,
+        rank: found.start.0,
         trace_id: found.trace_id,
     }
 }
@@ -46,7 +46,7 @@ fn cursor(found: &FoundTrace) -> Cursor {
 /// The response of a node with these traces: at most `limit` of them after the cursor.
 fn answer(node: &[FoundTrace], after: Option<Cursor>, limit: usize) -> Found {
     let is_after = |found: &&FoundTrace| {
-        after.is_none_or(|after| place(found) > (Reverse(after.start), after.trace_id))
+        after.is_none_or(|after| place(found) > (Reverse(UnixNanos(after.rank)), after.trace_id))
     };
     let mut left: Vec<FoundTrace> = node.iter().filter(is_after).cloned().collect();
     left.sort_by_key(place);
@@ -99,7 +99,7 @@ proptest! {
         for _ in 0..200 {
             let answers = nodes.iter().zip(&node_limits);
             let answers = answers.map(|(node, most)| answer(node, after, limit.min(*most)));
-            let page = merge_page(answers.collect(), after, limit, &BTreeSet::new());
+            let page = merge_page(answers.collect(), (SearchOrder::Newest, after), limit, &BTreeSet::new());
             prop_assert!(page.traces.len() <= limit);
             pages.extend(page.traces);
             match page.reached {
@@ -122,7 +122,12 @@ fn no_trace_is_returned_beyond_the_position_that_every_node_has_reached() {
         reached: Reached::Until(Some(cursor(&trace(1, 90, 1)))),
     };
     let late = answer(&[trace(2, 95, 1), trace(3, 80, 1)], None, 9);
-    let page = merge_page(vec![early, late], None, 9, &BTreeSet::new());
+    let page = merge_page(
+        vec![early, late],
+        (SearchOrder::Newest, None),
+        9,
+        &BTreeSet::new(),
+    );
     let numbers: Vec<u8> = page
         .traces
         .iter()
@@ -137,7 +142,12 @@ fn no_trace_is_returned_beyond_the_position_that_every_node_has_reached() {
     };
     let late = answer(&[trace(2, 95, 1)], None, 9);
     assert_eq!(
-        merge_page(vec![nothing, late], None, 9, &BTreeSet::new()),
+        merge_page(
+            vec![nothing, late],
+            (SearchOrder::Newest, None),
+            9,
+            &BTreeSet::new()
+        ),
         Page {
             traces: Vec::new(),
             reached: Reached::Until(None)
@@ -162,7 +172,7 @@ fn the_live_one_of_equal_versions_is_used() {
         version(TraceState::Open, true),
         version(TraceState::Kept, false),
     ];
-    let page = merge_page(answers, None, 9, &BTreeSet::new());
+    let page = merge_page(answers, (SearchOrder::Newest, None), 9, &BTreeSet::new());
     assert_eq!(page.traces.len(), 1);
     assert_eq!(page.traces[0].state, TraceState::Open);
 }
@@ -183,7 +193,7 @@ fn a_trace_that_one_node_has_kept_was_not_dropped() {
         version(TraceState::Kept, 3),
         version(TraceState::Dropped, 4),
     ];
-    let page = merge_page(answers, None, 9, &BTreeSet::new());
+    let page = merge_page(answers, (SearchOrder::Newest, None), 9, &BTreeSet::new());
     assert_eq!(page.traces.len(), 1);
     assert_eq!(page.traces[0].state, TraceState::Kept);
 }
@@ -202,7 +212,12 @@ fn a_version_without_details_gets_those_of_another() {
     };
     let details = || Some(SpanDetails::default());
     for versions in [[None, details()], [details(), None]] {
-        let page = merge_page(versions.map(version).into(), None, 5, &BTreeSet::new());
+        let page = merge_page(
+            versions.map(version).into(),
+            (SearchOrder::Newest, None),
+            5,
+            &BTreeSet::new(),
+        );
         assert_eq!(page.traces[0].details, details());
     }
 }

@@ -15,6 +15,7 @@ mod names;
 mod origin;
 mod peer;
 mod promote;
+mod released;
 mod remote_reader;
 mod scatter;
 mod search;

@@ -9,7 +9,7 @@ use spandrel_link::{LinkClass, MAX_LINK_MESSAGE_BYTES};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, NodeId, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::{
-    Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchRequest, add_missing,
+    Cursor, FoundTrace, MissingPart, Receipt, SearchAnswer, SearchOrder, SearchRequest, add_missing,
 };
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -21,6 +21,7 @@ use super::super::message::malformed;
 use super::super::part::NodePart;
 use super::merge::{Found, Version, least_reached, merge_page};
 use super::peer::{PeerError, invalid_answer};
+use super::released::ReleasedPeer;
 use super::scatter::{Question, Reply, Scattered, answer_ms, scatter};
 use super::{Coordinator, add_missing_part};
 use crate::cold;
@@ -29,7 +30,6 @@ use crate::cold::search::HotPage;
 use crate::limits::{BULK_RESULTS, MAX_ANSWER_DETAIL_BYTES, RESULT_CREDIT_BYTES};
 use crate::message::{decode_search, encode_question};
 use crate::search::details::{DetailBudget, TOO_MANY_DETAILS};
-use crate::sources::key;
 
 /// The query of one round.
 struct SearchRound<'a> {
@@ -41,6 +41,7 @@ struct SearchRound<'a> {
 struct Progress {
     found: Vec<FoundTrace>,
     seen: BTreeSet<TraceId>,
+    order: SearchOrder,
     cursor: Option<Cursor>,
     receipt: Receipt,
     next: Option<Cursor>,
@@ -64,6 +65,7 @@ impl Coordinator {
         let mut progress = Progress {
             found: Vec::new(),
             seen: BTreeSet::new(),
+            order: request.order,
             cursor: request.cursor,
             receipt: Receipt::empty(range.0, range.1),
             next: None,
@@ -124,7 +126,7 @@ impl Coordinator {
         found: SearchPart,
         mut damage: Vec<MissingPart>,
     ) -> SearchAnswer {
-        let (limit, filter, mut answer) = (request.limit, &request.filter, found.answer);
+        let (limit, mut answer) = (request.limit, found.answer);
         // A page that is not full has a next one only if its details have ended it.
         let cut = answer
             .next
@@ -132,7 +134,7 @@ impl Coordinator {
             .map(|last| {
                 unread_part(
                     self.parts.node,
-                    filter,
+                    request,
                     Some(last),
                     TOO_MANY_DETAILS.to_owned(),
                 )
@@ -166,7 +168,7 @@ impl Progress {
             });
             self.receipt.add(answer.receipt);
         }
-        let page = merge_page(answers, self.cursor, limit, &self.seen);
+        let page = merge_page(answers, (self.order, self.cursor), limit, &self.seen);
         self.seen
             .extend(page.traces.iter().map(|found| found.trace_id));
         let is_full = page.traces.len() >= limit;
@@ -190,16 +192,13 @@ impl Progress {
             return true;
         }
         self.found.truncate(kept);
-        self.cursor = self.found.last().map(|last| Cursor {
-            start: last.start,
-            trace_id: last.trace_id,
-        });
+        self.cursor = self.found.last().map(|last| self.order.place_of(last));
         self.next = self.cursor;
         false
     }
 
     fn ends_early(&mut self, node: NodeId, request: &SearchRequest, reason: String) {
-        let part = unread_part(node, &request.filter, self.cursor, reason);
+        let part = unread_part(node, request, self.cursor, reason);
         add_missing(&mut self.receipt.missing, [part]);
     }
 
@@ -249,9 +248,21 @@ impl Question for SearchRound<'_> {
             let found = coordinator.local().find(request, part).await;
             return found.map_err(|error| error.to_string());
         }
-        self.ask_peer(node, part, left)
-            .await
-            .map_err(|error| error.to_string())
+        let (request, deadline) = (&self.request, Instant::now() + left);
+        let found = match coordinator.search_peer(node, request, part, left).await {
+            Err(PeerError::TooOld { .. }) if request.order == SearchOrder::Slowest => {
+                ReleasedPeer {
+                    coordinator,
+                    node,
+                    part,
+                    deadline,
+                }
+                .slowest(request)
+                .await
+            }
+            found => found,
+        };
+        found.map_err(|error| error.to_string())
     }
 }
 
@@ -287,7 +298,7 @@ impl SearchRound<'_> {
         let reached = replies.iter().map(|reply| reply.answer.reached);
         let hot = HotPage {
             keys: traces
-                .map(|found| key(found.start, found.trace_id))
+                .map(|found| self.request.order.place_of(found))
                 .collect(),
             reached: least_reached(reached, self.request.cursor),
         };
@@ -308,15 +319,18 @@ impl SearchRound<'_> {
         };
         replies.insert(0, reply);
     }
+}
 
-    async fn ask_peer(
+impl Coordinator {
+    /// Searches on another node.
+    pub(super) async fn search_peer(
         &self,
         node: NodeId,
+        request: &SearchRequest,
         part: &NodePart,
         left: Duration,
     ) -> Result<SearchPart, PeerError> {
-        let request = &self.request;
-        let pool = Arc::clone(&self.coordinator.local().shared.pool);
+        let pool = Arc::clone(&self.local().shared.pool);
         let has_details = request.spans_per_set > 0;
         let bytes = if has_details {
             u64::MAX
@@ -325,7 +339,7 @@ impl SearchRound<'_> {
         };
         let credit = pool.try_take(bytes.min(MAX_LINK_MESSAGE_BYTES as u64));
         let _credit = credit.ok_or_else(|| PeerError::Refused {
-            node: self.coordinator.parts.node,
+            node: self.parts.node,
             error: PortError::unavailable("memory", "no memory for answers", PRESSURE_RETRY_MS),
         })?;
         let class = if has_details || request.limit >= BULK_RESULTS {
@@ -336,10 +350,7 @@ impl SearchRound<'_> {
         let question = encode_question(request, part);
         let is_new = matches!(question, query_request::Question::Ask(_));
         let tenant = &request.tenant;
-        let answer = self
-            .coordinator
-            .call(node, class, tenant, question, left)
-            .await;
+        let answer = self.call(node, class, tenant, question, left).await;
         match answer.map_err(|error| error.of_question(is_new))? {
             Answer::Search(answer) => {
                 decode_search(answer, &request.filter).map_err(invalid_answer(node))
@@ -357,6 +368,7 @@ mod tests {
         Progress {
             found: Vec::new(),
             seen: BTreeSet::new(),
+            order: SearchOrder::Newest,
             cursor: None,
             receipt: Receipt::default(),
             next: None,
@@ -369,7 +381,7 @@ mod tests {
 
     fn cursor(start: u64) -> Cursor {
         Cursor {
-            start: UnixNanos(start),
+            rank: start,
             trace_id: TraceId([1; 16]),
         }
     }

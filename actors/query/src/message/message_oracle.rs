@@ -8,7 +8,9 @@ use spandrel_model::evaluate::finish;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_MATCHED_SPANS, MAX_SEARCH_LIMIT};
 use spandrel_model::query::Statement;
-use spandrel_model::search::{NamesKind, NamesRequest, Receipt, SearchFilter, SearchRequest};
+use spandrel_model::search::{
+    NamesKind, NamesRequest, Receipt, SearchFilter, SearchOrder, SearchRequest,
+};
 use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::traceql;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -187,7 +189,7 @@ fn check_search(answer: wire::SearchAnswer) {
             assert!(found.matched_spans.len() <= MAX_MATCHED_SPANS);
             assert!(found.earliest <= found.start);
         }
-        let again = decode_search(encode_search(part), &filter).unwrap();
+        let again = decode_search(encode_search(part, SearchOrder::Newest), &filter).unwrap();
         assert_eq!(
             (again.answer, again.reached, again.damage),
             (answer, reached, damage)

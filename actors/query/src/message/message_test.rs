@@ -13,8 +13,8 @@ use spandrel_model::predicate::{Comparison, Number, NumberCondition, Predicate, 
 use spandrel_model::query::{Field, Scope, Spansets, Value};
 use spandrel_model::search::{
     Cursor, FoundSpan, FoundSpanset, FoundTrace, MissingPart, Name, NamesAnswer, NamesKind,
-    NamesRequest, Receipt, SearchAnswer, SearchFilter, SearchRequest, ServiceCount, SpanDetails,
-    TagCondition, TraceState,
+    NamesRequest, Receipt, SearchAnswer, SearchFilter, SearchOrder, SearchRequest, ServiceCount,
+    SpanDetails, TagCondition, TraceState,
 };
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::verdict::{Trigger, Verdict};
@@ -49,7 +49,7 @@ fn trace_ids() -> impl Strategy<Value = TraceId> {
 
 fn cursors() -> impl Strategy<Value = Cursor> {
     (any::<u64>(), any::<[u8; 16]>()).prop_map(|(start, id)| Cursor {
-        start: UnixNanos(start),
+        rank: start,
         trace_id: TraceId(id),
     })
 }
@@ -295,7 +295,7 @@ proptest! {
             tenant: TenantId::default(),
             filter,
             limit,
-            cursor,
+            order: SearchOrder::Newest, cursor,
             include_dropped,
             spans_per_set: 0,
             timeout_ms: 7,
@@ -331,7 +331,7 @@ proptest! {
             ..SearchFilter::default()
         };
         let answer = SearchAnswer { traces, next: None, receipt };
-        let encoded = encode_search(SearchPart { answer: answer.clone(), reached, damage: damage.clone() });
+        let encoded = encode_search(SearchPart { answer: answer.clone(), reached, damage: damage.clone() }, SearchOrder::Newest);
         let decoded = decode_search(encoded_and_decoded(&encoded), &filter).unwrap();
         prop_assert_eq!((decoded.answer, decoded.reached, decoded.damage), (answer, reached, damage));
     }
@@ -429,7 +429,7 @@ proptest! {
             tenant: TenantId::default(),
             filter,
             limit: 3,
-            cursor: None,
+            order: SearchOrder::Newest, cursor: None,
             include_dropped: false,
             spans_per_set: 0,
             timeout_ms: 7,
@@ -444,7 +444,7 @@ proptest! {
             reached: Reached::End,
         };
         let answer = QueryAnswer {
-            answer: Some(query_answer::Answer::Search(encode_search(found))),
+            answer: Some(query_answer::Answer::Search(encode_search(found, SearchOrder::Newest))),
             applied_index: 7,
         };
         for mut bytes in [question.encode_to_vec(), answer.encode_to_vec()] {
@@ -482,11 +482,14 @@ fn a_page_that_is_too_large_for_a_message_is_cut_and_marked() {
         traces: traces.collect(),
         ..SearchAnswer::default()
     };
-    let encoded = encode_search(SearchPart {
-        answer,
-        reached: Reached::End,
-        damage: None,
-    });
+    let encoded = encode_search(
+        SearchPart {
+            answer,
+            reached: Reached::End,
+            damage: None,
+        },
+        SearchOrder::Newest,
+    );
     let bytes = encoded.encoded_len();
     assert!(bytes <= MAX_ANSWER_BYTES);
     let decoded = decode_search(encoded, &SearchFilter::default()).unwrap();
@@ -495,7 +498,7 @@ fn a_page_that_is_too_large_for_a_message_is_cut_and_marked() {
     assert_eq!(
         decoded.reached,
         Reached::Until(Some(Cursor {
-            start: last.start,
+            rank: last.start.0,
             trace_id: last.trace_id
         }))
     );

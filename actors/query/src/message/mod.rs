@@ -94,7 +94,7 @@ pub(super) fn decode_trace_id(bytes: &[u8]) -> Result<TraceId, Malformed> {
 
 fn encode_cursor(cursor: Cursor) -> SearchCursor {
     SearchCursor {
-        start: cursor.start.0,
+        rank: cursor.rank,
         trace_id: cursor.trace_id.0.to_vec().into(),
     }
 }
@@ -103,7 +103,7 @@ fn encode_cursor(cursor: Cursor) -> SearchCursor {
 fn decode_cursor(cursor: &SearchCursor) -> Result<Cursor, Malformed> {
     let id = cursor.trace_id.as_ref().try_into();
     Ok(Cursor {
-        start: UnixNanos(cursor.start),
+        rank: cursor.rank,
         trace_id: TraceId(id.map_err(|_| malformed("cursor")())?),
     })
 }

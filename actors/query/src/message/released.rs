@@ -43,7 +43,7 @@ pub(super) fn released_question(
         level: RELEASED_LEVEL,
         search: Some(search),
         also: Some(encode_predicate(&also)?),
-        overlaps: false,
+        ..wire::Ask::default()
     }))
 }
 

@@ -8,7 +8,7 @@ use spandrel_model::limits::{MAX_MATCHED_SPANS, MAX_SEARCH_LIMIT};
 use spandrel_model::predicate::Predicate;
 use spandrel_model::query::{Spansets, Statement};
 use spandrel_model::search::{
-    Cursor, FoundTrace, SearchAnswer, SearchFilter, SearchRequest, TraceState,
+    FoundTrace, SearchAnswer, SearchFilter, SearchOrder, SearchRequest, TraceState,
 };
 use spandrel_model::traceql::parse_from_peer;
 use spandrel_runtime::wire;
@@ -45,13 +45,16 @@ pub(crate) fn encode_question(request: &SearchRequest, part: &NodePart) -> Quest
         // Details show the fields that the query names, which the older conditions do not tell.
         search.query = filter.query.to_string();
     }
-    released_question(filter, &search).unwrap_or_else(|| {
+    let slowest = request.order == SearchOrder::Slowest;
+    let released = released_question(filter, &search).filter(|_| !slowest);
+    released.unwrap_or_else(|| {
         search.query = filter.query.to_string();
         Question::Ask(wire::Ask {
             level: LEVEL,
             search: Some(search),
             also: None,
             overlaps: filter.overlaps,
+            slowest,
         })
     })
 }
@@ -73,6 +76,9 @@ pub(crate) fn decode_ask(
     };
     let (mut request, part) = decode_with(search, query, (tenant, shards, timeout_ms))?;
     request.filter.overlaps = ask.overlaps;
+    if ask.slowest {
+        request.order = SearchOrder::Slowest;
+    }
     Ok((request, part))
 }
 
@@ -117,6 +123,7 @@ fn decode_with(
             to: UnixNanos(question.to),
         },
         limit: limit.ok_or_else(malformed("limit"))?,
+        order: SearchOrder::Newest,
         cursor: question.cursor.as_ref().map(decode_cursor).transpose()?,
         include_dropped: question.include_dropped,
         spans_per_set: question.spans_per_set as usize,
@@ -126,7 +133,7 @@ fn decode_with(
 }
 
 /// Encodes a response as one message. Results that do not fit are left to the next query.
-pub(crate) fn encode_search(part: SearchPart) -> wire::SearchAnswer {
+pub(crate) fn encode_search(part: SearchPart, order: SearchOrder) -> wire::SearchAnswer {
     let (mut exhausted, mut reached) = match part.reached {
         Reached::End => (true, None),
         Reached::Until(cursor) => (false, cursor.map(encode_cursor)),
@@ -139,10 +146,7 @@ pub(crate) fn encode_search(part: SearchPart) -> wire::SearchAnswer {
     let mut traces: Vec<wire::FoundTrace> = Vec::with_capacity(part.answer.traces.len());
     let mut last = None;
     for found in part.answer.traces {
-        let cursor = Cursor {
-            start: found.start,
-            trace_id: found.trace_id,
-        };
+        let cursor = order.place_of(&found);
         let trace = encode_found(found);
         // The field's key and length take at most 6 bytes.
         bytes += trace.encoded_len() + 6;

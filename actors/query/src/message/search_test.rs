@@ -6,7 +6,7 @@ use spandrel_model::ids::{SpanId, TenantId, UnixNanos};
 use spandrel_model::predicate::Test;
 use spandrel_model::query::{Field, Scope, Spansets, Statement, Value};
 use spandrel_model::search::{
-    FoundSpan, FoundSpanset, SearchFilter, SearchRequest, ServiceCount, SpanDetails,
+    FoundSpan, FoundSpanset, SearchFilter, SearchOrder, SearchRequest, ServiceCount, SpanDetails,
 };
 use spandrel_model::traceql::parse;
 use spandrel_runtime::wire::query_request::Question;
@@ -30,6 +30,7 @@ fn request(query: Spansets) -> SearchRequest {
         tenant: TenantId::default(),
         filter: SearchFilter::of(query),
         limit: 3,
+        order: SearchOrder::Newest,
         cursor: None,
         include_dropped: false,
         spans_per_set: 0,

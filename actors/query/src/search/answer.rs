@@ -1,11 +1,11 @@
 //! Turns a search that has ended into its answer and receipt.
 
-use spandrel_model::amount::counted;
 use spandrel_model::ids::{NodeId, UnixNanos};
-use spandrel_model::search::{Cursor, MissingPart, Receipt, SearchAnswer};
+use spandrel_model::search::{MissingPart, Receipt, SearchAnswer};
 
 use super::{Progress, WALK_TIME_PERCENT};
 use crate::QueryPort;
+use crate::dropped::RECENTLY_JOINED;
 use crate::found::{Reached, SearchPart, unread_part};
 use crate::limits::MAX_SEARCH_FRAME_BYTES;
 use crate::live::Stop;
@@ -17,31 +17,16 @@ impl QueryPort {
         let missing = progress.missing(node);
         let mut unreadable = std::mem::take(&mut progress.inspected.unreadable);
         unreadable.add_anywhere(progress.unreadable_blocks);
-        let damage = (unreadable.count > 0).then(|| {
-            let parts = counted(
-                unreadable.count,
-                "record, fragment or page",
-                "records, fragments or pages",
-            );
-            MissingPart {
-                shards: unreadable.shards(),
-                ..unread_part(
-                    node,
-                    &request.filter,
-                    progress.cursor,
-                    format!("{parts} cannot be read"),
-                )
-            }
-        });
-        let next = (!progress.exhausted && progress.is_full())
-            .then(|| {
-                let last = progress.found.last()?;
-                Some(Cursor {
-                    start: last.start,
-                    trace_id: last.trace_id,
-                })
-            })
-            .flatten();
+        let damage = unreadable.damage(node, request, progress.cursor);
+        // A trace may have got further spans since it became a candidate.
+        progress
+            .found
+            .sort_by_key(|found| request.order.place_of(found));
+        let last = progress
+            .found
+            .last()
+            .map(|last| request.order.place_of(last));
+        let next = last.filter(|_| !progress.exhausted && progress.is_full());
         let reached = if progress.exhausted {
             Reached::End
         } else {
@@ -83,7 +68,7 @@ impl Progress {
                 "not inspected: a search reads at most {MAX_SEARCH_FRAME_BYTES} bytes of the journal"
             ),
         });
-        let rest = rest.map(|reason| unread_part(node, &self.request.filter, self.cursor, reason));
+        let rest = rest.map(|reason| unread_part(node, &self.request, self.cursor, reason));
         let verdicts = "verdicts of older dropped traces are not inspected";
         let dropped = self.dropped.stopped().map(|stop| match stop {
             Stop::Time => {
@@ -94,13 +79,9 @@ impl Progress {
             }
         });
         let too_large = self.inspected.too_large_reason();
-        let joined = (!self.joined.is_empty()).then(|| {
-            let reason = "it got its replicas recently, and dropped traces are not copied: \
-                 those from before are left out until the recovery window has passed";
-            MissingPart {
-                shards: self.joined.iter().collect(),
-                ..self.in_range(node, reason.to_owned())
-            }
+        let joined = (!self.joined.is_empty()).then(|| MissingPart {
+            shards: self.joined.iter().collect(),
+            ..self.in_range(node, RECENTLY_JOINED.to_owned())
         });
         let anywhere = dropped.into_iter().chain(too_large);
         let anywhere = anywhere.map(|reason| self.in_range(node, reason));
@@ -108,6 +89,6 @@ impl Progress {
     }
 
     fn in_range(&self, node: NodeId, reason: String) -> MissingPart {
-        unread_part(node, &self.request.filter, None, reason)
+        unread_part(node, &self.request, None, reason)
     }
 }

@@ -4,8 +4,9 @@
 mod answer;
 pub(crate) mod details;
 pub(crate) mod evaluation;
+mod stored;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,11 +19,12 @@ use spandrel_model::limits::MAX_DECISION_MS;
 use spandrel_model::search::{Cursor, FoundTrace, SearchFilter, SearchRequest};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::{AssemblerMessage, Shared, Stage};
-use spandrel_storage::block::BlockInfo;
+
 use tokio::time::Instant;
 
 use self::details::DetailBudget;
-use super::columns::{ColumnScan, stored_candidates};
+use self::stored::StoredRound;
+use super::columns::{ColumnScan, sift};
 use super::dropped::{DroppedRound, DroppedScan, DroppedView, recently_joined};
 use super::found::SearchPart;
 use super::index_use::IndexUse;
@@ -32,11 +34,10 @@ use super::part::NodePart;
 use super::plan::first_bucket;
 use super::planned::PlannedSearch;
 use super::removals::Attempts;
-use super::sources::{self, Batch, Candidate, Key, Origin, Wanted, after};
-use super::verify::{Checked, Inspected, check};
+use super::sources::{Batch, Candidate, Origin};
+use super::verify::{Inspected, Verification};
 use super::{QueryPort, storage_error};
 use crate::limits::{MAX_SHARD_CANDIDATES, SEARCH_GROUP};
-use crate::whole::WholeReader;
 
 /// Candidates beyond the page's limit that a round takes from each source.
 const ROUND_SPARE: usize = 30;
@@ -61,12 +62,12 @@ struct Progress {
     cursor: Option<Cursor>,
     /// How many candidates a round requests from each shard.
     shard_candidates: usize,
+    /// How many candidates a round takes from the stores.
+    stored_candidates: usize,
     found: Vec<FoundTrace>,
     details: DetailBudget,
     /// The details of the next result did not fit, so the page ends early.
     is_cut: bool,
-    /// How many candidates were evaluated on all their spans.
-    evaluated: usize,
     /// The first bucket that may have a trace which starts before the range and lasts into it, if those are wanted.
     overlapping_since: Option<Bucket>,
     seen: BTreeSet<TraceId>,
@@ -88,6 +89,8 @@ struct Progress {
 /// The responses of the shards in one round.
 struct LiveRound {
     batches: Vec<Batch>,
+    /// Traces whose place depends on their spans in blocks.
+    unplaced: Vec<UnverifiedTrace>,
     dropped: DroppedView,
 }
 
@@ -96,7 +99,7 @@ struct LiveRound {
 struct Group {
     candidates: Vec<Candidate>,
     /// The last candidate that was considered, even if it cannot be a result.
-    passed: Option<Key>,
+    passed: Option<Cursor>,
     /// Why the search stops after this group.
     stopped: Option<Stop>,
 }
@@ -157,10 +160,11 @@ impl QueryPort {
             deadline: started + Duration::from_millis(timeout),
             cursor: request.cursor,
             shard_candidates: request.limit + ROUND_SPARE,
+            stored_candidates: request.limit + ROUND_SPARE,
             found: Vec::new(),
             details: DetailBudget::new(&self.shared, detail_bytes),
             is_cut: false,
-            evaluated: 0,
+
             overlapping_since: request.filter.overlaps.then(|| {
                 first_bucket(
                     self.first_arrival(&request.filter),
@@ -206,6 +210,7 @@ impl QueryPort {
                 let search = ShardSearch {
                     tenant: request.tenant.clone(),
                     plan: Arc::clone(&request.plan),
+                    order: request.order,
                     cursor: progress.cursor,
                     limits: HitLimits {
                         all: progress.shard_candidates,
@@ -220,13 +225,15 @@ impl QueryPort {
             .await?;
         let mut round = LiveRound {
             batches: Vec::with_capacity(answers.len()),
+            unplaced: Vec::new(),
             dropped: DroppedView::default(),
         };
         for (shard, mut found) in part.stored.iter().zip(answers) {
             if part.live.contains(shard) {
                 round.dropped.add(shard, &mut found);
             }
-            round.batches.push(Batch::live(found));
+            round.unplaced.append(&mut found.unplaced);
+            round.batches.push(Batch::live(found, request.order));
         }
         Ok(round)
     }
@@ -241,7 +248,7 @@ impl QueryPort {
     }
 
     /// The shards of a part whose dropped traces this node may lack.
-    fn recently_joined(&self, part: &NodePart) -> ShardSet {
+    pub(crate) fn recently_joined(&self, part: &NodePart) -> ShardSet {
         let shared = &self.shared;
         let since = shared.env.now().minus(self.recovery_window_nanos);
         let state = self.cluster.borrow();
@@ -290,10 +297,15 @@ impl Progress {
             batches.push(dropped);
             in_time = was_in_time;
         }
-        in_time &= self.stored(shared, &blocks, &mut batches)?;
+        let stored = self.stored(shared, &blocks, &mut batches)?;
+        in_time &= stored != StoredRound::OutOfTime;
+        self.place(shared, live.unplaced, &mut batches);
         // A source with more candidates may have some that come before the last ones of other sources.
-        let safe: Option<Key> = batches.iter().filter_map(|batch| batch.bound).min();
-        let merged = self.merge(batches, safe);
+        let safe: Option<Cursor> = batches.iter().filter_map(|batch| batch.bound).min();
+        let mut merged = self.merge(batches, safe);
+        if stored == StoredRound::Unsifted {
+            sift(shared, &self.request, &mut merged, &mut self.inspected);
+        }
         let stopped = self.inspect(shared, merged)?;
         self.shard_candidates = self
             .shard_candidates
@@ -313,11 +325,8 @@ impl Progress {
         Ok(self)
     }
 
-    fn advance_to(&mut self, key: Key) {
-        self.cursor = Some(Cursor {
-            start: key.0.0,
-            trace_id: key.1,
-        });
+    fn advance_to(&mut self, key: Cursor) {
+        self.cursor = self.cursor.max(Some(key));
     }
 
     fn dropped(&mut self, shared: &Shared, view: &DroppedView) -> Result<(Batch, bool), PortError> {
@@ -333,65 +342,11 @@ impl Progress {
         self.dropped.next(&round, &mut self.inspected)
     }
 
-    /// Adds the candidates from the stores. Returns false if the time ended before the columns were scanned.
-    fn stored(
-        &mut self,
-        shared: &Shared,
-        blocks: &[BlockInfo],
-        batches: &mut Vec<Batch>,
-    ) -> Result<bool, PortError> {
-        let limit = self.request.limit + ROUND_SPARE;
-        let (request, cursor) = (Arc::clone(&self.request), self.cursor);
-        if let Some(ids) = &request.plan.ids {
-            let ids = ids
-                .iter()
-                .map(|id| (shared.storage.shard(&request.tenant, *id), *id));
-            let wanted = (self.shards.as_deref(), ids.collect());
-            let mut found = stored_candidates(shared, &request, wanted, &mut self.inspected)?;
-            found.retain(|candidate| after(cursor, candidate.key));
-            batches.push(Batch::of(found, limit));
-            return Ok(true);
-        }
-        let mut columns = self.columns.take().unwrap_or_else(|| {
-            let mut scanned = blocks.to_vec();
-            scanned.retain(|block| !self.index_use.serves(shared, block));
-            ColumnScan::new(&request, self.shards.clone(), &scanned)
-        });
-        let deadline = self.scan_deadline;
-        let (found, in_time) = columns.next(
-            shared,
-            &request,
-            cursor,
-            limit,
-            deadline,
-            &mut self.inspected,
-        )?;
-        // This round cannot reach traces that start before the range while the scan has more within it.
-        let reaches_start = found
-            .bound
-            .is_none_or(|bound| bound.0.0 < request.plan.from);
-        let wanted = Wanted {
-            request: &request,
-            shards: self.shards.as_deref(),
-            blocks,
-            cursor,
-            limit,
-            scanned: columns.scanned(),
-            overlapping_since: self.overlapping_since.filter(|_| reaches_start),
-        };
-        let (summaries, unreadable) = summaries(shared, &wanted)?;
-        self.unreadable_blocks = unreadable;
-        batches.extend(summaries);
-        self.columns = Some(columns);
-        batches.push(found);
-        Ok(in_time)
-    }
-
     /// The candidates up to `safe`, in the total order: no source can have others before them.
-    fn merge(&mut self, batches: Vec<Batch>, safe: Option<Key>) -> Vec<Candidate> {
+    fn merge(&mut self, batches: Vec<Batch>, safe: Option<Cursor>) -> Vec<Candidate> {
         let candidates = batches.into_iter().flat_map(|batch| batch.candidates);
         let in_order = |candidate: &Candidate| {
-            safe.is_none_or(|safe| candidate.key <= safe) && after(self.cursor, candidate.key)
+            safe.is_none_or(|safe| candidate.key <= safe) && candidate.key.is_after(self.cursor)
         };
         let mut merged: Vec<Candidate> = candidates.filter(in_order).collect();
         merged.sort_unstable_by_key(|candidate| (candidate.key, candidate.origin.rank()));
@@ -426,7 +381,7 @@ impl Progress {
         merged: &mut std::vec::IntoIter<Candidate>,
     ) -> Group {
         // With few matches among the candidates, groups that only fill the page would decode the same pages again and again.
-        let per_result = (self.evaluated + 1).div_ceil(self.found.len() + 1);
+        let per_result = (self.inspected.evaluated + 1).div_ceil(self.found.len() + 1);
         let room = ((self.request.limit - self.found.len()) * per_result).min(SEARCH_GROUP);
         let of_spans = self.request.plan.span().is_some();
         let mut group = Group::default();
@@ -434,7 +389,7 @@ impl Progress {
             && let Some(candidate) = merged.next()
         {
             let may_match = match &candidate.origin {
-                _ if self.seen.contains(&candidate.key.1) => Ok(false),
+                _ if self.seen.contains(&candidate.key.trace_id) => Ok(false),
                 Origin::Unverified(trace) if !self.may_match(trace) => Ok(false),
                 Origin::Unverified(trace) if of_spans => live.may_match(trace, &mut self.inspected),
                 _ => Ok(true),
@@ -442,7 +397,7 @@ impl Progress {
             match may_match {
                 Ok(may_match) => {
                     group.passed = Some(candidate.key);
-                    self.seen.insert(candidate.key.1);
+                    self.seen.insert(candidate.key.trace_id);
                     group.candidates.extend(may_match.then_some(candidate));
                 }
                 Err(stop) => {
@@ -463,31 +418,19 @@ impl Progress {
     /// Verifies a group. Returns the reason if the search stops in it or after it.
     fn verify_group(&mut self, shared: &Shared, group: Group) -> Result<Option<Stop>, PortError> {
         let request = Arc::clone(&self.request);
-        let checked = check(shared, &request, group.candidates, &mut self.inspected)?;
-        let (mut checked, mut reader) = (
-            VecDeque::from(checked),
-            WholeReader::new(shared, request.query()),
-        );
-        while let Some((at, one)) = checked.pop_front() {
+        let mut checked =
+            Verification::new(shared, &request, group.candidates, &mut self.inspected)?;
+        while let Some(at) = checked.next_place() {
             if self.is_full() {
                 return Ok(None);
             }
             if Instant::now() >= self.deadline {
                 return Ok(Some(Stop::Time));
             }
-            let found = match one {
-                Checked::No => None,
-                Checked::Found(found) => Some(*found),
-                Checked::Pending(pending) => {
-                    let later = checked.iter().filter_map(|(_, one)| match one {
-                        Checked::Pending(pending) => Some(&pending.parts),
-                        _ => None,
-                    });
-                    let read = reader.next(shared, [&pending.parts].into_iter().chain(later));
-                    self.evaluated += 1;
-                    pending.evaluate(shared, &request, read, &mut self.inspected)
-                }
-            };
+            // An outdated summary may lead to a trace that has grown since, and so was on an earlier page.
+            let is_due =
+                |found: &FoundTrace| request.order.place_of(found).is_after(request.cursor);
+            let found = checked.take(&mut self.inspected).filter(is_due);
             if found
                 .as_ref()
                 .is_some_and(|found| !self.details.admits(found))
@@ -503,18 +446,4 @@ impl Progress {
         }
         Ok(group.stopped)
     }
-}
-
-/// Candidates from summaries that are not indexed, and from the index; also how many blocks have summaries that cannot be
-/// read. If the index of a bucket is damaged, the lookup deletes it, and the next lookup reads the summaries from the
-/// block: a damaged index costs time, not answers.
-fn summaries(shared: &Shared, wanted: &Wanted<'_>) -> Result<([Batch; 2], u64), PortError> {
-    // Each lookup except the last one deletes the index of a bucket.
-    for _ in 0..=wanted.blocks.len() {
-        let (recent, unreadable) = sources::recent(shared, wanted)?;
-        if let Some(stored) = sources::index(shared, wanted)? {
-            return Ok(([recent, stored], unreadable));
-        }
-    }
-    Err(storage_error("the index is damaged again and again"))
 }

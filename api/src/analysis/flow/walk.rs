@@ -9,7 +9,7 @@ use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::ports::{Admin, Query, TraceLookup};
 use spandrel_model::predicate::Predicate;
-use spandrel_model::search::{Receipt, SearchFilter, SearchRequest};
+use spandrel_model::search::{Receipt, SearchFilter, SearchOrder, SearchRequest};
 use tokio::time::timeout_at;
 
 use super::digest::{Allowance, Digest, Digester};
@@ -192,6 +192,7 @@ impl<'a> Walk<'a> {
                 ..SearchFilter::of(linking)
             },
             limit,
+            order: SearchOrder::Newest,
             cursor: None,
             include_dropped: self.request.include_dropped,
             spans_per_set: 0,

@@ -80,7 +80,7 @@ async fn page(
         page.traces.extend(fitting.by_ref().take(room));
         if fitting.next().is_some() {
             page.next = page.traces.last().map(|last| Cursor {
-                start: last.start,
+                rank: last.start.0,
                 trace_id: last.trace_id,
             });
         }

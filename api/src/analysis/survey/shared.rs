@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::ids::TenantId;
-use spandrel_model::search::{SearchFilter, SearchRequest};
+use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
 use tokio::time::Instant;
 
 use super::sample::Sample;
@@ -80,6 +80,7 @@ mod tests {
                 ..SearchFilter::default()
             },
             limit: 1,
+            order: SearchOrder::Newest,
             cursor: None,
             include_dropped: false,
             spans_per_set: 0,

@@ -190,7 +190,7 @@ mod tests {
         let range = (UnixNanos(1_000), UnixNanos(2_000));
         let next = |start| {
             Some(Cursor {
-                start: UnixNanos(start),
+                rank: start,
                 trace_id: TraceId([1; 16]),
             })
         };

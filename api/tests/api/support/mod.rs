@@ -401,7 +401,7 @@ impl Query for Fake {
         let trace = found();
         Ok(SearchAnswer {
             next: Some(Cursor {
-                start: trace.start,
+                rank: trace.start.0,
                 trace_id: trace.trace_id,
             }),
             traces: vec![trace],

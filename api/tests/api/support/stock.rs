@@ -154,7 +154,7 @@ impl Stock {
             .map(|one| one.found.clone())
             .collect();
         let last = page.last().map(|last| Cursor {
-            start: last.start,
+            rank: last.start.0,
             trace_id: last.trace_id,
         });
         let next = last.filter(|_| traces.next().is_some());

@@ -9,15 +9,16 @@ use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::search::SearchOrder;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Stage;
 use spandrel_storage::archive::{ArchiveEntry, Head, Part, shards_to_read};
 
 use super::scan::Unscanned;
-use super::{Lead, Search, Wanted, before};
+use super::{Lead, Search, Wanted};
 use crate::cold::parts::{Place, starts};
 use crate::cold::reads::ColdFailure;
-use crate::limits::{LISTED_BUCKETS, MAX_OPENED_ARCHIVES};
+use crate::limits::{FEW_NAMED_PARTS, LISTED_BUCKETS, MAX_OPENED_ARCHIVES};
 
 /// An archive that is being opened.
 struct Opened {
@@ -35,7 +36,7 @@ impl Wanted {
     fn may_admit(&self, (first, last): (UnixNanos, UnixNanos), latest_end: UnixNanos) -> bool {
         let (plan, cursor) = (&self.request.plan, self.request.cursor);
         first < plan.to
-            && cursor.is_none_or(|cursor| first <= cursor.start)
+            && first <= self.request.order.latest_start(cursor)
             && (last >= plan.from || (plan.overlaps && latest_end >= plan.from))
     }
 
@@ -118,7 +119,11 @@ impl Search<'_> {
             }
         }
         if let Some(moved) = self.latest_moved.filter(|_| has_late_spans) {
-            for key in self.hot.keys.range(before(moved)..) {
+            for key in self
+                .hot
+                .keys
+                .range(self.wanted.request.order.before(moved)..)
+            {
                 self.candidates.entry(*key).or_insert(Lead::FoundByNode);
             }
         }
@@ -129,7 +134,7 @@ impl Search<'_> {
         let (end, mut archives) = (self.page_end(), Vec::new());
         while archives.len() < self.widths.0
             && let Some(next) = self.unopened.last_entry()
-            && end.is_none_or(|end| before(next.key().0) <= end)
+            && end.is_none_or(|end| self.wanted.request.order.before(next.key().0) <= end)
         {
             archives.push(next.remove_entry());
         }
@@ -200,26 +205,39 @@ impl Search<'_> {
     fn add_parts(&mut self, archive: &Opened) -> Result<(), ColdFailure> {
         let (wanted, head) = (&self.wanted, archive.head.clone()?);
         let parts = head.parts.iter().enumerate();
-        let mut parts = Vec::from_iter(parts.filter(|(_, part)| wanted.admits(part)));
+        let parts = Vec::from_iter(parts.filter(|(_, part)| wanted.admits(part)));
+        let mut named = Vec::new();
         if parts.iter().any(|(_, part)| wanted.goes_by_values(part)) {
-            let named = head.parts_with(&wanted.lookup, &archive.groups)?;
-            parts.retain(|(at, part)| {
-                !wanted.goes_by_values(part) || named.binary_search(at).is_ok()
-            });
+            named = head.parts_with(&wanted.lookup, &archive.groups)?;
         }
+        let (order, bucket_nanos) = (
+            wanted.request.order,
+            self.reader.shared().storage.bucket_nanos,
+        );
+        let hour = head.entry.id.bucket.start(bucket_nanos);
         for (at, part) in parts {
             let (first, latest) = starts(part);
-            if first > archive.latest {
+            // A part with late spans has the durations of traces that an earlier archive may know by outdated summaries.
+            let goes_by_durations =
+                order == SearchOrder::Slowest && (named.len() > FEW_NAMED_PARTS || first < hour);
+            let is_named_by_value = wanted.goes_by_values(part) && !goes_by_durations;
+            if first > archive.latest || (is_named_by_value && named.binary_search(&at).is_err()) {
                 continue;
             }
+            let latest = latest.min(archive.latest);
+            let rank = match order {
+                SearchOrder::Slowest if !is_named_by_value => part.longest_nanos,
+                _ => order.before(latest).rank,
+            };
             let unscanned = Unscanned {
                 place: Place {
                     head: Arc::clone(&head),
                     part: at,
                 },
-                latest: latest.min(archive.latest),
+                latest,
+                rank,
                 shards: archive.shards.clone(),
-                is_named_by_value: wanted.goes_by_values(part),
+                is_named_by_value,
             };
             self.unscanned.insert(unscanned.order(), unscanned);
         }

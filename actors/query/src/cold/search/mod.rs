@@ -2,7 +2,8 @@
 //!
 //! The search goes from the newest start to older ones. It lists hours, opens their archives by the value runs, scans
 //! the remaining parts for candidates, and verifies these on all their parts. It ends as soon as nothing unread can
-//! come before the end of the page, which the nodes may have filled already.
+//! come before the end of the page, which the nodes may have filled already. For the slowest traces it opens all archives
+//! of the range, and goes from the part with the longest trace to those with shorter ones.
 //!
 //! A trace whose hour has moved can have late spans in an hour that has not. Nodes then see only these spans. Once
 //! that hour is archived, the search reads it too, for such traces alone, and its verdict replaces that of the nodes. Until
@@ -12,14 +13,15 @@ mod listing;
 mod scan;
 mod verify;
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::{Bucket, TraceId, UnixNanos};
-use spandrel_model::search::{Cursor, FoundTrace, Receipt, SearchAnswer, SearchRequest};
+use spandrel_model::search::{
+    Cursor, FoundTrace, Receipt, SearchAnswer, SearchOrder, SearchRequest,
+};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_storage::archive::ArchiveEntry;
 use spandrel_storage::values::{Lookup, ValueHasher};
@@ -34,12 +36,12 @@ use crate::paid::Paid;
 use crate::plan::first_bucket;
 use crate::planned::PlannedSearch;
 use crate::search::details::{DetailBudget, TOO_MANY_DETAILS};
-use crate::sources::{Key, after, key};
+
 use crate::verify::Inspected;
 
 /// The results of the nodes in the same round.
 pub(crate) struct HotPage {
-    pub(crate) keys: BTreeSet<Key>,
+    pub(crate) keys: BTreeSet<Cursor>,
     /// The least position that a node has reached. Later results wait for the next page in any case.
     pub(crate) reached: Reached,
 }
@@ -82,16 +84,16 @@ struct Search<'a> {
     latest_moved: Option<UnixNanos>,
     /// Archives by their latest start, with the shards to read.
     unopened: BTreeMap<(UnixNanos, u128), (ArchiveEntry, ShardSet)>,
-    /// Parts by their latest start.
-    unscanned: BTreeMap<(UnixNanos, u128, usize), Unscanned>,
-    candidates: BTreeMap<Key, Lead>,
+    /// Parts by the highest rank that their traces can have.
+    unscanned: BTreeMap<(u64, u128, usize), Unscanned>,
+    candidates: BTreeMap<Cursor, Lead>,
     /// The verified traces with several parts, which other parts may name again.
     seen: BTreeSet<TraceId>,
-    found: BTreeMap<Key, FoundTrace>,
+    found: BTreeMap<Cursor, FoundTrace>,
     ruled_out: BTreeMap<TraceId, u32>,
     details: DetailBudget,
     /// The first result whose details did not fit.
-    cut: Option<Key>,
+    cut: Option<Cursor>,
     /// The number of archives and of parts that the next step takes. They grow, so a page that is soon full costs few
     /// requests, and a long search runs many at once.
     widths: (usize, usize),
@@ -114,15 +116,20 @@ pub(crate) async fn search(
     search.answer(first, stopped)
 }
 
-/// The position before all traces with this start.
-fn before(start: UnixNanos) -> Key {
-    key(start, TraceId([0; 16]))
+/// The position before all traces with this rank.
+fn before(rank: u64) -> Cursor {
+    Cursor {
+        rank,
+        ..Cursor::FIRST
+    }
 }
 
-fn cursor_before((Reverse(start), trace_id): Key) -> Cursor {
-    let earlier = u128::from_be_bytes(trace_id.0).saturating_sub(1);
-    let trace_id = TraceId(earlier.to_be_bytes());
-    Cursor { start, trace_id }
+fn cursor_before(place: Cursor) -> Cursor {
+    let earlier = u128::from_be_bytes(place.trace_id.0).saturating_sub(1);
+    Cursor {
+        trace_id: TraceId(earlier.to_be_bytes()),
+        ..place
+    }
 }
 
 impl<'a> Search<'a> {
@@ -170,7 +177,12 @@ impl<'a> Search<'a> {
     fn name_ids(&mut self) {
         let ids = self.wanted.request.plan.ids.as_ref();
         if let Some((ids, latest)) = ids.zip(self.latest_unlisted()) {
-            let named = ids.iter().map(|id| (key(latest, *id), Lead::Named));
+            let named = ids.iter().map(|id| {
+                (
+                    self.wanted.request.order.place(*id, latest, u64::MAX),
+                    Lead::Named,
+                )
+            });
             self.candidates = named.collect();
             self.unlisted.end = self.unlisted.start;
         }
@@ -191,60 +203,64 @@ impl<'a> Search<'a> {
                 return Err(failure);
             } else {
                 // After a stop, the candidates that are ready may still be verified from the cache.
-                stopped = self.read_on(next.0.0).await.err();
+                stopped = self.read_on(next).await.err();
             }
         }
         Ok(())
     }
 
-    /// Takes the next step for whatever has this latest start.
-    async fn read_on(&mut self, latest: UnixNanos) -> Result<(), ColdFailure> {
-        if self.latest_unlisted() == Some(latest) {
+    /// Takes the next step for whatever may have traces from this position on.
+    async fn read_on(&mut self, next: Cursor) -> Result<(), ColdFailure> {
+        let [unlisted, unopened, _] = self.unread();
+        if unlisted == Some(next) {
             self.list().await;
             Ok(())
-        } else if self.latest_unopened() == Some(latest) {
+        } else if unopened == Some(next) {
             self.open().await
         } else {
             self.scan().await
         }
     }
 
-    fn latest_unopened(&self) -> Option<UnixNanos> {
-        self.unopened.keys().next_back().map(|at| at.0)
+    /// The first positions that the unlisted hours, the unopened archives and the unscanned parts can have.
+    fn unread(&self) -> [Option<Cursor>; 3] {
+        let order = self.wanted.request.order;
+        [
+            self.latest_unlisted().map(|latest| order.before(latest)),
+            self.unopened
+                .keys()
+                .next_back()
+                .map(|at| order.before(at.0)),
+            self.unscanned.keys().next_back().map(|at| before(at.0)),
+        ]
     }
 
     /// The position before which all candidates are known; `None` if all are.
-    fn frontier(&self) -> Option<Key> {
-        let unscanned = self.unscanned.keys().next_back().map(|at| at.0);
-        let unread = [self.latest_unlisted(), self.latest_unopened(), unscanned];
-        unread.into_iter().flatten().max().map(before)
+    fn frontier(&self) -> Option<Cursor> {
+        self.unread().into_iter().flatten().min()
     }
 
     /// The position before which all results are known; `None` if all are.
-    fn next(&self) -> Option<Key> {
+    fn next(&self) -> Option<Cursor> {
         let candidate = self.candidates.keys().next().copied();
         candidate.into_iter().chain(self.frontier()).min()
     }
 
     /// The last position that can be on the page; `None` while the page has room.
-    fn page_end(&self) -> Option<Key> {
+    fn page_end(&self) -> Option<Cursor> {
         let request = &self.wanted.request;
         let mut keys = Vec::from_iter(self.hot.keys.iter().chain(self.found.keys()).copied());
         keys.sort_unstable();
         keys.dedup();
         let reached = match self.hot.reached {
             Reached::End => None,
-            Reached::Until(cursor) => {
-                let position = |cursor: Cursor| key(cursor.start, cursor.trace_id);
-                let cursor = cursor.or(request.cursor);
-                Some(cursor.map_or(before(UnixNanos(u64::MAX)), position))
-            }
+            Reached::Until(cursor) => Some(cursor.or(request.cursor).unwrap_or(Cursor::FIRST)),
         };
         let last = keys.get(request.limit.saturating_sub(1)).copied();
         [last, reached, self.cut].into_iter().flatten().min()
     }
 
-    fn is_on_page(&self, position: Key) -> bool {
+    fn is_on_page(&self, position: Cursor) -> bool {
         self.page_end().is_none_or(|end| position <= end)
     }
 
@@ -267,15 +283,19 @@ impl<'a> Search<'a> {
             return Reached::End;
         };
         let cursor = cursor_before(next);
-        let has_advanced = cursor.start < request.filter.to
-            && after(request.cursor, key(cursor.start, cursor.trace_id));
+        let has_advanced = cursor.rank < request.order.before(request.filter.to).rank
+            && cursor.is_after(request.cursor);
         Reached::Until(has_advanced.then_some(cursor).or(request.cursor))
     }
 
     fn answer(mut self, first: Bucket, stopped: Option<ColdFailure>) -> ColdPage {
         let (reader, (from, to), reached) = (self.reader, self.range(), self.reached());
         let bucket_nanos = reader.shared().storage.bucket_nanos;
-        let needed = self.page_end().map(|end| end.0.0);
+        let by_start = self.wanted.request.order == SearchOrder::Newest;
+        let needed = self
+            .page_end()
+            .filter(|_| by_start)
+            .map(|end| UnixNanos(end.rank));
         let needed = needed.map_or(first, |start| first_bucket(start, bucket_nanos).max(first));
         if let Some(reason) = self.inspected.too_large_reason() {
             self.fail((from, to), &reason);
@@ -292,8 +312,8 @@ impl<'a> Search<'a> {
         let stopped = stopped.map(|failure| failure.to_string());
         let stopped = stopped.or(is_stuck.then(|| TOO_MANY_DETAILS.to_owned()));
         if let (Some(failure), Reached::Until(last)) = (&stopped, reached) {
-            let (node, filter) = (reader.shared().node, &self.wanted.request.filter);
-            missing.push(unread_part(node, filter, last, failure.clone()));
+            let (node, request) = (reader.shared().node, &self.wanted.request);
+            missing.push(unread_part(node, request, last, failure.clone()));
         }
         let receipt = Receipt {
             // The coordinator learns from this whether another round may find more.

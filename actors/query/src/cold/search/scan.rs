@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use spandrel_model::ids::{ShardId, TraceId, UnixNanos};
 use spandrel_model::predicate::Answer;
+use spandrel_model::search::Cursor;
 use spandrel_model::shard_set::ShardSet;
+use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::Stage;
 
 use super::{Lead, Search, Wanted, before};
@@ -13,13 +15,15 @@ use crate::cold::page::{fragments_of, matching_spans};
 use crate::cold::parts::{PartPiece, PartPieces, Place};
 use crate::cold::reads::ColdFailure;
 use crate::limits::{COLD_REQUESTS_AT_ONCE, MAX_SCANNED_PARTS};
-use crate::sources::{Key, after, judge_summary, key};
+use crate::sources::judge_summary;
 
 /// A part that may have results.
 pub(super) struct Unscanned {
     pub(super) place: Place,
     /// Its latest start that matters.
     pub(super) latest: UnixNanos,
+    /// The highest rank that its traces can have.
+    pub(super) rank: u64,
     /// The shards to read in it.
     pub(super) shards: ShardSet,
     /// The value run has named it. The other parts of its traces may not be scanned then, so its summaries, which may be
@@ -28,15 +32,18 @@ pub(super) struct Unscanned {
 }
 
 impl Unscanned {
-    pub(super) fn order(&self) -> (UnixNanos, u128, usize) {
-        (self.latest, self.place.head.entry.id.hash, self.place.part)
+    pub(super) fn order(&self) -> (u64, u128, usize) {
+        (self.rank, self.place.head.entry.id.hash, self.place.part)
     }
 }
 
 /// The verdict of a summary.
 struct Judged {
     shard: ShardId,
-    start: UnixNanos,
+    /// The trace has this place or a later one, unless another part has a newer summary.
+    place: Cursor,
+    /// Its shard, its start and the cursor admit it.
+    is_wanted: bool,
     span_count: u32,
     answer: Answer,
 }
@@ -47,7 +54,7 @@ struct Scanned {
     /// The verdict on each trace with a summary.
     judged: BTreeMap<TraceId, Judged>,
     /// `None` until the page is scanned, if it must be.
-    candidates: Option<Result<Vec<Key>, ColdFailure>>,
+    candidates: Option<Result<Vec<Cursor>, ColdFailure>>,
     /// The spans and bytes of the page, if it was scanned.
     inspected: (u64, u64),
 }
@@ -103,7 +110,9 @@ impl Search<'_> {
         self.inspected.bytes += scanned.inspected.1;
         match scanned.candidates.unwrap_or(Err(ColdFailure::Lagging)) {
             Ok(keys) => {
-                let new = keys.into_iter().filter(|key| !self.seen.contains(&key.1));
+                let new = keys
+                    .into_iter()
+                    .filter(|key| !self.seen.contains(&key.trace_id));
                 self.candidates.extend(new.map(|key| (key, Lead::Named)));
             }
             Err(failure) if failure.ends_query() => {
@@ -135,11 +144,20 @@ impl Scanned {
         // The fullest summary of a trace is inserted last.
         summaries.sort_by_key(|summary| summary.span_count);
         for summary in summaries {
-            let is_wanted =
-                scanned.is_wanted(wanted, summary.shard, key(summary.start, summary.trace_id));
+            let is_wanted = scanned.is_wanted(wanted, &summary);
+            // The part with the newest summary of such a trace may never be scanned.
+            let duration = if scanned.part.is_named_by_value {
+                u64::MAX
+            } else {
+                summary.duration_nanos()
+            };
             let judged = Judged {
                 shard: summary.shard,
-                start: summary.start,
+                place: wanted
+                    .request
+                    .order
+                    .place(summary.trace_id, summary.start, duration),
+                is_wanted,
                 span_count: summary.span_count,
                 answer: if is_wanted {
                     judge_summary(&summary, &wanted.request.plan)
@@ -158,22 +176,26 @@ impl Scanned {
                 .judged
                 .iter()
                 .filter(|(_, one)| one.answer != Answer::No);
-            let keys = admitted.map(|(trace_id, one)| key(one.start, *trace_id));
+            let keys = admitted.map(|(_, one)| one.place);
             scanned.candidates = Some(Ok(keys.collect()));
         }
         scanned
     }
 
-    fn is_wanted(&self, wanted: &Wanted, shard: ShardId, position: Key) -> bool {
-        let (request, start) = (&wanted.request, position.0.0);
-        self.part.shards.contains(shard)
+    fn is_wanted(&self, wanted: &Wanted, summary: &TraceSummary) -> bool {
+        let (request, start) = (&wanted.request, summary.start);
+        self.part.shards.contains(summary.shard)
             && start <= self.part.latest
             && request.plan.admits_start(start)
-            && after(request.cursor, position)
+            && request.place(summary).is_after(request.cursor)
     }
 
     /// The traces with a matching span in the page, and those that may have one in an earlier fragment.
-    fn scan_page(&mut self, piece: &PartPiece, wanted: &Wanted) -> Result<Vec<Key>, ColdFailure> {
+    fn scan_page(
+        &mut self,
+        piece: &PartPiece,
+        wanted: &Wanted,
+    ) -> Result<Vec<Cursor>, ColdFailure> {
         let page = piece.page()?;
         self.inspected = (page.span_count.into(), page.bytes.len() as u64);
         let mut matching = BTreeMap::new();
@@ -183,24 +205,22 @@ impl Scanned {
         }
         let mut keys = Vec::new();
         for (&trace_id, one) in &self.judged {
-            let (has_match, position) = (
-                matching.remove(&trace_id).is_some(),
-                key(one.start, trace_id),
-            );
+            let has_match = matching.remove(&trace_id).is_some();
             let rows = fragments_of(&page, (one.shard, trace_id)).iter();
             let has_more = u64::from(one.span_count) > rows.map(|one| u64::from(one.rows)).sum();
             let is_candidate = match one.answer {
-                Answer::No if self.part.is_named_by_value => {
-                    has_match && self.is_wanted(wanted, one.shard, position)
-                }
+                Answer::No if self.part.is_named_by_value => has_match && one.is_wanted,
                 Answer::No => false,
                 _ => has_match || has_more,
             };
-            keys.extend(is_candidate.then_some(position));
+            keys.extend(is_candidate.then_some(one.place));
         }
         // These fragments have no summary, so the starts of their traces are not known yet.
         matching.retain(|_, shard| self.part.shards.contains(*shard));
-        keys.extend(matching.into_keys().map(|id| key(self.part.latest, id)));
+        keys.extend(matching.into_keys().map(|trace_id| Cursor {
+            rank: self.part.rank,
+            trace_id,
+        }));
         Ok(keys)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use spandrel_assembler::Sampling;
 use spandrel_model::evaluate::{Condition, Projection};
 use spandrel_model::ids::{Bucket, ShardId, SpanId, TraceId, UnixNanos};
-use spandrel_model::search::{FoundTrace, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, TraceState};
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::page::{EncodedPage, PageReader};
@@ -18,7 +18,6 @@ use crate::cold::parts::{PartPiece, PartPieces, Place, PlaceKey, fullest};
 use crate::cold::reads::ColdFailure;
 use crate::limits::{COLD_REQUESTS_AT_ONCE, MAX_VERIFIED_TOGETHER};
 use crate::search::evaluation::{Facts, Pending};
-use crate::sources::{Key, after, key};
 use crate::verify::{Checked, Inspected, Prepared, check_one, shown_predicate, stored_parts};
 use crate::whole::{Group, WholeReader};
 
@@ -38,7 +37,7 @@ struct Batch {
     shared: Arc<Shared>,
     wanted: Arc<Wanted>,
     /// The candidates that it has taken, including those without parts.
-    taken: Vec<Key>,
+    taken: Vec<Cursor>,
     traces: Vec<Trace>,
     pages: BTreeMap<PlaceKey, EncodedPage>,
     inspected: Inspected,
@@ -74,12 +73,12 @@ impl Search<'_> {
         Ok(())
     }
 
-    fn group(&self) -> Vec<(Key, Lead)> {
+    fn group(&self) -> Vec<(Cursor, Lead)> {
         let per_result = (self.verified + 1).div_ceil(self.found.len() + 1);
         let wanted = self.wanted.request.limit.saturating_sub(self.found.len());
         let room = (wanted * per_result).clamp(1, MAX_VERIFIED_TOGETHER);
         let (frontier, end) = (self.frontier(), self.page_end());
-        let is_ready = |key: &Key| {
+        let is_ready = |key: &Cursor| {
             [frontier, end]
                 .into_iter()
                 .flatten()
@@ -118,8 +117,8 @@ impl Search<'_> {
     }
 
     fn add_result(&mut self, found: FoundTrace) {
-        let position = key(found.start, found.trace_id);
-        if !after(self.wanted.request.cursor, position) {
+        let position = self.wanted.request.order.place_of(&found);
+        if !position.is_after(self.wanted.request.cursor) {
             return;
         }
         if self.details.admits(&found) {
@@ -162,7 +161,7 @@ impl Batch {
     }
 
     /// Takes candidates until they lie in as many parts as are read at once.
-    fn locate(mut self, group: Vec<(Key, Lead)>, first: Bucket) -> Self {
+    fn locate(mut self, group: Vec<(Cursor, Lead)>, first: Bucket) -> Self {
         let (shared, wanted) = (Arc::clone(&self.shared), Arc::clone(&self.wanted));
         let (request, mut parts) = (&wanted.request, BTreeSet::new());
         for (position, lead) in group {
@@ -171,12 +170,16 @@ impl Batch {
             }
             self.taken.push(position);
             // A trace is a candidate twice if one of its parts does not know its start.
-            if self.traces.iter().any(|trace| trace.id.1 == position.1) {
+            if self
+                .traces
+                .iter()
+                .any(|trace| trace.id.1 == position.trace_id)
+            {
                 continue;
             }
             let id = (
-                shared.storage.shard(&request.tenant, position.1),
-                position.1,
+                shared.storage.shard(&request.tenant, position.trace_id),
+                position.trace_id,
             );
             let trace = (&request.tenant, id.0, id.1);
             let located = match shared.cold.catalogue.locate(trace, first..Bucket(u32::MAX)) {

@@ -1,7 +1,8 @@
 //! Queries on the entries of a shard: single traces, searches and names.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+mod search;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spandrel_model::added_keys::is_decided_by_list;
@@ -9,7 +10,7 @@ use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{Lsn, SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::TraceExtent;
 use spandrel_model::predicate::{Answer, Predicate};
-use spandrel_model::search::{Cursor, FoundTrace, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, SearchOrder, TraceState};
 use spandrel_model::search_plan::{KnownTrace, SearchPlan};
 use spandrel_model::summary::{RootSpan, SummaryDecision, TraceSummary};
 use spandrel_model::verdict::VerdictRecord;
@@ -17,6 +18,8 @@ use spandrel_model::verdict::VerdictRecord;
 use super::entry::{Entry, Phase};
 use super::state::ShardState;
 use crate::found::{ResultFacts, Sampling};
+
+pub use search::{HitLimits, MemoryHit, MemoryHits, ShardSearch};
 
 /// Returns the name of the policy that decided. Entries contain only its number.
 pub type PolicyName<'a> = &'a dyn Fn(&VerdictRecord) -> Arc<str>;
@@ -55,21 +58,14 @@ pub struct EntryView {
     pub replayed_keep: Option<Lsn>,
 }
 
-/// A trace that matches a search, or may match it.
-#[derive(Debug, Clone, PartialEq)]
-pub enum MemoryHit {
-    /// It matches, according to its entry.
-    Meets(Box<FoundTrace>, UnverifiedTrace),
-    /// Its spans must be read to know.
-    Unverified(UnverifiedTrace),
-}
-
 /// A live trace whose spans must be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnverifiedTrace {
     pub trace_id: TraceId,
     /// The earliest start known to the shard.
     pub start: UnixNanos,
+    /// The earliest start and the latest end known to the shard.
+    pub extent: (UnixNanos, UnixNanos),
     pub state: TraceState,
     /// The decision that applies to it.
     pub sampling: Sampling,
@@ -79,48 +75,16 @@ pub struct UnverifiedTrace {
     pub whole: bool,
 }
 
-/// Maximum number of hits from one shard.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HitLimits {
-    /// All hits.
-    pub all: usize,
-    /// Hits that match without reading spans. They are final results.
-    pub meeting: usize,
-}
-
-/// A search within one shard.
-#[derive(Debug, Clone)]
-pub struct ShardSearch {
-    pub tenant: TenantId,
-    pub plan: Arc<SearchPlan>,
-    /// Return only traces after this position.
-    pub cursor: Option<Cursor>,
-    pub limits: HitLimits,
-    pub include_dropped: bool,
-    pub depth: Depth,
-    /// If set, the only traces with a span that meets the conditions, among those whose records the journal has.
-    pub only: Option<Arc<BTreeSet<TraceId>>>,
-}
-
-impl ShardSearch {
-    /// Whether an entry can match, as far as its trace id shows.
-    fn may_be(&self, entry: &Entry) -> bool {
-        let only = self.only.as_ref().filter(|_| is_whole(entry));
-        self.plan.admits_id(entry.trace_id)
-            && only.is_none_or(|only| only.contains(&entry.trace_id))
+impl UnverifiedTrace {
+    /// Its place in an order, by the spans that the shard knows of.
+    #[must_use]
+    pub fn place(&self, order: SearchOrder) -> Cursor {
+        order.place(
+            self.trace_id,
+            self.start,
+            self.extent.1.since(self.extent.0),
+        )
     }
-}
-
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct MemoryHits {
-    /// Sorted by start, newest first, then by trace id.
-    pub hits: Vec<MemoryHit>,
-    /// There are more hits after the last one.
-    pub more: bool,
-    /// The verdicts in the journal up to this record are in effect. The actor of the shard sets it.
-    pub in_effect: Lsn,
-    /// Dropped traces that have an entry again because of late spans. Only set if the search includes dropped traces.
-    pub dropped: Vec<TraceId>,
 }
 
 /// Names in the entries of one tenant.
@@ -362,76 +326,6 @@ impl ShardState {
         }
     }
 
-    /// Finds the newest traces after the cursor that match the filter or may match it.
-    #[must_use]
-    pub fn search(&self, search: &ShardSearch, policy_name: PolicyName<'_>) -> MemoryHits {
-        let ShardSearch {
-            tenant,
-            plan,
-            cursor,
-            limits,
-            ..
-        } = search;
-        let mut found = MemoryHits::default();
-        let Some(number) = self.tenants.iter().position(|known| known == tenant) else {
-            return found;
-        };
-        let resolved = self.resolve(plan);
-        // The top of the heap is the last of the best hits: the one with the oldest start, then with the greatest id.
-        let mut best: BinaryHeap<(Reverse<UnixNanos>, TraceId, u32, bool)> = BinaryHeap::new();
-        for (slot, entry) in (0u32..).zip(&self.slots) {
-            let Some(entry) = entry
-                .as_ref()
-                .filter(|entry| entry.tenant as usize == number && search.depth.includes(entry))
-            else {
-                continue;
-            };
-            if entry.dropped_by().is_some() {
-                if !search.include_dropped {
-                    continue;
-                }
-                found.dropped.push(entry.trace_id);
-            }
-            let start = entry.fixed_start();
-            let after = cursor.is_none_or(|cursor| {
-                (Reverse(start), entry.trace_id) > (Reverse(cursor.start), cursor.trace_id)
-            });
-            if !after || !search.may_be(entry) {
-                continue;
-            }
-            let answer = resolved.judge(entry);
-            if answer == Answer::No {
-                continue;
-            }
-            // The trace may have earlier spans in a block, which count too.
-            let exact = answer == Answer::Yes && !is_unconfirmed(entry);
-            best.push((Reverse(start), entry.trace_id, slot, exact));
-            if best.len() > limits.all {
-                best.pop();
-                found.more = true;
-            }
-        }
-        let matched = resolved.matched();
-        let mut meeting = 0;
-        for (_, _, slot, exact) in best.into_sorted_vec() {
-            let Some(entry) = self.slots[slot as usize].as_ref() else {
-                continue;
-            };
-            if exact && meeting == limits.meeting {
-                found.more = true;
-                break;
-            }
-            meeting += usize::from(exact);
-            found.hits.push(if exact {
-                let found = Box::new(self.found(entry, &matched, policy_name));
-                MemoryHit::Meets(found, unverified_trace(entry, policy_name))
-            } else {
-                MemoryHit::Unverified(unverified_trace(entry, policy_name))
-            });
-        }
-        found
-    }
-
     /// The only trace as a result without matched spans, in a state that was built from the spans of one trace.
     pub fn only_found(&self) -> Option<FoundTrace> {
         let entry = self.entries().next()?;
@@ -533,13 +427,26 @@ fn state_of(entry: &Entry) -> TraceState {
     }
 }
 
-/// The decision that applies to the trace.
-fn sampling_of(entry: &Entry, policy_name: PolicyName<'_>) -> Sampling {
-    let record = match &entry.phase {
+/// The durable verdict on the trace.
+fn verdict_of(entry: &Entry) -> Option<&VerdictRecord> {
+    match &entry.phase {
         Phase::Kept(kept) => Some(&kept.record),
         _ => entry.dropped_by(),
-    };
-    record.map_or_else(Sampling::default, |record| Sampling {
+    }
+}
+
+/// The earliest start and the latest end among the spans of the entry and those of its verdict.
+fn extent_of(entry: &Entry) -> (UnixNanos, UnixNanos) {
+    let earlier = verdict_of(entry).filter(|_| !is_whole(entry));
+    (
+        entry.earliest(),
+        earlier.map_or(entry.end, |record| record.end.max(entry.end)),
+    )
+}
+
+/// The decision that applies to the trace.
+fn sampling_of(entry: &Entry, policy_name: PolicyName<'_>) -> Sampling {
+    verdict_of(entry).map_or_else(Sampling::default, |record| Sampling {
         policy: policy_name(record),
         probability: record.probability,
     })
@@ -573,6 +480,7 @@ fn unverified_trace(entry: &Entry, policy_name: PolicyName<'_>) -> UnverifiedTra
     UnverifiedTrace {
         trace_id: entry.trace_id,
         start: entry.fixed_start(),
+        extent: extent_of(entry),
         state: state_of(entry),
         sampling: sampling_of(entry, policy_name),
         references: references_of(entry),
