@@ -390,7 +390,7 @@ pub fn describe_metrics() {
         "Decided traces by the policy that decided; without a name when none keeps the trace"
     );
     describe_flows();
-    for query in ["search", "series", "trace", "names"] {
+    for query in ["search", "series", "survey", "trace", "names"] {
         let _ = histogram!("spandrel_query_seconds", "query" => query);
     }
     let _ = histogram!("spandrel_credit_wait_seconds");

@@ -194,18 +194,10 @@ pub const MAX_NAMED_REASONS: usize = 3;
 
 /// Default number of columns of a distribution: one per minute of an hour.
 pub const DEFAULT_COLUMNS: u32 = 60;
-/// Most columns of a distribution: each may need its own search.
-pub const MAX_COLUMNS: u32 = 120;
-/// Traces that a survey reads per column. With this many, counts are usually off by a tenth.
-pub const SURVEY_COLUMN_TRACES: usize = 100;
 /// Milliseconds for which later queries can use a sample. The queries of one page come sooner.
 pub const SHARED_SAMPLE_MS: u64 = 30_000;
-/// Most traces in all shared samples, of some 500 bytes each. One sample of [`DEFAULT_COLUMNS`] has up to 14,000.
+/// Most traces in all shared samples, of about 100 bytes each. One sample has up to 2,000.
 pub const MAX_SHARED_TRACES: usize = 15_000;
-/// Columns of a survey of dropped traces. Each search for them scans the verdicts in the journal.
-pub const DROPPED_COLUMNS: u32 = 6;
-/// Example traces per policy.
-pub const OUTCOME_EXAMPLES: usize = 3;
 /// Least page size of a search whose results must be filtered here, because the store cannot evaluate the selection.
 pub const SELECTED_STEP_TRACES: usize = 200;
 /// Traces whose spans one query reads at a time. The rest of the tenant's 16 concurrent queries stays free.

@@ -47,7 +47,7 @@ pub use state::{
 };
 pub use view::{
     Depth, EntryView, HitLimits, LiveNames, MemoryHit, MemoryHits, PolicyName, ShardSearch,
-    UnverifiedTrace,
+    ShardSurvey, SurveyedEntries, SurveyedEntry, UnverifiedTrace,
 };
 
 #[cfg(test)]

@@ -48,12 +48,17 @@ impl ShardState {
     }
 }
 
-fn live_trace(entry: &Entry) -> LiveTrace {
-    let (bucket, probability) = match &entry.phase {
+/// The bucket of the block that gets the spans of an entry, and the probability with which it was kept.
+pub(crate) fn bucket_and_probability(entry: &Entry) -> (Bucket, u64) {
+    match &entry.phase {
         Phase::Kept(kept) if kept.stored => (entry.bucket, kept.record.probability),
         Phase::Kept(kept) => (kept.record.bucket, kept.record.probability),
         _ => (entry.bucket, CERTAIN),
-    };
+    }
+}
+
+fn live_trace(entry: &Entry) -> LiveTrace {
+    let (bucket, probability) = bucket_and_probability(entry);
     let (starts, span_count) = if is_whole(entry) {
         ((entry.start, entry.end), entry.span_count())
     } else {

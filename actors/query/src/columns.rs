@@ -124,7 +124,7 @@ impl ColumnScan {
     }
 
     /// Traces that are not found yet come after this key; `None` if all were found.
-    fn bound(&self) -> Option<Cursor> {
+    pub(super) fn bound(&self) -> Option<Cursor> {
         let in_block = self.block.as_ref().and_then(BlockScan::next_start);
         let later = self.blocks.iter().map(|block| block.max_start);
         let latest = in_block.into_iter().chain(later).max()?;

@@ -12,7 +12,7 @@ use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::{CERTAIN, Verdict, VerdictRecord};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::Shared;
-use spandrel_storage::journal::{Frame, FrameId, JournalError};
+use spandrel_storage::journal::{Frame, FrameId, JournalError, RecordHead};
 use tokio::time::Instant;
 
 use super::live::Stop;
@@ -193,37 +193,22 @@ impl DroppedScan {
         frame: Result<(FrameId, Arc<Frame>), JournalError>,
         inspected: &mut Inspected,
     ) -> Result<(), PortError> {
-        let frame = match frame {
-            Ok((_, frame)) => frame,
-            Err(error) if error.class() == ErrorClass::Corrupt => {
-                tracing::warn!(%error, "verdicts left out of a search");
-                inspected.unreadable.add_anywhere(1);
-                return Ok(());
-            }
-            Err(error) => return Err(storage_error(error)),
-        };
-        self.bytes += frame.raw_bytes() as u64;
-        for (number, head) in frame.records().iter().enumerate() {
-            let of_verdicts = head.kind.is_verdicts();
-            if !of_verdicts
-                || !round.view.in_effect.contains_key(&head.shard)
-                || round
-                    .shared
-                    .storage
-                    .journal
-                    .is_discarded(head.shard, head.lsn)
-            {
-                continue;
-            }
-            for verdict in frame.verdicts(number).map_err(storage_error)? {
+        let in_effect = &round.view.in_effect;
+        let bytes = visit_verdicts(
+            round.shared,
+            frame,
+            in_effect,
+            inspected,
+            |head, verdict| {
                 let place = FoundDrop {
                     shard: head.shard,
                     lsn: head.lsn,
                     input_lsn: verdict.input_lsn,
                 };
-                self.add(round, &verdict, place);
-            }
-        }
+                self.add(round, verdict, place);
+            },
+        )?;
+        self.bytes += bytes as u64;
         Ok(())
     }
 
@@ -254,6 +239,39 @@ impl DroppedScan {
             self.is_cut = true;
         }
     }
+}
+
+/// Visits the verdicts of some shards in a frame, newest first, and returns its raw bytes. A damaged frame is noted.
+pub(super) fn visit_verdicts(
+    shared: &Shared,
+    frame: Result<(FrameId, Arc<Frame>), JournalError>,
+    shards: &BTreeMap<ShardId, Lsn>,
+    inspected: &mut Inspected,
+    mut visit: impl FnMut(&RecordHead, &VerdictRecord),
+) -> Result<usize, PortError> {
+    let frame = match frame {
+        Ok((_, frame)) => frame,
+        Err(error) if error.class() == ErrorClass::Corrupt => {
+            tracing::warn!(%error, "verdicts left out of a query");
+            inspected.unreadable.add_anywhere(1);
+            return Ok(0);
+        }
+        Err(error) => return Err(storage_error(error)),
+    };
+    let journal = &shared.storage.journal;
+    for (number, head) in frame.records().iter().enumerate().rev() {
+        if head.kind.is_verdicts()
+            && shards.contains_key(&head.shard)
+            && !journal.is_discarded(head.shard, head.lsn)
+        {
+            let verdicts = frame.verdicts(number).map_err(storage_error)?;
+            verdicts
+                .iter()
+                .rev()
+                .for_each(|verdict| visit(head, verdict));
+        }
+    }
+    Ok(frame.raw_bytes())
 }
 
 /// The trace of a drop, if that is its newest verdict and the journal holds its spans. `None` also if the trace was

@@ -1,4 +1,4 @@
-//! Queries: a trace by its id, searches, names, time series.
+//! Queries: a trace by its id, searches, names, surveys, time series.
 //!
 //! | module | does |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | `port` | one node's part of a response, for both |
 //! | `trace`, `search`, `names`, `dropped` | the queries over one node's data |
 //! | `series` | the sums of time series over some cells of one node, and which node gets which cells |
+//! | `survey` | counts all traces of some cells that a filter finds |
 //! | `planned`, `index_use`, `sources`, `live`, `needles`, `columns`, `verify` | where a search finds candidates, and how it checks them; `search` evaluates whole traces |
 //! | `whole`, `paid` | read whole traces, and pay for memory that grows, for searches and series |
 //! | `cold` | reads the archives of moved hours, on the coordinator, after the nodes have answered |
@@ -44,6 +45,7 @@ mod search;
 mod series;
 mod server;
 mod sources;
+mod survey;
 mod trace;
 mod verify;
 mod whole;

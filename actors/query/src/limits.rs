@@ -120,6 +120,23 @@ pub const PAGES_PER_CORE: usize = 16;
 /// A query takes further cores only while all of them need less than the credit of scans divided by this, judging by its
 /// first pages. Later pages add series.
 pub const FURTHER_CORES_CREDIT_SHARE: usize = 8;
+/// Credit in bytes of a survey: its counts, and the columns or summaries of one step.
+pub const SURVEY_CREDIT_BYTES: usize = 3 << 20;
+/// Raw bytes of journal frames in which a survey looks for matching spans: some tenths of a second. With more, it
+/// verifies a sample of the live traces instead.
+pub const MAX_SURVEY_FRAME_BYTES: u64 = 256 << 20;
+/// Spans of pages in which it looks for them: about a second. Of older traces it verifies a sample.
+pub const MAX_SURVEY_SCANNED_SPANS: u64 = 20_000_000;
+/// Traces with such a span that it remembers: 9 MiB.
+pub const MAX_SURVEY_MATCHES: usize = 900_000;
+/// Failed candidates whose spans a survey may verify, and as many others: 2 MB, and some seconds.
+pub const MAX_UNVERIFIED: usize = 16_384;
+/// Matches among them after which it verifies no more: their share is then known to about 2 percent.
+pub const ENOUGH_VERIFIED: usize = 2_048;
+/// Candidates that it verifies in one step.
+pub const VERIFIED_TOGETHER: usize = 256;
+/// Parts of archives that a survey reads: about 100,000 traces. If more may match, it reads an even sample of them.
+pub const SURVEYED_PARTS: usize = 256;
 /// Dropped traces that a search remembers from its walk over the journal's verdicts: about 1 MiB. If it needs more, it
 /// walks again.
 pub const MAX_DROPPED_PLACES: usize = 8_192;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use spandrel_model::evaluate::Condition;
-use spandrel_model::ids::TraceId;
+use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::Shared;
 use spandrel_storage::journal::{FoundFrame, FrameId, JournalError};
@@ -51,19 +51,38 @@ pub(super) fn live_traces(
     }
     let mut traces = TraceMatches::default();
     for found in frames {
-        let frame = match journal.frame(found.id) {
-            // Trimmed meanwhile: its traces are in blocks.
-            Err(JournalError::Gone { .. }) => continue,
-            frame => frame.ok()?,
-        };
-        if !found.has_filter {
-            journal.add_filter(found.id, &frame);
-        }
-        inspected.frame_bytes += frame.raw_bytes() as u64;
-        let sought = (&request.tenant, &condition);
-        match_frame(&frame, sought, &mut traces, Among::Any, inspected);
+        match_found(
+            shared,
+            &found,
+            (&request.tenant, &condition),
+            &mut traces,
+            inspected,
+        )
+        .ok()?;
     }
     Some(traces.into_keys().collect())
+}
+
+/// Adds the traces of a frame that have a span which meets the condition.
+pub(super) fn match_found(
+    shared: &Shared,
+    found: &FoundFrame,
+    sought: (&TenantId, &Condition),
+    traces: &mut TraceMatches,
+    inspected: &mut Inspected,
+) -> Result<(), JournalError> {
+    let journal = &shared.storage.journal;
+    let frame = match journal.frame(found.id) {
+        // Trimmed meanwhile: its traces are in blocks.
+        Err(JournalError::Gone { .. }) => return Ok(()),
+        frame => frame?,
+    };
+    if !found.has_filter {
+        journal.add_filter(found.id, &frame);
+    }
+    inspected.frame_bytes += frame.raw_bytes() as u64;
+    match_frame(&frame, sought, traces, Among::Any, inspected);
+    Ok(())
 }
 
 /// The oldest frame with records that live traces still need; `None` if there is none.

@@ -7,11 +7,14 @@ use spandrel_model::evaluate::TraceQuery;
 use spandrel_model::search::{Cursor, SearchRequest};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::summary::TraceSummary;
+use spandrel_model::survey::SurveyRequest;
 
 /// A request with its plan.
 pub(super) struct PlannedSearch {
     request: SearchRequest,
     pub(super) plan: Arc<SearchPlan>,
+    /// False if results need not list their matching spans.
+    pub(super) lists_spans: bool,
     query: OnceLock<TraceQuery>,
 }
 
@@ -20,7 +23,16 @@ impl PlannedSearch {
         Self {
             plan: Arc::new(SearchPlan::new(&request.filter)),
             request,
+            lists_spans: true,
             query: OnceLock::new(),
+        }
+    }
+
+    /// The search for the traces that a survey counts.
+    pub(super) fn for_survey(request: &SurveyRequest) -> Self {
+        Self {
+            lists_spans: false,
+            ..Self::new(request.search())
         }
     }
 

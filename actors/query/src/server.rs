@@ -14,7 +14,7 @@ use spandrel_raft::ClusterState;
 use spandrel_runtime::Site;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
-use spandrel_runtime::wire::{OpenTrace, PullTrace, QueryAnswer, QueryRequest};
+use spandrel_runtime::wire::{OpenTrace, PullTrace, QueryAnswer, QueryRequest, SurveyQuestion};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
@@ -32,8 +32,9 @@ use crate::limits::{
 };
 use crate::message::{
     CellsRequest, OpenedPart, OpenedSums, OpenedTrace, SERIES_LIMIT, decode_ask,
-    decode_names_request, decode_request, decode_series_request, encode_decision, encode_names,
-    encode_refusal, encode_search, encode_series, encode_trace,
+    decode_names_request, decode_request, decode_series_request, decode_survey_request,
+    encode_decision, encode_names, encode_refusal, encode_search, encode_series, encode_survey,
+    encode_trace,
 };
 use crate::series::ColdShare;
 
@@ -167,8 +168,8 @@ impl QueryServer {
         };
         let question = request.question.ok_or_else(malformed("question"))?;
         let _running = match question {
-            // Series wait for turns of their own, possibly for seconds, and must not keep other queries waiting.
-            Question::Series(_) => None,
+            // Scans wait for turns of their own, possibly for seconds, and must not keep other queries waiting.
+            Question::Series(_) | Question::Survey(_) => None,
             _ => Some(self.running.acquire().await.map_err(|_| busy())?),
         };
         let shards = self.local.shared.storage.router.shards();
@@ -193,6 +194,7 @@ impl QueryServer {
                 let opened = self.series(sender, asked, deadline).await?;
                 Ok(Answer::Series(encode_series(opened)))
             }
+            Question::Survey(question) => self.survey(&sender, &question, deadline).await,
             Question::Open(question) => {
                 let mut attempts = Attempts::begin(&self.local.shared);
                 let trace = loop {
@@ -233,6 +235,24 @@ impl QueryServer {
         let order = request.order;
         let found = self.local.find(request, &part).await?;
         Ok(Answer::Search(encode_search(found, order)))
+    }
+
+    async fn survey(
+        &self,
+        sender: &Sender,
+        question: &SurveyQuestion,
+        deadline: Instant,
+    ) -> Result<Answer, PortError> {
+        let shards = self.local.shared.storage.router.shards();
+        let (mut request, cells) = decode_survey_request(question, sender.tenant.clone(), shards)?;
+        let part = cells.part();
+        self.check_in_sync(sender, &part).await?;
+        request.timeout_ms = answer_ms(deadline.saturating_duration_since(Instant::now()));
+        self.cold.note_applied(question.applied_index);
+        let counted = self.local.survey(&request, cells, &self.cold).await?;
+        // A replica that has left its shard meanwhile may have discarded open traces before they were listed.
+        self.check_in_sync(sender, &part).await?;
+        Ok(Answer::Survey(encode_survey(counted)))
     }
 
     async fn series(

@@ -22,7 +22,7 @@ use super::planned::PlannedSearch;
 use super::{block_error, storage_error};
 
 /// Summaries that are read from a block at a time if the index is behind.
-const SUMMARY_CHUNK: usize = 5_000;
+pub(super) const SUMMARY_CHUNK: usize = 5_000;
 
 /// A trace that may be a result.
 #[derive(Debug, Clone)]

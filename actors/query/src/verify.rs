@@ -134,8 +134,10 @@ impl Prepared {
     /// Whether its summary is not enough for its result.
     pub(super) fn needs_pages(&self, request: &PlannedSearch) -> bool {
         let plan = &request.plan;
-        let lists_spans = plan.span().is_some() || !plan.services.is_empty();
-        lists_spans || request.spans_per_set > 0 || self.needs_spans(request)
+        let has_conditions = plan.span().is_some() || !plan.services.is_empty();
+        (has_conditions && self.needs_columns(request))
+            || request.spans_per_set > 0
+            || self.needs_spans(request)
     }
 
     /// Whether only all spans together can tell if the trace matches.
@@ -147,7 +149,7 @@ impl Prepared {
     /// Whether the columns are searched for its matching spans. Details tell them too, so with details only a trace that
     /// may not match is worth it.
     pub(super) fn needs_columns(&self, request: &PlannedSearch) -> bool {
-        let is_told = request.spans_per_set > 0 && self.candidate.exact;
+        let is_told = (request.spans_per_set > 0 || !request.lists_spans) && self.candidate.exact;
         self.summary.is_some() && !self.needs_spans(request) && !is_told
     }
 }

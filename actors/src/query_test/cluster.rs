@@ -145,7 +145,7 @@ fn as_released(request: Bytes) -> Bytes {
     let mut request = QueryRequest::decode(request).unwrap();
     request
         .question
-        .take_if(|question| matches!(question, Question::Series(_)));
+        .take_if(|question| matches!(question, Question::Series(_) | Question::Survey(_)));
     let search = match &mut request.question {
         Some(Question::Search(search)) => Some(search),
         Some(Question::Ask(ask)) => {

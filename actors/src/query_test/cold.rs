@@ -25,6 +25,7 @@ use super::cluster::support::members::{Cluster, stop_all};
 use super::cluster::support::{HOUR, Sent, TestNode, apply, pass, span};
 use super::cluster::{id, read, tenant, uncached};
 use super::predicates::Numbers;
+use super::survey::check_survey;
 use super::traceql::{TRACES, pages, random_request, search_for};
 use crate::Node;
 use crate::membership::NodeStart;
@@ -147,6 +148,7 @@ async fn answers(
     let (mut found, mut fetched) = (Vec::new(), Vec::new());
     for request in requests {
         found.push(pages(port, request.clone()).await);
+        check_survey(port, request).await;
     }
     for trace in 1..=TRACES {
         let TraceLookup::Found(answer) = port.trace(&tenant(), id(trace)).await.unwrap() else {
@@ -314,7 +316,7 @@ async fn a_slow_store_ends_a_search_where_its_cursor_continues() {
             panic!("{:?}", answer.receipt);
         };
         assert!(rest.reason.contains("cold restore"));
-        assert_eq!(rest.to, cursor.start.plus(1));
+        assert_eq!(rest.to.0, cursor.rank + 1);
         incomplete += 1;
     }
     found.sort_unstable();

@@ -13,5 +13,6 @@ mod series_cluster;
 mod series_cold;
 mod series_limits;
 mod server;
+mod survey;
 mod traceql;
 mod value_index;

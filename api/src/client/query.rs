@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use spandrel_model::batch::StatusCode;
+use spandrel_model::ids::UnixNanos;
 use spandrel_model::predicate::{Predicate, Test};
 
 use super::transport::Transport;
@@ -62,7 +63,7 @@ pub fn is_complete_up_to_cursor(page: &SearchResponse) -> bool {
     let Some(Ok(cursor)) = cursor.filter(|_| !receipt.missing.is_empty()) else {
         return receipt.complete;
     };
-    let end = cursor.after.start.max(cursor.from).plus(1);
+    let end = UnixNanos(cursor.after.rank).max(cursor.from).plus(1);
     receipt.missing.iter().all(|part| part.to.0 <= end)
 }
 

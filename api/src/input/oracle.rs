@@ -9,7 +9,7 @@ use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_EXEMPLARS, MAX_SEARCH_LIMIT};
 use spandrel_model::query::Statement;
 use spandrel_model::search::{
-    Cursor, NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchRequest,
+    Cursor, NamesKind, NamesRequest, SearchAnswer, SearchFilter, SearchOrder, SearchRequest,
 };
 use spandrel_model::series::SeriesRequest;
 use spandrel_model::services::StatisticsRequest;
@@ -21,7 +21,7 @@ use crate::input::cursor::PageCursor;
 use crate::input::error::InputError;
 use crate::input::jaeger::{JaegerSearch, V1, V3};
 use crate::input::parameters::Parameters;
-use crate::input::query::{NamesInput, SearchInput, SearchOrder, next_cursor};
+use crate::input::query::{NamesInput, SearchInput, next_cursor};
 use crate::input::series::SeriesInput;
 use crate::input::services::StatisticsInput;
 use crate::input::time::{format_instant, parse_time};
@@ -178,7 +178,7 @@ fn check_printed(query: &Statement) {
 fn check_continued(request: &SearchRequest) {
     let SearchFilter { from, to, .. } = request.filter;
     let after = request.cursor.unwrap_or(Cursor {
-        start: from,
+        rank: from.0,
         trace_id: TraceId([7; 16]),
     });
     let answer = SearchAnswer {

@@ -16,7 +16,7 @@ use crate::analysis::budget::Budget;
 use crate::analysis::search::{self, ResultPage};
 use crate::analysis::series::ExplainedSeries;
 use crate::analysis::slots::offloaded;
-use crate::analysis::survey::{self, Columns, Selection, Surveyor, TraceReader, add_failures};
+use crate::analysis::survey::{self, Selection, Surveyor, TraceReader, add_failures};
 use crate::dto::{self, FoundTrace, Receipt};
 use crate::input::conditions::Condition;
 use crate::input::parameters::Parameters;
@@ -24,8 +24,7 @@ use crate::input::query::{NamesInput, SearchInput};
 use crate::input::series::SeriesInput;
 use crate::input::time::{format_second, nanos_to_ms, now};
 use crate::limits::{
-    DEFAULT_COLUMNS, DEFAULT_MCP_NAMES, DEFAULT_MCP_STEPS, DEFAULT_MCP_TRACES, MAX_MCP_STEPS,
-    MCP_EXEMPLARS,
+    DEFAULT_MCP_NAMES, DEFAULT_MCP_STEPS, DEFAULT_MCP_TRACES, MAX_MCP_STEPS, MCP_EXEMPLARS,
 };
 use crate::server::error::ApiError;
 
@@ -105,9 +104,7 @@ pub(super) async fn differences(
     let request = search_input(parameters)?.into_request(tenant, now())?;
     let surveyor = Surveyor {
         query: mcp.query(),
-        admin: mcp.ports.admin.as_ref(),
         request: &request,
-        columns: Columns::new(request.filter.from, request.filter.to, DEFAULT_COLUMNS),
         shared: None,
     };
     let budget = Budget::new(request.timeout_ms);

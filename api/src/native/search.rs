@@ -16,7 +16,6 @@ use crate::input::cursor::PageCursor;
 use crate::input::parameters::Parameters;
 use crate::input::query::SearchInput;
 use crate::input::time::now;
-use crate::limits::DEFAULT_COLUMNS;
 use crate::server::error::ApiError;
 
 pub(super) async fn search(
@@ -44,7 +43,7 @@ pub(super) async fn search(
         Some(selection) => {
             let surveyor = Surveyor {
                 shared: shares.then_some(&native.samples),
-                ..surveyor(&native, &request, DEFAULT_COLUMNS)
+                ..surveyor(&native, &request)
             };
             selected(&surveyor, selection, cursor, budget).await?
         }

@@ -3,16 +3,17 @@
 
 use axum::extract::State;
 use axum::response::Response;
+use spandrel_model::limits::MAX_SURVEY_COLUMNS;
 use spandrel_model::search::SearchRequest;
 
 use super::search::search_input;
 use super::{Native, Question, json_response};
 use crate::analysis::budget::Budget;
-use crate::analysis::survey::{self, Columns, Selection, Surveyor, TraceReader};
+use crate::analysis::survey::{self, Selection, Surveyor, TraceReader};
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, SearchInput};
 use crate::input::time::now;
-use crate::limits::{DEFAULT_COLUMNS, MAX_COLUMNS};
+use crate::limits::DEFAULT_COLUMNS;
 use crate::server::error::ApiError;
 
 pub(super) async fn distribution(
@@ -25,11 +26,11 @@ pub(super) async fn distribution(
     let request = input.into_request(tenant, now())?;
     let surveyor = Surveyor {
         shared: shares.then_some(&native.samples),
-        ..surveyor(&native, &request, count)
+        ..surveyor(&native, &request)
     };
     let budget = Budget::new(request.timeout_ms);
     Ok(json_response(
-        &survey::distribution(&surveyor, budget).await?,
+        &survey::distribution(&surveyor, count, budget).await?,
     ))
 }
 
@@ -43,7 +44,7 @@ pub(super) async fn differences(
     let request = input.into_request(tenant, now())?;
     let surveyor = Surveyor {
         shared: shares.then_some(&native.samples),
-        ..surveyor(&native, &request, DEFAULT_COLUMNS)
+        ..surveyor(&native, &request)
     };
     let budget = Budget::new(request.timeout_ms);
     let reader = TraceReader {
@@ -70,32 +71,25 @@ pub(super) async fn outcomes(
     };
     parameters.finish()?;
     let request = input.into_request(tenant, now())?;
-    let surveyor = surveyor(&native, &request, DEFAULT_COLUMNS);
+    let surveyor = surveyor(&native, &request);
     let budget = Budget::new(request.timeout_ms);
     Ok(json_response(&survey::outcomes(&surveyor, budget).await?))
 }
 
-/// The surveyor for a search request.
-pub(super) fn surveyor<'a>(
-    native: &'a Native,
-    request: &'a SearchRequest,
-    columns: u32,
-) -> Surveyor<'a> {
-    let filter = &request.filter;
+/// The surveyor for a search request, which shares no samples.
+pub(super) fn surveyor<'a>(native: &'a Native, request: &'a SearchRequest) -> Surveyor<'a> {
     Surveyor {
         query: native.ports.query.as_ref(),
-        admin: native.ports.admin.as_ref(),
         request,
-        columns: Columns::new(filter.from, filter.to, columns),
         shared: None,
     }
 }
 
 fn columns_of(parameters: &mut Parameters) -> Result<u32, ApiError> {
     let columns = parameters.number("columns")?.unwrap_or(DEFAULT_COLUMNS);
-    if (1..=MAX_COLUMNS).contains(&columns) {
+    if (1..=MAX_SURVEY_COLUMNS).contains(&columns) {
         return Ok(columns);
     }
-    let message = format!("`columns` must be 1 to {MAX_COLUMNS}, got {columns}");
+    let message = format!("`columns` must be 1 to {MAX_SURVEY_COLUMNS}, got {columns}");
     Err(ApiError::invalid("columns", message))
 }

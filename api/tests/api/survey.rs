@@ -70,8 +70,7 @@ async fn the_version_that_fails_is_the_first_difference() {
     let node = node(incident()).await;
     let answer = ask(&node, "traces/differences", "selected=failed").await;
     assert_eq!(answer["selected"], json!({"traces": 300, "read": 80}));
-    let others = answer["others"]["traces"].as_f64().unwrap();
-    assert!((28_000.0..32_000.0).contains(&others), "{others}");
+    assert_eq!(answer["others"]["traces"], 30_000);
     assert_eq!(answer["others"]["read"], 64);
     let attributes = answer["attributes"].as_array().unwrap();
     let cause = &attributes[0];
@@ -107,14 +106,13 @@ async fn the_version_that_fails_is_the_first_difference() {
 }
 
 #[tokio::test]
-async fn a_distribution_is_extrapolated_from_a_sample() {
+async fn a_distribution_weighs_sampled_traces() {
     let node = node(incident()).await;
     let answer = ask(&node, "traces/distribution", "columns=30").await;
     assert_eq!(answer["columnMs"], 120_000.000001);
     assert_eq!(answer["failed"], 300);
     assert_eq!(answer["isEstimate"], true);
-    let traces = answer["traces"].as_f64().unwrap();
-    assert!((29_000.0..31_600.0).contains(&traces), "{traces}");
+    assert_eq!(answer["traces"], 30_300);
     let rows = answer["rowsMs"].as_array().unwrap();
     assert_eq!(
         (&rows[0], rows.last().unwrap()),
@@ -130,20 +128,20 @@ async fn a_distribution_is_extrapolated_from_a_sample() {
     );
 
     let searches = node.fake.stock.as_ref().unwrap().searches.lock();
-    assert!(searches.len() <= 32, "{} searches", searches.len());
+    assert!(searches.is_empty());
 }
 
 #[tokio::test]
-async fn few_traces_are_counted_exactly() {
-    let traces = (0..1_000).map(|number| stored(number, u64::from(number), 5));
+async fn unsampled_traces_are_counted_exactly() {
+    let traces = (0..5_000).map(|number| stored(number, u64::from(number), 5));
     let node = node(traces.collect()).await;
     let answer = ask(&node, "traces/distribution", "").await;
     assert_eq!(
         (&answer["traces"], &answer["isEstimate"], &answer["slowMs"]),
-        (&json!(1_000), &json!(false), &json!(5.0))
+        (&json!(5_000), &json!(false), &json!(5.0))
     );
     let searches = node.fake.stock.as_ref().unwrap().searches.lock();
-    assert_eq!(searches.len(), 1);
+    assert!(searches.is_empty());
 }
 
 /// Follows `nextCursor` to the last page and returns all trace ids.
@@ -226,14 +224,16 @@ async fn outcomes_are_counted_by_policy() {
     let answer = ask(&node, "sampling/outcomes", "").await;
     let policies = answer["policies"].as_array().unwrap();
     assert_eq!(policies[0]["policy"], "a tenth");
-    let kept = policies[0]["traces"].as_f64().unwrap();
-    assert!((2_850.0..3_150.0).contains(&kept), "{kept}");
+    assert_eq!(policies[0]["traces"], 3_000);
+    assert_eq!(
+        json!([policies[1]["spans"], policies[1]["errors"]]),
+        json!([600, 300])
+    );
     assert_eq!(policies[1]["policy"], "errors");
     assert_eq!(policies[1]["examples"].as_array().unwrap().len(), 3);
-    let dropped = answer["dropped"]["traces"].as_f64().unwrap();
-    assert!((400.0..600.0).contains(&dropped), "{dropped}");
+    assert_eq!(answer["dropped"]["traces"], 500);
     assert_eq!(answer["dropped"]["byPolicy"][0]["policy"], "");
-    assert_eq!(answer["isEstimate"], true);
+    assert_eq!(answer["isEstimate"], false);
 }
 
 #[tokio::test]
@@ -255,6 +255,7 @@ async fn invalid_requests_are_refused_before_any_read() {
         assert_eq!(answer.status, StatusCode::BAD_REQUEST, "{path}");
         assert_eq!(answer.json()["error"]["field"], field, "{path}");
     }
+    assert!(node.fake.stock.as_ref().unwrap().surveys.lock().is_empty());
     let searches = node.fake.stock.as_ref().unwrap().searches.lock();
     assert!(searches.is_empty());
 }
@@ -265,11 +266,11 @@ async fn queries_with_shared_use_one_sample() {
     let node = node(incident()).await;
     let count = || {
         let stock = node.fake.stock.as_ref().unwrap();
-        std::mem::take(&mut *stock.searches.lock()).len()
+        std::mem::take(&mut *stock.surveys.lock()).len()
     };
     let alone = ask(&node, "traces/differences", "").await;
     let surveyed = count();
-    assert!(surveyed > 20, "{surveyed} searches");
+    assert_eq!(surveyed, 1);
 
     let distribution = ask(&node, "traces/distribution", "shared=true").await;
     assert_eq!(count(), surveyed);
@@ -282,7 +283,7 @@ async fn queries_with_shared_use_one_sample() {
     // The sample gives the threshold for slow traces. The traces themselves must still be searched.
     let slow = ask(&node, "traces/search", "selected=slow&limit=10&shared=true").await;
     assert_eq!(slow["traces"].as_array().unwrap().len(), 10);
-    assert_eq!(count(), 1);
+    assert_eq!(count(), 0);
     ask(&node, "traces/differences", "service=shop&shared=true").await;
     assert!(count() > 0, "other conditions need another sample");
     ask(&node, "traces/distribution", "shared=true").await;

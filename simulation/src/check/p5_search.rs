@@ -1,6 +1,7 @@
 //! P5: search returns exactly the kept traces, says that it is complete, and pages without gaps or repeats, also when
 //! the index was deleted before. An incomplete search finds every trace of the shards that it does not report as
-//! missing. A trace with spans in both tiers must be found too, but may be listed for each of its parts.
+//! missing. A trace with spans in both tiers must be found too, but may be listed for each of its parts. A survey
+//! that calls itself complete and exact counts as many traces.
 //!
 //! Not verified: traces whose retention has passed, conditions other than one service or one value, open and dropped
 //! traces in results, and the figures of the receipt. The expected result is what fetches by id return, which P1 checks.
@@ -15,6 +16,7 @@ use spandrel_model::predicate::Test;
 use spandrel_model::search::{
     FoundTrace, MissingPart, SearchFilter, SearchOrder, SearchRequest, TraceState,
 };
+use spandrel_model::survey::SurveyRequest;
 
 use super::p5_series::series_are_exact;
 use super::{
@@ -114,6 +116,9 @@ pub(crate) async fn search_is_exact(
             let Some(mut answer) = search(world, query, tenant, &wanted).await? else {
                 continue;
             };
+            if ignored.is_empty() && joined.is_empty() && !answer.has_gaps {
+                survey_agrees(world, query, (tenant, &wanted), answer.traces.len()).await?;
+            }
             let found = &mut answer.traces;
             found.retain(|trace| !ignored.contains(&trace.trace_id));
             let reached = |id: TraceId| answer.reached(world.exemptions().shard(tenant, id));
@@ -271,16 +276,8 @@ async fn kept_traces(
     Ok((kept, unsure))
 }
 
-/// `None` when the search is refused, which faults allow.
-async fn search(
-    world: &World,
-    query: &Arc<dyn Query>,
-    tenant: &TenantId,
-    wanted: &Wanted,
-) -> Result<Option<Found>, Violation> {
-    let has_gaps = may_have_gaps(world, Phase::Settled);
-    let what = format!("search for {wanted} of tenant {tenant}");
-    let mut request = SearchRequest {
+fn request(world: &World, tenant: &TenantId, wanted: &Wanted) -> SearchRequest {
+    SearchRequest {
         tenant: tenant.clone(),
         filter: SearchFilter {
             from: UnixNanos(0),
@@ -293,7 +290,50 @@ async fn search(
         include_dropped: false,
         spans_per_set: 0,
         timeout_ms: SEARCH_TIMEOUT_MS,
+    }
+}
+
+/// Compares the count of a survey with the number of traces that the same search has found.
+async fn survey_agrees(
+    world: &World,
+    query: &Arc<dyn Query>,
+    (tenant, wanted): (&TenantId, &Wanted),
+    found: usize,
+) -> Result<(), Violation> {
+    let what = format!("survey for {wanted} of tenant {tenant}");
+    let answer = match query
+        .survey(SurveyRequest::of(&request(world, tenant, wanted)))
+        .await
+    {
+        Ok(answer) => answer,
+        Err(error) if may_have_gaps(world, Phase::Settled) && may_be_unreachable(world, &error) => {
+            return Ok(());
+        }
+        Err(error) => return Err(violation("answer", format!("{what}: {error}"))),
     };
+    let counted: f64 = answer.survey.outcomes.iter().map(|one| one.traces).sum();
+    let is_exact = answer.receipt.complete
+        && !answer.survey.is_approximate
+        && expired(world, tenant).is_empty();
+    if is_exact && counted != found as f64 {
+        return Err(violation(
+            "P5",
+            format!("{what} counts {counted} traces, not {found}"),
+        ));
+    }
+    Ok(())
+}
+
+/// `None` when the search is refused, which faults allow.
+async fn search(
+    world: &World,
+    query: &Arc<dyn Query>,
+    tenant: &TenantId,
+    wanted: &Wanted,
+) -> Result<Option<Found>, Violation> {
+    let has_gaps = may_have_gaps(world, Phase::Settled);
+    let what = format!("search for {wanted} of tenant {tenant}");
+    let mut request = request(world, tenant, wanted);
     let mut found = Found::default();
     for _ in 0..MAX_SEARCH_PAGES {
         let answer = match query.search(request.clone()).await {

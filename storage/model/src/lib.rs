@@ -42,6 +42,7 @@ pub mod shard_set;
 pub mod span_tree;
 pub mod splitmix;
 pub mod summary;
+pub mod survey;
 pub mod tenancy;
 pub mod text_file;
 pub mod traceql;

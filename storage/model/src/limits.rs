@@ -85,6 +85,18 @@ pub const MAX_KEY_NEEDLES: usize = 3;
 pub const MAX_PATTERN_LITERALS: usize = 64;
 /// Most matched spans that a search returns per trace.
 pub const MAX_MATCHED_SPANS: usize = 20;
+/// Most columns of a survey. With 48 rows each, their counts take 90 KiB.
+pub const MAX_SURVEY_COLUMNS: u32 = 120;
+/// Selected traces in the sample of a survey, and as many others: a share among them is known to a few percent.
+pub const SURVEY_SAMPLE_TRACES: usize = 1_000;
+/// Root operations that such a sample tells apart. With the longest names they fill 400 KiB of a message between nodes.
+pub const MAX_SURVEY_ROOTS: usize = 200;
+/// Only a selected trace adds a root operation beyond so many, so that a rare failure finds room among many operations.
+pub const MAX_UNSELECTED_ROOTS: usize = 128;
+/// Outcomes that a survey tells apart: keeps and drops of two whole sets of policies.
+pub const MAX_SURVEY_OUTCOMES: usize = 4 * MAX_POLICIES;
+/// Example traces of each outcome.
+pub const OUTCOME_EXAMPLES: usize = 3;
 /// Filters of a query that a search checks on the classes of each trace. Further ones rule out few traces, and the spans
 /// decide anyway.
 pub const MAX_PLANNED_FILTERS: usize = 8;

@@ -17,6 +17,7 @@ use crate::search::{
 use crate::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesRequest};
 use crate::services::{MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest};
 use crate::settings::{ClusterSetting, Stored, StoredSettings, Update};
+use crate::survey::{SurveyAnswer, SurveyRequest};
 use crate::tenancy::{Author, Limit};
 use crate::verdict::{Trigger, Verdict};
 
@@ -229,6 +230,12 @@ pub trait Query: Send + Sync {
     /// # Errors
     /// `OverLimit` when too many queries of the tenant run.
     async fn search(&self, request: SearchRequest) -> Result<SearchAnswer, PortError>;
+
+    /// Counts all traces that a filter finds, and draws a sample of them.
+    ///
+    /// # Errors
+    /// As [`Query::search`].
+    async fn survey(&self, request: SurveyRequest) -> Result<SurveyAnswer, PortError>;
 
     /// Computes time series from spans.
     ///

@@ -429,3 +429,40 @@ fn a_segment_has_all_terms_although_their_table_overflows() {
         assert_eq!(found, [(trace, 1), (trace + 100, 1)]);
     }
 }
+
+/// Spandrel 0.1 has written these files, for three traces of which the last has failed.
+#[test]
+fn documents_of_0_1_merge_with_new_ones_and_have_no_facts() {
+    let dir = tempfile::tempdir().unwrap();
+    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/index/testdata")).unwrap() {
+        let file = file.unwrap();
+        fs::copy(file.path(), dir.path().join(file.file_name())).unwrap();
+    }
+    let store = open(dir.path());
+    let (bucket, block, _) = store.buckets()[0];
+    let mut expected = vec![(1, false, 0), (2, false, 0), (3, false, 1)];
+    for trace in (4..).take(MAX_SMALL_SEGMENTS) {
+        let new = TraceSummary {
+            span_count: 20,
+            error_count: trace.into(),
+            ..summary(trace, 1, "shop")
+        };
+        store.add(bucket, block, trace.into(), &[new], &[]).unwrap();
+        expected.push((trace, true, trace.into()));
+    }
+    let (plan, mut found) = (
+        SearchPlan::new(&SearchFilter::of(Test::service("shop"))),
+        Vec::new(),
+    );
+    let [merged] = &store.snapshot(bucket, block, &plan).unwrap().parts[..] else {
+        panic!("the segments were not merged")
+    };
+    let mut note = |one: &IndexedTrace<'_>| {
+        found.push((one.hit.trace_id.0[0], one.has_facts, one.trace.error_count))
+    };
+    merged
+        .visit(&TenantId::default(), &plan, &mut note)
+        .unwrap();
+    found.sort_unstable();
+    assert_eq!(found, expected);
+}

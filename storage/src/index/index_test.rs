@@ -350,7 +350,8 @@ proptest! {
                     tenant: &tenant,
                     plan: &SearchPlan::new(filter),
                     shards: Some(&shards),
-                    order: SearchOrder::Newest, cursor: None,
+                    order: SearchOrder::Newest,
+                    cursor: None,
                     limit,
                 };
                 let hits = store.search(BUCKET, BLOCK, &query).unwrap().hits;
@@ -362,12 +363,21 @@ proptest! {
                     .take(limit)
                     .collect();
                 prop_assert_eq!(found, of_shards);
+                // and: pages in the order of durations have the same hits
+                let all = IndexQuery { shards: None, limit: 1_000, ..query };
+                let mut slowest = store.search(BUCKET, BLOCK, &all).unwrap().hits;
+                slowest.sort_by_key(|hit| (std::cmp::Reverse(hit.duration), hit.trace_id));
+                let mut next = IndexQuery { order: SearchOrder::Slowest, limit, ..all };
+                for page in slowest.chunks(limit).chain([&[][..]]) {
+                    prop_assert_eq!(store.search(BUCKET, BLOCK, &next).unwrap().hits, page);
+                    next.cursor = page.last().map(|hit| hit.place(next.order));
+                }
                 // and: a sequence of small pages has the same hits
                 let mut paged = Vec::new();
                 let mut cursor = None;
                 loop {
                     let page = search(&store, &tenant, filter, cursor, limit);
-                    cursor = page.last().map(|hit| Cursor { start: hit.0, trace_id: hit.1 });
+                    cursor = page.last().map(|hit| Cursor { rank: hit.0.0, trace_id: hit.1 });
                     let last = page.len() < limit;
                     paged.extend(page);
                     if last {

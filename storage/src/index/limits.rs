@@ -31,3 +31,7 @@ pub const MAX_HITS: usize = 100_000;
 pub const MAX_INDEX_NAMES: usize = 10_000;
 /// How many times a reader starts again with a new manifest because a merge removed a segment that it was reading.
 pub(super) const MAX_SNAPSHOT_RETRIES: usize = 8;
+/// Documents of a segment that a survey reads in one step: some milliseconds, and 16 bytes each.
+pub(super) const SURVEYED_DOCUMENTS: u32 = 65_536;
+/// Root operations that such a step tells apart: up to 2 KiB each. Only names with ids in them are more.
+pub(super) const MAX_SURVEYED_ROOTS: usize = 2_048;

@@ -22,6 +22,7 @@ mod schema;
 mod search;
 mod segment;
 mod store;
+mod survey;
 mod term_table;
 mod terms;
 mod write;
@@ -36,3 +37,4 @@ pub use limits::{DEFAULT_OPEN_SEGMENTS, MAX_HITS, MAX_INDEX_NAMES, MAX_SEGMENT_D
 pub use query::covers;
 pub use search::{IndexAnswer, IndexHit, IndexQuery};
 pub use store::{IndexOptions, IndexStore};
+pub use survey::{IndexSnapshot, IndexedTrace, SegmentPart};

@@ -5,6 +5,7 @@
 
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::TenantId;
+use spandrel_model::summary::TraceSummary;
 
 use super::limits::MAX_TERM_BYTES;
 
@@ -30,11 +31,19 @@ enum Family {
     Attribute = 7,
     /// key
     Unlisted = 8,
+    /// policy, probability
+    Decision = 9,
+    /// service and name of the root span
+    Root = 10,
+    /// numbers of spans and of errors
+    Size = 11,
 }
 
 /// Ends a text inside a term; a NUL in the text itself is followed by [`ESCAPED`].
 const TEXT_END: [u8; 2] = [0, 1];
 const ESCAPED: u8 = 0xFF;
+/// Bytes that are reserved for the term of a fact.
+const USUAL_FACT_BYTES: usize = 64;
 
 /// Creates the terms of one tenant.
 ///
@@ -148,6 +157,25 @@ impl TenantTerms {
         let mut term = self.attribute_values(key);
         term.extend_from_slice(value.as_bytes());
         term
+    }
+
+    /// Prefixes of the terms of [`Self::facts`].
+    pub(super) fn fact_prefixes(&self) -> [Vec<u8>; 3] {
+        [Family::Decision, Family::Root, Family::Size]
+            .map(|family| self.begin(family, USUAL_FACT_BYTES))
+    }
+
+    /// The terms from which a survey learns the decision, the root and the size of a trace.
+    pub(super) fn facts(&self, summary: &TraceSummary) -> [Vec<u8>; 3] {
+        let [mut decision, mut root, mut size] = self.fact_prefixes();
+        push_text(&mut decision, &summary.decision.policy);
+        decision.extend_from_slice(&summary.decision.probability.to_be_bytes());
+        let span = summary.root.as_ref();
+        push_text(&mut root, span.map_or("", |span| &span.service));
+        push_text(&mut root, span.map_or("", |span| &span.operation));
+        size.extend_from_slice(&summary.span_count.to_be_bytes());
+        size.extend_from_slice(&summary.error_count.to_be_bytes());
+        [decision, root, size]
     }
 
     fn begin(&self, family: Family, text_bytes: usize) -> Vec<u8> {

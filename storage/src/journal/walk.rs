@@ -71,6 +71,12 @@ impl Walk<'_> {
         self.after
     }
 
+    /// Makes a new walk continue at the [position](Self::position) of an earlier one.
+    #[must_use]
+    pub fn continuing(self, after: Option<FrameId>) -> Self {
+        Self { after, ..self }
+    }
+
     /// Restricts the walk to every `of`-th frame, starting with number `number` (from 0), so that `of` parallel walks
     /// read all frames together. Nothing may be trimmed meanwhile.
     #[must_use]

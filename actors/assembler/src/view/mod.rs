@@ -1,6 +1,7 @@
 //! Queries on the entries of a shard: single traces, searches and names.
 
 mod search;
+mod survey;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use super::state::ShardState;
 use crate::found::{ResultFacts, Sampling};
 
 pub use search::{HitLimits, MemoryHit, MemoryHits, ShardSearch};
+pub use survey::{ShardSurvey, SurveyedEntries, SurveyedEntry};
 
 /// Returns the name of the policy that decided. Entries contain only its number.
 pub type PolicyName<'a> = &'a dyn Fn(&VerdictRecord) -> Arc<str>;

@@ -5,6 +5,7 @@
 //! holds everything plans all the same, because others may be able to read data that it cannot.
 
 mod counts;
+mod gathering;
 mod holder_parts;
 mod linked;
 mod merge;
@@ -21,6 +22,7 @@ mod scatter;
 mod search;
 mod series;
 mod series_peer;
+mod survey;
 mod trace;
 
 use std::sync::Arc;
@@ -39,6 +41,7 @@ use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesReques
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
 };
+use spandrel_model::survey::{SurveyAnswer, SurveyRequest};
 use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -100,6 +103,13 @@ impl Query for Coordinator {
             answer
         });
         self.observe("search", started);
+        answer
+    }
+
+    async fn survey(&self, request: SurveyRequest) -> Result<SurveyAnswer, PortError> {
+        let started = self.now();
+        let answer = self.count_traces(request).await;
+        self.observe("survey", started);
         answer
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use spandrel_model::ids::NodeId;
 use spandrel_model::search::{FoundTrace, Receipt, SearchAnswer, SearchOrder, SearchRequest};
+use spandrel_model::survey::{Survey, SurveyRequest, SurveyedTrace};
 use tokio::time::{Duration, Instant};
 
 use super::peer::PeerError;
@@ -11,6 +12,7 @@ use super::{Coordinator, add_missing_part, answer_ms};
 use crate::found::{Reached, SearchPart, unread_part};
 use crate::limits::SLOWEST_STEP_TRACES;
 use crate::part::NodePart;
+use crate::series::{CellsPart, edition};
 
 /// Such a node, with the part of the data that it is asked for.
 pub(super) struct ReleasedPeer<'a> {
@@ -23,7 +25,7 @@ pub(super) struct ReleasedPeer<'a> {
 impl ReleasedPeer<'_> {
     /// Reads page after page, as far as the time allows. `take` gets the traces of each, and may narrow the search.
     /// The response has only their receipt and their damage.
-    pub(super) async fn read_all(
+    async fn read_all(
         &self,
         mut step: SearchRequest,
         mut take: impl FnMut(Vec<FoundTrace>, &mut SearchRequest),
@@ -61,6 +63,27 @@ impl ReleasedPeer<'_> {
             },
             reached: Reached::End,
             damage,
+        })
+    }
+
+    /// Counts the traces of the part, in all its hours.
+    pub(super) async fn survey(
+        &self,
+        request: &SurveyRequest,
+    ) -> Result<CellsPart<Survey>, PeerError> {
+        let mut survey = Survey::new(request);
+        let take = |traces: Vec<FoundTrace>, _: &mut SearchRequest| {
+            traces
+                .iter()
+                .for_each(|found| survey.add(&SurveyedTrace::from(found), 1.0))
+        };
+        let read = self.read_all(request.search(), take).await?;
+        Ok(CellsPart {
+            sums: survey,
+            receipt: read.answer.receipt,
+            damage: read.damage,
+            // No hour moves while the cluster has such a node.
+            edition: edition(&self.coordinator.local().cold_settings()),
         })
     }
 

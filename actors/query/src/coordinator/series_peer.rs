@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use spandrel_link::LinkClass;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Bucket, NodeId, TraceId};
+use spandrel_model::ids::{NodeId, TraceId};
 use spandrel_model::ports::TraceReader;
 use spandrel_model::series::SeriesRequest;
 use spandrel_runtime::Stage;
@@ -12,9 +12,9 @@ use spandrel_runtime::wire::query_request::Question;
 use tokio::time::{Instant, timeout_at};
 
 use super::Coordinator;
+use super::gathering::Failure;
 use super::peer::{PeerError, invalid_answer};
 use super::remote_reader::RemoteReader;
-use super::series::Failure;
 use crate::message::{
     CellsRequest, OpenedSums, SERIES_LIMIT, decode_series, decode_sums, encode_series_request,
     malformed,
@@ -44,14 +44,12 @@ impl Coordinator {
         (cells, sharers): (&Cells, u32),
         deadline: Instant,
     ) -> Result<SeriesPart, Failure> {
-        let state = self.state();
-        let has_moved = self.local().shared.cold.settings(&state).moved_before() > Bucket(0);
         let asked = CellsRequest {
             request: request.clone(),
             cells: cells.clone(),
             ticket: self.ticket(),
             sharers,
-            applied_index: if has_moved { state.applied_index } else { 0 },
+            applied_index: self.index_of_moves(),
         };
         let read = async {
             let opened = self.open_sums(node, &asked, deadline).await?;

@@ -12,6 +12,7 @@ use spandrel_model::search::{
     NamesKind, NamesRequest, Receipt, SearchFilter, SearchOrder, SearchRequest,
 };
 use spandrel_model::series::{SeriesRequest, Steps};
+use spandrel_model::survey::{DroppedTraces, Stratum, SurveyRequest};
 use spandrel_model::traceql;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
@@ -20,10 +21,10 @@ use spandrel_runtime::wire::{self, QueryAnswer, QueryRequest};
 use crate::limits::{MAX_MISSING_REASON_BYTES, MAX_PEER_MISSING_PARTS, MAX_PEER_NAMES};
 use crate::message::{
     decode_ask, decode_decision, decode_names, decode_names_request, decode_part, decode_refusal,
-    decode_request, decode_search, decode_series, decode_series_request, decode_sums, decode_trace,
-    decode_trace_id, encode_decision, encode_names, encode_names_request, encode_part,
-    encode_question, encode_refusal, encode_search, encode_series, encode_series_request,
-    encode_sums, encode_trace,
+    decode_request, decode_search, decode_series, decode_series_request, decode_sums,
+    decode_survey, decode_survey_request, decode_trace, decode_trace_id, encode_decision,
+    encode_names, encode_names_request, encode_part, encode_question, encode_refusal,
+    encode_search, encode_series, encode_series_request, encode_sums, encode_trace,
 };
 use crate::part::NodePart;
 
@@ -54,6 +55,11 @@ fn check_question(question: Question) {
         Question::Ask(question) => check_search_question(Question::Ask(question)),
         Question::Names(question) => check_names_question(question),
         Question::Series(question) => check_series_question(question),
+        Question::Survey(question) => {
+            if let Ok((_, cells)) = decode_survey_request(&question, TenantId::default(), SHARDS) {
+                check_part(&cells.part());
+            }
+        }
         Question::Open(question) => {
             if let Ok(part) = decode_part(question.part, SHARDS) {
                 check_part(&part);
@@ -148,6 +154,26 @@ fn check_series(answer: wire::SeriesAnswer) {
     }
 }
 
+fn check_survey(answer: wire::SurveyAnswer) {
+    let request = SurveyRequest {
+        tenant: TenantId::default(),
+        filter: SearchFilter::default(),
+        dropped: DroppedTraces::LeftOut,
+        columns: 3,
+        sample: None,
+        timeout_ms: 0,
+    };
+    if let Ok(part) = decode_survey(answer, &request) {
+        check_receipt(&part.receipt);
+        let roots = part.sums.sample.into_roots();
+        let mut sample = roots
+            .iter()
+            .flat_map(|root| &root.strata)
+            .flat_map(Stratum::weighted);
+        assert!(sample.all(|one| one.sent.is_finite() && one.stored.is_finite()));
+    }
+}
+
 fn check_answer(answer: Answer) {
     match answer {
         Answer::Refused(refusal) => {
@@ -158,6 +184,7 @@ fn check_answer(answer: Answer) {
         Answer::Search(answer) => check_search(answer),
         Answer::Names(answer) => check_names(answer),
         Answer::Series(answer) => check_series(answer),
+        Answer::Survey(answer) => check_survey(answer),
         Answer::Trace(answer) => {
             if let Ok(trace) = decode_trace(answer) {
                 let encoded = encode_trace(trace);

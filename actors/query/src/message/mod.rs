@@ -8,6 +8,7 @@ mod refusal;
 mod released;
 mod search;
 mod series;
+mod survey;
 mod trace;
 
 #[cfg(any(test, feature = "testing"))]
@@ -37,6 +38,9 @@ pub(super) use search::{
 pub(super) use series::{
     CellsRequest, OpenedSums, decode_series, decode_series_request, decode_sums, encode_series,
     encode_series_request, encode_sums,
+};
+pub(super) use survey::{
+    decode_survey, decode_survey_request, encode_survey, encode_survey_request,
 };
 pub(super) use trace::{
     OpenedPart, OpenedTrace, decode_decision, decode_trace, encode_decision, encode_trace,

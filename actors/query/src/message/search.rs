@@ -99,7 +99,7 @@ fn decode_query(question: &wire::SearchQuestion, also: &Predicate) -> Result<Spa
     }
 }
 
-fn parse_query(text: &str) -> Result<Spansets, Malformed> {
+pub(super) fn parse_query(text: &str) -> Result<Spansets, Malformed> {
     match parse_from_peer(text) {
         Ok(Statement::Search(query)) => Ok(query),
         Ok(Statement::Metrics(_)) | Err(_) => Err(malformed("query")()),

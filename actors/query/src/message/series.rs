@@ -57,10 +57,6 @@ pub(crate) fn encode_series_request(asked: &CellsRequest) -> SeriesQuestion {
         sharers,
         applied_index,
     } = asked;
-    let listed = cells.listed.iter().map(|(bucket, shards)| BucketCells {
-        bucket: bucket.0,
-        shards: encode_shards(shards),
-    });
     SeriesQuestion {
         query: request.query.to_string(),
         first: request.steps.first.0,
@@ -68,7 +64,7 @@ pub(crate) fn encode_series_request(asked: &CellsRequest) -> SeriesQuestion {
         count: request.steps.count as u64,
         exemplars: request.exemplars as u64,
         live: encode_shards(&cells.live),
-        listed: listed.collect(),
+        listed: encode_listed(cells),
         ticket: Bytes::copy_from_slice(&ticket.0),
         cold_sharers: *sharers,
         applied_index: *applied_index,
@@ -102,23 +98,32 @@ pub(crate) fn decode_series_request(
     };
     Ok(CellsRequest {
         request,
-        cells: decode_cells(&question, shards).ok_or_else(malformed("cells"))?,
+        cells: decode_cells(&question.live, &question.listed, shards)
+            .ok_or_else(malformed("cells"))?,
         ticket: decode_trace_id(&question.ticket)?,
         sharers: question.cold_sharers,
         applied_index: question.applied_index,
     })
 }
 
-fn decode_cells(question: &SeriesQuestion, shards: u16) -> Option<Cells> {
-    let listed = question.listed.iter().map(|listed| {
+pub(super) fn encode_listed(cells: &Cells) -> Vec<BucketCells> {
+    let listed = cells.listed.iter().map(|(bucket, shards)| BucketCells {
+        bucket: bucket.0,
+        shards: encode_shards(shards),
+    });
+    listed.collect()
+}
+
+pub(super) fn decode_cells(live: &[u32], buckets: &[BucketCells], shards: u16) -> Option<Cells> {
+    let listed = buckets.iter().map(|listed| {
         let of_bucket: ShardSet = decode_shards(&listed.shards, shards)?;
         (!of_bucket.is_empty()).then_some((Bucket(listed.bucket), of_bucket))
     });
     let cells = Cells {
-        live: decode_shards(&question.live, shards)?,
+        live: decode_shards(live, shards)?,
         listed: listed.collect::<Option<_>>()?,
     };
-    let is_valid = cells.listed.len() == question.listed.len() && !cells.part().is_empty();
+    let is_valid = cells.listed.len() == buckets.len() && !cells.part().is_empty();
     is_valid.then_some(cells)
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use spandrel_model::ids::{Bucket, ShardId};
+use spandrel_model::search::{MissingPart, Receipt};
 use spandrel_model::shard_set::ShardSet;
 
 use crate::part::NodePart;
@@ -53,4 +54,15 @@ impl Cells {
             stored,
         }
     }
+}
+
+/// One node's response about some cells.
+#[derive(Debug)]
+pub(crate) struct CellsPart<Sums> {
+    pub(crate) sums: Sums,
+    pub(crate) receipt: Receipt,
+    /// Data that the node holds but cannot read. It is not in the receipt, because another holder may be asked.
+    pub(crate) damage: Option<MissingPart>,
+    /// Identifies the archives that the node knew: before it listed them, or at its end if it was to read none.
+    pub(crate) edition: u64,
 }

@@ -34,13 +34,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_model::error::PortError;
-use spandrel_model::search::{ColdReads, MissingPart, Receipt};
+use spandrel_model::search::ColdReads;
 use spandrel_model::series::SeriesRequest;
 use spandrel_runtime::{AssemblerMessage, ColdSettings, ScanPermit, Stage};
 use spandrel_storage::block::BlockInfo;
 use tokio::time::Instant;
 
-use self::archives::{ArchiveList, count_archives, edition};
+use self::archives::{ArchiveList, count_archives};
 use self::frames::LiveFrames;
 use self::gaps::Gaps;
 use self::journal::JournalScan;
@@ -51,22 +51,14 @@ use crate::QueryPort;
 use crate::limits::{LISTED_SHARDS, SERIES_ATTEMPTS};
 use crate::plan::first_bucket;
 
-pub(crate) use archives::ColdShare;
-pub(crate) use cells::Cells;
+pub(crate) use archives::{ColdShare, edition};
+pub(crate) use cells::{Cells, CellsPart};
 pub(crate) use partial::Sums;
 pub(crate) use plan::{CellPlan, Lack, lacks};
 pub(crate) use selection::needs_traces;
 
-/// One node's response about some cells.
-#[derive(Debug)]
-pub(crate) struct SeriesPart {
-    pub(crate) sums: Sums,
-    pub(crate) receipt: Receipt,
-    /// Data that the node holds but cannot read. It is not in the receipt, because another holder may be asked.
-    pub(crate) damage: Option<MissingPart>,
-    /// Identifies the archives that the node knew: before it listed them, or at its end if it was to read none.
-    pub(crate) edition: u64,
-}
+/// One node's sums of series.
+pub(crate) type SeriesPart = CellsPart<Sums>;
 
 /// One count of some cells.
 struct Attempt<'a> {
@@ -131,7 +123,7 @@ impl QueryPort {
         }
     }
 
-    fn cold_settings(&self) -> Arc<ColdSettings> {
+    pub(crate) fn cold_settings(&self) -> Arc<ColdSettings> {
         let state = Arc::clone(&self.cluster.borrow());
         self.shared.cold.settings(&state)
     }

@@ -2,7 +2,8 @@
 
 use spandrel_assembler::{
     Behind, Depth, Differs, EarlierVerdict, EntryView, KeptTrace, Linking, LiveNames, LiveTrace,
-    MemoryHits, PagedTrace, PagingScope, Promotion, Recall, ResyncTrace, ShardSearch, ShippedTrace,
+    MemoryHits, PagedTrace, PagingScope, Promotion, Recall, ResyncTrace, ShardSearch, ShardSurvey,
+    ShippedTrace, SurveyedEntries,
 };
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
@@ -85,6 +86,8 @@ pub enum AssemblerMessage {
         Depth,
         oneshot::Sender<LiveNames>,
     ),
+    /// The entries that may match a survey.
+    Survey(ShardSurvey, oneshot::Sender<SurveyedEntries>),
     /// The traces that are not dropped and may have spans that start in the range.
     LiveTraces(
         TenantId,

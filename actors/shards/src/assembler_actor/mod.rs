@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_assembler::{
     CompiledSettings, Depth, Effects, KeptTrace, LiveNames, PagingBacklog, PagingScope, Recall,
-    ShardState, Step,
+    ShardState, Step, SurveyedEntries,
 };
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::Credit;
@@ -234,6 +234,13 @@ impl AssemblerState {
                 let mut hits = self.state.search(&search, &name);
                 hits.in_effect = self.in_effect(search.depth);
                 let _ = reply.send(hits);
+            }
+            AssemblerMessage::Survey(survey, reply) => {
+                let name = |record: &VerdictRecord| shared.settings.policy_name(record);
+                let _ = reply.send(SurveyedEntries {
+                    entries: self.state.survey(&survey, &name),
+                    in_effect: self.in_effect(survey.depth),
+                });
             }
             AssemblerMessage::Names(tenant, range, depth, reply) => {
                 let mut names = LiveNames::default();

@@ -86,7 +86,9 @@ fn is_unfinished(found: &FoundTrace, request: &DoctorRequest) -> bool {
 fn up_to_cursor(answer: &SearchAnswer) -> Receipt {
     let mut receipt = answer.receipt.clone();
     if let Some(next) = answer.next.filter(|_| !receipt.missing.is_empty()) {
-        receipt.missing.retain(|part| part.to > next.start.plus(1));
+        receipt
+            .missing
+            .retain(|part| part.to.0 > next.rank.saturating_add(1));
         receipt.complete = receipt.missing.is_empty();
     }
     receipt

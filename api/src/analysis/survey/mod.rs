@@ -1,10 +1,9 @@
 //! Statistics over all traces that a filter finds: their number, times and durations, and the attributes that
 //! distinguish the failed or slow ones.
 //!
-//! Everything is based on `Query::search` and `Query::trace`, so that it works in clusters with older nodes. If there
-//! are many traces, a sample is read, and each trace in it has a weight.
+//! The nodes count the traces and draw a sample of them (`Query::survey`). Only comparisons read spans, of some traces in
+//! that sample.
 
-mod columns;
 mod differences;
 mod distribution;
 mod failure;
@@ -16,7 +15,6 @@ mod shared;
 mod surveyor;
 mod trace_reader;
 
-pub(crate) use self::columns::Columns;
 pub(crate) use self::differences::differences;
 pub(crate) use self::distribution::distribution;
 pub(crate) use self::failure::add_failures;

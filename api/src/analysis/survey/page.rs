@@ -3,9 +3,10 @@
 use spandrel_model::error::PortError;
 use spandrel_model::limits::MAX_SEARCH_LIMIT;
 use spandrel_model::ports::Query;
-use spandrel_model::search::{Cursor, Receipt, SearchAnswer, SearchRequest};
+use spandrel_model::search::{Receipt, SearchAnswer, SearchRequest};
+use spandrel_model::survey::Selector;
 
-use super::selection::{Condition, Selection};
+use super::selection::{Selection, narrow};
 use super::surveyor::Surveyor;
 use crate::analysis::budget::{Budget, in_time};
 use crate::limits::SELECTED_STEP_TRACES;
@@ -25,8 +26,8 @@ pub(crate) async fn search_selected(
     budget: Budget,
 ) -> Result<SelectedPage, PortError> {
     let mut surveyed = None;
-    let (condition, min_duration) = match selection.condition() {
-        Some(condition) => (condition, None),
+    let (selector, min_duration) = match selection.selector() {
+        Some(selector) => (selector, None),
         None => {
             let least = match min_duration {
                 Some(least) => least,
@@ -36,10 +37,10 @@ pub(crate) async fn search_selected(
                     least
                 }
             };
-            (Condition::at_least(least), Some(least))
+            (Selector::at_least(least), Some(least))
         }
     };
-    let mut answer = page(surveyor.query, surveyor.request, &condition, budget).await?;
+    let mut answer = page(surveyor.query, surveyor.request, selector, budget).await?;
     if let Some(receipt) = surveyed {
         answer.receipt.add(receipt);
     }
@@ -52,10 +53,10 @@ pub(crate) async fn search_selected(
 async fn page(
     query: &dyn Query,
     request: &SearchRequest,
-    condition: &Condition,
+    selector: Selector,
     budget: Budget,
 ) -> Result<SearchAnswer, PortError> {
-    let narrowed = condition.narrow(&request.filter)?;
+    let narrowed = narrow(&request.filter, selector)?;
     let limit = request.limit;
     let mut request = SearchRequest {
         filter: narrowed.filter,
@@ -75,14 +76,13 @@ async fn page(
         page.receipt.add(answer.receipt);
         page.next = answer.next;
         let mut fitting = answer.traces.into_iter();
-        let mut fitting = fitting.by_ref().filter(|found| condition.admits(found));
+        let mut fitting = fitting
+            .by_ref()
+            .filter(|found| selector.selects(&found.into()));
         let room = limit - page.traces.len();
         page.traces.extend(fitting.by_ref().take(room));
         if fitting.next().is_some() {
-            page.next = page.traces.last().map(|last| Cursor {
-                rank: last.start.0,
-                trace_id: last.trace_id,
-            });
+            page.next = page.traces.last().map(|last| request.order.place_of(last));
         }
         let has_moved = answer.next != request.cursor;
         request.cursor = answer.next;

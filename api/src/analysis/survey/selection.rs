@@ -2,13 +2,12 @@
 
 use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::UnixNanos;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::query::Spansets;
-use spandrel_model::search::{FoundTrace, SearchFilter};
+use spandrel_model::search::SearchFilter;
 use spandrel_model::search_plan::SearchPlan;
+use spandrel_model::survey::{Bounds, Selector};
 
-use super::sample::{Sample, has_failed};
 use crate::input::parameters::Parameters;
 use crate::input::time::{ms_to_nanos, now, parse_time};
 
@@ -20,26 +19,6 @@ pub(crate) enum Selection {
     Failed,
     /// The slowest 5 percent.
     Slow,
-    Within(Bounds),
-}
-
-/// A rectangle in the heat map. Absent bounds are open.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Bounds {
-    /// Earliest start, inclusive.
-    from: Option<UnixNanos>,
-    /// Latest start, exclusive.
-    to: Option<UnixNanos>,
-    /// Least duration in nanoseconds, inclusive.
-    pub(super) min_duration: Option<u64>,
-    /// Greatest duration in nanoseconds, inclusive.
-    max_duration: Option<u64>,
-}
-
-/// A condition that can be evaluated for a single trace.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Condition {
-    Failed,
     Within(Bounds),
 }
 
@@ -94,83 +73,57 @@ impl Selection {
     }
 
     /// The condition on a single trace; `None` if the selection depends on the other traces.
-    pub(super) fn condition(&self) -> Option<Condition> {
+    pub(super) fn selector(&self) -> Option<Selector> {
         match self {
-            Self::All => Some(Condition::Within(Bounds::default())),
-            Self::Failed => Some(Condition::Failed),
+            Self::All => Some(Selector::Within(Bounds::default())),
+            Self::Failed => Some(Selector::Failed),
             Self::Slow => None,
-            Self::Within(bounds) => Some(Condition::Within(*bounds)),
+            Self::Within(bounds) => Some(Selector::Within(*bounds)),
         }
     }
 }
 
-impl Condition {
-    /// Selects the slowest 5 percent of a sample.
-    pub(super) fn slow(sample: &Sample) -> Self {
-        Self::at_least(sample.slow_nanos())
-    }
-
-    pub(super) fn at_least(min_duration: u64) -> Self {
-        Self::Within(Bounds {
-            min_duration: Some(min_duration),
-            ..Bounds::default()
-        })
-    }
-
-    pub(super) fn admits(&self, found: &FoundTrace) -> bool {
-        match self {
-            Self::Failed => has_failed(found),
-            Self::Within(bounds) => {
-                bounds.from.is_none_or(|from| found.start >= from)
-                    && bounds.to.is_none_or(|to| found.start < to)
-                    && bounds.min_duration.is_none_or(|min| found.duration >= min)
-                    && bounds.max_duration.is_none_or(|max| found.duration <= max)
+/// Expresses a selector as a search filter, as far as filters allow.
+pub(super) fn narrow(filter: &SearchFilter, selector: Selector) -> Result<Narrowed, PortError> {
+    let mut filter = filter.clone();
+    let plan = SearchPlan::new(&filter);
+    let failed = Test::Status(StatusCode::Error);
+    let is_failed = |span: &Predicate| span.required().contains(&&failed);
+    match selector {
+        Selector::Failed if plan.spans.iter().any(is_failed) => {}
+        Selector::Failed if !plan.is_whole || plan.span().is_some() => {
+            // The failed span may be another one than the span that meets these conditions.
+            return Ok(Narrowed {
+                filter,
+                is_exact: false,
+            });
+        }
+        Selector::Failed => {
+            let services = plan.services.iter().map(|name| Test::service(name).into());
+            let query = Spansets::from(failed).in_traces_with(services);
+            filter.query = query.within_duration(plan.min_duration, plan.max_duration);
+        }
+        Selector::Within(bounds) => {
+            filter.from = bounds.from.unwrap_or_default().max(filter.from);
+            filter.to = bounds.to.unwrap_or(filter.to).min(filter.to);
+            let query = filter.query;
+            filter.query = query.within_duration(bounds.min_duration, bounds.max_duration);
+            let plan = SearchPlan::new(&filter);
+            let has_duration = match (plan.min_duration, plan.max_duration) {
+                (Some(min), Some(max)) => min <= max,
+                _ => true,
+            };
+            if filter.from >= filter.to || !has_duration {
+                return Err(invalid(
+                    "`selected` admits nothing: its times and durations must overlap those of the search",
+                ));
             }
         }
     }
-
-    /// Expresses the condition as a search filter, as far as filters allow.
-    pub(super) fn narrow(&self, filter: &SearchFilter) -> Result<Narrowed, PortError> {
-        let mut filter = filter.clone();
-        let plan = SearchPlan::new(&filter);
-        let failed = Test::Status(StatusCode::Error);
-        let is_failed = |span: &Predicate| span.required().contains(&&failed);
-        match self {
-            Self::Failed if plan.spans.iter().any(is_failed) => {}
-            Self::Failed if !plan.is_whole || plan.span().is_some() => {
-                // The failed span may be another one than the span that meets these conditions.
-                return Ok(Narrowed {
-                    filter,
-                    is_exact: false,
-                });
-            }
-            Self::Failed => {
-                let services = plan.services.iter().map(|name| Test::service(name).into());
-                let query = Spansets::from(failed).in_traces_with(services);
-                filter.query = query.within_duration(plan.min_duration, plan.max_duration);
-            }
-            Self::Within(bounds) => {
-                filter.from = bounds.from.unwrap_or_default().max(filter.from);
-                filter.to = bounds.to.unwrap_or(filter.to).min(filter.to);
-                let query = filter.query;
-                filter.query = query.within_duration(bounds.min_duration, bounds.max_duration);
-                let plan = SearchPlan::new(&filter);
-                let has_duration = match (plan.min_duration, plan.max_duration) {
-                    (Some(min), Some(max)) => min <= max,
-                    _ => true,
-                };
-                if filter.from >= filter.to || !has_duration {
-                    return Err(invalid(
-                        "`selected` admits nothing: its times and durations must overlap those of the search",
-                    ));
-                }
-            }
-        }
-        Ok(Narrowed {
-            filter,
-            is_exact: true,
-        })
-    }
+    Ok(Narrowed {
+        filter,
+        is_exact: true,
+    })
 }
 
 fn invalid(message: &str) -> PortError {
@@ -179,7 +132,8 @@ fn invalid(message: &str) -> PortError {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::test_support::found;
+    use spandrel_model::ids::UnixNanos;
+
     use super::*;
     use crate::input::time::format_instant;
 
@@ -228,11 +182,14 @@ mod tests {
     fn box_narrows_the_filter_and_must_overlap_it() {
         let narrow = |text: &str| {
             let selection = Selection::parse(text).unwrap();
-            let condition = selection.condition().unwrap();
-            let narrowed = condition.narrow(&SearchFilter {
-                query: Spansets::default().within_duration(None, Some(3_000_000)),
-                ..filter()
-            });
+            let selector = selection.selector().unwrap();
+            let narrowed = narrow(
+                &SearchFilter {
+                    query: Spansets::default().within_duration(None, Some(3_000_000)),
+                    ..filter()
+                },
+                selector,
+            );
             narrowed.map(|narrowed| {
                 let filter = SearchPlan::new(&narrowed.filter);
                 let times = (filter.from.0, filter.to.0);
@@ -254,7 +211,7 @@ mod tests {
     #[test]
     fn failures_are_filtered_by_the_store_without_span_conditions() {
         let narrow = |filter: SearchFilter| {
-            let narrowed = Condition::Failed.narrow(&filter).unwrap();
+            let narrowed = narrow(&filter, Selector::Failed).unwrap();
             (narrowed.filter, narrowed.is_exact)
         };
         let (shop, error) = (Test::service("shop"), Test::Status(StatusCode::Error));
@@ -267,15 +224,5 @@ mod tests {
         assert_eq!(narrow(by_operation.clone()), (by_operation, false));
         let failed = SearchFilter::of_span([shop, error]);
         assert_eq!(narrow(failed.clone()), (failed, true));
-    }
-
-    #[test]
-    fn both_bounds_of_durations_are_checked() {
-        let condition = Condition::at_least(10);
-        assert!(!condition.admits(&found(1, 5, 9)) && condition.admits(&found(1, 5, 10)));
-        let mut failed = found(1, 5, 9);
-        assert!(!Condition::Failed.admits(&failed));
-        failed.error_count = 1;
-        assert!(Condition::Failed.admits(&failed));
     }
 }

@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::ids::TenantId;
-use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
+use spandrel_model::search::{SearchFilter, SearchRequest};
 use tokio::time::Instant;
 
 use super::sample::Sample;
 use crate::limits::{MAX_SHARED_TRACES, SHARED_SAMPLE_MS};
+
+/// A sample counts as at least so many traces, for its conditions and its receipt.
+const EMPTY_SAMPLE_TRACES: usize = 50;
 
 /// The most recent samples.
 ///
@@ -50,7 +53,10 @@ impl SharedSamples {
             sample: Arc::clone(sample),
         });
         let traces = |samples: &VecDeque<Shared>| -> usize {
-            samples.iter().map(|one| one.sample.traces.len()).sum()
+            samples
+                .iter()
+                .map(|one| one.sample.traces.len().max(EMPTY_SAMPLE_TRACES))
+                .sum()
         };
         while traces(&samples) > MAX_SHARED_TRACES {
             samples.pop_front();
@@ -69,7 +75,9 @@ impl SharedSamples {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::test_support::{found, sample};
+    use spandrel_model::search::SearchOrder;
+
+    use super::super::sample::test_support::{sample, sampled};
     use super::*;
 
     fn request(tenant: &str, from: u64) -> SearchRequest {
@@ -89,7 +97,7 @@ mod tests {
     }
 
     fn of(traces: u32) -> Arc<Sample> {
-        let traces = (0..traces).map(|number| (found(number, 1, 1), 1.0));
+        let traces = (0..traces).map(sampled);
         Arc::new(sample(traces.collect()))
     }
 

@@ -6,9 +6,10 @@ use parking_lot::Mutex;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::predicate::{Answer, Predicate};
-use spandrel_model::search::{Cursor, FoundTrace, SearchAnswer, SearchRequest, TraceState};
+use spandrel_model::search::{FoundTrace, Receipt, SearchAnswer, SearchRequest, TraceState};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::summary::SpanClass;
+use spandrel_model::survey::{Survey, SurveyAnswer, SurveyRequest};
 use spandrel_test_spans::{encoded, of_resource, text};
 
 use crate::support::{found, receipt};
@@ -117,20 +118,21 @@ impl Stored {
     }
 }
 
-/// The traces, sorted as a search returns them.
+/// The traces, and the questions about them.
 #[derive(Debug, Default)]
 pub struct Stock {
     traces: Vec<Stored>,
     /// The searches that were received.
     pub searches: Mutex<Vec<SearchRequest>>,
+    /// The surveys that were received.
+    pub surveys: Mutex<Vec<SurveyRequest>>,
 }
 
 impl Stock {
-    pub fn new(mut traces: Vec<Stored>) -> Self {
-        traces.sort_by_key(|one| (std::cmp::Reverse(one.found.start), one.found.trace_id));
+    pub fn new(traces: Vec<Stored>) -> Self {
         Self {
             traces,
-            searches: Mutex::default(),
+            ..Self::default()
         }
     }
 
@@ -139,35 +141,56 @@ impl Stock {
         traces.find(|one| one.found.trace_id == trace_id)
     }
 
+    pub fn survey(&self, request: SurveyRequest) -> SurveyAnswer {
+        let search = request.search();
+        let traces = self.traces.iter().filter(|one| one.meets(&search));
+        let answer = survey_of(&request, traces.map(|one| &one.found));
+        self.surveys.lock().push(request);
+        answer
+    }
+
     pub fn search(&self, request: SearchRequest) -> SearchAnswer {
-        let is_after = |one: &&Stored| {
-            let place = |start, id| (std::cmp::Reverse(start), id);
-            request.cursor.is_none_or(|cursor| {
-                place(one.found.start, one.found.trace_id) > place(cursor.start, cursor.trace_id)
-            })
-        };
-        let traces = self.traces.iter().filter(is_after);
-        let mut traces = traces.filter(|one| one.meets(&request));
+        let place = |one: &&Stored| request.order.place_of(&one.found);
+        let mut traces = Vec::from_iter(
+            self.traces
+                .iter()
+                .filter(|one| place(one).is_after(request.cursor)),
+        );
+        traces.sort_by_key(place);
+        let mut traces = traces.into_iter().filter(|one| one.meets(&request));
         let page: Vec<FoundTrace> = traces
             .by_ref()
             .take(request.limit)
             .map(|one| one.found.clone())
             .collect();
-        let last = page.last().map(|last| Cursor {
-            rank: last.start.0,
-            trace_id: last.trace_id,
-        });
+        let last = page.last().map(|last| request.order.place_of(last));
         let next = last.filter(|_| traces.next().is_some());
         self.searches.lock().push(request);
         SearchAnswer {
             traces: page,
             next,
-            receipt: spandrel_model::search::Receipt {
+            receipt: Receipt {
                 complete: true,
                 missing: Vec::new(),
                 inspected_spans: 1,
                 ..receipt()
             },
         }
+    }
+}
+
+/// The survey of these traces.
+pub fn survey_of<'a>(
+    request: &SurveyRequest,
+    traces: impl Iterator<Item = &'a FoundTrace>,
+) -> SurveyAnswer {
+    let mut survey = Survey::new(request);
+    traces.for_each(|found| survey.add(&found.into(), 1.0));
+    SurveyAnswer {
+        survey,
+        receipt: Receipt {
+            index_watermark: UnixNanos(END),
+            ..Receipt::empty(request.filter.from, request.filter.to)
+        },
     }
 }

@@ -126,7 +126,7 @@ function loop(call, narrow) {
  * @param {Narrow} narrow
  */
 function root({ service, operation, selected, others, query }, isEstimate, narrow) {
-  const text = service ? `${oneLine(service)} ${oneLine(operation)}` : "root not received yet";
+  const text = service ? `${oneLine(service)} ${oneLine(operation)}` : "further operations";
   const all = selected + others;
   const total = isEstimate ? `about ${about(all)} traces` : counted(all, "trace");
   return entry(

@@ -29,6 +29,29 @@ impl BlockStore {
         })
     }
 
+    /// The traces that the filters of the blocks with these buckets do not rule out. A filter that cannot be read rules
+    /// out none.
+    #[must_use]
+    pub fn possible_in(
+        &self,
+        buckets: &[Bucket],
+        tenant: &TenantId,
+        mut traces: Vec<TraceId>,
+    ) -> Vec<TraceId> {
+        let oldest = buckets.iter().copied().min().unwrap_or(Bucket(u32::MAX));
+        let files = Vec::from_iter(
+            self.with_residency(oldest)
+                .filter(|(file, _)| buckets.contains(&file.bucket)),
+        );
+        traces.retain(|trace| {
+            files.iter().any(|(file, residency)| {
+                panic_as_damage(|| file.may_hold(&self.open, tenant, *trace, *residency))
+                    .unwrap_or(true)
+            })
+        });
+        traces
+    }
+
     /// The fragments of each trace, in the blocks from bucket `oldest` on that have spans with such starts. Unlike
     /// [`Self::fragments_since`] it does not check the neighbours of each locator, which takes most of the time there.
     ///

@@ -11,6 +11,7 @@
 
 mod listing;
 mod scan;
+pub(crate) mod survey;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ use spandrel_model::search::{
     Cursor, FoundTrace, Receipt, SearchAnswer, SearchOrder, SearchRequest,
 };
 use spandrel_model::shard_set::ShardSet;
+use spandrel_model::survey::Survey;
 use spandrel_storage::archive::ArchiveEntry;
 use spandrel_storage::values::{Lookup, ValueHasher};
 
@@ -90,6 +92,8 @@ struct Search<'a> {
     /// The verified traces with several parts, which other parts may name again.
     seen: BTreeSet<TraceId>,
     found: BTreeMap<Cursor, FoundTrace>,
+    /// If set, results are counted here with this weight instead, so the page is never full.
+    surveyed: Option<(Survey, f64)>,
     ruled_out: BTreeMap<TraceId, u32>,
     details: DetailBudget,
     /// The first result whose details did not fit.
@@ -111,7 +115,7 @@ pub(crate) async fn search(
     (request, first): (SearchRequest, Bucket),
     hot: HotPage,
 ) -> ColdPage {
-    let mut search = Search::new(reader, (request, first), hot);
+    let mut search = Search::new(reader, (PlannedSearch::new(request), first), hot);
     let stopped = search.run().await.err();
     search.answer(first, stopped)
 }
@@ -135,10 +139,9 @@ fn cursor_before(place: Cursor) -> Cursor {
 impl<'a> Search<'a> {
     fn new(
         reader: &'a ArchiveReader,
-        (request, first): (SearchRequest, Bucket),
+        (request, first): (PlannedSearch, Bucket),
         hot: HotPage,
     ) -> Self {
-        let request = PlannedSearch::new(request);
         let predicate = request.plan.span().cloned();
         let hasher = ValueHasher::new(&request.tenant);
         let wanted = Wanted {
@@ -160,6 +163,7 @@ impl<'a> Search<'a> {
             candidates: BTreeMap::new(),
             seen: BTreeSet::new(),
             found: BTreeMap::new(),
+            surveyed: None,
             ruled_out: BTreeMap::new(),
             details: DetailBudget::new(reader.shared(), MAX_ANSWER_DETAIL_BYTES),
             cut: None,

@@ -9,6 +9,7 @@ use spandrel_model::evaluate::{Condition, Projection};
 use spandrel_model::ids::{Bucket, ShardId, SpanId, TraceId, UnixNanos};
 use spandrel_model::search::{Cursor, FoundTrace, TraceState};
 use spandrel_model::summary::TraceSummary;
+use spandrel_model::survey::SurveyedTrace;
 use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::page::{EncodedPage, PageReader};
 
@@ -117,6 +118,9 @@ impl Search<'_> {
     }
 
     fn add_result(&mut self, found: FoundTrace) {
+        if let Some((survey, weight)) = &mut self.surveyed {
+            return survey.add(&SurveyedTrace::from(&found), *weight);
+        }
         let position = self.wanted.request.order.place_of(&found);
         if !position.is_after(self.wanted.request.cursor) {
             return;

@@ -32,7 +32,7 @@ pub(crate) struct ColdShare<'a> {
 }
 
 /// A hash of the manifests of all moved hours. Nodes with the same hash read the same archives.
-pub(super) fn edition(settings: &ColdSettings) -> u64 {
+pub(crate) fn edition(settings: &ColdSettings) -> u64 {
     let mut hasher = Xxh3::new();
     for (bucket, number) in settings.manifests.range(..settings.moved_before()) {
         hasher.update(&bucket.0.to_le_bytes());

@@ -107,7 +107,7 @@ pub(super) fn failure_groups(
         let traces = members
             .iter()
             .map(|(at, failure)| (&plan.traces[*at].found, failure));
-        let (trace, first) = traces.min_by_key(|(trace, _)| trace.earliest)?;
+        let (trace, first) = traces.min_by_key(|(trace, _)| trace.start)?;
         let failures = || members.iter().map(|(_, failure)| failure);
         let message = common(failures().map(|one| &one.message), &likeness.message);
         Some(FailureGroup {
@@ -117,7 +117,7 @@ pub(super) fn failure_groups(
             description: likeness.description(message),
             traces: rounded(members.iter().map(|(at, _)| weights[*at]).sum()),
             read: members.len() as u64,
-            first_time: Instant(trace.earliest),
+            first_time: Instant(trace.start),
             example: ExampleSpan {
                 trace_id: trace.trace_id.to_string(),
                 span_id: first.span_id.clone(),

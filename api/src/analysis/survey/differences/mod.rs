@@ -54,9 +54,9 @@ pub(crate) async fn differences(
     selection: &Selection,
     budget: Budget,
 ) -> Result<DifferencesResponse, PortError> {
-    let (sample, condition) = surveyor.selected(selection, budget.half()).await?;
+    let sample = surveyor.selected(selection, budget.half()).await?;
     let receipt = Receipt::from(sample.receipt.clone());
-    let plan = offloaded(move || Ok(Plan::new(&sample, |found| condition.admits(found))));
+    let plan = offloaded(move || Ok(Plan::new(&sample)));
     let plan = Arc::new(plan.await?);
     let values = Arc::new(Mutex::new(TracesByValue::default()));
     let read = {
@@ -121,7 +121,7 @@ fn response(
     DifferencesResponse {
         selected,
         others,
-        is_estimate: !(is_whole && receipt.complete),
+        is_estimate: plan.is_approximate || !(is_whole && receipt.complete),
         read: readings.len() as u64,
         compared: rounded(compared[Side::Selected as usize].iter().sum()),
         operations: plan.roots.most_selected(narrowing),

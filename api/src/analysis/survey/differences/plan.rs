@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
-use spandrel_model::search::FoundTrace;
+use spandrel_model::survey::SampledTrace;
 
-use super::super::sample::{Sample, has_failed};
+use super::super::sample::Sample;
 use super::roots::Roots;
 use super::strata::{Candidate, Stratum, allot, stratify};
 use super::trace_set::TraceSet;
@@ -27,12 +27,14 @@ pub(super) struct Plan {
     pub(super) roots: Roots,
     /// The number of selected traces that have failed, if the sample has every selected trace.
     pub(super) exact_failures: Option<usize>,
+    /// The nodes have not examined all traces.
+    pub(super) is_approximate: bool,
     stratum_weights: Vec<f64>,
 }
 
 /// A trace to read.
 pub(super) struct Planned {
-    pub(super) found: FoundTrace,
+    pub(super) found: SampledTrace,
     pub(super) root: usize,
     /// `None` for a trace that is read only for its loops. It is chosen by its size, so it stands for no others.
     pub(super) side: Option<Side>,
@@ -54,16 +56,19 @@ impl Planned {
     }
 
     pub(super) fn is_selected_failure(&self) -> bool {
-        self.side == Some(Side::Selected) && has_failed(&self.found)
+        self.side == Some(Side::Selected) && self.found.has_failed()
     }
 }
 
 impl Plan {
-    pub(super) fn new(sample: &Sample, is_selected: impl Fn(&FoundTrace) -> bool) -> Self {
-        let mut plan = Self::default();
+    pub(super) fn new(sample: &Sample) -> Self {
+        let mut plan = Self {
+            is_approximate: sample.is_approximate,
+            ..Self::default()
+        };
         let mut sides = [Vec::new(), Vec::new()];
-        for trace in sample.weighted() {
-            let side = if is_selected(&trace.found) {
+        for trace in &sample.traces {
+            let side = if trace.is_selected {
                 Side::Selected
             } else {
                 Side::Others
@@ -71,13 +76,13 @@ impl Plan {
             sides[side as usize].push(Candidate {
                 found: &trace.found,
                 root: plan.roots.add(trace, side),
-                weight: trace.sent,
+                weight: trace.found.sent,
             });
         }
         let [selected, others] = &sides;
         let is_whole = selected.iter().all(|one| (one.weight - 1.0).abs() < 1e-9);
-        let failed = selected.iter().filter(|one| has_failed(one.found));
-        plan.exact_failures = is_whole.then(|| failed.count());
+        let failed = selected.iter().filter(|one| one.found.has_failed());
+        plan.exact_failures = (is_whole && !sample.is_approximate).then(|| failed.count());
         plan.add_selected(selected);
         plan.add_others(others);
         plan.add_large(sides.concat());
@@ -129,7 +134,7 @@ impl Plan {
     /// Adds selected traces that have a failure to name, or others to be compared with.
     fn add_selected(&mut self, selected: &[Candidate<'_>]) {
         let is_useful = |one: &Candidate<'_>| {
-            has_failed(one.found) || self.roots.traces(one.root, Side::Others) > 0.0
+            one.found.has_failed() || self.roots.traces(one.root, Side::Others) > 0.0
         };
         // A stratum takes up to two reads, so at least half of them go by weight.
         let mut strata = stratify(

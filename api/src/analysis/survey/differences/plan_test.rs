@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use super::super::super::sample::test_support::{found, sample};
+use super::super::super::sample::test_support::{sample, sampled};
 use super::*;
 
 /// Plans for the failed traces. A kind is a root operation with its numbers of traces, errors and spans.
@@ -13,15 +13,13 @@ fn plan(kinds: &[(impl AsRef<str>, usize, u32, u32)]) -> Plan {
         .iter()
         .flat_map(|kind| std::iter::repeat_n(kind, kind.1));
     let traces = each.zip(0..).map(|((root, _, errors, spans), number)| {
-        let trace = FoundTrace {
-            root_operation: root.as_ref().to_owned(),
-            error_count: *errors,
-            span_count: *spans,
-            ..found(number, number.into(), 1)
-        };
-        (trace, 1.0)
+        let mut trace = sampled(number);
+        trace.root[1] = root.as_ref().into();
+        (trace.found.error_count, trace.found.span_count) = (*errors, *spans);
+        trace.is_selected = *errors > 0;
+        trace
     });
-    Plan::new(&sample(traces.collect()), has_failed)
+    Plan::new(&sample(traces.collect()))
 }
 
 #[test]
@@ -36,7 +34,7 @@ fn rare_failures_and_large_traces_are_read_but_polling_is_not() {
     let roots: BTreeSet<&str> = plan
         .traces
         .iter()
-        .map(|one| &*one.found.root_operation)
+        .map(|one| plan.roots.all[one.root].name.as_str())
         .collect();
     assert_eq!(Vec::from_iter(roots), ["list", "pay"]);
     // The time suffices for a few traces only.

@@ -26,7 +26,7 @@ pub(super) struct Root {
 }
 
 impl Root {
-    /// The TraceQL conditions for its traces; `None` for the traces without a root.
+    /// The TraceQL conditions for its traces; `None` for the operations beyond the bound of a survey.
     pub(super) fn conditions(&self) -> Option<String> {
         let (service, name) = (quoted(&self.service), self.name.condition("rootName"));
         (!self.service.is_empty()).then(|| format!("rootServiceName = {service} && {name}"))
@@ -36,10 +36,8 @@ impl Root {
 impl Roots {
     /// Counts a trace, and returns the number of its root operation.
     pub(super) fn add(&mut self, trace: &Sampled, side: Side) -> usize {
-        let key = (
-            trace.found.root_service.clone(),
-            Template::of(&trace.found.root_operation),
-        );
+        let [service, name] = &trace.root;
+        let key = (service.to_string(), Template::of(name));
         let number = *self
             .numbers
             .entry(key)
@@ -51,7 +49,7 @@ impl Roots {
                 });
                 self.all.len() - 1
             });
-        self.all[number].traces[side as usize] += trace.sent;
+        self.all[number].traces[side as usize] += trace.found.sent;
         number
     }
 

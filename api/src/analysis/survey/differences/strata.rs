@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use spandrel_model::search::FoundTrace;
+use spandrel_model::survey::SampledTrace;
 
-use super::super::sample::{has_failed, rounded};
+use super::super::sample::rounded;
 
 /// A trace that may be read.
 #[derive(Clone, Copy)]
 pub(super) struct Candidate<'a> {
-    pub(super) found: &'a FoundTrace,
+    pub(super) found: &'a SampledTrace,
     pub(super) root: usize,
     pub(super) weight: f64,
 }
@@ -34,7 +34,7 @@ impl<'a> Stratum<'a> {
 
     /// Takes the earliest trace out if it has failed. It tells when the failure began, and stands only for itself.
     pub(super) fn split_first_failure(&mut self) -> Option<Self> {
-        (self.members.len() > 1 && has_failed(self.members[0].found)).then(|| {
+        (self.members.len() > 1 && self.members[0].found.has_failed()).then(|| {
             let first = self.members.remove(0);
             self.weight -= first.weight;
             Self::new(vec![first])
@@ -60,9 +60,12 @@ pub(super) fn stratify<'a>(
 ) -> Vec<Stratum<'a>> {
     let mut alike: BTreeMap<_, Vec<Candidate<'a>>> = BTreeMap::new();
     for one in candidates {
-        let failure = has_failed(one.found).then_some((one.found.error_count, &one.found.services));
+        let failure = one
+            .found
+            .has_failed()
+            .then_some((one.found.error_count, one.found.span_count.checked_ilog2()));
         // Tail sampling keeps many slow traces that stand for few, which must not take all reads.
-        let rarity = rounded(one.found.probability.recip()).max(1).ilog(4);
+        let rarity = rounded(one.found.sent / one.found.stored).max(1).ilog(4);
         alike
             .entry((one.root, failure, rarity))
             .or_default()

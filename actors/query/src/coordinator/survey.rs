@@ -1,0 +1,166 @@
+//! A survey over the cluster. The nodes count the traces of their cells that no moved hour has, and the coordinator counts
+//! those of the archives. So all must know the same archives, or the survey is repeated.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use spandrel_link::LinkClass;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
+use spandrel_model::survey::{Survey, SurveyAnswer, SurveyRequest};
+use spandrel_runtime::Shared;
+use spandrel_runtime::wire::query_answer::Answer;
+use spandrel_runtime::wire::query_request::Question;
+use tokio::time::Instant;
+
+use super::gathering::{CellQuery, Failure, Task};
+use super::peer::{PeerError, invalid_answer};
+use super::released::ReleasedPeer;
+use super::{Coordinator, add_missing_part, answer_ms};
+use crate::cold;
+use crate::limits::SERIES_ATTEMPTS;
+use crate::message::{decode_survey, encode_survey_request, malformed};
+use crate::plan::first_bucket;
+use crate::series::{CellsPart, edition};
+
+const MOVED_MEANWHILE: &str = "hours moved to the cold tier during the query, so some of their traces may be missing or count twice: repeat the query";
+
+impl Coordinator {
+    pub(super) async fn count_traces(
+        &self,
+        mut request: SurveyRequest,
+    ) -> Result<SurveyAnswer, PortError> {
+        let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
+        let _turn = self
+            .series_turn(&request.tenant, request.timeout_ms)
+            .await?;
+        let other_secret =
+            self.other_secret((&request.tenant, &request.filter.query), request.range());
+        let rules = &self.local().shared.rules;
+        request.filter.query =
+            rules.with_hashes(&self.state(), &request.tenant, request.filter.query);
+        let mut answer = self.count_both_tiers(&request, deadline).await?;
+        add_missing_part(&mut answer.receipt, other_secret);
+        answer.receipt.complete = answer.receipt.missing.is_empty();
+        Ok(answer)
+    }
+
+    async fn count_both_tiers(
+        &self,
+        request: &SurveyRequest,
+        deadline: Instant,
+    ) -> Result<SurveyAnswer, PortError> {
+        let first = first_bucket(
+            request.filter.from,
+            self.local().shared.storage.bucket_nanos,
+        );
+        let mut attempts = 0;
+        loop {
+            let began = Instant::now();
+            let counted = self.count(request, deadline).await?;
+            let (mut survey, mut receipt) = (counted.sums, counted.receipt);
+            // A trace with spans in the hours of two nodes may count on both.
+            survey.is_approximate |= counted.is_split;
+            attempts += 1;
+            if let Some(reader) = self.cold.open_from(&request.tenant, first, deadline).await {
+                let own = edition(&reader.settings);
+                let has_moved = counted.editions.iter().any(|known| *known != own);
+                if has_moved
+                    && attempts < SERIES_ATTEMPTS
+                    && Instant::now() + began.elapsed() < deadline
+                {
+                    continue;
+                }
+                let archived = cold::search::survey::survey(&reader, request, first).await;
+                survey.merge(archived.survey);
+                receipt.add(archived.receipt);
+                receipt.add_reasons(
+                    self.parts.node,
+                    has_moved.then(|| MOVED_MEANWHILE.to_owned()),
+                );
+            }
+            return Ok(SurveyAnswer { survey, receipt });
+        }
+    }
+}
+
+#[async_trait]
+impl CellQuery for SurveyRequest {
+    type Sums = Survey;
+
+    fn tenant(&self) -> &TenantId {
+        &self.tenant
+    }
+
+    fn range(&self) -> (UnixNanos, UnixNanos) {
+        (self.filter.from, self.filter.to)
+    }
+
+    fn no_sums(&self, _: &Shared) -> Result<Survey, PortError> {
+        Ok(Survey::new(self))
+    }
+
+    fn merge(sums: &mut Survey, other: Survey) -> Result<(), PortError> {
+        sums.merge(other);
+        Ok(())
+    }
+
+    fn is_empty(part: &CellsPart<Survey>) -> bool {
+        part.sums.outcomes.iter().next().is_none() && !part.sums.is_approximate
+    }
+
+    async fn count_here(&self, task: Task<'_>) -> Result<CellsPart<Survey>, PortError> {
+        let request = Self {
+            timeout_ms: answer_ms(task.time_left()),
+            ..self.clone()
+        };
+        task.coordinator
+            .local()
+            .survey(&request, task.cells.clone(), &task.coordinator.cold)
+            .await
+    }
+
+    async fn count_on_peer(
+        &self,
+        node: NodeId,
+        task: Task<'_>,
+    ) -> Result<CellsPart<Survey>, Failure> {
+        let Task {
+            coordinator,
+            cells,
+            deadline,
+            ..
+        } = task;
+        let question = Question::Survey(encode_survey_request(
+            self,
+            cells,
+            coordinator.index_of_moves(),
+        ));
+        let answer = coordinator
+            .call(
+                node,
+                LinkClass::Bulk,
+                &self.tenant,
+                question,
+                task.time_left(),
+            )
+            .await;
+        let counted = match answer.map_err(|error| error.of_question(true)) {
+            Ok(Answer::Survey(answer)) => decode_survey(answer, self).map_err(invalid_answer(node)),
+            Ok(_) => Err(invalid_answer(node)(malformed("answer")())),
+            // Its searches cannot leave out the hours that other nodes count.
+            Err(PeerError::TooOld { .. }) if cells.listed.is_empty() => {
+                ReleasedPeer {
+                    coordinator,
+                    node,
+                    part: &cells.part(),
+                    deadline,
+                }
+                .survey(self)
+                .await
+            }
+            Err(error) => Err(error),
+        };
+        counted.map_err(|error| Failure::OfNode(error.to_string()))
+    }
+}

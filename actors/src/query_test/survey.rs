@@ -1,0 +1,224 @@
+//! Surveys count exactly the traces that searches list, and searches stay right where they take short cuts.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use bytes::Bytes;
+use opentelemetry_proto::tonic::trace::v1::Span;
+use spandrel_model::ids::UnixNanos;
+use spandrel_model::policy::KEEP_ALL_POLICY;
+use spandrel_model::ports::Query;
+use spandrel_model::search::{FoundTrace, SearchOrder, SearchRequest, TraceState};
+use spandrel_model::survey::{DroppedTraces, Selector, Survey, SurveyRequest};
+use spandrel_runtime::Clock;
+use spandrel_test_spans::{encoded, int, of_service};
+
+use super::cluster::support::{ERRORS_ONLY, TestClock, TestNode, pass, start};
+use super::cluster::{ALONE, Fault, TWICE, TestCluster, tenant};
+use super::predicates::Numbers;
+use super::traceql::{fill, pages, random_request, search_for};
+
+/// The number of traces of [`send_many`]. They fill more than one page.
+const MANY: u32 = 6_000;
+
+async fn survey(port: &dyn Query, request: &SurveyRequest) -> Survey {
+    let answer = port.survey(request.clone()).await.unwrap();
+    assert!(answer.receipt.complete, "{:?}", answer.receipt);
+    answer.survey
+}
+
+fn outcomes(survey: &Survey) -> Vec<(TraceState, String, f64)> {
+    survey
+        .outcomes
+        .iter()
+        .map(|one| (one.state, one.policy.clone(), one.traces))
+        .collect()
+}
+
+fn total(survey: &Survey) -> f64 {
+    survey.grid.cells().map(|cell| cell.traces).sum()
+}
+
+/// Compares the survey of a search with one of its results, and returns their number.
+pub(super) async fn check_survey(port: &dyn Query, search: &SearchRequest) -> usize {
+    let request = SurveyRequest {
+        columns: 7,
+        sample: Some(Selector::Failed),
+        ..SurveyRequest::of(search)
+    };
+    let (found, mut expected) = (pages(port, request.search()).await, Survey::new(&request));
+    found.iter().for_each(|one| expected.add(&one.into(), 1.0));
+    let facts = |survey: Survey| {
+        let counts = (
+            Vec::from_iter(survey.grid.cells()),
+            outcomes(&survey),
+            survey.is_approximate,
+        );
+        let roots = survey.sample.into_roots().into_iter().map(|one| {
+            (
+                one.root,
+                one.strata.map(|side| {
+                    Vec::from_iter(
+                        side.weighted()
+                            .map(|one| (one.trace_id, one.start, one.duration, one.sent)),
+                    )
+                }),
+            )
+        });
+        (counts, Vec::from_iter(roots))
+    };
+    assert_eq!(
+        facts(survey(port, &request).await),
+        facts(expected),
+        "{} {request:?}",
+        request.filter.query
+    );
+    found.len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn surveys_count_each_trace_once_wherever_it_is() {
+    for policy in [ERRORS_ONLY, KEEP_ALL_POLICY] {
+        let (cluster, mut numbers) = (TestCluster::start(policy, TWICE).await, Numbers(51));
+        let traces = fill(&cluster, &mut numbers).await;
+        let (port, everything) = (
+            cluster.query(1),
+            SearchRequest {
+                include_dropped: true,
+                ..search_for("{}", 100)
+            },
+        );
+        assert_eq!(check_survey(&port, &everything).await, traces.len());
+        let by_spans = SurveyRequest::of(&everything);
+        let by_verdicts = SurveyRequest {
+            dropped: DroppedTraces::ByVerdict,
+            ..by_spans.clone()
+        };
+        assert_eq!(
+            outcomes(&survey(&port, &by_verdicts).await),
+            outcomes(&survey(&port, &by_spans).await)
+        );
+        let first = pages(&port, everything).await.last().unwrap().start;
+        let mut matches = 0;
+        for round in 0..60 {
+            // The other replicas take over its cells.
+            cluster.fault(3, (round >= 50).then_some(Fault::Dead));
+            matches += check_survey(&port, &random_request(&mut numbers, first)).await;
+            matches += check_survey(&port, &search_for(&numbers.traceql(0, 48), 50)).await;
+        }
+        assert!(matches > 500, "{matches}");
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_released_node_is_counted_and_ordered_and_a_dead_one_is_named() {
+    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
+    let traces = fill(&cluster, &mut Numbers(52)).await;
+    let (port, slowest) = (
+        cluster.query(1),
+        SearchRequest {
+            order: SearchOrder::Slowest,
+            ..search_for("{}", 5)
+        },
+    );
+    let expected = pages(&port, slowest.clone()).await;
+    cluster.fault(3, Some(Fault::Released));
+    assert_eq!(pages(&port, slowest.clone()).await, expected);
+    assert_eq!(check_survey(&port, &slowest).await, traces.len());
+    cluster.fault(3, Some(Fault::Dead));
+    let answer = port.survey(SurveyRequest::of(&slowest)).await.unwrap();
+    assert_eq!(
+        (answer.receipt.complete, answer.receipt.missing[0].node.0),
+        (false, 3)
+    );
+    cluster.stop().await;
+}
+
+fn duration_of(number: u32) -> u64 {
+    u64::from(number * 7_919 % MANY) * 1_000
+}
+
+/// Sends traces of one span. A higher number starts later.
+async fn send_many(node: &TestNode) {
+    let first = node.clock.now().minus(10 * UnixNanos::PER_SECOND).0;
+    let spans = (0..MANY).map(|number| {
+        let start = first + u64::from(number) * UnixNanos::PER_MILLI;
+        Span {
+            trace_id: [number.to_be_bytes(), [1; 4], [2; 4], [3; 4]].concat(),
+            span_id: vec![1; 8],
+            name: "work".to_owned(),
+            start_time_unix_nano: start,
+            end_time_unix_nano: start + duration_of(number),
+            attributes: vec![
+                int("number", number.into()),
+                int("rest", (number % 11).into()),
+            ],
+            ..Span::default()
+        }
+    });
+    let (bytes, ingest, tenant) = (
+        Bytes::from(encoded([of_service("shop", spans)])),
+        node.node.ingest(),
+        tenant(),
+    );
+    let sent = ingest.send(&tenant, (bytes.len() as u64, || bytes), Duration::ZERO);
+    assert_eq!(sent.await.unwrap().rejected, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_traces_are_counted_without_their_spans_and_found_in_both_orders() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), &TestClock::new(), KEEP_ALL_POLICY).await;
+    send_many(&node).await;
+    let (port, of) = (node.node.query_local(), |text| {
+        SurveyRequest::of(&search_for(text, 1))
+    });
+    // The traces are live at first, and indexed then.
+    for _ in 0..2 {
+        let all = port.survey(of("{}")).await.unwrap();
+        assert_eq!(
+            (total(&all.survey), all.receipt.inspected_spans),
+            (MANY.into(), 0)
+        );
+        let most = survey(&*port, &of("{span.number >= 100}")).await;
+        assert_eq!(
+            (total(&most), most.is_approximate),
+            ((MANY - 100).into(), false)
+        );
+        pass(12).await;
+        node.flush().await;
+    }
+    let sampled = survey(&*port, &of("{} | max(span.number) >= 1000")).await;
+    assert!(
+        sampled.is_approximate && (4_800.0..5_200.0).contains(&total(&sampled)),
+        "{}",
+        total(&sampled)
+    );
+
+    // The first value is common everywhere. The second is so only in the oldest page, which the index does not reach.
+    for (text, mut expected) in [
+        ("{span.rest = 3}", Vec::from_iter((3..MANY).step_by(11))),
+        ("{span.number < 30}", Vec::from_iter(0..30)),
+    ] {
+        expected.reverse();
+        for order in [SearchOrder::Newest, SearchOrder::Slowest] {
+            let found = pages(
+                &*port,
+                SearchRequest {
+                    order,
+                    ..search_for(text, 20)
+                },
+            )
+            .await;
+            let number =
+                |one: &FoundTrace| u32::from_be_bytes(*one.trace_id.0.first_chunk().unwrap());
+            assert_eq!(
+                Vec::from_iter(found.iter().map(number)),
+                expected,
+                "{text} {order:?}"
+            );
+            expected.sort_by_key(|number| Reverse(duration_of(*number)));
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The query port of the fake node.
+
+use super::*;
+
+#[async_trait]
+impl Query for Fake {
+    async fn trace(&self, _: &TenantId, trace_id: TraceId) -> Result<TraceLookup, PortError> {
+        if let Some(stored) = self.stock.as_ref().and_then(|stock| stock.get(trace_id)) {
+            return Ok(TraceLookup::Found(TraceAnswer {
+                state: stored.found.state,
+                complete: true,
+                missing: Vec::new(),
+                decision: None,
+                span_count: stored.found.span_count,
+                extent: None,
+                reader: Box::new(FakeReader {
+                    pieces: stored.pieces().into_iter(),
+                    breaks: false,
+                }),
+                is_cold: false,
+            }));
+        }
+        if let Some(web) = &self.web {
+            return web.trace(trace_id).await;
+        }
+        let id = trace_id.to_string();
+        if id == GONE {
+            return Ok(TraceLookup::Absent(TraceAbsence::Dropped(decision())));
+        }
+        if id != KEPT && id != BROKEN && id != OTHER {
+            let retained_since = UnixNanos(1_600_000_000_000_000_000);
+            return Ok(TraceLookup::Absent(TraceAbsence::Unknown {
+                retained_since,
+            }));
+        }
+        let pieces = if id == OTHER {
+            &self.other_pieces
+        } else {
+            &self.pieces
+        };
+        Ok(TraceLookup::Found(TraceAnswer {
+            state: TraceState::Kept,
+            complete: self.complete,
+            missing: Vec::new(),
+            decision: Some(decision()),
+            span_count: 2,
+            extent: None,
+            reader: Box::new(FakeReader {
+                pieces: pieces.clone().into_iter(),
+                breaks: id == BROKEN,
+            }),
+            is_cold: false,
+        }))
+    }
+
+    async fn search(&self, request: SearchRequest) -> Result<SearchAnswer, PortError> {
+        *self.search.lock() = Some(request.clone());
+        self.search_reply.lock().clone()?;
+        if let Some(stock) = &self.stock {
+            return Ok(stock.search(request));
+        }
+        if let Some(shop) = &self.shop {
+            return Ok(shop.search(&request));
+        }
+        if let Some(web) = &self.web {
+            return Ok(web.search(request));
+        }
+        let trace = found();
+        Ok(SearchAnswer {
+            next: Some(Cursor {
+                rank: trace.start.0,
+                trace_id: trace.trace_id,
+            }),
+            traces: vec![trace],
+            receipt: Receipt {
+                dropped_since: self.dropped_since,
+                ..receipt()
+            },
+        })
+    }
+
+    async fn survey(&self, request: SurveyRequest) -> Result<SurveyAnswer, PortError> {
+        if let Some(stock) = &self.stock {
+            return Ok(stock.survey(request));
+        }
+        let found = self.search(request.search()).await?;
+        Ok(SurveyAnswer {
+            receipt: found.receipt,
+            ..stock::survey_of(&request, found.traces.iter())
+        })
+    }
+
+    async fn series(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
+        let shop = self.shop.as_ref();
+        Ok(shop.map(|shop| shop.series(&request)).unwrap_or_default())
+    }
+
+    async fn cost(&self, request: CostRequest) -> Result<CostAnswer, PortError> {
+        let (asked, answer) = &mut *self.cost.lock();
+        *asked = Some(request);
+        Ok(answer.clone())
+    }
+
+    async fn names(&self, request: NamesRequest) -> Result<NamesAnswer, PortError> {
+        if self.names_fail {
+            return Err(PortError::unavailable("pressure", "no credit is left", 1));
+        }
+        if let Some(shop) = &self.shop {
+            return Ok(shop.names(&request));
+        }
+        let details = match &request.kind {
+            NamesKind::Services => (None, None, None),
+            NamesKind::Operations { .. } => (Some(SpanKind::Server), None, None),
+            NamesKind::Tags | NamesKind::ScopedTags { .. } => (None, Some("span"), Some(true)),
+            NamesKind::TagValues { .. } | NamesKind::ScopedValues { .. } => {
+                (None, Some("int"), None)
+            }
+        };
+        *self.names.lock() = Some(request);
+        Ok(NamesAnswer {
+            names: vec![Name {
+                name: "a name".to_owned(),
+                kind: details.0,
+                scope: details.1,
+                indexed: details.2,
+            }],
+            receipt: receipt(),
+        })
+    }
+
+    async fn statistics(&self, request: StatisticsRequest) -> Result<StatisticsAnswer, PortError> {
+        self.counts.statistics(request)
+    }
+
+    async fn service_map(&self, request: MapRequest) -> Result<MapAnswer, PortError> {
+        self.counts.map(request)
+    }
+
+    async fn service_totals(&self, _: &TenantId) -> Result<ServiceTotals, PortError> {
+        Ok(self.counts.totals.clone())
+    }
+
+    fn knows_key(&self, _: &TenantId, key: &str) -> bool {
+        ["order.id", "cloud.region"].contains(&key)
+    }
+
+    fn stored_forms(&self, _: &TenantId, _: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn size_limits(&self, _: &TenantId) -> Vec<spandrel_model::tenancy::Limit> {
+        Vec::new()
+    }
+
+    async fn promote(&self, tenant: &TenantId, id: TraceId) -> Result<DecisionView, PortError> {
+        if id.to_string() == KEPT {
+            return Ok(decision());
+        }
+        let error = PortError::new(ErrorClass::NotFound, "not_found", "the spans are gone");
+        Err(error.with_tenant(tenant))
+    }
+}
