@@ -16,7 +16,9 @@ use crate::analysis::budget::Budget;
 use crate::analysis::search::{self, ResultPage};
 use crate::analysis::series::ExplainedSeries;
 use crate::analysis::slots::offloaded;
-use crate::analysis::survey::{self, Selection, Surveyor, TraceReader, add_failures};
+use crate::analysis::survey::{
+    self, ComparedValues, Selection, Surveyor, TraceReader, add_failures,
+};
 use crate::dto::{self, FoundTrace, Receipt};
 use crate::input::conditions::Condition;
 use crate::input::parameters::Parameters;
@@ -109,7 +111,13 @@ pub(super) async fn differences(
     };
     let budget = Budget::new(request.timeout_ms);
     let reader = reader(&mcp, &request.tenant);
-    let mut found = survey::differences(&surveyor, reader, &selection, budget).await?;
+    let mut found = survey::differences(
+        &surveyor,
+        reader,
+        (&selection, ComparedValues::WithParts),
+        budget,
+    )
+    .await?;
     let mut answer = Answer::new(found.receipt);
     let (selected, others) = (found.selected, found.others);
     answer.facts(json!({

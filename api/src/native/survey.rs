@@ -9,7 +9,7 @@ use spandrel_model::search::SearchRequest;
 use super::search::search_input;
 use super::{Native, Question, json_response};
 use crate::analysis::budget::Budget;
-use crate::analysis::survey::{self, Selection, Surveyor, TraceReader};
+use crate::analysis::survey::{self, ComparedValues, Selection, Surveyor, TraceReader};
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, SearchInput};
 use crate::input::time::now;
@@ -39,6 +39,10 @@ pub(super) async fn differences(
     Question(tenant, mut parameters): Question,
 ) -> Result<Response, ApiError> {
     let selection = Selection::from_parameters(&mut parameters)?.unwrap_or(Selection::Failed);
+    let compared = match parameters.flag("parts")? {
+        Some(true) => ComparedValues::WithParts,
+        Some(false) | None => ComparedValues::Whole,
+    };
     let shares = parameters.flag("shared")?.unwrap_or(false);
     let input = search_input(&native, &tenant, parameters).await?;
     let request = input.into_request(tenant, now())?;
@@ -52,7 +56,8 @@ pub(super) async fn differences(
         tenant: &request.tenant,
         shared: shares.then_some(&native.spans),
     };
-    let differences = survey::differences(&surveyor, reader, &selection, budget).await?;
+    let differences =
+        survey::differences(&surveyor, reader, (&selection, compared), budget).await?;
     Ok(json_response(&differences))
 }
 

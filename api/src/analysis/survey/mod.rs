@@ -15,7 +15,7 @@ mod shared;
 mod surveyor;
 mod trace_reader;
 
-pub(crate) use self::differences::differences;
+pub(crate) use self::differences::{ComparedValues, differences};
 pub(crate) use self::distribution::distribution;
 pub(crate) use self::failure::add_failures;
 pub(crate) use self::outcomes::outcomes;

@@ -30,7 +30,9 @@ export function drawCauses(answer, isEstimate, narrow) {
   const isExact = answer.failuresAreExact;
   const failures = answer.failures.map((group) => failure(group, isExact, narrow));
   const loops = answer.repeats.map((call) => loop(call, narrow));
-  const roots = answer.operations.map((one) => root(one, isEstimate, narrow));
+  // The further operations may include traces of the named ones.
+  const hasFurther = answer.operations.some(({ service }) => !service);
+  const roots = answer.operations.map((one) => root(one, isEstimate || hasFurther, narrow));
   const shownLoops = Math.min(loops.length, LOOP_ENTRIES);
   const shownFailures = Math.min(failures.length, ENTRIES - shownLoops);
   const sample = `estimated from ${counted(answer.selected.read, "trace")}`;

@@ -123,6 +123,7 @@ export class Traces {
     this.restorePlace();
     const query = new URLSearchParams(surveyed);
     query.set("selected", selected);
+    query.set("parts", "true");
     /** @type {import("./types.js").Differences} */
     const answer = await ask(address("/v1/traces/differences", query), { signal });
     /** @type {import("./types.js").Narrow} */

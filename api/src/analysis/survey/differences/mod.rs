@@ -47,11 +47,20 @@ struct Reading {
     repeats: Vec<Repeat>,
 }
 
+/// The values that may be named as differences.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ComparedValues {
+    /// Only whole ones. Clients of 0.1 search for a value as it is named.
+    Whole,
+    /// The parts of addresses too.
+    WithParts,
+}
+
 /// Reads the spans of some selected and some other traces, each once, and compares them.
 pub(crate) async fn differences(
     surveyor: &Surveyor<'_>,
     reader: TraceReader<'_>,
-    selection: &Selection,
+    (selection, compared): (&Selection, ComparedValues),
     budget: Budget,
 ) -> Result<DifferencesResponse, PortError> {
     let sample = surveyor.selected(selection, budget.half()).await?;
@@ -64,7 +73,8 @@ pub(crate) async fn differences(
         move |number: usize, pieces: &[Bytes]| {
             let planned = plan.traces.get(number).filter(|_| !pieces.is_empty())?;
             if planned.side.is_some() {
-                let attributes = distinct_attributes(pieces, &hasher);
+                let mut attributes = distinct_attributes(pieces, &hasher);
+                attributes.retain(|one| !one.is_part || compared == ComparedValues::WithParts);
                 values.lock().add(number, &attributes);
             }
             Some(Reading {
