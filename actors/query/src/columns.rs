@@ -22,7 +22,7 @@ use super::planned::PlannedSearch;
 use super::sources::{Batch, Candidate, Origin, Scanned, blocks_in_range, judge_summary};
 use super::verify::Inspected;
 use super::{block_error, stored_fragments};
-use crate::limits::{COMMON_PAGE_TRACES, INDEX_LED_ROUNDS};
+use crate::limits::{COMMON_PAGE_TRACES, INDEX_LED_ROUNDS, MAX_STORED_CANDIDATES, SIFTED_TOGETHER};
 use crate::port::fragments_of_all;
 
 /// A running scan.
@@ -50,6 +50,11 @@ pub(super) struct ColumnScan {
     index_rounds: Option<u32>,
     /// The matches of the page at which it took over. They become candidates if the scan continues.
     deferred: Vec<FoundFragment>,
+    /// The candidates after this one were discarded. If the search gets so far, it scans `all_blocks` again.
+    cut: Option<Cursor>,
+    all_blocks: Vec<BlockInfo>,
+    /// The time has ended a scan for the slowest traces, so its candidates are only those of the newer pages.
+    pub(super) is_abandoned: bool,
 }
 
 impl ColumnScan {
@@ -73,6 +78,9 @@ impl ColumnScan {
             hashes: Lookup::of(&predicate, &hasher),
             predicate,
             scanned,
+            all_blocks: blocks.clone(),
+            cut: None,
+            is_abandoned: false,
             blocks,
             block: None,
             seen: BTreeSet::new(),
@@ -99,24 +107,50 @@ impl ColumnScan {
             *left -= 1;
             return Ok(None);
         }
+        if self.cut.take_if(|cut| !cut.is_after(cursor)).is_some() && !self.is_abandoned {
+            (self.blocks, self.block) = (self.all_blocks.clone(), None);
+            (self.candidates, self.seen) = Default::default();
+        }
         let deferred = std::mem::take(&mut self.deferred);
         self.add(shared, request, deferred, inspected)?;
         let mut in_time = true;
         while in_time && self.ready(cursor) <= limit && self.bound().is_some() {
             let found = self.page(shared, request, inspected)?;
-            if found.len() >= COMMON_PAGE_TRACES && self.index_rounds.is_none() {
+            let has_more = self
+                .block
+                .as_ref()
+                .and_then(BlockScan::next_start)
+                .is_some();
+            if found.len() >= COMMON_PAGE_TRACES && has_more && self.index_rounds.is_none() {
                 (self.index_rounds, self.deferred) = (Some(INDEX_LED_ROUNDS - 1), found);
                 return Ok(None);
             }
             self.add(shared, request, found, inspected)?;
+            self.keep_first(cursor);
             in_time = Instant::now() < deadline;
+        }
+        // Any unread page may have the slowest trace, so waiting for all would leave the search without a result.
+        if self.bound() == Some(Cursor::FIRST) {
+            (self.blocks, self.block, self.is_abandoned) = (Vec::new(), None, true);
         }
         let bound = self.bound();
         let rest = self.candidates.iter();
         let rest = rest.filter(|candidate| is_ready(candidate, cursor, bound));
         let mut batch = Batch::of(rest.cloned().collect(), limit);
-        batch.bound = batch.bound.or(bound);
+        batch.bound = batch.bound.or(bound).into_iter().chain(self.cut).min();
         Ok(Some((batch, in_time || bound.is_none())))
+    }
+
+    /// Bounds the number of candidates. A trace may then become one twice, which the search notices.
+    fn keep_first(&mut self, cursor: Option<Cursor>) {
+        if self.seen.len() < MAX_STORED_CANDIDATES {
+            return;
+        }
+        self.seen.clear();
+        self.candidates.retain(|one| one.key.is_after(cursor));
+        let first = Batch::of(std::mem::take(&mut self.candidates), MAX_STORED_CANDIDATES);
+        self.cut = self.cut.into_iter().chain(first.bound).min();
+        self.candidates = first.candidates;
     }
 
     pub(super) fn scanned(&self) -> &Scanned {
@@ -262,6 +296,7 @@ pub(super) fn sift(
     shared: &Shared,
     request: &PlannedSearch,
     candidates: &mut Vec<Candidate>,
+    deadline: Instant,
     inspected: &mut Inspected,
 ) {
     let Some(condition) = request.plan.span() else {
@@ -274,21 +309,27 @@ pub(super) fn sift(
         Origin::Live(_) | Origin::Unverified(_) => None,
     };
     let traces = Vec::from_iter(candidates.iter().filter_map(in_block));
-    let fragments = fragments_of_all(shared, &request.tenant, &traces)
-        .unwrap_or_default()
-        .concat();
-    let Ok(matched) = shared
-        .storage
-        .blocks
-        .matching_spans(&fragments, condition, 1)
-    else {
-        return;
-    };
-    let mut ruled_out = BTreeSet::from_iter(fragments.iter().map(|one| one.trace_id));
-    for (fragment, spans) in fragments.iter().zip(matched) {
-        inspected.spans += u64::from(fragment.rows);
-        if spans.is_none_or(|spans| !spans.is_empty()) {
-            ruled_out.remove(&fragment.trace_id);
+    let mut ruled_out = BTreeSet::new();
+    for traces in traces
+        .chunks(SIFTED_TOGETHER)
+        .take_while(|_| Instant::now() < deadline)
+    {
+        let fragments = fragments_of_all(shared, &request.tenant, traces)
+            .unwrap_or_default()
+            .concat();
+        let Ok(matched) = shared
+            .storage
+            .blocks
+            .matching_spans(&fragments, condition, 1)
+        else {
+            break;
+        };
+        ruled_out.extend(fragments.iter().map(|one| one.trace_id));
+        for (fragment, spans) in fragments.iter().zip(matched) {
+            inspected.spans += u64::from(fragment.rows);
+            if spans.is_none_or(|spans| !spans.is_empty()) {
+                ruled_out.remove(&fragment.trace_id);
+            }
         }
     }
     candidates.retain(|one| in_block(one).is_none_or(|(_, id)| !ruled_out.contains(&id)));

@@ -35,6 +35,8 @@ pub const COMMON_PAGE_TRACES: usize = 8;
 pub const INDEX_LED_ROUNDS: u32 = 4;
 /// Most candidates that a round takes from the index: about 2 MB with their locations.
 pub const MAX_STORED_CANDIDATES: usize = 8_192;
+/// Candidates whose pages are read between two checks of the deadline: a tenth of a second if each has its own.
+pub const SIFTED_TOGETHER: usize = 512;
 /// Most parts that the value run of an archive may name for a search in the order of durations to read them all. With
 /// more, it reads the parts with the longest traces first.
 pub const FEW_NAMED_PARTS: usize = 8;

@@ -196,9 +196,13 @@ async fn many_traces_are_counted_without_their_spans_and_found_in_both_orders() 
         total(&sampled)
     );
 
-    // The first value is common everywhere. The second is so only in the oldest page, which the index does not reach.
+    // The first value is common everywhere. The others are so in one page, and the index alone does not find all of them.
     for (text, mut expected) in [
         ("{span.rest = 3}", Vec::from_iter((3..MANY).step_by(11))),
+        (
+            "{span.number >= 5990 || span.number < 5}",
+            Vec::from_iter((0..5).chain(5_990..MANY)),
+        ),
         ("{span.number < 30}", Vec::from_iter(0..30)),
     ] {
         expected.reverse();

@@ -35,3 +35,5 @@ pub(super) const MAX_SNAPSHOT_RETRIES: usize = 8;
 pub(super) const SURVEYED_DOCUMENTS: u32 = 65_536;
 /// Root operations that such a step tells apart: up to 2 KiB each. Only names with ids in them are more.
 pub(super) const MAX_SURVEYED_ROOTS: usize = 2_048;
+/// Documents of a root operation from which on it is told apart in any case, so that such names do not displace it.
+pub(super) const FREQUENT_ROOT_DOCUMENTS: u32 = 32;

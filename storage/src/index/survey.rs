@@ -16,7 +16,7 @@ use tantivy::DocSet;
 use tantivy::schema::IndexRecordOption;
 
 use super::error::{Fault, IndexError};
-use super::limits::{MAX_SURVEYED_ROOTS, SURVEYED_DOCUMENTS};
+use super::limits::{FREQUENT_ROOT_DOCUMENTS, MAX_SURVEYED_ROOTS, SURVEYED_DOCUMENTS};
 use super::manifest::SegmentEntry;
 use super::query::Plan;
 use super::search::{IndexHit, hit};
@@ -182,7 +182,7 @@ impl SegmentPart {
         Ok(())
     }
 
-    /// Reads the first `most` terms with a prefix that occur in this part.
+    /// Reads the first `most` terms with a prefix that occur in this part, and all frequent ones.
     fn column<T>(
         &self,
         prefix: &[u8],
@@ -192,10 +192,12 @@ impl SegmentPart {
         let (index, Range { start, end }) = (self.segment.terms(), self.documents.clone());
         let (mut values, mut numbers) = (Vec::new(), vec![u32::MAX; self.documents.len()]);
         let mut stream = index.terms().range().ge(prefix).into_stream()?;
-        while values.len() < most
-            && let Some((term, info)) = stream.next()
+        while let Some((term, info)) = stream.next()
             && let Some(rest) = term.strip_prefix(prefix)
         {
+            if values.len() >= most && info.doc_freq < FREQUENT_ROOT_DOCUMENTS {
+                continue;
+            }
             let mut list = index.read_postings_from_terminfo(info, IndexRecordOption::Basic)?;
             let mut document = if list.doc() < start {
                 list.seek(start)

@@ -57,7 +57,10 @@ impl Coordinator {
         let mut attempts = 0;
         loop {
             let began = Instant::now();
-            let counted = self.count(request, deadline).await?;
+            // The nodes may use all the time that they get, and the archives come after them.
+            let tiers = if self.cold.has_moved(first) { 2 } else { 1 };
+            let of_nodes = began + deadline.saturating_duration_since(began) / tiers;
+            let counted = self.count(request, of_nodes).await?;
             let (mut survey, mut receipt) = (counted.sums, counted.receipt);
             // A trace with spans in the hours of two nodes may count on both.
             survey.is_approximate |= counted.is_split;

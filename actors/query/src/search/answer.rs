@@ -1,7 +1,7 @@
 //! Turns a search that has ended into its answer and receipt.
 
 use spandrel_model::ids::{NodeId, UnixNanos};
-use spandrel_model::search::{MissingPart, Receipt, SearchAnswer};
+use spandrel_model::search::{MissingPart, Receipt, SearchAnswer, SearchOrder};
 
 use super::{Progress, WALK_TIME_PERCENT};
 use crate::QueryPort;
@@ -22,10 +22,14 @@ impl QueryPort {
         progress
             .found
             .sort_by_key(|found| request.order.place_of(found));
-        let last = progress
-            .found
-            .last()
-            .map(|last| request.order.place_of(last));
+        let last = match request.order {
+            SearchOrder::Newest => progress
+                .found
+                .last()
+                .map(|last| request.order.place_of(last)),
+            // A result is shorter than its candidate if the journal has lost some of its spans.
+            SearchOrder::Slowest => progress.cursor,
+        };
         let next = last.filter(|_| !progress.exhausted && progress.is_full());
         let reached = if progress.exhausted {
             Reached::End
@@ -83,7 +87,17 @@ impl Progress {
             shards: self.joined.iter().collect(),
             ..self.in_range(node, RECENTLY_JOINED.to_owned())
         });
-        let anywhere = dropped.into_iter().chain(too_large);
+        let abandoned = self
+            .columns
+            .as_ref()
+            .filter(|scan| scan.is_abandoned)
+            .map(|_| {
+                format!(
+                    "older pages may have slower traces, and were not inspected within {} ms",
+                    self.request.timeout_ms
+                )
+            });
+        let anywhere = dropped.into_iter().chain(too_large).chain(abandoned);
         let anywhere = anywhere.map(|reason| self.in_range(node, reason));
         rest.into_iter().chain(anywhere).chain(joined).collect()
     }

@@ -304,7 +304,13 @@ impl Progress {
         let safe: Option<Cursor> = batches.iter().filter_map(|batch| batch.bound).min();
         let mut merged = self.merge(batches, safe);
         if stored == StoredRound::Unsifted {
-            sift(shared, &self.request, &mut merged, &mut self.inspected);
+            sift(
+                shared,
+                &self.request,
+                &mut merged,
+                self.scan_deadline,
+                &mut self.inspected,
+            );
         }
         let stopped = self.inspect(shared, merged)?;
         self.shard_candidates = self

@@ -11,7 +11,7 @@ use spandrel_storage::block::BlockInfo;
 
 use super::{Progress, ROUND_GROWTH, ROUND_SPARE};
 use crate::columns::{ColumnScan, stored_candidates};
-use crate::limits::MAX_STORED_CANDIDATES;
+use crate::limits::{MAX_STORED_CANDIDATES, STEP_TRACES};
 use crate::port::stored_summaries;
 use crate::sources::{self, Batch, Candidate, Scanned, Wanted};
 use crate::storage_error;
@@ -100,34 +100,34 @@ impl Progress {
     pub(super) fn place(
         &self,
         shared: &Shared,
-        unplaced: Vec<UnverifiedTrace>,
+        mut unplaced: Vec<UnverifiedTrace>,
         batches: &mut Vec<Batch>,
     ) {
         if unplaced.is_empty() {
             return;
         }
-        let ids = || unplaced.iter().map(|trace| trace.trace_id);
-        let (live, summaries) = (
-            BTreeSet::from_iter(ids()),
-            stored_summaries(shared, &self.request.tenant, ids()),
-        );
+        let live = BTreeSet::from_iter(unplaced.iter().map(|trace| trace.trace_id));
         for batch in batches.iter_mut() {
             batch
                 .candidates
                 .retain(|one| !live.contains(&one.key.trace_id));
         }
+        for traces in unplaced.chunks_mut(STEP_TRACES) {
+            let summaries = stored_summaries(
+                shared,
+                &self.request.tenant,
+                traces.iter().map(|one| one.trace_id),
+            );
+            for (trace, stored) in traces.iter_mut().zip(summaries) {
+                let (earliest, end) = trace.extent;
+                trace.extent = stored.map_or(trace.extent, |one| {
+                    (earliest.min(one.earliest), end.max(one.end))
+                });
+            }
+        }
         let placed = unplaced
             .into_iter()
-            .zip(summaries)
-            .map(|(mut trace, summary)| {
-                if let Some(stored) = summary {
-                    trace.extent = (
-                        trace.extent.0.min(stored.earliest),
-                        trace.extent.1.max(stored.end),
-                    );
-                }
-                Candidate::unverified(trace, self.request.order)
-            });
+            .map(|trace| Candidate::unverified(trace, self.request.order));
         batches.push(Batch::of(placed.collect(), usize::MAX));
     }
 }

@@ -99,12 +99,15 @@ impl Count {
                 self.add((&entry.trace, entry.bucket), Answer::Perhaps, candidate);
                 continue;
             };
+            // The scan leaves out blocks whose spans all start after the range.
+            let is_scanned = self.matches.covers_journal
+                && self.matches.covers_stored(stored.start)
+                && stored.end < self.request.plan.to;
             // The entry may repeat stored spans, so its own count only once they are in a block.
             let whole = TraceSummary {
                 span_count: stored.span_count.max(late.span_count),
                 ..stored.merged(*late)
             };
-            let is_scanned = self.matches.covers_journal && self.matches.covers_stored(whole.start);
             let answer = self.judge(&whole, is_scanned);
             self.add(
                 (&SurveyedTrace::from(&whole), entry.bucket),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TraceId;
-use spandrel_model::search::FoundTrace;
+use spandrel_model::search::{FoundTrace, TraceState};
 use spandrel_model::splitmix::mix;
 use spandrel_model::survey::{Survey, SurveyedTrace, fingerprint};
 use tokio::time::Instant;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::count::Count;
 use super::{Steps, in_time};
 use crate::limits::{ENOUGH_VERIFIED, MAX_UNVERIFIED, VERIFIED_TOGETHER};
-use crate::sources::Candidate;
+use crate::sources::{Candidate, Origin};
 use crate::verify::Verification;
 
 /// Some candidates, and the progress of their verification.
@@ -111,6 +111,18 @@ impl Count {
         if group.is_empty() {
             return Ok(false);
         }
+        let (storage, tenant) = (&self.shared.storage, &self.request.tenant);
+        // The oldest dropped traces are judged by those of their spans that the journal still has.
+        self.survey.is_approximate |= group.iter().any(|one| match &one.origin {
+            Origin::Unverified(trace) if trace.state == TraceState::Dropped => {
+                let shard = storage.shard(tenant, trace.trace_id);
+                trace
+                    .references
+                    .iter()
+                    .any(|lsn| !matches!(storage.journal.locate(shard, *lsn), Ok(Some(_))))
+            }
+            _ => false,
+        });
         let mut group = Verification::new(&self.shared, &self.request, group, &mut self.inspected)?;
         while group.next_place().is_some() {
             let found = group.take(&mut self.inspected);
