@@ -137,6 +137,8 @@ pub const MAX_UNVERIFIED: usize = 16_384;
 pub const ENOUGH_VERIFIED: usize = 2_048;
 /// Candidates that it verifies in one step.
 pub const VERIFIED_TOGETHER: usize = 256;
+/// Most traces that a survey lists instead of adding sums, if shards have moved: a second or two.
+pub const MAX_LISTED_TRACES: f64 = 50_000.0;
 /// Parts of archives that a survey reads: about 100,000 traces. If more may match, it reads an even sample of them.
 pub const SURVEYED_PARTS: usize = 256;
 /// Dropped traces that a search remembers from its walk over the journal's verdicts: about 1 MiB. If it needs more, it

@@ -1,21 +1,24 @@
 //! Surveys count exactly the traces that searches list, and searches stay right where they take short cuts.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use opentelemetry_proto::tonic::trace::v1::Span;
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{Bucket, NodeId, ShardId, Term, UnixNanos};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::ports::Query;
 use spandrel_model::search::{FoundTrace, SearchOrder, SearchRequest, TraceState};
 use spandrel_model::survey::{DroppedTraces, Selector, Survey, SurveyRequest};
+use spandrel_raft::state::HolderKey;
 use spandrel_runtime::Clock;
 use spandrel_test_spans::{encoded, int, of_service};
 
-use super::cluster::support::{ERRORS_ONLY, TestClock, TestNode, pass, start};
+use super::cluster::support::{ERRORS_ONLY, HOUR, TestClock, TestNode, pass, start};
 use super::cluster::{ALONE, Fault, TWICE, TestCluster, tenant};
 use super::predicates::Numbers;
+use super::series::{BEGIN, raw, send_raw};
 use super::traceql::{fill, pages, random_request, search_for};
 
 /// The number of traces of [`send_many`]. They fill more than one page.
@@ -132,6 +135,45 @@ async fn a_released_node_is_counted_and_ordered_and_a_dead_one_is_named() {
         (answer.receipt.complete, answer.receipt.missing[0].node.0),
         (false, 3)
     );
+    cluster.stop().await;
+}
+
+/// After a rolling restart with two replicas, no node had the whole hour, and every count was incomplete.
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_has_moved_within_an_hour_is_counted_exactly() {
+    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
+    let shard = ShardId(0);
+    let traces = Vec::from_iter((1..=60).filter(|trace| cluster.primary(*trace) == 1));
+    for (node, own) in [(2, &traces[..3]), (1, &traces[2..5])] {
+        send_raw(
+            &cluster.nodes[&node],
+            own.iter().map(|trace| raw(*trace, 1)),
+        )
+        .await;
+    }
+    pass(12).await;
+    cluster.flush().await;
+    cluster.holds(shard, &[2]);
+    cluster.change(|state| {
+        let records = state
+            .holders
+            .entry(Bucket::containing(BEGIN, HOUR))
+            .or_default();
+        Arc::make_mut(records).insert(
+            HolderKey {
+                shard,
+                term: Term(2),
+            },
+            vec![NodeId(1)],
+        );
+    });
+    for fault in [None, Some(Fault::Released)] {
+        cluster.fault(2, fault);
+        assert_eq!(
+            check_survey(&cluster.query(3), &search_for("{}", 9)).await,
+            5
+        );
+    }
     cluster.stop().await;
 }
 

@@ -86,8 +86,8 @@ pub(super) struct Counted<Sums> {
     pub(super) receipt: Receipt,
     /// The editions of the archives that the nodes knew.
     pub(super) editions: BTreeSet<u64>,
-    /// Several nodes have counted cells of one shard.
-    pub(super) is_split: bool,
+    /// The last bucket in which a shard was counted by another node than its open traces.
+    pub(super) last_split: Option<Bucket>,
 }
 
 enum Reply<Sums> {
@@ -156,7 +156,7 @@ impl Coordinator {
                 sums: part.sums,
                 receipt: part.receipt,
                 editions: [part.edition].into(),
-                is_split: false,
+                last_split: None,
             });
         }
         let current = Bucket::containing(self.now(), scope.bucket_nanos);
@@ -174,7 +174,7 @@ impl Coordinator {
                 sums: request.no_sums(shared)?,
                 editions: BTreeSet::new(),
                 receipt: Receipt::empty(scope.from, scope.to),
-                is_split: false,
+                last_split: None,
             },
         };
         gathering.run(&all).await
@@ -272,11 +272,11 @@ impl<Q: CellQuery> Gathering<'_, Q> {
             sums,
             receipt,
             editions,
-            is_split,
+            last_split,
         } = &mut self.counted;
         receipt.add(part.receipt);
         add_missing(&mut receipt.missing, part.damage);
-        *is_split |= !cells.listed.is_empty();
+        *last_split = cells.listed.keys().copied().chain(*last_split).max();
         editions.insert(part.edition);
         Q::merge(sums, part.sums)?;
         for lack in lacks(self.scope, &self.status, node, cells) {

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use spandrel_model::ids::NodeId;
-use spandrel_model::search::{FoundTrace, Receipt, SearchAnswer, SearchOrder, SearchRequest};
+use spandrel_model::ids::{Bucket, NodeId};
+use spandrel_model::search::{
+    FoundTrace, Receipt, SearchAnswer, SearchOrder, SearchRequest, TraceState,
+};
 use spandrel_model::survey::{Survey, SurveyRequest, SurveyedTrace};
 use tokio::time::{Duration, Instant};
 
@@ -12,7 +14,7 @@ use super::{Coordinator, add_missing_part, answer_ms};
 use crate::found::{Reached, SearchPart, unread_part};
 use crate::limits::SLOWEST_STEP_TRACES;
 use crate::part::NodePart;
-use crate::series::{CellsPart, edition};
+use crate::series::{Cells, CellsPart, edition};
 
 /// Such a node, with the part of the data that it is asked for.
 pub(super) struct ReleasedPeer<'a> {
@@ -66,15 +68,25 @@ impl ReleasedPeer<'_> {
         })
     }
 
-    /// Counts the traces of the part, in all its hours.
+    /// Counts the traces of some cells. Results do not tell their bucket, so that of their start stands for it.
     pub(super) async fn survey(
         &self,
         request: &SurveyRequest,
+        cells: &Cells,
     ) -> Result<CellsPart<Survey>, PeerError> {
-        let mut survey = Survey::new(request);
+        let (mut survey, storage) = (
+            Survey::new(request),
+            &self.coordinator.local().shared.storage,
+        );
+        let counts = |found: &&FoundTrace| {
+            let bucket = Bucket::containing(found.start, storage.bucket_nanos);
+            found.state != TraceState::Kept
+                || cells.contains(bucket, storage.shard(&request.tenant, found.trace_id))
+        };
         let take = |traces: Vec<FoundTrace>, _: &mut SearchRequest| {
             traces
                 .iter()
+                .filter(counts)
                 .for_each(|found| survey.add(&SurveyedTrace::from(found), 1.0))
         };
         let read = self.read_all(request.search(), take).await?;

@@ -122,7 +122,7 @@ impl Coordinator {
                 !policies.represents_all(tenant, limits.of(tenant).tier()),
                 unrepresented,
             ),
-            (counted.is_split && needs_traces, in_parts),
+            (counted.last_split.is_some() && needs_traces, in_parts),
         ];
         let notes = notes.into_iter().filter(|(applies, _)| *applies);
         notes.map(|(_, note)| note.to_owned()).collect()

@@ -1,13 +1,17 @@
 //! A survey over the cluster. The nodes count the traces of their cells that no moved hour has, and the coordinator counts
 //! those of the archives. So all must know the same archives, or the survey is repeated.
+//!
+//! If a shard has moved during the range, the sums of its holders may overlap or leave a gap. The results of a search do
+//! not, because they merge by their ids. So the traces are then listed, unless they are many.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
-use spandrel_model::survey::{Survey, SurveyAnswer, SurveyRequest};
+use spandrel_model::ids::{Bucket, NodeId, TenantId, UnixNanos};
+use spandrel_model::search::TraceState;
+use spandrel_model::survey::{DroppedTraces, Survey, SurveyAnswer, SurveyRequest, SurveyedTrace};
 use spandrel_runtime::Shared;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
@@ -18,10 +22,10 @@ use super::peer::{PeerError, invalid_answer};
 use super::released::ReleasedPeer;
 use super::{Coordinator, add_missing_part, answer_ms};
 use crate::cold;
-use crate::limits::SERIES_ATTEMPTS;
+use crate::limits::{MAX_LISTED_TRACES, SERIES_ATTEMPTS};
 use crate::message::{decode_survey, encode_survey_request, malformed};
 use crate::plan::first_bucket;
-use crate::series::{CellsPart, edition};
+use crate::series::{CellsPart, edition, is_lack};
 
 const MOVED_MEANWHILE: &str = "hours moved to the cold tier during the query, so some of their traces may be missing or count twice: repeat the query";
 
@@ -50,10 +54,8 @@ impl Coordinator {
         request: &SurveyRequest,
         deadline: Instant,
     ) -> Result<SurveyAnswer, PortError> {
-        let first = first_bucket(
-            request.filter.from,
-            self.local().shared.storage.bucket_nanos,
-        );
+        let bucket_nanos = self.local().shared.storage.bucket_nanos;
+        let first = first_bucket(request.filter.from, bucket_nanos);
         let mut attempts = 0;
         loop {
             let began = Instant::now();
@@ -63,7 +65,9 @@ impl Coordinator {
             let counted = self.count(request, of_nodes).await?;
             let (mut survey, mut receipt) = (counted.sums, counted.receipt);
             // A trace with spans in the hours of two nodes may count on both.
-            survey.is_approximate |= counted.is_split;
+            let is_split =
+                counted.last_split >= Some(Bucket::containing(request.filter.from, bucket_nanos));
+            survey.is_approximate |= is_split;
             attempts += 1;
             if let Some(reader) = self.cold.open_from(&request.tenant, first, deadline).await {
                 let own = edition(&reader.settings);
@@ -82,8 +86,50 @@ impl Coordinator {
                     has_moved.then(|| MOVED_MEANWHILE.to_owned()),
                 );
             }
+            if (is_split || receipt.missing.iter().any(is_lack))
+                && let Some(listed) = self.count_listed(request, &survey, deadline).await
+            {
+                survey = listed;
+                receipt.missing.retain(|part| !is_lack(part));
+            }
             return Ok(SurveyAnswer { survey, receipt });
         }
+    }
+
+    /// Counts the results of the search; `None` if `summed` says that they are many, or if some were not reached.
+    async fn count_listed(
+        &self,
+        request: &SurveyRequest,
+        summed: &Survey,
+        deadline: Instant,
+    ) -> Option<Survey> {
+        let (mut survey, mut search, mut traces) = (Survey::new(request), request.search(), 0.0);
+        search.include_dropped = request.dropped == DroppedTraces::Included;
+        for outcome in summed.outcomes.iter() {
+            // Only one node has counted the verdicts of a shard.
+            if outcome.state == TraceState::Dropped && !search.include_dropped {
+                survey.outcomes.merge(outcome);
+            } else {
+                traces += outcome.traces;
+            }
+        }
+        let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+        while traces <= MAX_LISTED_TRACES && Instant::now() < deadline {
+            search.timeout_ms = answer_ms(deadline.saturating_duration_since(Instant::now()));
+            let page = self
+                .find(search.clone())
+                .await
+                .ok()
+                .filter(|page| page.receipt.complete)?;
+            page.traces
+                .iter()
+                .for_each(|found| survey.add(&SurveyedTrace::from(found), 1.0));
+            search.cursor = page.next;
+            if search.cursor.is_none() {
+                return Some(survey);
+            }
+        }
+        None
     }
 }
 
@@ -151,15 +197,14 @@ impl CellQuery for SurveyRequest {
         let counted = match answer.map_err(|error| error.of_question(true)) {
             Ok(Answer::Survey(answer)) => decode_survey(answer, self).map_err(invalid_answer(node)),
             Ok(_) => Err(invalid_answer(node)(malformed("answer")())),
-            // Its searches cannot leave out the hours that other nodes count.
-            Err(PeerError::TooOld { .. }) if cells.listed.is_empty() => {
+            Err(PeerError::TooOld { .. }) => {
                 ReleasedPeer {
                     coordinator,
                     node,
                     part: &cells.part(),
                     deadline,
                 }
-                .survey(self)
+                .survey(self, cells)
                 .await
             }
             Err(error) => Err(error),

@@ -54,7 +54,7 @@ use crate::plan::first_bucket;
 pub(crate) use archives::{ColdShare, edition};
 pub(crate) use cells::{Cells, CellsPart};
 pub(crate) use partial::Sums;
-pub(crate) use plan::{CellPlan, Lack, lacks};
+pub(crate) use plan::{CellPlan, Lack, is_lack, lacks};
 pub(crate) use selection::needs_traces;
 
 /// One node's sums of series.

@@ -193,6 +193,11 @@ pub(crate) fn lacks(
     lacks.collect()
 }
 
+/// Whether a missing part is one of a [`Lack`].
+pub(crate) fn is_lack(part: &MissingPart) -> bool {
+    part.reason.contains(&reason(part.node))
+}
+
 fn reason(node: NodeId) -> String {
     format!(
         "these shards moved between nodes during these hours, and no node that answered has all their spans: node {} \

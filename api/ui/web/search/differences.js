@@ -32,7 +32,7 @@ export function drawSelection(distribution, selected, select) {
   const texts = {
     failed: `Selected: ${failures} failed of ${total}`,
     slow: `Selected: the slowest 5 % of ${total}, from ${duration(slowMs * 1e6)} on`,
-    all: `All ${total}`,
+    all: isEstimate ? `All: ${total}` : `All ${total}`,
   };
   byId("selection").textContent = texts[selected] ?? `Selected: a part of ${total}`;
   byId("uncounted").textContent = missing(distribution.receipt);
