@@ -9,14 +9,18 @@ import { counted, dayOf, timeOfDay, ZONE } from "./format.js";
 export function missing(receipt) {
   if (receipt.complete) return null;
   const today = dayOf(Date.now());
-  const parts = receipt.missing.slice(0, 3).map((part) => {
+  // A reason is given once, however many nodes and hours it applies to.
+  const reasons = receipt.missing.map((part) => part.reason.replace(/node \d+ counted/, ""));
+  const distinct = receipt.missing.filter((_, at) => reasons.indexOf(reasons[at] ?? "") === at);
+  const parts = distinct.slice(0, 3).map((part) => {
     const [from, to] = [part.from, part.to].map((at) => {
       const day = dayOf(at);
       return `${day === today ? "" : `${day} `}${timeOfDay(at).slice(0, 8)}`;
     });
     return `node ${part.node}, ${from} to ${to} ${ZONE}: ${part.reason}`;
   });
-  const more = receipt.missing.length > 3 ? `; and ${receipt.missing.length - 3} more` : "";
+  const rest = receipt.missing.length - parts.length;
+  const more = rest > 0 ? `; and ${rest} more` : "";
   return `Incomplete. ${parts.join("; ")}${more}.`;
 }
 
