@@ -19,11 +19,11 @@ from typing import Any
 
 ROUNDS = 15
 # A row gets at least three rounds, and no further ones after so many seconds.
-ROW_SECONDS = 8
-SEARCH = "traces/search?hints=false"
+ROW_SECONDS = 3
+SEARCH = "traces/search?limit=20"
 # In each path, ROUND stands for a number from 1 to 7.
 ROWS = [
-    ("A service and a common value", f"{SEARCH}&service=catalog-service&tag=db.response.returned_rows%3DROUND"),
+    ("A service and a common value", f"{SEARCH}&service=inventory-service&tag=db.response.returned_rows%3DROUND"),
     ("A service and a less common value", f"{SEARCH}&service=order-service&tag=app.order.items%3DROUND"),
     ("A number that no span has", f"{SEARCH}&tag=http.response.body.size%3EROUND000000000"),
     ("A span duration that no span has", f"{SEARCH}&minSpanDurationMs=ROUND000000"),
@@ -53,7 +53,7 @@ class Node:
 
     def newest_start(self) -> int:
         """The second in which the newest trace of the range starts; 0 if there is none."""
-        traces = self.get(f"{SEARCH}&limit=1")[1]["traces"]
+        traces = self.get("traces/search?limit=1")[1]["traces"]
         return int(datetime.fromisoformat(traces[0]["startTime"][:19] + "+00:00").timestamp()) if traces else 0
 
     def get(self, path: str) -> tuple[float, dict[str, Any]]:
