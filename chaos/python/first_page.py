@@ -23,7 +23,8 @@ ROW_SECONDS = 3
 SEARCH = "traces/search?limit=20"
 # In each path, ROUND stands for a number from 1 to 7.
 ROWS = [
-    ("A service and a common value", f"{SEARCH}&service=inventory-service&tag=db.response.returned_rows%3DROUND"),
+    ("A service and a common value", f"{SEARCH}&service=inventory-service&tag=db.response.returned_rows%3D3"),
+    ("The same for a service that lacks the value", f"{SEARCH}&service=catalog-service&tag=db.response.returned_rows%3D3"),
     ("A service and a less common value", f"{SEARCH}&service=order-service&tag=app.order.items%3DROUND"),
     ("A number that no span has", f"{SEARCH}&tag=http.response.body.size%3EROUND000000000"),
     ("A span duration that no span has", f"{SEARCH}&minSpanDurationMs=ROUND000000"),
