@@ -4,8 +4,7 @@ usage: series_rate.py [HOST:PORT] [--runs N]    (default 127.0.0.1:3200; needs P
 
 Send `spandrel demo --rate 60000 --grouping trace --seed 2 --duration 100s` to a node that keeps everything, call
 `POST /v1/admin/flush`, and keep the node idle. The processor time is what the node reports for its stage `query`, so it
-leaves out the network and the encoding of the answer. The last row is a search that scans the durations of all spans and
-finds none, for comparison.
+leaves out the network and the encoding of the answer.
 """
 
 from __future__ import annotations
@@ -114,7 +113,6 @@ def main() -> None:
     for query in QUERIES:
         measure("`" + query.replace("|", "\\|") + "`", "/v1/query/series", {"q": query})
     measure("the first, in steps of a minute", "/v1/query/series", {"q": BY_SERVICE, "step": "1m"})
-    measure("a search for spans of 1 ns", "/v1/traces/search", {"q": "{ duration = 1ns }", "hints": "false"})
 
 
 if __name__ == "__main__":
