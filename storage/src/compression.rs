@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe::{CParameter, compress_bound};
 
-use crate::limits::{FRAME_HASH_BITS, MAX_IDLE_DECOMPRESSORS};
+use crate::limits::{FRAME_HASH_BITS, FRAME_WINDOW_BITS, MAX_IDLE_DECOMPRESSORS};
 
 static IDLE: Mutex<Vec<Decompressor<'static>>> = Mutex::new(Vec::new());
 
@@ -21,6 +21,7 @@ impl FrameCompressor {
     pub(crate) fn new(level: i32) -> io::Result<Self> {
         let mut context = Compressor::new(level)?;
         context.set_parameter(CParameter::HashLog(FRAME_HASH_BITS))?;
+        context.set_parameter(CParameter::WindowLog(FRAME_WINDOW_BITS))?;
         Ok(Self {
             context,
             buffer: Vec::new(),

@@ -15,6 +15,9 @@ pub const MAX_FRAME_RAW_BYTES: usize = 128 << 20;
 /// Binary logarithm of the places in zstd's table for frames, which then fits the processor's fastest cache. Level 1 would
 /// take 14, and 8 % more time for frames that are 2 % smaller (measured).
 pub const FRAME_HASH_BITS: u32 = 13;
+/// Binary logarithm of the bytes that zstd looks back in a frame. Up to this size it finds matches with fewer branches, which
+/// saves an eighth of its time (measured).
+pub const FRAME_WINDOW_BITS: u32 = 18;
 /// Most bytes of a compressed frame: incompressible bytes grow by far less than this margin.
 pub const MAX_FRAME_BYTES: usize = MAX_FRAME_RAW_BYTES + (1 << 20);
 /// Most bytes of the scan that is sent with a frame, so that followers need not scan it: three times what a frame of

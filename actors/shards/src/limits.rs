@@ -17,6 +17,10 @@ pub const FORWARD_BYTES: usize = 4 * FRAME_RAW_BYTES;
 pub const FORWARDED_FRAME_BYTES: usize = 64 * 1024;
 /// Raw bytes at which a journal frame is closed. Reading a frame of this size takes about 0.16 ms (measured).
 pub const FRAME_RAW_BYTES: usize = 256 * 1024;
+/// Raw bytes that the last frame of a build may reach, if that spares a small one. Each frame stores its resources again,
+/// which can be a third of it.
+pub const LAST_FRAME_RAW_BYTES: usize = 2 * FRAME_RAW_BYTES;
+const _: () = assert!(LAST_FRAME_RAW_BYTES <= FRAME_RAW_BYTES + MAX_RECORD_BYTES);
 /// Frames that may wait for the current commit: enough to keep the disk busy, few enough to bound the memory.
 pub const MAX_READY_FRAMES: usize = 32;
 /// Credit in bytes per span for the growth of its trace's entry: a row of 18 bytes, a class, some attributes.
@@ -83,6 +87,8 @@ const _: () = assert!(
 );
 /// Raw bytes that a record needs per span in addition to the span, its context and its trace id: three numbers.
 pub const ROW_BYTES: usize = 16;
+/// Most raw bytes that a record needs in the directory of its frame, with the name of its tenant.
+pub const RECORD_HEAD_BYTES: usize = 256;
 /// Bytes of the notice of one shard's commit position in a message with frames.
 pub const NOTICE_BYTES: usize = 36;
 /// Bytes of the notices in one message: one per shard.
@@ -157,3 +163,6 @@ pub const RECALL_TRIES: u32 = 10;
 pub const RECALL_PAUSE_MS: u64 = 1_000;
 /// Verdicts in one record: some 40 KiB.
 pub const RECORD_VERDICTS: usize = 1_000;
+/// Kept traces that must wait for a page for each early keep that waits for its record under pressure. So the waiting keeps
+/// add little to the memory in use.
+pub const UNPAGED_PER_WAITING_KEEP: usize = 16;

@@ -5,7 +5,7 @@ use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole};
 
 use super::AssemblerState;
-use crate::limits::RECORD_VERDICTS;
+use crate::limits::{RECORD_VERDICTS, UNPAGED_PER_WAITING_KEEP};
 use crate::writer::WriterMessage;
 
 impl AssemblerState {
@@ -51,9 +51,12 @@ impl AssemblerState {
     pub(super) fn verdicts_can_wait(&mut self) -> bool {
         let verdicts = &self.effects.verdicts;
         let can_wait = |record: &VerdictRecord| record.trigger == Trigger::EarlyKeep;
+        // Under pressure, kept traces need their pages soon, unless the pager has many others to write first.
+        let (unpaged, ..) = self.state.unpaged();
+        let is_urgent = self.shared.pressure.level() >= 2
+            && verdicts.len() * UNPAGED_PER_WAITING_KEEP >= unpaged;
         let waits = verdicts.len() < RECORD_VERDICTS
-            // Under pressure, kept traces need their pages soon.
-            && self.shared.pressure.level() < 2
+            && !is_urgent
             && verdicts.iter().skip(self.pending_verdicts).all(can_wait);
         self.pending_verdicts = verdicts.len();
         waits

@@ -6,7 +6,7 @@ use spandrel_cluster::LiveSet;
 use spandrel_storage::journal::{EncodedFrame, FrameBuilder, JournalError};
 
 use super::work::{BuildContent, BuildItem};
-use crate::limits::FRAME_RAW_BYTES;
+use crate::limits::{FRAME_RAW_BYTES, LAST_FRAME_RAW_BYTES, RECORD_HEAD_BYTES, ROW_BYTES};
 
 /// A frame and the followers that get it.
 pub(crate) struct BuiltFrame {
@@ -34,7 +34,9 @@ pub(crate) fn build_frames(
                 followers: Arc::clone(&followers),
             })
         };
-        for item in group.items {
+        let mut items = group.items.iter();
+        let mut takes_rest = false;
+        while let Some(item) = items.next() {
             match &item.content {
                 BuildContent::Spans(spans) => {
                     let (batch, rows) = (&spans.batch, spans.rows());
@@ -47,8 +49,11 @@ pub(crate) fn build_frames(
                     } else {
                         builder.push_spans(item.shard, item.term, item.lsn, batch, rows)?;
                     }
-                    if builder.raw_bytes() >= FRAME_RAW_BYTES {
-                        frames.push(close(builder)?);
+                    if builder.raw_bytes() >= FRAME_RAW_BYTES && !takes_rest {
+                        takes_rest = rest_fits(builder, items.as_slice());
+                        if !takes_rest {
+                            frames.push(close(builder)?);
+                        }
                     }
                 }
                 BuildContent::Verdicts(records, repeated) => {
@@ -72,4 +77,17 @@ pub(crate) fn build_frames(
         }
     }
     Ok(frames)
+}
+
+/// Whether the spans of the remaining records fit into the frame that is being built, as the last one.
+fn rest_fits(builder: &FrameBuilder, rest: &[BuildItem]) -> bool {
+    let mut bytes = builder.raw_bytes();
+    rest.iter().all(|item| {
+        if let BuildContent::Spans(spans) = &item.content {
+            let (batch, rows) = (&spans.batch, spans.rows());
+            let chosen = rows.iter().filter_map(|row| batch.spans.get(*row as usize));
+            bytes += batch.stored_bytes(chosen) + rows.len() * ROW_BYTES + RECORD_HEAD_BYTES;
+        }
+        bytes <= LAST_FRAME_RAW_BYTES
+    })
 }
