@@ -129,6 +129,7 @@ impl ShardState {
                 self.kept_spans += u64::from(entry.span_count() - spans_before);
                 self.kept_span_bytes += entry.bytes - bytes_before;
                 applied.late = applied.spans;
+                self.paging_marks.set(slot, Some(&entry));
             }
             Phase::LateDropped(_) | Phase::Deciding(_) => applied.late = applied.spans,
             Phase::Open | Phase::Unconfirmed(_) => {}

@@ -27,3 +27,5 @@ pub const MAX_DRY_RUN_TRACE_OPERATIONS: usize = 256;
 pub const SHARED_TEXTS: usize = 4_096;
 /// Bytes of the longest of them. Longer texts seldom repeat.
 pub const MAX_SHARED_TEXT_BYTES: usize = 128;
+/// A shard frees its empty slots when it has so many times the slots that it uses: rarely, since that moves the entries.
+pub(crate) const SLOT_SURPLUS: usize = 4;

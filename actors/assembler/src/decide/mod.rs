@@ -11,7 +11,6 @@ use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{CERTAIN, PROMOTED_POLICY, Trigger, Verdict, VerdictRecord};
 
 use super::entry::{Deciding, Entry, Kept, Phase};
-use super::paging::Progress;
 use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step, Waited};
 use crate::limits::ASSUMED_SPAN_BYTES;
 
@@ -292,6 +291,7 @@ impl ShardState {
         }
         self.late_keeps.expire(step.now);
         self.count_departed(step);
+        self.release_slots();
         self.offers_seeds = step.decides && step.settings.current().set().flows().is_some();
         for number in 0..self.slots.len() {
             let Some(entry) = self.slots[number].as_ref() else {
@@ -325,7 +325,8 @@ impl ShardState {
             .map(|entry| &mut entry.phase)
         {
             kept.ready = true;
-            self.paging_marks.set(slot, Progress::Ready);
+            self.paging_marks
+                .set(slot, self.slots[slot as usize].as_ref());
         }
     }
 

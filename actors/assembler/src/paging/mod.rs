@@ -2,6 +2,9 @@
 
 mod marks;
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::VerdictRecord;
@@ -10,7 +13,7 @@ use super::entry::{Entry, Kept, Phase};
 use super::state::ShardState;
 use crate::limits::ASSUMED_SPAN_BYTES;
 
-pub(crate) use marks::{PagingMarks, Progress};
+pub(crate) use marks::PagingMarks;
 
 /// A kept trace for the pager.
 #[derive(Debug, Clone, PartialEq)]
@@ -91,20 +94,20 @@ impl ShardState {
     /// are more.
     #[must_use]
     pub fn kept_backlog(&self, bytes: u64, scope: PagingScope) -> (Vec<(UnixNanos, u64)>, bool) {
-        let mut backlog: Vec<(UnixNanos, u64)> = self
-            .pageable(scope)
-            .map(|(_, entry)| (entry.last_at, paging_bytes(entry).max(1)))
-            .collect();
-        backlog.sort_unstable();
-        let mut listed = 0;
-        let wanted = backlog.iter().take_while(|(_, bytes_of_one)| {
-            let take = listed < bytes;
-            listed += bytes_of_one;
-            take
-        });
-        let (count, whole) = (wanted.count(), backlog.len());
-        backlog.truncate(count);
-        (backlog, count < whole)
+        let mut waiting = BinaryHeap::from_iter(self.paging_marks.kept(!scope.all).map(Reverse));
+        let (mut backlog, mut listed) = (Vec::new(), 0);
+        while let Some(Reverse((last_at, slot))) = waiting.pop() {
+            let Some(entry) = self.pageable(slot, scope) else {
+                continue;
+            };
+            if listed >= bytes {
+                return (backlog, true);
+            }
+            let own = paging_bytes(entry).max(1);
+            backlog.push((last_at, own));
+            listed += own;
+        }
+        (backlog, false)
     }
 
     /// Hands over the kept traces whose last span arrived by `until`. They stay searchable until [`Self::paged`].
@@ -114,10 +117,14 @@ impl ShardState {
         scope: PagingScope,
         policy_name: &dyn Fn(&VerdictRecord) -> std::sync::Arc<str>,
     ) -> Vec<KeptTrace> {
-        let ready = self
-            .pageable(scope)
-            .filter_map(|(slot, entry)| (entry.last_at <= until).then_some(slot));
-        let ready: Vec<u32> = ready.collect();
+        let due = self
+            .paging_marks
+            .kept(!scope.all)
+            .filter(|(last_at, _)| *last_at <= until);
+        let ready = Vec::from_iter(
+            due.map(|(_, slot)| slot)
+                .filter(|slot| self.pageable(*slot, scope).is_some()),
+        );
         let taken = ready.into_iter();
         taken
             .filter_map(|slot| self.take_kept(slot, self.applied, policy_name))
@@ -184,6 +191,7 @@ impl ShardState {
                 (kept.paging, kept.ready) = (false, false);
                 kept.stored = true;
             }
+            self.paging_marks.set(slot, Some(entry));
             self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;
         }
     }
@@ -229,17 +237,11 @@ impl ShardState {
         (own, shipped)
     }
 
-    /// The entries that can be written to a page, with their slots.
-    fn pageable(&self, scope: PagingScope) -> impl Iterator<Item = (u32, &Entry)> {
-        let least = if scope.all {
-            Progress::Kept
-        } else {
-            Progress::Ready
-        };
-        self.paging_marks.at_least(least).filter_map(move |slot| {
-            let entry = self.slots[slot as usize].as_ref()?;
-            self.is_pageable(entry, scope).then_some((slot, entry))
-        })
+    /// The entry of a slot, if it can be written to a page.
+    fn pageable(&self, slot: u32, scope: PagingScope) -> Option<&Entry> {
+        self.slots[slot as usize]
+            .as_ref()
+            .filter(|entry| self.is_pageable(entry, scope))
     }
 
     fn is_pageable(&self, entry: &Entry, scope: PagingScope) -> bool {

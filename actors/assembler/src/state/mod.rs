@@ -3,6 +3,9 @@
 
 mod step;
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
 use hashbrown::HashTable;
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, Term, TraceId};
@@ -14,9 +17,10 @@ use super::counting::{Arrival, Counting};
 use super::entry::{Entry, EntrySize, Phase};
 use super::flows::FlowNews;
 use super::late_keeps::LateKeeps;
-use super::paging::{PagingMarks, Progress};
+use super::paging::PagingMarks;
 use super::repeated_late_spans::RepeatedLateSpans;
 use super::symbols::Symbols;
+use crate::limits::SLOT_SURPLUS;
 
 pub(crate) use step::Waited;
 pub use step::{Applied, EarlierVerdict, Effects, PriorVerdict, Recall, Step, VerdictHistory};
@@ -67,7 +71,8 @@ pub struct ShardState {
     pub(crate) late_keeps: LateKeeps,
     pub(crate) slots: Vec<Option<Entry>>,
     pub(crate) paging_marks: PagingMarks,
-    free: Vec<u32>,
+    /// The lowest free slot is used first, so that the highest ones fall empty after a burst.
+    free: BinaryHeap<Reverse<u32>>,
     table: HashTable<u32>,
     pub(crate) classes: Symbols<SpanClass>,
     pub(crate) attributes: Symbols<AttributeText>,
@@ -97,7 +102,7 @@ impl ShardState {
             late_keeps: LateKeeps::default(),
             slots: Vec::new(),
             paging_marks: PagingMarks::default(),
-            free: Vec::new(),
+            free: BinaryHeap::new(),
             table: HashTable::new(),
             classes: Symbols::new(seed),
             attributes: Symbols::new(seed.rotate_left(17)),
@@ -247,9 +252,8 @@ impl ShardState {
         let hash = self.hash(tenant, entry.trace_id);
         self.entry_bytes += entry.memory_bytes();
         self.live += 1;
-        let progress = Progress::of(&entry.phase);
         let slot = match self.free.pop() {
-            Some(slot) => {
+            Some(Reverse(slot)) => {
                 self.slots[slot as usize] = Some(entry);
                 slot
             }
@@ -258,7 +262,8 @@ impl ShardState {
                 u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
             }
         };
-        self.paging_marks.set(slot, progress);
+        self.paging_marks
+            .set(slot, self.slots[slot as usize].as_ref());
         let (slots, tenants, router) = (&self.slots, &self.tenants, self.options.router);
         self.table.insert_unique(hash, slot, |&other| {
             slots[other as usize].as_ref().map_or(0, |entry| {
@@ -294,8 +299,26 @@ impl ShardState {
             self.kept_spans -= u64::from(entry.span_count());
             self.kept_span_bytes -= entry.bytes;
         }
-        self.paging_marks.set(slot, Progress::NotKept);
-        self.free.push(slot);
+        self.paging_marks.set(slot, None);
+        self.free.push(Reverse(slot));
+    }
+
+    /// Frees the slots that a burst has left behind, because each tick and each search walks all slots.
+    pub(crate) fn release_slots(&mut self) {
+        if self.live >= self.slots.len() / SLOT_SURPLUS {
+            return;
+        }
+        let used = self
+            .slots
+            .iter()
+            .rposition(Option::is_some)
+            .map_or(0, |last| last + 1);
+        if used < self.slots.len() / SLOT_SURPLUS {
+            self.slots.truncate(used);
+            self.slots.shrink_to_fit();
+            self.free.retain(|Reverse(slot)| (*slot as usize) < used);
+            self.paging_marks.truncate(used);
+        }
     }
 
     /// Changes the phase of an entry and updates the counts of kept traces.
@@ -306,8 +329,8 @@ impl ShardState {
         let before = entry.memory_bytes();
         let was_kept = matches!(entry.phase, Phase::Kept(_));
         let is_kept = matches!(phase, Phase::Kept(_));
-        self.paging_marks.set(slot, Progress::of(&phase));
         entry.phase = phase;
+        self.paging_marks.set(slot, Some(entry));
         self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;
         if is_kept && !was_kept {
             self.kept += 1;
@@ -519,4 +542,23 @@ impl ShardState {
 
 fn is_dropped(prior: &PriorVerdict) -> bool {
     matches!(prior, PriorVerdict::Decided(earlier) if earlier.record.verdict == Verdict::Drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::test_shard::{ERRORS_ONLY, TestShard, span};
+
+    #[test]
+    fn the_slots_of_a_burst_are_freed_while_traces_go_on_arriving() {
+        let mut shard = TestShard::new(ERRORS_ONLY);
+        for trace in 1..=200 {
+            shard.send(trace, &[span(1, 0)]);
+        }
+        shard.wait(10);
+        shard.commit();
+        shard.send(201, &[span(1, 0)]);
+        shard.wait(1);
+        shard.send(202, &[span(1, 0)]);
+        assert_eq!((shard.state.traces(), shard.state.slots.len()), (2, 2));
+    }
 }
