@@ -45,3 +45,5 @@ pub const MAX_KEY_LIST_BYTES: usize = 32_000;
 /// Most keys of a page whose numbers have a range of their own, of 20 bytes each, so that they fit redb's page of 4 KiB.
 /// All further keys share one range.
 pub const MAX_BOUNDED_KEYS: usize = 192;
+/// Bytes for values that a column keeps allocated for the next page, in which it may have another key.
+pub(crate) const RETAINED_COLUMN_BYTES: usize = 4 << 10;

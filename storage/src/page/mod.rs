@@ -42,7 +42,7 @@ pub use version::PageVersion;
 pub use write::builder::{EncodedPage, FragmentHead, PageBuilder, PageSpan, PlacedFragment};
 pub use write::cardinality::{Cardinality, KeyValues};
 
-pub(crate) use digest::{Bounds, Digest, KeyList};
+pub(crate) use digest::{Bounds, Digest, KeyList, KnownDigest};
 pub(crate) use search::compare::stored_value;
 pub(crate) use write::dissect::split_attribute;
 pub(crate) use write::sketch::Sketch;

@@ -7,7 +7,7 @@
 use hashbrown::HashTable;
 use spandrel_model::varint::put_varint;
 
-use super::limits::DICTIONARY_TRIAL_VALUES;
+use super::limits::{DICTIONARY_TRIAL_VALUES, RETAINED_COLUMN_BYTES};
 use super::write::cardinality::value_hash;
 use crate::wire::Wire;
 
@@ -28,17 +28,20 @@ struct Entry {
 }
 
 impl Entry {
-    fn of(self, arena: &[u8]) -> &[u8] {
+    fn of(self, bytes: &[u8]) -> &[u8] {
         let start = self.offset as usize;
-        arena
+        bytes
             .get(start..start + self.len as usize)
             .unwrap_or_default()
     }
 }
 
-/// Collects the values of a column. Until they are written, they remain in the arena of the page's spans.
+/// Collects the values of a column. It copies each new one while that is in the processor's cache: among the megabytes
+/// of a page's spans, each later read would miss it.
 #[derive(Debug, Default)]
 pub(crate) struct ValuesBuilder {
+    /// The bytes of the entries.
+    bytes: Vec<u8>,
     table: HashTable<u32>,
     entries: Vec<Entry>,
     indexes: Vec<u32>,
@@ -48,6 +51,8 @@ pub(crate) struct ValuesBuilder {
 impl ValuesBuilder {
     /// Removes the values but keeps the memory.
     pub(crate) fn clear(&mut self) {
+        self.bytes.clear();
+        self.bytes.shrink_to(RETAINED_COLUMN_BYTES);
         self.table.clear();
         self.entries.clear();
         self.indexes.clear();
@@ -69,37 +74,28 @@ impl ValuesBuilder {
         self.indexes.push(entry);
     }
 
-    /// The number of the entry for the value at `offset` of the arena, which is added if necessary.
-    pub(crate) fn entry(&mut self, arena: &[u8], offset: u32, len: u32) -> u32 {
-        let mut entry = Entry {
-            offset,
-            len,
-            hash: 0,
-        };
-        let value = entry.of(arena);
-        let next = u32::try_from(self.entries.len()).unwrap_or(NONE);
-        if self.without_repetition {
-            self.entries.push(entry);
-            return next;
-        }
-        entry.hash = value_hash(value);
-        let entries = &self.entries;
-        let found = self.table.find(entry.hash, |&index| {
-            entries
-                .get(index as usize)
-                .is_some_and(|known| known.len == len && known.of(arena) == value)
-        });
-        match found {
-            Some(&index) => index,
-            None => {
-                self.table.insert_unique(entry.hash, next, |&index| {
-                    entries.get(index as usize).map_or(0, |known| known.hash)
-                });
-                self.entries.push(entry);
-                self.stop_dictionary_without_repetition();
-                next
+    /// The number of the entry for a value, which is added if necessary.
+    pub(crate) fn entry(&mut self, value: &[u8]) -> u32 {
+        let (hash, entries) = (value_hash(value), &self.entries);
+        let next = u32::try_from(entries.len()).unwrap_or(NONE);
+        if self.has_dictionary() {
+            let known = |index: &u32| entries.get(*index as usize);
+            let is_equal =
+                |index: &u32| known(index).is_some_and(|known| known.of(&self.bytes) == value);
+            if let Some(index) = self.table.find(hash, is_equal) {
+                return *index;
             }
+            self.table.insert_unique(hash, next, |index| {
+                known(index).map_or(0, |known| known.hash)
+            });
         }
+        // Fits: the spans of a page have less than 2^32 bytes.
+        let [offset, len] =
+            [self.bytes.len(), value.len()].map(|bytes| u32::try_from(bytes).unwrap_or(NONE));
+        self.bytes.extend_from_slice(value);
+        self.entries.push(Entry { offset, len, hash });
+        self.stop_dictionary_without_repetition();
+        next
     }
 
     fn stop_dictionary_without_repetition(&mut self) {
@@ -110,39 +106,36 @@ impl ValuesBuilder {
     }
 
     /// Its values; repeated ones may occur more than once.
-    pub(crate) fn values<'a>(&'a self, arena: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-        self.entries.iter().map(|entry| entry.of(arena))
+    pub(crate) fn values(&self) -> impl Iterator<Item = &[u8]> {
+        self.entries.iter().map(|entry| entry.of(&self.bytes))
     }
 
     /// The hashes of its values; repeated values may occur more than once.
-    pub(crate) fn hashes<'a>(&'a self, arena: &'a [u8]) -> impl Iterator<Item = u64> + Clone + 'a {
-        self.entries.iter().map(|entry| match entry.hash {
-            0 => value_hash(entry.of(arena)),
-            hash => hash,
-        })
+    pub(crate) fn hashes(&self) -> impl Iterator<Item = u64> + Clone {
+        self.entries.iter().map(|entry| entry.hash)
     }
 
     /// Appends the column, as docs/formats.md describes it under Page.
-    pub(crate) fn write(&self, arena: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let (distinct, all) = (self.entries.len(), self.indexes.len());
         if distinct == 1 {
             out.push(CONSTANT);
-            self.write_entries(arena, std::iter::once(0), 1, out);
+            self.write_entries(std::iter::once(0), 1, out);
         } else if self.without_repetition || distinct * 2 > all {
             out.push(PLAIN);
-            self.write_entries(arena, self.indexes.iter().copied(), all, out);
+            self.write_entries(self.indexes.iter().copied(), all, out);
         } else {
             let mode = index_mode(distinct);
             out.push(mode);
             let order = 0..u32::try_from(distinct).unwrap_or(NONE);
-            self.write_entries(arena, order, distinct, out);
+            self.write_entries(order, distinct, out);
             write_indexes(mode, &self.indexes, out);
         }
     }
 
     fn write_entries(
         &self,
-        arena: &[u8],
+
         order: impl Iterator<Item = u32> + Clone,
         count: usize,
         out: &mut Vec<u8>,
@@ -153,7 +146,7 @@ impl ValuesBuilder {
             put_varint(out, u64::from(entry.len));
         }
         for entry in entries {
-            out.extend_from_slice(entry.of(arena));
+            out.extend_from_slice(entry.of(&self.bytes));
         }
     }
 }

@@ -19,8 +19,8 @@ use crate::block::store::BlockStore;
 use crate::block::summaries::{self, Batch};
 use crate::block::write::commit::{BlockWrite, only_fragments};
 use crate::page::{
-    ContextHash, EncodedPage, FragmentHead, PageBuilder, PageReader, PageVersion, PlacedFragment,
-    StoredContext,
+    ContextHash, EncodedPage, FragmentHead, KnownDigest, PageBuilder, PageReader, PageVersion,
+    PlacedFragment, StoredContext,
 };
 use crate::wire::{Wire, put_bytes};
 
@@ -338,5 +338,6 @@ pub(crate) fn page_of(bytes: Bytes, contexts: Vec<Bytes>) -> Result<EncodedPage,
         min_start,
         max_start,
         span_count,
+        digest: KnownDigest::default(),
     })
 }

@@ -20,7 +20,7 @@ struct SizedField<'v> {
     value: &'v [u8],
     /// Its bytes in the message, with tag and length.
     bytes: usize,
-    /// Those bytes, if they are stored beside the value.
+    /// The whole field, if it is stored beside the value.
     as_sent: Option<&'v [u8]>,
 }
 

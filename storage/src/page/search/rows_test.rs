@@ -19,8 +19,8 @@ use super::generated::{Choices, INTRINSICS, KEYS, SCOPES, id};
 use super::naive::{Row, scalars};
 use crate::page::testing::{Edit, OwnedContext, edited};
 use crate::page::{
-    Bounds, Contexts, Digest, EncodedPage, FragmentHead, PageBuilder, PageError, PageReader,
-    PageRows, PageSpan, field,
+    Bounds, Cardinality, Contexts, Digest, EncodedPage, FragmentHead, PageBuilder, PageError,
+    PageReader, PageRows, PageSpan, field,
 };
 use crate::values::{FrameFilter, FrameHashes, Lookup, PageValues, ValueHasher};
 
@@ -76,7 +76,10 @@ impl Sample {
             });
             builder.push(head, &spans.collect::<Vec<_>>()).unwrap();
         }
-        let page = builder.finish().unwrap().unwrap();
+        let page = builder
+            .finish_counted(&TenantId::default(), &mut Cardinality::default())
+            .unwrap()
+            .unwrap();
         let raw = PageReader::open(&page.bytes)
             .unwrap()
             .head
@@ -356,6 +359,14 @@ fn bounds_rule_out_no_page_with_a_match() {
         excluded > 1_000 && admitted > 1_000,
         "{excluded} {admitted}"
     );
+}
+
+#[test]
+fn the_encoder_gives_the_digest_that_the_bytes_give() {
+    with_samples(10, 100, |sample, _| {
+        let [known, read] = [Digest::of, Digest::read].map(|digest| digest(&sample.page).unwrap());
+        assert_eq!((known.bounds, known.keys), (read.bounds, read.keys));
+    });
 }
 
 #[test]

@@ -4,10 +4,11 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::otlp::{RawContext, visit_context_attributes};
+use spandrel_model::otlp::{RawContext, visit_context_scopes};
 
 use super::cardinality::Cardinality;
 use super::encoder::{Encoder, Row};
+use crate::page::KnownDigest;
 use crate::page::context::{ContextHash, StoredContext, distinct_parts, put_context};
 use crate::page::error::PageFull;
 use crate::page::limits::{MAX_PAGE_SPAN_BYTES, MAX_PAGE_SPANS};
@@ -69,6 +70,7 @@ pub struct EncodedPage {
     pub max_start: UnixNanos,
     /// Number of its spans.
     pub span_count: u32,
+    pub(crate) digest: KnownDigest,
 }
 
 /// Contexts of a fragment that are first compared by address, without hashing them.
@@ -196,7 +198,8 @@ impl PageBuilder {
         Ok(page)
     }
 
-    /// Like [`Self::finish`], and counts the values of all attributes of the page for its tenant.
+    /// Like [`Self::finish`], for a page that this node stores. It prepares its digest, and counts the values of all its
+    /// attributes for its tenant.
     ///
     /// # Errors
     /// As [`Self::finish`].
@@ -205,16 +208,17 @@ impl PageBuilder {
         tenant: &TenantId,
         cardinality: &mut Cardinality,
     ) -> std::io::Result<Option<EncodedPage>> {
-        let Some(page) = self.encode()? else {
+        let Some(mut page) = self.encode()? else {
             return Ok(None);
         };
-        self.encoder.count(&self.arena, tenant, cardinality);
+        let mut digest = self.encoder.digest(&self.arena, tenant, cardinality);
         for context in distinct_parts(&page.contexts) {
-            // The rest of a malformed resource cannot be interpreted.
-            let _ = visit_context_attributes(&context, &mut |key, value| {
+            visit_context_scopes(&context, &mut |scope, key, value| {
                 cardinality.add_attribute(tenant, key, value);
+                digest.add(scope, key, value);
             });
         }
+        page.digest = digest.into();
         self.clear();
         Ok(Some(page))
     }
@@ -251,6 +255,7 @@ impl PageBuilder {
             min_start: UnixNanos(encoded.counts.min_start),
             max_start: UnixNanos(encoded.counts.max_start),
             span_count: encoded.counts.spans,
+            digest: KnownDigest::default(),
         }))
     }
 

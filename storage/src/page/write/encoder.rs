@@ -1,11 +1,13 @@
 //! Encodes rows of span messages as columns.
 
+use std::convert::Infallible;
 use std::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use spandrel_model::ids::TenantId;
-use spandrel_model::otlp::{RawSpan, visit_all_attributes};
+use spandrel_model::otlp::{RawSpan, RawValue, visit_span_scopes};
+use spandrel_model::query::Scope;
 use spandrel_model::varint::{delta, put_varint, zigzag};
 
 use super::builder::PlacedFragment;
@@ -13,6 +15,7 @@ use super::cardinality::Cardinality;
 use super::dissect::{Fields, dissect};
 use super::keys::Keys;
 use super::recent::{FieldValue, Recent};
+use crate::page::Digest;
 use crate::page::context::ContextHash;
 use crate::page::field::{self, FIRST_ATTRIBUTE, Step, VALUE_COLUMNS, ValueKind};
 use crate::page::layout::{Counts, GroupWriter};
@@ -104,28 +107,38 @@ impl Encoder {
         Ok(Encoded { bytes, counts })
     }
 
-    /// Counts the attribute values of the spans that were encoded last, with those of their events and links.
-    pub(crate) fn count(&self, arena: &[u8], tenant: &TenantId, cardinality: &mut Cardinality) {
-        for ((key, _), column) in self.keys.columns(arena).zip(&self.attributes) {
-            cardinality.add(tenant, key, column.hashes(arena));
-        }
-        let messages = |step: Step| {
-            let column = self.fixed.get(usize::from(step)).into_iter();
-            column.flat_map(|column| column.values(arena))
-        };
-        for step in [field::EVENT, field::LINK] {
-            for message in messages(step) {
-                visit_nested(step, message, &mut |key, value| {
-                    cardinality.add_attribute(tenant, key, value);
-                });
-            }
-        }
-        for span in messages(field::RAW) {
-            // Attributes before an error are still valid.
-            let _ = visit_all_attributes(span, &mut |key, value| {
-                cardinality.add_attribute(tenant, key, value);
+    /// The digest of the spans that were encoded last, without their contexts. It also counts the values of their attributes.
+    pub(crate) fn digest(
+        &self,
+        arena: &[u8],
+        tenant: &TenantId,
+        cardinality: &mut Cardinality,
+    ) -> Digest {
+        let mut digest = Digest::of_times(self.times.iter().copied());
+        for ((key, kind), column) in self.keys.columns(arena).zip(&self.attributes) {
+            cardinality.add(tenant, key, column.hashes());
+            let Ok(()) = digest.add_column::<Infallible>((key, kind), |add| {
+                column.values().for_each(add);
+                Ok(())
             });
         }
+        let messages = |step: Step| {
+            self.fixed
+                .get(usize::from(step))
+                .into_iter()
+                .flat_map(ValuesBuilder::values)
+        };
+        let mut add = |scope, key: &str, value: RawValue<'_>| {
+            cardinality.add_attribute(tenant, key, value);
+            digest.add(scope, key, value);
+        };
+        for (step, scope) in [(field::EVENT, Scope::Event), (field::LINK, Scope::Link)] {
+            for message in messages(step) {
+                visit_nested(step, message, &mut |key, value| add(scope, key, value));
+            }
+        }
+        messages(field::RAW).for_each(|span| visit_span_scopes(span, &mut add));
+        digest
     }
 
     fn clear(&mut self) {
@@ -169,7 +182,7 @@ impl Encoder {
             }
             self.push_values(arena);
         } else {
-            self.push_raw(arena, row, span);
+            self.push_raw(span);
         }
         self.row_shapes.push(self.shapes.number(&self.shape));
         self.row_contexts.push(row.context);
@@ -193,7 +206,7 @@ impl Encoder {
             };
             if let Some(column) = column {
                 let has_dictionary = column.has_dictionary();
-                let mut look_up = || Some(column.entry(arena, value.offset, value.len));
+                let mut look_up = || Some(column.entry(value.of(arena)));
                 // Values that do not repeat would only displace others.
                 let entry = if has_dictionary {
                     self.recent.number(arena, *value, look_up)
@@ -205,14 +218,14 @@ impl Encoder {
         }
     }
 
-    fn push_raw(&mut self, arena: &[u8], row: Row, span: &[u8]) {
+    fn push_raw(&mut self, span: &[u8]) {
         let raw = RawSpan::read(span);
         self.span_ids
             .push(raw.span_id.try_into().unwrap_or_default());
         self.times.push((raw.start, raw.end));
         self.shape.push(field::RAW);
         if let Some(column) = self.fixed.get_mut(usize::from(field::RAW)) {
-            let entry = column.entry(arena, row.offset, row.len);
+            let entry = column.entry(span);
             column.push(entry);
         }
     }
@@ -330,7 +343,7 @@ impl Encoder {
             };
             if !column.is_empty() {
                 self.scratch.clear();
-                column.write(arena, &mut self.scratch);
+                column.write(&mut self.scratch);
                 self.writer.fixed(step, &self.scratch);
             }
         }
@@ -339,7 +352,7 @@ impl Encoder {
             // A column has no values when all of its rows are stored as raw bytes.
             let column = self.attributes.get(index).unwrap_or(&empty);
             self.scratch.clear();
-            column.write(arena, &mut self.scratch);
+            column.write(&mut self.scratch);
             self.writer.attribute(key, kind, &self.scratch);
         }
     }
