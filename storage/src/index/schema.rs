@@ -9,7 +9,6 @@ use tantivy::store::Compressor;
 use tantivy::{IndexSettings, IndexSortByField, Order};
 
 use super::term_table::TermTable;
-use super::terms::TenantTerms;
 
 /// Bytes that a new document has room for: the terms of a trace with some twenty classes.
 const DOCUMENT_BYTES: usize = 3 << 10;
@@ -57,9 +56,6 @@ impl DocumentSchema {
         let mut document = TantivyDocument::with_capacity(DOCUMENT_BYTES);
         for term in terms.terms_of(summary) {
             document.add_bytes(self.terms, term);
-        }
-        for term in TenantTerms::of(&summary.tenant).facts(summary) {
-            document.add_bytes(self.terms, &term);
         }
         let (high, low) = trace_halves(summary.trace_id);
         document.add_u64(self.start, summary.start.0);

@@ -214,11 +214,11 @@ impl AnyOf {
     fn seek(&mut self, target: DocId) -> DocId {
         let mut least = TERMINATED;
         for list in &mut self.0 {
-            let document = list.doc();
-            let document = if document < target {
-                list.seek(target)
-            } else {
-                document
+            let document = match target.saturating_sub(list.doc()) {
+                0 => list.doc(),
+                // A seek searches the whole block of the list.
+                1 => list.advance(),
+                _ => list.seek(target),
             };
             least = least.min(document);
         }

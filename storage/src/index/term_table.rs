@@ -22,6 +22,8 @@ pub(super) struct TermTable<'a> {
     /// An attribute has no term unless its key is one of `keys`.
     attributes: HashMap<(&'a TenantId, &'a AttributeText), Option<usize>, FixedState>,
     terms: Terms,
+    /// The terms for surveys of the current summary. They are too varied to be remembered.
+    facts: [Vec<u8>; 3],
 }
 
 impl<'a> TermTable<'a> {
@@ -71,7 +73,8 @@ impl<'a> TermTable<'a> {
             terms.add(&maker.truncated());
         }
         terms.add(&maker.document());
-        terms.chosen()
+        maker.facts(summary, &mut self.facts);
+        terms.chosen().chain(self.facts.iter().map(Vec::as_slice))
     }
 }
 

@@ -42,8 +42,8 @@ enum Family {
 /// Ends a text inside a term; a NUL in the text itself is followed by [`ESCAPED`].
 const TEXT_END: [u8; 2] = [0, 1];
 const ESCAPED: u8 = 0xFF;
-/// Bytes that are reserved for the term of a fact.
-const USUAL_FACT_BYTES: usize = 64;
+/// The families of the terms that surveys read.
+const FACT_FAMILIES: [Family; 3] = [Family::Decision, Family::Root, Family::Size];
 
 /// Creates the terms of one tenant.
 ///
@@ -161,21 +161,24 @@ impl TenantTerms {
 
     /// Prefixes of the terms of [`Self::facts`].
     pub(super) fn fact_prefixes(&self) -> [Vec<u8>; 3] {
-        [Family::Decision, Family::Root, Family::Size]
-            .map(|family| self.begin(family, USUAL_FACT_BYTES))
+        FACT_FAMILIES.map(|family| self.begin(family, 0))
     }
 
-    /// The terms from which a survey learns the decision, the root and the size of a trace.
-    pub(super) fn facts(&self, summary: &TraceSummary) -> [Vec<u8>; 3] {
-        let [mut decision, mut root, mut size] = self.fact_prefixes();
-        push_text(&mut decision, &summary.decision.policy);
+    /// Writes the terms from which a survey learns the decision, the root and the size of a trace.
+    pub(super) fn facts(&self, summary: &TraceSummary, terms: &mut [Vec<u8>; 3]) {
+        for (term, family) in terms.iter_mut().zip(FACT_FAMILIES) {
+            term.clear();
+            term.extend_from_slice(&self.prefix);
+            term.push(family as u8);
+        }
+        let [decision, root, size] = terms;
+        push_text(decision, &summary.decision.policy);
         decision.extend_from_slice(&summary.decision.probability.to_be_bytes());
         let span = summary.root.as_ref();
-        push_text(&mut root, span.map_or("", |span| &span.service));
-        push_text(&mut root, span.map_or("", |span| &span.operation));
+        push_text(root, span.map_or("", |span| &span.service));
+        push_text(root, span.map_or("", |span| &span.operation));
         size.extend_from_slice(&summary.span_count.to_be_bytes());
         size.extend_from_slice(&summary.error_count.to_be_bytes());
-        [decision, root, size]
     }
 
     fn begin(&self, family: Family, text_bytes: usize) -> Vec<u8> {
