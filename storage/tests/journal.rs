@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
 
 use crate::support::{NOW, Numbers, all, batch, dropped, interests, tenant};
 use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
@@ -321,9 +322,45 @@ fn a_walk_over_verdicts_reads_no_other_frames() {
         .map(|item| item.unwrap().0)
         .collect();
     assert_eq!(walked, [FrameId(2), FrameId(4)]);
-    let back = journal.walk_verdicts_back();
+    let back = journal.walk_drops_back();
     let back: Vec<_> = back.map(|item| item.unwrap().0).collect();
     assert_eq!(back, [FrameId(4), FrameId(2)]);
+}
+
+#[test]
+fn a_walk_for_drops_skips_frames_with_only_first_keeps() {
+    let (dir, mut numbers) = (tempfile::tempdir().unwrap(), Numbers(3));
+    let journal = open(dir.path(), JournalOptions::default());
+    let mut builder = FrameBuilder::new(1).unwrap();
+    let verdicts = [
+        (Verdict::Keep, Trigger::EarlyKeep),
+        (Verdict::Drop, Trigger::Idle),
+        (Verdict::Keep, Trigger::Idle),
+        (Verdict::Keep, Trigger::LateSpan),
+        (Verdict::Keep, Trigger::Promoted),
+    ];
+    for (lsn, (verdict, trigger)) in (1..).zip(verdicts) {
+        let record = VerdictRecord {
+            verdict,
+            trigger,
+            ..dropped(&mut numbers, "default", 1)
+        };
+        builder
+            .push_verdicts(ShardId(0), Term(1), Lsn(lsn), &[record])
+            .unwrap();
+        journal
+            .commit(&[builder.finish().unwrap()], UnixNanos(NOW))
+            .unwrap();
+    }
+    let walked =
+        |journal: &Journal| Vec::from_iter(journal.walk_drops_back().map(|item| item.unwrap().0.0));
+    assert_eq!(walked(&journal), [5, 4, 2]);
+    drop(journal);
+
+    let journal = open(dir.path(), JournalOptions::default());
+    assert_eq!(walked(&journal), [5, 4, 3, 2, 1]);
+    assert_eq!(walked(&journal), [5, 4, 2]);
+    assert_eq!(journal.walk_verdicts(None).count(), 5);
 }
 
 #[test]
@@ -349,7 +386,7 @@ fn a_backward_walk_returns_the_frames_in_reverse_order() {
         .walk_verdicts(None)
         .map(|item| item.unwrap().0)
         .collect();
-    let back = journal.walk_verdicts_back();
+    let back = journal.walk_drops_back();
     walked.reverse();
     assert_eq!(walked.len(), 7);
     assert_eq!(back.map(|item| item.unwrap().0).collect::<Vec<_>>(), walked);

@@ -24,7 +24,7 @@ use super::{storage_error, stored_fragments};
 use crate::limits::{MAX_DROPPED_PLACES, MAX_SEARCH_FRAME_BYTES};
 
 /// The reason why the shards of [`recently_joined`] are missing.
-pub(super) const RECENTLY_JOINED: &str = "it got its replicas recently, and dropped traces are not copied: \
+pub(super) const RECENTLY_JOINED: &str = "this node got its replicas recently, and dropped traces are not copied: \
      those from before are left out until the recovery window has passed";
 
 /// The state at the start of a round of the shards whose dropped traces are searched. The journal is read as of that
@@ -144,7 +144,7 @@ impl DroppedScan {
         round: &DroppedRound<'_>,
         inspected: &mut Inspected,
     ) -> Result<(), PortError> {
-        let mut walk = round.shared.storage.journal.walk_verdicts_back();
+        let mut walk = round.shared.storage.journal.walk_drops_back();
         let mut newest = None;
         while let Some(frame) = walk.next() {
             newest = newest.or(walk.position());
@@ -166,7 +166,7 @@ impl DroppedScan {
         round: &DroppedRound<'_>,
         inspected: &mut Inspected,
     ) -> Result<(), PortError> {
-        let mut walk = round.shared.storage.journal.walk_verdicts(self.newest);
+        let mut walk = round.shared.storage.journal.walk_drops(self.newest);
         while let Some(frame) = walk.next() {
             if self.must_stop(round.deadline) {
                 break;

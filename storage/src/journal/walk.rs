@@ -7,6 +7,15 @@ use super::error::JournalError;
 use super::frame::Frame;
 use super::journal::Journal;
 use super::record::{FrameId, RecordKind};
+use super::slice::Slice;
+
+/// The frames of a walk. The others are skipped without reading them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    All,
+    Verdicts,
+    Drops,
+}
 
 /// Iterates over decoded frames without filling the cache. A corrupt frame yields an `Err` item and is skipped. A
 /// forward walk ends at the last committed frame; after further commits, the same iterator continues.
@@ -15,8 +24,7 @@ pub struct Walk<'a> {
     journal: &'a Journal,
     after: Option<FrameId>,
     ahead: std::vec::IntoIter<FrameId>,
-    /// Frames without records of this kind are skipped without reading them.
-    kind: Option<RecordKind>,
+    wanted: Wanted,
     newest_first: bool,
     /// Number of frames to skip before the next one, and after each one.
     skip: usize,
@@ -31,7 +39,7 @@ impl Journal {
             journal: self,
             after,
             ahead: Vec::new().into_iter(),
-            kind: None,
+            wanted: Wanted::All,
             newest_first: false,
             skip: 0,
             stride: 1,
@@ -42,25 +50,56 @@ impl Journal {
     #[must_use]
     pub fn walk_verdicts(&self, after: Option<FrameId>) -> Walk<'_> {
         Walk {
-            kind: Some(RecordKind::Verdicts),
+            wanted: Wanted::Verdicts,
             ..self.walk(after)
         }
     }
 
-    /// Iterates over the frames with verdicts, from the newest to the oldest.
+    /// Iterates over the frames that may have drops or verdicts that replace one, starting after the frame `after` or at the
+    /// oldest one.
     #[must_use]
-    pub fn walk_verdicts_back(&self) -> Walk<'_> {
+    pub fn walk_drops(&self, after: Option<FrameId>) -> Walk<'_> {
         Walk {
-            newest_first: true,
-            ..self.walk_verdicts(None)
+            wanted: Wanted::Drops,
+            ..self.walk(after)
         }
     }
 
-    /// Whether a frame may contain records of a kind. Also true when its directory row cannot be read; then the frame
-    /// itself must be read.
-    fn may_hold(&self, id: FrameId, kind: RecordKind) -> bool {
-        let row = self.slice_of(id).map(|slice| slice.frame_row(id));
-        !matches!(row, Some(Ok(row)) if row.kinds & kind.bit() == 0)
+    /// Iterates over the same frames, from the newest to the oldest.
+    #[must_use]
+    pub fn walk_drops_back(&self) -> Walk<'_> {
+        Walk {
+            newest_first: true,
+            ..self.walk_drops(None)
+        }
+    }
+
+    /// Whether a frame may be wanted. Also true when its directory row cannot be read; then the frame itself must be read.
+    fn may_hold(&self, id: FrameId, wanted: Wanted) -> bool {
+        let Some(slice) = self.slice_of(id).filter(|_| wanted != Wanted::All) else {
+            return true;
+        };
+        let known = slice.state.read().concerns_drops(id);
+        if let (Wanted::Drops, Some(known)) = (wanted, known) {
+            return known;
+        }
+        let lacks_verdicts = slice
+            .frame_row(id)
+            .is_ok_and(|row| row.kinds & RecordKind::Verdicts.bit() == 0);
+        if lacks_verdicts && known.is_none() {
+            slice.state.write().mark_drops(id, &[]);
+        }
+        !lacks_verdicts
+    }
+
+    /// Marks a frame that an earlier process has committed.
+    fn mark_drops(&self, id: FrameId, frame: &Frame) {
+        let is_unmarked = |slice: &Arc<Slice>| slice.state.read().concerns_drops(id).is_none();
+        if let Some(slice) = self.slice_of(id).filter(is_unmarked)
+            && let Ok(verdicts) = frame.verdict_keys()
+        {
+            slice.state.write().mark_drops(id, &verdicts);
+        }
     }
 }
 
@@ -109,10 +148,7 @@ impl Iterator for Walk<'_> {
         loop {
             let id = self.next_id()?;
             self.after = Some(id);
-            if self
-                .kind
-                .is_some_and(|kind| !self.journal.may_hold(id, kind))
-            {
+            if !self.journal.may_hold(id, self.wanted) {
                 continue;
             }
             if self.skip > 0 {
@@ -120,7 +156,11 @@ impl Iterator for Walk<'_> {
                 continue;
             }
             self.skip = self.stride - 1;
-            match self.journal.read(id, Vec::new()) {
+            let read = self.journal.read(id, Vec::new());
+            if let (Wanted::Drops, Ok(frame)) = (self.wanted, &read) {
+                self.journal.mark_drops(id, frame);
+            }
+            match read {
                 // Trimmed during the walk, so it is no longer needed.
                 Err(JournalError::Gone { .. }) if self.stride == 1 => {}
                 read => return Some(read.map(|frame| (id, Arc::new(frame)))),

@@ -9,7 +9,7 @@ use spandrel_model::policy::fraction;
 use spandrel_model::predicate::Answer;
 use spandrel_model::search::{SearchOrder, TraceState};
 use spandrel_model::survey::{DroppedTraces, SurveyedTrace};
-use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{Verdict, VerdictRecord};
 use spandrel_storage::journal::{FrameId, RecordKind};
 
 use super::count::Count;
@@ -58,7 +58,7 @@ impl VerdictWalk {
         let mut walk = shared
             .storage
             .journal
-            .walk_verdicts_back()
+            .walk_drops_back()
             .continuing(self.position);
         for frame in walk.by_ref().take(STEP_FRAMES) {
             frames += 1;
@@ -86,14 +86,12 @@ impl VerdictWalk {
 }
 
 impl Count {
-    /// Whether a verdict drops a trace of the tenant for good. Only a repeated verdict and a late keep follow another one.
+    /// Whether a verdict drops a trace of the tenant for good.
     fn is_last_drop(&mut self, kind: RecordKind, verdict: &VerdictRecord) -> bool {
         let is_drop = verdict.verdict == Verdict::Drop;
         if verdict.tenant != self.request.tenant {
             false
-        } else if kind == RecordKind::RepeatedVerdicts
-            || matches!(verdict.trigger, Trigger::LateSpan | Trigger::Promoted)
-        {
+        } else if kind.may_replace(verdict) {
             self.seen.insert(verdict.trace_id) && is_drop
         } else {
             is_drop && !self.seen.contains(verdict.trace_id)

@@ -204,12 +204,11 @@ impl FrameBuilder {
                 groups.push((self.tenant_number(&first.tenant), group.len() as u64));
             }
         }
-        self.verdicts
-            .extend(sorted.iter().map(|verdict| VerdictKey {
-                shard,
-                tenant: verdict.tenant.clone(),
-                trace_id: verdict.trace_id,
-            }));
+        self.verdicts.extend(
+            sorted
+                .iter()
+                .map(|verdict| VerdictKey::new(shard, kind, verdict)),
+        );
         self.put_head(kind, shard, term, lsn, start);
         put_varint(&mut self.directory, groups.len() as u64);
         for (tenant, count) in groups {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::interest::Interests;
+use spandrel_model::verdict::{Verdict, VerdictRecord};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::filters::filter_of;
@@ -36,6 +37,19 @@ pub(crate) struct VerdictKey {
     pub(crate) shard: ShardId,
     pub(crate) tenant: TenantId,
     pub(crate) trace_id: TraceId,
+    /// The verdict is a drop, or may replace one.
+    pub(crate) concerns_drop: bool,
+}
+
+impl VerdictKey {
+    pub(crate) fn new(shard: ShardId, kind: RecordKind, verdict: &VerdictRecord) -> Self {
+        Self {
+            shard,
+            tenant: verdict.tenant.clone(),
+            trace_id: verdict.trace_id,
+            concerns_drop: verdict.verdict == Verdict::Drop || kind.may_replace(verdict),
+        }
+    }
 }
 
 /// A finished frame: its bytes, and the facts about its content that a commit needs.

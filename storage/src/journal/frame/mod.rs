@@ -220,11 +220,11 @@ impl Frame {
                 continue;
             };
             let verdicts = self.decode_verdicts(groups, *bytes)?;
-            keys.extend(verdicts.into_iter().map(|verdict| VerdictKey {
-                shard: head.shard,
-                tenant: verdict.tenant,
-                trace_id: verdict.trace_id,
-            }));
+            keys.extend(
+                verdicts
+                    .iter()
+                    .map(|verdict| VerdictKey::new(head.shard, head.kind, verdict)),
+            );
         }
         Ok(keys)
     }

@@ -2,6 +2,7 @@
 //!
 //! The other files hold its rows and indexes, and seal it.
 
+mod drop_marks;
 pub(crate) mod location;
 pub(crate) mod piece;
 pub(crate) mod rows;
@@ -21,6 +22,7 @@ use super::store::{self, Commit, StoreError, open_blob, seal_blob};
 use crate::bloom::Filter;
 use crate::disk::Disk;
 use crate::limits::MAX_FRAME_BYTES;
+use drop_marks::DropMarks;
 use location::OpenLocations;
 use piece::{HEADER_BYTES, PAYLOAD_BYTES, PieceHead, PieceSeal};
 use rows::{
@@ -72,6 +74,7 @@ pub(crate) struct State {
     pub(crate) carried: BTreeMap<ShardId, Lsn>,
     pub(crate) closed: bool,
     pub(crate) index: Index,
+    drop_marks: DropMarks,
 }
 
 #[derive(Debug)]
@@ -94,6 +97,7 @@ impl State {
             ranges: BTreeMap::new(),
             carried: BTreeMap::new(),
             closed: false,
+            drop_marks: DropMarks::default(),
             index: Index::Open {
                 locations: OpenLocations::default(),
                 verdicts: OpenVerdicts::default(),
@@ -265,6 +269,7 @@ impl Slice {
         for (sequence, frame) in (first_sequence..).zip(frames) {
             let number = state.frames;
             state.add_frame(sequence, &frame.row);
+            state.mark_drops(FrameId(sequence), frame.verdict_keys);
             for (index, key) in (0_u32..).zip(frame.verdict_keys) {
                 let hash = self.hash(key.shard, &key.tenant, key.trace_id);
                 let position = Position {
