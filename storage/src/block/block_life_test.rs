@@ -152,8 +152,13 @@ fn keys_and_values_come_from_pages_and_resources() {
     let store = open(&disk, 1);
     store.commit(&write(5, "a", 0..10)).unwrap();
     let keys = |name, scope| {
-        let keys = store.attribute_keys(Bucket(5), &tenant(name), scope);
-        keys.unwrap()
+        let mut keys = std::collections::BTreeSet::new();
+        store
+            .attribute_keys(Bucket(5), &tenant(name), scope, &mut |scope, key| {
+                keys.extend([(key.to_owned(), scope)])
+            })
+            .unwrap();
+        keys
     };
     let expected = [
         ("k", Scope::Resource),
@@ -454,7 +459,7 @@ fn a_flipped_byte_causes_no_panic() {
                 drop(store.visit(&location, &mut |_, _, _| {}));
             }
             drop(store.summary_of(&tenant, shard, trace(number)));
-            drop(store.attribute_keys(Bucket(5), &tenant, Scope::Unscoped));
+            drop(store.attribute_keys(Bucket(5), &tenant, Scope::Unscoped, &mut |_, _| {}));
         }
         drop(store.summaries(Bucket(5), 0, 100));
         drop(store.export(Bucket(5), &|_| true, NodeId(5), PagePlace::default()));

@@ -323,10 +323,11 @@ impl Names<'_> {
         let (blocks, tenant) = (&shared.storage.blocks, &request.tenant);
         match wanted(request) {
             Some((scope, None)) => {
-                let keys = blocks.attribute_keys(bucket, tenant, scope);
-                for (key, scope) in keys.map_err(storage_error)? {
-                    self.tag(&key, scope);
-                }
+                blocks
+                    .attribute_keys(bucket, tenant, scope, &mut |scope, key| {
+                        self.tag(key, scope)
+                    })
+                    .map_err(storage_error)?;
             }
             Some((scope, Some(key))) => {
                 let (prefix, limit) = (&request.prefix, request.limit);

@@ -63,10 +63,15 @@ fn traces_and_pages(store: &BlockStore, text: &str) -> (usize, usize) {
 
 /// The number of keys, and the pages that are opened for them.
 fn keys_and_pages(store: &BlockStore) -> (usize, Vec<u64>) {
-    let keys = store.attribute_keys(BUCKET, &tenant("a"), Scope::Unscoped);
+    let mut keys = std::collections::BTreeSet::new();
+    store
+        .attribute_keys(BUCKET, &tenant("a"), Scope::Unscoped, &mut |scope, key| {
+            keys.extend([(key.to_owned(), scope)])
+        })
+        .unwrap();
     let mut pages = Vec::from_iter(store.pages(BUCKET).unwrap());
     visit_listed_keys(&store.view(BUCKET).unwrap(), 0, &mut pages, &mut |_, _| {}).unwrap();
-    (keys.unwrap().len(), pages)
+    (keys.len(), pages)
 }
 
 #[test]

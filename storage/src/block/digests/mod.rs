@@ -1,7 +1,8 @@
 //! Stores the digests of pages, and answers from them.
 //!
 //! They only save work. A page whose row is missing, damaged or in the wrong place is read itself, as are the pages of
-//! 0.1. The numbers of pages are never reused, so an intact row is never out of date.
+//! 0.1. The numbers of pages are never reused, so an intact row is never out of date. A commit that meets a damaged tree
+//! stops the writes to the block, as with any other table: the file cannot be trusted then.
 
 #[cfg(test)]
 mod digests_test;
@@ -124,7 +125,9 @@ pub(crate) fn visit_listed_keys(
 }
 
 /// Reads as far as a table is intact. A missing table counts as damage too.
-fn until_damage(read: impl FnOnce() -> Result<(), BlockError>) -> Result<(), BlockError> {
+pub(crate) fn until_damage(
+    read: impl FnOnce() -> Result<(), BlockError>,
+) -> Result<(), BlockError> {
     match panic_as_damage(read) {
         Err(error) if error.is_damage() => Ok(()),
         result => result,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 
-use super::{FragmentLocation, fragments_of};
+use super::{FragmentLocation, fragments_in};
 use crate::block::error::{BlockError, panic_as_damage};
 use crate::block::file::{BlockFile, Residency};
-use crate::block::schema::Meta;
+use crate::block::schema::{LOCATOR, Meta};
 use crate::block::store::BlockStore;
 
 impl BlockStore {
@@ -83,8 +83,9 @@ impl BlockStore {
                 let Some(number) = view.tenant(tenant)? else {
                     continue;
                 };
+                let locator = view.table(LOCATOR)?;
                 for (trace, found) in possible {
-                    let located = fragments_of(&view, (number, trace.0, trace.1))?.into_iter();
+                    let located = fragments_in(&locator, (number, trace.0, trace.1))?.into_iter();
                     let place = (file.bucket, tenant);
                     found.extend(located.map(|one| FragmentLocation::new(place, trace, one)));
                 }

@@ -82,7 +82,12 @@ impl BlockStore {
         let mut contexts = block_contexts(&view, tenant)?;
         let mut pages: BTreeMap<u64, Vec<(usize, Range<u32>)>> = BTreeMap::new();
         for (index, location) in block {
-            let place = match current_location(&view, tenant, location) {
+            let place = if pages.contains_key(&location.page) {
+                Ok((*location).clone())
+            } else {
+                current_location(&view, tenant, location)
+            };
+            let place = match place {
                 Err(error) if is_damage(&error) => {
                     tracing::error!(%error, "search skips a damaged fragment");
                     continue;

@@ -159,8 +159,8 @@ impl BlockStore {
         })
     }
 
-    /// The attribute keys of a tenant in a block, with their scopes. Only pages without a digest are read, and corrupt
-    /// ones are skipped.
+    /// Visits the attribute keys of a tenant in a block, with their scopes, in any order and possibly repeated. Only pages
+    /// without a digest are read, and corrupt ones are skipped.
     ///
     /// # Errors
     /// When the block cannot be read.
@@ -169,22 +169,22 @@ impl BlockStore {
         bucket: Bucket,
         tenant: &TenantId,
         wanted: Scope,
-    ) -> Result<BTreeSet<(String, Scope)>, BlockError> {
+        visit: &mut dyn FnMut(Scope, &str),
+    ) -> Result<(), BlockError> {
         panic_as_damage(|| {
             let view = self.view(bucket)?;
-            let mut keys = BTreeSet::new();
             let Some(tenant) = view.tenant(tenant)? else {
-                return Ok(keys);
+                return Ok(());
             };
             let mut add = |scope, key: &str| {
                 if wanted.includes(scope) {
-                    keys.insert((key.to_owned(), scope));
+                    visit(scope, key);
                 }
             };
             let mut unlisted = page_numbers(&view, tenant)?;
             visit_listed_keys(&view, tenant, &mut unlisted, &mut add)?;
             if unlisted.is_empty() {
-                return Ok(keys);
+                return Ok(());
             }
             self.visit_resources(&view, tenant, &mut |scope, key, value| {
                 value.visit_leaves(key, &mut |key, _| add(scope, key));
@@ -199,7 +199,7 @@ impl BlockStore {
                     },
                 )?;
             }
-            Ok(keys)
+            Ok(())
         })
     }
 
@@ -376,12 +376,20 @@ fn check_around(view: &View, key: [u8; 28]) -> Result<(), BlockError> {
 /// The fragments of a trace, in order. `tenant` is the number of the tenant in the block.
 pub(crate) fn fragments_of(
     view: &View,
+    trace: (u16, ShardId, TraceId),
+) -> Result<Vec<(Lsn, Located)>, BlockError> {
+    fragments_in(&view.table(LOCATOR)?, trace)
+}
+
+/// [`fragments_of`] for a caller with many traces: opening the table takes as long as a lookup.
+fn fragments_in(
+    locator: &redb::ReadOnlyTable<&[u8; 28], &[u8]>,
     (tenant, shard, trace): (u16, ShardId, TraceId),
 ) -> Result<Vec<(Lsn, Located)>, BlockError> {
     let first = locator_key(tenant, shard, trace, Lsn(0));
     let last = locator_key(tenant, shard, trace, Lsn(u64::MAX));
     let (mut found, mut order) = (Vec::new(), KeyOrder::of_table("locator"));
-    for row in view.table(LOCATOR)?.range::<&[u8; 28]>(&first..=&last)? {
+    for row in locator.range::<&[u8; 28]>(&first..=&last)? {
         let (key, located) = row?;
         let key = *key.value();
         order.check(key, (first..=last).contains(&key))?;

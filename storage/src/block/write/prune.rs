@@ -7,6 +7,7 @@ use redb::{Database, ReadableTable, ReadableTableMetadata, TableDefinition, Writ
 use spandrel_model::ids::{Bucket, TenantId};
 
 use super::commit;
+use crate::block::digests::until_damage;
 use crate::block::error::{BlockError, corrupt, panic_as_damage};
 use crate::block::file::{BlockFile, View};
 use crate::block::open_files::Purpose;
@@ -101,10 +102,8 @@ fn copy_without(
     copy(view, &transaction, TENANTS, |_| true)?;
     copy(view, &transaction, PAGES, |(tenant, _)| stays(tenant))?;
     for digests in [BOUNDS, KEYS] {
-        // Blocks of 0.1 have none.
-        if view.table(digests).is_ok() {
-            copy(view, &transaction, digests, |(tenant, _)| stays(tenant))?;
-        }
+        // Blocks of 0.1 have none, and damaged ones must not keep spans on the disk.
+        until_damage(|| copy(view, &transaction, digests, |(tenant, _)| stays(tenant)))?;
     }
     copy(view, &transaction, CHUNKS, |(tenant, _, _)| stays(tenant))?;
     copy(view, &transaction, RESOURCES, |key| of_key(key))?;
