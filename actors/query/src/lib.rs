@@ -6,7 +6,8 @@
 //! | `server` | answers the coordinators of other nodes |
 //! | `port` | one node's part of a response, for both |
 //! | `trace`, `search`, `names`, `dropped` | the queries over one node's data |
-//! | `series` | the sums of time series over some cells of one node, and which node gets which cells |
+//! | `cells` | which node counts which hours of which shards, for series and surveys |
+//! | `series` | the sums of time series over some cells of one node |
 //! | `survey` | counts all traces of some cells that a filter finds |
 //! | `planned`, `index_use`, `sources`, `live`, `needles`, `columns`, `verify` | where a search finds candidates, and how it checks them; `search` evaluates whole traces |
 //! | `whole`, `paid` | read whole traces, and pay for memory that grows, for searches and series |
@@ -18,6 +19,7 @@
 
 #![allow(missing_docs)] // a crate of the node alone: most names say what a comment would repeat
 
+mod cells;
 mod cold;
 mod columns;
 mod coordinator;

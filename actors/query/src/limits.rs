@@ -35,8 +35,8 @@ pub const COMMON_PAGE_TRACES: usize = 8;
 pub const INDEX_LED_ROUNDS: u32 = 4;
 /// Most candidates that a round takes from the index: about 2 MB with their locations.
 pub const MAX_STORED_CANDIDATES: usize = 8_192;
-/// Candidates whose pages are read between two checks of the deadline: a tenth of a second if each has its own.
-pub const SIFTED_TOGETHER: usize = 512;
+/// Candidates whose pages are read before those that match are verified: a twentieth of a second if each has its own.
+pub const SIFTED_TOGETHER: usize = 256;
 /// Most parts that the value run of an archive may name for a search in the order of durations to read them all. With
 /// more, it reads the parts with the longest traces first.
 pub const FEW_NAMED_PARTS: usize = 8;
@@ -160,7 +160,7 @@ pub const SERIES_COLD_ROUND_BYTES: u64 = 8 << 20;
 /// Reasons for unread archives that a node lists in the receipt of such a query: people read them.
 pub const MAX_SERIES_COLD_REASONS: usize = 8;
 /// Counts of a node's cells in one query, if hours move meanwhile. A move takes seconds for each block.
-pub const SERIES_ATTEMPTS: u32 = 3;
+pub const COUNT_ATTEMPTS: u32 = 3;
 /// Most blocks that a query for series reads on one node: it keeps their files open, and a node opens 256 otherwise.
 pub const MAX_SERIES_BLOCKS: usize = 256;
 /// Requests to the cold store that one query sends: a few seconds, and a tenth of a cent at the prices of S3.

@@ -28,8 +28,8 @@ impl Paid {
         }
     }
 
-    /// Pays for so many bytes of a query for series. These have a pool of their own, and may fill it.
-    pub(crate) fn for_series(shared: &Shared, bytes: usize) -> Result<Self, PortError> {
+    /// Pays for so many bytes of a scan for series or a survey. Scans have a pool of their own, and may fill it.
+    pub(crate) fn for_scan(shared: &Shared, bytes: usize) -> Result<Self, PortError> {
         let credit = shared.scans.pool.try_take(bytes as u64);
         Ok(Self {
             credit: Some(credit.ok_or_else(no_memory_for_series)?),
@@ -45,7 +45,7 @@ impl Paid {
         missing == 0 || self.credit.as_mut().is_some_and(|one| grow(one, missing))
     }
 
-    /// Takes or returns credit, so that it pays for so many bytes of a query for series.
+    /// Takes or returns credit, so that it pays for so many bytes of a scan.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), PortError> {
         if let Some(credit) = &mut self.credit {
             credit.shrink_to((bytes as u64).saturating_sub(self.prepaid));

@@ -109,7 +109,7 @@ async fn a_shard_that_has_moved_is_counted_by_the_holders_of_its_hours() {
     });
     let (count, missing) = incomplete(&query).await;
     assert_eq!((count, &missing.shards[..]), (1.0, &[ShardId(0)][..]));
-    assert!(missing.reason.contains("node 1 counted its own"));
+    assert!(missing.node == NodeId(1) && missing.reason.contains("counted its own"));
     let later = SeriesRequest {
         steps: Steps::instant(BEGIN.plus(HOUR), BEGIN.plus(2 * HOUR)),
         ..instant(COUNT)

@@ -21,7 +21,7 @@ use super::predicates::Numbers;
 use super::series::{BEGIN, raw, send_raw};
 use super::traceql::{fill, pages, random_request, search_for};
 
-/// The number of traces of [`send_many`]. They fill more than one page.
+/// A number of traces that fill more than one page.
 const MANY: u32 = 6_000;
 
 async fn survey(port: &dyn Query, request: &SurveyRequest) -> Survey {
@@ -182,9 +182,9 @@ fn duration_of(number: u32) -> u64 {
 }
 
 /// Sends traces of one span. A higher number starts later.
-async fn send_many(node: &TestNode) {
-    let first = node.clock.now().minus(10 * UnixNanos::PER_SECOND).0;
-    let spans = (0..MANY).map(|number| {
+async fn send_many(node: &TestNode, traces: u32) {
+    let first = node.clock.now().minus(20 * UnixNanos::PER_SECOND).0;
+    let spans = (0..traces).map(|number| {
         let start = first + u64::from(number) * UnixNanos::PER_MILLI;
         Span {
             trace_id: [number.to_be_bytes(), [1; 4], [2; 4], [3; 4]].concat(),
@@ -212,7 +212,7 @@ async fn send_many(node: &TestNode) {
 async fn many_traces_are_counted_without_their_spans_and_found_in_both_orders() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), &TestClock::new(), KEEP_ALL_POLICY).await;
-    send_many(&node).await;
+    send_many(&node, MANY).await;
     let (port, of) = (node.node.query_local(), |text| {
         SurveyRequest::of(&search_for(text, 1))
     });
@@ -267,4 +267,42 @@ async fn many_traces_are_counted_without_their_spans_and_found_in_both_orders() 
             expected.sort_by_key(|number| Reverse(duration_of(*number)));
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_for_the_slowest_passes_its_bound_of_candidates_and_names_unread_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), &TestClock::new(), KEEP_ALL_POLICY).await;
+    send_many(&node, 3 * MANY).await;
+    pass(12).await;
+    node.flush().await;
+    let port = node.node.query_local();
+    let slowest = |text| SearchRequest {
+        order: SearchOrder::Slowest,
+        ..search_for(text, 20)
+    };
+
+    // Every trace is a candidate, and only the last ones in the order match.
+    let found = pages(&*port, slowest("{span.number >= 0} | avg(duration) < 2us")).await;
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|one| one.duration)),
+        [1_000, 1_000, 1_000, 0, 0, 0]
+    );
+
+    let in_two_pages = slowest("{span.number < 2 || span.number >= 17997}");
+    assert_eq!(pages(&*port, in_two_pages.clone()).await.len(), 5);
+    // The scan's share of a millisecond is over after one page.
+    let hurried = port
+        .search(SearchRequest {
+            timeout_ms: 1,
+            ..in_two_pages
+        })
+        .await
+        .unwrap();
+    assert_eq!((hurried.traces.len(), hurried.receipt.complete), (3, false));
+    assert!(
+        hurried.receipt.missing[0]
+            .reason
+            .starts_with("older pages may have slower traces")
+    );
 }

@@ -170,7 +170,7 @@ impl Coordinator {
             Vec::new()
         };
         Ok(Reading {
-            paid: Paid::for_series(&shared, 0)?,
+            paid: Paid::for_scan(&shared, 0)?,
             tenant: tenant.clone(),
             visible_from: Minute::containing(visible_from),
             deadline: Instant::now() + Duration::from_millis(timeout_ms),

@@ -17,9 +17,9 @@ use spandrel_runtime::Shared;
 use tokio::time::Instant;
 
 use super::{Coordinator, add_missing_part};
+use crate::cells::{CellPlan, Cells, CellsPart, Lack, lacks};
 use crate::missing::missing_parts;
 use crate::plan::{Missing, NodeStatus, QueryScope};
-use crate::series::{CellPlan, Cells, CellsPart, Lack, lacks};
 
 /// A query whose answer is the sum of the answers for its cells.
 #[async_trait]
@@ -84,6 +84,9 @@ impl From<PortError> for Failure {
 pub(super) struct Counted<Sums> {
     pub(super) sums: Sums,
     pub(super) receipt: Receipt,
+    /// The spans that only other nodes than the counting one hold. They are not in the receipt yet, because a search reaches
+    /// them.
+    pub(super) lacking: Vec<MissingPart>,
     /// The editions of the archives that the nodes knew.
     pub(super) editions: BTreeSet<u64>,
     /// The last bucket in which a shard was counted by another node than its open traces.
@@ -157,6 +160,7 @@ impl Coordinator {
                 receipt: part.receipt,
                 editions: [part.edition].into(),
                 last_split: None,
+                lacking: Vec::new(),
             });
         }
         let current = Bucket::containing(self.now(), scope.bucket_nanos);
@@ -175,6 +179,7 @@ impl Coordinator {
                 editions: BTreeSet::new(),
                 receipt: Receipt::empty(scope.from, scope.to),
                 last_split: None,
+                lacking: Vec::new(),
             },
         };
         gathering.run(&all).await
@@ -227,7 +232,7 @@ impl<Q: CellQuery> Gathering<'_, Q> {
                     }
                     Err(Failure::OfQuery(error)) => return Err(error),
                 },
-                Reply::Missing(parts) => add_missing(&mut self.counted.receipt.missing, parts),
+                Reply::Missing(parts) => add_missing(&mut self.counted.lacking, parts),
             }
         }
         Ok(self.counted)
@@ -273,6 +278,7 @@ impl<Q: CellQuery> Gathering<'_, Q> {
             receipt,
             editions,
             last_split,
+            ..
         } = &mut self.counted;
         receipt.add(part.receipt);
         add_missing(&mut receipt.missing, part.damage);

@@ -11,10 +11,11 @@ use tokio::time::{Duration, Instant};
 
 use super::peer::PeerError;
 use super::{Coordinator, add_missing_part, answer_ms};
+use crate::cells::{Cells, CellsPart};
 use crate::found::{Reached, SearchPart, unread_part};
 use crate::limits::SLOWEST_STEP_TRACES;
 use crate::part::NodePart;
-use crate::series::{Cells, CellsPart, edition};
+use crate::series::edition;
 
 /// Such a node, with the part of the data that it is asked for.
 pub(super) struct ReleasedPeer<'a> {

@@ -7,6 +7,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::evaluate::{Accumulator, SeriesError, check_series, finish};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::limits::MAX_EXEMPLARS;
+use spandrel_model::search::add_missing;
 use spandrel_model::series::{CostAnswer, CostBy, CostRequest, SeriesAnswer, SeriesRequest};
 use spandrel_runtime::{Shared, Stage};
 use tokio::time::Instant;
@@ -71,6 +72,8 @@ impl Coordinator {
             ..request
         };
         let mut counted = self.count(&request, deadline).await?;
+        counted.receipt.complete &= counted.lacking.is_empty();
+        add_missing(&mut counted.receipt.missing, counted.lacking.drain(..));
         add_missing_part(&mut counted.receipt, other_secret);
         Ok((request, counted, turn))
     }

@@ -15,12 +15,13 @@ use super::Coordinator;
 use super::gathering::Failure;
 use super::peer::{PeerError, invalid_answer};
 use super::remote_reader::RemoteReader;
+use crate::cells::Cells;
 use crate::message::{
     CellsRequest, OpenedSums, SERIES_LIMIT, decode_series, decode_sums, encode_series_request,
     malformed,
 };
 use crate::paid::Paid;
-use crate::series::{Cells, SeriesPart, Sums};
+use crate::series::{SeriesPart, Sums};
 
 impl From<PeerError> for Failure {
     fn from(error: PeerError) -> Self {
@@ -63,7 +64,7 @@ impl Coordinator {
             accumulators: Vec::new(),
             is_weighted: opened.is_weighted,
             is_journal_sampled: opened.is_journal_sampled,
-            memory: Paid::for_series(shared, 0)?,
+            memory: Paid::for_scan(shared, 0)?,
         };
         let decode = move || {
             let _memory = memory;
@@ -115,7 +116,7 @@ impl Coordinator {
         asked: &CellsRequest,
         opened: &OpenedSums,
     ) -> Result<(Bytes, Paid), Failure> {
-        let memory = Paid::for_series(&self.local().shared, opened.bytes)?;
+        let memory = Paid::for_scan(&self.local().shared, opened.bytes)?;
         let mut reader = RemoteReader {
             coordinator: self.clone(),
             node,

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, NodeId, TenantId, UnixNanos};
-use spandrel_model::search::TraceState;
+use spandrel_model::search::{TraceState, add_missing};
 use spandrel_model::survey::{DroppedTraces, Survey, SurveyAnswer, SurveyRequest, SurveyedTrace};
 use spandrel_runtime::Shared;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -21,11 +21,12 @@ use super::gathering::{CellQuery, Failure, Task};
 use super::peer::{PeerError, invalid_answer};
 use super::released::ReleasedPeer;
 use super::{Coordinator, add_missing_part, answer_ms};
+use crate::cells::CellsPart;
 use crate::cold;
-use crate::limits::{MAX_LISTED_TRACES, SERIES_ATTEMPTS};
+use crate::limits::{COUNT_ATTEMPTS, MAX_LISTED_TRACES};
 use crate::message::{decode_survey, encode_survey_request, malformed};
 use crate::plan::first_bucket;
-use crate::series::{CellsPart, edition, is_lack};
+use crate::series::edition;
 
 const MOVED_MEANWHILE: &str = "hours moved to the cold tier during the query, so some of their traces may be missing or count twice: repeat the query";
 
@@ -73,7 +74,7 @@ impl Coordinator {
                 let own = edition(&reader.settings);
                 let has_moved = counted.editions.iter().any(|known| *known != own);
                 if has_moved
-                    && attempts < SERIES_ATTEMPTS
+                    && attempts < COUNT_ATTEMPTS
                     && Instant::now() + began.elapsed() < deadline
                 {
                     continue;
@@ -86,11 +87,12 @@ impl Coordinator {
                     has_moved.then(|| MOVED_MEANWHILE.to_owned()),
                 );
             }
-            if (is_split || receipt.missing.iter().any(is_lack))
+            if (is_split || !counted.lacking.is_empty())
                 && let Some(listed) = self.count_listed(request, &survey, deadline).await
             {
                 survey = listed;
-                receipt.missing.retain(|part| !is_lack(part));
+            } else {
+                add_missing(&mut receipt.missing, counted.lacking);
             }
             return Ok(SurveyAnswer { survey, receipt });
         }

@@ -16,7 +16,7 @@ use super::{
     Malformed, decode_damage, decode_receipt, decode_shards, decode_trace_id, encode_damage,
     encode_receipt, encode_shards, malformed,
 };
-use crate::series::Cells;
+use crate::cells::Cells;
 
 /// Bytes that `SeriesSums` adds for each aggregation: a tag and a length.
 const FRAMING_BYTES: usize = 11;

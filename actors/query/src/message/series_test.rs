@@ -10,7 +10,7 @@ use spandrel_runtime::wire::{QueryAnswer, QueryRequest, SeriesQuestion};
 
 use super::message_oracle::{check_any, series_request};
 use super::*;
-use crate::series::Cells;
+use crate::cells::Cells;
 
 const QUESTION: &[u8] = include_bytes!("../../../fuzz/seeds/query_message/series");
 const ANSWER: &[u8] = include_bytes!("../../../fuzz/seeds/query_message/sums");

@@ -16,7 +16,7 @@ use super::{
     Malformed, decode_damage, decode_receipt, decode_trace_id, encode_damage, encode_receipt,
     encode_shards, malformed,
 };
-use crate::series::{Cells, CellsPart};
+use crate::cells::{Cells, CellsPart};
 
 /// No count of traces or spans is greater, so sums of them stay finite.
 const MAX_WEIGHT: f64 = 1e30;

@@ -27,7 +27,7 @@ impl QueryPort {
                 .found
                 .last()
                 .map(|last| request.order.place_of(last)),
-            // A result is shorter than its candidate if the journal has lost some of its spans.
+            // A result that has grown comes before candidates that were passed.
             SearchOrder::Slowest => progress.cursor,
         };
         let next = last.filter(|_| !progress.exhausted && progress.is_full());

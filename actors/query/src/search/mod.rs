@@ -16,15 +16,14 @@ use spandrel_model::error::PortError;
 use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::{Bucket, Lsn, Term, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_DECISION_MS;
-use spandrel_model::search::{Cursor, FoundTrace, SearchFilter, SearchRequest};
+use spandrel_model::search::{Cursor, FoundTrace, SearchFilter, SearchOrder, SearchRequest};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::{AssemblerMessage, Shared, Stage};
 
 use tokio::time::Instant;
 
 use self::details::DetailBudget;
-use self::stored::StoredRound;
-use super::columns::{ColumnScan, sift};
+use super::columns::{ColumnScan, StoredRound, sift};
 use super::dropped::{DroppedRound, DroppedScan, DroppedView, recently_joined};
 use super::found::SearchPart;
 use super::index_use::IndexUse;
@@ -37,7 +36,7 @@ use super::removals::Attempts;
 use super::sources::{Batch, Candidate, Origin};
 use super::verify::{Inspected, Verification};
 use super::{QueryPort, storage_error};
-use crate::limits::{MAX_SHARD_CANDIDATES, SEARCH_GROUP};
+use crate::limits::{MAX_SHARD_CANDIDATES, SEARCH_GROUP, SIFTED_TOGETHER};
 
 /// Candidates beyond the page's limit that a round takes from each source.
 const ROUND_SPARE: usize = 30;
@@ -164,7 +163,6 @@ impl QueryPort {
             found: Vec::new(),
             details: DetailBudget::new(&self.shared, detail_bytes),
             is_cut: false,
-
             overlapping_since: request.filter.overlaps.then(|| {
                 first_bucket(
                     self.first_arrival(&request.filter),
@@ -302,17 +300,8 @@ impl Progress {
         self.place(shared, live.unplaced, &mut batches);
         // A source with more candidates may have some that come before the last ones of other sources.
         let safe: Option<Cursor> = batches.iter().filter_map(|batch| batch.bound).min();
-        let mut merged = self.merge(batches, safe);
-        if stored == StoredRound::Unsifted {
-            sift(
-                shared,
-                &self.request,
-                &mut merged,
-                self.scan_deadline,
-                &mut self.inspected,
-            );
-        }
-        let stopped = self.inspect(shared, merged)?;
+        let merged = self.merge(batches, safe);
+        let stopped = self.inspect(shared, merged, stored)?;
         self.shard_candidates = self
             .shard_candidates
             .saturating_mul(ROUND_GROWTH)
@@ -365,6 +354,7 @@ impl Progress {
         &mut self,
         shared: &Shared,
         merged: Vec<Candidate>,
+        stored: StoredRound,
     ) -> Result<Option<Stop>, PortError> {
         let request = Arc::clone(&self.request);
         let predicate = request.plan.span().cloned().unwrap_or_default();
@@ -372,9 +362,16 @@ impl Progress {
         let (tenant, deadline) = (&request.tenant, self.scan_deadline);
         let mut live = LiveScan::new(shared, tenant, condition, deadline, &merged);
         let mut merged = merged.into_iter();
-        let mut stopped = None;
-        while stopped.is_none() && !self.is_full() && merged.len() > 0 {
-            let group = self.group(&mut live, &mut merged);
+        let (mut sifted, mut stopped) = (Vec::new().into_iter(), None);
+        while stopped.is_none() && !self.is_full() && merged.len() + sifted.len() > 0 {
+            if sifted.len() == 0 {
+                let mut next = Vec::from_iter(merged.by_ref().take(SIFTED_TOGETHER));
+                if stored == StoredRound::Unsifted && Instant::now() < deadline {
+                    sift(shared, &request, &mut next, &mut self.inspected);
+                }
+                sifted = next.into_iter();
+            }
+            let group = self.group(&mut live, &mut sifted);
             stopped = self.verify_group(shared, group)?;
         }
         Ok(stopped)
@@ -436,7 +433,11 @@ impl Progress {
             // An outdated summary may lead to a trace that has grown since, and so was on an earlier page.
             let is_due =
                 |found: &FoundTrace| request.order.place_of(found).is_after(request.cursor);
-            let found = checked.take(&mut self.inspected).filter(is_due);
+            let mut found = checked.take(&mut self.inspected).filter(is_due);
+            if let (Some(found), SearchOrder::Slowest) = (&mut found, request.order) {
+                // A trace keeps its place if the journal has lost some of its spans. Otherwise no page would have it.
+                found.duration = found.duration.max(at.rank);
+            }
             if found
                 .as_ref()
                 .is_some_and(|found| !self.details.admits(found))

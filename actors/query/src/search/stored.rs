@@ -10,22 +10,11 @@ use spandrel_runtime::Shared;
 use spandrel_storage::block::BlockInfo;
 
 use super::{Progress, ROUND_GROWTH, ROUND_SPARE};
-use crate::columns::{ColumnScan, stored_candidates};
+use crate::columns::{ColumnScan, StoredRound, stored_candidates};
 use crate::limits::{MAX_STORED_CANDIDATES, STEP_TRACES};
 use crate::port::stored_summaries;
 use crate::sources::{self, Batch, Candidate, Scanned, Wanted};
 use crate::storage_error;
-
-/// The state of the stored candidates of a round.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StoredRound {
-    /// They can be verified.
-    Ready,
-    /// The index has named them without knowing the condition on spans, so most of them do not meet it.
-    Unsifted,
-    /// The time ended before the columns were scanned.
-    OutOfTime,
-}
 
 impl Progress {
     /// Adds the candidates from the stores.
@@ -52,20 +41,15 @@ impl Progress {
             scanned.retain(|block| !self.index_use.serves(shared, block));
             ColumnScan::new(&request, self.shards.clone(), &scanned)
         });
-        let deadline = self.scan_deadline;
-        let scanned = columns.next(
+        let next = (cursor, request.limit + ROUND_SPARE);
+        let round = columns.advance(
             shared,
             &request,
-            cursor,
-            request.limit + ROUND_SPARE,
-            deadline,
+            next,
+            self.scan_deadline,
             &mut self.inspected,
         )?;
-        let (found, round) = match scanned {
-            Some((found, true)) => (Some(found), StoredRound::Ready),
-            Some((found, false)) => (Some(found), StoredRound::OutOfTime),
-            None => (None, StoredRound::Unsifted),
-        };
+        let found = (round != StoredRound::Unsifted).then(|| columns.batch(next));
         // This round cannot reach traces that start before the range while the scan has more within it.
         let bound = found.as_ref().and_then(|found| found.bound);
         let reaches_start =

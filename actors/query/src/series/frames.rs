@@ -78,7 +78,7 @@ impl LiveFrames {
             ruled_out: None,
             probed: BTreeMap::new(),
             is_sample: scan.selections.of_traces.is_empty(),
-            memory: Paid::for_series(&scan.shared, 0)?,
+            memory: Paid::for_scan(&scan.shared, 0)?,
         })
     }
 

@@ -76,10 +76,10 @@ impl JournalScan {
                 traces: HashSet::default(),
                 listed: HashSet::default(),
                 spans: HashSet::default(),
-                memory: Paid::for_series(&scan.shared, 0)?,
+                memory: Paid::for_scan(&scan.shared, 0)?,
             },
             partial: PartialResult::new(scan)?,
-            memory: Paid::for_series(&scan.shared, 0)?,
+            memory: Paid::for_scan(&scan.shared, 0)?,
         })
     }
 
@@ -180,7 +180,7 @@ impl JournalScan {
             .filter_map(|(shard, lsn)| frame.find(*shard, *lsn));
         let records = records.filter(|record| frame.tenant(*record) == Some(&scan.request.tenant));
         let records: Vec<usize> = records.collect();
-        let _memory = Paid::for_series(&scan.shared, frame_memory(&frame, &records))?;
+        let _memory = Paid::for_scan(&scan.shared, frame_memory(&frame, &records))?;
         let (mut rows, mut owners) = (MessageRows::default(), Vec::new());
         for span in records.iter().flat_map(|record| frame.spans(*record)) {
             if let Some(probability) = self.sort(scan, &span)? {

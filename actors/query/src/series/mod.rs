@@ -15,16 +15,12 @@
 //! has changed these meanwhile, the count is repeated.
 
 mod archives;
-mod cells;
 mod frames;
 mod gaps;
 mod journal;
 mod page;
 mod pages;
 mod partial;
-mod plan;
-#[cfg(test)]
-mod plan_test;
 mod reply;
 mod scan;
 mod selection;
@@ -48,13 +44,12 @@ use self::pages::{HeldBlocks, PageList, PageScan};
 use self::partial::PartialResult;
 use self::scan::{Scan, Starts};
 use crate::QueryPort;
-use crate::limits::{LISTED_SHARDS, SERIES_ATTEMPTS};
+use crate::cells::{Cells, CellsPart};
+use crate::limits::{COUNT_ATTEMPTS, LISTED_SHARDS};
 use crate::plan::first_bucket;
 
 pub(crate) use archives::{ColdShare, edition};
-pub(crate) use cells::{Cells, CellsPart};
 pub(crate) use partial::Sums;
-pub(crate) use plan::{CellPlan, Lack, is_lack, lacks};
 pub(crate) use selection::needs_traces;
 
 /// One node's sums of series.
@@ -108,7 +103,7 @@ impl QueryPort {
             let moved = self.moved_meanwhile(&mut attempt).await;
             let has_time = Instant::now() + began.elapsed() < deadline;
             (earlier, attempts) = (attempt.reads(), attempts + 1);
-            if moved.is_empty() || attempts > SERIES_ATTEMPTS || !has_time {
+            if moved.is_empty() || attempts > COUNT_ATTEMPTS || !has_time {
                 let Attempt {
                     scan, mut partial, ..
                 } = attempt;

@@ -45,7 +45,7 @@ impl PageCounter {
         Ok(Self {
             partial: PartialResult::new(scan)?,
             contexts: None,
-            memory: Paid::for_series(&scan.shared, 0)?,
+            memory: Paid::for_scan(&scan.shared, 0)?,
         })
     }
 
@@ -83,7 +83,7 @@ impl PageCounter {
             return Ok(());
         }
         let bytes = reader.raw_bytes() + reader.span_count() as usize * SERIES_ROW_BYTES;
-        let _memory = Paid::for_series(&open.scan.shared, bytes)?;
+        let _memory = Paid::for_scan(&open.scan.shared, bytes)?;
         let own = open.fragments.iter().map(|(one, _)| u64::from(one.rows));
         self.partial.inspected_spans += own.sum::<u64>();
         let contexts = match self.contexts.take() {

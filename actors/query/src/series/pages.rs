@@ -65,7 +65,7 @@ impl PageList {
         let mut snapshot = BlockSnapshot::new(Arc::clone(store), tenant.clone());
         let lookup = Arc::new(Lookup::of(&scan.selections.any, &ValueHasher::new(tenant)));
         let (mut pages, mut gaps) = (Vec::new(), Gaps::default());
-        let mut memory = Paid::for_series(&scan.shared, 0)?;
+        let mut memory = Paid::for_scan(&scan.shared, 0)?;
         let (older, newest) = blocks.split_at(blocks.len().saturating_sub(MAX_SERIES_BLOCKS));
         for block in older {
             gaps.beyond_block_limit(block.min_start..=block.max_start);
@@ -173,7 +173,7 @@ impl PageScan {
         live: CountedTraces,
     ) -> Result<Self, PortError> {
         Ok(Self {
-            several: Mutex::new((HashSet::default(), Paid::for_series(&scan.shared, 0)?)),
+            several: Mutex::new((HashSet::default(), Paid::for_scan(&scan.shared, 0)?)),
             scan,
             snapshot: list.snapshot,
             live,

@@ -37,7 +37,7 @@ impl Sums {
             accumulators: aggregations.map(empty).collect(),
             is_weighted: false,
             is_journal_sampled: false,
-            memory: Paid::for_series(shared, 0)?,
+            memory: Paid::for_scan(shared, 0)?,
         };
         sums.pay().map(|()| sums)
     }

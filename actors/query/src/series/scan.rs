@@ -9,9 +9,9 @@ use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::{ScanPermit, Shared, Stage};
 use tokio::time::{Instant, timeout_at};
 
-use super::Cells;
 use super::archives::ArchiveList;
 use super::selection::Selections;
+use crate::cells::Cells;
 use crate::limits::SERIES_TRACE_REACH_NANOS;
 
 /// The starts of some spans.

@@ -44,7 +44,7 @@ impl WeighedTrace {
     fn count(&self, scan: &Scan, partial: &mut PartialResult) -> Result<(), Fault> {
         let queries = scan.selections.of_traces.iter();
         let set_bytes = queries.map(|(_, one)| one.query.bytes_per_span()).max();
-        let _sets = Paid::for_series(
+        let _sets = Paid::for_scan(
             &scan.shared,
             self.whole.spans.len() * set_bytes.unwrap_or(0),
         )?;
@@ -103,7 +103,7 @@ pub(super) fn count_group(
     partial: &mut PartialResult,
     read: impl FnOnce(&mut Group<'_>) -> Result<(), Fault>,
 ) -> Result<(), Fault> {
-    let mut paid = Paid::for_series(&scan.shared, 0)?;
+    let mut paid = Paid::for_scan(&scan.shared, 0)?;
     let begun = traces.iter_mut().map(|one| std::mem::take(&mut one.whole));
     let bytes = (EVALUATION_BYTES_PER_SPAN, usize::MAX);
     let mut group = Group::new(begun.collect(), bytes, &mut paid);

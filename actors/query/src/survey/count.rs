@@ -16,12 +16,12 @@ use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 
 use super::matches::Matches;
 use super::unverified::Unverified;
+use crate::cells::{Cells, CellsPart};
 use crate::cold::reads::{ArchiveReader, ColdFailure};
 use crate::limits::{RESULT_CREDIT_BYTES, SURVEY_CREDIT_BYTES};
 use crate::paid::Paid;
 use crate::plan::first_bucket;
 use crate::planned::PlannedSearch;
-use crate::series::{Cells, CellsPart};
 use crate::sources::Candidate;
 use crate::verify::Inspected;
 
@@ -75,7 +75,7 @@ impl Count {
         let (from, to) = (request.filter.from, request.filter.to);
         let first = first_bucket(from, shared.storage.bucket_nanos);
         Ok(Self {
-            memory: Paid::for_series(shared, SURVEY_CREDIT_BYTES).map_err(|_| no_memory())?,
+            memory: Paid::for_scan(shared, SURVEY_CREDIT_BYTES).map_err(|_| no_memory())?,
             shared: Arc::clone(shared),
             request: Arc::clone(request),
             dropped: asked.dropped,

@@ -11,7 +11,7 @@ use spandrel_storage::values::{Lookup, ValueHasher};
 
 use super::count::{Count, TraceSet};
 use super::{Halt, Steps};
-use crate::columns::ColumnScan;
+use crate::columns::PageWalk;
 use crate::frame_spans::TraceMatches;
 use crate::limits::{
     MAX_SURVEY_FRAME_BYTES, MAX_SURVEY_MATCHES, MAX_SURVEY_SCANNED_SPANS, PROBED_FRAMES,
@@ -103,7 +103,7 @@ impl Steps<'_> {
         if self.scanned_condition().is_none() {
             return Ok(());
         }
-        let open = |count: &mut Count| Ok(ColumnScan::new(&count.request, None, &count.blocks()?));
+        let open = |count: &mut Count| Ok(PageWalk::new(&count.request, &count.blocks()?));
         self.repeat(self.step(open).await?, scan_pages).await
     }
 }
@@ -141,19 +141,18 @@ impl FrameScan {
 }
 
 /// Reads some pages, the newest first. Returns false after the last one, and at the bounds.
-fn scan_pages(scan: &mut ColumnScan, count: &mut Count) -> Result<bool, PortError> {
+fn scan_pages(scan: &mut PageWalk, count: &mut Count) -> Result<bool, PortError> {
     let end = count.inspected.spans + STEP_PAGE_SPANS;
     for _ in 0..STEP_PAGES {
-        if scan.bound().is_none() || count.inspected.spans >= end {
+        if scan.latest_start().is_none() || count.inspected.spans >= end {
             break;
         }
-        for found in scan.page(&count.shared, &count.request, &mut count.inspected)? {
+        for found in scan.next(&count.shared, &count.request, &mut count.inspected)? {
             count.matches.traces.insert(found.trace_id);
         }
     }
-    let unread = scan.bound();
-    count.matches.covers_blocks_from =
-        Some(unread.map_or(UnixNanos(0), |latest| UnixNanos(latest.rank).plus(1)));
+    let unread = scan.latest_start();
+    count.matches.covers_blocks_from = Some(unread.map_or(UnixNanos(0), |latest| latest.plus(1)));
     Ok(unread.is_some()
         && count.inspected.spans < MAX_SURVEY_SCANNED_SPANS
         && count.matches.traces.len() < MAX_SURVEY_MATCHES)

@@ -32,12 +32,13 @@ use tokio::time::{Instant, timeout_at};
 
 use self::count::Count;
 use crate::QueryPort;
+use crate::cells::{Cells, CellsPart};
 use crate::cold::ColdAccess;
 use crate::dropped::RECENTLY_JOINED;
 use crate::found::unread_part;
 use crate::part::NodePart;
 use crate::planned::PlannedSearch;
-use crate::series::{Cells, CellsPart, edition};
+use crate::series::edition;
 
 /// Percent of a survey's time after which it scans no more spans.
 const SCAN_TIME_PERCENT: u64 = 30;

@@ -10,7 +10,7 @@ export function missing(receipt) {
   if (receipt.complete) return null;
   const today = dayOf(Date.now());
   // A reason is given once, however many nodes and hours it applies to.
-  const reasons = receipt.missing.map((part) => part.reason.replace(/node \d+ counted/, ""));
+  const reasons = receipt.missing.map((part) => part.reason);
   const distinct = receipt.missing.filter((_, at) => reasons.indexOf(reasons[at] ?? "") === at);
   const parts = distinct.slice(0, 3).map((part) => {
     const [from, to] = [part.from, part.to].map((at) => {

@@ -56,7 +56,7 @@ impl OpenPart<'_> {
         }
         let fragments = self.own_fragments(&marks.unwrap_or_default(), summaries);
         let bytes = reader.raw_bytes() + reader.span_count() as usize * SERIES_ROW_BYTES;
-        let _memory = Paid::for_series(&self.scan().shared, bytes)?;
+        let _memory = Paid::for_scan(&self.scan().shared, bytes)?;
         let spans = fragments.iter().map(|(one, _)| u64::from(one.rows));
         partial.inspected_spans += spans.sum::<u64>();
         partial.inspected_bytes += self.page.bytes.len() as u64;

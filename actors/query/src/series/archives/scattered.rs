@@ -88,7 +88,7 @@ impl Backlog {
         Ok(Self {
             traces: Vec::new(),
             bytes: 0,
-            memory: Paid::for_series(&scan.shared, 0)?,
+            memory: Paid::for_scan(&scan.shared, 0)?,
         })
     }
 
@@ -141,7 +141,7 @@ impl Backlog {
             .parts
             .get(place.part)
             .map_or(0, |it| it.raw_bytes);
-        let _memory = Paid::for_series(
+        let _memory = Paid::for_scan(
             &scan.shared,
             usize::try_from(raw_bytes).unwrap_or(usize::MAX),
         )?;

@@ -1,5 +1,9 @@
 //! Sets of cells. A cell is the data of one shard in one bucket: in the block, and in entries on their way there.
 
+mod plan;
+#[cfg(test)]
+mod plan_test;
+
 use std::collections::BTreeMap;
 
 use spandrel_model::ids::{Bucket, ShardId};
@@ -7,6 +11,8 @@ use spandrel_model::search::{MissingPart, Receipt};
 use spandrel_model::shard_set::ShardSet;
 
 use crate::part::NodePart;
+
+pub(crate) use plan::{CellPlan, Lack, lacks};
 
 /// The cells that a node counts.
 ///

@@ -79,7 +79,7 @@ fn the_terms_that_the_best_holder_lacks_are_named() {
         (&[ShardId(0)][..], hour)
     );
     assert!(
-        part.reason.contains("node 2 counted its own"),
+        part.node == NodeId(2) && part.reason.contains("counted its own"),
         "{}",
         part.reason
     );

@@ -14,6 +14,10 @@ use super::Cells;
 use crate::missing::missing_parts;
 use crate::plan::{Missing, NodeStatus, QueryScope, Rank};
 
+/// The reason of the missing parts of a [`Lack`], which name the node.
+const LACK_REASON: &str = "these shards moved between nodes during these hours, and no node that answered has all their \
+     spans: this node counted its own, and those that only other nodes have are left out, because their sums would overlap";
+
 /// Invariant: each wanted cell is in one of `asks` or in `missing`, and in no other.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct CellPlan {
@@ -183,7 +187,7 @@ pub(crate) fn lacks(
     }
     let lacks = groups.into_iter().map(|((witness, _), cells)| {
         let missing = [(node, Missing::from(&cells))].into();
-        let parts = missing_parts(&missing, scope, &[(node, reason(node))].into());
+        let parts = missing_parts(&missing, scope, &[(node, LACK_REASON.to_owned())].into());
         Lack {
             cells,
             witness,
@@ -191,19 +195,6 @@ pub(crate) fn lacks(
         }
     });
     lacks.collect()
-}
-
-/// Whether a missing part is one of a [`Lack`].
-pub(crate) fn is_lack(part: &MissingPart) -> bool {
-    part.reason.contains(&reason(part.node))
-}
-
-fn reason(node: NodeId) -> String {
-    format!(
-        "these shards moved between nodes during these hours, and no node that answered has all their spans: node {} \
-         counted its own, and those that only other nodes have are left out, because their sums would overlap",
-        node.0
-    )
 }
 
 impl From<&Cells> for Missing {

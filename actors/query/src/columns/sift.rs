@@ -1,0 +1,48 @@
+//! Rules out most of the candidates that the index has named for a common value, at a fraction of the cost of verifying them.
+
+use std::collections::BTreeSet;
+
+use spandrel_runtime::Shared;
+
+use crate::planned::PlannedSearch;
+use crate::port::fragments_of_all;
+use crate::sources::{Candidate, Origin};
+use crate::verify::Inspected;
+
+/// Removes the stored candidates that have no span which meets the condition. It opens each of their pages once, and reads
+/// no summary. Candidates that cannot be read stay, so that their verification reports the damage.
+pub(crate) fn sift(
+    shared: &Shared,
+    request: &PlannedSearch,
+    candidates: &mut Vec<Candidate>,
+    inspected: &mut Inspected,
+) {
+    let Some(condition) = request.plan.span() else {
+        return;
+    };
+    let in_block = |one: &Candidate| match &one.origin {
+        _ if one.exact => None,
+        Origin::Stored { shard, .. } => Some((*shard, one.key.trace_id)),
+        Origin::Recent(summary) => Some((summary.shard, summary.trace_id)),
+        Origin::Live(_) | Origin::Unverified(_) => None,
+    };
+    let traces = Vec::from_iter(candidates.iter().filter_map(in_block));
+    let fragments = fragments_of_all(shared, &request.tenant, &traces)
+        .unwrap_or_default()
+        .concat();
+    let Ok(matched) = shared
+        .storage
+        .blocks
+        .matching_spans(&fragments, condition, 1)
+    else {
+        return;
+    };
+    let mut ruled_out = BTreeSet::from_iter(fragments.iter().map(|one| one.trace_id));
+    for (fragment, spans) in fragments.iter().zip(matched) {
+        inspected.spans += u64::from(fragment.rows);
+        if spans.is_none_or(|spans| !spans.is_empty()) {
+            ruled_out.remove(&fragment.trace_id);
+        }
+    }
+    candidates.retain(|one| in_block(one).is_none_or(|(_, id)| !ruled_out.contains(&id)));
+}
