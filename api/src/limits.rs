@@ -83,6 +83,10 @@ pub const DEFAULT_NAMES_LIMIT: usize = 1_000;
 pub const MAX_NAMES_LIMIT: usize = 10_000;
 /// Time limit for finding hints after a search that has not filled its page, in milliseconds.
 pub const HINT_TIMEOUT_MS: u64 = 1_000;
+/// Inspected spans from which on a search is too dear to be repeated in full for a hint: some 30 ms of a scan.
+pub const LARGE_SEARCH_SPANS: u64 = 500_000;
+/// Percent of the time for hints that such repetitions get. That finds a common value among the newest traces.
+pub const LARGE_SEARCH_HINT_PERCENT: u32 = 10;
 /// Most services among whose operations a hint looks for a misspelled one. Each takes a question to every node.
 pub const MAX_HINTED_SERVICES: usize = 32;
 /// Most further traces that the hint about different spans counts: each is read whole.

@@ -81,8 +81,15 @@ impl ResultPage {
             Some(_) if has_archives => return,
             Some(_) => Found::Selected,
         };
-        self.hints
-            .extend(hints::for_search(query, request, found, budget).await);
+        self.hints.extend(
+            hints::for_search(
+                query,
+                request,
+                (found, self.receipt.inspected_spans),
+                budget,
+            )
+            .await,
+        );
     }
 }
 

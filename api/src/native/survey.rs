@@ -66,11 +66,7 @@ pub(super) async fn outcomes(
     Question(tenant, mut parameters): Question,
 ) -> Result<Response, ApiError> {
     let input = SearchInput {
-        range: RangeInput {
-            last: None,
-            from: parameters.instant("from")?,
-            to: parameters.instant("to")?,
-        },
+        range: RangeInput::from_parameters(&mut parameters)?,
         timeout_ms: parameters.number("timeoutMs")?,
         ..SearchInput::default()
     };

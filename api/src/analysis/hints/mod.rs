@@ -21,7 +21,7 @@ use super::budget::Budget;
 use super::probe::Probe;
 use crate::dto::Suggestion;
 use crate::input::time::format_second;
-use crate::limits::HINT_TIMEOUT_MS;
+use crate::limits::{HINT_TIMEOUT_MS, LARGE_SEARCH_HINT_PERCENT, LARGE_SEARCH_SPANS};
 
 /// A human-readable sentence without a full stop, and the query that it proposes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub(super) enum Found {
 pub(super) async fn for_search(
     query: &dyn Query,
     request: &SearchRequest,
-    found: Found,
+    (found, inspected_spans): (Found, u64),
     budget: Budget,
 ) -> Vec<Hint> {
     let search = &request.filter.query;
@@ -108,6 +108,13 @@ pub(super) async fn for_search(
     {
         return vec![hint];
     }
+    // The other hints search for similar conditions. Without a match, each would read as much again.
+    let is_large = inspected_spans >= LARGE_SEARCH_SPANS;
+    let probe = if is_large {
+        probe.share(LARGE_SEARCH_HINT_PERCENT)
+    } else {
+        probe
+    };
     let mut hints = types::for_query(probe.half(), &statement).await;
     if is_complete {
         hints.extend(apart::hint(probe, search, count, request.limit).await);
