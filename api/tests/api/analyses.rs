@@ -207,7 +207,7 @@ async fn two_traces_are_compared() {
     let compared: TraceComparison = serde_json::from_slice(&answer.body).unwrap();
     assert_eq!(
         compared.summary.as_deref(),
-        Some("B is 840 ms slower, 840 ms of it in pay charge")
+        Some("B is 840 ms slower, 840 ms of it in pay charge itself")
     );
     assert_eq!(
         (&*compared.a.trace_id, &*compared.b.trace_id),

@@ -146,7 +146,7 @@ test("the doctor names a fault with its fix, and tells health from ignorance", (
       return { receipt: { ...receipt, complete: false, missing } };
     });
     await page.getByRole("button", { name: "Refresh" }).click();
-    await verdict("No findings, but traces are missing");
+    await verdict("No findings, but not all traces could be examined");
     await page.getByText(/Incomplete\. node 2/).waitFor();
 
     await page.goto("/doctor?settled=true&service=importer");

@@ -79,6 +79,9 @@ impl Sheet<'_> {
         if let Some(errors @ 1..) = trace.error_count {
             facts += &format!("  {}", counted(errors, "error", "errors"));
         }
+        if trace.root_is_guessed {
+            facts += "  guessed root";
+        }
         if trace.distance == 0 {
             facts += "  (requested)";
         }

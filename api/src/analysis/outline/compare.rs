@@ -189,7 +189,11 @@ impl Merged {
                 )
             }
             Some((part, operation)) if part > 0 => {
-                format!("{text}, {} of it in {}", duration(part), label(operation))
+                format!(
+                    "{text}, {} of it in {} itself",
+                    duration(part),
+                    label(operation)
+                )
             }
             _ => text,
         })

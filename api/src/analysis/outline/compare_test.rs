@@ -25,7 +25,7 @@ fn summary_names_the_slower_operation() {
 
     assert_eq!(
         compared.summary.as_deref(),
-        Some("B is 840 ms slower, 690 ms of it in pay charge")
+        Some("B is 840 ms slower, 690 ms of it in pay charge itself")
     );
     let rows: Vec<(usize, &str, Totals, Totals)> = compared
         .rows
@@ -64,7 +64,7 @@ fn summary_names_the_slower_operation() {
     let back = compare(&b, &a);
     assert_eq!(
         back.summary.as_deref(),
-        Some("B is 840 ms faster, 690 ms of it in pay charge")
+        Some("B is 840 ms faster, 690 ms of it in pay charge itself")
     );
     assert_eq!(compare(&a, &a).summary, None);
 }

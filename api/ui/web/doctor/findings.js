@@ -34,7 +34,7 @@ import { spanAddress } from "../lib/span.js";
 export function verdict({ examinedTraces, isSample, findings, receipt }) {
   if (examinedTraces === 0) return "Nothing was examined";
   if (findings.length === 0) {
-    if (!receipt.complete) return "No findings, but traces are missing";
+    if (!receipt.complete) return "No findings, but not all traces could be examined";
     return isSample ? "Nothing is wrong in this sample" : "Nothing is wrong";
   }
   const errors = findings.filter(({ severity }) => severity === "error").length;

@@ -92,8 +92,17 @@ function why(trace, isLive) {
     element("b", {}, foreign(oneLine(place.service))),
     " ",
     foreign(oneLine(place.operation)),
-    ...(text ? [": ", element("span", { class: "message", title: text }, foreign(text))] : []),
+    ...(text ? [": ", message(text)] : []),
   ];
+}
+
+/**
+ * The description of a failure. A long package of its exception would leave no room for the message.
+ * @param {string} text
+ */
+function message(text) {
+  const shown = text.replace(/^(?:\w+\.){2,}(?=[A-Z][\w$]*: )/, "");
+  return element("span", { class: "message", title: text }, foreign(shown));
 }
 
 /**

@@ -2,7 +2,7 @@
 // each trace a chance of its own, and the tenant's budget lowers any chance.
 
 import { oneLine } from "../lib/dom.js";
-import { about, timeOfDay, ZONE } from "../lib/format.js";
+import { about, timeOfDay, zoneAt } from "../lib/format.js";
 import { isLinked } from "../lib/linked.js";
 
 /** @typedef {import("../lib/types.js").Decision} Decision */
@@ -22,8 +22,9 @@ const TRIGGERS = {
 export function reason({ state, decision: made }, errorEnd = null) {
   if (!made) return "Still open: more spans may come before it is decided whether to keep it.";
   if (state === "dropped") {
-    const until = made.recoverableUntil && timeOfDay(made.recoverableUntil).slice(0, 5);
-    const held = until ? ` Its spans are held until about ${until} ${ZONE}.` : "";
+    const end = made.recoverableUntil;
+    const until = end && `${timeOfDay(end).slice(0, 5)} ${zoneAt(end)}`;
+    const held = until ? ` Its spans are held until about ${until}.` : "";
     return `${dropped(made)} ${moment(made, errorEnd)}${held}`;
   }
   if (isLinked(made)) {
@@ -61,7 +62,7 @@ function chance(probability) {
  * @param {number | null} errorEnd
  */
 function moment({ decidedAt, policyVersion, trigger }, errorEnd) {
-  const when = `${timeOfDay(decidedAt).slice(0, 8)} ${ZONE}${TRIGGERS[trigger] ?? ""}`;
+  const when = `${timeOfDay(decidedAt).slice(0, 8)} ${zoneAt(decidedAt)}${TRIGGERS[trigger] ?? ""}`;
   const text = `Version ${policyVersion} of the policies decided at ${when}, on the spans that had come by then.`;
   const isLate = errorEnd !== null && errorEnd > Date.parse(decidedAt) + 1;
   return isLate ? `${text} By its own clock, the first failed span ended later.` : text;

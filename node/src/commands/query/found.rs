@@ -28,13 +28,18 @@ pub(super) fn render_traces(traces: &[FoundTrace]) -> String {
 }
 
 pub(in crate::commands) fn row(trace: &FoundTrace) -> Vec<String> {
+    let mark = if trace.root_is_guessed {
+        " (guessed)"
+    } else {
+        ""
+    };
     [
         format_instant(trace.start_time.0)
             .get(..23)
             .unwrap_or_default()
             .to_owned(),
         duration(trace.duration_ms),
-        format!("{} {}", trace.root_service, trace.root_operation),
+        format!("{} {}{mark}", trace.root_service, trace.root_operation),
         trace.services.len().to_string(),
         trace.span_count.to_string(),
         trace.error_count.to_string(),

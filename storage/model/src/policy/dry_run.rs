@@ -81,9 +81,9 @@ pub fn operation_key(service: &str, operation: &str) -> u64 {
 pub struct DryRunSums {
     /// The traces that both policies have decided.
     pub traces: u64,
-    /// Those that a policy has really kept.
+    /// The traces that a policy has really kept.
     pub current: Volume,
-    /// Those that the file keeps.
+    /// The traces that the file keeps.
     pub tried: Volume,
     /// The decisions of the file's policies, by ordinal. Policies at the end without any are absent.
     pub policies: Vec<PolicySums>,
@@ -125,7 +125,7 @@ pub struct Volume {
 /// The traces that one policy decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PolicySums {
-    /// Those that it keeps.
+    /// The traces that it keeps.
     pub kept: Volume,
     /// The number that it drops.
     pub dropped: u64,

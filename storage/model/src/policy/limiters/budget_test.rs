@@ -21,7 +21,7 @@ struct Traffic {
     pause_ms: u64,
     /// The traffic is this many times the budget.
     times: u64,
-    /// Of 100 traces.
+    /// The number among 100 traces.
     errors: u64,
     /// The shards that the node leads, of 64.
     led: u16,
