@@ -28,6 +28,8 @@ pub const MAX_SHARD_CANDIDATES: usize = 512;
 /// Candidates that a search verifies together: enough that one page of a block serves several, few enough that the
 /// deadline is checked every few milliseconds.
 pub const SEARCH_GROUP: usize = 64;
+/// Traces whose versions a node is asked for at once. Each is a condition of a query.
+pub const COMPARED_TRACES: usize = 64;
 /// Matching traces in one page from which on a value is common: one in sixty of a full page.
 pub const COMMON_PAGE_TRACES: usize = 8;
 /// Rounds in which the index finds the candidates for a common value: they cover 85 times the traces of the first one.

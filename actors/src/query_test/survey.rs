@@ -138,19 +138,9 @@ async fn a_released_node_is_counted_and_ordered_and_a_dead_one_is_named() {
     cluster.stop().await;
 }
 
-/// After a rolling restart with two replicas, no node had the whole hour, and every count was incomplete.
-#[tokio::test(start_paused = true)]
-async fn a_shard_that_has_moved_within_an_hour_is_counted_exactly() {
-    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
+/// Stores what was sent, and records that the first shard has moved from node 2 to node 1 within the hour.
+async fn move_first_shard(cluster: &TestCluster) {
     let shard = ShardId(0);
-    let traces = Vec::from_iter((1..=60).filter(|trace| cluster.primary(*trace) == 1));
-    for (node, own) in [(2, &traces[..3]), (1, &traces[2..5])] {
-        send_raw(
-            &cluster.nodes[&node],
-            own.iter().map(|trace| raw(*trace, 1)),
-        )
-        .await;
-    }
     pass(12).await;
     cluster.flush().await;
     cluster.holds(shard, &[2]);
@@ -167,6 +157,75 @@ async fn a_shard_that_has_moved_within_an_hour_is_counted_exactly() {
             vec![NodeId(1)],
         );
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_spans_on_a_former_holder_do_not_pass_for_the_trace() {
+    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
+    let traces = Vec::from_iter((1..=60).filter(|trace| cluster.primary(*trace) == 1));
+    let (grown, short, apart) = (traces[0], traces[1], traces[2]);
+    let long = |trace, nanos| Span {
+        end_time_unix_nano: BEGIN.0 + nanos,
+        ..raw(trace, 2)
+    };
+    send_raw(
+        &cluster.nodes[&2],
+        [raw(grown, 1), raw(short, 1), raw(apart, 7)],
+    )
+    .await;
+    send_raw(
+        &cluster.nodes[&1],
+        [
+            raw(grown, 1),
+            long(grown, 9_000),
+            raw(apart, 1),
+            long(apart, 5_000),
+        ],
+    )
+    .await;
+    move_first_shard(&cluster).await;
+    for node in [1, 3] {
+        let port = cluster.query(node);
+        for (text, order, expected) in [
+            ("{}", SearchOrder::Slowest, vec![grown, apart, short]),
+            (
+                r#"{name = "span 1"}"#,
+                SearchOrder::Slowest,
+                vec![grown, apart, short],
+            ),
+            (r#"{name = "span 7"}"#, SearchOrder::Slowest, vec![apart]),
+            ("{traceDuration < 2us}", SearchOrder::Newest, vec![short]),
+            ("{} | count() < 2", SearchOrder::Newest, vec![short]),
+        ] {
+            let search = SearchRequest {
+                order,
+                ..search_for(text, 1)
+            };
+            assert_eq!(check_survey(&port, &search).await, expected.len(), "{text}");
+            let found = pages(&port, search).await;
+            assert_eq!(
+                Vec::from_iter(found.iter().map(|one| one.trace_id.0[1])),
+                expected,
+                "{text}"
+            );
+        }
+    }
+    cluster.stop().await;
+}
+
+/// After a rolling restart with two replicas, no node had the whole hour, and every count was incomplete.
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_has_moved_within_an_hour_is_counted_exactly() {
+    let cluster = TestCluster::start(KEEP_ALL_POLICY, ALONE).await;
+    let traces = Vec::from_iter((1..=60).filter(|trace| cluster.primary(*trace) == 1));
+    for (node, own) in [(2, &traces[..3]), (1, &traces[2..5])] {
+        send_raw(
+            &cluster.nodes[&node],
+            own.iter().map(|trace| raw(*trace, 1)),
+        )
+        .await;
+    }
+    move_first_shard(&cluster).await;
     for fault in [None, Some(Fault::Released)] {
         cluster.fault(2, fault);
         assert_eq!(

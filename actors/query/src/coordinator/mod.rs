@@ -14,6 +14,7 @@ mod merge_test;
 mod merged_reader;
 mod names;
 mod origin;
+mod outdated;
 mod peer;
 mod promote;
 mod released;

@@ -83,6 +83,10 @@ impl Coordinator {
                 Some(part) => question.ask_alone(part, deadline).await?,
                 None => scatter(&scope, &mut status, deadline, &question).await,
             };
+            round.missing.extend(
+                self.remove_outdated(&request, &mut round.replies, deadline)
+                    .await,
+            );
             let opened = self.cold.open_from(&request.tenant, first, deadline).await;
             if let Some(reader) = opened {
                 let reader = reader.continuing(archives.take());
