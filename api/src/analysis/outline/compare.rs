@@ -183,7 +183,7 @@ impl Merged {
         Some(match changes.max_by_key(|(nanos, _)| *nanos) {
             Some((part, operation)) if part > whole => {
                 format!(
-                    "{text}; in sum, {} takes {} {change}",
+                    "{text}; in sum, {} itself takes {} {change}",
                     label(operation),
                     duration(part)
                 )

@@ -79,7 +79,7 @@ fn concurrent_calls_may_grow_by_more_than_the_trace() {
         spans(&given)
     };
     let compared = compare(&with(100), &with(200));
-    let expected = "B is 100 ms slower; in sum, b call takes 400 ms longer";
+    let expected = "B is 100 ms slower; in sum, b call itself takes 400 ms longer";
     assert_eq!(compared.summary.as_deref(), Some(expected));
 }
 
