@@ -178,6 +178,24 @@ impl ResolvedPlan<'_> {
         union
     }
 
+    /// Whether a kept trace fails a condition that its first spans alone may meet. A block of this node may have these as a
+    /// trace of their own, copied from a node that wrote them earlier.
+    fn has_outgrown(&self, entry: &Entry) -> bool {
+        let is_too_long = self
+            .plan
+            .max_duration
+            .is_some_and(|most| entry.end.since(entry.earliest()) > most);
+        let searched = SearchedEntry {
+            entry,
+            resolved: self,
+        };
+        let has_other_root = || self.plan.root.is_some() && searched.root_answer() == Answer::No;
+        (is_too_long || has_other_root())
+            && matches!(entry.phase, Phase::Kept(_))
+            && is_whole(entry)
+            && self.plan.admits_start(entry.fixed_start())
+    }
+
     /// Whether an entry matches.
     fn judge(&self, entry: &Entry) -> Answer {
         if !is_whole(entry) {

@@ -9,7 +9,7 @@ use spandrel_model::search::{Cursor, FoundTrace, SearchOrder};
 use spandrel_model::search_plan::SearchPlan;
 
 use super::{Depth, PolicyName, UnverifiedTrace, is_unconfirmed, is_whole, unverified_trace};
-use crate::entry::Entry;
+use crate::entry::{Entry, Phase};
 use crate::state::ShardState;
 
 /// A trace that matches a search, or may match it.
@@ -60,6 +60,8 @@ pub struct MemoryHits {
     pub hits: Vec<MemoryHit>,
     /// In the order of durations: the traces whose place is unknown, because blocks may have further spans of them.
     pub unplaced: Vec<UnverifiedTrace>,
+    /// Traces whose versions in blocks are outdated, and must not become results.
+    pub outgrown: Vec<TraceId>,
     /// There are more hits after the last one.
     pub more: bool,
     /// The verdicts in the journal up to this record are in effect. The actor of the shard sets it.
@@ -110,7 +112,16 @@ impl ShardState {
                 search
                     .order
                     .place(entry.trace_id, start, entry.end.since(entry.earliest()));
-            if !place.is_after(*cursor) || !search.may_be(entry) {
+            let is_passed = !place.is_after(*cursor);
+            // A shorter version would come again.
+            let was_listed = is_passed
+                && search.order == SearchOrder::Slowest
+                && matches!(entry.phase, Phase::Kept(_))
+                && resolved.judge(entry) != Answer::No;
+            if (was_listed && search.may_be(entry)) || resolved.has_outgrown(entry) {
+                found.outgrown.push(entry.trace_id);
+            }
+            if is_passed || !search.may_be(entry) {
                 continue;
             }
             let answer = resolved.judge(entry);
@@ -144,5 +155,43 @@ impl ShardState {
             });
         }
         found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::query::Spansets;
+    use spandrel_model::search::SearchFilter;
+
+    use super::*;
+    use crate::test_shard::{ERRORS_ONLY, TestShard, error_span, search_of, span, trace};
+
+    #[test]
+    fn a_kept_trace_that_is_too_long_or_was_listed_hides_its_copied_part() {
+        let mut shard = TestShard::new(ERRORS_ONLY);
+        shard.send(1, &[error_span(1, 0)]);
+        shard.send(2, &[span(1, 0)]);
+        shard.commit();
+        let passed = Some(Cursor {
+            rank: 1,
+            trace_id: trace(9),
+        });
+        for (most, order, cursor, expected) in [
+            (Some(1), SearchOrder::Newest, None, vec![trace(1)]),
+            (None, SearchOrder::Slowest, passed, vec![trace(1)]),
+            (None, SearchOrder::Slowest, None, vec![]),
+            (None, SearchOrder::Newest, passed, vec![]),
+        ] {
+            let filter = SearchFilter::of(Spansets::default().within_duration(None, most));
+            let search = ShardSearch {
+                order,
+                cursor,
+                ..search_of(&filter, HitLimits { all: 9, meeting: 9 })
+            };
+            assert_eq!(
+                shard.state.search(&search, &|_| "errors".into()).outgrown,
+                expected
+            );
+        }
     }
 }

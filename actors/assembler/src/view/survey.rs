@@ -50,7 +50,7 @@ pub struct SurveyedEntry {
 }
 
 impl ShardState {
-    /// The entries that may match a survey.
+    /// The entries that may match a survey, and those whose outdated versions in blocks may.
     #[must_use]
     pub fn survey(&self, survey: &ShardSurvey, policy_name: PolicyName<'_>) -> Vec<SurveyedEntry> {
         let number = self
@@ -65,7 +65,8 @@ impl ShardState {
                 && survey.plan.admits_start(entry.fixed_start())
         });
         let judged = entries.map(|entry| (entry, resolved.judge(entry)));
-        let possible = judged.filter(|(_, answer)| *answer != Answer::No);
+        let possible =
+            judged.filter(|(entry, answer)| *answer != Answer::No || resolved.has_outgrown(entry));
         possible
             .map(|(entry, answer)| self.surveyed(entry, answer, policy_name))
             .collect()

@@ -90,6 +90,8 @@ struct LiveRound {
     batches: Vec<Batch>,
     /// Traces whose place depends on their spans in blocks.
     unplaced: Vec<UnverifiedTrace>,
+    /// Traces that are no results, whatever their versions in blocks say.
+    outgrown: Vec<TraceId>,
     dropped: DroppedView,
 }
 
@@ -224,6 +226,7 @@ impl QueryPort {
         let mut round = LiveRound {
             batches: Vec::with_capacity(answers.len()),
             unplaced: Vec::new(),
+            outgrown: Vec::new(),
             dropped: DroppedView::default(),
         };
         for (shard, mut found) in part.stored.iter().zip(answers) {
@@ -231,6 +234,7 @@ impl QueryPort {
                 round.dropped.add(shard, &mut found);
             }
             round.unplaced.append(&mut found.unplaced);
+            round.outgrown.append(&mut found.outgrown);
             round.batches.push(Batch::live(found, request.order));
         }
         Ok(round)
@@ -284,7 +288,7 @@ impl Progress {
         self
     }
 
-    fn round(mut self, shared: &Shared, live: LiveRound) -> Result<Self, PortError> {
+    fn round(mut self, shared: &Shared, mut live: LiveRound) -> Result<Self, PortError> {
         let mut blocks = shared.storage.blocks.buckets().map_err(storage_error)?;
         let oldest = shared.hidden_before(&self.request.tenant);
         blocks.retain(|block| block.bucket >= oldest);
@@ -300,7 +304,9 @@ impl Progress {
         self.place(shared, live.unplaced, &mut batches);
         // A source with more candidates may have some that come before the last ones of other sources.
         let safe: Option<Cursor> = batches.iter().filter_map(|batch| batch.bound).min();
-        let merged = self.merge(batches, safe);
+        let mut merged = self.merge(batches, safe);
+        live.outgrown.sort_unstable();
+        merged.retain(|one| live.outgrown.binary_search(&one.key.trace_id).is_err());
         let stopped = self.inspect(shared, merged, stored)?;
         self.shard_candidates = self
             .shard_candidates
