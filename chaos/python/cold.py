@@ -155,7 +155,8 @@ def unknown_ids() -> list[str]:
 def cost(site: Site, spans: int) -> None:
     past = site.set_back(3)
     with site.node(past):
-        spans = int(site.demo(2, "--rate", 60_000, "--spans", spans, env=past)["acknowledgedSpans"])
+        sent = site.demo(2, "--rate", 60_000, "--spans", spans, env=past)
+        spans = int(sent["acknowledgedSpans"])
         site.flush()
         print(f"taking {spans} spans: {site.cpu_seconds() / spans * 1e6:.2f} us each")
     with site.node():
@@ -195,6 +196,10 @@ def cost(site: Site, spans: int) -> None:
         query = {"q": "{} | rate() by (resource.service.name)", "from": first, "to": first + 2 * HOUR}
         receipt = site.json("/v1/query/series", **query)["receipt"]
         print(f"series: {time.perf_counter() - began:.2f} s, complete {receipt['complete']}, {receipt.get('cold')}")
+        began = time.perf_counter()
+        counted = site.json("/v1/traces/distribution", **{"from": first, "to": first + 2 * HOUR})
+        print(f"distribution: {time.perf_counter() - began:.2f} s, {counted['receipt'].get('cold')}")
+        print(f"  {counted['traces']} of {sent['traces']} traces, an estimate: {counted['isEstimate']}")
 
 
 def months(site: Site, hours: int, every: int, spans: int) -> None:

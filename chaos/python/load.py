@@ -1,7 +1,7 @@
 """Drives one node of its own hard, and says what that took: for the tables of docs/benchmarks.md.
 
 usage: load.py rate|half|kill|open|try [--binary PATH] [--seconds N] [--spans-per-second N] [--spans N] [--lives N]
-               [--against PATH] [--rounds N] [--demo='FLAGS'] [--port N] [NODE FLAGS...]
+               [--against PATH] [--rounds N] [--demo='FLAGS'] [--rules FILE] [--port N] [NODE FLAGS...]
        rate   closed loop at full rate: spans a second, processor time and bytes a span, memory
        half   open loop at a given rate: latencies of export requests
        kill   closed loop, kill -9 at the end, start again: seconds until the node is ready
@@ -10,16 +10,15 @@ usage: load.py rate|half|kill|open|try [--binary PATH] [--seconds N] [--spans-pe
 
 `rate --against PATH` runs another program and `--binary` in turn, `--rounds` times each, and prints the medians of their
 processor time a span. The sender is always `--binary`, and `--demo='--batch 64'` gives it further flags.
+`rate --rules FILE` applies attribute rules first.
 
 Flags that are not its own go to the node (`--keep-all`). Needs Python 3 alone, on Linux; the data lies in a temporary
 directory. The node listens on `--port` and the next three ports.
 
 With `--keep-all` a span costs more in a run of minutes than in a short one: pages and index share the processors with
-the load generator, and the disk writes what a short run leaves to the end. Link-time optimisation with one codegen unit
-does not lower that cost, and neither does zstd level -1 instead of 1.
+the load generator, and the disk writes what a short run leaves to the end.
 
-For a profile, build with RUSTFLAGS="--cfg tokio_unstable -C force-frame-pointers=yes" and run `perf record -g -p PID`
-meanwhile.
+For a profile, run `perf record --call-graph dwarf -p PID` meanwhile.
 """
 
 import argparse
@@ -168,6 +167,8 @@ def disk_bytes(directory: pathlib.Path) -> int:
 def measure(arguments: argparse.Namespace, binary: str, parent: str, flags: list[str]) -> Cost:
     with tempfile.TemporaryDirectory(dir=parent) as directory, Node(binary, directory, arguments.port, flags) as node:
         node.ready_after()
+        if arguments.rules:
+            subprocess.run([binary, "rules", "apply", arguments.rules, "--addr", f"http://{HOST}:{node.port}"], check=True)
         memory = Memory(node)
         memory.start()
         report = demo(arguments, 0)
@@ -197,8 +198,9 @@ def compare(arguments: argparse.Namespace, directory: str, flags: list[str]) -> 
         for binary, costs in programs[:: -1 if number % 2 else 1]:
             cost = measure(arguments, binary, directory, flags)
             costs.append(cost)
-            each = f"{cost.micros['in all']:.2f} us and {cost.disk['in all']:.0f} B each"
-            print(f"{binary}: {cost.report['acknowledgedSpans']} spans, {each}, {cost.memory_bytes / 2**20:.0f} MiB", flush=True)
+            spans = f"{cost.report['acknowledgedSpans']} spans, {cost.report['spansPerSecond']:.0f} a second"
+            each = f"{cost.micros['in all']:.2f} us and {cost.disk['in all']:.0f} B each ({cost.disk['journal']:.0f} of journal)"
+            print(f"{binary}: {spans}, {each}, {cost.memory_bytes / 2**20:.0f} MiB", flush=True)
     print(f"{'median us':<10}{'--against':>10}{'--binary':>10}{'ratio':>8}")
     for stage in dict.fromkeys(stage for _, costs in programs for cost in costs for stage in cost.micros):
         other, own = (statistics.median(cost.micros.get(stage, 0.0) for cost in costs) for _, costs in programs)
@@ -272,6 +274,7 @@ def main() -> None:
     parser.add_argument("--spans", type=int, default=12_450_000)
     parser.add_argument("--lives", type=int, default=3)
     parser.add_argument("--against")
+    parser.add_argument("--rules")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--demo", type=shlex.split, default=[])
     parser.add_argument("--port", type=int, default=3200)
