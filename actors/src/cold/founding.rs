@@ -268,7 +268,11 @@ fn document_actions<'a>(documents: impl Iterator<Item = &'a SavedDocument>) -> V
 fn check_version(settings: &SavedSettings) -> Result<(), StartError> {
     let mut documents = settings.documents.iter();
     let required = documents.find(|one| one.kind == Kind::LINK.stored_as);
-    if required.is_none_or(|one| one.text.parse().is_ok_and(|of: u16| of <= VERSION_0_2)) {
+    if required.is_none_or(|one| {
+        one.text
+            .parse()
+            .is_ok_and(|of: u16| of <= spandrel_link::NEWEST_VERSION)
+    }) {
         return Ok(());
     }
     Err(failed(

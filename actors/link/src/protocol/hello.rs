@@ -12,7 +12,7 @@
 use std::io;
 
 use spandrel_model::ids::NodeId;
-use spandrel_model::settings::VERSION_0_2;
+use spandrel_model::settings::VERSION_0_3;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::LinkClass;
@@ -21,8 +21,8 @@ use crate::limits::{MAX_LINK_ADDRESS_BYTES, MAX_LINK_REASON_BYTES};
 /// Newest protocol version of this build. Version 2 added copies, pages and inventories
 /// ([`PeerService`](crate::PeerService)), version 3 the frames of bulk sessions, version 4
 /// [`PeerService::Tenants`](crate::PeerService::Tenants) and the changes of operators in the replicated settings,
-/// version 5 what [`VERSION_0_2`] names. An incompatible ractor_cluster needs a new version too.
-pub const NEWEST_VERSION: u16 = VERSION_0_2;
+/// versions 5 and 6 the forms of 0.2 and 0.3. An incompatible ractor_cluster needs a new version too.
+pub const NEWEST_VERSION: u16 = VERSION_0_3;
 /// Oldest protocol version of this build. Spandrel 0.1 speaks version 4, but `--link-version` pins it to an older one,
 /// and such nodes must still form a cluster with this build.
 pub const OLDEST_VERSION: u16 = 1;

@@ -34,6 +34,8 @@ use crate::error::PortError;
 pub const VERSION_0_1: u16 = 4;
 /// The link version of Spandrel 0.2. Every setting and every form of data that 0.1 cannot read needs it.
 pub const VERSION_0_2: u16 = 5;
+/// The link version of Spandrel 0.3. Every setting and every form of data that 0.2 cannot read or obey needs it.
+pub const VERSION_0_3: u16 = 6;
 
 /// A setting that all nodes of a cluster share.
 pub trait ClusterSetting: Sized + Send + Sync + 'static {
