@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use async_trait::async_trait;
 use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::ports::{Admin, NodeStatus};
 use spandrel_model::settings::{Kind, StoredSettings, Update};
 use spandrel_model::tenancy::Author;
@@ -108,7 +108,8 @@ impl Admin for AdminPort {
     }
 
     async fn remove_node(&self, node: NodeId, accepts_loss: bool) -> Result<(), PortError> {
-        self.member.remove(node, accepts_loss).await
+        let now = Bucket::containing(self.shared.env.now(), self.shared.storage.bucket_nanos);
+        self.member.remove(node, accepts_loss, now).await
     }
 
     async fn repair(&self) -> Result<(), PortError> {

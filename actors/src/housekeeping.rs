@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use metrics::{counter, gauge};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use spandrel_cluster::copies::lacking_buckets;
 use spandrel_cluster::placement::has_enough_without;
 use spandrel_model::amount::SECONDS_PER_DAY;
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{AssemblerMessage, DiskRoom, Gauges, Shared, Site};
 use tokio::sync::watch;
@@ -179,6 +180,9 @@ impl HousekeeperState {
         let state = self.arguments.cluster.borrow();
         gauge!("spandrel_shards_lacking_copies")
             .set(under_replicated_shards(&state).count() as f64);
+        // The oldest hour is not copied, because it is about to expire.
+        let oldest = Bucket(shared.expired_before(&state).0.saturating_add(1));
+        gauge!("spandrel_hours_lacking_copies").set(lacking_buckets(&state, oldest) as f64);
         let others_can = has_enough_without(&state, &[shared.node]);
         shared.pressure.disk.set(room, others_can);
         match room {

@@ -61,6 +61,17 @@ pub const STALL_MS: u64 = 500;
 /// Longest time in milliseconds that a stopping node waits until other nodes lead its shards: some commits of the
 /// settings and ticks of the controller.
 pub const STEP_DOWN_MS: u64 = 5_000;
+/// Longest time in milliseconds that a stopping node waits until all shards have a second in-sync replica: some rounds
+/// of resyncs, and little of the time that a service manager allows for a stop.
+pub const SECOND_REPLICA_MS: u64 = 5_000;
+/// Deadline in milliseconds for asking whether a node runs, while a process that may be its clone waits for
+/// [`REJOIN_CALL_MS`]. The session with a dead node ends sooner.
+pub const RUNNING_CALL_MS: u64 = 1_500;
+/// Longest time in milliseconds that a starting node waits to learn which records it lacks. Other replicas may still be
+/// opening their journals; dead ones are marked down much sooner.
+pub const COMPARE_JOURNALS_MS: u64 = 30_000;
+/// Milliseconds between two such questions: short, because the node's shards wait.
+pub const COMPARE_RETRY_MS: u64 = 50;
 /// Percentage of this node's entries that each round of the housekeeper decides early while a follower is short of
 /// memory, whose excess is not known here.
 pub const FOLLOWER_RELIEF_PERCENT: u64 = 10;

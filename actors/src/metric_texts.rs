@@ -265,6 +265,14 @@ const GAUGES: &[(&str, &str)] = &[
         "Pressure: 0 none, 1 to 3 as memory fills, 4 spans are refused because the disk is full",
     ),
     (
+        "spandrel_hours_lacking_copies",
+        "Hours whose stored traces have too few copies, or copies in too few zones",
+    ),
+    (
+        "spandrel_majority_lost",
+        "1 while this node reaches no leader or no majority of the voters",
+    ),
+    (
         "spandrel_shards_lacking_copies",
         "Shards with too few replicas on running nodes",
     ),

@@ -222,6 +222,7 @@ impl Node {
         // The replay decides traces, by the tiers of their tenants.
         shared.quotas.limits(&state);
         let shared = Arc::new(shared);
+        member.compare_journals(&shared).await?;
         let worker = Arc::clone(&shared);
         let (recovered, cost) = env
             .block(move || replay(&worker, &settings))
@@ -398,6 +399,7 @@ impl Node {
     pub fn stop(self) -> BoxFuture<'static, ()> {
         async move {
             if self.cluster().nodes.len() > 1 {
+                self.member.await_second_replicas().await;
                 self.shards.prepare_handover().await;
             }
             self.member.step_down().await;

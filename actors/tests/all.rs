@@ -20,6 +20,7 @@ mod limits;
 mod membership;
 mod mover;
 mod node;
+mod outages;
 mod peer_bytes;
 mod policy;
 mod rates;

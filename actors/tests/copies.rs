@@ -202,15 +202,19 @@ async fn the_only_copy_is_removed_only_if_its_loss_is_accepted() {
         .remove_node(NodeId(3), false)
         .await
         .unwrap_err();
-    // Its shards wait for it too, but the older data is reported first.
     assert_eq!(refused.code, "only_copy");
     assert!(refused.message.contains("--i-accept-loss"), "{refused}");
-    // No other node can take its shards over, so the advice must not be to wait.
-    let admin = first.node.admin();
-    let refused = admin.remove_node(NodeId(3), true).await.unwrap_err();
-    assert_eq!(refused.code, "node_in_use");
-    let advice = "node recover --data-dir DIRECTORY --lost 3";
-    assert!(refused.message.contains(advice), "{refused}");
+    first
+        .node
+        .admin()
+        .remove_node(NodeId(3), true)
+        .await
+        .unwrap();
+    until(&first, |view| {
+        view.lacking.is_empty() && view.lost_pieces > 0
+    })
+    .await;
+    send_and_store(&[&first, &second]).await;
     stop_all([first.node, second.node]).await;
 }
 

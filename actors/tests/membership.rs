@@ -12,6 +12,7 @@ use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::settings::PolicyFile;
 use spandrel_raft::ClusterState;
 
+use crate::support::counts::Counts;
 use crate::support::members::{
     Cluster, address, join_at, move_shards, same_state, state_of_node, stop_all, until, voters,
 };
@@ -85,12 +86,15 @@ async fn a_shard_waits_for_its_last_complete_replica() {
     let cluster = Cluster::new();
     let [first, second, third] = cluster.three().await;
     move_shards(&first, 3, &[3]).await;
+    // A clean stop would wait for second replicas.
+    cluster.network.cut_off(&address(3));
     third.stop().await;
     let view = until(&first, |view| state_of_node(view, 3) == Some(NodeUse::Down)).await;
     pass(3).await;
     assert!(view.lacking.iter().all(|lack| lack.copies == 0));
     let records = first.cluster().shard_map.clone();
     assert!(records.iter().all(|record| record.primary == NodeId(3)));
+    cluster.network.heal(&address(3));
     let third = cluster.restart(3).await;
     until(&first, |view| {
         view.lacking.iter().all(|lack| lack.copies == 1)
@@ -126,9 +130,12 @@ async fn a_disconnected_leader_marks_no_node_down() {
 /// A follower went on naming its dead leader, and every node counted replicas that nobody could mark down any more.
 #[tokio::test(start_paused = true)]
 async fn without_a_majority_no_node_names_a_leader_or_counts_silent_replicas() {
+    let counts = Counts::default();
+    let _counted = metrics::set_default_local_recorder(&counts);
     let cluster = Cluster::new();
     let nodes = cluster.three().await;
     until(&nodes[0], |view| view.lacking.is_empty()).await;
+    assert_eq!(counts.gauge("spandrel_majority_lost"), 0.0);
     cluster.network.cut_off(&address(1));
     cluster.network.cut_off(&address(2));
     for node in nodes.iter().rev() {
@@ -137,6 +144,7 @@ async fn without_a_majority_no_node_names_a_leader_or_counts_silent_replicas() {
         assert_eq!(view.lacking.len(), usize::from(view.shards));
         assert!(view.lacking.iter().all(|lack| lack.copies == 1));
     }
+    assert_eq!(counts.gauge("spandrel_majority_lost"), 1.0);
     cluster.network.heal(&address(1));
     cluster.network.heal(&address(2));
     until(&nodes[2], |view| view.leader.is_some()).await;
@@ -298,4 +306,17 @@ async fn a_node_leaves_and_is_removed() {
     let alone = first.admin().leave_node().await.unwrap_err();
     assert_eq!(alone.code, "last_node");
     first.stop().await;
+}
+
+/// A node that had left stayed one of three voters, so the cluster needed both others once it had stopped.
+#[tokio::test(start_paused = true)]
+async fn a_leaving_leader_gives_up_its_vote_and_the_lead() {
+    let cluster = Cluster::new();
+    let nodes = cluster.three().await;
+    nodes[0].admin().leave_node().await.unwrap();
+    until(&nodes[0], |view| {
+        voters(view) == [2] && view.leader == Some(NodeId(2))
+    })
+    .await;
+    stop_all(nodes).await;
 }

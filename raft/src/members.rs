@@ -108,6 +108,13 @@ impl Settings {
         .boxed()
     }
 
+    /// Starts an election on this node, which deposes the leader. A leader that has lost its vote would otherwise go on
+    /// leading.
+    pub fn stand_for_election(&self) -> BoxFuture<'_, ()> {
+        // It fails only if the group has stopped, which `Settings::stopped` reports.
+        async move { drop(self.inner.group.trigger().elect(false).await) }.boxed()
+    }
+
     async fn await_change<T>(
         &self,
         change: impl Future<Output = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,

@@ -6,68 +6,62 @@ use std::collections::{BTreeMap, BTreeSet};
 use spandrel_model::ids::NodeId;
 
 use crate::limits::{FEW_VOTERS, MOST_VOTERS};
-use crate::state::{NodeRecord, NodeState};
+use crate::state::{ClusterState, NodeState};
 
-/// The voters that a cluster of these nodes should have, `voters` being those that it has.
+/// The voters that a cluster should have, `voters` being those that it has.
+///
+/// Votes go to nodes that are up, spread evenly over the zones. Within that rule voters stay, above all the `leader`. A
+/// voter that is down or full stays if no node can take its place, because a smaller group survives fewer failures. A
+/// node that leaves has no vote.
 ///
 /// The number never grows to an even one: a second or fourth voter would raise the majority, but not the number of
 /// voters that may fail.
-///
-/// One voter up to two nodes (two would both be needed, which is worse than one), three up to four nodes, then five. A
-/// voter that is up stays; one that is down or draining is replaced when another node is up to take its place, and
-/// stays otherwise, because a smaller group survives fewer failures. New voters come from the zones with the fewest of
-/// them, lowest id first.
 #[must_use]
 pub fn choose_voters(
-    nodes: &BTreeMap<NodeId, NodeRecord>,
+    state: &ClusterState,
     voters: &BTreeSet<NodeId>,
+    leader: NodeId,
 ) -> BTreeSet<NodeId> {
-    let wanted = match nodes.len() {
-        ..FEW_VOTERS => 1,
-        FEW_VOTERS..MOST_VOTERS => FEW_VOTERS,
-        _ => MOST_VOTERS,
-    };
     let is_up = |id: &NodeId| {
-        nodes
-            .get(id)
-            .is_some_and(|node| node.state == NodeState::Up)
+        let node = state.nodes.get(id);
+        node.is_some_and(|node| node.state == NodeState::Up)
     };
-    let zone = |id: &NodeId| nodes.get(id).map_or("", |node| node.zone.as_str());
-    let mut chosen = BTreeSet::new();
-    let healthy = voters.iter().copied().filter(is_up);
-    add_spread(&mut chosen, healthy.collect(), wanted, &zone);
-    let others = nodes.keys().copied().filter(is_up);
-    add_spread(&mut chosen, others.collect(), wanted, &zone);
-    let absent = voters.iter().copied().filter(|id| nodes.contains_key(id));
-    add_spread(&mut chosen, absent.collect(), wanted, &zone);
-    if chosen.len() % 2 == 0 {
-        let useless = chosen.iter().find(|id| !is_up(id));
-        let useless = useless.or_else(|| chosen.iter().rfind(|id| !voters.contains(id)));
-        if let Some(useless) = useless.copied() {
-            chosen.remove(&useless);
-        }
+    let mut chosen: Vec<NodeId> = Vec::new();
+    for _ in 0..wanted_voters(state) {
+        let rank = |id: &NodeId| {
+            let zones = chosen.iter().map(|other| state.zone(*other));
+            let crowding = zones.filter(|zone| *zone == state.zone(*id)).count();
+            (!is_up(id), crowding, !voters.contains(id), *id != leader)
+        };
+        let nodes = state.nodes.keys().copied();
+        let free = nodes.filter(|id| state.is_staying(*id) && !chosen.contains(id));
+        let candidates = free.filter(|id| is_up(id) || voters.contains(id));
+        let next = candidates.min_by_key(rank);
+        chosen.extend(next);
     }
-    chosen
+    let are_healthy_voters = chosen.iter().all(|id| is_up(id) && voters.contains(id));
+    if chosen.len().is_multiple_of(2) && !are_healthy_voters {
+        chosen.pop();
+    }
+    chosen.into_iter().collect()
 }
 
-/// Adds candidates until `wanted` are chosen: each time one from the zone that has the fewest, the lowest id.
-fn add_spread<'a>(
-    chosen: &mut BTreeSet<NodeId>,
-    mut candidates: BTreeSet<NodeId>,
-    wanted: usize,
-    zone: &dyn Fn(&NodeId) -> &'a str,
-) {
-    candidates.retain(|id| !chosen.contains(id));
-    while chosen.len() < wanted {
-        let crowding = |id: &NodeId| {
-            let same = chosen.iter().filter(|other| zone(other) == zone(id));
-            (same.count(), *id)
-        };
-        let Some(next) = candidates.iter().copied().min_by_key(crowding) else {
-            return;
-        };
-        candidates.remove(&next);
-        chosen.insert(next);
+/// One voter up to two nodes (two would both be needed, which is worse than one), three up to four nodes, then five.
+/// Three zones keep three voters as long as one of the zones would have the majority of five.
+fn wanted_voters(state: &ClusterState) -> usize {
+    let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
+    for node in state.nodes.keys().filter(|id| state.is_staying(**id)) {
+        *zones.entry(state.zone(*node)).or_default() += 1;
+    }
+    let survive_a_zone = |voters: usize| {
+        let minorities = zones.values().map(|nodes| (voters / 2).min(*nodes));
+        minorities.sum::<usize>() >= voters
+    };
+    match zones.values().sum::<usize>() {
+        ..FEW_VOTERS => 1,
+        FEW_VOTERS..MOST_VOTERS => FEW_VOTERS,
+        _ if survive_a_zone(FEW_VOTERS) && !survive_a_zone(MOST_VOTERS) => FEW_VOTERS,
+        _ => MOST_VOTERS,
     }
 }
 
@@ -76,6 +70,19 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::state::NodeRecord;
+
+    /// The choice of node 1 as the leader.
+    fn choose_voters(
+        nodes: &BTreeMap<NodeId, NodeRecord>,
+        voters: &BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
+        let state = ClusterState {
+            nodes: nodes.clone(),
+            ..ClusterState::default()
+        };
+        super::choose_voters(&state, voters, NodeId(1))
+    }
 
     fn nodes(list: &[(u64, &str, NodeState)]) -> BTreeMap<NodeId, NodeRecord> {
         let record = |zone: &str, state| NodeRecord {

@@ -43,6 +43,8 @@ pub enum FaultKind {
     HalfOpen,
     Join,
     Leave,
+    LostZone,
+    StopInTurn,
     PolicyChange,
     MemoryPressure,
 }
@@ -58,7 +60,7 @@ pub enum Setting {
 
 impl FaultKind {
     /// All of them.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 36] = [
         Self::Kill,
         Self::PowerLoss,
         Self::Blackout,
@@ -91,6 +93,8 @@ impl FaultKind {
         Self::HalfOpen,
         Self::Join,
         Self::Leave,
+        Self::LostZone,
+        Self::StopInTurn,
         Self::PolicyChange,
         Self::MemoryPressure,
     ];
@@ -200,6 +204,14 @@ impl FaultKind {
             ),
             Self::Join => ("join", "one more node joins while spans arrive"),
             Self::Leave => ("leave", "a node leaves while spans arrive, and is removed"),
+            Self::LostZone => (
+                "lost-zone",
+                "all machines of one of three zones lose their power; the nodes have joined zone by zone",
+            ),
+            Self::StopInTurn => (
+                "stop-in-turn",
+                "all nodes stop cleanly, one after the other, and the disk of the last one is lost",
+            ),
             Self::PolicyChange => ("policy-change", "the policy is changed while spans arrive"),
             Self::MemoryPressure => (
                 "memory-pressure",

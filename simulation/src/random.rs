@@ -25,6 +25,7 @@ pub(crate) enum Stream {
     ColdPlan = 15,
     Store = 16,
     Flows = 17,
+    Outage = 24,
 }
 
 /// The generator of a stream.

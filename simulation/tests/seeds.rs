@@ -37,6 +37,8 @@ const CLUSTER_SEEDS: [u64; 30] = [
     2, 3, 5, 8, 9, 15, 16, 26, 47, 54, 55, 67, 69, 72, 116, 118, 128, 195, 238, 319, 354, 430, 456,
     485, 505, 2028, 880090, 910235, 1226001, 1431037,
 ];
+/// Runs of clusters with an outage: 7 loses the zone that was there first, and 11 stops node after node.
+const OUTAGE_SEEDS: [u64; 2] = [7, 11];
 /// Runs of a single node with its large plan.
 const LARGE_SEEDS: [u64; 3] = [6, 26, 102];
 /// Runs of a single node with the cold tier. The first runs twice. 3 catches the patch `block-removed-before-manifest`,
@@ -146,7 +148,10 @@ fn every_seed_keeps_the_promises_and_is_deterministic() {
 
 #[test]
 fn clusters_keep_the_promises_and_are_deterministic() {
-    let runs = replay_all(CLUSTER_SEEDS.into_iter().chain([2]), &[]);
+    let runs = replay_all(
+        CLUSTER_SEEDS.into_iter().chain(OUTAGE_SEEDS).chain([2]),
+        &[],
+    );
 
     for run in &runs {
         assert!(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use smallvec::SmallVec;
 use spandrel_model::ids::{Bucket, NodeId};
 use spandrel_raft::ClusterState;
 use spandrel_raft::limits::MAX_HOLDER_CHANGES;
@@ -29,10 +30,7 @@ pub struct CopyPlanner<'a> {
 
 /// Whether the data on a node will stay: the node is a member, not leaving and not lost. It may be down.
 fn is_staying(state: &ClusterState, lost: &BTreeSet<NodeId>, node: NodeId) -> bool {
-    let record = state.nodes.get(&node);
-    record.is_some_and(|record| record.state != NodeState::Draining)
-        && !state.leaving.contains(&node)
-        && !lost.contains(&node)
+    state.is_staying(node) && !lost.contains(&node)
 }
 
 /// The number of holders that data should have: the replication factor, or fewer if fewer nodes stay.
@@ -42,53 +40,96 @@ fn wanted_holders(state: &ClusterState, lost: &BTreeSet<NodeId>) -> usize {
     usize::from(state.replication).min(staying)
 }
 
+/// Whether all these holders were removed from the cluster.
+fn is_lost(state: &ClusterState, holders: &[NodeId]) -> bool {
+    !holders.iter().any(|node| state.nodes.contains_key(node))
+}
+
+/// The copies of one piece that will stay, and their distinct zones.
+#[derive(Default)]
+struct Spread<'a> {
+    copies: usize,
+    zones: SmallVec<[&'a str; 4]>,
+}
+
+impl<'a> Spread<'a> {
+    fn add(&mut self, zone: &'a str) {
+        self.copies += 1;
+        if !self.zones.contains(&zone) {
+            self.zones.push(zone);
+        }
+    }
+
+    /// Whether a copy in this zone brings the piece nearer to `wanted` copies in as many zones.
+    fn needs_copy_in(&self, zone: &str, wanted: usize) -> bool {
+        self.copies < wanted || (self.zones.len() < wanted && !self.zones.contains(&zone))
+    }
+}
+
 impl CopyPlanner<'_> {
-    /// Data with too few holders, and how many are missing; newest bucket first.
-    fn under_replicated(&self) -> impl Iterator<Item = (Bucket, HolderKey, &[NodeId], usize)> {
+    /// Data with too few holders, or with holders in too few zones; newest bucket first. Lost data is left out, because
+    /// nobody can copy it.
+    fn under_replicated(&self) -> impl Iterator<Item = (Bucket, HolderKey, &[NodeId])> {
         let wanted = wanted_holders(self.state, self.lost);
+        let zones: BTreeSet<&str> = self.takers().map(|node| self.state.zone(node)).collect();
         let buckets = self.state.holders.range(self.oldest..).rev();
         let records = buckets.flat_map(|(bucket, records)| {
             let records = records.iter();
             records.map(move |(key, holders)| (*bucket, *key, holders.as_slice()))
         });
-        records.filter_map(move |(bucket, key, holders)| {
-            let staying = holders.iter();
-            let staying = staying.filter(|node| is_staying(self.state, self.lost, **node));
-            let missing = wanted.saturating_sub(staying.count());
-            (missing > 0).then_some((bucket, key, holders, missing))
+        records.filter(move |(_, _, holders)| {
+            let spread = self.spread(holders);
+            let lacks = spread.copies < wanted
+                || zones.iter().any(|zone| spread.needs_copy_in(zone, wanted));
+            lacks && !is_lost(self.state, holders)
         })
     }
 
-    fn is_up(&self, node: NodeId) -> bool {
-        let record = self.state.nodes.get(&node);
-        record.is_some_and(|record| record.state == NodeState::Up)
+    /// The nodes that can take a copy now.
+    fn takers(&self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.state.nodes.iter();
+        let up = nodes.filter(|(id, node)| node.state == NodeState::Up && !self.lost.contains(id));
+        up.map(|(id, _)| *id)
     }
 
-    /// Whether `me` is one of the `missing` nodes that should copy the data. Nodes in sync with the shard come first,
-    /// since they get the queries anyway; the order of the others differs per (bucket, shard, term).
-    fn should_copy(
-        &self,
-        me: NodeId,
-        bucket: Bucket,
-        key: HolderKey,
-        holders: &[NodeId],
-        missing: usize,
-    ) -> bool {
-        if holders.contains(&me) {
-            return false;
+    fn spread(&self, holders: &[NodeId]) -> Spread<'_> {
+        let mut spread = Spread::default();
+        for node in holders {
+            if is_staying(self.state, self.lost, *node) {
+                spread.add(self.state.zone(*node));
+            }
         }
+        spread
+    }
+
+    /// Whether `me` is one of the nodes that should copy the data. Zones without a copy come first, then nodes in sync
+    /// with the shard, since they get the queries anyway; the order of the others differs per (bucket, shard, term).
+    fn should_copy(&self, me: NodeId, bucket: Bucket, key: HolderKey, holders: &[NodeId]) -> bool {
+        let state = self.state;
         let in_sync = |node: NodeId| {
-            let shard = self.state.shard(key.shard);
+            let shard = state.shard(key.shard);
             shard.is_some_and(|shard| shard.isr.contains(&node))
         };
-        let rank = |node: NodeId| (!in_sync(node), spread_hash(bucket, key, node), node);
-        let mine = rank(me);
-        let may = |node: &NodeId| {
-            self.is_up(*node) && is_staying(self.state, self.lost, *node) && !holders.contains(node)
-        };
-        let nodes = self.state.nodes.keys();
-        let before = nodes.filter(|node| may(node) && rank(**node) < mine);
-        may(&me) && before.count() < missing
+        let (wanted, mut spread) = (wanted_holders(state, self.lost), self.spread(holders));
+        let mut takers: Vec<NodeId> = self
+            .takers()
+            .filter(|node| !holders.contains(node))
+            .collect();
+        while spread.needs_copy_in(state.zone(me), wanted) {
+            let rank = |node: &NodeId| {
+                let has_copy = spread.zones.contains(&state.zone(*node));
+                (has_copy, !in_sync(*node), spread_hash(bucket, key, *node))
+            };
+            let Some(next) = takers.iter().copied().min_by_key(rank) else {
+                break;
+            };
+            if next == me {
+                return true;
+            }
+            takers.retain(|node| *node != next);
+            spread.add(state.zone(next));
+        }
+        false
     }
 
     /// The next data for node `me` to copy; `avoided` are holders that refused recently. Only ended terms are copied:
@@ -99,7 +140,7 @@ impl CopyPlanner<'_> {
         avoided: &dyn Fn(Bucket, NodeId) -> bool,
     ) -> Option<CopyJob> {
         let mut job: Option<CopyJob> = None;
-        for (bucket, key, holders, missing) in self.under_replicated() {
+        for (bucket, key, holders) in self.under_replicated() {
             if job
                 .as_ref()
                 .is_some_and(|job| job.bucket != bucket || job.keys.len() >= MAX_HOLDER_CHANGES)
@@ -108,7 +149,7 @@ impl CopyPlanner<'_> {
             }
             let shard = self.state.shard(key.shard);
             let is_over = shard.is_some_and(|shard| key.term < shard.term);
-            if !is_over || !self.should_copy(me, bucket, key, holders, missing) {
+            if !is_over || !self.should_copy(me, bucket, key, holders) {
                 continue;
             }
             match &mut job {
@@ -150,7 +191,7 @@ pub fn down(state: &ClusterState) -> BTreeSet<NodeId> {
     down.map(|(id, _)| *id).collect()
 }
 
-/// How many (bucket, shard, term) have fewer holders than wanted.
+/// How many (bucket, shard, term) have too few holders, or holders in too few zones.
 pub fn lacking(state: &ClusterState, lost: &BTreeSet<NodeId>) -> usize {
     let planner = CopyPlanner {
         state,
@@ -158,6 +199,26 @@ pub fn lacking(state: &ClusterState, lost: &BTreeSet<NodeId>) -> usize {
         oldest: Bucket::default(),
     };
     planner.under_replicated().count()
+}
+
+/// How many buckets from `oldest` on lack copies, or would if the nodes that are down never came back.
+pub fn lacking_buckets(state: &ClusterState, oldest: Bucket) -> usize {
+    let mut buckets = BTreeSet::new();
+    for lost in &BTreeSet::from([BTreeSet::new(), down(state)]) {
+        let planner = CopyPlanner {
+            state,
+            lost,
+            oldest,
+        };
+        buckets.extend(planner.under_replicated().map(|(bucket, ..)| bucket));
+    }
+    buckets.len()
+}
+
+/// How many (bucket, shard, term) were given up with their last holder.
+pub fn count_lost(state: &ClusterState) -> usize {
+    let records = state.holders.values().flat_map(|records| records.values());
+    records.filter(|holders| is_lost(state, holders)).count()
 }
 
 /// How many (bucket, shard, term) on `node` would have too few holders without it. Nodes that are down do not count as
@@ -172,7 +233,7 @@ pub fn count_needed_from(state: &ClusterState, node: NodeId) -> usize {
     };
     let lacks = planner.under_replicated();
     lacks
-        .filter(|(_, _, holders, _)| holders.contains(&node))
+        .filter(|(_, _, holders)| holders.contains(&node))
         .count()
 }
 
@@ -320,6 +381,19 @@ mod tests {
             oldest: Bucket(10),
         };
         assert!(planner.next_job(NodeId(2), &|_, _| false).is_none());
+    }
+
+    #[test]
+    fn an_hour_lacks_copies_while_a_holder_is_down_but_not_once_it_is_lost() {
+        let mut states = UP;
+        assert_eq!(lacking_buckets(&state(&states, &[&[1, 3]]), NOW), 0);
+        states[2] = NodeState::Down;
+        assert_eq!(
+            lacking_buckets(&state(&states, &[&[1, 3], &[2, 3]]), NOW),
+            1
+        );
+        let lost = state(&UP, &[&[9]]);
+        assert_eq!((lacking_buckets(&lost, NOW), count_lost(&lost)), (0, 1));
     }
 
     fn any_holders() -> impl Strategy<Value = Vec<u64>> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use spandrel_model::ids::NodeId;
-use spandrel_raft::state::{NodeRecord, NodeState};
+use spandrel_raft::state::{NodeRecord, NodeState, ShardRecord};
 use spandrel_raft::{ClusterState, Command, Members, choose_voters};
 
 use super::failover::failovers;
@@ -44,7 +44,7 @@ pub fn duties(view: &View<'_>) -> Vec<Duty> {
         return Vec::new();
     }
     let mut commands: Vec<Command> = silent_nodes(view).collect();
-    if commands.is_empty() {
+    if commands.is_empty() && view.state.has_running_majority(&view.members.voters) {
         // Failovers wait until all silent nodes are marked down: a shard must not fail over to a node that is silent
         // too.
         commands.extend(failovers(view.state));
@@ -54,6 +54,18 @@ pub fn duties(view: &View<'_>) -> Vec<Duty> {
         .map(Duty::Propose)
         .chain(membership_change(view))
         .collect()
+}
+
+/// The voter that should stand for election because the leader has left. The leader first hands over its shards, whose
+/// writes would otherwise be paused during the election.
+#[must_use]
+pub fn next_leader(state: &ClusterState, members: &Members, leader: NodeId) -> Option<NodeId> {
+    let mut replicas = state.shard_map.iter().flat_map(ShardRecord::nodes);
+    let has_left = !state.is_staying(leader)
+        && !members.voters.contains(&leader)
+        && replicas.all(|node| node != leader);
+    let mut voters = members.voters.iter().copied();
+    voters.find(|voter| has_left && !state.is_down(*voter))
 }
 
 /// Commands that mark nodes down that have been silent for too long.
@@ -82,8 +94,11 @@ fn membership_change(view: &View<'_>) -> Option<Duty> {
     if let Some(new) = nodes.keys().find(|id| !is_member(id)) {
         return Some(Duty::AddLearner(*new));
     }
-    let voters = choose_voters(nodes, &members.voters);
-    if !voters.is_empty() && voters != members.voters {
+    let voters = choose_voters(view.state, &members.voters, view.this);
+    // Nodes that leave keep their votes while the majority depends on them.
+    let ends_majority = view.state.has_running_majority(&members.voters)
+        && !view.state.has_running_majority(&voters);
+    if !voters.is_empty() && voters != members.voters && !ends_majority {
         return Some(Duty::SetVoters(voters));
     }
     let removed = members.learners.iter().copied();

@@ -67,7 +67,7 @@ impl World {
         }
         state.apply(&Command::StartShards { records }).unwrap();
         let all: BTreeSet<NodeId> = (1..=nodes).map(NodeId).collect();
-        let voters = spandrel_raft::choose_voters(&state.nodes, &set(&[1]));
+        let voters = spandrel_raft::choose_voters(&state, &set(&[1]), THIS);
         let members = Members {
             learners: all.difference(&voters).copied().collect(),
             voters,
@@ -268,6 +268,18 @@ fn new_nodes_become_learners_then_voters_and_removed_ones_leave() {
 }
 
 #[test]
+fn leaving_nodes_keep_their_votes_only_while_the_majority_needs_them() {
+    let mut world = World::new(5, all_shards(record(1, &[1], &[])));
+    for (down, leaving) in [(2, 4), (3, 5)] {
+        world.set_state(down, NodeState::Down);
+        world.set_state(leaving, NodeState::Draining);
+    }
+    assert_eq!(world.duties(), []);
+    world.set_state(2, NodeState::Up);
+    assert_eq!(world.duties(), [Duty::SetVoters(set(&[1, 2, 3]))]);
+}
+
+#[test]
 fn the_largest_batch_of_shards_fits_a_command() {
     let high = |count: u64| (0..count).map(|node| NodeId(u64::MAX - 20 + node));
     let largest = ShardRecord {
@@ -366,10 +378,12 @@ proptest! {
             let was_down = before.nodes[node].state == NodeState::Down;
             prop_assert_eq!(record.state == NodeState::Down, silent || was_down);
         }
-        // a shard keeps a primary that is down only if all in-sync replicas are down; the in-sync set gets no new
-        // members
+        // a shard keeps a primary that is down only if all in-sync replicas or most voters are down; the in-sync
+        // set gets no new members
+        let voters = &world.members.voters;
+        let is_stopping = 2 * voters.iter().filter(|voter| down(voter)).count() >= voters.len();
         for (old, new) in before.shard_map.iter().zip(&state.shard_map) {
-            prop_assert!(!down(&new.primary) || new.isr.iter().all(down));
+            prop_assert!(!down(&new.primary) || new.isr.iter().all(down) || is_stopping);
             prop_assert!(new.isr.iter().all(|node| old.isr.contains(node)));
             prop_assert!(new == old || !new.nodes().any(|node| down(&node)));
         }

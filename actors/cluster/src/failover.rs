@@ -5,12 +5,13 @@ use spandrel_raft::state::{NodeState, ShardChange, ShardRecord};
 use spandrel_raft::{ClusterState, Command};
 
 use crate::limits::MAX_SHARD_CHANGES;
-use crate::placement::planned;
+use crate::placement::{has_enough_without, least_replicas, planned};
 
 /// Commands that give shards whose primary is down to another in-sync replica. If none is up, the shard waits: see
 /// [`waiting_shards`].
 pub fn failovers(state: &ClusterState) -> impl Iterator<Item = Command> + use<> {
-    let orphans: Vec<(ShardId, &ShardRecord)> = shards(state)
+    let orphans: Vec<(ShardId, &ShardRecord)> = state
+        .shard_records()
         .filter(|(_, record)| state.is_down(record.primary))
         .filter(|(_, record)| record.isr.iter().any(|node| !state.is_down(*node)))
         .collect();
@@ -43,12 +44,19 @@ pub fn failovers(state: &ClusterState) -> impl Iterator<Item = Command> + use<> 
 #[must_use]
 pub fn waiting_shards(state: &ClusterState) -> Vec<ShardId> {
     let waits = |record: &ShardRecord| record.isr.iter().all(|node| state.is_down(*node));
-    let waiting = shards(state).filter(|(_, record)| waits(record));
+    let waiting = state.shard_records().filter(|(_, record)| waits(record));
     waiting.map(|(shard, _)| shard).collect()
 }
 
-fn shards(state: &ClusterState) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
-    (0..).map(ShardId).zip(&state.shard_map)
+/// Whether a shard runs on a single in-sync replica, and there are enough nodes to give it a second one.
+#[must_use]
+pub fn is_restoring_replicas(state: &ClusterState) -> bool {
+    let least = least_replicas(state);
+    let has_too_few = |record: &ShardRecord| {
+        let running = record.isr.iter().filter(|node| !state.is_down(**node));
+        (1..least).contains(&running.count())
+    };
+    has_enough_without(state, &[]) && state.shard_map.iter().any(has_too_few)
 }
 
 /// The shard's record after the failover. The new primary is an in-sync replica, preferably on a node that is neither

@@ -11,6 +11,9 @@
 //! | `proposed_changes` | which changes of the shard map a primary proposes |
 //! | `duties`, `failover` | what the Raft leader does: mark silent nodes down, replace primaries, choose voters |
 //! | [`copies`], `comparable_nodes`, `holders` | which nodes copy, compare and are named as holders of older data |
+//! | `removal` | who takes the shards that wait for a node which is given up |
+//! | [`outdated`] | what a starting node gives up because its journal lacks records |
+//! | `zones` | which zones must not fail |
 
 #![allow(missing_docs)] // a crate of the node alone: most names say what a comment would repeat
 
@@ -23,14 +26,21 @@ mod failover;
 mod follower;
 mod holders;
 pub mod limits;
+pub mod outdated;
 pub mod placement;
 mod primary;
 mod proposed_changes;
+mod removal;
+mod zones;
+#[cfg(test)]
+mod zones_test;
 
 pub use comparable_nodes::comparable_nodes;
-pub use duties::{Duty, View, duties};
-pub use failover::{failovers, waiting_shards};
+pub use duties::{Duty, View, duties, next_leader};
+pub use failover::{failovers, is_restoring_replicas, waiting_shards};
 pub use follower::{FollowerShard, Offer};
 pub use holders::holder_changes;
 pub use primary::{LiveSet, NextAttachment, PrimaryShard, Replica, ReplicaPhase};
 pub use proposed_changes::{ProposedChange, ShardProgress, proposed_changes};
+pub use removal::release_shards;
+pub use zones::critical_zones;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::ids::{NodeId, ShardId, Term};
 use spandrel_raft::ClusterState;
+use spandrel_raft::limits::MAX_REPLICATION;
 use spandrel_raft::state::{NodeState, ShardRecord};
 
 use crate::limits::{MAX_HANDOVERS, MAX_RESYNCS};
@@ -150,6 +151,7 @@ impl LedShard<'_> {
         let shard = known.shard;
         self.shrink(shard)
             .or_else(|| self.resync_diverged(shard, known))
+            .or_else(|| self.make_room(shard, known))
             .or_else(|| self.admit(shard, known))
             .or_else(|| self.add(shard, budget))
             .or_else(|| self.hand_over(shard, known, budget))
@@ -168,6 +170,8 @@ impl LedShard<'_> {
                 || self.is(*node, &[NodeState::Full]) && (!has_enough || self.wanted.contains(node))
         };
         let mut record = self.record.clone();
+        // An interrupted `node remove` of this node may have named a successor.
+        record.moving_to = None;
         record.isr.retain(stays);
         record.joining.retain(stays);
         (record != *self.record).then(|| self.propose(shard, record, false))
@@ -186,6 +190,20 @@ impl LedShard<'_> {
         record.joining.extend(out);
         record.joining.sort_unstable();
         record.joining.dedup();
+        Some(self.propose(shard, record, false))
+    }
+
+    /// Removes a surplus replica early if the in-sync set cannot take the complete ones. Surplus replicas add up when
+    /// many nodes join in a row, because each of them changes the plan.
+    fn make_room(&self, shard: ShardId, known: &ShardProgress) -> Option<ProposedChange> {
+        if self.record.isr.len() + known.complete.len() <= usize::from(MAX_REPLICATION) {
+            return None;
+        }
+        let mut replicas = self.record.joining.iter().chain(&self.record.isr);
+        let surplus = replicas.find(|node| !self.wanted.contains(node) && **node != self.me)?;
+        let mut record = self.record.clone();
+        record.isr.retain(|node| node != surplus);
+        record.joining.retain(|node| node != surplus);
         Some(self.propose(shard, record, false))
     }
 

@@ -15,21 +15,24 @@ pub(super) fn missing_parts(
     scope: &QueryScope<'_>,
     reasons: &BTreeMap<NodeId, String>,
 ) -> Vec<MissingPart> {
+    let reason = |node: &NodeId| match reasons.get(node) {
+        _ if node.0 < scope.state.next_node && !scope.state.nodes.contains_key(node) => {
+            "the node was removed from the cluster, and no running node has a copy of this data"
+        }
+        Some(reason) => reason.as_str(),
+        None => "no holder can be reached",
+    };
     let mut parts = Vec::new();
     for (node, missing) in by_node {
-        let reason = reasons.get(node);
-        let reason = reason.map_or("no holder can be reached", String::as_str);
         for ((from, to), shards) in ranges(missing, scope) {
-            parts.push(part(*node, &shards, (from, to), reason));
+            parts.push(part(*node, &shards, (from, to), reason(node)));
         }
     }
     if parts.len() > MAX_MISSING_PARTS {
         let coarse = by_node.iter().map(|(node, missing)| {
             let mut shards = missing.live.clone();
             missing.stored.values().for_each(|set| shards.extend(set));
-            let reason = reasons.get(node);
-            let reason = reason.map_or("no holder can be reached", String::as_str);
-            part(*node, &shards, (scope.from, scope.to), reason)
+            part(*node, &shards, (scope.from, scope.to), reason(node))
         });
         return coarse.collect();
     }

@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use metrics::{counter, gauge};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_cluster::limits::DOWN_AFTER_MS;
-use spandrel_cluster::{Duty, View, duties, waiting_shards};
+use spandrel_cluster::{Duty, View, duties, next_leader, waiting_shards};
 use spandrel_link::Link;
 use spandrel_model::ids::NodeId;
 use spandrel_raft::state::NodeState;
@@ -124,6 +124,8 @@ impl ControllerState {
         self.update_links(&cluster);
         self.keep_registered(&cluster, myself);
         self.report_waiting_shards(&cluster);
+        self.report_majority();
+        self.replace_leaving_leader(&cluster, myself);
         let leads = self.arguments.settings.leads();
         if let Some(leading_for) = self.leadership.check(leads, Instant::now()) {
             self.perform_duties(&cluster, leading_for, myself);
@@ -258,6 +260,36 @@ impl ControllerState {
                 change_members(&settings, change).await
             });
         }
+    }
+
+    fn replace_leaving_leader(
+        &mut self,
+        cluster: &ClusterState,
+        myself: &ActorRef<ControllerMessage>,
+    ) {
+        let settings = self.arguments.settings.clone();
+        let next = settings
+            .leader()
+            .and_then(|leader| next_leader(cluster, &settings.members(), leader));
+        if next == Some(settings.node()) && !self.is_running(Job::Members) {
+            self.spawn_job(Job::Members, myself, async move {
+                settings.stand_for_election().await;
+                false
+            });
+        }
+    }
+
+    /// Goes by the links, because without a majority nobody marks a node down.
+    fn report_majority(&self) {
+        let settings = &self.arguments.settings;
+        let peers = self.arguments.link.peers().borrow().clone();
+        let is_reached = |node: NodeId| {
+            node == settings.node() || peers.get(&node).is_some_and(|peer| peer.connected)
+        };
+        let voters = settings.members().voters;
+        let reached = voters.iter().filter(|voter| is_reached(**voter)).count();
+        let has_majority = reached > voters.len() / 2 && settings.leader().is_some_and(is_reached);
+        gauge!("spandrel_majority_lost").set(u8::from(!has_majority));
     }
 
     /// Logs a change in the number of shards that wait for their last complete replica.

@@ -1,10 +1,11 @@
 //! Administration of the cluster by its operators.
 
 use spandrel_cluster::copies::count_held_only_by;
+use spandrel_cluster::{release_shards, waiting_shards};
 use spandrel_model::amount::counted;
 use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{NodeId, UnixNanos};
+use spandrel_model::ids::{Bucket, NodeId, UnixNanos};
 use spandrel_raft::state::{JoinToken, NodeState};
 use spandrel_raft::{ClusterState, Command, Conflict, ProposeError};
 use spandrel_runtime::Env;
@@ -27,7 +28,7 @@ impl Member {
         let (this, known) = (self.node(), self.settings.state());
         let others = known.nodes.keys().copied();
         let others = others.filter(|id| *id != this).collect();
-        let versions = versions(self.link.as_ref(), this, others);
+        let versions = versions(self, others);
         let contact = Contact::new(self.settings.clone());
         let (versions, is_confirmed) = tokio::join!(versions, contact.is_fresh());
         let members = self.settings.members();
@@ -90,7 +91,12 @@ impl Member {
     }
 
     /// Removes a node from the cluster.
-    pub(crate) async fn remove(&self, node: NodeId, accepts_loss: bool) -> Result<(), PortError> {
+    pub(crate) async fn remove(
+        &self,
+        node: NodeId,
+        accepts_loss: bool,
+        now: Bucket,
+    ) -> Result<(), PortError> {
         // Linearizable: two nodes with the only copies of the same data must not be removed by requests to different
         // nodes.
         let state = self.settings.linearizable().await.map_err(unavailable)?;
@@ -109,13 +115,20 @@ impl Member {
             );
             return Err(refused("node_is_up", message));
         }
-        let alone = count_held_only_by(&state, node);
-        if alone > 0 && !accepts_loss {
-            let pieces = counted(alone, "piece", "pieces");
+        if !accepts_loss && let Some(data) = only_copies(&state, node) {
             let message = format!(
-                "no other node holds {pieces} of older data that node {id} holds: start it again and let it leave, or remove it with --i-accept-loss"
+                "no other running node has {data} that node {id} holds: start it again and let it leave, or remove it with --i-accept-loss"
             );
             return Err(refused("only_copy", message));
+        }
+        // All steps follow from the state that was checked, so they fail if a shard has changed since.
+        let mut planned = ClusterState::clone(&state);
+        while let Some(command) = release_shards(&planned, node, now) {
+            tracing::warn!(node = id, %command, "shards stop waiting for a node that is removed");
+            planned
+                .apply(&command)
+                .map_err(|conflict| unavailable(conflict.into()))?;
+            self.settings.propose(command).await.map_err(unavailable)?;
         }
         let command = Command::RemoveNode {
             node,
@@ -124,9 +137,9 @@ impl Member {
         match self.settings.propose(command).await {
             Ok(_) => Ok(()),
             Err(ProposeError::Conflict(conflict @ Conflict::NodeInUse { .. })) => {
-                let message = why_shards_wait(&state, node).unwrap_or_else(|| format!(
+                let message = format!(
                     "{conflict}: wait until other nodes hold its shards; `spandrel node status` shows how far they are"
-                ));
+                );
                 Err(refused("node_in_use", message))
             }
             Err(ProposeError::Conflict(Conflict::UnknownNode { .. })) => Err(unknown(node)),
@@ -158,16 +171,19 @@ impl Member {
     }
 }
 
-/// Advice for a node that is down and the only in-sync replica of some shards. Only an in-sync replica can take a shard
-/// over, so waiting does not help.
-fn why_shards_wait(state: &ClusterState, node: NodeId) -> Option<String> {
-    let is_down = state.nodes.get(&node)?.state == NodeState::Down;
-    let records = state.shard_map.iter();
-    let waiting = records.filter(|record| record.isr == [node]).count();
-    let (id, shards) = (node.0, counted(waiting, "shard", "shards"));
-    (is_down && waiting > 0).then(|| format!(
-        "node {id} is the only in-sync replica of {shards}, which no other node can take over: start it again on its directory. If that is lost, stop the other nodes and run `spandrel node recover --data-dir DIRECTORY --lost {id}`, which says what would be lost"
-    ))
+/// Describes the data that may be lost with a node; `None` if running nodes have all of it.
+fn only_copies(state: &ClusterState, node: NodeId) -> Option<String> {
+    let waiting = waiting_shards(state)
+        .into_iter()
+        .filter_map(|shard| state.shard(shard));
+    let shards = waiting.filter(|record| record.isr.contains(&node)).count();
+    let pieces = count_held_only_by(state, node);
+    let older = format!("{} of older data", counted(pieces, "piece", "pieces"));
+    if shards == 0 {
+        return (pieces > 0).then_some(older);
+    }
+    let shards = counted(shards, "shard", "shards");
+    Some(format!("the newest spans of {shards} and {older}"))
 }
 
 fn unknown(node: NodeId) -> PortError {

@@ -1,18 +1,20 @@
-//! Handles requests to join, and requests for a description of this node.
+//! Handles requests to join, the questions of returning nodes, and requests for a description of this node.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use spandrel_link::{IncomingCall, PeerHandler};
+use spandrel_link::{Caller, IncomingCall, PeerHandler};
+use spandrel_model::ids::NodeId;
 use spandrel_model::settings::{ClusterSetting, ColdOrigin, ColdTier};
-use spandrel_raft::{Applied, ClusterState, Command, ProposeError, Settings};
+use spandrel_raft::{Applied, ClusterState, Command, ProposeError};
 use spandrel_runtime::Env;
 use spandrel_runtime::wire::refusal::Reason;
 use tokio::sync::Semaphore;
 
+use super::Member;
 use super::message::{Answer, Description, Join, Joined, Protocols, Refused, Request};
 use super::token::{JoinSecret, is_valid_token};
-use crate::limits::MAX_PEER_CALLS;
+use crate::limits::{MAX_PEER_CALLS, RUNNING_CALL_MS};
 use crate::node::NodeOptions;
 
 /// The versions of the protocol between nodes (membership, shards, queries) that this program speaks.
@@ -39,17 +41,17 @@ pub(crate) struct MembershipHandler {
 #[derive(Clone)]
 struct Admission {
     env: Env,
-    settings: Settings,
+    member: Member,
     token_required: bool,
     secret: Option<JoinSecret>,
 }
 
 impl MembershipHandler {
-    pub(crate) fn new(env: Env, settings: Settings, options: &NodeOptions) -> Self {
+    pub(crate) fn new(env: Env, member: Member, options: &NodeOptions) -> Self {
         Self {
             admission: Admission {
                 env,
-                settings,
+                member,
                 token_required: options.require_join_token || options.join_secret.is_some(),
                 secret: options.join_secret.clone(),
             },
@@ -66,7 +68,7 @@ impl PeerHandler for MembershipHandler {
         };
         let admission = self.admission.clone();
         tokio::spawn(async move {
-            let answer = admission.answer(call.request).await;
+            let answer = admission.answer(call.from, call.request).await;
             let _ = call.reply.send(Ok(answer.encode()));
             drop(permit);
         });
@@ -81,23 +83,23 @@ fn refused(reason: Reason, message: impl std::fmt::Display) -> Refused {
 }
 
 impl Admission {
-    async fn answer(&self, request: Bytes) -> Answer {
+    async fn answer(&self, from: Caller, request: Bytes) -> Answer {
         match Request::decode(request) {
             Err(error) => Answer::Refused(refused(Reason::Invalid, error)),
             Ok(Request::Describe) => Answer::Described(describe()),
-            Ok(Request::Return {
-                log_end,
-                cluster_id,
-            }) => {
-                let state = self.settings.state();
-                let known = state.applied_index;
-                if known <= log_end || state.cluster_id != cluster_id {
-                    return Answer::Described(describe());
-                }
-                let message =
-                    format!("its settings end at entry {log_end}, and entry {known} is in force");
-                Answer::Refused(refused(Reason::Refused, message))
+            Ok(Request::Return { cluster_id, .. })
+                if cluster_id != self.member.settings.cluster_id() =>
+            {
+                Answer::Described(describe())
             }
+            Ok(Request::Return { log_end, node, .. }) => self.answer_return(node, log_end).await,
+            Ok(Request::JournalEnds(_)) if from == Caller::Joining => {
+                Answer::Refused(refused(Reason::Invalid, "only members may ask"))
+            }
+            Ok(Request::JournalEnds(ends)) => match self.member.records_after(ends).await {
+                Some(shards) => Answer::JournalAhead(shards),
+                None => Answer::Refused(refused(Reason::Unavailable, "the journal is not open")),
+            },
             Ok(Request::Join(join)) => match self.join(join).await {
                 Ok(joined) => Answer::Joined(joined),
                 Err(refusal) => {
@@ -112,8 +114,34 @@ impl Admission {
         }
     }
 
+    async fn answer_return(&self, node: NodeId, log_end: u64) -> Answer {
+        let state = self.member.settings.state();
+        if let Some(record) = state.nodes.get(&node)
+            && self.is_running(node).await
+        {
+            let message = format!("node {} is running at {}", node.0, record.addresses.link);
+            return Answer::Refused(refused(Reason::Running, message));
+        }
+        let known = state.applied_index;
+        if known <= log_end {
+            return Answer::Described(describe());
+        }
+        let message = format!("its settings end at entry {log_end}, and entry {known} is in force");
+        Answer::Refused(refused(Reason::Refused, message))
+    }
+
+    /// Only an answer proves that a node runs, because its session may outlive its process for a moment.
+    async fn is_running(&self, node: NodeId) -> bool {
+        let peer = self.member.link.peers().borrow().get(&node).copied();
+        if !peer.is_some_and(|peer| peer.connected) {
+            return node == self.member.node();
+        }
+        let answer = self.member.ask(node, &Request::Describe, RUNNING_CALL_MS);
+        answer.await.is_some()
+    }
+
     async fn join(&self, join: Join) -> Result<Joined, (Refused, Join)> {
-        let state = self.settings.state();
+        let state = self.member.settings.state();
         let joined = match check_compatible(&join, &state) {
             Err(refusal) => Err(refusal),
             Ok(()) => self.admit(&join, &state).await,
@@ -127,7 +155,12 @@ impl Admission {
             return Ok(joined);
         }
         let unavailable = |error: ProposeError| refused(Reason::Unavailable, error);
-        let newest = self.settings.linearizable().await.map_err(unavailable)?;
+        let newest = self
+            .member
+            .settings
+            .linearizable()
+            .await
+            .map_err(unavailable)?;
         if let Some(joined) = joined(join, &newest) {
             return Ok(joined);
         }
@@ -155,7 +188,7 @@ impl Admission {
             addresses: join.addresses.clone(),
             zone: join.zone.clone(),
         };
-        match self.settings.propose(command).await {
+        match self.member.settings.propose(command).await {
             Ok(response) if matches!(response.applied, Applied::Node(_)) => {}
             Ok(_) => return Err(refused(Reason::Refused, "the cluster gave it no id")),
             Err(ProposeError::Conflict(conflict)) => {
@@ -164,7 +197,7 @@ impl Admission {
             Err(error) => return Err(unavailable(error)),
         }
         let gone = || refused(Reason::Unavailable, "it was removed at once");
-        joined(join, &self.settings.state()).ok_or_else(gone)
+        joined(join, &self.member.settings.state()).ok_or_else(gone)
     }
 
     fn check_token(&self, join: &Join, state: &ClusterState) -> Result<(), Refused> {

@@ -16,6 +16,9 @@ use crate::limits::{
 };
 use crate::node::{StartError, start_error};
 
+/// Advice for an operator who has started a copy of a running node.
+const CLONED_DIRECTORY: &str = "this data directory is a copy of its directory. To add a node, run `spandrel node join ADDRESS` with an empty --data-dir; to move the node, stop it and then copy its directory again";
+
 /// The response of one address.
 enum Reply {
     Joined(Joined),
@@ -124,31 +127,43 @@ fn reason_of(error: LinkError) -> String {
     }
 }
 
-/// A node that could elect itself alone first asks the others whether its log is the newest. The log may be an image
-/// from the time when there was no other voter, and the node would lead a second cluster. The log of the only voter
-/// contains everything that is in force, so a node that knows more proves that the log is old. Nodes that know less may
-/// be starting too, and the node starts even if none responds.
-pub(super) async fn check_newest(
+/// Asks the members whether a used directory may act as its node, before it has a session or a vote. The node starts
+/// even if none responds, because the others may be starting too.
+///
+/// A clone of a running node is refused. So is the only voter if a member knows newer settings: its log contains
+/// everything that is in force, unless it is an image from the time when there was no other voter, which would lead a
+/// second cluster.
+pub(super) async fn check_return(
     link: &dyn Link,
-    addresses: impl Iterator<Item = &String>,
+    addresses: Vec<&String>,
     survey: &Survey,
 ) -> Result<(), StartError> {
+    let is_only_voter = survey.voters.iter().eq([&survey.node]);
     let request = Request::Return {
-        log_end: survey.end.index,
+        node: survey.node,
+        log_end: if is_only_voter {
+            survey.end.index
+        } else {
+            u64::MAX
+        },
         cluster_id: survey.state.cluster_id,
     };
     let request = request.encode();
     let deadline = Duration::from_millis(REJOIN_CALL_MS);
-    let asked = addresses.map(|address| {
+    let asked = addresses.into_iter().map(|address| {
         link.call_address(address, PeerService::Membership, request.clone(), deadline)
     });
     for answer in join_all(asked).await {
-        if let Ok(Ok(Answer::Refused(refused))) = answer.map(Answer::decode)
-            && refused.reason == Reason::Refused
-        {
-            let message = format!("{}: {OUTDATED_DIRECTORY}", refused.message);
-            return Err(start_error("come back to the cluster")(&message));
-        }
+        let Ok(Ok(Answer::Refused(refused))) = answer.map(Answer::decode) else {
+            continue;
+        };
+        let advice = match refused.reason {
+            Reason::Running => CLONED_DIRECTORY,
+            Reason::Refused => OUTDATED_DIRECTORY,
+            _ => continue,
+        };
+        let message = format!("{}: {advice}", refused.message);
+        return Err(start_error("come back to the cluster")(&message));
     }
     Ok(())
 }
@@ -167,7 +182,9 @@ async fn request_join(link: &dyn Link, address: &str, join: &Join, deadline_ms: 
             Reason::Unavailable => Reply::Unavailable(refused.message),
             _ => Reply::Refused(refused),
         },
-        Ok(Answer::Described(_)) => Reply::Unavailable("unexpected answer".to_owned()),
+        Ok(Answer::Described(_) | Answer::JournalAhead(_)) => {
+            Reply::Unavailable("unexpected answer".to_owned())
+        }
         Err(error) => Reply::Unavailable(format!("its answer cannot be read: {error}")),
     }
 }

@@ -2,31 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use spandrel_link::{Link, LinkIdentity, PeerService};
+use spandrel_cluster::outdated::LastWrites;
+use spandrel_link::{Link, LinkClass, LinkIdentity, PeerService};
 use spandrel_model::ids::{NodeId, Term};
 use spandrel_model::policy::PolicySet;
 use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::tenancy::Author;
 use spandrel_model::text_file::check_yaml;
-use spandrel_raft::state::{NodeRegistration, NodeState, ShardRecord};
-use spandrel_raft::{
-    ClusterState, Command, DirectoryIdentity, RaftOptions, Settings, Start, survey,
-};
-use spandrel_runtime::{Env, StartPhase, required_version};
+use spandrel_raft::state::{NodeRegistration, ShardRecord};
+use spandrel_raft::{Command, DirectoryIdentity, RaftOptions, Settings, Start, survey};
+use spandrel_runtime::{Env, Shared, StartPhase, required_version};
 
 use super::handler::{MembershipHandler, describe};
-use super::join::{ask_to_join, check_membership, check_newest};
-use super::message::Join;
+use super::join::{ask_to_join, check_membership, check_return};
+use super::message::{Answer, Join, Request};
 use super::raft_link::{RaftHandler, RaftLink};
 use super::register::{Registration, register};
 use super::{NodeStart, PeerRouter};
 use crate::controller::{ControllerArguments, peer_addresses};
 use crate::identity::StartIds;
-use crate::limits::STEP_DOWN_MS;
 use crate::node::{NodeOptions, StartError, start_error};
 use crate::tenants::Changes;
 
@@ -46,7 +44,11 @@ pub(crate) struct Member {
     /// The other nodes as this one knew them when it opened its settings.
     peers: BTreeMap<NodeId, String>,
     /// The node is stopping: it does not register again when it is marked down.
-    stopping: Arc<AtomicBool>,
+    pub(super) stopping: Arc<AtomicBool>,
+    /// What the directory was writing before this start.
+    pub(super) last_writes: Arc<LastWrites>,
+    /// The node's storage, once it is open.
+    pub(super) shared: Arc<OnceLock<Weak<Shared>>>,
 }
 
 /// The identity of a node before anything is open.
@@ -54,6 +56,7 @@ struct NodeOrigin {
     cluster_id: u64,
     node: NodeId,
     start: Start,
+    last_writes: LastWrites,
     peers: BTreeMap<NodeId, String>,
 }
 
@@ -108,7 +111,6 @@ impl Member {
             PeerService::Raft,
             Arc::new(RaftHandler::new(settings.clone())),
         );
-        let handler = MembershipHandler::new(env.clone(), settings.clone(), options);
         let peers = peer_addresses(&settings.state(), origin.node);
         // The response of a member is newer than the state that this node stored before it stopped.
         let mut reachable = peers.clone();
@@ -131,7 +133,15 @@ impl Member {
             },
             peers,
             stopping: Arc::default(),
+            last_writes: Arc::new(origin.last_writes.clone()),
+            shared: Arc::default(),
         };
+        // The router holds the handler. With a reference back, a start that is abandoned would keep its log open.
+        let answering = Self {
+            router: Arc::default(),
+            ..member.clone()
+        };
+        let handler = MembershipHandler::new(env.clone(), answering, options);
         let founds = matches!(origin.start, Start::Found(_));
         let registered = async {
             member.refuse_older_nodes(founds, env).await?;
@@ -215,40 +225,20 @@ impl Member {
         }
     }
 
-    /// Marks this node down and waits until other nodes lead its shards, so that they need not detect its silence.
-    /// Returns after [`STEP_DOWN_MS`] in any case; shards without another in-sync replica wait for this node.
-    pub(crate) async fn step_down(&self) {
-        let me = self.node();
-        let state = self.settings.state();
-        let Some(record) = state.nodes.get(&me).filter(|_| state.nodes.len() > 1) else {
-            return;
-        };
-        self.stopping.store(true, Ordering::Relaxed);
-        let command = Command::SetNodeState {
-            node: me,
-            expected_incarnation: record.incarnation,
-            expected: record.state,
-            state: NodeState::Down,
-        };
-        let mut states = self.settings.watch();
-        let handed_over = async {
-            if let Err(error) = self.settings.propose(command).await {
-                tracing::warn!(%error, "cannot tell the cluster that this node stops");
-                return;
-            }
-            let led = |state: &Arc<ClusterState>| {
-                let mut records = state.shard_map.iter();
-                records.any(|record| {
-                    let others = record.isr.iter().any(|node| *node != me);
-                    record.primary == me && others
-                })
-            };
-            let _ = states.wait_for(|state| !led(state)).await;
-        };
-        let deadline = Duration::from_millis(STEP_DOWN_MS);
-        if tokio::time::timeout(deadline, handed_over).await.is_err() {
-            tracing::warn!("stopping although this node still leads shards");
-        }
+    /// The answer of another member; `None` if it gives none in time.
+    pub(super) async fn ask(
+        &self,
+        node: NodeId,
+        request: &Request,
+        deadline_ms: u64,
+    ) -> Option<Answer> {
+        let deadline = Duration::from_millis(deadline_ms);
+        let (service, class) = (PeerService::Membership, LinkClass::Control);
+        let called = self
+            .link
+            .call(node, service, class, request.encode(), deadline);
+        let answer = tokio::time::timeout(deadline, called).await.ok()?.ok()?;
+        Answer::decode(answer).ok()
     }
 
     pub(crate) fn node(&self) -> NodeId {
@@ -289,11 +279,13 @@ async fn determine_origin(
         expected_shards,
         cluster_id,
     };
-    if let Some(known) = &known {
-        check_alone(options, env, start_ids, known.node).await?;
-    }
+    let last_writes = match known {
+        Some(_) => check_directory(options, env, start_ids).await?,
+        None => LastWrites::default(),
+    };
     match (known, &options.start) {
         (Some(known), NodeStart::Found | NodeStart::FromCold { .. }) => Ok(NodeOrigin {
+            last_writes,
             cluster_id: known.cluster_id,
             node: known.node,
             start: Start::Found(options.seed.clone()),
@@ -306,6 +298,7 @@ async fn determine_origin(
             link.close().await;
             let members = fits?.map(|joined| joined.members).unwrap_or_default();
             Ok(NodeOrigin {
+                last_writes,
                 cluster_id: known.cluster_id,
                 node: known.node,
                 start: Start::Join {
@@ -323,6 +316,7 @@ async fn determine_origin(
                     .map_err(|error| start_error("take the policy")(&error))?;
             }
             Ok(NodeOrigin {
+                last_writes,
                 cluster_id: options.seed.cluster_id,
                 node: FIRST_NODE,
                 start: Start::Found(options.seed.clone()),
@@ -354,6 +348,7 @@ async fn determine_origin(
                 "joined the cluster"
             );
             Ok(NodeOrigin {
+                last_writes,
                 cluster_id: joined.cluster_id,
                 node: joined.node,
                 start: Start::Join {
@@ -365,26 +360,27 @@ async fn determine_origin(
     }
 }
 
-/// If this node is the only voter by its own log, asks the other nodes whether that log is the newest.
-async fn check_alone(
+/// Asks the other nodes whether a used directory may start, and returns what it was writing.
+async fn check_directory(
     options: &NodeOptions,
     env: &Env,
     start_ids: &Arc<StartIds>,
-    node: NodeId,
-) -> Result<(), StartError> {
+) -> Result<LastWrites, StartError> {
     let (disk, dir) = (Arc::clone(&env.disk), settings_dir(&options.data_dir));
     // An unreadable log is reported when the settings are opened.
     let Ok(survey) = env.block(move || survey(disk.as_ref(), &dir)).await else {
-        return Ok(());
+        return Ok(LastWrites::default());
     };
-    let others = peer_addresses(&survey.state, node);
-    if others.is_empty() || !survey.voters.iter().eq([&node]) {
-        return Ok(());
+    if survey.state.nodes.len() > 1 {
+        // This includes the node's own earlier address, where the original of a clone listens.
+        let addresses = survey.state.nodes.values().map(|node| &node.addresses.link);
+        let others = addresses.filter(|link| !link.is_empty() && **link != options.addresses.link);
+        let link = joining_link(env, start_ids).await?;
+        let checked = check_return(link.as_ref(), others.collect(), &survey).await;
+        link.close().await;
+        checked?;
     }
-    let link = joining_link(env, start_ids).await?;
-    let checked = check_newest(link.as_ref(), others.values(), &survey).await;
-    link.close().await;
-    checked
+    Ok(LastWrites::of(&survey.state, survey.node))
 }
 
 /// Opens links for a node that has no id yet.

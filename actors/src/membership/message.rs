@@ -1,8 +1,11 @@
 //! The membership messages between nodes. Decoding checks all limits.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use prost::Message;
-use spandrel_model::ids::NodeId;
+use spandrel_cluster::outdated::LaterRecords;
+use spandrel_model::ids::{Lsn, NodeId, ShardId};
 use spandrel_raft::limits::{MAX_ADDRESS_BYTES, MAX_NODES, MAX_SHARDS};
 use spandrel_raft::state::NodeAddresses;
 use spandrel_runtime::wire;
@@ -74,11 +77,14 @@ pub(crate) struct Refused {
 pub(crate) enum Request {
     Join(Join),
     Describe,
-    /// Asks whether a log of the settings that ends at this index is the newest of its cluster.
+    /// Asks whether the node already runs, and whether a log of the settings that ends at this index is the newest.
     Return {
         log_end: u64,
         cluster_id: u64,
+        node: NodeId,
     },
+    /// Asks for the records after these, which are the last ones of each shard.
+    JournalEnds(Vec<Lsn>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,6 +92,7 @@ pub(crate) enum Answer {
     Joined(Joined),
     Refused(Refused),
     Described(Description),
+    JournalAhead(BTreeMap<ShardId, LaterRecords>),
 }
 
 /// The bytes are not a valid message, or exceed a limit.
@@ -118,6 +125,21 @@ fn shard_count(field: &'static str, shards: u32) -> Result<u16, MessageError> {
     known.ok_or_else(|| wrong(field, format!("{shards} is not a valid number of shards")))
 }
 
+fn later_records(
+    ahead: wire::journal_ahead::Shard,
+) -> Result<(ShardId, LaterRecords), MessageError> {
+    let shard = u16::try_from(ahead.shard)
+        .ok()
+        .filter(|shard| *shard < MAX_SHARDS);
+    let shard = shard.ok_or_else(|| wrong("shard", "there is no such shard"))?;
+    let later = LaterRecords {
+        first: Lsn(ahead.first),
+        last: Lsn(ahead.last),
+        has_committed: ahead.has_committed,
+    };
+    Ok((ShardId(shard), later))
+}
+
 impl Description {
     fn decode(version: String, oldest: u32, newest: u32) -> Result<Self, MessageError> {
         if oldest > newest {
@@ -140,9 +162,14 @@ impl Request {
             Self::Return {
                 log_end,
                 cluster_id,
+                node,
             } => WireRequest::Returning(wire::ReturnRequest {
                 log_end: *log_end,
                 cluster_id: *cluster_id,
+                node: node.0,
+            }),
+            Self::JournalEnds(ends) => WireRequest::JournalEnds(wire::JournalEnds {
+                last: ends.iter().map(|lsn| lsn.0).collect(),
             }),
             Self::Join(join) => WireRequest::Join(wire::JoinRequest {
                 disk_id: join.disk_id,
@@ -178,7 +205,12 @@ impl Request {
                 return Ok(Self::Return {
                     log_end: returning.log_end,
                     cluster_id: returning.cluster_id,
+                    node: NodeId(returning.node),
                 });
+            }
+            Some(WireRequest::JournalEnds(ends)) => {
+                shard_count("journal ends", u32::try_from(ends.last.len()).unwrap_or(0))?;
+                return Ok(Self::JournalEnds(ends.last.into_iter().map(Lsn).collect()));
             }
             None => return Err(wrong("message", "unknown request")),
         };
@@ -231,6 +263,19 @@ impl Answer {
                 reason: refused.reason.into(),
                 message: refused.message.chars().take(MAX_REASON_BYTES / 4).collect(),
             }),
+            Self::JournalAhead(shards) => {
+                let shards = shards
+                    .iter()
+                    .map(|(shard, later)| wire::journal_ahead::Shard {
+                        shard: shard.0.into(),
+                        first: later.first.0,
+                        last: later.last.0,
+                        has_committed: later.has_committed,
+                    });
+                Body::JournalAhead(wire::JournalAhead {
+                    shards: shards.collect(),
+                })
+            }
             Self::Described(description) => Body::Description(wire::Description {
                 program_version: description.program_version,
                 oldest_protocol: description.protocols.oldest,
@@ -258,6 +303,10 @@ impl Answer {
                 description.newest_protocol,
             )
             .map(Self::Described),
+            Some(Body::JournalAhead(ahead)) => {
+                let shards = ahead.shards.into_iter().map(later_records);
+                shards.collect::<Result<_, _>>().map(Self::JournalAhead)
+            }
             None => Err(wrong("message", "unknown answer")),
         }
     }
@@ -327,7 +376,8 @@ mod tests {
     proptest! {
         #[test]
         fn requests_round_trip(join in join(), log_end: u64, cluster_id: u64) {
-            for request in [Request::Join(join), Request::Return { log_end, cluster_id }] {
+            let returning = Request::Return { log_end, cluster_id, node: NodeId(3) };
+            for request in [Request::Join(join), returning, Request::JournalEnds(vec![Lsn(log_end); 4])] {
                 prop_assert_eq!(Request::decode(request.encode()).unwrap(), request);
             }
         }

@@ -19,7 +19,7 @@ pub fn check_any(bytes: &[u8]) {
                 check_join(&join);
                 Request::Join(as_encoded(join))
             }
-            Request::Describe | Request::Return { .. } => request,
+            Request::Describe | Request::Return { .. } | Request::JournalEnds(_) => request,
         };
         assert_eq!(again, Ok(encoded));
     }
@@ -80,6 +80,7 @@ fn check_answer(answer: &Answer) {
             assert!(addresses.all(|address| address.len() <= MAX_ADDRESS_BYTES));
         }
         Answer::Refused(refused) => assert!(refused.message.len() <= MAX_REASON_BYTES),
+        Answer::JournalAhead(shards) => assert!(shards.len() <= MAX_SHARDS.into()),
         Answer::Described(program) => {
             assert!(program.program_version.len() <= MAX_VERSION_BYTES);
             assert!(program.protocols.oldest <= program.protocols.newest);

@@ -7,6 +7,7 @@ mod admin;
 mod contact;
 mod handler;
 mod join;
+mod journals;
 mod member;
 mod message;
 #[cfg(any(test, feature = "testing"))]
@@ -19,6 +20,7 @@ mod raft_link_test;
 mod register;
 mod router;
 mod start;
+mod stop;
 mod token;
 mod view;
 

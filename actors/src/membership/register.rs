@@ -56,6 +56,7 @@ pub(crate) async fn register(
                 "waiting for a majority of the cluster; a node that was removed waits in vain and must join again with an empty data directory"
             ),
         }
+        metrics::gauge!("spandrel_majority_lost").set(1);
         tokio::time::sleep(Duration::from_millis(REGISTER_RETRY_MS)).await;
     }
 }

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use spandrel_cluster::copies::{count_needed_from, lacking};
-use spandrel_link::{Link, LinkClass, PeerService};
+use spandrel_cluster::copies::{count_lost, count_needed_from, lacking};
+use spandrel_cluster::critical_zones;
 use spandrel_model::cluster::{ClusterView, NodeRole, NodeUse, NodeView, ShardLack};
 use spandrel_model::ids::{NodeId, ShardId};
 use spandrel_raft::state::{NodeRecord, NodeState};
 use spandrel_raft::{ClusterState, Members};
 
+use super::Member;
 use super::handler::describe;
 use super::message::{Answer, Request};
 use crate::limits::DESCRIBE_MS;
@@ -49,6 +50,8 @@ pub(super) fn cluster_view(local: &LocalView<'_>) -> ClusterView {
         nodes,
         lacking: lacking_shards(state, is_live).collect(),
         lacking_copies: count(0..lacking(state, &BTreeSet::new())),
+        lost_pieces: count(0..count_lost(state)),
+        critical_zones: critical_zones(state, &local.members.voters),
     }
 }
 
@@ -120,23 +123,15 @@ fn count<T>(some: impl Iterator<Item = T>) -> u32 {
 
 /// The program versions of this node and of all others that respond in time.
 pub(super) async fn versions(
-    link: &dyn Link,
-    this: NodeId,
+    member: &Member,
     others: BTreeSet<NodeId>,
 ) -> BTreeMap<NodeId, String> {
-    let ask = async |node: NodeId| {
-        let request = Request::Describe.encode();
-        let deadline = Duration::from_millis(DESCRIBE_MS);
-        let (service, class) = (PeerService::Membership, LinkClass::Control);
-        let called = link.call(node, service, class, request, deadline);
-        let answer = tokio::time::timeout(deadline, called).await.ok()?.ok()?;
-        match Answer::decode(answer).ok()? {
-            Answer::Described(description) => Some((node, description.program_version)),
-            _ => None,
-        }
+    let ask = async |node: NodeId| match member.ask(node, &Request::Describe, DESCRIBE_MS).await? {
+        Answer::Described(description) => Some((node, description.program_version)),
+        _ => None,
     };
     let answers = join_all(others.into_iter().map(ask)).await;
-    let own = (this, describe().program_version);
+    let own = (member.node(), describe().program_version);
     answers.into_iter().flatten().chain([own]).collect()
 }
 

@@ -21,6 +21,11 @@ impl Counts {
         )
     }
 
+    /// The value that any node has last given to a gauge.
+    pub fn gauge(&self, name: &str) -> f64 {
+        f64::from_bits(self.get(name, ""))
+    }
+
     /// The value of the counter with this name and first label.
     pub fn get(&self, name: &str, label: &str) -> u64 {
         self.counter(name, label).load(Ordering::Relaxed)
@@ -39,8 +44,8 @@ impl Recorder for Counts {
         Counter::from_arc(self.counter(key.name(), label))
     }
 
-    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::noop()
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::from_arc(self.counter(key.name(), ""))
     }
 
     fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {

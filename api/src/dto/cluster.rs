@@ -52,6 +52,21 @@ pub struct LackingShard {
     pub copies: u32,
 }
 
+/// A zone whose failure would stop the cluster or hide data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct CriticalZone {
+    /// Its name; empty for the nodes without a zone.
+    pub zone: String,
+    /// The running voters of the other zones are no majority.
+    pub needed_for_majority: bool,
+    /// Shards that would take no spans without it, even with a majority.
+    pub shards: u32,
+    /// Pieces of older data that no running node of another zone holds.
+    pub pieces: u32,
+}
+
 /// `GET /v1/cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -74,8 +89,14 @@ pub struct ClusterResponse {
     pub nodes: Vec<ClusterNode>,
     /// Shards with too few in-sync replicas.
     pub lacking: Vec<LackingShard>,
-    /// Pieces of older data (one shard, term and hour each) with too few copies.
+    /// Pieces of older data (one shard, term and hour each) with too few copies, or with copies in too few zones.
     pub lacking_copies: u32,
+    /// Pieces of older data whose holders were all removed.
+    #[serde(default)]
+    pub lost_pieces: u32,
+    /// The zones that must not fail. Empty if there is only one zone.
+    #[serde(default)]
+    pub critical_zones: Vec<CriticalZone>,
     /// Null while a majority of the voters confirms this answer. Otherwise it is only the last that the responding node
     /// knew.
     #[serde(default)]
@@ -180,6 +201,12 @@ impl From<ClusterView> for ClusterResponse {
             shard: lack.shard.0,
             copies: lack.copies,
         });
+        let zones = view.critical_zones.into_iter().map(|risk| CriticalZone {
+            zone: risk.zone,
+            needed_for_majority: risk.needed_for_majority,
+            shards: risk.shards,
+            pieces: risk.pieces,
+        });
         Self {
             cluster: view.cluster,
             asked: view.asked.0.to_string(),
@@ -191,6 +218,8 @@ impl From<ClusterView> for ClusterResponse {
             nodes: view.nodes.into_iter().map(Into::into).collect(),
             lacking: lacking.collect(),
             lacking_copies: view.lacking_copies,
+            lost_pieces: view.lost_pieces,
+            critical_zones: zones.collect(),
             lost_majority: None,
         }
     }

@@ -29,7 +29,8 @@ pub use self::access::{
 };
 pub use self::causes::{ExampleSpan, FailureGroup, RepeatedCall, SelectedOperation};
 pub use self::cluster::{
-    ClusterNode, ClusterResponse, JoinTokenResponse, LackingShard, LostMajority, RemoveNodeRequest,
+    ClusterNode, ClusterResponse, CriticalZone, JoinTokenResponse, LackingShard, LostMajority,
+    RemoveNodeRequest,
 };
 pub use self::cold::{
     ColdMoveRequest, ColdOnRequest, ColdProgress, ColdReads, ColdResponse, ColdRestore,

@@ -14,7 +14,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: spandrel, instance: "a:3200"}
             exp_annotations:
-              summary: Start the node a:3200. While a majority of voters is lost, no other alert fires.
+              summary: Start the node a:3200.
 
   - name: shards lack nodes
     interval: 1m
@@ -34,6 +34,31 @@ tests:
           - exp_labels: {severity: warning}
             exp_annotations:
               summary: "8 shards have too few copies: bring the missing node back, or add one."
+
+  - name: a majority is lost, and an election is no such loss
+    interval: 1m
+    input_series:
+      - {series: 'spandrel_majority_lost{node="a"}', values: 0 1 1 1}
+      - {series: 'spandrel_majority_lost{node="b"}', values: 0 0 0 1}
+    alert_rule_test:
+      - alertname: SpandrelMajorityLost
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, node: a}
+            exp_annotations:
+              summary: "a reaches no majority of the voters, so no shard fails over: bring the voters back, or see `spandrel node recover --help`."
+
+  - name: hours lack copies
+    interval: 1m
+    input_series:
+      - {series: 'spandrel_hours_lacking_copies{node="a"}', values: 0 5x35}
+    alert_rule_test:
+      - alertname: SpandrelHoursLackCopies
+        eval_time: 32m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "5 hours have too few copies: bring the missing node back or add one, and run `spandrel node repair`."
 
   - name: a disk hangs
     interval: 1m

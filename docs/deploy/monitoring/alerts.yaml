@@ -7,7 +7,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Start the node {{ $labels.instance }}. While a majority of voters is lost, no other alert fires.
+          summary: Start the node {{ $labels.instance }}.
       - alert: SpandrelShardsWait
         expr: max(spandrel_waiting_shards) > 0
         for: 1m
@@ -20,6 +20,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} shards have too few copies: bring the missing node back, or add one."
+      - alert: SpandrelMajorityLost
+        expr: spandrel_majority_lost == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} reaches no majority of the voters, so no shard fails over: bring the voters back, or see `spandrel node recover --help`."
+      # Copying begins when a node has been down for ten minutes.
+      - alert: SpandrelHoursLackCopies
+        expr: max(spandrel_hours_lacking_copies) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} hours have too few copies: bring the missing node back or add one, and run `spandrel node repair`."
       - alert: SpandrelDiskHangs
         expr: spandrel_disk_hangs == 1
         labels: {severity: critical}

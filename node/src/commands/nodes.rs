@@ -1,9 +1,10 @@
 //! `spandrel node leave`, `remove`, and the table of `node status`.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::time::Duration;
 
-use spandrel_api::dto::{ClusterNode, ClusterResponse, LostMajority};
+use spandrel_api::dto::{ClusterNode, ClusterResponse, CriticalZone, LostMajority};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
 
@@ -14,6 +15,9 @@ use crate::waterfall::escape;
 
 /// Interval at which the progress of a leaving node is checked.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
+/// Checks for which a node without replicas waits to lose its vote: an election takes less. A leader of 0.2 may never
+/// take the vote away.
+const VOTE_CHECKS: u32 = 10;
 /// Most shards with too few replicas to list by number.
 const SHOWN_SHARDS: usize = 16;
 
@@ -24,7 +28,10 @@ const SHOWN_SHARDS: usize = 16;
 pub async fn leave(args: &ClientArgs) -> anyhow::Result<()> {
     let client = connect(args).await?;
     client.leave_node().await?;
-    let mut shown = None;
+    if let Some(warning) = too_few_nodes(&client.cluster().await?) {
+        eprintln!("warning: {warning}");
+    }
+    let (mut shown, mut vote_checks) = (None, 0);
     loop {
         let view = client.cluster().await?;
         let Some(node) = view.nodes.iter().find(|node| node.node == view.asked) else {
@@ -37,6 +44,16 @@ pub async fn leave(args: &ClientArgs) -> anyhow::Result<()> {
             node.needed_copies,
         );
         if left == (0, 0, 0, 0) {
+            if matches!(node.role.as_str(), "leader" | "voter") {
+                vote_checks += 1;
+                if vote_checks < VOTE_CHECKS {
+                    tokio::time::sleep(PROGRESS_PAUSE).await;
+                    continue;
+                }
+                eprintln!(
+                    "warning: the node still has a vote: stop it only while most voters stay up"
+                );
+            }
             if args.json {
                 return print_json(node);
             }
@@ -60,8 +77,14 @@ pub async fn remove(node: u64, accept_loss: bool, args: &ClientArgs) -> anyhow::
     if args.json {
         return print_json(&serde_json::json!({"removed": node.to_string()}));
     }
+    let lost = client
+        .cluster()
+        .await
+        .as_ref()
+        .map(lost_data)
+        .unwrap_or_default();
     Ok(print(&format!(
-        "node {node} was removed; its id is not used again\n"
+        "node {node} was removed; its id is not used again\n{lost}"
     ))?)
 }
 
@@ -101,23 +124,37 @@ pub async fn repair(args: &ClientArgs) -> anyhow::Result<()> {
                 return print_json(&view);
             }
             let done = "all older data has enough copies, and this node lacks nothing that the others have\n";
-            return Ok(print(done)?);
+            return Ok(print(&(lost_data(&view) + done))?);
         }
         if !args.json && shown != Some(left) {
             print(&format!(
-                "{} fewer than {}; this node has {} left to compare\n",
+                "{} fewer than {}{}; this node has {} left to compare\n",
                 counted(
                     view.lacking_copies,
                     "piece of older data has",
                     "pieces of older data have"
                 ),
                 counted(view.effective_replication, "copy", "copies"),
+                or_zones(&view),
                 counted(status.uncompared_buckets, "bucket", "buckets")
             ))?;
             shown = Some(left);
         }
         tokio::time::sleep(PROGRESS_PAUSE).await;
     }
+}
+
+/// A warning if fewer nodes stay than each shard should have replicas.
+fn too_few_nodes(view: &ClusterResponse) -> Option<String> {
+    let others = view.nodes.iter().filter(|node| node.node != view.asked);
+    let staying = others
+        .filter(|node| matches!(node.state.as_str(), "up" | "full"))
+        .count();
+    (staying < usize::from(view.replication)).then(|| format!(
+        "this leaves {} for {}, so all data will have fewer copies: add a node with `spandrel node join`",
+        counted(staying, "running node", "running nodes"),
+        counted(u32::from(view.replication), "replica", "replicas")
+    ))
 }
 
 fn next_steps(node: &str) -> String {
@@ -173,9 +210,54 @@ pub fn render(view: &ClusterResponse) -> String {
     let rows: Vec<Vec<String>> = view.nodes.iter().map(row).collect();
     let replicas = match view.lost_majority {
         Some(lost) => without_majority(view, lost),
-        None => lacking(view),
+        None => {
+            let zones: String = view.critical_zones.iter().map(critical_zone).collect();
+            lacking(view) + &lost_data(view) + &zones
+        }
     };
     table(&head, &rows) + &replicas
+}
+
+fn critical_zone(zone: &CriticalZone) -> String {
+    let shards = counted(zone.shards, "shard", "shards");
+    let pieces = counted(zone.pieces, "piece", "pieces");
+    let needs = [
+        zone.needed_for_majority
+            .then(|| "the majority of the voters".to_owned()),
+        (zone.shards > 0).then_some(shards),
+        (zone.pieces > 0).then(|| format!("{pieces} of older data")),
+    ];
+    let needs: Vec<String> = needs.into_iter().flatten().collect();
+    let name = if zone.zone.is_empty() {
+        "(none)"
+    } else {
+        &zone.zone
+    };
+    format!(
+        "ZONE        {} must not fail: it is needed for {}\n",
+        escape(name),
+        needs.join(", ")
+    )
+}
+
+fn lost_data(view: &ClusterResponse) -> String {
+    if view.lost_pieces == 0 {
+        return String::new();
+    }
+    format!(
+        "LOST        {} given up with removed nodes: answers name the shards and hours until these expire\n",
+        counted(view.lost_pieces, "piece was", "pieces were")
+    )
+}
+
+/// The other reason for which pieces are copied, if the cluster has several zones.
+fn or_zones(view: &ClusterResponse) -> &'static str {
+    let zones: BTreeSet<&str> = view.nodes.iter().map(|node| &*node.zone).collect();
+    if zones.len() > 1 {
+        " or copies in too few zones"
+    } else {
+        ""
+    }
 }
 
 /// What a node knows while no majority confirms its view. It cannot know that the shards have their replicas.
@@ -215,9 +297,10 @@ fn lacking(view: &ClusterResponse) -> String {
     let older = match view.lacking_copies {
         0 => String::new(),
         some => format!(
-            "OLDER DATA  {} fewer than {}, they are being made\n",
+            "OLDER DATA  {} fewer than {}{}, they are being made\n",
             counted(some, "piece has", "pieces have"),
-            counted(wanted, "copy", "copies")
+            counted(wanted, "copy", "copies"),
+            or_zones(view)
         ),
     };
     if view.lacking.is_empty() {
@@ -239,7 +322,7 @@ fn lacking(view: &ClusterResponse) -> String {
     if waiting > 0 {
         let _ = writeln!(
             out,
-            "WAITING     {} in-sync replicas are down: {named}",
+            "WAITING     {} in-sync replicas are down: {named}\n            start these nodes, or give them up with `spandrel node remove ID --i-accept-loss`",
             counted(
                 waiting,
                 "shard takes no spans, all its",
@@ -296,6 +379,8 @@ mod tests {
             nodes: vec![node(1, "voter"), node(2, "leader")],
             lacking: Vec::new(),
             lacking_copies: 0,
+            lost_pieces: 0,
+            critical_zones: Vec::new(),
             lost_majority: None,
         }
     }
@@ -345,6 +430,28 @@ mod tests {
             "{shown}"
         );
         assert!(shown.contains("and 23 more"), "{shown}");
+    }
+
+    #[test]
+    fn critical_zones_and_lost_data_are_named() {
+        let mut view = view();
+        let zones = r#"[{"zone": "a", "neededForMajority": true, "shards": 0, "pieces": 2}]"#;
+        view.critical_zones = serde_json::from_str(zones).unwrap();
+        view.lost_pieces = 3;
+        let shown = render(&view);
+        let zone = "a must not fail: it is needed for the majority of the voters, 2 pieces";
+        assert!(shown.contains(zone), "{shown}");
+        assert!(shown.contains("3 pieces were given up"), "{shown}");
+    }
+
+    #[test]
+    fn leaving_warns_of_fewer_nodes_than_replicas() {
+        let mut view = view();
+        view.nodes.extend([node(3, "voter"), node(4, "learner")]);
+        assert_eq!(too_few_nodes(&view), None);
+        view.nodes[3].state = "draining".to_owned();
+        let warning = too_few_nodes(&view).unwrap();
+        assert!(warning.contains("2 running nodes for 3 replicas"));
     }
 
     #[test]

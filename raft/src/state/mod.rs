@@ -102,6 +102,35 @@ impl ClusterState {
         record.is_none_or(|record| record.state == NodeState::Down)
     }
 
+    /// True for a member that is not leaving. It may be down.
+    #[must_use]
+    pub fn is_staying(&self, node: NodeId) -> bool {
+        let record = self.nodes.get(&node);
+        record.is_some_and(|record| record.state != NodeState::Draining)
+            && !self.leaving.contains(&node)
+    }
+
+    /// The zone of a node. Nodes without one share the zone with the empty name.
+    #[must_use]
+    pub fn zone(&self, node: NodeId) -> &str {
+        self.nodes.get(&node).map_or("", |record| &record.zone)
+    }
+
+    /// True if more than half of these voters are not down.
+    ///
+    /// Otherwise the in-sync sets must not change. Nodes that stop cleanly mark themselves down and still vote for a
+    /// moment, which is enough to take them out of the sets, but not to replace them.
+    #[must_use]
+    pub fn has_running_majority(&self, voters: &BTreeSet<NodeId>) -> bool {
+        let running = voters.iter().filter(|voter| !self.is_down(**voter));
+        running.count() > voters.len() / 2
+    }
+
+    /// The records of the shard map with their shards.
+    pub fn shard_records(&self) -> impl Iterator<Item = (ShardId, &ShardRecord)> {
+        (0..).map(ShardId).zip(&self.shard_map)
+    }
+
     /// The nodes that take spans: all but those that are down.
     #[must_use]
     pub fn running_nodes(&self) -> usize {

@@ -1,11 +1,11 @@
 //! The state with which survivors continue after the majority of the voters is lost.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use spandrel_model::ids::{Bucket, NodeId, ShardId, Term};
+use spandrel_model::ids::{NodeId, ShardId, Term};
 
-use super::{BucketHolders, ClusterState, Conflict, NodeState, ShardRecord};
+use super::{ClusterState, Conflict, NodeState, ShardRecord};
 
 /// Data that is lost when a cluster is recovered without some of its nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,8 +49,10 @@ impl ClusterState {
         let left: BTreeSet<NodeId> = state.nodes.keys().copied().collect();
         let mut survivors = left.iter().copied().cycle();
         for (shard, record) in (0..).map(ShardId).zip(&mut state.shard_map) {
-            let mut successor =
-                || newest_holder(&self.holders, shard, &left).or_else(|| survivors.next());
+            let mut successor = || {
+                self.newest_holder(shard, &left)
+                    .or_else(|| survivors.next())
+            };
             if !restrict(record, lost, &mut successor) {
                 losses.shards.push(shard);
             }
@@ -66,6 +68,18 @@ impl ClusterState {
             }
         }
         Ok((state, losses))
+    }
+
+    /// The one of these nodes that holds the newest data of a shard: its journal has the most of it.
+    #[must_use]
+    pub fn newest_holder(&self, shard: ShardId, left: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let left = |holders: &[NodeId]| holders.iter().find(|node| left.contains(node)).copied();
+        let records = self.holders.iter().flat_map(|(bucket, records)| {
+            let of_shard = records.iter().filter(|(key, _)| key.shard == shard);
+            of_shard.map(|(key, holders)| ((key.term, *bucket), holders))
+        });
+        let of_left = records.filter_map(|(age, holders)| Some((age, left(holders)?)));
+        of_left.max_by_key(|(age, _)| *age).map(|(_, node)| node)
     }
 }
 
@@ -95,19 +109,4 @@ fn restrict(
         record.isr = vec![primary];
     }
     false
-}
-
-/// The remaining node that holds the newest data of a shard: its journal has the most of it.
-fn newest_holder(
-    holders: &BTreeMap<Bucket, Arc<BucketHolders>>,
-    shard: ShardId,
-    left: &BTreeSet<NodeId>,
-) -> Option<NodeId> {
-    let left = |holders: &[NodeId]| holders.iter().find(|node| left.contains(node)).copied();
-    let records = holders.iter().flat_map(|(bucket, records)| {
-        let of_shard = records.iter().filter(|(key, _)| key.shard == shard);
-        of_shard.map(|(key, holders)| ((key.term, *bucket), holders))
-    });
-    let of_left = records.filter_map(|(age, holders)| Some((age, left(holders)?)));
-    of_left.max_by_key(|(age, _)| *age).map(|(_, node)| node)
 }

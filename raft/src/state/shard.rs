@@ -17,7 +17,7 @@ pub struct ShardRecord {
     pub isr: Vec<NodeId>,
     /// Joining replicas: they append new records while they resync older ones.
     pub joining: Vec<NodeId>,
-    /// The target of a planned move under way.
+    /// The node that is about to take the shard over although it is not in sync.
     pub moving_to: Option<NodeId>,
 }
 

@@ -10,6 +10,7 @@ mod credit;
 mod exemptions;
 mod halt;
 mod one_owner;
+mod outages;
 mod p10_bounds;
 mod p10_counts;
 mod p11_flows;
@@ -44,6 +45,7 @@ pub(crate) use credit::{credit_is_held_by_entries, credit_within_pool, is_presse
 pub(crate) use exemptions::Exemptions;
 pub(crate) use halt::halts_after_failed_sync;
 pub(crate) use one_owner::Owners;
+pub(crate) use outages::{last_node_is_spare, other_zones_serve};
 pub(crate) use p2_recomputed::verdicts_follow_from_their_records;
 pub(crate) use p5_search::{await_catalogue, search_is_exact};
 pub(crate) use p5_series::series_are_plausible;

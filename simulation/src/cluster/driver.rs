@@ -24,7 +24,7 @@ use crate::random::{Stream, stream};
 /// Milliseconds after which a process that ended by itself is started again.
 pub(super) const RESTART_MS: u64 = 1_000;
 /// Milliseconds after the last fault within which the cluster must come to rest.
-const REST_MS: u64 = 120_000;
+pub(super) const REST_MS: u64 = 120_000;
 /// Milliseconds that a check of everything through one node may take.
 const CHECK_MS: u64 = 120_000;
 /// Milliseconds after a skip of time within which every node has done its periodic work.
@@ -72,7 +72,10 @@ impl Driver {
         }
         let machine = |place| {
             if place < plan.nodes {
-                Machine::new(Presence::Here)
+                Machine {
+                    again_ms: plan.first_start_ms(place),
+                    ..Machine::new(Presence::Here)
+                }
             } else {
                 Machine::new(Presence::Later)
             }
@@ -360,6 +363,7 @@ impl Driver {
             }
             if begins {
                 self.begin_fault(planned);
+                self.run_outage(planned)?;
             } else {
                 self.end_fault(planned);
             }

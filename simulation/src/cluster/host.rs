@@ -405,6 +405,7 @@ fn options(fleet: &Fleet, place: usize) -> NodeOptions {
     let disk = disks * fleet.plan.places as u64 + place as u64;
     NodeOptions {
         start,
+        zone: fleet.plan.zone(place).to_owned(),
         seed: ClusterSeed {
             replication: fleet.plan.replication,
             ..options.seed

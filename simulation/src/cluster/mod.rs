@@ -13,6 +13,7 @@ mod host;
 mod kernel;
 mod machine;
 mod network;
+mod outages;
 mod plan;
 mod streams;
 

@@ -7,6 +7,7 @@ use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use spandrel_runtime::Site;
 
+use super::outages::outage_of;
 use crate::check::WaitBounds;
 use crate::faults::FaultKind;
 use crate::limits::{AMPLE_CREDIT_BYTES, MAX_CLOCK_ERROR_MS};
@@ -86,6 +87,8 @@ pub struct ClusterPlan {
     pub(crate) faults: Vec<Planned>,
     /// One node at a time fails.
     pub(crate) is_sequential: bool,
+    /// The zone of each place; empty if the cluster has none.
+    pub(crate) zones: Vec<&'static str>,
     /// The active sites of rare events within nodes, with their rates per 1,000 passes.
     pub(crate) sites: BTreeMap<Site, u32>,
     /// The settings and the spans.
@@ -128,11 +131,14 @@ impl ClusterPlan {
             latency_ms: random.random_range(1..20),
             faults,
             is_sequential: false,
+            zones: Vec::new(),
             sites: sites(&mut stream(seed, Stream::SitePlan)),
             node,
         };
         let mut sequential = stream(seed, Stream::Sequential);
-        if sequential.random_bool(SEQUENTIAL_SHARE) {
+        if let Some(kind) = outage_of(seed) {
+            plan.with_outage(kind)
+        } else if sequential.random_bool(SEQUENTIAL_SHARE) {
             plan.with_sequential_faults(&mut sequential)
         } else {
             plan
@@ -198,7 +204,9 @@ impl ClusterPlan {
             self.node.retention_seconds = LONG_RETENTION_SECONDS;
         }
         // Only one node at a time may fail in these runs, which show that exports do not wait for the store.
-        if let Some(cold) = self.node.cold.as_mut().filter(|_| self.is_sequential) {
+        // An outage is the only fault of the nodes, too.
+        let is_orderly = self.is_sequential || outage_of(self.node.seed).is_some();
+        if let Some(cold) = self.node.cold.as_mut().filter(|_| is_orderly) {
             cold.crashes = 0;
         }
         self
@@ -243,6 +251,8 @@ fn can_strike(kind: FaultKind, nodes: usize, replication: u8) -> bool {
     match kind {
         // Only other faults cause it.
         FaultKind::TornWrite | FaultKind::Misdirected => false,
+        // They have plans of their own.
+        FaultKind::LostZone | FaultKind::StopInTurn => false,
         // The others must be able to take the shards, and to vote.
         FaultKind::Leave => nodes > usize::from(replication) && nodes > 3,
         FaultKind::Partition => nodes > 3,

@@ -98,6 +98,19 @@ pub struct ShardLack {
     pub copies: u32,
 }
 
+/// A zone whose failure would stop the cluster or hide data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ZoneRisk {
+    /// Its name; empty for the nodes without a zone.
+    pub zone: String,
+    /// The running voters of the other zones are no majority.
+    pub needed_for_majority: bool,
+    /// Shards that would take no spans without it, even with a majority.
+    pub shards: u32,
+    /// Pieces of older data that no running node of another zone holds.
+    pub pieces: u32,
+}
+
 /// The cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
@@ -119,8 +132,12 @@ pub struct ClusterView {
     pub nodes: Vec<NodeView>,
     /// Shards with fewer in-sync replicas than `effective_replication`, by number.
     pub lacking: Vec<ShardLack>,
-    /// Pieces of older data (of one shard, term and hour) with fewer copies than `effective_replication`.
+    /// Pieces of older data (of one shard, term and hour) with too few copies, or with copies in too few zones.
     pub lacking_copies: u32,
+    /// Pieces of older data whose holders were all removed.
+    pub lost_pieces: u32,
+    /// The zones that must not fail, by name. Empty if there is only one zone.
+    pub critical_zones: Vec<ZoneRisk>,
 }
 
 /// A join token that was just created. It cannot be shown again.

@@ -171,10 +171,7 @@ fn plan_on(state: &ClusterState, nodes: impl IntoIterator<Item = NodeId>) -> Vec
         .map(|id| PlacementNode {
             id,
             weight: NonZeroU8::MIN,
-            zone: state
-                .nodes
-                .get(&id)
-                .map_or_else(String::new, |node| node.zone.clone()),
+            zone: state.zone(id).to_owned(),
         })
         .collect();
     plan(&nodes, state.shards, state.replication, state.routing_key)

@@ -15,6 +15,10 @@
 //! | a node is full, or no longer | that node | free disk below 1.5 reserves (less on a small disk), above 2 |
 //! | a full node leaves both sets | primary | there are enough replicas without it |
 //! | an extra node leaves `isr` | primary | all nodes of the plan are in sync |
+//! | a node leaves `isr`, or stops leading | that node | it starts, and others have records that it lacks |
+//! | any node becomes the primary, term + 1 | operator | the last in-sync node is removed |
+//!
+//! The leader and the primaries change no record while most voters are marked down.
 //!
 //! `isr` grows only with a new term, so every member of a term holds all that was written in it. A node that is down is
 //! replaced only after [`REPLACE_AFTER_MS`] if there are enough replicas: a restart takes seconds, and the node then
@@ -194,7 +198,8 @@ impl KeeperState {
     async fn proposed_changes(&mut self, state: &ClusterState) -> Option<Vec<ProposedChange>> {
         let me = self.arguments.shared.node;
         let leads_none = state.shard_map.iter().all(|record| record.primary != me);
-        if leads_none || state.nodes.len() < 2 {
+        let voters = self.arguments.settings.members().voters;
+        if leads_none || state.nodes.len() < 2 || !state.has_running_majority(&voters) {
             return None;
         }
         let made_for = (state.epoch, self.away());

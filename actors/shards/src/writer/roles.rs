@@ -107,7 +107,10 @@ impl WriterState {
                 return;
             }
             Role::Follower(follower) => {
-                let (local, last) = (follower.durable_up_to(), follower.last);
+                let local = follower.durable_up_to();
+                // A joining replica that takes over after a loss may have received nothing since its resync began.
+                let is_empty = follower.last == shared.storage.checkpoints.complete_after(id);
+                let last = if is_empty { local } else { follower.last };
                 let pending = follower.into_pending().into_iter();
                 let commits = pending.map(|(lsn, record)| record.into_commit(lsn));
                 shard.send_commits(commits.collect());

@@ -418,6 +418,8 @@ impl Admin for Fake {
                 copies: 1,
             }],
             lacking_copies: 9,
+            lost_pieces: 0,
+            critical_zones: Vec::new(),
         }
     }
 
