@@ -12,6 +12,7 @@ use spandrel_model::settings::{Kind, StoredSettings, Update};
 use spandrel_model::tenancy::Author;
 use spandrel_pages::{FlushError, Pages};
 use spandrel_query::QueryPort;
+use spandrel_raft::state::NodeState;
 use spandrel_runtime::disk_hang::DISK_HANGS;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{Gauges, Shared};
@@ -33,6 +34,16 @@ fn unavailable(reason: impl std::fmt::Display) -> PortError {
     PortError::unavailable("settings", reason.to_string(), PRESSURE_RETRY_MS)
 }
 
+impl AdminPort {
+    fn is_leaving(&self) -> bool {
+        let state = self.member.settings.state();
+        state
+            .nodes
+            .get(&self.shared.node)
+            .is_some_and(|own| own.state == NodeState::Draining)
+    }
+}
+
 #[async_trait]
 impl Admin for AdminPort {
     async fn status(&self) -> NodeStatus {
@@ -46,6 +57,8 @@ impl Admin for AdminPort {
             .hangs()
             .then(|| DISK_HANGS.to_owned());
         let not_ready = hangs.or_else(|| self.member.not_ready());
+        let lost_for_good = shared.copy_progress.lost_for_good.load(Ordering::Relaxed);
+        let in_repair = (shared.storage.blocks.lost().len() as u64).saturating_sub(lost_for_good);
         NodeStatus {
             node: shared.node,
             cluster: format!("{:016x}", state.cluster_id),
@@ -57,8 +70,9 @@ impl Admin for AdminPort {
             credit_capacity_bytes: shared.pool.capacity(),
             credit_used_bytes: shared.pool.used(),
             open_traces: Gauges::total(&shared.gauges.open_traces),
-            uncompared_buckets: shared.copy_progress.uncompared.load(Ordering::Relaxed),
-            differing_buckets: shared.copy_progress.differing.load(Ordering::Relaxed),
+            uncompared_buckets: shared.copy_progress.uncompared.load(Ordering::Relaxed) + in_repair,
+            differing_buckets: shared.copy_progress.differing.load(Ordering::Relaxed)
+                + lost_for_good,
             unpaged_traces: Gauges::total(&shared.gauges.unpaged_traces),
             journal_bytes: shared.storage.journal.bytes_on_disk(),
             block_bytes: blocks.iter().map(|block| block.bytes).sum(),
@@ -100,11 +114,30 @@ impl Admin for AdminPort {
     }
 
     async fn cluster(&self) -> ClusterView {
-        self.member.view().await
+        if !self.is_leaving() {
+            return self.member.view().await;
+        }
+        // In this order, because a holder stops reporting a lost block only after the records have changed.
+        let doubtful = u32::try_from(self.pages.doubtful_copies().await).unwrap_or(u32::MAX);
+        let mut view = self.member.view().await;
+        if let Some(own) = view
+            .nodes
+            .iter_mut()
+            .find(|one| one.node == self.shared.node)
+        {
+            own.needed_copies = own.needed_copies.max(doubtful);
+        }
+        view
     }
 
     async fn leave_node(&self) -> Result<(), PortError> {
-        self.member.leave().await
+        let was_leaving = self.is_leaving();
+        self.member.leave().await?;
+        if was_leaving {
+            return Ok(());
+        }
+        // The others check their copies while this node can still replace them.
+        self.repair().await
     }
 
     async fn remove_node(&self, node: NodeId, accepts_loss: bool) -> Result<(), PortError> {
@@ -114,6 +147,10 @@ impl Admin for AdminPort {
 
     async fn repair(&self) -> Result<(), PortError> {
         self.pages.repair().await.map_err(unavailable)
+    }
+
+    async fn give_up_lost_blocks(&self) -> Result<(), PortError> {
+        self.pages.accept_loss().await.map_err(unavailable)
     }
 
     async fn create_join_token(&self) -> Result<NewJoinToken, PortError> {

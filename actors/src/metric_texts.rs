@@ -236,6 +236,10 @@ const GAUGES: &[(&str, &str)] = &[
         "Size of the disk that has the data directory",
     ),
     (
+        "spandrel_blocks_lost",
+        "Hours whose block on this node is missing or destroyed",
+    ),
+    (
         "spandrel_expiring_bytes_per_day",
         "Bytes of blocks that expire within a day",
     ),

@@ -151,9 +151,8 @@ fn rewrite_block(cluster: &Cluster, bucket: Bucket, wanted: Wanted<'_>, from: No
             None => break,
         }
     }
+    before.remove(&|one, _| one == bucket).unwrap();
     drop(before);
-    let path = path(cluster, bucket);
-    cluster.disks[&VICTIM].remove(&path).unwrap();
     let anew = blocks(cluster, 81);
     for write in copies {
         anew.commit(&write).unwrap();
@@ -216,5 +215,5 @@ async fn a_missing_block_is_rebuilt() {
             .remove(&path(cluster, bucket))
             .unwrap();
     };
-    check_repair(false, removes_block, |found| found == 0).await;
+    check_repair(true, removes_block, |found| found == 0).await;
 }

@@ -34,6 +34,7 @@ mod removal;
 mod zones;
 #[cfg(test)]
 mod zones_test;
+pub mod withdrawal;
 
 pub use comparable_nodes::comparable_nodes;
 pub use duties::{Duty, View, duties, next_leader};

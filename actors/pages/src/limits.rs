@@ -57,6 +57,9 @@ pub const MAX_INVENTORY_REQUESTS: usize = 2;
 pub const COPY_TICK_MS: u64 = 2_000;
 /// Milliseconds until a holder that refused a bucket is queried for it again. Usually it must still write a page.
 pub const COPY_RETRY_MS: u64 = 5_000;
+/// Milliseconds for which a node goes on reporting a lost block after it has withdrawn as its holder: longer than a query that
+/// was planned before usually lasts.
+pub const WITHDRAWN_GRACE_MS: u64 = 15_000;
 /// Maximum number of bytes per second that a node copies: an hour of 20,000 kept spans a second (4 GB) takes three and
 /// a half minutes.
 pub const COPY_BYTES_PER_SECOND: u64 = 20 << 20;

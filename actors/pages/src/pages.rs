@@ -11,7 +11,7 @@ use spandrel_runtime::{AssemblerMessage, Shared};
 use tokio::sync::oneshot;
 
 use crate::anti_entropy::{
-    Comparer, ComparerArguments, ComparerMessage, InventoryCache, InventoryServer,
+    Comparer, ComparerArguments, ComparerMessage, InventoryCache, InventoryServer, count_doubtful,
     start_comparison, start_comparisons,
 };
 use crate::error::WriteError;
@@ -138,6 +138,23 @@ impl Pages {
             Ok(())
         }
         .boxed()
+    }
+
+    /// The number of this node's pieces of older data for which another holder cannot vouch.
+    pub fn doubtful_copies(&self) -> BoxFuture<'static, usize> {
+        let parts = self.parts.clone();
+        async move { count_doubtful(&*parts.link, &parts.settings.state(), parts.shared.node).await }.boxed()
+    }
+
+    /// Gives up the lost blocks of this node whose data no other node has.
+    ///
+    /// # Errors
+    /// If the node is stopping, has no majority, or cannot remove their remains.
+    pub async fn accept_loss(&self) -> Result<(), String> {
+        let (reply, accepted) = oneshot::channel();
+        let _ = self.copier.cast(CopierMessage::AcceptLoss(reply));
+        let accepted = accepted.await.map_err(|_| "the node is stopping")?;
+        accepted.map_err(|error| error.to_string())
     }
 
     /// Searches for stored data that this node should hold, and starts a comparison on all nodes. Returns when the

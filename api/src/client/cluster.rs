@@ -51,6 +51,17 @@ impl Client {
         Ok(())
     }
 
+    /// Gives up the traces of the node's missing or destroyed blocks that no other node has.
+    ///
+    /// # Errors
+    /// As every call.
+    pub async fn give_up_lost_blocks(&self) -> Result<(), ClientError> {
+        let DoneResponse {} = self
+            .call::<(), _>(Method::POST, "/v1/admin/nodes/accept-loss", None)
+            .await?;
+        Ok(())
+    }
+
     /// Creates a token that lets nodes join for a day.
     ///
     /// # Errors

@@ -39,6 +39,11 @@ pub(super) async fn repair(State(native): State<Native>) -> Result<Response, Api
     Ok(json_response(&DoneResponse {}))
 }
 
+pub(super) async fn accept_loss(State(native): State<Native>) -> Result<Response, ApiError> {
+    native.ports.admin.give_up_lost_blocks().await?;
+    Ok(json_response(&DoneResponse {}))
+}
+
 pub(super) async fn create_join_token(State(native): State<Native>) -> Result<Response, ApiError> {
     let token = native.ports.admin.create_join_token().await?;
     Ok(json_response(&JoinTokenResponse::from(token)))

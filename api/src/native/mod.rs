@@ -208,6 +208,11 @@ fn administration() -> Routes<Native> {
         .add(ADMIN, "/v1/admin/nodes/repair", post(cluster::repair))
         .add(
             ADMIN,
+            "/v1/admin/nodes/accept-loss",
+            post(cluster::accept_loss),
+        )
+        .add(
+            ADMIN,
             "/v1/admin/tokens/join",
             post(cluster::create_join_token),
         )

@@ -220,6 +220,7 @@ async fn the_cluster_is_shown_and_changed() {
     assert_eq!(alone.refusal().unwrap().code, "only_copy");
     client.remove_node(8, true).await.unwrap();
     client.repair_node().await.unwrap();
+    client.give_up_lost_blocks().await.unwrap();
     let unknown = client.remove_node(9, false).await.unwrap_err();
     assert_eq!(unknown.refusal().unwrap().code, "unknown_node");
     let last = client.leave_node().await.unwrap_err();

@@ -109,6 +109,19 @@ tests:
       - {alertname: SpandrelStorageWriteErrors, eval_time: 225m, exp_alerts: *write_errors}
       - {alertname: SpandrelStorageWriteErrors, eval_time: 275m}
 
+  - name: a block is lost for good, and another one is repaired
+    interval: 1m
+    input_series:
+      - {series: 'spandrel_blocks_lost{node="a"}', values: 0 1x9}
+      - {series: 'spandrel_blocks_lost{node="b"}', values: 0x6 1 0}
+    alert_rule_test:
+      - alertname: SpandrelBlocksLost
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, node: a}
+            exp_annotations:
+              summary: "a has lost blocks that no other node can replace. Put the files back, or run `spandrel node repair --i-accept-loss` there."
+
   - name: a write error comes before the first scrape, and another one after the counts were lost
     interval: 1m
     input_series:

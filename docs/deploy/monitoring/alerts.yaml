@@ -56,6 +56,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} could not write to its disk ({{ $labels.store }}), and may have restarted for it. Its log names file and cause: free disk space, or replace the disk."
+      - alert: SpandrelBlocksLost
+        expr: max by (node) (spandrel_blocks_lost) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} has lost blocks that no other node can replace. Put the files back, or run `spandrel node repair --i-accept-loss` there."
       - alert: SpandrelRefusesRequests
         expr: sum by (zone, reason) (rate(spandrel_requests_refused_total{reason!~"spans_per_second|bytes_per_second"}[5m])) > 0
         for: 5m

@@ -31,7 +31,14 @@ pub enum NodeCommand {
     /// Recover a cluster that has lost the majority of its voters; on a stopped node
     Recover(RecoverArgs),
     /// Copy older data that has too few copies at once, and wait until it has enough
-    Repair(ClientArgs),
+    Repair {
+        /// Give up the traces of this node's missing or destroyed blocks that no other node has
+        #[arg(long)]
+        i_accept_loss: bool,
+        /// How to reach the node
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// Show the cluster and the state of a node; fails if no majority of the cluster confirms it
     Status {
         /// Show it again every second

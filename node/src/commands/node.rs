@@ -20,7 +20,7 @@ impl NodeCommand {
         match self {
             Self::Start(_) | Self::Join(_) | Self::Recover(_) => Scope::AsGiven,
             Self::Status { client, .. } => Scope::Cluster(SHOW_TENANT, client),
-            Self::Leave(client) | Self::Remove { client, .. } | Self::Repair(client) => {
+            Self::Leave(client) | Self::Remove { client, .. } | Self::Repair { client, .. } => {
                 Scope::Cluster(NO_TENANT, client)
             }
         }
@@ -49,7 +49,10 @@ pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<
             client,
         } => return nodes::remove(node, i_accept_loss, &client).await,
         NodeCommand::Recover(args) => return node_recover::run(&args),
-        NodeCommand::Repair(client) => return nodes::repair(&client).await,
+        NodeCommand::Repair {
+            i_accept_loss,
+            client,
+        } => return nodes::repair(i_accept_loss, &client).await,
         NodeCommand::Status { watch, client } => (watch, client),
     };
     let client = connect(&args).await?;

@@ -93,8 +93,11 @@ pub async fn remove(node: u64, accept_loss: bool, args: &ClientArgs) -> anyhow::
 ///
 /// # Errors
 /// A message with advice.
-pub async fn repair(args: &ClientArgs) -> anyhow::Result<()> {
+pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> {
     let client = connect(args).await?;
+    if accept_loss {
+        client.give_up_lost_blocks().await?;
+    }
     client.repair_node().await?;
     let (mut shown, mut has_warned) = (None, false);
     loop {
@@ -113,7 +116,7 @@ pub async fn repair(args: &ClientArgs) -> anyhow::Result<()> {
             let differing = status.differing_buckets;
             anyhow::ensure!(
                 differing == 0,
-                "{} something that no other node has: the node's log says why",
+                "{} something that no other node has: the node's log says why. If a block file is lost, stop the node and put it back, or give it up by `spandrel node repair --i-accept-loss`",
                 counted(
                     differing,
                     "bucket could not be compared, or lacks",

@@ -195,11 +195,11 @@ fn a_damaged_file_is_replaced_and_still_listed() {
 }
 
 fn check_set_aside(damaged: &[u8]) {
-    let dir = tempfile::tempdir().unwrap();
-    let open =
-        || BlockStore::open(Arc::new(RealDisk), dir.path(), BlockOptions::default()).unwrap();
+    let data = tempfile::tempdir().unwrap();
+    let dir = data.path().join("blocks");
+    let open = || BlockStore::open(Arc::new(RealDisk), &dir, BlockOptions::default()).unwrap();
     open().commit(&write(2, "a", 0..5)).unwrap();
-    std::fs::write(dir.path().join("bucket-2.block"), damaged).unwrap();
+    std::fs::write(dir.join("bucket-2.block"), damaged).unwrap();
     let store = open();
     assert!(matches!(
         store.view(Bucket(2)),
@@ -220,21 +220,21 @@ fn check_set_aside(damaged: &[u8]) {
     }
     let expired = open().remove(&|bucket, _| bucket < Bucket(4)).unwrap();
     assert_eq!(expired.len(), 2);
-    assert_eq!(RealDisk.list(dir.path()).unwrap().len(), 0);
+    assert_eq!(RealDisk.list(&dir).unwrap().len(), 0);
 }
 
 #[test]
 fn expiry_removes_damaged_files_too() {
-    let dir = tempfile::tempdir().unwrap();
-    let open =
-        || BlockStore::open(Arc::new(RealDisk), dir.path(), BlockOptions::default()).unwrap();
+    let data = tempfile::tempdir().unwrap();
+    let dir = data.path().join("blocks");
+    let open = || BlockStore::open(Arc::new(RealDisk), &dir, BlockOptions::default()).unwrap();
     let store = open();
     for bucket in 1..=8 {
         store.commit(&write(bucket, "a", 0..5)).unwrap();
     }
     drop(store);
-    std::fs::write(dir.path().join("bucket-2.block"), b"not a database").unwrap();
-    std::fs::write(dir.path().join("bucket-9.block.tmp"), b"half").unwrap();
+    std::fs::write(dir.join("bucket-2.block"), b"not a database").unwrap();
+    std::fs::write(dir.join("bucket-9.block.tmp"), b"half").unwrap();
     let store = open();
     let blocks = store.buckets().unwrap();
     assert_eq!(blocks.len(), 8);
@@ -252,7 +252,7 @@ fn expiry_removes_damaged_files_too() {
         store.visit(&location, &mut |_, _, _| {}),
         Err(BlockError::NoBlock { .. })
     ));
-    assert_eq!(RealDisk.list(dir.path()).unwrap().len(), 5);
+    assert_eq!(RealDisk.list(&dir).unwrap().len(), 5);
     assert_eq!(fetch(&store, "a", 1).len(), 5 * 3);
 }
 

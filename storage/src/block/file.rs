@@ -138,6 +138,11 @@ impl BlockFile {
         removed.inspect_err(|_| self.is_removed.store(false, Ordering::SeqCst))
     }
 
+    /// Notes that somebody else has deleted the file. The caller holds `writer`.
+    pub(crate) fn note_deleted(&self) {
+        self.is_removed.store(true, Ordering::SeqCst);
+    }
+
     pub(crate) fn meta(&self) -> Meta {
         *self.meta.read()
     }

@@ -17,6 +17,8 @@ mod error;
 mod file;
 mod filter;
 pub mod limits;
+mod losses;
+mod markers;
 mod open_files;
 mod read;
 mod schema;
@@ -30,6 +32,8 @@ mod block_life_test;
 pub(crate) mod block_test;
 #[cfg(test)]
 mod failed_sync_test;
+#[cfg(test)]
+mod losses_test;
 #[cfg(test)]
 mod misdirected_test;
 

@@ -16,15 +16,14 @@ use super::error::{BlockError, panic_as_damage};
 use super::file::{BlockFile, Residency, View};
 use super::filter::{tenant_seed, trace_hash};
 use super::limits::{COLUMN_CACHE_BYTES, SUMMARY_CACHE_BYTES};
+use super::losses::{Unopenable, bucket_set_aside};
+use super::markers::{Marker, Markers};
 use super::open_files::{OpenFiles, Purpose, TEMPORARY_SUFFIX};
 use super::read::batches::BatchCache;
 use super::read::stored_page::ColumnCache;
 use super::schema::Meta;
 use super::write::commit::{self, BlockWrite, Present};
 use crate::disk::Disk;
-
-/// Suffix of a damaged file that was set aside.
-const SET_ASIDE_SUFFIX: &str = ".corrupt";
 
 /// Settings of a block store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,19 +88,13 @@ pub struct BlockInfo {
 }
 
 #[derive(Debug, Default)]
-struct Blocks {
-    files: BTreeMap<Bucket, Arc<BlockFile>>,
+pub(super) struct Blocks {
+    pub(super) files: BTreeMap<Bucket, Arc<BlockFile>>,
     /// By bucket and path: a bucket can have a file that was set aside and an intact one.
-    unopenable: BTreeMap<(Bucket, PathBuf), Unopenable>,
+    pub(super) unopenable: BTreeMap<(Bucket, PathBuf), Unopenable>,
     created: u64,
-}
-
-/// A file that could not be opened.
-#[derive(Debug)]
-struct Unopenable {
-    reason: String,
-    /// True when the file is damaged, so that it can never be opened.
-    is_damaged: bool,
+    /// The number of files that were lost since the store was opened.
+    pub(super) losses: u64,
 }
 
 /// The block files of a directory. All calls block. Reads run concurrently with writes; writes to one bucket are
@@ -112,17 +105,18 @@ struct Unopenable {
 #[derive(Debug)]
 pub struct BlockStore {
     pub(crate) disk: Arc<dyn Disk>,
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
+    pub(super) markers: Markers,
     pub(crate) options: BlockOptions,
     pub(crate) open: OpenFiles,
     pub(crate) batches: BatchCache,
     pub(crate) columns: ColumnCache,
-    blocks: RwLock<Blocks>,
+    pub(super) blocks: RwLock<Blocks>,
 }
 
 impl BlockStore {
     /// Opens the block files in `dir`, creating the directory if necessary, and removes files whose creation a crash
-    /// interrupted. Files that cannot be opened are listed by [`Self::buckets`] and can be expired.
+    /// interrupted. Files that are missing or cannot be opened are listed by [`Self::buckets`] and can be expired.
     ///
     /// # Errors
     /// When the directory cannot be listed.
@@ -140,6 +134,7 @@ impl BlockStore {
             ),
             batches: BatchCache::new(options.summary_cache_bytes),
             columns: ColumnCache::new(options.column_cache_bytes),
+            markers: Markers::beside(Arc::clone(&disk), dir),
             disk,
             dir: dir.to_owned(),
             options,
@@ -156,11 +151,8 @@ impl BlockStore {
                 continue;
             }
             if let Some(bucket) = bucket_set_aside(&path) {
-                let is_damaged = Unopenable {
-                    reason: "it is damaged, and was set aside".to_owned(),
-                    is_damaged: true,
-                };
-                blocks.unopenable.insert((bucket, path), is_damaged);
+                let damaged = Unopenable::for_good("it is damaged, and was set aside");
+                blocks.unopenable.insert((bucket, path), damaged);
                 continue;
             }
             let Some(bucket) = bucket_of(&path) else {
@@ -173,11 +165,13 @@ impl BlockStore {
                     let unopenable = Unopenable {
                         reason: error.to_string(),
                         is_damaged: error.is_damage(),
+                        serial: 0,
                     };
                     blocks.unopenable.insert((bucket, path), unopenable);
                 }
             }
         }
+        store.compare_with_markers(&mut blocks)?;
         *store.blocks.write() = blocks;
         Ok(store)
     }
@@ -230,6 +224,10 @@ impl BlockStore {
         !matches!(self.file(bucket), Err(BlockError::NoBlock { .. }))
     }
 
+    pub(super) fn path(&self, bucket: Bucket) -> PathBuf {
+        self.dir.join(format!("bucket-{}.block", bucket.0))
+    }
+
     /// A view of the block of a bucket.
     pub(crate) fn view(&self, bucket: Bucket) -> Result<View, BlockError> {
         self.file(bucket)?.view(&self.open)
@@ -247,20 +245,6 @@ impl BlockStore {
         }
     }
 
-    /// Stops writing to a damaged file: the next commit to its bucket starts a new one.
-    pub(crate) fn stop_writing(&self, file: &BlockFile, error: &BlockError) {
-        tracing::error!(path = %file.path.display(), %error, "block file cannot be written to; the next commit starts a new one");
-        let unopenable = Unopenable {
-            reason: error.to_string(),
-            is_damaged: true,
-        };
-        let mut blocks = self.blocks.write();
-        blocks.files.remove(&file.bucket);
-        let key = (file.bucket, file.path.clone());
-        blocks.unopenable.insert(key, unopenable);
-        self.open.abandon(file.bucket);
-    }
-
     fn file_or_create(&self, bucket: Bucket) -> Result<Arc<BlockFile>, BlockError> {
         match self.file(bucket) {
             Err(BlockError::NoBlock { .. } | BlockError::Unopenable { .. }) => {}
@@ -270,55 +254,16 @@ impl BlockStore {
         if let Some(file) = blocks.files.get(&bucket) {
             return Ok(Arc::clone(file));
         }
-        let path = self.dir.join(format!("bucket-{}.block", bucket.0));
+        let path = self.path(bucket);
         self.set_aside(&mut blocks, bucket, &path)?;
         blocks.created += 1;
         let meta = Meta::new(block_id(self.options.boot, bucket, blocks.created));
         self.open
             .create(&path, |database| commit::initialise(database, &meta))?;
+        self.markers.set(bucket, Marker::Held)?;
         let file = Arc::new(BlockFile::open(&self.open, bucket, path)?);
         blocks.files.insert(bucket, Arc::clone(&file));
         Ok(file)
-    }
-
-    /// Renames a damaged file so that its bucket can get a new one: otherwise newly kept traces would wait for ever.
-    /// The damaged file is kept until its bucket expires.
-    fn set_aside(
-        &self,
-        blocks: &mut Blocks,
-        bucket: Bucket,
-        path: &Path,
-    ) -> Result<(), BlockError> {
-        let key = (bucket, path.to_owned());
-        let Some(unopenable) = blocks.unopenable.get(&key) else {
-            return Ok(());
-        };
-        if !unopenable.is_damaged {
-            return Err(BlockError::Unopenable {
-                bucket,
-                reason: unopenable.reason.clone(),
-            });
-        }
-        let aside = self.dir.join(format!(
-            "bucket-{}.block.{}{SET_ASIDE_SUFFIX}",
-            bucket.0, self.options.boot
-        ));
-        if blocks.unopenable.contains_key(&(bucket, aside.clone())) {
-            // This is the second one since the node started; after a restart the name is different.
-            return Err(BlockError::Unopenable {
-                bucket,
-                reason: unopenable.reason.clone(),
-            });
-        }
-        self.disk.rename(path, &aside)?;
-        self.disk.sync_dir(&self.dir)?;
-        // A reader may have opened it again meanwhile.
-        self.open.abandon(bucket);
-        tracing::error!(path = %aside.display(), "set a damaged block file aside");
-        if let Some(unopenable) = blocks.unopenable.remove(&key) {
-            blocks.unopenable.insert((bucket, aside), unopenable);
-        }
-        Ok(())
     }
 
     /// Adds pages and summaries of one tenant to a block in one durable transaction. Skips fragments that the block
@@ -500,6 +445,7 @@ impl BlockStore {
                 continue;
             }
             let info = self.info(&file)?;
+            self.markers.clear(file.bucket, Marker::Held)?;
             file.remove(self.disk.as_ref())?;
             self.open.retire(file.bucket);
             self.batches.remove_block(info.block_id);
@@ -510,6 +456,10 @@ impl BlockStore {
         for (bucket, path) in Vec::from_iter(blocks.unopenable.keys().cloned()) {
             if is_gone(bucket, None) {
                 let info = self.unopenable_info(bucket, &path, "it is removed")?;
+                if !blocks.files.contains_key(&bucket) {
+                    self.markers.clear(bucket, Marker::Held)?;
+                }
+                self.markers.clear(bucket, Marker::Partial)?;
                 self.disk.remove(&path)?;
                 blocks.unopenable.remove(&(bucket, path));
                 removed.push(info);
@@ -531,16 +481,6 @@ fn redb_error(error: redb::StorageError) -> BlockError {
 fn bucket_of(path: &Path) -> Option<Bucket> {
     let name = path.file_name()?.to_str()?;
     let number = name.strip_prefix("bucket-")?.strip_suffix(".block")?;
-    number.parse().ok().map(Bucket)
-}
-
-/// The bucket in the name of a damaged file that was set aside: `bucket-<number>.block.<boot>.corrupt`.
-fn bucket_set_aside(path: &Path) -> Option<Bucket> {
-    let name = path.file_name()?.to_str()?;
-    let name = name
-        .strip_prefix("bucket-")?
-        .strip_suffix(SET_ASIDE_SUFFIX)?;
-    let (number, _boot) = name.split_once(".block.")?;
     number.parse().ok().map(Bucket)
 }
 

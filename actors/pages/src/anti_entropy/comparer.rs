@@ -32,6 +32,8 @@ pub(crate) enum ComparerMessage {
     Tick,
     /// Compare all buckets now, on request of a user. Replies when the comparison has started.
     CompareNow(oneshot::Sender<()>),
+    /// Reply with the buckets that such a comparison has not reached yet.
+    Pending(oneshot::Sender<Vec<Bucket>>),
 }
 
 impl ractor::Message for ComparerMessage {}
@@ -120,6 +122,12 @@ impl Actor for Comparer {
                 state.is_urgent = true;
                 state.update_gauges();
                 let _ = reply.send(());
+            }
+            ComparerMessage::Pending(reply) => {
+                // A node that is short of disk compares nothing, and must not keep others from leaving.
+                let goes_on = state.is_urgent && !state.arguments.shared.pressure.disk.is_short();
+                let pending = state.due().filter(|_| goes_on).map(|(bucket, _)| bucket);
+                let _ = reply.send(pending.collect());
             }
             ComparerMessage::Tick => {
                 if state

@@ -1,7 +1,7 @@
 //! Anti-entropy: compares the blocks of this node with those of the other holders, and fetches the spans that this node
 //! lacks.
 //!
-//! Once a day, and on `node repair`, each node counts the spans in the blocks of closed buckets, which reads and
+//! Once a day, on `node repair` and on `node leave`, each node counts the spans in the blocks of closed buckets, which reads and
 //! verifies every page. It compares the counts with those of the other nodes that should hold the same data. If a slice
 //! differs, it requests the traces in the slice, and fetches those of which the other node has at least as many spans.
 //! The other node does the same, so both end with all spans. No node deletes spans because another one lacks them: they
@@ -23,5 +23,5 @@ mod server;
 
 pub(crate) use comparer::{Comparer, ComparerArguments, ComparerMessage};
 pub(crate) use inventory_cache::InventoryCache;
-pub(crate) use peer::start_comparisons;
+pub(crate) use peer::{count_doubtful, start_comparisons};
 pub(crate) use server::{InventoryServer, start_comparison};

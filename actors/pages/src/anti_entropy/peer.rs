@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
+use spandrel_cluster::withdrawal::held_by;
 use spandrel_link::{Link, LinkClass, PeerService};
 use spandrel_model::ids::{Bucket, NodeId, ShardId, TenantId, TraceId};
+use spandrel_model::settings::VERSION_0_3;
+use spandrel_raft::ClusterState;
 use spandrel_runtime::wire::inventory_answer::Answer;
 use spandrel_runtime::wire::inventory_request::Ask;
 use spandrel_runtime::wire::{
@@ -248,6 +251,38 @@ pub(crate) async fn start_comparisons(link: &dyn Link, nodes: impl Iterator<Item
         }
     });
     futures_util::future::join_all(calls).await;
+}
+
+/// The number of records that name `me` and a running holder which cannot vouch for its copy.
+pub(crate) async fn count_doubtful(link: &dyn Link, state: &ClusterState, me: NodeId) -> usize {
+    let request = &InventoryRequest {
+        bucket: 0,
+        ask: Some(Ask::Doubts(Look {})),
+    };
+    let peers = Arc::clone(&link.peers().borrow());
+    let is_older = |node| {
+        peers
+            .get(&node)
+            .is_some_and(|peer| peer.connected && peer.version < VERSION_0_3)
+    };
+    let others = state
+        .nodes
+        .keys()
+        .copied()
+        .filter(|node| *node != me && !state.is_down(*node) && !is_older(*node));
+    let calls = others.map(|node| async move {
+        let buckets: Vec<Bucket> = match call(link, node, request).await {
+            Ok(Answer::Doubts(doubts)) => doubts.buckets.into_iter().map(Bucket).collect(),
+            _ => state.holders.keys().copied().collect(),
+        };
+        let common = buckets.into_iter().flat_map(|bucket| {
+            let common = held_by(state, me, bucket).filter(|(_, holders)| holders.contains(&node));
+            common.map(move |(key, _)| (bucket, key))
+        });
+        Vec::from_iter(common)
+    });
+    let doubtful = futures_util::future::join_all(Vec::from_iter(calls)).await;
+    BTreeSet::from_iter(doubtful.into_iter().flatten()).len()
 }
 
 fn malformed_response() -> PeerError {

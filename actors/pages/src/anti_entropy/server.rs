@@ -11,8 +11,8 @@ use spandrel_model::ids::{Bucket, ShardId, TraceId};
 use spandrel_runtime::wire::inventory_answer::Answer;
 use spandrel_runtime::wire::inventory_request::Ask;
 use spandrel_runtime::wire::{
-    AskSlice, AskTallies, InventoryAnswer, InventoryRefusal, InventoryRequest, Look, SliceTallies,
-    SliceTally, TraceTallies, TraceTally,
+    AskSlice, AskTallies, Doubts, InventoryAnswer, InventoryRefusal, InventoryRequest, Look,
+    SliceTallies, SliceTally, TraceTallies, TraceTally,
 };
 use spandrel_runtime::{AssemblerMessage, Shared, Stage};
 use spandrel_storage::block::{BlockError, Slice, Tally};
@@ -123,8 +123,28 @@ impl InventoryServer {
                     .map_err(Refusal::failed)?;
                 Ok(Answer::Looks(Look {}))
             }
+            Some(Ask::Doubts(Look {})) => self.doubts().await.map(Answer::Doubts),
             None => Err(Refusal::failed("empty request")),
         }
+    }
+
+    async fn doubts(&self) -> Result<Doubts, Refusal> {
+        let (shared, (reply, pending)) = (Arc::clone(&self.shared), oneshot::channel());
+        self.comparer
+            .cast(ComparerMessage::Pending(reply))
+            .map_err(Refusal::failed)?;
+        let pending = pending.await.map_err(Refusal::failed)?;
+        let unopenable = move || {
+            let _writer = shared.storage.lock_blocks();
+            shared.storage.blocks.unopenable()
+        };
+        let unopenable = self.shared.block(Stage::Copy, unopenable).await;
+        let buckets = pending
+            .iter()
+            .chain(&unopenable)
+            .map(|bucket| bucket.0)
+            .collect();
+        Ok(Doubts { buckets })
     }
 
     async fn slices(&self, bucket: Bucket, ask: &AskTallies) -> Result<SliceTallies, Refusal> {

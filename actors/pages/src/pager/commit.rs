@@ -40,7 +40,7 @@ pub fn commit_pages(
 ) -> Result<(), WriteError> {
     // The pager, the copier and the comparer all write. The lock makes them publish summaries in the order of their
     // sequence numbers.
-    let _writer = shared.storage.block_writes.lock();
+    let _writer = shared.storage.lock_blocks();
     let (blocks, bucket) = (&shared.storage.blocks, write.bucket);
     // Stored summaries are replaced first. If the node stops in between, they cover spans that will be written again.
     for (bucket, replaced) in merge_summaries(shared, &mut write, from)? {

@@ -14,9 +14,11 @@ use spandrel_raft::state::HolderChange;
 use spandrel_raft::{ClusterState, Command, Conflict, ProposeError, Settings};
 use spandrel_runtime::Shared;
 use spandrel_runtime::wire::{CopyKey, CopyRequest};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::fetch::{FetchStep, PartFetcher, store_part};
+use super::lost_blocks::LostBlocks;
 use crate::error::TransferError;
 use crate::limits::{
     COPY_BYTES_PER_SECOND, COPY_MAX_UNINDEXED, COPY_RETRIES, COPY_RETRY_MS, COPY_TICK_MS,
@@ -31,6 +33,8 @@ pub(crate) enum CopierMessage {
     Tick,
     /// Query holders again that have refused, on request of a user.
     Retry,
+    /// Give up the lost blocks whose data no other node has, on request of a user.
+    AcceptLoss(oneshot::Sender<Result<(), TransferError>>),
 }
 
 impl ractor::Message for CopierMessage {}
@@ -51,6 +55,7 @@ pub(crate) struct CopierState {
     /// Holders that have refused a bucket, and the time until which they are not queried for it.
     refused_until: BTreeMap<(Bucket, NodeId), Instant>,
     active: Option<ActiveCopy>,
+    lost_blocks: LostBlocks,
 }
 
 struct ActiveCopy {
@@ -82,6 +87,7 @@ impl Actor for Copier {
         let pause = Duration::from_millis(COPY_TICK_MS);
         myself.send_after(pause, || CopierMessage::Tick);
         Ok(CopierState {
+            lost_blocks: LostBlocks::new(Arc::clone(&arguments.shared), arguments.settings.clone()),
             arguments,
             down_since: BTreeMap::new(),
             refused_until: BTreeMap::new(),
@@ -97,6 +103,9 @@ impl Actor for Copier {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             CopierMessage::Retry => state.refused_until.clear(),
+            CopierMessage::AcceptLoss(reply) => {
+                drop(reply.send(state.lost_blocks.accept_loss().await))
+            }
             CopierMessage::Tick => {
                 let pause = state.tick().await;
                 myself.send_after(pause, || CopierMessage::Tick);
@@ -110,6 +119,11 @@ impl CopierState {
     /// Runs a step and returns the pause before the next one.
     async fn tick(&mut self) -> Duration {
         let pause = Duration::from_millis(COPY_TICK_MS);
+        if !self.lost_blocks.tick().await {
+            self.active = None;
+            self.publish_bucket(None);
+            return pause;
+        }
         let state = self.arguments.settings.state();
         self.update_down_nodes(&state);
         if self.active.is_none() {

@@ -21,6 +21,7 @@
 
 mod copier;
 mod fetch;
+mod lost_blocks;
 mod server;
 
 pub(crate) use copier::{Copier, CopierArguments, CopierMessage};

@@ -172,7 +172,12 @@ impl CopyServer {
                 }
             }
         };
+        let is_whole = selection.traces.is_none();
         let part = self.part(from, selection, request.offset).await?;
+        // After the export, because a new file may take the place of a lost one at any moment.
+        if is_whole && self.shared.storage.blocks.unopenable().contains(&bucket) {
+            return Err("this node has lost a block of the bucket".to_owned());
+        }
         piece(&part, request.offset)
     }
 

@@ -34,6 +34,7 @@ use super::removals::Attempts;
 use super::sources::visit_unindexed;
 use super::{QueryPort, storage_error};
 use crate::limits::{MAX_NAME_FRAME_BYTES, MAX_NAME_FRAMES};
+use crate::plan::first_bucket;
 
 /// The names found so far.
 struct Names<'a> {
@@ -270,14 +271,17 @@ impl Names<'_> {
             let in_range = block.max_start >= request.from && block.min_start < request.to;
             in_range && block.bucket >= oldest
         });
+        let unopenable = shared.storage.blocks.unopenable().into_iter();
+        let first = first_bucket(request.from, shared.storage.bucket_nanos).max(oldest);
+        let unopenable = unopenable.filter(|bucket| *bucket >= first).count() as u64;
         if let NamesKind::ScopedTags { .. } | NamesKind::ScopedValues { .. } = request.kind {
             for block in &blocks {
                 self.page_attributes(shared, block)?;
             }
-            return Ok(0);
+            return Ok(unopenable);
         }
         let mut unreadable =
-            visit_unindexed(shared, &blocks, &mut |_, summary| self.summary(summary))?;
+            unopenable + visit_unindexed(shared, &blocks, &mut |_, summary| self.summary(summary))?;
         for block in blocks {
             unreadable += self.indexed(shared, &block)?;
             if !self.has_all_values(shared, &block) {

@@ -12,6 +12,8 @@ pub struct CopyProgress {
     pub uncompared: AtomicU64,
     /// Buckets that were compared and may still differ.
     pub differing: AtomicU64,
+    /// Lost blocks with data that no other node has.
+    pub lost_for_good: AtomicU64,
     /// The bucket that is being compared; `u64::MAX`: none.
     pub bucket_being_compared: AtomicU64,
     /// The bucket that older data is being copied to; `u64::MAX`: none.
@@ -23,6 +25,7 @@ impl Default for CopyProgress {
         Self {
             uncompared: AtomicU64::new(0),
             differing: AtomicU64::new(0),
+            lost_for_good: AtomicU64::new(0),
             bucket_being_compared: AtomicU64::new(NONE),
             bucket_being_copied: AtomicU64::new(NONE),
         }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use spandrel_assembler::EarlierVerdict;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
@@ -134,7 +134,7 @@ impl Storage {
         &self,
         is_gone: &dyn Fn(Bucket, Option<BlockVersion>) -> bool,
     ) -> Result<Vec<BlockInfo>, BlockError> {
-        let writer = self.block_writes.lock();
+        let writer = self.lock_blocks();
         let removed = self.blocks.remove(&|bucket, version| {
             let is_gone = is_gone(bucket, version);
             if is_gone {
@@ -151,6 +151,26 @@ impl Storage {
             tracing::error!(%error, "the index of a removed block was not removed");
         }
         removed
+    }
+
+    /// Takes the right to write to blocks, and first looks for files that somebody has deleted: an open file would
+    /// still take pages.
+    pub fn lock_blocks(&self) -> MutexGuard<'_, ()> {
+        let writer = self.block_writes.lock();
+        let noticed = self.blocks.notice_missing(&|bucket| {
+            self.removals.note(bucket);
+            self.recent.remove(&|other| other == bucket);
+        });
+        if let Err(error) = noticed {
+            tracing::error!(%error, "the directory of blocks cannot be listed");
+        }
+        writer
+    }
+
+    /// The buckets whose blocks are missing or destroyed at this moment; see [`BlockStore::lost`].
+    pub fn lost_blocks(&self) -> BTreeMap<Bucket, u64> {
+        let _writer = self.lock_blocks();
+        self.blocks.lost()
     }
 
     pub fn shard(&self, tenant: &TenantId, trace_id: TraceId) -> ShardId {

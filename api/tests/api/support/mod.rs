@@ -448,6 +448,10 @@ impl Admin for Fake {
         Ok(())
     }
 
+    async fn give_up_lost_blocks(&self) -> Result<(), PortError> {
+        Ok(())
+    }
+
     async fn create_join_token(&self) -> Result<NewJoinToken, PortError> {
         Ok(NewJoinToken {
             token: "spandrel-join-1".to_owned(),

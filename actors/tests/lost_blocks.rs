@@ -1,0 +1,105 @@
+//! An operator deletes block files. The node took their hours for empty: it answered 404, called searches complete, and
+//! still counted as a copy when other nodes left.
+
+use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::search::SearchFilter;
+
+use crate::support::members::{Cluster, stop_all};
+use crate::support::{TestNode, pass, span, trace_id};
+
+const TRACES: std::ops::Range<u8> = 1..20;
+
+async fn store_traces(nodes: &[TestNode]) {
+    pass(20).await;
+    let spans = Vec::from_iter(TRACES.map(|trace| span(trace, 1, 0)));
+    nodes[0].send(&TenantId::default(), &spans).await;
+    pass(15).await;
+    for node in nodes {
+        node.flush().await;
+    }
+    pass(2).await;
+}
+
+fn delete_blocks(cluster: &Cluster, node: u64) {
+    std::fs::remove_dir_all(cluster.data_dir(node).join("blocks")).unwrap();
+}
+
+async fn assert_has_all(node: &TestNode) {
+    for trace in TRACES {
+        assert_eq!(node.spans_alone(&TenantId::default(), trace).await.len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocks_that_are_deleted_on_one_running_node_after_the_other_come_back() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    store_traces(&nodes).await;
+    for (number, node) in (1..).zip(&nodes) {
+        delete_blocks(&cluster, number);
+        for _ in 0..25 {
+            pass(1).await;
+            assert_eq!(
+                node.search(&tenant, SearchFilter::default()).await.len(),
+                TRACES.len()
+            );
+        }
+        assert_has_all(node).await;
+        let status = node.node.admin().status().await;
+        assert_eq!(
+            (status.uncompared_buckets, status.differing_buckets),
+            (0, 0)
+        );
+    }
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_has_left_only_when_the_others_really_have_its_data() {
+    let cluster = Cluster::new();
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    store_traces(&nodes).await;
+    let leaving = nodes[2].node.admin();
+    let is_needed = async || {
+        let view = leaving.cluster().await;
+        view.nodes
+            .iter()
+            .any(|one| one.node == NodeId(3) && one.needed_copies > 0)
+    };
+    leaving.leave_node().await.unwrap();
+    pass(20).await;
+    assert!(!is_needed().await);
+
+    delete_blocks(&cluster, 1);
+    assert!(is_needed().await);
+    pass(30).await;
+
+    assert!(!is_needed().await);
+    assert_has_all(&nodes[0]).await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_holder_reports_a_lost_block_until_the_loss_is_accepted() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let node = cluster.test_node(cluster.found().await);
+    store_traces(std::slice::from_ref(&node)).await;
+    node.node.stop().await;
+    delete_blocks(&cluster, 1);
+    let node = cluster.test_node(cluster.restart(1).await);
+    node.send(&tenant, &[span(TRACES.end, 1, 0)]).await;
+    pass(30).await;
+    node.flush().await;
+
+    let (query, admin) = (node.node.query(), node.node.admin());
+    let found = query.search(node.request(&tenant, SearchFilter::default()));
+    assert!(!found.await.unwrap().receipt.complete);
+    assert!(query.trace(&tenant, trace_id(1)).await.is_err());
+    assert_eq!(admin.status().await.differing_buckets, 1);
+
+    admin.give_up_lost_blocks().await.unwrap();
+
+    assert_eq!(node.search(&tenant, SearchFilter::default()).await.len(), 1);
+    assert_eq!(admin.status().await.differing_buckets, 0);
+    node.node.stop().await;
+}
