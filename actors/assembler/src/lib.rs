@@ -11,6 +11,7 @@
 #![allow(missing_docs)] // internal to the node; comments would repeat most names
 
 mod collect;
+mod continued;
 mod counting;
 mod decide;
 mod delays;
@@ -31,6 +32,7 @@ mod state;
 mod symbols;
 mod view;
 
+pub use continued::EarlierPart;
 pub use decide::Promotion;
 pub use dry_run::{Comparison, DryRun, DryRunOptions, OperationCounts};
 pub use entry::EntrySize;

@@ -47,6 +47,7 @@ mod search;
 mod series;
 mod server;
 mod sources;
+mod stored_ids;
 mod survey;
 mod trace;
 mod verify;

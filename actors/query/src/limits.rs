@@ -75,6 +75,10 @@ pub const LATE_ANSWER_MS: u64 = 1_000;
 pub const ANSWER_MARGIN_MS: u64 = 200;
 /// Milliseconds that a query for names or for a trace by id may take. The API gives up at about the same time.
 pub const LOOKUP_TIMEOUT_MS: u64 = 10_000;
+/// Milliseconds in which the holders must say which of a batch of traces they have. Drops wait for it, with their memory.
+pub const EARLIER_PARTS_MS: u64 = 3_000;
+/// Fetches that a shard runs at once for the traces of such a batch. All shards together must leave turns to users.
+pub const EARLIER_FETCHES_AT_ONCE: usize = 2;
 /// Credit in bytes that a search takes per result of another node: most results without details have about 300 bytes.
 pub const RESULT_CREDIT_BYTES: u64 = 1 << 10;
 /// Results from which on a response uses the bulk connection, so that it delays no heartbeat: about 100 KiB.

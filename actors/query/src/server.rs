@@ -37,6 +37,7 @@ use crate::message::{
     encode_trace,
 };
 use crate::series::ColdShare;
+use crate::stored_ids::decode_ids;
 
 /// The handler of [`PeerService::Query`]. Cheap to clone.
 #[derive(Clone)]
@@ -209,6 +210,12 @@ impl QueryServer {
                 let owner = owner(sender, &pull)?;
                 let piece = self.readers.pull(&owner, pull.reader, pull.number).await?;
                 Ok(Answer::Piece(piece))
+            }
+            Question::Stored(asked) => {
+                let stored = self
+                    .local
+                    .stored_ids(&sender.tenant, decode_ids(&asked.ids)?);
+                Ok(Answer::Stored(stored.await?.encode()))
             }
             Question::Promote(question) => {
                 let trace_id = decode_trace_id(&question.trace_id)?;

@@ -10,7 +10,9 @@ use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
 use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::summary::TraceSummary;
-use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{
+    CERTAIN, CONTINUED_POLICY, Trigger, UNCHECKED_POLICY, Verdict, VerdictRecord,
+};
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{AssemblerMessage, CheckedDrop, RemovalMark, Shared, Stage};
 use spandrel_storage::block::FragmentLocation;
@@ -155,7 +157,10 @@ impl QueryPort {
         references.sort_unstable();
         references.dedup();
         let kept_before = dropped.is_some() && state == TraceState::Kept;
-        let record = record.filter(|_| !kept_before);
+        let is_continued = |record: &VerdictRecord| {
+            matches!(record.policy, CONTINUED_POLICY | UNCHECKED_POLICY) && stored.summary.is_some()
+        };
+        let record = record.filter(|record| !kept_before && !is_continued(record));
         let decision = match (&record, &stored.summary) {
             (Some(record), _) if state != TraceState::Open => Some(self.decision(record)),
             (_, Some(summary)) if state == TraceState::Kept => {
@@ -187,7 +192,7 @@ impl QueryPort {
             (None, None) => None,
         };
         let (parts, mut missing) = self.remove_unreadable(parts, optional, expected).await;
-        if !stored.unopenable.is_empty() && state == TraceState::Kept {
+        if !stored.unopenable.is_empty() && state != TraceState::Dropped {
             missing.push(self.unopenable(&parts, &stored.unopenable));
         }
         if state == TraceState::Dropped && parts.references.is_empty() {

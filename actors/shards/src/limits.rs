@@ -157,6 +157,9 @@ pub const LOOKUP_TRACES: usize = 256;
 pub const LOOKUP_THREADS: usize = 4;
 /// Milliseconds between two attempts to read a verdict from a failing disk.
 pub const UNREADABLE_PAUSE_MS: u64 = 1_000;
+/// Attempts to find out whether spans continue a stored trace, before they are kept unchecked: enough for a node that is busy
+/// or restarts at once.
+pub const HELD_DROP_TRIES: u32 = 4;
 /// Attempts to recall the earlier spans of a trace: holders may be down.
 pub const RECALL_TRIES: u32 = 10;
 /// Milliseconds after a failed one.

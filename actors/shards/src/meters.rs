@@ -8,7 +8,7 @@ use metrics::{counter, histogram};
 use spandrel_assembler::{Applied, ShardState};
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::otlp::{ChangedSpans, RejectedSpans};
-use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{CONTINUED_POLICY, Trigger, Verdict, VerdictRecord};
 use spandrel_runtime::quotas::FullTrace;
 use spandrel_runtime::seconds;
 
@@ -90,7 +90,8 @@ pub(crate) fn decided(
         counter!("spandrel_policy_decisions_total", "policy" => policy, "verdict" => verdict)
             .increment(count);
     }
-    if let Some(first) = records.first() {
+    // The keep of a continued trace has the time of its first one.
+    if let Some(first) = records.iter().find(|one| one.policy != CONTINUED_POLICY) {
         histogram!("spandrel_verdict_commit_seconds").record(seconds(now.since(first.decided_at)));
     }
 }

@@ -9,7 +9,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use spandrel_model::policy::PolicySet;
-use spandrel_model::verdict::{LINKED_POLICY, PROMOTED_POLICY, Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{
+    CONTINUED_POLICY, LINKED_POLICY, PROMOTED_POLICY, Trigger, UNCHECKED_POLICY, Verdict,
+    VerdictRecord,
+};
 use spandrel_storage::disk::SimulatedDisk;
 use spandrel_storage::journal::{Journal, JournalOptions, RecordKind};
 
@@ -69,6 +72,14 @@ fn check(sets: &BTreeMap<u32, PolicySet>, record: &VerdictRecord) -> Result<(), 
         };
     }
     let again = set.recompute(&record.facts(), &record.limiters);
+    // These keeps replace a drop. The start in the first one is that of the stored trace, and not an input.
+    match (record.verdict, record.policy, record.probability) {
+        (Verdict::Keep, CONTINUED_POLICY, _) if record.trigger == Trigger::LateSpan => {
+            return Ok(());
+        }
+        (Verdict::Keep, UNCHECKED_POLICY, 0) if again.verdict == Verdict::Drop => return Ok(()),
+        _ => {}
+    }
     let said = (record.verdict, record.policy, record.probability);
     match (again.verdict, again.policy, again.probability) {
         recomputed if recomputed == said => Ok(()),

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use crate::policy::{TraceFacts, Upstream};
+use crate::policy::{LINKED, TraceFacts, Upstream};
 
 /// Keep or drop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -167,6 +167,16 @@ pub const PROMOTED_POLICY: u16 = u16::MAX - 1;
 /// [`VerdictRecord::policy`] of a trace that is kept because it is linked to a failed one. Its probability is 0: the
 /// traces that were sampled already stand for it.
 pub const LINKED_POLICY: u16 = u16::MAX - 2;
+/// [`VerdictRecord::policy`] of late spans whose trace is in a block or an archive, but not in the journal any more. The
+/// record repeats the time and the probability of the first keep.
+pub const CONTINUED_POLICY: u16 = u16::MAX - 3;
+/// [`VerdictRecord::policy`] of spans that may belong to a kept trace which cannot be looked up. Its probability is 0, as
+/// that of [`LINKED_POLICY`].
+pub const UNCHECKED_POLICY: u16 = u16::MAX - 4;
+/// The name of [`CONTINUED_POLICY`].
+pub const CONTINUED: &str = "(continued)";
+/// The name of [`UNCHECKED_POLICY`].
+pub const UNCHECKED: &str = "(unchecked)";
 /// [`VerdictRecord::probability`] of a trace that is always kept.
 pub const CERTAIN: u64 = 1 << 32;
 
@@ -179,4 +189,17 @@ pub struct TraceKey {
     pub tenant: TenantId,
     /// The trace.
     pub trace_id: TraceId,
+}
+
+/// The name of an ordinal in [`VerdictRecord::policy`] that belongs to no policy set.
+#[must_use]
+pub fn reserved_name(policy: u16) -> Option<&'static str> {
+    Some(match policy {
+        NO_POLICY => "",
+        PROMOTED_POLICY => "promoted",
+        LINKED_POLICY => LINKED,
+        CONTINUED_POLICY => CONTINUED,
+        UNCHECKED_POLICY => UNCHECKED,
+        _ => return None,
+    })
 }

@@ -8,7 +8,9 @@ use spandrel_model::ids::{Lsn, TenantId, TraceId};
 use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
 use spandrel_model::policy::{Decision, LeafBits, PolicySet, SamplingKey, TraceFacts, Upstream};
 use spandrel_model::tenancy::Limit;
-use spandrel_model::verdict::{CERTAIN, PROMOTED_POLICY, Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{
+    CERTAIN, CONTINUED_POLICY, PROMOTED_POLICY, Trigger, Verdict, VerdictRecord,
+};
 
 use super::entry::{Deciding, Entry, Kept, Phase};
 use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step, Waited};
@@ -176,7 +178,7 @@ impl ShardState {
     }
 
     /// Submits a keep that the tenant's budget has had no say in, and charges the budget for it.
-    fn submit_late_keep(
+    pub(super) fn submit_late_keep(
         &mut self,
         slot: u32,
         record: VerdictRecord,
@@ -277,7 +279,8 @@ impl ShardState {
             let before = entry.memory_bytes();
             let held = record.references.iter().copied();
             let held: SmallVec<[Lsn; 4]> = held.filter(|lsn| held_records.contain(*lsn)).collect();
-            entry.partial |= held.iter().any(|lsn| !entry.references.contains(lsn));
+            entry.partial |= record.policy == CONTINUED_POLICY
+                || held.iter().any(|lsn| !entry.references.contains(lsn));
             held.iter().for_each(|&lsn| entry.add_reference(lsn));
             self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;
         }
@@ -370,12 +373,12 @@ impl ShardState {
                     self.set_phase(
                         slot,
                         Phase::Kept(Box::new(Kept {
+                            stored: record.policy == CONTINUED_POLICY,
                             record,
                             at: lsn,
                             ready: !waits || step.pressure > 1,
                             paging: false,
                             build_locally: false,
-                            stored: false,
                         })),
                     );
                 }

@@ -9,8 +9,8 @@ use hashbrown::{HashSet, HashTable};
 use smallvec::SmallVec;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::{
-    CERTAIN, LINKED_POLICY, LimiterReading, NO_POLICY, PROMOTED_POLICY, Trigger, Verdict,
-    VerdictRecord,
+    CERTAIN, CONTINUED_POLICY, LINKED_POLICY, LimiterReading, NO_POLICY, PROMOTED_POLICY, Trigger,
+    Verdict, VerdictRecord,
 };
 
 use super::operations::OperationSet;
@@ -37,6 +37,7 @@ impl Recorded {
             (Verdict::Drop, _) => Self::Dropped,
             (Verdict::Keep, LINKED_POLICY) => Self::Linked,
             (Verdict::Keep, PROMOTED_POLICY) => Self::Promoted,
+            (Verdict::Keep, CONTINUED_POLICY) => Self::BeganEarlier,
             (Verdict::Keep, _) => Self::Kept,
         }
     }

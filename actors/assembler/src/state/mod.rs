@@ -11,7 +11,7 @@ use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, Term, TraceId};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::summary::{AttributeText, SpanClass};
-use spandrel_model::verdict::Verdict;
+use spandrel_model::verdict::{Verdict, VerdictRecord};
 
 use super::counting::{Arrival, Counting};
 use super::entry::{Entry, EntrySize, Phase};
@@ -163,12 +163,16 @@ impl ShardState {
 
     /// After a replay, leaves only the verdicts that the journal does not contain: their entries still wait for them.
     pub fn retain_unjournaled(&self, effects: &mut Effects) {
-        effects.verdicts.retain(|record| {
-            let entry = self.entry(&record.tenant, record.trace_id);
-            entry.is_some_and(
-                |entry| matches!(&entry.phase, Phase::Deciding(own) if own.record == *record),
-            )
-        });
+        effects
+            .verdicts
+            .retain(|record| self.waiting_for(record).is_some());
+    }
+
+    /// The slot of the entry that waits until this verdict is durable.
+    pub(crate) fn waiting_for(&self, record: &VerdictRecord) -> Option<u32> {
+        let slot = self.find(&record.tenant, record.trace_id)?;
+        let phase = &self.slots[slot as usize].as_ref()?.phase;
+        matches!(phase, Phase::Deciding(own) if own.record == *record).then_some(slot)
     }
 
     /// Memory of the entries and symbols in bytes.

@@ -97,6 +97,36 @@ impl ColdAccess {
         self.shared.block(Stage::Query, locate).await
     }
 
+    /// The traces that the catalogue lists in moved hours, and whether it knows all archives. Call it after the work on
+    /// blocks. It sends no request to the store.
+    pub(crate) async fn listed(
+        self: &Arc<Self>,
+        (tenant, shard): (&TenantId, ShardId),
+        traces: &[TraceId],
+        deadline: Instant,
+    ) -> (Vec<TraceId>, bool) {
+        let Some(reader) = self.open(tenant, deadline).await else {
+            return (Vec::new(), true);
+        };
+        let is_current = !reader.is_behind && reader.lagging.is_empty();
+        let traces = Vec::from_iter(traces.iter().map(|trace| (shard, *trace)));
+        let locate = move || {
+            let catalogue = &reader.shared().cold.catalogue;
+            let found = catalogue
+                .locate_all(&reader.tenant, &traces, reader.buckets.clone())
+                .ok()?;
+            let listed = traces
+                .iter()
+                .zip(found)
+                .filter(|(_, parts)| !parts.is_empty());
+            Some((listed.map(|(trace, _)| trace.1).collect(), is_current))
+        };
+        self.shared
+            .block(Stage::Query, locate)
+            .await
+            .unwrap_or_default()
+    }
+
     /// Reads a trace, after the work on blocks. `early` is used if nothing has moved or changed since. It waits for the
     /// catalogue until `caught_up`, and for the parts that the catalogue names until `deadline`.
     pub(crate) async fn fetch(

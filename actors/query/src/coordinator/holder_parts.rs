@@ -163,9 +163,11 @@ pub(super) fn doubting_replica(parts: &[(NodeId, HolderPart)]) -> Option<NodeId>
     live.filter(|_| kept().all(|(_, part)| part.is_in_doubt))
 }
 
+/// Gives dropped parts the newest drop that any node knows, with or without its spans.
+///
 /// A former primary may have replayed a keep that was never committed. That is so if its successor has dropped the trace
 /// since, or has not decided it yet: then the part gets that state.
-pub(super) fn overrule_doubtful_keeps(
+pub(super) fn overrule_outdated_decisions(
     parts: &mut [(NodeId, HolderPart)],
     mut absences: Vec<TraceAbsence>,
 ) {
@@ -174,6 +176,12 @@ pub(super) fn overrule_doubtful_keeps(
     let drops = in_state(TraceState::Dropped).filter_map(|(_, part)| part.decision.clone());
     absences.extend(drops.map(TraceAbsence::Dropped));
     let newest = merge_absences(absences);
+    // A former replica has the spans, but may not know that the last drop was committed.
+    for (_, part) in parts.iter_mut() {
+        if let (TraceState::Dropped, TraceAbsence::Dropped(drop)) = (part.state, &newest) {
+            part.decision = Some(drop.clone());
+        }
+    }
     for (_, part) in parts
         .iter_mut()
         .filter(|(_, part)| part.is_in_doubt && !part.is_live)
@@ -238,6 +246,18 @@ mod tests {
         }
     }
 
+    /// A new primary knew the last drop without its spans, and the fetch showed the drop of a former replica.
+    #[test]
+    fn the_newest_drop_is_shown_although_its_node_has_no_spans() {
+        let newest = part(Dropped, 9).decision;
+        let mut parts = [(NodeId(1), part(Dropped, 5))];
+        overrule_outdated_decisions(
+            &mut parts,
+            Vec::from_iter(newest.clone().map(TraceAbsence::Dropped)),
+        );
+        assert_eq!(parts[0].1.decision, newest);
+    }
+
     /// A primary journals a keep, loses its shard before the commit, and is restarted.
     #[test]
     fn a_keep_that_was_never_committed_is_not_shown() {
@@ -254,7 +274,7 @@ mod tests {
                 ..part(Kept, 5)
             };
             let mut parts = [(NodeId(1), former), (NodeId(2), live)];
-            overrule_doubtful_keeps(&mut parts, Vec::new());
+            overrule_outdated_decisions(&mut parts, Vec::new());
             assert_eq!(parts[0].1.state, expected);
         }
     }

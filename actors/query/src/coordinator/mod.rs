@@ -5,6 +5,7 @@
 //! holds everything plans all the same, because others may be able to read data that it cannot.
 
 mod counts;
+mod earlier_parts;
 mod gathering;
 mod holder_parts;
 mod linked;

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join;
+use spandrel_assembler::EarlierPart;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{MissingPart, TraceState, add_missing};
-use spandrel_model::verdict::CERTAIN;
+use spandrel_model::verdict::{CERTAIN, CONTINUED, UNCHECKED};
 use spandrel_runtime::StoredTraces;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::{OpenTrace, query_request};
@@ -21,9 +22,10 @@ use super::super::part::NodePart;
 use super::super::plan::{NodeStatus, QueryScope};
 use super::super::reader::PartsReader;
 use super::super::trace::{FoundPart, TracePart};
+use super::earlier_parts::EarlierParts;
 use super::holder_parts::{
     HolderAnswer, HolderPart, NodeAnswers, cold_unreachable, doubting_replica, merge_absences,
-    missing_primary, overrule_doubtful_keeps,
+    missing_primary, overrule_outdated_decisions,
 };
 use super::merged_reader::{MergedReader, Source};
 use super::peer::{PeerError, invalid_answer};
@@ -122,7 +124,7 @@ impl Coordinator {
             ..
         } = hot;
         missing.extend(cold.missing);
-        overrule_doubtful_keeps(&mut parts, absences);
+        overrule_outdated_decisions(&mut parts, absences);
         if marks == Marks::Shown {
             missing.extend(doubting_replica(&parts).map(|node| missing_commit(node, shard)));
         }
@@ -239,8 +241,14 @@ impl TraceQuery<'_> {
             .map_or(TraceState::Open, |(_, part)| part.state);
         let of_state = parts.iter().filter(|(_, part)| part.state == state);
         let newest = of_state.max_by_key(|(node, part)| {
-            let decided_at = part.decision.as_ref().map(|decision| decision.decided_at);
-            (decided_at, part.is_live, std::cmp::Reverse(*node))
+            // The decision that has kept a trace comes before those that only added late spans to it.
+            let rank = part.decision.as_ref().map(|one| {
+                (
+                    ![CONTINUED, UNCHECKED].contains(&&*one.policy),
+                    one.decided_at,
+                )
+            });
+            (rank, part.is_live, std::cmp::Reverse(*node))
         });
         let decision = newest.and_then(|(_, part)| part.decision.clone());
         let probability = match self.marks {
@@ -399,5 +407,20 @@ impl StoredTraces for Coordinator {
         trace_id: TraceId,
     ) -> Result<TraceLookup, PortError> {
         self.fetch_with_marks(tenant, trace_id, Marks::None).await
+    }
+
+    async fn earlier_parts(
+        &self,
+        tenant: &TenantId,
+        shard: ShardId,
+        traces: &[TraceId],
+    ) -> Vec<EarlierPart> {
+        let search = EarlierParts {
+            coordinator: self,
+            tenant,
+            shard,
+            traces,
+        };
+        search.find().await
     }
 }

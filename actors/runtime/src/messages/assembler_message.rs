@@ -1,9 +1,9 @@
 //! Messages to a shard's assembler actor.
 
 use spandrel_assembler::{
-    Behind, Depth, Differs, EarlierVerdict, EntryView, KeptTrace, Linking, LiveNames, LiveTrace,
-    MemoryHits, PagedTrace, PagingScope, Promotion, Recall, ResyncTrace, ShardSearch, ShardSurvey,
-    ShippedTrace, SurveyedEntries,
+    Behind, Depth, Differs, EarlierPart, EarlierVerdict, EntryView, KeptTrace, Linking, LiveNames,
+    LiveTrace, MemoryHits, PagedTrace, PagingScope, Promotion, Recall, ResyncTrace, ShardSearch,
+    ShardSurvey, ShippedTrace, SurveyedEntries,
 };
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
@@ -60,6 +60,8 @@ pub enum AssemblerMessage {
     CommittedUpTo(Lsn),
     /// A batch of lookups in the journal has ended.
     LookedUp(Box<LookedUp>),
+    /// A batch of drops that were held back was looked up in blocks and archives.
+    DropsChecked(Vec<(VerdictRecord, EarlierPart)>),
     Tick,
     /// The new role of this node, and its generation.
     Role(ShardRole, Generation),

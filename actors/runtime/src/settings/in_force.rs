@@ -7,7 +7,7 @@ use spandrel_assembler::CompiledSettings;
 use spandrel_model::policy::{Limiters, PolicyError, PolicySet};
 use spandrel_model::settings::{IndexedKeys, Kind};
 use spandrel_model::tenancy::Limit;
-use spandrel_model::verdict::{LINKED_POLICY, NO_POLICY, PROMOTED_POLICY, VerdictRecord};
+use spandrel_model::verdict::{NO_POLICY, VerdictRecord, reserved_name};
 use spandrel_raft::ClusterState;
 
 /// Compiles the settings of a state. `earlier` are the policy sets that entries may still refer to.
@@ -87,8 +87,7 @@ impl SettingsInForce {
     pub fn policy_name(&self, record: &VerdictRecord) -> Arc<str> {
         let settings = self.load();
         let set = settings.policy(record.policy_version).set();
-        let fixed = matches!(record.policy, NO_POLICY | PROMOTED_POLICY | LINKED_POLICY);
-        if fixed || set.version() == record.policy_version {
+        if reserved_name(record.policy).is_some() || set.version() == record.policy_version {
             Arc::from(set.policy_name(record.policy))
         } else {
             Arc::from(format!(

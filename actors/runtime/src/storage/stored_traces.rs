@@ -1,8 +1,9 @@
-//! Read access to the traces of the whole cluster, as replication needs it.
+//! Read access to the traces of the whole cluster, as the shards need it.
 
 use async_trait::async_trait;
+use spandrel_assembler::EarlierPart;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{TenantId, TraceId};
+use spandrel_model::ids::{ShardId, TenantId, TraceId};
 use spandrel_model::ports::TraceLookup;
 
 #[async_trait]
@@ -19,4 +20,12 @@ pub trait StoredTraces: Send + Sync {
         tenant: &TenantId,
         trace_id: TraceId,
     ) -> Result<TraceLookup, PortError>;
+
+    /// Looks for each of these traces of a shard in the blocks of all holders and in the archives.
+    async fn earlier_parts(
+        &self,
+        tenant: &TenantId,
+        shard: ShardId,
+        traces: &[TraceId],
+    ) -> Vec<EarlierPart>;
 }

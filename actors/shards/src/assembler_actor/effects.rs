@@ -9,7 +9,7 @@ use crate::limits::{RECORD_VERDICTS, UNPAGED_PER_WAITING_KEEP};
 use crate::writer::WriterMessage;
 
 impl AssemblerState {
-    /// Performs the effects other than verdicts: news for the linker, recalls, and queries to the journal.
+    /// Performs the effects other than verdicts: news for the linker, recalls, and lookups.
     pub(super) fn perform(&mut self, myself: &ActorRef<AssemblerMessage>) {
         if let Some(news) = self.state.take_flow_news() {
             self.shared.flows.add(news);
@@ -19,6 +19,7 @@ impl AssemblerState {
         };
         self.recall(&writer, myself);
         self.look_up(myself);
+        self.check_drops(myself);
     }
 
     /// Sends the verdicts of a shard that is led here to the writer.
@@ -28,6 +29,8 @@ impl AssemblerState {
             return;
         };
         let mut verdicts = std::mem::take(&mut self.effects.verdicts);
+        self.held_drops
+            .exchange(&mut verdicts, &self.state, &self.shared);
         let checkpoints = &self.shared.storage.checkpoints;
         // A keep that replaces a drop needs records that the journal could trim at any moment.
         let needs_again = |record: &VerdictRecord| {

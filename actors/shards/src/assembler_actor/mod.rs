@@ -2,6 +2,7 @@
 
 mod dropped;
 mod effects;
+mod held_drops;
 mod lookups;
 mod recalls;
 
@@ -28,6 +29,7 @@ use tokio::sync::oneshot;
 use crate::journal_decided::JournalDecided;
 use crate::limits::{ASSEMBLER_TICK_MS, CHECKED_PER_MESSAGE, LOST_SHARD_MS, MESSAGES_PER_TIMING};
 use crate::writer::WriterMessage;
+use held_drops::HeldDrops;
 use lookups::{LookupThreads, Lookups};
 
 pub(crate) struct Assembler;
@@ -77,6 +79,7 @@ pub(crate) struct AssemblerState {
     /// A recall is running.
     recalling: bool,
     lookups: Lookups,
+    held_drops: HeldDrops,
     /// The number of pages so far.
     pages: u64,
     /// The number of messages so far.
@@ -132,6 +135,7 @@ impl Actor for Assembler {
             recalls: VecDeque::new(),
             recalling: false,
             lookups: Lookups::default(),
+            held_drops: HeldDrops::default(),
             pages: 0,
             handled: u64::from(arguments.shard.0),
             unchecked: 0,
@@ -152,6 +156,7 @@ impl Actor for Assembler {
             let sends = matches!(
                 message,
                 AssemblerMessage::Tick
+                    | AssemblerMessage::DropsChecked(..)
                     | AssemblerMessage::Promote(..)
                     | AssemblerMessage::KeepLinked(..)
             );
@@ -193,6 +198,7 @@ impl AssemblerState {
             }
             AssemblerMessage::CommittedUpTo(lsn) => self.state.commit_up_to(lsn),
             AssemblerMessage::LookedUp(results) => self.looked_up(*results, &step),
+            AssemblerMessage::DropsChecked(checked) => self.drops_checked(checked, &step),
             AssemblerMessage::Tick => self.tick(&step),
             AssemblerMessage::Role(role, generation) => {
                 self.generation = generation;
@@ -327,6 +333,7 @@ impl AssemblerState {
         if role != ShardRole::Primary {
             self.state.stop_deciding();
             self.effects.verdicts.clear();
+            self.held_drops.clear();
         }
         if role == ShardRole::Primary && self.role != role {
             self.state.begin_deciding(step, &mut self.effects);

@@ -2,7 +2,7 @@
 //! node.
 //!
 //! They are those in the newest 256 MiB of the journal and at least of the last two minutes; an hour at full load would
-//! be 45 million. A late span of an older trace is decided again if a replica that joined since leads the shard. Shards
+//! be 45 million. An older trace is looked up in blocks and archives before its late spans are dropped. Shards
 //! that resync at the same time share one walk through the journal, because its frames hold records of all of them.
 
 use std::collections::{BTreeMap, BTreeSet};

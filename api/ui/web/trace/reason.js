@@ -30,6 +30,10 @@ export function reason({ state, decision: made }, errorEnd = null) {
   if (isLinked(made)) {
     return "Kept because it is linked to a trace that failed. It stands for no other traces, and estimates leave it out.";
   }
+  if (made.policy === "(continued)") return "Kept because earlier spans of the trace were kept.";
+  if (made.policy === "(unchecked)") {
+    return "Kept as a precaution: it may continue a stored trace, and a node or the cold store could not be asked.";
+  }
   if (made.trigger === "promoted") return "Kept because somebody asked for it.";
   const by = made.policy ? ` by policy “${oneLine(made.policy)}”` : "";
   return `Kept${by}${chance(made.probability)}. ${moment(made, errorEnd)}`;

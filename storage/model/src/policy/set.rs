@@ -25,7 +25,7 @@ use crate::interest::Interests;
 use crate::limits::{MAX_DECISION_MS, MAX_POLICIES, MIN_DECISION_MS};
 use crate::predicate::Predicate;
 use crate::query::Field;
-use crate::verdict::{CERTAIN, LINKED_POLICY, LimiterReading, NO_POLICY, PROMOTED_POLICY};
+use crate::verdict::{CERTAIN, LimiterReading, reserved_name};
 
 /// Default of `decision.idle`: SDKs export every 5 s by default.
 const DEFAULT_IDLE_MS: u64 = 10_000;
@@ -162,18 +162,12 @@ impl PolicySet {
         &self.yaml
     }
 
-    /// The name of a policy by its ordinal in a verdict: empty for [`NO_POLICY`] and for unknown ordinals, `promoted`
-    /// for [`PROMOTED_POLICY`], `linked` for [`LINKED_POLICY`].
+    /// The name of a policy by its ordinal in a verdict; empty for an unknown ordinal.
     #[must_use]
     pub fn policy_name(&self, ordinal: u16) -> &str {
-        match ordinal {
-            NO_POLICY => "",
-            PROMOTED_POLICY => "promoted",
-            LINKED_POLICY => LINKED,
-            _ => self
-                .policies
-                .get(usize::from(ordinal))
-                .map_or("", |policy| &policy.name),
+        match self.policies.get(usize::from(ordinal)) {
+            Some(policy) => &policy.name,
+            None => reserved_name(ordinal).unwrap_or_default(),
         }
     }
 
