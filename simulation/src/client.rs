@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::RngExt;
+use spandrel_actors::Node;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ports::{Ingest, Query};
 
@@ -27,6 +28,18 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// The first client of a node, without a bound on its waits.
+    pub(crate) fn of(world: &Arc<World>, node: &Node, tally: Arc<Mutex<RequestCounts>>) -> Self {
+        Self {
+            world: Arc::clone(world),
+            number: 0,
+            ingest: node.ingest(),
+            query: node.query(),
+            tally,
+            wait_bounds: None,
+        }
+    }
+
     /// Sends until the queue is empty.
     pub(crate) async fn run(self) {
         let (mut tries, mut first_ms) = (0, None);
@@ -89,7 +102,7 @@ impl Client {
     }
 
     /// Sends a request. `Err`: it was refused, and may be sent again after this many milliseconds.
-    async fn send(&self, request: &Request) -> Result<(), u64> {
+    pub(crate) async fn send(&self, request: &Request) -> Result<(), u64> {
         let world = &self.world;
         {
             let now = world.now();

@@ -27,7 +27,7 @@
 //!   refused.
 //! - Data is not demanded if its last holder is gone (`check/demands.rs`), nor are the spans of dropped traces in a
 //!   cluster.
-//! - No run is long enough for the journal to forget a kept trace before its last span has come.
+//! - Blocks are deleted, and spans come after the journal has forgotten their trace, only once all other faults are over.
 //! - The store keeps what it has confirmed, and its lists are complete. No write is both damaged and late.
 //! - No spans arrive while hours move by their age: an hour passes only by a skip of the clocks.
 //! - A seed belongs to a version of the program: a change of the code changes the run.

@@ -73,6 +73,19 @@ pub(crate) struct RequestCounts {
 }
 
 impl TraceRecord {
+    /// A trace without spans.
+    pub(crate) fn new(tenant: TenantId, trace_id: TraceId) -> Self {
+        Self {
+            tenant,
+            trace_id,
+            spans: BTreeMap::new(),
+            seen: None,
+            first_sent_at: None,
+            last_sent_at: None,
+            read_spans: 0,
+        }
+    }
+
     /// Acknowledged spans that were acknowledged after `since`.
     pub(crate) fn acked_after(&self, since: UnixNanos) -> impl Iterator<Item = Fingerprint> + '_ {
         let acked = self

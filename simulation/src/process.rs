@@ -26,7 +26,7 @@ use crate::check::{
     HostedQuery, Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
     credit_is_held_by_entries, credit_within_pool, everything_sent_is_counted,
     expired_traces_are_gone, halts_after_failed_sync, is_pressed, linked_keeps_follow_seeds,
-    retained_until, search_is_exact, series_are_plausible, violation,
+    retained_until, search_is_exact, series_are_plausible, very_late_spans_are_kept, violation,
 };
 use crate::client::Client;
 use crate::cold::{ProcessStore, check_aged, operate, search_meanwhile};
@@ -55,6 +55,8 @@ pub(crate) enum Purpose {
     Ageing { until_ms: u64 },
     /// That work finishes, and everything is checked.
     Aged,
+    /// Spans come after the journal has forgotten their traces.
+    VeryLate,
 }
 
 /// How a process ended.
@@ -376,7 +378,7 @@ async fn run_node(
     match purpose {
         Purpose::Faulty(_) | Purpose::Settling => check_all(&world, &query, Phase::Running).await?,
         Purpose::Checking => check_all(&world, &query, Phase::Settled).await?,
-        Purpose::Ageing { .. } | Purpose::Aged => {}
+        Purpose::Ageing { .. } | Purpose::Aged | Purpose::VeryLate => {}
     }
     match fault {
         Some(Fault::PowerAfter(operations)) => disk.fail_power_after(operations),
@@ -427,6 +429,13 @@ async fn run_node(
             tokio::time::timeout(left, checks).await.unwrap_or(Ok(()))?;
         }
         Purpose::Aged => check_aged(&world, &node).await?,
+        Purpose::VeryLate => {
+            very_late_spans_are_kept(
+                Client::of(&world, &node, world.shared_tally()),
+                node.admin(),
+            )
+            .await?
+        }
     }
     Ok(())
 }
@@ -451,12 +460,8 @@ fn clients(world: &Arc<World>, node: &Node) -> tokio::task::JoinSet<()> {
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..world.plan.clients {
         let client = Client {
-            world: Arc::clone(world),
             number,
-            ingest: node.ingest(),
-            query: node.query(),
-            tally: world.shared_tally(),
-            wait_bounds: None,
+            ..Client::of(world, node, world.shared_tally())
         };
         tasks.spawn(client.run());
     }

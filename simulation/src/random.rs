@@ -26,6 +26,8 @@ pub(crate) enum Stream {
     Store = 16,
     Flows = 17,
     Outage = 24,
+    VeryLate = 30,
+    DeletedBlocks = 31,
 }
 
 /// The generator of a stream.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use spandrel_storage::disk::Disk;
 
-use crate::check::{LinkedKeeps, Violation, verdicts_follow_from_their_records, violation};
+use crate::check::{
+    LinkedKeeps, Violation, has_very_late_spans, verdicts_follow_from_their_records, violation,
+};
 use crate::cluster::{self, ClusterPlan};
 use crate::cold::age_alone;
 use crate::events::Printing;
@@ -161,5 +163,7 @@ fn run_processes(world: &Arc<World>) {
     if let Err(found) = verdicts_follow_from_their_records(world, &world.disk, &journal) {
         return world.violate(found);
     }
-    age_alone(world, &mut next);
+    if age_alone(world, &mut next).is_some() && has_very_late_spans(world) {
+        next(Purpose::VeryLate);
+    }
 }

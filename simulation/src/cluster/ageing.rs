@@ -59,7 +59,7 @@ impl Driver {
     }
 
     /// Waits until the cluster is at rest, and `left` names no work any more.
-    fn finish(
+    pub(super) fn finish(
         &mut self,
         promise: &'static str,
         left: &dyn Fn(&Self) -> Option<String>,

@@ -15,7 +15,7 @@ use super::machine::{Machine, Presence, Process, Ticked};
 use super::network::Network;
 use super::plan::Planned;
 use super::streams::host;
-use crate::check::{Violation, gone_from, retained_until, violation};
+use crate::check::{Violation, gone_from, has_very_late_spans, retained_until, violation};
 use crate::faults::FaultKind;
 use crate::limits::LINKER_REST_MS;
 use crate::model::TraceRecord;
@@ -433,8 +433,12 @@ impl Driver {
             self.stage(*place, Stage::Comparing(*place))?;
             self.stage(*place, Stage::Counting(*place))?;
         }
+        self.delete_blocks()?;
         self.move_by_age()?;
         let world = Arc::clone(&self.fleet.world);
+        if let Some(place) = here.last().filter(|_| has_very_late_spans(&world)) {
+            self.stage(*place, Stage::VeryLate(*place))?;
+        }
         if !world.plan.outlives_retention() {
             return Ok(());
         }

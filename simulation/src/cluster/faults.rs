@@ -355,7 +355,7 @@ impl Driver {
 }
 
 /// The files of some directories of a node.
-fn files_in(disk: &SimulatedDisk, dirs: &[&str]) -> Vec<PathBuf> {
+pub(super) fn files_in(disk: &SimulatedDisk, dirs: &[&str]) -> Vec<PathBuf> {
     let dirs: Vec<PathBuf> = dirs.iter().map(|dir| data_dir().join(dir)).collect();
     let paths = disk.paths().into_iter();
     paths

@@ -45,6 +45,10 @@ pub(super) enum Stage {
     Comparing(usize),
     /// The node at this place compares the counts of all nodes.
     Counting(usize),
+    /// The node at this place fetches every trace.
+    Fetching(usize),
+    /// The node at this place gets spans of traces that the journals have forgotten.
+    VeryLate(usize),
     /// The node at this place is checked for expired traces.
     Expiring(usize),
     /// Hours are archived, move or expire while the store has faults. The node at this place also searches.

@@ -23,7 +23,8 @@ use super::streams::{SimulatedLinks, address};
 use crate::check::{
     Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
     credit_is_held_by_entries, credit_within_pool, expired_traces_are_gone, is_pressed,
-    linked_keeps_follow_seeds, search_is_exact, series_are_plausible, violation,
+    linked_keeps_follow_seeds, search_is_exact, series_are_plausible, very_late_spans_are_kept,
+    violation,
 };
 use crate::client::Client;
 use crate::cold::{ProcessStore, SLOW_MS, operate, search_meanwhile};
@@ -142,6 +143,18 @@ async fn serve(
                     fleet.checked(place);
                     let _ = stages.changed().await;
                 }
+                Stage::Fetching(turn) if turn == place => {
+                    check_all(&fleet.world, &query, Phase::Settled).await?;
+                    fleet.checked(place);
+                    let _ = stages.changed().await;
+                }
+                Stage::VeryLate(turn) if turn == place => {
+                    let tally = Arc::clone(&fleet.places()[place].now.tally);
+                    very_late_spans_are_kept(Client::of(&fleet.world, &node, tally), node.admin())
+                        .await?;
+                    fleet.checked(place);
+                    let _ = stages.changed().await;
+                }
                 Stage::Expiring(turn) if turn == place => {
                     fleet.note(place, "is asked for what has expired");
                     await_catalogue(&fleet.world, &query).await;
@@ -154,6 +167,8 @@ async fn serve(
                 | Stage::Checking(_)
                 | Stage::Comparing(_)
                 | Stage::Counting(_)
+                | Stage::Fetching(_)
+                | Stage::VeryLate(_)
                 | Stage::Expiring(_) => {
                     let _ = stages.changed().await;
                 }
@@ -222,12 +237,9 @@ async fn export(fleet: &Arc<Fleet>, place: usize, node: &Node, clients: &mut Joi
         for number in fleet.clients_of(place) {
             if taken.insert(number) {
                 let client = Client {
-                    world: Arc::clone(&fleet.world),
                     number,
-                    ingest: node.ingest(),
-                    query: node.query(),
-                    tally: Arc::clone(&tally),
                     wait_bounds: fleet.plan.wait_bounds(place),
+                    ..Client::of(&fleet.world, node, Arc::clone(&tally))
                 };
                 clients.spawn(client.run());
             }

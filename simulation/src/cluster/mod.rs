@@ -6,6 +6,7 @@
 mod ageing;
 mod compare;
 mod cut;
+mod deleted_blocks;
 mod driver;
 mod faults;
 mod fleet;

@@ -23,6 +23,7 @@ use crate::limits::{BATCH_MS, EPOCH_SECONDS, MAX_LARGE_REQUEST_SPANS, MAX_REQUES
 use crate::model::{Fingerprint, NOTE, SpanRecord, TraceRecord, fingerprint};
 use crate::plan::{Plan, Size};
 use crate::random::{Stream, stream};
+use crate::world::World;
 
 pub(crate) use flows::{Flow, Member, PROBE};
 
@@ -172,15 +173,8 @@ impl Generator<'_> {
 
     /// Adds a trace without spans, and returns its number.
     fn begin_trace(&mut self, client: usize, trace_id: TraceId) -> usize {
-        self.traces.push(TraceRecord {
-            tenant: self.tenants[client % self.tenants.len()].clone(),
-            trace_id,
-            spans: BTreeMap::new(),
-            seen: None,
-            first_sent_at: None,
-            last_sent_at: None,
-            read_spans: 0,
-        });
+        let tenant = self.tenants[client % self.tenants.len()].clone();
+        self.traces.push(TraceRecord::new(tenant, trace_id));
         self.traces.len() - 1
     }
 
@@ -403,6 +397,20 @@ fn malformed(tenant: &TenantId, at_ms: u64) -> Request {
         spans: Vec::new(),
         is_malformed: true,
     }
+}
+
+/// A request of the tenant `default` whose spans the checkers of the workload do not look for.
+pub(crate) fn unplanned_request(world: &World, spans: impl Iterator<Item = Span>) -> Request {
+    let mut traces = world.traces();
+    let (trace, tenant) = (traces.len(), TenantId::default());
+    traces.push(TraceRecord::new(tenant.clone(), TraceId([0xff; 16])));
+    let sent = spans.map(|span| Sent {
+        at_ms: 0,
+        trace,
+        service: SERVICES[0],
+        span,
+    });
+    request(&tenant, &Vec::from_iter(sent))
 }
 
 fn request(tenant: &TenantId, batch: &[Sent]) -> Request {
