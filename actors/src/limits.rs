@@ -152,7 +152,15 @@ pub const COLD_TICKETS: usize = 16;
 /// Seconds after the deletion of a tenant at which the leader looks into its folder of the cold store again: no write
 /// takes a day.
 pub const SECOND_LOOK_SECONDS: u64 = 86_400;
-/// Reads of an object after which an adoption takes it for damaged in the store, and not on the way.
+/// Milliseconds between two looks of a node at the owner and the revision of its store, which take two requests.
+pub const COLD_WATCH_MS: u64 = 60_000;
+/// Revisions whose objects stay in the store. A list of a directory may miss those that come and go while it runs.
+pub const KEPT_REVISIONS: usize = 4;
+/// The step of the revision at an adoption: far more than the previous writer can add before it notices.
+pub const ADOPTION_REVISION_STEP: u64 = 1_000;
+/// Milliseconds after which lost archives are looked for again: another node or an operator may have put them back.
+pub const LOST_RECHECK_MS: u64 = 600_000;
+/// Reads of an object after which it counts as damaged in the store, and not on the way.
 pub const ADOPTION_READS: usize = 3;
 /// Failed attempts in a row after which a start from a cold store ends with the error. The pauses add up to half a minute.
 pub const ADOPTION_ATTEMPTS: u32 = 8;

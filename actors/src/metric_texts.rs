@@ -181,6 +181,10 @@ const GAUGES: &[(&str, &str)] = &[
         "Bytes of all archives in the cold store; the same on every node",
     ),
     (
+        "spandrel_cold_lost_archives",
+        "Archives of which this node has found an object missing or damaged in the store",
+    ),
+    (
         "spandrel_cold_failing",
         "1 while this node's work for the cold tier fails",
     ),

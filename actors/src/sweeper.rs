@@ -64,6 +64,7 @@ impl Actor for Sweeper {
     ) -> Result<(), ActorProcessingErr> {
         // A node that is cut off may not know that a retention is longer again: it deletes nothing.
         let state = self.contact.is_fresh().await.then(|| self.settings.state());
+        let state = state.filter(|state| self.shared.cold.allows_expiry(state));
         let (shared, pruned) = (Arc::clone(&self.shared), Arc::clone(&self.pruned));
         let (cold, data_dir) = (Arc::clone(&self.cold), Arc::clone(&self.data_dir));
         let sweep = move || {

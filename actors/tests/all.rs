@@ -31,6 +31,7 @@ mod returning;
 mod sampling;
 mod settings;
 mod shipping;
+mod store_accidents;
 mod support;
 mod takeover;
 mod very_late;

@@ -254,7 +254,7 @@ async fn another_store_must_have_every_archive() {
         .stores
         .at(&cluster.data_dir(1).join("cold/store").to_string_lossy());
     let (all, copy) = (own.objects.lock().clone(), cluster.stores.at(URL));
-    let needed = |name: &&String| name.contains('/') || *name == names::OWNER;
+    let needed = |name: &&String| !name.starts_with(names::REVISIONS) && *name != names::SETTINGS;
     for lacking in all.keys().filter(needed) {
         *copy.objects.lock() = all.clone();
         copy.objects.lock().remove(lacking);

@@ -14,6 +14,7 @@ use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::SearchFilter;
 use spandrel_model::settings::{ClusterSetting, ColdTier, Kind, StoredSettings};
 use spandrel_model::tenancy::{AccessMode, Author, NewTokenRequest, Role};
+use spandrel_raft::StoreClaim;
 use spandrel_runtime::{Env, MemoryStore, StartPhase};
 use spandrel_storage::archive::{SavedDocument, SavedSettings, names};
 use spandrel_storage::disk::RealDisk;
@@ -46,7 +47,7 @@ pub(crate) fn objects(store: &MemoryStore, prefix: &str) -> BTreeMap<String, Byt
 }
 
 /// A node whose tenant `shop` has the moved traces 1 to 3, each in an hour of another day.
-async fn production() -> (Cluster, TestNode, Arc<MemoryStore>) {
+pub(crate) async fn production() -> (Cluster, TestNode, Arc<MemoryStore>) {
     let cluster = Cluster::new();
     let node = cluster.test_node(cluster.found().await);
     let limits = "tenants: {shop: {retention: 30d}}";
@@ -90,7 +91,7 @@ fn owner(store: &MemoryStore) -> u64 {
     u64::from_str_radix(text.trim(), 16).unwrap()
 }
 
-async fn found(node: &TestNode, traces: std::ops::RangeInclusive<u8>) -> Vec<u8> {
+pub(crate) async fn found(node: &TestNode, traces: std::ops::RangeInclusive<u8>) -> Vec<u8> {
     let mut found = Vec::new();
     for trace in traces {
         found.extend(node.find(&shop(), trace).await.map(|_| trace));
@@ -289,7 +290,14 @@ async fn a_recovered_cluster_takes_its_store_back() {
     stop_all(nodes.into_iter().rev().map(|one| one.node)).await;
 
     let (dir, lost) = (settings_dir(&cluster.data_dir(1)), [2, 3].map(NodeId));
-    spandrel_raft::recover(&RealDisk, &dir, 9, &BTreeSet::from(lost)).unwrap();
+    spandrel_raft::recover(
+        &RealDisk,
+        &dir,
+        9,
+        &BTreeSet::from(lost),
+        StoreClaim::TakeOver,
+    )
+    .unwrap();
     let node = cluster.test_node(cluster.restart(1).await);
     pass(15).await;
     let tier = ColdTier::in_force(&*node.node.cluster()).unwrap();
@@ -308,7 +316,7 @@ async fn the_golden_settings_found_a_cluster() {
         name: name.to_owned(),
         text: text.to_owned(),
     };
-    let settings = SavedSettings {
+    let mut settings = SavedSettings {
         routing_key: 0x0102_0304_0506_0708,
         shards: 8,
         replication: 3,
@@ -352,7 +360,8 @@ async fn the_golden_settings_found_a_cluster() {
     store.objects.lock().extend(objects);
     let node = from_cold(&cluster, 7, TAKE_OVER).await.node;
     assert_ne!(node.cluster().policy.yaml, KEEP_ALL_POLICY);
-    // The new cluster writes the settings that it has got.
+    // The new cluster writes the settings that it has got, and its revisions need a newer link version.
+    settings.documents[1] = document("link", "required_version", "6");
     store.objects.lock().remove(names::SETTINGS);
     turn_on(&node).await;
     let written = SavedSettings::decode(&store.objects.lock()[names::SETTINGS]);

@@ -6,6 +6,8 @@ COPY . .
 RUN cargo build --release --locked -p spandrel --bin spandrel
 
 FROM debian:bookworm-slim
+# The clients of object stores need them, even for plain HTTP.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 RUN groupadd --system --gid 10001 spandrel \
     && useradd --system --uid 10001 --gid 10001 --home-dir /data --shell /usr/sbin/nologin spandrel \
     && install -d -o spandrel -g spandrel -m 0700 /data

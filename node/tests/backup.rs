@@ -56,6 +56,11 @@ fn a_cluster_starts_from_its_store_and_deletes_a_tenant_there() {
     let new = Node::start_with(home, "new", &FOUNDS, &["--from-cold", &url, "--take-over"]);
     assert_ne!(std::fs::read(&owner).unwrap(), first_owner);
     assert_eq!(json(&new, home, "cold status --json")["spans"], spans);
+    assert!(run(&new, "cold verify").starts_with("0 of"));
+    std::fs::remove_file(&owner).unwrap();
+    assert!(run(&new, "cold status").contains("ERROR"));
+    assert!(fails(&mut new.command(home, "cold status --check")).contains("has an error"));
+    run(&new, "cold on");
     assert!(run(&new, "access show").contains("always"));
     run(&new, "token create --name reader --role read --tenant shop");
     assert!(fails(&mut new.command(home, "tenant delete shop")).contains("--i-accept-loss"));

@@ -44,7 +44,9 @@ pub use codec_oracle::{check_any_message, check_any_stored};
 pub use error::{OpenError, ProposeError, RequestError};
 pub use members::Members;
 pub use open::{DirectoryIdentity, RaftOptions, Start};
-pub use recover::{LogEnd, RecoverError, RecoveredCluster, Survey, follow, recover, survey};
+pub use recover::{
+    LogEnd, RecoverError, RecoveredCluster, StoreClaim, Survey, follow, recover, survey,
+};
 pub use settings::{Response, Settings};
 pub use state::{Applied, ClusterSeed, ClusterState, Command, Conflict, Losses};
 pub use store::StoreError;

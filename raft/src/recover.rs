@@ -14,12 +14,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 
 use spandrel_model::ids::NodeId;
+use spandrel_model::settings::{ClusterSetting, ColdTier, Kind};
 use spandrel_storage::disk::Disk;
 
 use crate::error::OpenError;
 use crate::open::open_existing;
+use crate::state::tenancy::DocumentKey;
 use crate::state::{ClusterState, Conflict, Losses};
 use crate::store::{Database, Identity, StateMachine, StoreError};
 use crate::types::{LogId, Membership, SnapshotMeta};
@@ -113,6 +116,15 @@ impl FromStr for RecoveredCluster {
     }
 }
 
+/// What a recovered cluster does with a cold store outside its data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreClaim {
+    /// It only reads the store, whose cluster may still run.
+    Leave,
+    /// It becomes the owner at its start.
+    TakeOver,
+}
+
 /// Why a directory cannot be recovered. It is then unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -189,6 +201,7 @@ pub fn recover(
     dir: &Path,
     cluster_id: u64,
     lost: &BTreeSet<NodeId>,
+    claim: StoreClaim,
 ) -> Result<(RecoveredCluster, Losses), RecoverError> {
     let (survey, last) = read(disk, dir)?;
     let node = survey.node.0;
@@ -199,6 +212,9 @@ pub fn recover(
         return Err(RecoverError::Removed { node });
     }
     let (mut state, losses) = survey.state.without(cluster_id, lost)?;
+    if claim == StoreClaim::Leave {
+        leave_store(&mut state);
+    }
     let entry = LogId::new(*last.committed_leader_id(), last.index + 1);
     state.epoch = entry.index;
     state.applied_index = entry.index;
@@ -217,6 +233,18 @@ pub fn recover(
         Database::create_from(disk, dir, identity, &entry, &meta, &state)
     })?;
     Ok((survey.recovered_as(cluster_id), losses))
+}
+
+/// A cluster takes its store from the owner that its settings name. With its own id there, it takes it from nobody.
+fn leave_store(state: &mut ClusterState) {
+    let Some(mut tier) = ColdTier::in_force(state).filter(|tier| tier.url.is_some()) else {
+        return;
+    };
+    tier.owner = state.cluster_id;
+    let key = DocumentKey::new(Kind::COLD.stored_as, Kind::COLD.document_name(""));
+    if let Some(document) = Arc::make_mut(&mut state.tenancy).documents.get_mut(&key) {
+        Arc::make_mut(document).text = tier.print();
+    }
 }
 
 /// Makes the node of this directory a member of a cluster that was recovered on another node. It gets the settings from

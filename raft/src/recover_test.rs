@@ -10,6 +10,7 @@ use spandrel_model::ids::{Bucket, NodeId, ShardId, Term};
 use spandrel_storage::disk::RealDisk;
 use tempfile::TempDir;
 
+use crate::recover::StoreClaim::Leave;
 use crate::recover::{LogEnd, RecoverError, RecoveredCluster, follow, recover, survey};
 use crate::state::RetentionChange;
 use crate::state::{HolderChange, HolderKey, NodeAddresses, NodeState, ShardRecord};
@@ -96,7 +97,7 @@ async fn survivor() -> TempDir {
 }
 
 fn recovered_without_2_and_3(dir: &Path) -> RecoveredCluster {
-    let (recovered, losses) = recover(&RealDisk, dir, NEW_CLUSTER, &lost(&[2, 3])).unwrap();
+    let (recovered, losses) = recover(&RealDisk, dir, NEW_CLUSTER, &lost(&[2, 3]), Leave).unwrap();
     assert_eq!(losses.shards, [ShardId(1), ShardId(2)]);
     assert_eq!(losses.pieces, 1);
     recovered
@@ -153,13 +154,13 @@ async fn the_survivor_continues_with_its_state_as_a_new_cluster() {
 #[tokio::test]
 async fn an_impossible_recovery_is_refused_and_changes_nothing() {
     let dir = survivor().await;
-    let tried = |nodes: &[u64]| recover(&RealDisk, dir.path(), NEW_CLUSTER, &lost(nodes));
+    let tried = |nodes: &[u64]| recover(&RealDisk, dir.path(), NEW_CLUSTER, &lost(nodes), Leave);
     let own = tried(&[1, 2]).unwrap_err();
     assert!(matches!(own, RecoverError::OwnNode { node: 1 }), "{own}");
     let unknown = tried(&[2, 9]).unwrap_err().to_string();
     assert!(unknown.contains('9'), "{unknown}");
     let empty = TempDir::new().unwrap();
-    let nothing = recover(&RealDisk, empty.path(), NEW_CLUSTER, &lost(&[2]));
+    let nothing = recover(&RealDisk, empty.path(), NEW_CLUSTER, &lost(&[2]), Leave);
     assert!(matches!(nothing, Err(RecoverError::Empty { .. })));
     let settings = open(dir.path(), Start::Found(seed())).await;
     assert_eq!(settings.state().cluster_id, LOST_CLUSTER);

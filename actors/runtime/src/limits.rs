@@ -141,6 +141,8 @@ pub const STORE_USUAL_OBJECT_BYTES: u64 = 16 << 20;
 pub const STORE_LIST_MS: u64 = 120_000;
 /// Requests to the cold store that the queries of a node run at once.
 pub const STORE_QUERY_REQUESTS: usize = 16;
+/// Objects that queries could not read, and that wait for a check: one query makes at most so many requests.
+pub const MAX_SUSPECT_OBJECTS: usize = 2_000;
 /// Bytes of a node's cache of what it has read from the cold store: the pages of some dozen traces that people look at.
 pub const COLD_CACHE_BYTES: usize = 16 << 20;
 /// Most bytes of a single piece that is cached: a search reads a page again for each group of its candidates.

@@ -77,7 +77,7 @@ impl Coverage {
 }
 
 /// The objects of an archive, with its head.
-fn all_objects(head: &Head) -> impl Iterator<Item = BodyObject> {
+pub(super) fn all_objects(head: &Head) -> impl Iterator<Item = BodyObject> {
     let (name, bytes) = (names::head(&head.entry.id), head.entry.head_bytes);
     head.objects().chain([BodyObject { name, bytes }])
 }

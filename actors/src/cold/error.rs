@@ -12,7 +12,7 @@ pub(super) enum ColdError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error(
-        "the store has no object `owner`, so it is not the one that this cluster wrote to: check that its directory is mounted, or that bucket and prefix exist"
+        "the store has no object `owner`, so it counts as unreachable: check that its directory is mounted, or that bucket and prefix exist. Only `spandrel cold on` writes that object again. If the store is lost for good, `spandrel cold on URL --i-accept-loss` gives up its hours"
     )]
     NoOwner,
     /// With the id of this cluster.
@@ -21,9 +21,13 @@ pub(super) enum ColdError {
     )]
     DamagedOwner(u64),
     #[error(
-        "the store belongs to cluster {0:016x}, so this cluster does not write to it: use another directory or prefix. If that cluster has taken the store over, this one keeps its blocks, and archives nothing"
+        "the store belongs to cluster {0:016x}, so this cluster does not write to it: use another directory or prefix. If that cluster has taken the store over, this one keeps its blocks, and archives nothing. If this cluster is to replace that one, run `spandrel cold adopt --take-over`"
     )]
     OtherOwner(u64),
+    #[error(
+        "the store is ahead of this cluster, which runs from an older copy of its directories, or beside such a copy. It writes and deletes nothing there, and its answers are incomplete. If this cluster is the one to go on, stop the other and run `spandrel cold adopt`"
+    )]
+    Behind,
     #[error("the cold tier is off: turn it on with `spandrel cold on`")]
     Off,
     #[error(
@@ -45,6 +49,11 @@ pub(super) enum ColdError {
 }
 
 impl ColdError {
+    /// Whether an object is missing or damaged, and not only of a newer format.
+    pub(super) fn is_loss(&self) -> bool {
+        self.is_about_one_object() && !matches!(self, Self::Archive(ArchiveError::Newer(_)))
+    }
+
     /// Whether an object is missing or wrong, while the store works.
     pub(super) fn is_about_one_object(&self) -> bool {
         matches!(
@@ -86,7 +95,9 @@ impl From<ColdError> for PortError {
             ColdError::Store(StoreError::Setup(_)) | ColdError::OtherOwner(_) => {
                 Self::invalid("url", message)
             }
-            ColdError::Off | ColdError::ReadOnly => Self::invalid("cold", message),
+            ColdError::Off | ColdError::ReadOnly | ColdError::Behind => {
+                Self::invalid("cold", message)
+            }
             ColdError::Store(_) | ColdError::NoOwner | ColdError::DamagedOwner(_) => {
                 Self::unavailable("cold_unreachable", message, PRESSURE_RETRY_MS)
             }

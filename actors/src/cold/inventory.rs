@@ -249,14 +249,14 @@ fn assemble(bucket: Bucket, mut found: Vec<Found>, faults: &mut Vec<Fault>) -> M
     manifest
 }
 
-enum Read<T> {
+pub(super) enum Read<T> {
     Intact(T),
     Damaged,
     Absent,
 }
 
 /// Reads an object, and again if it is damaged, which may have happened on the way. One of a newer format is an error.
-async fn read<T>(
+pub(super) async fn read<T>(
     store: &Store,
     (name, most_bytes): (&str, u64),
     decode: &(dyn Fn(&[u8]) -> Result<T, ArchiveError> + Sync),

@@ -43,9 +43,17 @@ impl ColdNode {
             return self.delete_when_due().await;
         }
         // A full store takes no settings, and the expiry is what makes room.
-        let saved = self.save_changed_settings().await;
+        let saved = self.begin_revisions().await;
+        let saved = saved.and(self.save_changed_settings().await);
         self.move_by_age().await?;
         self.delete_when_due().await.and(saved)
+    }
+
+    async fn begin_revisions(&self) -> Result<(), ColdError> {
+        if self.settings().revision.is_some() || !self.uses_revisions() {
+            return Ok(());
+        }
+        self.advance_revision(&self.own_store().await?).await
     }
 
     async fn delete_when_due(&self) -> Result<(), ColdError> {

@@ -35,6 +35,9 @@ impl ColdNode {
             if (&tier.url, tier.owner) != (&own.tier.url, own.tier.owner) {
                 return Err(ColdError::Later("the cluster has another store now"));
             }
+            if proposed.is_some() {
+                self.write_revision(own).await?;
+            }
             let day = ColdDay::named(&*state, &ColdDay::name_of(bucket)).unwrap_or_default();
             let in_force = day.0.get(&bucket).copied();
             let is_garbage =
@@ -53,8 +56,8 @@ impl ColdNode {
                 continue;
             }
             let next = self.write_manifest(own, &manifest).await?;
-            // A directory that was unmounted meanwhile has taken the writes and ignored the deletions.
-            self.own_store().await?;
+            // This checks the store again: a directory that was unmounted has taken the writes and ignored the deletions.
+            let advance = self.next_revision(own, &state).await?;
             let revision = tier.revision;
             garbage.extend(
                 [in_force, next]
@@ -63,7 +66,10 @@ impl ColdNode {
                     .map(|number| Candidate { number, revision }),
             );
             proposed = Some(next);
-            if let Err(failed) = self.name_manifest(&state, (tier, day), bucket, next).await {
+            let named = self
+                .name_manifests(&state, &[(bucket, next)], advance)
+                .await;
+            if let Err(failed) = named {
                 error = failed;
                 let pause = self.shared.env.random_number() % COLD_CONFLICT_PAUSE_MS;
                 tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -94,20 +100,30 @@ impl ColdNode {
         Ok(Some(number))
     }
 
-    async fn name_manifest(
+    /// Puts manifests of one day in force, in one step with the next revision of the store.
+    pub(super) async fn name_manifests(
         &self,
         state: &ClusterState,
-        (mut tier, mut day): (ColdTier, ColdDay),
-        bucket: Bucket,
-        number: Option<u64>,
+        numbers: &[(Bucket, Option<u64>)],
+        advance: Option<Update>,
     ) -> Result<(), ColdError> {
-        day.0.remove(&bucket);
-        day.0.extend(number.map(|number| (bucket, number)));
+        let Some(name) = numbers.first().map(|(bucket, _)| ColdDay::name_of(*bucket)) else {
+            return Ok(());
+        };
+        let mut day = ColdDay::named(state, &name).unwrap_or_default();
+        for &(bucket, number) in numbers {
+            day.0.remove(&bucket);
+            day.0.extend(number.map(|number| (bucket, number)));
+        }
+        let mut tier = ColdTier::in_force(state).ok_or(ColdError::Off)?;
         tier.revision += 1;
         let day = Some(&day).filter(|day| !day.0.is_empty());
-        let day = Update::named(state, &ColdDay::name_of(bucket), day)?;
-        self.store_unrecorded(&[day, Update::new(state, &tier)?])
-            .await
+        let mut updates = vec![
+            Update::named(state, &name, day)?,
+            Update::new(state, &tier)?,
+        ];
+        updates.extend(advance);
+        self.store_unrecorded(&updates).await
     }
 
     /// Replicates changes that the node makes by itself. They do not enter the record of changes.

@@ -6,6 +6,7 @@
 //!
 //! | module | does |
 //! |---|---|
+//! | `ownership` | checks that the cluster may change the store, and advances its revision |
 //! | `mover`, `turns`, `coverage` | counts blocks, and decides what to archive and what to remove |
 //! | `upload`, `manifests` | writes archives, and puts a manifest in force by compare-and-set |
 //! | `removal` | removes blocks and their records of holders |
@@ -13,6 +14,7 @@
 //! | `leader`, `expiry` | raises `moved_before`, and deletes expired archives |
 //! | `saved`, `founding` | writes the settings to the store, and founds a cluster from them |
 //! | `adoption`, `inventory`, `rehearsal` | takes a store over, or follows it without writing |
+//! | `gaps`, `losses` | finds the archives that a store lacks, and mends or reports them |
 //! | `port`, `switch`, `work`, `peers`, `usage` | serves the commands of operators, over all nodes |
 //!
 //! The work runs in jobs and not in actors, because a node that stops must cancel a request to a slow store. Nothing here
@@ -24,10 +26,13 @@ mod download;
 mod error;
 mod expiry;
 mod founding;
+mod gaps;
 mod inventory;
 mod leader;
+mod losses;
 mod manifests;
 mod mover;
+mod ownership;
 mod peers;
 mod port;
 mod rehearsal;
@@ -52,20 +57,21 @@ use spandrel_model::ids::Bucket;
 use spandrel_model::settings::{ClusterSetting, ColdTier};
 use spandrel_pages::Pages;
 use spandrel_raft::ClusterState;
-use spandrel_runtime::{AssemblerMessage, ColdSettings, Shared, Stage, Store, StoreError};
+use spandrel_runtime::{AssemblerMessage, ColdSettings, Shared, Stage};
 use spandrel_storage::archive::{ArchiveError, Catalogue};
 
-use crate::limits::{COLD_CREDIT_WAIT_MS, COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, COLD_ROUND_MS};
+use crate::limits::{
+    COLD_CREDIT_WAIT_MS, COLD_LONGEST_RETRY_MS, COLD_RETRY_MS, COLD_ROUND_MS, COLD_WATCH_MS,
+};
 use crate::membership::{Contact, Member};
 use crate::node::NodeOptions;
 use crate::tenants::Changes;
 use error::ColdError;
+use ownership::OwnStore;
 
 pub(crate) use founding::Founding;
 pub(crate) use peers::ColdServer;
 pub(crate) use port::ColdPort;
-
-const ADOPTING: &str = "the cluster is taking the store over";
 
 /// A kind of background work. Each runs in a job of its own, so that none waits for another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +80,8 @@ enum Activity {
     Downloading,
     Leading,
     Restoring,
+    Verifying,
+    Watching,
 }
 
 /// This node's part of the cold tier.
@@ -92,17 +100,10 @@ pub(crate) struct ColdNode {
     adopting: tokio::sync::Mutex<()>,
     restoring: tokio::sync::Mutex<restore::Restored>,
     leading: Mutex<leader::Leading>,
+    losses: losses::Losses,
     work: work::Work,
     /// The reason why the last round of an activity has failed.
     errors: Mutex<BTreeMap<Activity, String>>,
-}
-
-/// The cluster's store, which was just found to be its own.
-#[derive(Clone)]
-struct OwnStore {
-    store: Store,
-    /// The settings that name it.
-    tier: ColdTier,
 }
 
 impl ColdNode {
@@ -129,6 +130,7 @@ impl ColdNode {
             adopting: tokio::sync::Mutex::default(),
             restoring: tokio::sync::Mutex::default(),
             leading: Mutex::default(),
+            losses: losses::Losses::default(),
             work: work::Work::default(),
             errors: Mutex::default(),
         });
@@ -137,12 +139,17 @@ impl ColdNode {
             let open = move || Ok(shared.cold.restored.open()?).and(shared.cold.catalogue.open());
             let opened = node.shared.block(Stage::Archive, open).await;
             node.note(Activity::Downloading, &opened.map_err(ColdError::from));
+        } else {
+            // The command that names a store looks at it first.
+            node.shared.cold.findings.end_first_look();
         }
         for activity in [
             Activity::Archiving,
             Activity::Downloading,
             Activity::Leading,
             Activity::Restoring,
+            Activity::Verifying,
+            Activity::Watching,
         ] {
             let job = Arc::clone(&node).repeat(activity);
             node.shared.spawn_job("cold tier", job);
@@ -163,18 +170,18 @@ impl ColdNode {
             let outcome = self.round(activity).await;
             self.note(activity, &outcome);
             let (pause_ms, next_retry_ms) = match outcome {
+                Ok(()) if activity == Activity::Watching => (COLD_WATCH_MS, COLD_RETRY_MS),
                 Ok(()) => (COLD_ROUND_MS, COLD_RETRY_MS),
                 Err(_) => (retry_ms, (2 * retry_ms).min(COLD_LONGEST_RETRY_MS)),
             };
             retry_ms = next_retry_ms;
             let pause = Duration::from_millis(pause_ms);
-            if activity != Activity::Downloading {
-                tokio::time::sleep(pause).await;
-                continue;
-            }
-            // Queries wait for a new manifest.
+            // Queries wait for a new manifest, and another store or an adoption may end a failure.
             let has_changed = |state: &Arc<ClusterState>| {
-                !Arc::ptr_eq(&settings, &self.shared.cold.settings(state))
+                let now = self.shared.cold.settings(state);
+                let store = |of: &ColdSettings| of.tier.clone().map(|tier| (tier.url, tier.owner));
+                !Arc::ptr_eq(&settings, &now)
+                    && (activity == Activity::Downloading || store(&settings) != store(&now))
             };
             let changed = tokio::time::timeout(pause, states.wait_for(has_changed));
             if changed.await.is_ok_and(|changed| changed.is_err()) {
@@ -189,6 +196,8 @@ impl ColdNode {
             Activity::Downloading => Box::pin(self.download()),
             Activity::Leading => Box::pin(self.lead()),
             Activity::Restoring => Box::pin(self.restore(None)),
+            Activity::Verifying => Box::pin(self.verify_due_hours()),
+            Activity::Watching => Box::pin(self.watch_store()),
         }
     }
 
@@ -233,37 +242,6 @@ impl ColdNode {
     /// The length of a bucket, which is an hour outside tests.
     fn hour(&self) -> Duration {
         Duration::from_nanos(self.shared.storage.bucket_nanos)
-    }
-
-    /// Opens the store for writing. One that does not name this cluster counts as absent, as an empty mount point should.
-    async fn own_store(&self) -> Result<OwnStore, ColdError> {
-        let state = self.state();
-        let tier = self.settings().tier.clone().ok_or(ColdError::Off)?;
-        let store = self.shared.cold.store(tier.url.as_deref())?;
-        self.check_owner(&store).await?;
-        if tier.owner != state.cluster_id {
-            return Err(ColdError::Later(ADOPTING));
-        }
-        Ok(OwnStore { store, tier })
-    }
-
-    /// Checks that a store names this cluster. A rehearsal accepts any owner, because none of its writes reaches the store.
-    async fn check_owner(&self, store: &Store) -> Result<(), ColdError> {
-        let settings = self.settings();
-        let previous = settings.tier.as_ref().map(|tier| tier.owner);
-        let cluster = self.state().cluster_id;
-        let owner = match store.owner().await {
-            Err(StoreError::WrongBytes(_)) if !settings.is_read_only => {
-                return Err(ColdError::DamagedOwner(cluster));
-            }
-            owner => owner?,
-        };
-        match owner {
-            Some(owner) if owner == cluster || settings.is_read_only => Ok(()),
-            Some(owner) if Some(owner) == previous => Err(ColdError::Later(ADOPTING)),
-            Some(owner) => Err(ColdError::OtherOwner(owner)),
-            None => Err(ColdError::NoOwner),
-        }
     }
 
     /// Refuses a command that would write to the store of a rehearsal.

@@ -164,7 +164,10 @@ impl ColdNode {
                     Err(error) => {
                         if matches!(
                             error,
-                            ColdError::Store(_) | ColdError::NoOwner | ColdError::DamagedOwner(_)
+                            ColdError::Store(_)
+                                | ColdError::NoOwner
+                                | ColdError::DamagedOwner(_)
+                                | ColdError::Behind
                         ) {
                             self.mover.restart_turns();
                         }
@@ -237,7 +240,7 @@ impl ColdNode {
     }
 
     /// Tries again if the block of a past hour has changed: the sweeper may just have sealed it.
-    async fn move_block(self: &Arc<Self>, bucket: Bucket) -> Result<(), ColdError> {
+    pub(super) async fn move_block(self: &Arc<Self>, bucket: Bucket) -> Result<(), ColdError> {
         let mut outcome = Ok(());
         for attempt in 0..MOVE_ATTEMPTS {
             let Some(block) = self.shared.storage.blocks.block(bucket)? else {

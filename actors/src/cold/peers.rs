@@ -14,8 +14,7 @@ use spandrel_runtime::wire::cold_request::Body as Request;
 use spandrel_runtime::wire::{self, ColdAnswer, ColdRequest};
 
 use super::ColdNode;
-use super::error::ColdError;
-use crate::limits::{COLD_CALL_MS, COLD_PROBE_MS};
+use crate::limits::COLD_CALL_MS;
 
 /// Handles the calls of other nodes.
 pub(crate) struct ColdServer(pub(crate) Weak<ColdNode>);
@@ -53,6 +52,7 @@ impl ColdNode {
                     growth_bytes_per_day: storage.growth_bytes_per_day,
                     lasts_seconds: storage.lasts_seconds,
                     waiting_hours: storage.waiting_hours,
+                    lost_archives: storage.lost_archives,
                     error: storage.error,
                 })
             }
@@ -68,20 +68,6 @@ impl ColdNode {
     pub(super) async fn own_storage(self: &Arc<Self>) -> NodeStorage {
         let node = Arc::clone(self);
         self.shared.env.block(move || node.storage()).await
-    }
-
-    /// Checks within a short time that a store names this cluster as its owner.
-    pub(super) async fn probe(&self, url: Option<&str>) -> Result<(), ColdError> {
-        let store = self.shared.cold.store(url)?;
-        let check = self.check_owner(&store);
-        let checked = tokio::time::timeout(Duration::from_millis(COLD_PROBE_MS), check).await;
-        checked.unwrap_or_else(|_| {
-            let reason = format!(
-                "the store does not answer within {} s",
-                COLD_PROBE_MS / 1_000
-            );
-            Err(spandrel_runtime::StoreError::Failed(reason).into())
-        })
     }
 
     /// Asks another node, and waits for at most `millis`.
@@ -137,6 +123,7 @@ impl ColdNode {
                 growth_bytes_per_day: answer.growth_bytes_per_day,
                 lasts_seconds: answer.lasts_seconds,
                 waiting_hours: answer.waiting_hours,
+                lost_archives: answer.lost_archives,
                 error: answer.error,
             };
             Some((UnixNanos(answer.now), storage))

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::future::join3;
-use spandrel_model::cold::{Cold, ColdStatus};
+use spandrel_model::cold::{AdoptRequest, Cold, ColdStatus};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::limits::MAX_RETENTION_SECONDS;
@@ -12,8 +12,9 @@ use spandrel_model::settings::{ClusterSetting, ColdTier, Restore, StoredSettings
 use spandrel_model::tenancy::Author;
 use spandrel_runtime::wire::ColdTask;
 
-use super::ColdNode;
 use super::error::ColdError;
+use super::switch::Lacking;
+use super::{ColdNode, losses};
 use crate::limits::COLD_CHANGE_ATTEMPTS;
 
 pub(crate) struct ColdPort(pub(crate) Arc<ColdNode>);
@@ -29,7 +30,7 @@ impl ColdPort {
         for _ in 1..COLD_CHANGE_ATTEMPTS {
             let before = version();
             match change().await {
-                Err(error) if error.code == "settings" && version() != before => {}
+                Err(error) if matches!(error.code, "settings" | "cold") && version() != before => {}
                 outcome => return outcome,
             }
         }
@@ -48,7 +49,8 @@ impl Cold for ColdPort {
         let probe = async { Some(node.probe(tier?.url.as_deref()).await) };
         let (probed, own, others) = join3(probe, node.own_storage(), node.ask_storage()).await;
         let others: Vec<_> = others.into_iter().map(|(_, storage)| storage).collect();
-        let is_reachable = matches!(probed, Some(Ok(())));
+        let is_reachable = matches!(probed, Some(Ok(_)));
+        let is_behind = matches!(probed, Some(Err(ColdError::Behind)));
         let other_owner = match probed {
             Some(Err(ColdError::OtherOwner(owner))) => Some(owner),
             _ => None,
@@ -62,7 +64,7 @@ impl Cold for ColdPort {
             ))
         });
         let moved_before = Some(settings.moved_before()).filter(|bucket| bucket.0 > 0);
-        ColdStatus {
+        let mut status = ColdStatus {
             is_enabled: tier.is_some_and(|tier| tier.is_enabled),
             is_read_only: settings.is_read_only,
             warnings: node.adoption_warnings(),
@@ -70,7 +72,8 @@ impl Cold for ColdPort {
             after_seconds: tier.map_or(0, |tier| tier.after_seconds),
             is_reachable,
             other_owner,
-            error: store_error.or(command_error.clone()).or(node_error),
+            is_behind,
+            error: store_error.or(command_error.clone()),
             command_error,
             progress,
             moved_before: moved_before.map(|bucket| bucket.start(node.shared.storage.bucket_nanos)),
@@ -78,7 +81,10 @@ impl Cold for ColdPort {
             restores: node.restores(),
             own,
             others,
-        }
+        };
+        let lost = losses::describe(status.lost_archives());
+        status.error = status.error.or(lost).or(node_error);
+        status
     }
 
     async fn turn_on(
@@ -88,8 +94,36 @@ impl Cold for ColdPort {
         after_seconds: Option<u64>,
     ) -> Result<(), PortError> {
         self.0.check_writable()?;
-        self.repeated(|| self.0.turn_on(author, url, after_seconds))
+        self.repeated(|| self.0.turn_on(author, url, after_seconds, Lacking::Refuse))
             .await
+    }
+
+    async fn turn_on_accepting_loss(
+        &self,
+        author: &Author,
+        url: Option<&str>,
+        after_seconds: Option<u64>,
+    ) -> Result<(), PortError> {
+        self.0.check_writable()?;
+        self.repeated(|| self.0.turn_on(author, url, after_seconds, Lacking::GiveUp))
+            .await
+    }
+
+    async fn start_adopt(&self, author: &Author, request: AdoptRequest) -> Result<(), PortError> {
+        let node = &self.0;
+        node.check_writable()?;
+        node.work.check_idle()?;
+        self.repeated(|| node.begin_adoption(author, &request))
+            .await?;
+        node.start_work(Arc::clone(node).run_adoption())
+    }
+
+    async fn start_verify(&self) -> Result<(), PortError> {
+        let node = &self.0;
+        node.check_writable()?;
+        let tier = ColdTier::in_force(&*node.newest_state().await?).ok_or(ColdError::Off)?;
+        node.probe(tier.url.as_deref()).await?;
+        node.start_command(ColdTask::Verify)
     }
 
     async fn turn_off(&self, author: &Author) -> Result<(), PortError> {

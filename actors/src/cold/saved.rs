@@ -4,12 +4,14 @@ use bytes::Bytes;
 use spandrel_model::ids::Bucket;
 use spandrel_model::settings::{ClusterSetting, ColdTier, Kind, StoredSettings};
 use spandrel_raft::ClusterState;
-use spandrel_runtime::StoreError;
+use spandrel_runtime::{Store, StoreError};
+use spandrel_storage::archive::limits::MAX_DOCUMENT_BYTES;
 use spandrel_storage::archive::{SavedDocument, SavedSettings, names};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::ColdNode;
 use super::error::ColdError;
+use super::inventory::{Read, read};
 use crate::limits::COLD_CHANGE_ATTEMPTS;
 
 /// The settings that this node last found in a store, or wrote there.
@@ -21,7 +23,16 @@ pub(super) struct Saved {
     hour: Bucket,
 }
 
-fn encode(state: &ClusterState, tier: &ColdTier) -> Bytes {
+/// The settings in a store; `None` if they are missing or damaged.
+pub(super) async fn read_settings(store: &Store) -> Result<Option<SavedSettings>, ColdError> {
+    let object = (names::SETTINGS, MAX_DOCUMENT_BYTES);
+    Ok(match read(store, object, &SavedSettings::decode).await? {
+        Read::Intact(saved) => Some(saved),
+        Read::Damaged | Read::Absent => None,
+    })
+}
+
+pub(super) fn settings_to_save(state: &ClusterState, tier: &ColdTier) -> SavedSettings {
     let is_saved = |kind: &str| Kind::NOT_SAVED.iter().all(|not| not.stored_as != kind);
     let documents = state.tenancy.documents.iter();
     let documents = documents.filter(|(key, _)| is_saved(&key.kind));
@@ -30,7 +41,7 @@ fn encode(state: &ClusterState, tier: &ColdTier) -> Bytes {
         name: key.name.clone(),
         text: document.text.clone(),
     });
-    let settings = SavedSettings {
+    SavedSettings {
         routing_key: state.routing_key,
         shards: state.shards,
         replication: state.replication,
@@ -41,8 +52,7 @@ fn encode(state: &ClusterState, tier: &ColdTier) -> Bytes {
         legacy_rules: state.attributes.rules.clone(),
         tenants: state.tenants(),
         documents: documents.collect(),
-    };
-    settings.encode().into()
+    }
 }
 
 impl ColdNode {
@@ -74,11 +84,12 @@ impl ColdNode {
             }
             self.leading.lock().saved = None;
             self.leading.lock().saved_at = None;
-            let store = self.own_store().await?.store;
-            match store.get(names::SETTINGS, bytes.len() as u64).await {
+            let own = self.own_store().await?;
+            match own.store.get(names::SETTINGS, bytes.len() as u64).await {
                 Ok(stored) if stored == bytes => {}
                 Ok(_) | Err(StoreError::NotFound(_) | StoreError::WrongBytes(_)) => {
-                    store.put_verified(names::SETTINGS, bytes).await?;
+                    self.advance_revision(&own).await?;
+                    own.store.put_verified(names::SETTINGS, bytes).await?;
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -89,7 +100,7 @@ impl ColdNode {
 
     fn to_save(&self, state: &ClusterState) -> Result<(Saved, Bytes), ColdError> {
         let tier = ColdTier::in_force(state).ok_or(ColdError::Off)?;
-        let bytes = encode(state, &tier);
+        let bytes = Bytes::from(settings_to_save(state, &tier).encode());
         let saved = Saved {
             url: tier.url,
             hash: xxh3_128(&bytes),

@@ -1,8 +1,9 @@
 //! Turns the cold tier on and off, and changes its store.
 
+use std::collections::BTreeSet;
+
 use spandrel_model::amount::SECONDS_PER_DAY;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::Bucket;
 use spandrel_model::settings::{ClusterSetting, ColdTier, Update, VERSION_0_2, longest_retention};
 use spandrel_model::tenancy::Author;
 use spandrel_raft::ClusterState;
@@ -13,9 +14,16 @@ use spandrel_runtime::{Store, StoreError, wire};
 use spandrel_storage::archive::names;
 
 use super::ColdNode;
-use super::coverage::missing_objects;
 use super::error::ColdError;
+use super::gaps::by_day;
 use crate::limits::{COLD_CALL_MS, COLD_PROBE_MS};
+
+/// What `cold on` does about the archives that its store lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lacking {
+    Refuse,
+    GiveUp,
+}
 
 impl ColdNode {
     pub(super) async fn turn_on(
@@ -23,17 +31,11 @@ impl ColdNode {
         author: &Author,
         url: Option<&str>,
         after_seconds: Option<u64>,
+        lacking: Lacking,
     ) -> Result<(), PortError> {
         let state = self.newest_state().await?;
-        let before = ColdTier::in_force(&*state);
-        let mut tier = before.clone().unwrap_or(ColdTier {
-            url: None,
-            is_enabled: true,
-            after_seconds: ColdTier::default_after(state.shards),
-            owner: state.cluster_id,
-            moved_before: Bucket(0),
-            revision: 0,
-        });
+        let mut tier =
+            ColdTier::in_force(&*state).unwrap_or(ColdTier::first(state.cluster_id, state.shards));
         tier.is_enabled = true;
         tier.url = url.map(str::to_owned).or(tier.url);
         tier.after_seconds = after_seconds.unwrap_or(tier.after_seconds);
@@ -44,12 +46,18 @@ impl ColdNode {
             return Err(PortError::invalid("url", message));
         }
         self.changes.check_nodes(VERSION_0_2)?;
-        let is_other = before.is_none_or(|before| before.url != tier.url);
-        self.claim(&state, tier.url.as_deref(), is_other).await?;
+        self.claim(&state, tier.url.as_deref(), lacking).await?;
         if let Some(url) = &tier.url {
             self.probe_on_all_nodes(url).await?;
         }
         self.changes.store(author, update).await?;
+        if lacking == Lacking::GiveUp {
+            // An adoption of the lost store cannot have ended.
+            self.adopt().await?;
+            self.give_up_lost_archives().await?;
+        }
+        // They are from the time before. Lasting ones come back with the next round.
+        self.errors.lock().clear();
         self.save_settings().await.map_err(|error| {
             let message = format!(
                 "the cold tier is on, but the store lacks the cluster's settings so far: {error}"
@@ -58,60 +66,73 @@ impl ColdNode {
         })
     }
 
-    /// Makes a store the cluster's own. While archives exist, it must be that already and have them all.
+    /// Makes a store the cluster's own. Another store must have all archives, unless the operator gives them up.
     async fn claim(
         &self,
         state: &ClusterState,
         url: Option<&str>,
-        is_other: bool,
+        lacking: Lacking,
     ) -> Result<(), PortError> {
         let store = self.shared.cold.store(url).map_err(ColdError::from)?;
-        let has_archives = !self.shared.cold.settings(state).manifests.is_empty();
+        let settings = self.shared.cold.settings(state);
+        let is_other = settings
+            .tier
+            .as_ref()
+            .is_none_or(|tier| tier.url.as_deref() != url);
+        let needs_archives = lacking == Lacking::Refuse && !settings.manifests.is_empty();
         let missing = match self.probe(url).await {
-            Err(ColdError::NoOwner) if !has_archives => {
-                return Ok(store
+            Err(ColdError::NoOwner) if needs_archives && is_other => Some(names::OWNER.to_owned()),
+            Err(ColdError::NoOwner) => {
+                if needs_archives && !self.has_manifest(&store).await? {
+                    let message = "the store has no object `owner` and none of the cluster's hours: check that its directory is mounted, or that bucket and prefix exist. If they are lost for good, `spandrel cold on --i-accept-loss` gives them up";
+                    return Err(PortError::unavailable(
+                        "cold_unreachable",
+                        message,
+                        PRESSURE_RETRY_MS,
+                    ));
+                }
+                store
                     .set_owner(state.cluster_id)
                     .await
-                    .map_err(ColdError::from)?);
+                    .map_err(ColdError::from)?;
+                None
             }
-            Err(ColdError::NoOwner) if is_other => Some(names::OWNER.to_owned()),
+            Err(error @ ColdError::Behind) if is_other => {
+                return Err(PortError::invalid("url", format!("{error} with this URL")));
+            }
             Err(error) => return Err(error.into()),
-            Ok(()) if is_other && has_archives => self.missing_in(&store).await?,
-            Ok(()) => None,
+            Ok(_) if needs_archives && is_other => self.missing_in(&store).await?,
+            Ok(_) => None,
         };
         missing.map_or(Ok(()), |object| {
             let message = format!(
-                "the cluster has archives, and this store lacks `{object}` or has it with another size. Run `spandrel cold off`, copy all objects of the old store, and try again"
+                "the cluster has archives, and this store lacks `{object}` or has it with another size. Run `spandrel cold off`, copy all objects of the old store, and try again. If the old store is lost, `spandrel cold on URL --i-accept-loss` gives up its hours"
             );
             Err(PortError::invalid("url", message))
         })
     }
 
+    /// Whether a store has a manifest that is in force, which an empty mount point has not.
+    async fn has_manifest(&self, store: &Store) -> Result<bool, ColdError> {
+        let (listed, settings) = (store.list(names::MANIFESTS).await?, self.settings());
+        Ok(settings.manifests.iter().any(|(bucket, number)| {
+            let name = names::manifest(*bucket, *number);
+            listed.binary_search_by(|one| one.name.cmp(&name)).is_ok()
+        }))
+    }
+
     /// The first object of the manifests and their archives that a copy of the store lacks.
     async fn missing_in(&self, store: &Store) -> Result<Option<String>, ColdError> {
-        let manifests = store.list(names::MANIFESTS).await?;
-        for &bucket in self.settings().manifests.keys() {
-            let (number, manifest) = self.manifest(bucket).await?;
-            let name = number.map(|number| names::manifest(bucket, number));
-            let is_listed =
-                |name: &String| manifests.binary_search_by(|one| one.name.cmp(name)).is_ok();
-            if let Some(name) = name.filter(|name| !is_listed(name)) {
-                return Ok(Some(name));
-            }
-            for (tenant, archives) in &manifest.tenants {
-                let listed = store.list(&names::day_folder(tenant, bucket)).await?;
-                for entry in archives {
-                    let missing: Vec<String> = match self.head(store, entry).await {
-                        Ok(head) => missing_objects(&head, &listed).collect(),
-                        Err(error) if error.is_about_one_object() => vec![names::head(&entry.id)],
-                        Err(error) => return Err(error),
-                    };
-                    for name in missing {
-                        if !self.is_lost(&name).await {
-                            return Ok(Some(name));
-                        }
-                        tracing::warn!(object = name, "the old store lacks an object too");
+        for hours in by_day(self.settings().manifests.keys()) {
+            for gap in self.gaps(store, &hours, &BTreeSet::new()).await? {
+                if gap.lacks_manifest {
+                    return Ok(Some(gap.manifest_name()));
+                }
+                for name in Vec::from_iter(gap.archives.into_values().flatten()) {
+                    if !self.is_lost(&name).await {
+                        return Ok(Some(name));
                     }
+                    tracing::warn!(object = name, "the old store lacks an object too");
                 }
             }
         }

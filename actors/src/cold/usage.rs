@@ -84,6 +84,7 @@ impl ColdNode {
             lasts_seconds: growth
                 .and_then(|growth| lasts(growth, kept_seconds, (hot_bytes, free_bytes))),
             waiting_hours: tier.map_or(0, |_| waiting.count() as u64),
+            lost_archives: self.losses.count(&settings),
             error,
         }
     }
@@ -108,6 +109,7 @@ impl ColdNode {
         gauge!("spandrel_cold_bytes").set(self.archived().bytes as f64);
         gauge!("spandrel_cold_local_bytes").set(storage.cold_bytes as f64);
         gauge!("spandrel_cold_waiting_hours").set(storage.waiting_hours as f64);
+        gauge!("spandrel_cold_lost_archives").set(storage.lost_archives as f64);
         gauge!("spandrel_cold_failing").set(f64::from(u8::from(storage.error.is_some())));
         let growth = storage.growth_bytes_per_day.unwrap_or(0);
         gauge!("spandrel_hot_growth_bytes_per_day").set(growth as f64);

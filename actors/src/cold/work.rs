@@ -1,4 +1,4 @@
-//! A move or a restore that an operator waits for. The node that got the command has all nodes do their part, one after
+//! A command that an operator waits for. The node that got the command has all nodes do their part, one after
 //! another: a later one then finds its blocks covered, and uploads nothing.
 
 use std::collections::VecDeque;
@@ -66,7 +66,8 @@ impl Work {
 }
 
 fn check_idle(command: &Command) -> Result<(), PortError> {
-    let message = "another move or restore is running: `spandrel cold status` shows its progress";
+    let message =
+        "another command of the cold tier is running: `spandrel cold status` shows its progress";
     match command {
         Command::Running(_) => Err(PortError::unavailable("cold_busy", message, COLD_CALL_MS)),
         _ => Ok(()),
@@ -76,12 +77,21 @@ fn check_idle(command: &Command) -> Result<(), PortError> {
 impl ColdNode {
     /// Has all nodes do a task in the background.
     pub(super) fn start_command(self: &Arc<Self>, task: ColdTask) -> Result<(), PortError> {
+        let node = Arc::clone(self);
+        self.start_work(async move { node.run_command(task).await })
+    }
+
+    /// Runs the work of a command in the background. The work returns its errors.
+    pub(super) fn start_work(
+        self: &Arc<Self>,
+        work: impl Future<Output = Vec<String>> + Send + 'static,
+    ) -> Result<(), PortError> {
         let mut command = self.work.command.lock();
         check_idle(&command)?;
         *command = Command::Running(ColdProgress::default());
         let node = Arc::clone(self);
         self.shared.spawn_job("cold tier", async move {
-            let errors = node.run_command(task).await;
+            let errors = work.await;
             *node.work.command.lock() = if errors.is_empty() {
                 Command::None
             } else {
@@ -110,7 +120,7 @@ impl ColdNode {
                 errors.push(format!("node {}: {error}", node.0));
             }
         }
-        if task != ColdTask::Restore
+        if matches!(task, ColdTask::Move | ColdTask::MoveAll)
             && let Err(error) = self.save_settings().await
         {
             errors.push(format!("the settings are not in the store: {error}"));
@@ -186,6 +196,7 @@ impl ColdNode {
             ColdTask::Move => self.move_now(false, progress).await,
             ColdTask::MoveAll => self.move_now(true, progress).await,
             ColdTask::Restore => self.restore(Some(progress)).await,
+            ColdTask::Verify => self.verify_all_hours(progress).await,
             ColdTask::Unknown => Err(ColdError::Node("it runs an older version".to_owned())),
         }
     }

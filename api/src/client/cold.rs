@@ -3,7 +3,9 @@
 use http::Method;
 
 use super::{Client, ClientError};
-use crate::dto::{ColdMoveRequest, ColdOnRequest, ColdResponse, ColdRestoreRequest};
+use crate::dto::{
+    ColdAdoptRequest, ColdMoveRequest, ColdOnRequest, ColdResponse, ColdRestoreRequest,
+};
 
 const PATH: &str = "/v1/admin/cold";
 
@@ -22,6 +24,37 @@ impl Client {
     /// [`ClientError::Refused`] for a store that does not fit or answer, and as every call.
     pub async fn turn_cold_on(&self, request: &ColdOnRequest) -> Result<ColdResponse, ClientError> {
         self.post(PATH, request).await
+    }
+
+    /// As [`Self::turn_cold_on`], and gives up the archives that the store lacks.
+    ///
+    /// # Errors
+    /// As [`Self::turn_cold_on`].
+    pub async fn turn_cold_on_accepting_loss(
+        &self,
+        request: &ColdOnRequest,
+    ) -> Result<ColdResponse, ClientError> {
+        self.post("/v1/admin/cold?acceptLoss=true", request).await
+    }
+
+    /// Starts to take the hours and retentions of a store that is ahead. It ends as [`Self::start_cold_move`] does.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] for a store that the request does not allow, and as every call.
+    pub async fn start_cold_adopt(
+        &self,
+        request: &ColdAdoptRequest,
+    ) -> Result<ColdResponse, ClientError> {
+        self.post("/v1/admin/cold/adopt", request).await
+    }
+
+    /// Starts to look for lost archives. It ends as [`Self::start_cold_move`] does, and the status then counts them.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] while the store fails or the cold tier is busy, and as every call.
+    pub async fn start_cold_verify(&self) -> Result<ColdResponse, ClientError> {
+        self.post("/v1/admin/cold/verify", &serde_json::Map::new())
+            .await
     }
 
     /// Stops archiving and moving. Archives stay readable.

@@ -16,6 +16,18 @@ pub struct ColdOnRequest {
     pub after: Option<String>,
 }
 
+/// `POST /v1/admin/cold/adopt`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct ColdAdoptRequest {
+    /// The URL of the store; null for the one that the cluster has.
+    pub url: Option<String>,
+    /// The store may be taken from a cluster with another id.
+    pub take_over: bool,
+    /// The store may lack its settings, so that its archives expire by the cluster's retentions.
+    pub accept_loss: bool,
+}
+
 /// `POST /v1/admin/cold/move`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -52,11 +64,17 @@ pub struct ColdResponse {
     pub reachable: bool,
     /// The id of the cluster that the store names as its owner, in hexadecimal; null unless that is another cluster.
     pub other_owner: Option<String>,
+    /// The store has changed without this cluster, which writes and deletes nothing there until it adopts the store.
+    #[serde(default)]
+    pub behind: bool,
+    /// The archives with a missing or damaged object: the most that a node has found.
+    #[serde(default)]
+    pub lost_archives: u64,
     /// The reason why the store or the work of a node fails, with advice.
     pub error: Option<String>,
-    /// The reason why the last move or restore through the responding node has failed, for a minute after its end.
+    /// The reason why the last command through the responding node has failed, for a minute after its end.
     pub command_error: Option<String>,
-    /// A move or restore that was started through the responding node is running.
+    /// A command that was started through the responding node is running.
     pub busy: bool,
     /// Traces that were received before this time are read from archives; null while nothing has moved.
     #[serde(serialize_with = "whole_seconds")]
@@ -170,6 +188,7 @@ impl From<cold::NodeStorage> for NodeStorage {
 impl From<cold::ColdStatus> for ColdResponse {
     fn from(status: cold::ColdStatus) -> Self {
         let (node, waiting_hours) = (status.own.node.0.to_string(), status.own.waiting_hours);
+        let lost_archives = status.lost_archives();
         let mut nodes = status.others;
         nodes.push(status.own);
         nodes.sort_by_key(|storage| storage.node);
@@ -185,6 +204,8 @@ impl From<cold::ColdStatus> for ColdResponse {
             after_seconds: status.after_seconds,
             reachable: status.is_reachable,
             other_owner: status.other_owner.map(|id| format!("{id:016x}")),
+            behind: status.is_behind,
+            lost_archives,
             error: status.error,
             command_error: status.command_error,
             busy: status.progress.is_some(),

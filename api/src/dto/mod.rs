@@ -33,8 +33,8 @@ pub use self::cluster::{
     RemoveNodeRequest,
 };
 pub use self::cold::{
-    ColdMoveRequest, ColdOnRequest, ColdProgress, ColdReads, ColdResponse, ColdRestore,
-    ColdRestoreRequest, NodeStorage,
+    ColdAdoptRequest, ColdMoveRequest, ColdOnRequest, ColdProgress, ColdReads, ColdResponse,
+    ColdRestore, ColdRestoreRequest, NodeStorage,
 };
 pub use self::compare::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
 pub use self::cost::{CostAmount, CostResponse, CostRow};

@@ -1,10 +1,11 @@
-//! The cold tier: its status, its switch, moves and restores. Each change is answered with the status.
+//! The cold tier: its status, its switch and its commands. Each change is answered with the status.
 
 use axum::Extension;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 use spandrel_model::amount::parse_period;
+use spandrel_model::cold::AdoptRequest;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::settings::Restore;
 use spandrel_model::tenancy::{Permit, Right};
@@ -12,7 +13,10 @@ use spandrel_model::tenancy::{Permit, Right};
 use super::admin::read_json;
 use super::whole_cluster::{names_tenant, whole_cluster};
 use super::{Native, json_response};
-use crate::dto::{ColdMoveRequest, ColdOnRequest, ColdResponse, ColdRestoreRequest};
+use crate::dto::{
+    ColdAdoptRequest, ColdMoveRequest, ColdOnRequest, ColdResponse, ColdRestoreRequest,
+};
+use crate::input::parameters::Parameters;
 use crate::input::time::{now, parse_time};
 use crate::server::access::Routes;
 use crate::server::error::ApiError;
@@ -33,6 +37,16 @@ pub(super) fn routes() -> Routes<Native> {
             whole_cluster(post(start_move)),
         )
         .add(ADMIN, "/v1/admin/cold/restore", post(start_restore))
+        .add(
+            ADMIN,
+            "/v1/admin/cold/adopt",
+            whole_cluster(post(start_adopt)),
+        )
+        .add(
+            ADMIN,
+            "/v1/admin/cold/verify",
+            whole_cluster(post(start_verify)),
+        )
 }
 
 async fn status(State(native): State<Native>) -> Response {
@@ -44,10 +58,16 @@ async fn turn_on(
     Extension(permit): Extension<Permit>,
     request: Request,
 ) -> Result<Response, ApiError> {
+    let accepts_loss = Parameters::parse(request.uri().query())?.flag("acceptLoss")?;
     let body: ColdOnRequest = read_json(request).await?;
     let after = body.after.map(|text| seconds("after", &text)).transpose()?;
     let (cold, url) = (&native.ports.cold, body.url.as_deref());
-    cold.turn_on(&permit.author, url, after).await?;
+    if accepts_loss == Some(true) {
+        cold.turn_on_accepting_loss(&permit.author, url, after)
+            .await?;
+    } else {
+        cold.turn_on(&permit.author, url, after).await?;
+    }
     Ok(status(State(native)).await)
 }
 
@@ -56,6 +76,30 @@ async fn turn_off(
     Extension(permit): Extension<Permit>,
 ) -> Result<Response, ApiError> {
     native.ports.cold.turn_off(&permit.author).await?;
+    Ok(status(State(native)).await)
+}
+
+async fn start_adopt(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let body: ColdAdoptRequest = read_json(request).await?;
+    let request = AdoptRequest {
+        url: body.url,
+        takes_over: body.take_over,
+        accepts_loss: body.accept_loss,
+    };
+    native
+        .ports
+        .cold
+        .start_adopt(&permit.author, request)
+        .await?;
+    Ok(status(State(native)).await)
+}
+
+async fn start_verify(State(native): State<Native>) -> Result<Response, ApiError> {
+    native.ports.cold.start_verify().await?;
     Ok(status(State(native)).await)
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use spandrel_api::client::{Client, ClientOptions};
-use spandrel_api::dto::{ColdOnRequest, ColdRestoreRequest};
+use spandrel_api::dto::{ColdAdoptRequest, ColdOnRequest, ColdRestoreRequest};
 
 use crate::support::{Fake, Node};
 
@@ -11,7 +11,7 @@ async fn the_status_has_its_fields() {
     let node = Node::start(Fake::default()).await;
     let expected = json!({
         "enabled": true, "url": "file:///srv/cold", "afterSeconds": 604_800, "reachable": true, "error": null,
-        "otherOwner": null, "commandError": null,
+        "otherOwner": null, "commandError": null, "behind": false, "lostArchives": 0,
         "busy": false, "movedBefore": "1970-01-01T01:00:00Z", "archives": 24, "spans": "91000", "bytes": "8200000",
         "waitingHours": 2, "progress": null, "restores": [], "readOnly": false, "warnings": [], "node": "1",
         "nodes": [{
@@ -48,12 +48,22 @@ async fn the_client_makes_each_change() {
     client.start_cold_move("0s").await.unwrap();
     client.start_cold_restore(&restore).await.unwrap();
     client.turn_cold_off().await.unwrap();
+    client.turn_cold_on_accepting_loss(&on).await.unwrap();
+    let adopt = ColdAdoptRequest {
+        take_over: true,
+        ..ColdAdoptRequest::default()
+    };
+    client.start_cold_adopt(&adopt).await.unwrap();
+    client.start_cold_verify().await.unwrap();
     let expected = [
         "on Some(\"file:///a\") Some(7200)",
         "on None None",
         "move 0",
         "restore 1000000000-2000000000 shop 604800",
         "off",
+        "on with loss Some(\"file:///a\")",
+        "adopt true false",
+        "verify",
     ];
     assert_eq!(*node.cold.calls.lock(), expected);
 }

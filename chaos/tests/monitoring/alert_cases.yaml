@@ -290,6 +290,19 @@ tests:
             exp_annotations:
               summary: "5 hours of a are in no archive yet: see `spandrel cold status`, and check the bandwidth to the store."
 
+  - name: a has found lost archives, and those that b has found are archived again
+    interval: 5m
+    input_series:
+      - {series: 'spandrel_cold_lost_archives{node="a"}', values: 3x5}
+      - {series: 'spandrel_cold_lost_archives{node="b"}', values: 0 0 0 1 1 0}
+    alert_rule_test:
+      - alertname: SpandrelArchivesLost
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, node: a}
+            exp_annotations:
+              summary: "The cold store has lost archives: stop any lifecycle rule that deletes objects, and see `spandrel cold status`."
+
   - name: a disk lost data
     interval: 1m
     input_series:

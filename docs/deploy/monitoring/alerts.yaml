@@ -157,6 +157,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cold tier fails on {{ $labels.node }}, so its hours stay on its disk: `spandrel cold status` says why."
+      # A node notices within 10 minutes that another one has archived the hour again.
+      - alert: SpandrelArchivesLost
+        expr: spandrel_cold_lost_archives > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cold store has lost archives: stop any lifecycle rule that deletes objects, and see `spandrel cold status`."
       # An hour waits until it is archived, and on a further replica until that node's turn.
       - alert: SpandrelHoursWaitForArchives
         expr: spandrel_cold_waiting_hours > 2

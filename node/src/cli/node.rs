@@ -67,6 +67,9 @@ pub struct RecoverArgs {
     /// The recovered cluster, as printed by this command on the first surviving node; on every other one
     #[arg(long, value_name = "CLUSTER")]
     pub into: Option<String>,
+    /// With --lost: become the owner of the cold store, after which the old cluster archives nothing; not for a drill
+    #[arg(long, requires = "lost")]
+    pub take_over: bool,
     /// Recover the cluster; without this flag the command only prints what would be lost
     #[arg(long)]
     pub i_accept_loss: bool,

@@ -8,7 +8,8 @@ use rand::Rng;
 use spandrel_actors::membership::settings_dir;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::NodeId;
-use spandrel_raft::{Losses, RecoveredCluster, Survey, follow, recover, survey};
+use spandrel_model::settings::{ClusterSetting, ColdOrigin, ColdTier};
+use spandrel_raft::{Losses, RecoveredCluster, StoreClaim, Survey, follow, recover, survey};
 use spandrel_storage::disk::RealDisk;
 
 use crate::cli::RecoverArgs;
@@ -52,6 +53,12 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<()> {
         );
         return Ok(print(&out)?);
     }
+    let claim = if args.take_over {
+        StoreClaim::TakeOver
+    } else {
+        StoreClaim::Leave
+    };
+    describe_store(&mut out, &known, claim);
     if !args.i_accept_loss {
         let (_, losses) = known.state.without(known.state.cluster_id, &lost)?;
         describe_losses(&mut out, &known, &losses);
@@ -70,7 +77,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<()> {
          spandrel node recover --data-dir DIRECTORY --i-accept-loss --into {recovered}\n"
     );
     print(&out)?;
-    let (_, losses) = recover(&RealDisk, &dir, cluster_id, &lost)
+    let (_, losses) = recover(&RealDisk, &dir, cluster_id, &lost, claim)
         .with_context(|| format!("the data directory {shown} was not recovered"))?;
     let mut out = String::new();
     describe_losses(&mut out, &known, &losses);
@@ -100,6 +107,22 @@ fn describe(known: &Survey) -> String {
         let _ = writeln!(out, "            node {} at {link}", node.0);
     }
     out
+}
+
+fn describe_store(out: &mut String, known: &Survey, claim: StoreClaim) {
+    let url = ColdTier::in_force(&known.state).and_then(|tier| tier.url);
+    let Some(url) = url.filter(|_| !ColdOrigin::is_rehearsal(&known.state)) else {
+        return;
+    };
+    let fate = match claim {
+        StoreClaim::TakeOver => {
+            "is taken over at the start, after which the old cluster archives nothing"
+        }
+        StoreClaim::Leave => {
+            "stays with the old cluster, so the new one archives nothing. Unless this is a drill, add --take-over, or run `spandrel cold adopt --take-over` after the start"
+        }
+    };
+    let _ = writeln!(out, "cold store  {} {fate}", escape(&url));
 }
 
 fn describe_losses(out: &mut String, known: &Survey, losses: &Losses) {

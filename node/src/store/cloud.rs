@@ -107,13 +107,7 @@ fn below_prefix(
     bucket: &BucketLocation,
     client: object_store::Result<impl ObjectStore>,
 ) -> Result<Arc<dyn ObjectStore>, StoreError> {
-    let client = client.map_err(|error| {
-        refused(format!(
-            "the store's client cannot be set up ({}): check {} in the environment",
-            super::error::cause(&error),
-            bucket.service.variables()
-        ))
-    })?;
+    let client = client.map_err(|error| refused(super::error::of_setup(bucket.service, &error)))?;
     // One type for all services, so that the wrapper is compiled once.
     let client: Arc<dyn ObjectStore> = Arc::new(client);
     Ok(Arc::new(PrefixStore::new(client, bucket.prefix.clone())))

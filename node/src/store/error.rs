@@ -22,6 +22,8 @@ const MACHINE_CREDENTIALS: [&str; 4] = [
     "/metadata/identity/",
 ];
 
+const INSTALL_CERTIFICATES: &str = "install the package ca-certificates, or name a file of CA certificates in SSL_CERT_FILE, and start again";
+
 fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |error| (*error).source())
 }
@@ -61,6 +63,17 @@ pub(super) fn ends_before_range(error: &object_store::Error) -> bool {
     }
 }
 
+/// The library builds no client on a machine without CA certificates, not even for plain HTTP.
+pub(super) fn of_setup(service: Service, error: &(dyn Error + 'static)) -> String {
+    let cause = cause(error);
+    let advice = if cause.contains("CA certificates") {
+        INSTALL_CERTIFICATES.to_owned()
+    } else {
+        format!("check {} in the environment", service.variables())
+    };
+    format!("the store's client cannot be set up ({cause}): {advice}")
+}
+
 pub(super) fn of_cloud(service: Service, error: &object_store::Error) -> String {
     let (text, variables) = (error.to_string(), service.variables());
     if MACHINE_CREDENTIALS.iter().any(|path| text.contains(path)) {
@@ -78,6 +91,9 @@ pub(super) fn of_cloud(service: Service, error: &object_store::Error) -> String 
     match transport.map(HttpError::kind) {
         Some(HttpErrorKind::Timeout) => {
             "the store does not answer in time: check its endpoint and the network".to_owned()
+        }
+        Some(_) if cause(error).contains("UnknownIssuer") => {
+            format!("this machine does not trust the store's certificate: {INSTALL_CERTIFICATES}")
         }
         Some(_) => format!(
             "the store cannot be reached ({}): check its endpoint and the network",

@@ -197,3 +197,20 @@ async fn the_errors_of_a_server_are_short_and_clear() {
         }
     }
 }
+
+/// The image had no CA certificates, and the message told its operator to check the access keys.
+#[test]
+fn certificates_are_shipped_and_their_lack_is_not_blamed_on_the_keys() {
+    let error = std::io::Error::other("No CA certificates were loaded from the system");
+    let text = super::error::of_setup(super::Service::S3, &error);
+    assert!(
+        text.contains("ca-certificates") && !text.contains("AWS_"),
+        "{text}"
+    );
+    let (_, image) = include_str!("../../../docs/deploy/Dockerfile")
+        .rsplit_once("\nFROM ")
+        .unwrap();
+    for file in [image, include_str!("../../Cargo.toml")] {
+        assert!(file.contains("ca-certificates"));
+    }
+}

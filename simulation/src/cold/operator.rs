@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_actors::Node;
-use spandrel_model::cold::Cold;
+use spandrel_model::cold::{Cold, ColdStatus};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::settings::{ClusterSetting, ColdTier, Restore};
@@ -12,7 +12,7 @@ use spandrel_model::tenancy::Author;
 use spandrel_raft::{ClusterState, Settings};
 
 use super::{ColdEvent, ColdPlan, ProcessStore};
-use crate::check::{decided_spans, spans_are_archived};
+use crate::check::{decided_spans, spans_are_archived, violation};
 use crate::limits::EPOCH_SECONDS;
 use crate::world::World;
 
@@ -22,6 +22,8 @@ const URL: &str = "simulated://store";
 const LOOK_MS: u64 = 500;
 /// Most seconds of a restore: some end within the run, some at a skip of the clocks.
 const RESTORE_SECONDS: u64 = 60;
+/// One in so many commands is followed by `cold verify`.
+const VERIFY_ONE_IN: u64 = 4;
 
 struct Operator {
     world: Arc<World>,
@@ -64,6 +66,12 @@ impl Operator {
             let is_due = pause_ms > 0 && store.below(pause_ms) < 2 * LOOK_MS;
             if is_due && store.has_faults() && ColdTier::is_on(&*state) {
                 self.command().await;
+                if store.below(VERIFY_ONE_IN) == 0 {
+                    self.note(
+                        "cold verify",
+                        self.finish(self.cold.start_verify().await).await,
+                    );
+                }
             }
         }
     }
@@ -137,9 +145,19 @@ impl Operator {
         loop {
             tokio::time::sleep(Duration::from_millis(LOOK_MS)).await;
             let status = self.cold.status().await;
+            self.check_no_false_alarm(&status);
             if status.progress.is_none() {
                 return status.error.map_or(Ok(()), Err);
             }
+        }
+    }
+
+    /// No copy of the cluster runs, and only a damaged write can spoil an archive that is in force.
+    fn check_no_false_alarm(&self, status: &ColdStatus) {
+        let may_lose = self.plan.faults.contains_key(&ColdEvent::DamagedWrite);
+        if status.is_behind || (status.lost_archives() > 0 && !may_lose) {
+            self.world
+                .violate(violation("archived", format!("a false alarm: {status:?}")));
         }
     }
 

@@ -24,11 +24,13 @@ pub struct ColdStatus {
     pub is_reachable: bool,
     /// The id of the cluster that the store names as its owner, if that is another one.
     pub other_owner: Option<u64>,
+    /// The store has changed without this cluster, which writes and deletes nothing there until it adopts the store.
+    pub is_behind: bool,
     /// The reason why the store or the work of a node fails, with advice.
     pub error: Option<String>,
-    /// The reason why the last move or restore through this node has failed, for a while after its end.
+    /// The reason why the last command through this node has failed, for a while after its end.
     pub command_error: Option<String>,
-    /// The progress of the move or restore that was started through this node, while it runs.
+    /// The progress of the command that was started through this node, while it runs.
     pub progress: Option<ColdProgress>,
     /// Queries read the archives for traces that were received before this time.
     pub moved_before: Option<UnixNanos>,
@@ -40,6 +42,26 @@ pub struct ColdStatus {
     pub own: NodeStorage,
     /// The storage of the other nodes that have answered.
     pub others: Vec<NodeStorage>,
+}
+
+impl ColdStatus {
+    /// The most lost archives that a node has found.
+    #[must_use]
+    pub fn lost_archives(&self) -> u64 {
+        let others = self.others.iter().map(|node| node.lost_archives);
+        others.fold(self.own.lost_archives, u64::max)
+    }
+}
+
+/// The store that a cluster is to adopt, and what the operator allows for that.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AdoptRequest {
+    /// The URL of the store; `None` for the one that the cluster has.
+    pub url: Option<String>,
+    /// The store may be taken from a cluster with another id.
+    pub takes_over: bool,
+    /// The store may lack its settings, so that its archives expire by the cluster's retentions.
+    pub accepts_loss: bool,
 }
 
 /// Sums over archives.
@@ -93,6 +115,8 @@ pub struct NodeStorage {
     pub lasts_seconds: Option<u64>,
     /// Its sealed blocks that archives do not cover.
     pub waiting_hours: u64,
+    /// The archives of which it has found an object missing or damaged in the store.
+    pub lost_archives: u64,
     /// The reason why its last work for the cold tier has failed.
     pub error: Option<String>,
 }
@@ -114,6 +138,29 @@ pub trait Cold: Send + Sync {
         url: Option<&str>,
         after_seconds: Option<u64>,
     ) -> Result<(), PortError>;
+
+    /// As [`Self::turn_on`], and gives up the archives that the store lacks.
+    ///
+    /// # Errors
+    /// As [`Self::turn_on`].
+    async fn turn_on_accepting_loss(
+        &self,
+        author: &Author,
+        url: Option<&str>,
+        after_seconds: Option<u64>,
+    ) -> Result<(), PortError>;
+
+    /// Starts to take the hours and the retentions of a store that has changed without this cluster.
+    ///
+    /// # Errors
+    /// `Invalid` for a store that the request does not allow; `Unavailable` as for [`Self::start_move`].
+    async fn start_adopt(&self, author: &Author, request: AdoptRequest) -> Result<(), PortError>;
+
+    /// Starts to look for lost archives. The status counts them afterwards.
+    ///
+    /// # Errors
+    /// `Invalid` without a store; `Unavailable` as for [`Self::start_move`].
+    async fn start_verify(&self) -> Result<(), PortError>;
 
     /// Stops archiving and moving.
     ///

@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use jiff::tz::Offset;
 use spandrel_model::ids::{Bucket, TenantId};
+use spandrel_model::settings::ColdRevision;
 
 use super::manifest::ArchiveId;
 
@@ -12,7 +13,31 @@ pub const OWNER: &str = "owner";
 pub const SETTINGS: &str = "settings";
 /// The folder of all manifests.
 pub const MANIFESTS: &str = "hours";
+/// The folder with an object for each of the last revisions.
+pub const REVISIONS: &str = "revisions";
 const HEAD: &str = "head";
+
+/// The object that shows that the store has reached a revision.
+#[must_use]
+pub fn revision(of: ColdRevision) -> String {
+    format!(
+        "{REVISIONS}/{}-{:016x}-{:016x}",
+        of.number, of.cluster, of.tag
+    )
+}
+
+/// The revision whose object has this name; `None` for every other object.
+#[must_use]
+pub fn revision_of_object(name: &str) -> Option<ColdRevision> {
+    let mut parts = file_name(name).split('-');
+    let mut next = |radix| u64::from_str_radix(parts.next()?, radix).ok();
+    let found = ColdRevision {
+        number: next(10)?,
+        cluster: next(16)?,
+        tag: next(16)?,
+    };
+    (revision(found) == name).then_some(found)
+}
 
 /// The folder of a tenant. The prefix is needed because `..` is a legal tenant.
 #[must_use]

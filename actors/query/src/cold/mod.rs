@@ -64,7 +64,7 @@ impl ColdAccess {
     }
 
     /// Opens a tenant's archives for one query, whose requests end at `deadline`. `None` if no hour that the tenant
-    /// keeps has moved; finding that out takes no wait and no read.
+    /// keeps has moved; finding that out takes no read, and no wait once the node has looked at its store.
     ///
     /// Call it after the work on blocks, on this node and on others.
     pub(crate) async fn open(
@@ -89,7 +89,9 @@ impl ColdAccess {
         let is_behind = !matches!(tokio::time::timeout_at(until, caught_up).await, Ok(Ok(_)));
         let (state, cold) = (Arc::clone(&self.cluster.borrow()), &self.shared.cold);
         let (settings, first) = (cold.settings(&state), self.shared.hidden_before(tenant));
-        if !is_behind && !has_moved(&settings, first.max(needed)) {
+        cold.findings.await_first_look(&settings, until).await;
+        let is_behind_store = cold.findings.is_behind(&settings);
+        if !is_behind && !is_behind_store && !has_moved(&settings, first.max(needed)) {
             return None;
         }
         let patience = until.saturating_duration_since(Instant::now());
@@ -102,6 +104,7 @@ impl ColdAccess {
             settings,
             lagging,
             is_behind,
+            is_behind_store,
             deadline,
             used: Mutex::default(),
         })

@@ -90,6 +90,8 @@ pub(crate) struct ArchiveReader {
     pub(crate) lagging: Vec<Bucket>,
     /// Other nodes have newer settings, so later hours may have moved too.
     pub(crate) is_behind: bool,
+    /// The store has changed without this cluster.
+    pub(super) is_behind_store: bool,
     pub(crate) deadline: Instant,
     pub(super) used: Mutex<Used>,
 }
@@ -228,6 +230,11 @@ impl ArchiveReader {
         if self.is_behind {
             let reason = "other nodes have newer settings than this one, \
                 and may have moved hours to the cold tier that it does not know of";
+            self.add_missing(&mut missing, (from, to), &reason);
+        }
+        if self.is_behind_store {
+            let reason = "the cold store is ahead of this cluster, \
+                which does not know all its hours until `spandrel cold adopt` has ended";
             self.add_missing(&mut missing, (from, to), &reason);
         }
         if self.lagging.last().is_some_and(|last| *last >= first) {

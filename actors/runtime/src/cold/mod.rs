@@ -1,6 +1,7 @@
 //! The parts of the cold tier that the mover and the queries share: its settings, its store, the node's catalogue, the
 //! restored archives, and the cache of pieces.
 
+mod findings;
 mod piece_cache;
 mod read_only;
 pub(crate) mod store;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use spandrel_model::ids::Bucket;
-use spandrel_model::settings::{ClusterSetting, ColdDay, ColdOrigin, ColdTier};
+use spandrel_model::settings::{ClusterSetting, ColdDay, ColdOrigin, ColdRevision, ColdTier};
 use spandrel_raft::ClusterState;
 use spandrel_storage::archive::{Catalogue, CatalogueHour, Request, RestoredObjects};
 use tokio::sync::{Semaphore, watch};
@@ -24,6 +25,7 @@ use crate::limits::STORE_QUERY_REQUESTS;
 use crate::settings::derived::Derived;
 use crate::shared::Shared;
 use crate::status::stage::Stage;
+use findings::Findings;
 use piece_cache::PieceCache;
 use read_only::ReadOnlyStore;
 use store::Store;
@@ -37,6 +39,10 @@ pub struct ColdSettings {
     pub tier: Option<ColdTier>,
     /// The store is that of another cluster, and is never changed.
     pub is_read_only: bool,
+    /// The cluster has begun to adopt the store, and does not know all its hours yet.
+    pub is_adopting: bool,
+    /// `None` until all members know revisions.
+    pub revision: Option<ColdRevision>,
     /// The number in the name of each hour's manifest.
     pub manifests: BTreeMap<Bucket, u64>,
     /// The last result of [`Archives::lagging`], with the hours of the catalogue that it was for.
@@ -58,6 +64,7 @@ pub struct Archives {
     pub catalogue: Catalogue,
     pub restored: RestoredObjects,
     pub pieces: PieceCache,
+    pub findings: Findings,
     env: Env,
     /// The directory of the store that has no URL.
     own_store: PathBuf,
@@ -78,6 +85,7 @@ impl Archives {
             catalogue: Catalogue::new(Arc::clone(&env.disk), &dir),
             restored: RestoredObjects::new(Arc::clone(&env.disk), &dir.join("restored")),
             pieces: PieceCache::new(),
+            findings: Findings::default(),
             env: env.clone(),
             own_store: dir.join("store"),
             own_manifests: dir.join("hours"),
@@ -92,13 +100,23 @@ impl Archives {
     pub fn settings(&self, state: &ClusterState) -> Arc<ColdSettings> {
         self.settings.get(state, |state| {
             let days = ColdDay::all::<u32>(state).into_values();
+            let tier = ColdTier::in_force(state);
             ColdSettings {
-                tier: ColdTier::in_force(state),
+                is_adopting: tier
+                    .as_ref()
+                    .is_some_and(|tier| tier.owner != state.cluster_id),
+                revision: ColdRevision::in_force(state),
+                tier,
                 is_read_only: ColdOrigin::is_rehearsal(state),
                 manifests: days.flat_map(|day| day.0).collect(),
                 lagging: Mutex::default(),
             }
         })
+    }
+
+    /// Whether the node may delete its own data by the retentions in a state: not while it is behind its store.
+    pub fn allows_expiry(&self, state: &ClusterState) -> bool {
+        self.findings.allows_expiry(&self.settings(state))
     }
 
     /// Opens the store with the URL of a [`ColdTier`]. The store of a rehearsal refuses changes: a node has asked for
@@ -206,8 +224,12 @@ impl Shared {
         }
         let store = self.cold.store(tier.url.as_deref())?;
         let _permit = self.cold.query_requests.acquire().await;
+        let read = store.read(request).await;
+        if let Err(StoreError::NotFound(_) | StoreError::WrongBytes(_)) = read {
+            self.cold.findings.suspect(&request.object);
+        }
         Ok(ReadPieces {
-            pieces: store.read(request).await?,
+            pieces: read?,
             is_restored: false,
         })
     }

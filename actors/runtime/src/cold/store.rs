@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use metrics::counter;
+use spandrel_model::settings::ColdRevision;
 use spandrel_storage::archive::{Request, names};
 
 use crate::env::cold_store::{ColdStore, ListedObject, StoreError};
@@ -113,6 +114,15 @@ impl Store {
             .filter(|_| text.len() == 16);
         id.map(Some)
             .ok_or_else(|| StoreError::WrongBytes(names::OWNER.to_owned()))
+    }
+
+    /// The last revisions of the store, ascending.
+    pub async fn revisions(&self) -> Result<Vec<ColdRevision>, StoreError> {
+        let objects = self.list(names::REVISIONS).await?.into_iter();
+        let mut revisions =
+            Vec::from_iter(objects.filter_map(|one| names::revision_of_object(&one.name)));
+        revisions.sort_unstable();
+        Ok(revisions)
     }
 
     /// Names a cluster as the owner.

@@ -261,7 +261,7 @@ impl KeeperState {
             .keys()
             .next()
             .is_some_and(|oldest| *oldest < before);
-        if expired && settings.leader() == Some(me) {
+        if expired && settings.leader() == Some(me) && shared.cold.allows_expiry(state) {
             commands.push(Command::ForgetBuckets { before });
         }
         for command in commands {

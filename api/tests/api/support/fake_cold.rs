@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use spandrel_model::cold::{ArchiveTotals, Cold, ColdStatus, NodeStorage};
+use spandrel_model::cold::{AdoptRequest, ArchiveTotals, Cold, ColdStatus, NodeStorage};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::settings::Restore;
@@ -53,6 +53,26 @@ impl Cold for FakeCold {
             return Err(PortError::unavailable("cold_unreachable", "absent", 1_000));
         }
         self.record(format!("on {url:?} {after:?}"))
+    }
+
+    async fn turn_on_accepting_loss(
+        &self,
+        _: &Author,
+        url: Option<&str>,
+        _: Option<u64>,
+    ) -> Result<(), PortError> {
+        self.record(format!("on with loss {url:?}"))
+    }
+
+    async fn start_adopt(&self, _: &Author, request: AdoptRequest) -> Result<(), PortError> {
+        self.record(format!(
+            "adopt {} {}",
+            request.takes_over, request.accepts_loss
+        ))
+    }
+
+    async fn start_verify(&self) -> Result<(), PortError> {
+        self.record("verify".to_owned())
     }
 
     async fn turn_off(&self, _: &Author) -> Result<(), PortError> {

@@ -4,10 +4,10 @@ mod status;
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::{ArgGroup, Subcommand};
 use spandrel_api::client::Client;
-use spandrel_api::dto::{ColdOnRequest, ColdResponse, ColdRestoreRequest};
+use spandrel_api::dto::{ColdAdoptRequest, ColdOnRequest, ColdResponse, ColdRestoreRequest};
 use spandrel_api::time::{format_instant, now, parse_time};
 
 use super::scope::{SHOW_TENANT, Scope};
@@ -32,6 +32,9 @@ pub enum ColdCommand {
         /// Age at which hours leave the nodes' disks [default: as before, or else 7d]
         #[arg(long, value_name = "PERIOD")]
         after: Option<String>,
+        /// Give up the archives that this store lacks, after they or the old store were lost
+        #[arg(long)]
+        i_accept_loss: bool,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,
@@ -39,7 +42,30 @@ pub enum ColdCommand {
     /// Stop archiving and moving; archives stay readable until they expire
     Off(ClientArgs),
     /// Try the store, and print the bytes in each tier, their growth, and the hours that wait
-    Status(ClientArgs),
+    Status {
+        /// Exit with 1 if the status has an error
+        #[arg(long)]
+        check: bool,
+        /// How to reach a node
+        #[command(flatten)]
+        client: ClientArgs,
+    },
+    /// Look for archives that the store has lost, write again what the nodes still have, and exit with 1 if some stay lost
+    Verify(ClientArgs),
+    /// Take the hours and retentions of a store that is ahead of the cluster, as after a restored backup; deletes no trace
+    Adopt {
+        /// The store [default: the one that the cluster has]
+        url: Option<String>,
+        /// Take the store from a cluster with another id, which archives nothing afterwards
+        #[arg(long)]
+        take_over: bool,
+        /// Adopt a store that has lost its settings; its archives then expire by the retentions of the cluster
+        #[arg(long)]
+        i_accept_loss: bool,
+        /// How to reach a node
+        #[command(flatten)]
+        client: ClientArgs,
+    },
     /// Move hours from the nodes' disks to the store, and wait for the end
     #[command(group = ArgGroup::new("hours").required(true))]
     Move {
@@ -74,13 +100,16 @@ impl ColdCommand {
     pub(super) fn scope(&mut self) -> Scope<'_> {
         match self {
             Self::Restore { .. } => Scope::AsGiven,
-            Self::Status(client) => Scope::Cluster(SHOW_TENANT, client),
-            Self::On { client, .. } | Self::Off(client) | Self::Move { client, .. } => {
-                Scope::Cluster(
-                    "The hours of all tenants move together. For the life of one tenant's traces, use `spandrel tenant set NAME retention=PERIOD`",
-                    client,
-                )
+            Self::Status { client, .. } | Self::Verify(client) => {
+                Scope::Cluster(SHOW_TENANT, client)
             }
+            Self::On { client, .. }
+            | Self::Off(client)
+            | Self::Adopt { client, .. }
+            | Self::Move { client, .. } => Scope::Cluster(
+                "The hours of all tenants move together. For the life of one tenant's traces, use `spandrel tenant set NAME retention=PERIOD`",
+                client,
+            ),
         }
     }
 }
@@ -94,20 +123,58 @@ pub async fn run(command: ColdCommand) -> anyhow::Result<()> {
         ColdCommand::On {
             url,
             after,
+            i_accept_loss,
             client: args,
         } => {
             let request = ColdOnRequest { url, after };
-            let status = connect(&args).await?.turn_cold_on(&request).await?;
-            answer(&args, &status, &status::turned_on(&status))
+            let client = connect(&args).await?;
+            let status = if i_accept_loss {
+                client.turn_cold_on_accepting_loss(&request).await?
+            } else {
+                client.turn_cold_on(&request).await?
+            };
+            let mut text = status::turned_on(&status);
+            if i_accept_loss {
+                text += &status::with_content(
+                    "the archives that the store lacks are given up",
+                    &status,
+                );
+            }
+            answer(&args, &status, &text)
         }
         ColdCommand::Off(args) => {
             let status = connect(&args).await?.turn_cold_off().await?;
             let text = "the cold tier is off; archives stay readable until they expire\n";
             answer(&args, &status, text)
         }
-        ColdCommand::Status(args) => {
+        ColdCommand::Status {
+            check,
+            client: args,
+        } => {
             let status = connect(&args).await?.cold_status().await?;
-            answer(&args, &status, &status::render(&status))
+            answer(&args, &status, &status::render(&status))?;
+            ensure!(
+                !check || status.error.is_none(),
+                "the cold tier has an error"
+            );
+            Ok(())
+        }
+        ColdCommand::Verify(args) => verify(&args).await,
+        ColdCommand::Adopt {
+            url,
+            take_over,
+            i_accept_loss: accept_loss,
+            client: args,
+        } => {
+            adopt(
+                &args,
+                &ColdAdoptRequest {
+                    url,
+                    take_over,
+                    accept_loss,
+                },
+            )
+            .await
         }
         ColdCommand::Move {
             older_than,
@@ -141,6 +208,39 @@ pub async fn run(command: ColdCommand) -> anyhow::Result<()> {
             answer(&args, &status, &status::restores(&status))
         }
     }
+}
+
+async fn verify(args: &ClientArgs) -> anyhow::Result<()> {
+    let client = connect(args).await?;
+    let status = wait(
+        &client,
+        args,
+        "verifying",
+        client.start_cold_verify().await?,
+    )
+    .await?;
+    let text = format!(
+        "{} of {} archives are lost\n",
+        status.lost_archives, status.archives
+    );
+    answer(args, &status, &text)?;
+    ensure!(status.lost_archives == 0, "the store is not whole");
+    Ok(())
+}
+
+async fn adopt(args: &ClientArgs, request: &ColdAdoptRequest) -> anyhow::Result<()> {
+    let client = connect(args).await?;
+    let status = wait(
+        &client,
+        args,
+        "adopting",
+        client.start_cold_adopt(request).await?,
+    )
+    .await?;
+    warn(&status.warnings);
+    let text = status::with_content("hours and retentions are adopted", &status)
+        + "the policy, the rules and the tokens are still those of this cluster: check that they are current\n";
+    answer(args, &status, &text)
 }
 
 fn instant(flag: &str, text: &str) -> anyhow::Result<String> {

@@ -35,7 +35,12 @@ pub(super) fn moved(status: &ColdResponse) -> String {
     let hours = before.map_or("no hour has".to_owned(), |at| {
         format!("the hours before {at} have")
     });
-    format!("{hours} moved; the store has {}\n", archived(status))
+    with_content(&format!("{hours} moved"), status)
+}
+
+/// A line with what was done, and the content of the store.
+pub(super) fn with_content(done: &str, status: &ColdResponse) -> String {
+    format!("{done}; the store has {}\n", archived(status))
 }
 
 pub(super) fn restores(status: &ColdResponse) -> String {
@@ -53,7 +58,10 @@ pub(super) fn restores(status: &ColdResponse) -> String {
 
 pub(super) fn progress(progress: ColdProgress) -> String {
     let bytes = format!("{} of {}", size(progress.bytes_done), size(progress.bytes));
-    if progress.nodes <= 1 {
+    if progress.nodes == 0 {
+        return "under way".to_owned();
+    }
+    if progress.nodes == 1 {
         return bytes;
     }
     format!(
@@ -77,6 +85,7 @@ pub(super) fn render(status: &ColdResponse) -> String {
         let state = match (status.reachable, &status.other_owner) {
             (true, _) => "reachable",
             (false, Some(_)) => "OWNED BY ANOTHER CLUSTER",
+            (false, None) if status.behind => "AHEAD OF THIS CLUSTER",
             (false, None) => "NOT REACHABLE",
         };
         out += &format!("store      {}, {state}\n", url(status));

@@ -23,7 +23,8 @@ pub struct ColdTier {
     pub is_enabled: bool,
     /// The age in seconds at which hours move.
     pub after_seconds: u64,
-    /// The id of the cluster that the store names as its owner.
+    /// The id of the cluster that the store names as its owner. While it is not the own id, the cluster is adopting the
+    /// store, and may take it from that cluster.
     pub owner: u64,
     /// Queries read the archives of earlier buckets, and nodes remove their blocks. It never falls.
     pub moved_before: Bucket,
@@ -32,6 +33,22 @@ pub struct ColdTier {
 }
 
 impl ColdTier {
+    /// The `owner` while a cluster adopts a store that names it already. No cluster has this id.
+    pub const NO_OTHER_OWNER: u64 = 0;
+
+    /// The settings of a cluster that gets its first store.
+    #[must_use]
+    pub fn first(cluster_id: u64, shards: u16) -> Self {
+        Self {
+            url: None,
+            is_enabled: true,
+            after_seconds: Self::default_after(shards),
+            owner: cluster_id,
+            moved_before: Bucket(0),
+            revision: 0,
+        }
+    }
+
     /// The age at which hours move unless the operator names one: a week, or as long as blocks can stay.
     #[must_use]
     pub fn default_after(shards: u16) -> u64 {

@@ -47,6 +47,9 @@ impl ClusterSetting for ColdOrigin {
 pub struct Adoption {
     /// The id of the adopting cluster.
     pub cluster: u64,
+    /// `cold adopt` has begun it.
+    #[serde(default)]
+    pub is_by_command: bool,
     /// The name of the last day that has its new manifests.
     pub last_day: String,
     /// The number of faults, such as damaged archives.

@@ -61,6 +61,8 @@ impl Kind {
     pub const COLD_ORIGIN: Self = Self::new("cold", "founded from", Cluster("origin"));
     /// The last adoption of the store's archives.
     pub const ADOPTION: Self = Self::new("cold", "adoption", Cluster("adoption"));
+    /// The revision of the store.
+    pub const COLD_REVISION: Self = Self::new("cold", "revision", Cluster("revision"));
     /// The manifests of a day, by its number.
     pub const COLD_DAY: Self = Self::new("cold_day", "manifests", Named);
     /// Archives of which the nodes keep copies, by their times and tenant.

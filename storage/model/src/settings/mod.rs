@@ -3,6 +3,7 @@
 
 mod cold;
 mod cold_origin;
+mod cold_revision;
 mod indexed_keys;
 mod kind;
 mod policy_file;
@@ -20,6 +21,7 @@ use serde::de::DeserializeOwned;
 
 pub use cold::{ColdDay, ColdTier, Restore};
 pub use cold_origin::{Adoption, ColdOrigin};
+pub use cold_revision::ColdRevision;
 pub use indexed_keys::IndexedKeys;
 pub use kind::{Kind, Scope};
 pub use policy_file::PolicyFile;

@@ -1,9 +1,12 @@
-//! Makes a store that of a cluster with a new id, after `node start --from-cold` and after `node recover`: replaces
-//! `owner`, and writes new manifests for all archives.
+//! Makes a store the cluster's own, after `node start --from-cold`, `node recover --take-over` and `cold adopt`: replaces
+//! `owner`, takes the retentions, and writes new manifests for all archives.
 //!
 //! The setting `ColdTier.owner` names the cluster from which the store may be taken. It becomes the own id last, and until
 //! then no node archives or expires anything. Each day's manifests come into force together with the record of the
 //! progress, so an interrupted adoption continues with the next day.
+
+mod command;
+mod retentions;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,17 +14,21 @@ use std::time::Duration;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_model::settings::{
-    Adoption, ClusterSetting, ColdDay, ColdOrigin, ColdTier, StoredSettings, Update,
+    Adoption, ClusterSetting, ColdDay, ColdOrigin, ColdRevision, ColdTier, StoredSettings, Update,
 };
 use spandrel_model::tenancy::Author;
 use spandrel_raft::ClusterState;
+use spandrel_runtime::Store;
 use spandrel_storage::archive::{ArchiveError, Manifest, names};
 
 use super::error::ColdError;
 use super::founding::failed;
 use super::inventory::{Day, list_days};
+use super::saved::read_settings;
 use super::{ColdNode, OwnStore};
-use crate::limits::{ADOPTION_ATTEMPTS, COLD_RETRY_MS, NAMED_ADOPTION_FAULTS};
+use crate::limits::{
+    ADOPTION_ATTEMPTS, ADOPTION_REVISION_STEP, COLD_RETRY_MS, NAMED_ADOPTION_FAULTS,
+};
 use crate::node::StartError;
 
 /// The record of this cluster's adoption.
@@ -33,35 +40,41 @@ fn progress(state: &ClusterState) -> Adoption {
     })
 }
 
-/// Whether the cluster was founded from its store with its present id. It then has no block from before the adoption.
-fn is_founded(state: &ClusterState) -> bool {
-    ColdOrigin::in_force(state).is_some_and(|origin| origin.cluster == state.cluster_id)
+/// Whether the adoption is that of a cluster which is being founded from its store. It has no block then.
+fn is_founding(state: &ClusterState) -> bool {
+    let is_founded =
+        ColdOrigin::in_force(state).is_some_and(|origin| origin.cluster == state.cluster_id);
+    is_founded && !progress(state).is_by_command
 }
 
 impl ColdNode {
     /// Returns once a cluster that is founded from its store can answer queries for all archives.
     pub(crate) async fn finish_founding(&self) -> Result<(), StartError> {
+        self.finish_adoption().await.map_err(|error| match error {
+            ColdError::OtherOwner(owner) => failed(format!(
+                "cluster {owner:016x} has taken the store over since this node first started. To take it from that cluster, start again with an empty data directory"
+            )),
+            ColdError::Archive(ArchiveError::Newer(_)) => failed(error),
+            error => failed(format!("{error}. The same command continues the work")),
+        })
+    }
+
+    /// Adopts the store and downloads its catalogue. It tries again as long as that makes progress.
+    async fn finish_adoption(&self) -> Result<(), ColdError> {
         let (mut failures, mut reached) = (0, String::new());
         loop {
             let error = match self.adopt_and_download().await {
-                Ok(()) => return Ok(()),
-                Err(ColdError::OtherOwner(owner)) => {
-                    return Err(failed(format!(
-                        "cluster {owner:016x} has taken the store over since this node first started. To take it from that cluster, start again with an empty data directory"
-                    )));
-                }
-                Err(error @ ColdError::Archive(ArchiveError::Newer(_))) => {
-                    return Err(failed(error));
-                }
+                end @ (Ok(())
+                | Err(
+                    ColdError::OtherOwner(_) | ColdError::Archive(ArchiveError::Newer(_)),
+                )) => return end,
                 Err(error) => error,
             };
             let last_day = progress(&self.state()).last_day;
             failures = if last_day == reached { failures + 1 } else { 1 };
             reached = last_day;
             if failures >= ADOPTION_ATTEMPTS {
-                return Err(failed(format!(
-                    "{error}. The same command continues the work"
-                )));
+                return Err(error);
             }
             tracing::warn!(%error, "the archives are not adopted yet, and it is tried again");
             tokio::time::sleep(Duration::from_millis(COLD_RETRY_MS) * failures).await;
@@ -82,31 +95,60 @@ impl ColdNode {
             return Ok(());
         }
         let store = self.shared.cold.store(tier.url.as_deref())?;
-        match store.owner().await?.ok_or(ColdError::NoOwner)? {
-            owner if owner == state.cluster_id || settings.is_read_only => {}
-            owner if owner == tier.owner => store.set_owner(state.cluster_id).await?,
-            owner => return Err(ColdError::OtherOwner(owner)),
+        let own = OwnStore { store, tier };
+        if !settings.is_read_only {
+            self.take_store(&own, &state).await?;
         }
-        let mut days = list_days(&store).await?;
+        let mut days = list_days(&own.store).await?;
         for bucket in settings.manifests.keys() {
             days.entry(names::day(*bucket)).or_default();
         }
-        let (own, last_day) = (OwnStore { store, tier }, progress(&state).last_day);
+        let last_day = progress(&state).last_day;
         for (day, tenants) in days.iter().filter(|(day, _)| **day > last_day) {
             self.adopt_day(&own, day, tenants).await?;
         }
         let (state, mut tier) = self.adopting_state(&own).await?;
         tier.owner = state.cluster_id;
-        if is_founded(&state) {
+        if is_founding(&state) {
             tier.moved_before = tier.moved_before.max(self.current_bucket());
         }
-        let updates = [
+        let mut updates = vec![
             Update::new(&*state, &tier)?,
             Update::new(&*state, &progress(&state))?,
         ];
+        updates.extend(self.next_revision(&own, &state).await?);
         self.store_unrecorded(&updates).await?;
         tracing::info!(days = days.len(), "the archives of the store are adopted");
-        Ok(())
+        self.write_revision(&own).await
+    }
+
+    /// Stops the previous writer of the store, and then takes its retentions.
+    async fn take_store(&self, own: &OwnStore, state: &ClusterState) -> Result<(), ColdError> {
+        if self.owner_of(&own.store).await? == own.tier.owner {
+            if let Some(revision) = self.overtaking_revision(&own.store, state).await? {
+                self.store_unrecorded(&[revision]).await?;
+            }
+            own.store.set_owner(state.cluster_id).await?;
+        }
+        self.write_revision(own).await?;
+        match read_settings(&own.store).await? {
+            Some(saved) => self.take_retentions(&saved).await,
+            // The operator has accepted that, unless the directory was unmounted meanwhile.
+            None => self.check_store(own.url()).await.map(drop),
+        }
+    }
+
+    /// The update for a revision beyond that of a store; `None` if the store has none.
+    async fn overtaking_revision(
+        &self,
+        store: &Store,
+        state: &ClusterState,
+    ) -> Result<Option<Update>, ColdError> {
+        let stored = store.revisions().await?.pop();
+        let last = stored.max(ColdRevision::in_force(state));
+        stored
+            .map(|_| self.revision_after(state, last, ADOPTION_REVISION_STEP))
+            .transpose()
     }
 
     /// The newest settings, if the adoption may go on.
@@ -119,7 +161,7 @@ impl ColdNode {
         if (&tier.url, tier.owner) != (&own.tier.url, own.tier.owner) {
             return Err(ColdError::Later("the cold tier has changed meanwhile"));
         }
-        self.check_owner(&own.store).await?;
+        self.check_store(own.url()).await?;
         Ok((state, tier))
     }
 
@@ -141,16 +183,25 @@ impl ColdNode {
         buckets.extend(in_force.filter(|bucket| names::day(*bucket) == name));
         let mut manifests = ColdDay::default();
         for &bucket in &buckets {
-            let manifest = self.adopt_hour(&mut day, bucket, &mut adoption).await?;
+            let known = self.with_catalogue(move |catalogue| catalogue.manifest(bucket));
+            let known = known.await?.map(|(_, manifest)| manifest);
+            let manifest = self
+                .adopt_hour(&mut day, (bucket, known.clone()), &mut adoption)
+                .await?;
+            // No block may have the spans of an unknown archive, and queries read archives only in moved hours.
+            let known = known.unwrap_or(Manifest::empty(bucket));
+            if manifest
+                .archives()
+                .any(|one| !known.of(&one.id.tenant).contains(one))
+            {
+                tier.moved_before = tier.moved_before.max(Bucket(bucket.0.saturating_add(1)));
+            }
             let number = self.write_manifest(own, &manifest).await?;
             manifests.0.extend(number.map(|number| (bucket, number)));
         }
         let Some(last) = buckets.last() else {
             return Ok(());
         };
-        if is_founded(&state) {
-            tier.moved_before = tier.moved_before.max(Bucket(last.0.saturating_add(1)));
-        }
         tier.revision += 1;
         name.clone_into(&mut adoption.last_day);
         let manifests = Some(&manifests).filter(|day| !day.0.is_empty());
@@ -162,7 +213,7 @@ impl ColdNode {
         self.store_unrecorded(&updates).await?;
         tracing::info!(day = name, "adopted the archives of a day");
         // A cluster that has taken the store over meanwhile may rely on any manifest that was listed.
-        self.check_owner(&own.store).await?;
+        self.check_store(own.url()).await?;
         for replaced in day.manifests.values().flatten() {
             // One that stays takes a little room, and nothing reads it.
             let _ = own.store.delete(replaced).await;
@@ -174,11 +225,9 @@ impl ColdNode {
     async fn adopt_hour(
         &self,
         day: &mut Day<'_>,
-        bucket: Bucket,
+        (bucket, known): (Bucket, Option<Manifest>),
         adoption: &mut Adoption,
     ) -> Result<Manifest, ColdError> {
-        let known = self.with_catalogue(move |catalogue| catalogue.manifest(bucket));
-        let known = known.await?.map(|(_, manifest)| manifest);
         let (now, is_read_only) = (self.shared.env.now(), self.settings().is_read_only);
         let retentions = self.shared.quotas.retentions(&self.state(), now);
         let bucket_nanos = self.shared.storage.bucket_nanos;

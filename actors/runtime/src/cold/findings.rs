@@ -1,0 +1,68 @@
+//! What this node has found out about the store, and what its queries and its work for the cold tier tell each other.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+use spandrel_model::settings::ColdRevision;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::ColdSettings;
+use crate::limits::MAX_SUSPECT_OBJECTS;
+
+/// The findings of this process.
+#[derive(Default)]
+pub struct Findings {
+    /// True once the first look at the store has ended, with or without an answer.
+    has_looked: watch::Sender<bool>,
+    /// The URL of a store that was ahead of the cluster at the last look, and its revision.
+    ahead: Mutex<Option<(Option<String>, ColdRevision)>>,
+    /// The objects that queries have found missing or damaged.
+    suspects: Mutex<BTreeSet<String>>,
+}
+
+impl Findings {
+    /// Whether the store may have hours and retentions that these settings lack.
+    pub fn is_behind(&self, settings: &ColdSettings) -> bool {
+        let ahead = self.ahead.lock();
+        let found = ahead.as_ref().zip(settings.tier.as_ref());
+        settings.is_adopting
+            || found.is_some_and(|((url, stored), tier)| {
+                *url == tier.url && stored.is_ahead_of(settings.revision)
+            })
+    }
+
+    /// Whether the node may delete by the retentions of these settings. Those of an old copy may be too short.
+    pub(super) fn allows_expiry(&self, settings: &ColdSettings) -> bool {
+        settings.tier.is_none() || (*self.has_looked.borrow() && !self.is_behind(settings))
+    }
+
+    /// Notes the revision by which a store is ahead, or that it is not.
+    pub fn note_ahead(&self, url: Option<&str>, revision: Option<ColdRevision>) {
+        *self.ahead.lock() = revision.map(|revision| (url.map(str::to_owned), revision));
+    }
+
+    pub fn end_first_look(&self) {
+        self.has_looked.send_replace(true);
+    }
+
+    /// Waits for the first look at the store, if there is a store.
+    pub async fn await_first_look(&self, settings: &ColdSettings, until: Instant) {
+        if settings.tier.is_some() {
+            let mut has_looked = self.has_looked.subscribe();
+            let _ = tokio::time::timeout_at(until, has_looked.wait_for(|has| *has)).await;
+        }
+    }
+
+    pub(super) fn suspect(&self, object: &str) {
+        let mut suspects = self.suspects.lock();
+        if suspects.len() < MAX_SUSPECT_OBJECTS {
+            suspects.insert(object.to_owned());
+        }
+    }
+
+    /// The objects that queries have found missing or damaged since the last call.
+    pub fn take_suspects(&self) -> BTreeSet<String> {
+        std::mem::take(&mut self.suspects.lock())
+    }
+}

@@ -1,0 +1,189 @@
+//! The one check that all writes and deletions in the store pass: the store names this cluster, and is not ahead of it.
+//!
+//! A restored backup has the id of its cluster, so only the revision tells the two apart. Invariants:
+//! - The cluster records a revision before it writes it to the store, so its own writes never put it behind.
+//! - It records the next one only when the store has the last, so a copy cannot catch up by counting on its own.
+//! - Each revision is the name of an object, so a late or damaged write does not lower the store's revision. If two copies
+//!   write the same number, the higher tag goes on.
+
+use std::time::Duration;
+
+use spandrel_model::settings::{ClusterSetting, ColdRevision, ColdTier, Update, VERSION_0_3};
+use spandrel_raft::ClusterState;
+use spandrel_runtime::{Store, StoreError};
+use spandrel_storage::archive::names;
+
+use super::ColdNode;
+use super::error::ColdError;
+use crate::limits::{COLD_CHANGE_ATTEMPTS, COLD_PROBE_MS, KEPT_REVISIONS};
+
+const ADOPTING: ColdError = ColdError::Later("the cluster is taking the store over");
+
+/// The cluster's store, which has just passed the check.
+#[derive(Clone)]
+pub(super) struct OwnStore {
+    pub(super) store: Store,
+    /// The settings that name it.
+    pub(super) tier: ColdTier,
+}
+
+impl OwnStore {
+    pub(super) fn url(&self) -> Option<&str> {
+        self.tier.url.as_deref()
+    }
+}
+
+impl ColdNode {
+    /// Opens the store for writing.
+    pub(super) async fn own_store(&self) -> Result<OwnStore, ColdError> {
+        let settings = self.settings();
+        let tier = settings.tier.clone().ok_or(ColdError::Off)?;
+        let store = self.shared.cold.store(tier.url.as_deref())?;
+        self.check_store(tier.url.as_deref()).await?;
+        if settings.is_adopting {
+            return Err(ADOPTING);
+        }
+        Ok(OwnStore { store, tier })
+    }
+
+    /// The check. Returns the last revisions of the store. A rehearsal accepts any owner and any revision, because none
+    /// of its writes reaches the store.
+    pub(super) async fn check_store(
+        &self,
+        url: Option<&str>,
+    ) -> Result<Vec<ColdRevision>, ColdError> {
+        let (store, settings) = (self.shared.cold.store(url)?, self.settings());
+        let (owner, cluster) = (self.owner_of(&store).await?, self.state().cluster_id);
+        if settings.is_read_only {
+            return Ok(Vec::new());
+        }
+        let tier = settings.tier.as_ref();
+        if owner != cluster && tier.is_some_and(|tier| tier.owner == owner) {
+            return Err(ADOPTING);
+        }
+        // A cluster whose store was taken from it still answers for its own traces, so that these can be exported.
+        if owner != cluster && settings.revision.is_some_and(|own| own.cluster == cluster) {
+            return Err(ColdError::OtherOwner(owner));
+        }
+        let revisions = store.revisions().await?;
+        let ahead = self.ahead(&revisions).await?;
+        if tier.is_some_and(|tier| tier.url.as_deref() == url) {
+            self.shared.cold.findings.note_ahead(url, ahead);
+        }
+        match ahead {
+            _ if owner != cluster => Err(ColdError::OtherOwner(owner)),
+            Some(_) => Err(ColdError::Behind),
+            None => Ok(revisions),
+        }
+    }
+
+    /// The check within a short time.
+    pub(super) async fn probe(&self, url: Option<&str>) -> Result<Vec<ColdRevision>, ColdError> {
+        let patience = Duration::from_millis(COLD_PROBE_MS);
+        let checked = tokio::time::timeout(patience, self.check_store(url)).await;
+        checked.unwrap_or_else(|_| {
+            let reason = format!("the store does not answer within {} s", patience.as_secs());
+            Err(StoreError::Failed(reason).into())
+        })
+    }
+
+    /// A store without an owner counts as absent, as an empty mount point should.
+    pub(super) async fn owner_of(&self, store: &Store) -> Result<u64, ColdError> {
+        match store.owner().await {
+            Err(StoreError::WrongBytes(_)) if !self.settings().is_read_only => {
+                Err(ColdError::DamagedOwner(self.state().cluster_id))
+            }
+            owner => owner?.ok_or(ColdError::NoOwner),
+        }
+    }
+
+    /// The newest of the store's revisions, if it is ahead of the cluster and not only of this node's copy of the settings.
+    async fn ahead(&self, revisions: &[ColdRevision]) -> Result<Option<ColdRevision>, ColdError> {
+        let newest = revisions.last().copied();
+        let ahead = || newest.filter(|newest| newest.is_ahead_of(self.settings().revision));
+        if ahead().is_some() {
+            self.newest_state().await?;
+        }
+        Ok(ahead())
+    }
+
+    /// One round of every node, by which its queries and its sweeper learn that the cluster is behind. It also completes a
+    /// revision whose write was interrupted.
+    pub(super) async fn watch_store(&self) -> Result<(), ColdError> {
+        let settings = self.settings();
+        let url = settings.tier.as_ref().ok_or(ColdError::Off)?.url.as_deref();
+        let probed = self.probe(url).await;
+        self.shared.cold.findings.end_first_look();
+        if probed?.last() < settings.revision.as_ref() {
+            self.write_revision(&self.own_store().await?).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the store, and gives it the cluster's revision unless it has that.
+    pub(super) async fn write_revision(&self, own: &OwnStore) -> Result<(), ColdError> {
+        let stored = self.check_store(own.url()).await?;
+        let Some(revision) = self.settings().revision.filter(|one| !stored.contains(one)) else {
+            return Ok(());
+        };
+        let content = format!("{}\n", revision.number).into();
+        own.store
+            .put_verified(&names::revision(revision), content)
+            .await?;
+        // A copy of the cluster may have written the same number meanwhile.
+        let stored = self.check_store(own.url()).await?;
+        for old in stored.iter().rev().skip(KEPT_REVISIONS) {
+            // One that stays goes with the next revision.
+            let _ = own.store.delete(&names::revision(*old)).await;
+        }
+        Ok(())
+    }
+
+    /// Whether the cluster has revisions, or can begin them.
+    pub(super) fn uses_revisions(&self) -> bool {
+        !self.settings().is_read_only && self.changes.check_nodes(VERSION_0_3).is_ok()
+    }
+
+    /// Checks the store, and returns the update for the revision after that of `state`; `None` without revisions. The
+    /// caller stores it, and then calls [`Self::write_revision`].
+    pub(super) async fn next_revision(
+        &self,
+        own: &OwnStore,
+        state: &ClusterState,
+    ) -> Result<Option<Update>, ColdError> {
+        self.write_revision(own).await?;
+        let next = || self.revision_after(state, ColdRevision::in_force(state), 1);
+        self.uses_revisions().then(next).transpose()
+    }
+
+    /// The update for a revision that lies `step` beyond another.
+    pub(super) fn revision_after(
+        &self,
+        state: &ClusterState,
+        last: Option<ColdRevision>,
+        step: u64,
+    ) -> Result<Update, ColdError> {
+        let revision = ColdRevision {
+            number: last.map_or(0, |last| last.number).saturating_add(step),
+            cluster: state.cluster_id,
+            tag: self.shared.env.random_number(),
+        };
+        Ok(Update::new(state, &revision)?)
+    }
+
+    /// Puts all earlier copies of the cluster behind the store.
+    pub(super) async fn advance_revision(&self, own: &OwnStore) -> Result<(), ColdError> {
+        let mut outcome = Ok(());
+        for _ in 0..COLD_CHANGE_ATTEMPTS {
+            let state = self.newest_state().await?;
+            let Some(next) = self.next_revision(own, &state).await? else {
+                return Ok(());
+            };
+            outcome = self.store_unrecorded(&[next]).await;
+            if outcome.is_ok() {
+                return self.write_revision(own).await;
+            }
+        }
+        outcome
+    }
+}
