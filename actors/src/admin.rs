@@ -8,15 +8,16 @@ use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::ports::{Admin, NodeStatus};
-use spandrel_model::settings::{Kind, StoredSettings, Update};
+use spandrel_model::settings::{Kind, StoredSettings, Update, first_release};
 use spandrel_model::tenancy::Author;
 use spandrel_pages::{FlushError, Pages};
 use spandrel_query::QueryPort;
 use spandrel_raft::state::NodeState;
 use spandrel_runtime::disk_hang::DISK_HANGS;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
-use spandrel_runtime::{Gauges, Shared};
+use spandrel_runtime::{Gauges, Shared, required_version};
 
+use crate::clock::ClockWatch;
 use crate::counts::CountsNode;
 use crate::membership::Member;
 use crate::tenants::Changes;
@@ -26,6 +27,7 @@ pub(crate) struct AdminPort {
     pub(crate) member: Member,
     pub(crate) changes: Changes,
     pub(crate) pages: Pages,
+    pub(crate) clock: Arc<ClockWatch>,
     pub(crate) counts: Arc<CountsNode>,
     pub(crate) query: QueryPort,
 }
@@ -82,6 +84,8 @@ impl Admin for AdminPort {
             policy_version: set.version(),
             policies: set.describe(),
             retention_seconds: state.retention_seconds,
+            expiry_paused_because: self.clock.pause(),
+            oldest_release: first_release(required_version(&state)).to_owned(),
         }
     }
 
@@ -155,6 +159,16 @@ impl Admin for AdminPort {
 
     async fn create_join_token(&self) -> Result<NewJoinToken, PortError> {
         self.member.create_join_token(&self.shared.env).await
+    }
+
+    async fn resume_expiry(&self, author: &Author, accepts_loss: bool) -> Result<(), PortError> {
+        self.clock.resume(accepts_loss).await?;
+        tracing::info!(
+            by = author.token,
+            address = author.address,
+            "the clock was confirmed"
+        );
+        Ok(())
     }
 
     async fn flush(&self) -> Result<(), PortError> {

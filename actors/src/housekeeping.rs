@@ -270,7 +270,7 @@ fn clean(shared: &Shared, options: &NodeOptions, trims: bool) {
     let trimmed = shared
         .storage
         .checkpoints
-        .trim_with(|needed| journal.trim(needed, window, most, now));
+        .trim_with(|needed| journal.trim(needed, window, most, shared.env.expiry_time()));
     match trimmed {
         Ok(trimmed) => {
             counter!("spandrel_journal_slices_trimmed_total").increment(trimmed.len() as u64)

@@ -5,6 +5,9 @@
 //! older image is refused: it lacks records that the node acknowledged, and votes that it gave. Because nodes run for
 //! months, a running node in a cluster draws a new id every minute, for one command and two small files. An image from
 //! the last minute before a crash cannot be told from the node itself.
+//!
+//! The file also names the link version that the cluster requires, once that is later than the one of 0.2. The programs
+//! of 0.1 and 0.2 refuse a field that they do not know and print its name, so the name is a sentence for the operator.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,12 +15,17 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use spandrel_link::NEWEST_VERSION;
+use spandrel_model::settings::VERSION_0_2;
 use spandrel_raft::limits::MAX_EARLIER_START_IDS;
 use spandrel_raft::state::NodeStartId;
 use spandrel_storage::disk::Disk;
 use xxhash_rust::xxh3::xxh3_64;
 
 const FILE: &str = "identity.json";
+/// The name of the field with the required link version.
+const REQUIRED: &str = "this file is intact, do not replace it: the directory needs a newer Spandrel, which speaks link version";
 
 ///
 /// Invariant: `start_ids` is not empty, and contains every id that the cluster may have as the last one.
@@ -29,6 +37,8 @@ pub(crate) struct Identity {
     pub(crate) boot: u64,
     /// The last start id that the cluster confirmed, if any, and all later ones; the current one is last.
     start_ids: Vec<u64>,
+    /// The link version that a program must speak to open the directory, if it is later than that of 0.2.
+    required: Option<u16>,
 }
 
 /// Random numbers for opening a directory.
@@ -65,6 +75,10 @@ pub(crate) enum IdentityError {
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
+    #[error(
+        "a newer Spandrel has written settings or data here that this program would misread: they need link version {0}, and it speaks {NEWEST_VERSION}. Start the newer program, or restore a backup from before the upgrade"
+    )]
+    Newer(u16),
 }
 
 impl Identity {
@@ -75,26 +89,46 @@ impl Identity {
         data_dir: &Path,
         drawn: RandomIds,
     ) -> Result<Self, IdentityError> {
+        let mut identity = Self::read(disk, data_dir)?.unwrap_or(Self {
+            disk_id: drawn.disk_id,
+            boot: 0,
+            start_ids: Vec::new(),
+            required: None,
+        });
+        identity.boot = identity.boot.saturating_add(1);
+        identity.add_start_id(drawn.start_id);
+        identity.write(disk, data_dir)?;
+        Ok(identity)
+    }
+
+    /// Reads the identity of a directory without changing it; `None` for a new one.
+    pub(crate) fn read(disk: &dyn Disk, data_dir: &Path) -> Result<Option<Self>, IdentityError> {
         let path = data_dir.join(FILE);
-        let mut identity = match disk.read(&path) {
-            Ok(bytes) => Self::decode(&bytes).map_err(|reason| IdentityError::Damaged {
-                path: path.clone(),
-                reason,
-            })?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Self {
-                disk_id: drawn.disk_id,
-                boot: 0,
-                start_ids: Vec::new(),
-            },
+        let bytes = match disk.read(&path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => {
                 let what = "read";
                 return Err(IdentityError::Disk { what, path, source });
             }
         };
-        identity.boot = identity.boot.saturating_add(1);
-        identity.add_start_id(drawn.start_id);
-        identity.write(disk, data_dir)?;
-        Ok(identity)
+        let damaged = |reason| IdentityError::Damaged {
+            path: path.clone(),
+            reason,
+        };
+        let fields = serde_json::from_slice::<Map<String, Value>>(&bytes);
+        let mut fields = fields.map_err(|error| damaged(error.to_string()))?;
+        // The version is read first, because a later program may have changed the other fields.
+        let required = fields.remove(REQUIRED);
+        match required.and_then(|version| u16::try_from(version.as_u64()?).ok()) {
+            Some(version) if version > NEWEST_VERSION => Err(IdentityError::Newer(version)),
+            required => Self::decode(fields, required).map(Some).map_err(damaged),
+        }
+    }
+
+    /// Whether a cluster with this last start id accepts the directory.
+    pub(crate) fn knows(&self, start_id: u64) -> bool {
+        self.start_ids.contains(&start_id)
     }
 
     /// At the limit the last start id is reused: dropping one that the cluster knows would lock the node out.
@@ -137,25 +171,32 @@ impl Identity {
         let numbers = [self.disk_id, self.boot].into_iter();
         let bytes = numbers
             .chain(self.start_ids.iter().copied())
+            .chain(self.required.map(u64::from))
             .flat_map(u64::to_le_bytes);
         xxh3_64(&bytes.collect::<Vec<u8>>())
     }
 
     fn encode(&self) -> serde_json::Result<Vec<u8>> {
-        serde_json::to_vec(&Stored {
+        let mut fields = serde_json::to_value(Stored {
             disk_id: self.disk_id,
             boot: self.boot,
             start_ids: self.start_ids.clone(),
             checksum: self.checksum(),
-        })
+        })?;
+        if let Some(version) = self.required {
+            fields[REQUIRED] = version.into();
+        }
+        serde_json::to_vec(&fields)
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, String> {
-        let stored: Stored = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+    fn decode(fields: Map<String, Value>, required: Option<u16>) -> Result<Self, String> {
+        let stored: Stored =
+            serde_json::from_value(fields.into()).map_err(|error| error.to_string())?;
         let identity = Self {
             disk_id: stored.disk_id,
             boot: stored.boot,
             start_ids: stored.start_ids,
+            required,
         };
         if stored.checksum != identity.checksum() {
             return Err("its checksum does not match".to_owned());
@@ -211,6 +252,18 @@ impl StartIds {
     pub(crate) fn confirm(&self, start_id: u64) -> Result<(), IdentityError> {
         self.change(|identity| identity.drop_before(start_id))
             .map(drop)
+    }
+
+    /// Keeps programs out that do not speak this link version. Durable when this returns. Blocks.
+    pub(crate) fn require(&self, version: u16) -> Result<(), IdentityError> {
+        if version <= self.identity.lock().required.unwrap_or(VERSION_0_2) {
+            return Ok(());
+        }
+        self.change(|identity| identity.required = Some(version))?;
+        if version > NEWEST_VERSION {
+            return Err(IdentityError::Newer(version));
+        }
+        Ok(())
     }
 
     /// Changes the identity in memory only after the file was written.
@@ -328,6 +381,25 @@ mod tests {
         let identity = open(&disk, 9, 11).unwrap();
         assert_eq!((identity.disk_id, identity.boot), (7, 5));
         assert!(identity.start_id().earlier.is_empty());
+    }
+
+    /// After a rollback, a program ignored the rules that it did not know, and stored secrets.
+    #[test]
+    fn a_required_version_keeps_older_programs_out() {
+        let (disk, path) = (SimulatedDisk::new(1), Path::new("/data").join(FILE));
+        let read_as_released = || serde_json::from_slice::<Stored>(&disk.read(&path).unwrap());
+        let require = |version| start_ids(&disk, open(&disk, 7, 11).unwrap()).require(version);
+        require(VERSION_0_2).unwrap();
+        read_as_released().unwrap();
+
+        require(NEWEST_VERSION).unwrap();
+        disk.power_loss();
+        require(VERSION_0_2).unwrap();
+        let refused = read_as_released().unwrap_err().to_string();
+        assert!(refused.contains("needs a newer Spandrel"), "{refused}");
+
+        require(NEWEST_VERSION + 1).unwrap_err();
+        assert!(matches!(open(&disk, 7, 12), Err(IdentityError::Newer(_))));
     }
 
     #[test]

@@ -13,6 +13,8 @@
 //! | `dry_run` | replays the journal under a policy that is tried |
 //! | `housekeeping` | memory pressure, disk reserve, trimming of the journal |
 //! | `backlogs` | gauges of queues, undecided traces and the lag of the indexes |
+//! | `clock` | pauses expiry after a leap of the clock |
+//! | [`directory`] | refuses a directory without its settings, or of a later version |
 //! | `sweeper` | sealing and expiry of blocks |
 //!
 //! Invariants:
@@ -30,10 +32,12 @@ extern crate self as spandrel_actors;
 mod admin;
 pub mod archive_scan;
 mod backlogs;
+mod clock;
 mod cold;
 pub mod controller;
 mod counts;
 mod credit_account;
+pub mod directory;
 mod dry_run;
 mod housekeeping;
 mod identity;

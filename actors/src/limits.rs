@@ -4,6 +4,10 @@
 pub const HOUSEKEEPING_TICK_MS: u64 = 1_000;
 /// Milliseconds between two rounds of the sweeper: each checks every block.
 pub const SWEEP_MS: u64 = 5_000;
+/// Nanoseconds between two records of the time on disk: ten minutes, which is little beside the day that makes a leap.
+pub const CLOCK_RECORD_NANOS: u64 = 600_000_000_000;
+/// Nanoseconds of running after which a node believes a clock that has leapt: a day, in which an operator sees the alert.
+pub const CLOCK_DOUBT_NANOS: u64 = 86_400_000_000_000;
 /// Use of the credit pool, in percent, from which traces are decided early.
 pub const PRESSURE_EARLY_PERCENT: u64 = 80;
 /// Use of the credit pool, in percent, from which the sampling of healthy traces is tightened.
@@ -92,6 +96,9 @@ pub const SESSION_SECONDS: u64 = 43_200;
 /// Limits of tiers and tenants that one command changes. With all fields, and names of 64 bytes, each has about 200 bytes,
 /// and a command may have half a mebibyte.
 pub const LIMITS_PER_COMMAND: usize = 2_000;
+/// Tenants of one change for which all nodes are asked whether they have traces, while an operator waits. Further ones are
+/// taken to have some.
+pub const TENANTS_ASKED_FOR_TRACES: usize = 100;
 /// Milliseconds between two comparisons of stored bytes with the limits: an hour of traces grows slowly.
 pub const STORAGE_CHECK_MS: u64 = 60_000;
 /// Most hours of tenants in one answer about stored bytes: half a megabyte.

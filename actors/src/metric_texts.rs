@@ -248,6 +248,10 @@ const GAUGES: &[(&str, &str)] = &[
         "Bytes of blocks that expire within a day",
     ),
     (
+        "spandrel_expiry_paused",
+        "1 while a leap of the clock pauses expiry",
+    ),
+    (
         "spandrel_hot_growth_bytes_per_day",
         "Estimated bytes that a day adds to blocks and indexes, before expiry and moves",
     ),

@@ -23,6 +23,7 @@ use spandrel_runtime::{Env, Shared, StartPhase, compile};
 use spandrel_shards::{Shards, replay};
 
 use crate::admin::AdminPort;
+use crate::clock::{ClockWatch, GuardedClock};
 use crate::cold::{ColdNode, ColdPort, Founding};
 use crate::counts::{Beginning, CountsNode};
 use crate::credit_account::CreditAccount;
@@ -108,6 +109,7 @@ pub struct Node {
     pub(crate) pages: Pages,
     pub(crate) options: Arc<NodeOptions>,
     pub(crate) callers: Arc<Callers>,
+    pub(crate) clock: Arc<ClockWatch>,
     pub(crate) cold: Arc<ColdNode>,
     pub(crate) counts: Arc<CountsNode>,
     pub(crate) dry_runs: DryRunServer,
@@ -125,7 +127,10 @@ impl Node {
     pub fn start(options: NodeOptions, env: Env) -> BoxFuture<'static, Result<Self, StartError>> {
         async move {
             let mut options = options;
-            let env = guard_disk(&options, env).await?;
+            let mut env = guard_disk(&options, env).await?;
+            crate::directory::check(env.disk.as_ref(), &options.data_dir)?;
+            let clock = Arc::new(GuardedClock::new(env.clock));
+            env.clock = Arc::clone(&clock) as _;
             let random_ids = RandomIds {
                 disk_id: options.new_disk_id,
                 start_id: env.random_number(),
@@ -141,8 +146,13 @@ impl Node {
             let started = match start_ids.confirm(start_ids.start_id().start_id) {
                 Ok(()) => {
                     let founding = founding.as_ref();
-                    Self::start_registered(&member, (options, founding), &env, start_ids.boot())
-                        .await
+                    Self::start_registered(
+                        &member,
+                        (options, founding),
+                        (&env, clock),
+                        start_ids.boot(),
+                    )
+                    .await
                 }
                 Err(error) => Err(start_error("open the data directory")(&error)),
             };
@@ -176,7 +186,7 @@ impl Node {
     async fn start_registered(
         member: &Member,
         (options, founding): (Arc<NodeOptions>, Option<&Founding>),
-        env: &Env,
+        (env, clock): (&Env, Arc<GuardedClock>),
         boot: u64,
     ) -> Result<Self, StartError> {
         if let Some(founding) = founding {
@@ -185,6 +195,7 @@ impl Node {
         let supervisor = start_controller(member, env)
             .await
             .map_err(|error| start_error("start the actors")(&error))?;
+        let clock = ClockWatch::open(clock, env, member, &options).await;
         let replayed = match Self::recover(member, &options, env, boot).await {
             Ok(replayed) => replayed,
             Err(error) => {
@@ -199,6 +210,7 @@ impl Node {
             supervisor,
             options,
             Beginning { boot, is_from_cold },
+            clock,
         )
         .await
         .map_err(|error| start_error("start the actors")(&error))
@@ -302,6 +314,7 @@ impl Node {
             member: self.member.clone(),
             changes: self.changes(),
             pages: self.pages.clone(),
+            clock: Arc::clone(&self.clock),
             counts: Arc::clone(&self.counts),
             query: self.query_port(),
         })

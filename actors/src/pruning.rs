@@ -133,7 +133,7 @@ impl Pruned {
         state: &ClusterState,
         free_bytes: u64,
     ) -> Result<(), BlockError> {
-        let now = shared.env.now();
+        let now = shared.env.expiry_time();
         let retentions = shared.quotas.retentions(state, now);
         let (periods, kept_from) = (retentions.values(), retentions.kept_from(now));
         if periods.len() < 2 && kept_from.is_empty() {

@@ -10,6 +10,7 @@ use spandrel_pages::{PageParts, Pages};
 use spandrel_runtime::{Env, Shared, disk_hang};
 use spandrel_shards::{Recovered, ShardParts, Shards};
 
+use crate::clock::ClockWatch;
 use crate::cold::{ColdNode, ColdServer};
 use crate::controller::Controller;
 use crate::counts::{Beginning, CountsNode};
@@ -89,6 +90,7 @@ pub(crate) async fn start_actors(
     supervisor: ActorRef<Stop>,
     options: Arc<NodeOptions>,
     beginning: Beginning,
+    clock: Arc<ClockWatch>,
 ) -> Result<Node, ractor::SpawnErr> {
     let (shared, recovered, recovery) = (replayed.shared, replayed.shards, replayed.recovery);
     let cell = || supervisor.get_cell();
@@ -139,6 +141,7 @@ pub(crate) async fn start_actors(
         shared: Arc::clone(&shared),
         callers: Arc::clone(&callers),
         shares: Arc::clone(&shares),
+        clock: Arc::clone(&clock.clock),
     };
     member
         .router
@@ -169,11 +172,13 @@ pub(crate) async fn start_actors(
         &options.data_dir,
     );
     Actor::spawn_linked(None, sweeper, (), cell()).await?;
+    shared.spawn_job("clock", Arc::clone(&clock).keep_watching());
     shards.start_clock();
     disk_hang::start_watching(&shared, &member.link);
     let node = Node {
         dry_runs: crate::dry_run::start(&shared, &member, options.recovery_window_seconds),
         callers,
+        clock,
         cold,
         counts,
         shared,

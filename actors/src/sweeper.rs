@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use metrics::counter;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_raft::{ClusterState, Settings};
 use spandrel_runtime::limits::PAGE_MAX_AGE_MS;
 use spandrel_runtime::{Shared, Stage};
@@ -44,6 +44,34 @@ impl Sweeper {
             data_dir: data_dir.into(),
         }
     }
+
+    /// While expiry is paused, a node that is short of disk gives up its oldest block if that is due by the clock. With a
+    /// cold tier the hour moves, so nothing is lost.
+    async fn make_room(&self, state: &ClusterState) {
+        let (shared, storage) = (Arc::clone(&self.shared), &self.shared.storage);
+        let (now, trusted) = (shared.env.now(), shared.env.expiry_time());
+        let is_needed = now.leaps_from(trusted) && shared.pressure.disk.is_short();
+        let Some(oldest) = storage.blocks.first_bucket().filter(|_| is_needed) else {
+            return;
+        };
+        let before = Bucket(oldest.0.saturating_add(1));
+        let is_over = |seconds| before <= storage.expired_before(now, seconds);
+        let longest = shared.quotas.retentions(state, trusted).longest();
+        let cold = shared.cold.settings(state);
+        match cold
+            .tier
+            .as_ref()
+            .filter(|tier| tier.is_enabled && !cold.is_read_only)
+        {
+            Some(tier) if is_over(tier.after_seconds.min(longest)) => {
+                self.cold.move_for_room(before).await
+            }
+            None if is_over(longest) => {
+                self.shared.env.block(move || expire(&shared, before)).await
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Actor for Sweeper {
@@ -65,11 +93,14 @@ impl Actor for Sweeper {
         // A node that is cut off may not know that a retention is longer again: it deletes nothing.
         let state = self.contact.is_fresh().await.then(|| self.settings.state());
         let state = state.filter(|state| self.shared.cold.allows_expiry(state));
+        if let Some(state) = &state {
+            self.make_room(state).await;
+        }
         let (shared, pruned) = (Arc::clone(&self.shared), Arc::clone(&self.pruned));
         let (cold, data_dir) = (Arc::clone(&self.cold), Arc::clone(&self.data_dir));
         let sweep = move || {
             if let Some(state) = state {
-                expire(&shared, &state);
+                expire(&shared, shared.expired_before(&state));
                 let space = shared.env.disk.space(&data_dir);
                 let (free, total) = space.map_or((0, u64::MAX), |it| (it.free, it.total));
                 crate::counts::expire(&shared, &state, total);
@@ -122,8 +153,7 @@ fn seal_one(shared: &Shared, now: UnixNanos) {
 }
 
 /// Removes buckets whose last possible trace is older than every retention: never early, at most one bucket late.
-fn expire(shared: &Shared, state: &ClusterState) {
-    let before = shared.expired_before(state);
+fn expire(shared: &Shared, before: Bucket) {
     match shared.storage.expire_blocks(before) {
         Ok(expired) if expired.is_empty() => {}
         Ok(expired) => {

@@ -5,9 +5,11 @@
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used)]
 
 mod access;
+mod clock_leap;
 mod copies;
 mod counts;
 mod deletion;
+mod directory;
 mod dropped;
 mod dry_run;
 mod error_reserve;

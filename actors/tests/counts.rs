@@ -408,7 +408,10 @@ async fn hourly_sums_agree_with_the_minutes_and_outlive_them() {
     let (cluster, tenant) = (cluster(), TenantId::default());
     let nodes = three(&cluster).await;
     let skip = async |minutes: u64| {
-        cluster.clock.jump(minutes * Minute::NANOS);
+        cluster
+            .clock
+            .leap(minutes * Minute::NANOS, &nodes[0].node)
+            .await;
         pass(2 * SHARED_S).await;
     };
     for (numbers, minutes) in [(1..=10, 30), (11..=30, 40)] {

@@ -163,7 +163,7 @@ async fn the_limit_on_stored_bytes_counts_each_moved_hour_once() {
     turn_on(&node.node).await;
     apply(tenants.as_ref(), "tenants: {shop: {retention: 365d}}").await;
     for trace in 1..=4 {
-        cluster.clock.jump(30 * 24 * HOUR);
+        cluster.clock.leap(30 * 24 * HOUR, &node.node).await;
         let note = crate::retention::noise;
         let spans = (1..=20).map(|id| Sent {
             note: note(u64::from(trace) << 8 | u64::from(id)),

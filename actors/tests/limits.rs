@@ -9,7 +9,7 @@ use spandrel_model::otlp::visit_placeholders;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::Test;
 use spandrel_model::search::SearchFilter;
-use spandrel_model::tenancy::{Author, Limit, LimitsFile, Tenants};
+use spandrel_model::tenancy::{Author, Consent, Limit, LimitsFile, Tenants};
 use tokio::time::timeout;
 
 use crate::support::members::{Cluster, address, move_shards, stop_all, until};
@@ -19,8 +19,10 @@ use crate::support::{
 
 pub(crate) async fn apply(tenants: &dyn Tenants, yaml: &str) {
     let file = LimitsFile::parse(yaml).unwrap();
-    let applied = tenants.apply_limits(&Author::default(), file, false).await;
-    assert!(!applied.unwrap().is_empty());
+    let applied = tenants
+        .apply_limits(&Author::default(), file, Consent::Change)
+        .await;
+    assert!(!applied.unwrap().differences.is_empty());
 }
 
 fn ten_spans(trace: u8) -> Vec<Sent> {
@@ -80,11 +82,13 @@ tenants: {shop: {tier: gold, queries: 8}, team: {}}";
     let set = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
     let author = Author::default();
     let unknown = set("tier", "silver");
-    let wrong = tenants.set_limits(&author, &shop, &unknown, &[]).await;
+    let wrong = tenants
+        .set_limits(&author, &shop, &unknown, &[], Consent::Change)
+        .await;
     assert_eq!(wrong.unwrap_err().class, ErrorClass::Invalid);
     let lifted = set("spans_per_second", "unlimited");
     tenants
-        .set_limits(&author, &shop, &lifted, &[])
+        .set_limits(&author, &shop, &lifted, &[], Consent::Change)
         .await
         .unwrap();
     for trace in 5..9 {
@@ -262,19 +266,20 @@ async fn a_file_with_a_fault_changes_nothing() {
     let mut options = options(dir.path(), KEEP_ALL_POLICY);
     options.seed.shards = 64;
     let node = Node::start(options, environment(&clock)).await.unwrap();
-    let apply = async |yaml, dry_run| {
+    let apply = async |yaml, consent| {
         let (tenants, file) = (node.tenants(), LimitsFile::parse(yaml).unwrap());
         tenants
-            .apply_limits(&Author::default(), file, dry_run)
+            .apply_limits(&Author::default(), file, consent)
             .await
+            .map(|applied| applied.differences)
     };
-    for dry_run in [true, false] {
-        let refused = apply("tenants: {shop: {}, team: {retention: 900d}}", dry_run).await;
+    for consent in [Consent::DryRun, Consent::Change] {
+        let refused = apply("tenants: {shop: {}, team: {retention: 900d}}", consent).await;
         assert!(refused.unwrap_err().message.contains("at most 341d"));
     }
     assert_eq!(node.admin().settings().tenants(), [TenantId::default()]);
     // Tenants and tiers without limits are created too.
-    let applied = apply("{tiers: {gold: {}}, tenants: {shop: {}}}", false).await;
+    let applied = apply("{tiers: {gold: {}}, tenants: {shop: {}}}", Consent::Change).await;
     let settings: Vec<_> = applied
         .unwrap()
         .into_iter()

@@ -248,7 +248,7 @@ async fn only_new_nodes_need_a_join_token() {
     second.stop().await;
     let second = cluster.try_start(2, join_at(&[1])).await.unwrap();
     // and the token expires after a day
-    cluster.clock.jump(25 * crate::support::HOUR);
+    cluster.clock.leap(25 * crate::support::HOUR, &first).await;
     let refused = cluster
         .try_start(3, with(&token.token))
         .await

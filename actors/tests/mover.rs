@@ -98,7 +98,8 @@ async fn an_hour_is_archived_then_moved_and_then_deleted() {
     );
     store.objects.lock().insert(remains, "spans".into());
 
-    hours_later(&cluster, 3_648 * 24).await;
+    cluster.clock.leap(3_648 * 24 * HOUR, &node.node).await;
+    pass(SETTLED_S).await;
     assert_eq!(archived_spans(&node.node, &store, &tenant), sent);
     hours_later(&cluster, 24).await;
     assert_eq!(objects(&store, "t="), [""; 0]);
@@ -171,7 +172,8 @@ async fn an_archive_that_lacks_an_object_is_written_again_before_its_block_goes(
         apply::<Retention>(&node.node, &(30 * DAY_S).to_string())
             .await
             .unwrap();
-        hours_later(&cluster, 7 * 24).await;
+        cluster.clock.leap(7 * 24 * HOUR, &node.node).await;
+        pass(SETTLED_S).await;
         assert!(!has_blocks(&node.node).await);
         assert_eq!(archived_spans(&node.node, &store, &tenant), sent);
         node.node.stop().await;

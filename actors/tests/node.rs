@@ -224,7 +224,7 @@ async fn retention_removes_buckets_on_time() {
     pass(12).await;
     node.flush().await;
     let retention = 7 * 24 * HOUR;
-    clock.jump(retention - HOUR / 100);
+    clock.leap(retention - HOUR / 100, &node.node).await;
     pass(12).await;
     assert_eq!(node.spans(&tenant(), 1).await.len(), 1, "not early");
     clock.jump(HOUR + HOUR / 50);

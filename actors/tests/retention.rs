@@ -3,9 +3,10 @@
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::search::SearchFilter;
-use spandrel_model::tenancy::{Author, Limit};
+use spandrel_model::tenancy::{Author, Consent, Limit, LimitsFile};
 
 use crate::limits::apply;
+use crate::support::cold::{move_now, turn_on};
 use crate::support::members::{Cluster, stop_all};
 use crate::support::{HOUR, Sent, TestClock, TestNode, pass, span, start, trace_id};
 
@@ -44,14 +45,14 @@ async fn a_tenants_retention_hides_at_once_and_deletes_after_an_hour() {
 
     let shorter = [("retention".to_owned(), "4h".to_owned())];
     let shorten = async || {
-        let set = tenants.set_limits(&author, &shop, &shorter, &[]);
+        let set = tenants.set_limits(&author, &shop, &shorter, &[], Consent::Change);
         set.await.unwrap();
         assert!(!finds(&node, &shop, 1).await, "hidden at once");
         pass(30).await;
     };
     let inherit = async || {
         let unset = ["retention".to_owned()];
-        let set = tenants.set_limits(&author, &shop, &[], &unset);
+        let set = tenants.set_limits(&author, &shop, &[], &unset, Consent::Change);
         set.await.unwrap();
         pass(30).await;
     };
@@ -71,14 +72,58 @@ async fn a_tenants_retention_hides_at_once_and_deletes_after_an_hour() {
     let node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
     let longer = [("retention".to_owned(), "30d".to_owned())];
     let tenants = node.node.tenants();
-    let set = tenants.set_limits(&author, &team, &longer, &[]);
+    let set = tenants.set_limits(&author, &team, &longer, &[], Consent::Change);
     set.await.unwrap();
-    clock.jump(10 * 24 * HOUR);
+    clock.leap(10 * 24 * HOUR, &node.node).await;
     pass(30).await;
     assert!(finds(&node, &team, 2).await);
-    clock.jump(25 * 24 * HOUR);
+    clock.leap(25 * 24 * HOUR, &node.node).await;
     pass(30).await;
     assert!(!finds(&node, &team, 2).await);
+    node.node.stop().await;
+}
+
+/// A file that raised another limit left the retention out, and the default deleted months of archives.
+#[tokio::test(start_paused = true)]
+async fn a_retention_of_stored_traces_shrinks_as_a_side_effect_only_with_consent() {
+    let (cluster, author) = (Cluster::new(), Author::default());
+    let node = cluster.test_node(cluster.found().await);
+    let (shop, team) = two_tenants(&node, "{retention: 30d}").await;
+    apply(
+        node.node.tenants().as_ref(),
+        "tiers: {free: {retention: 1d}}",
+    )
+    .await;
+    turn_on(&node.node).await;
+    node.send(&shop, &[span(1, 1, 0)]).await;
+    pass(15).await;
+    move_now(&node.node).await;
+    node.node.stop().await;
+    cluster.clock.jump(10 * 24 * HOUR);
+    let node = cluster.test_node(cluster.restart(1).await);
+    let tenants = node.node.tenants();
+    let omit = async |consent| {
+        let file = LimitsFile::parse("tenants: {shop: {queries: 32}}").unwrap();
+        tenants.apply_limits(&author, file, consent).await
+    };
+    let (free, unset) = (
+        [("tier".to_owned(), "free".to_owned())],
+        ["retention".to_owned()],
+    );
+    let set_free = async |tenant| {
+        tenants
+            .set_limits(&author, tenant, &free, &unset, Consent::Change)
+            .await
+    };
+
+    assert_eq!(omit(Consent::Change).await.unwrap_err().code, "loss");
+    assert_eq!(set_free(&shop).await.unwrap_err().code, "loss");
+    assert!(omit(Consent::DryRun).await.unwrap().warnings[1].contains("--i-accept-loss"));
+    assert!(finds(&node, &shop, 1).await);
+    set_free(&team).await.expect("it has no traces");
+
+    assert!(omit(Consent::Loss).await.unwrap().warnings[0].contains("from 30d to 7d"));
+    assert!(!finds(&node, &shop, 1).await);
     node.node.stop().await;
 }
 
@@ -154,7 +199,7 @@ async fn a_tenant_with_too_much_storage_loses_its_oldest_hours() {
     assert!((2e6..4e6).contains(&all), "{all}");
     let limit = async |value: &str| {
         let value = [("stored_bytes".to_owned(), value.to_owned())];
-        let set = tenants.set_limits(&author, &shop, &value, &[]);
+        let set = tenants.set_limits(&author, &shop, &value, &[], Consent::Change);
         set.await.unwrap();
         pass(90).await;
     };

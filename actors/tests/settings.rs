@@ -11,7 +11,7 @@ use spandrel_model::search::{SearchFilter, TagCondition};
 use spandrel_model::settings::{
     ClusterSetting, IndexedKeys, Kind, Retention, Scope, Update, VERSION_0_1, VERSION_0_2, invalid,
 };
-use spandrel_model::tenancy::{Author, LimitsFile};
+use spandrel_model::tenancy::{Author, Consent, LimitsFile};
 use spandrel_raft::Command;
 use spandrel_raft::state::AttributesChange;
 use spandrel_runtime::required_version;
@@ -256,10 +256,10 @@ async fn indexed_keys_need_all_nodes_and_each_replica_finds_all_traces() {
     let refused = apply::<IndexedKeys>(&nodes[0].node, keys).await;
     assert_eq!(refused.unwrap_err().code, "older_nodes");
     // A dry run passed, and a real one created the tenant before it failed.
-    for dry_run in [true, false] {
+    for consent in [Consent::DryRun, Consent::Change] {
         let file = LimitsFile::parse("tenants: {shop: {index_keys: 3}}").unwrap();
         let (tenants, author) = (nodes[0].node.tenants(), Author::default());
-        let refused = tenants.apply_limits(&author, file, dry_run).await;
+        let refused = tenants.apply_limits(&author, file, consent).await;
         assert_eq!(refused.unwrap_err().code, "older_nodes");
     }
     assert_eq!(nodes[0].node.admin().settings().tenants().len(), 1);

@@ -142,7 +142,8 @@ async fn a_new_cluster_has_the_settings_and_traces_and_the_old_one_keeps_its_blo
     assert!(!receipt.complete && receipt.missing[0].reason.contains("keyed_hash"));
 
     let archives = objects(&store, "t=");
-    cluster.clock.jump(8 * 24 * HOUR);
+    cluster.clock.leap(8 * 24 * HOUR, &old.node).await;
+    cluster.clock.leap(0, &new.node).await;
     pass(90).await;
     let status = old.node.cold().status().await;
     assert!(status.error.unwrap().contains("belongs to cluster"));
@@ -250,7 +251,8 @@ async fn a_rehearsal_changes_nothing_and_follows_the_deletions_of_the_owner() {
     }
     assert!(cluster.try_start(8, join_at(&[7])).await.is_err());
     keep(&[&rehearsal], &shop(), 4).await;
-    cluster.clock.jump(8 * 24 * HOUR);
+    cluster.clock.leap(8 * 24 * HOUR, &old.node).await;
+    cluster.clock.leap(0, &rehearsal.node).await;
     rehearsal.node.stop().await;
     std::fs::remove_file(cluster.data_dir(7).join("cold/catalogue.redb")).unwrap();
     let rehearsal = from_cold(&cluster, 7, READ_ONLY).await;

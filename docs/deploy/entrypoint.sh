@@ -31,7 +31,9 @@ say() {
 }
 
 # A directory is used once the settings of a cluster are in it: one in which a join failed has an identity alone.
+# One that has lost them but has a journal is used too: `node start` refuses it and names the remedy.
 is_used() {
+    [ -f "$data/journal/checkpoint.redb" ] && return 0
     [ -d "$data/raft" ] && [ -n "$(ls -A "$data/raft")" ]
 }
 

@@ -16,6 +16,7 @@
 //! `codec` is the only place that knows the encoding, which `docs/formats.md` describes. openraft's own storage tests
 //! run in `store/suite_test.rs`, the properties of `apply` are in `state/apply_test.rs`.
 
+pub mod copy;
 pub mod limits;
 pub mod state;
 

@@ -104,6 +104,7 @@ impl Settings {
             };
             let machine = StateMachine::load(database.clone())?;
             let states = machine.subscribe();
+            let observer = Arc::clone(&machine.observer);
             let closed = database.closed();
             let peers = Peers::new(transport, identity);
             let config = config().map_err(stopped)?;
@@ -117,6 +118,7 @@ impl Settings {
                     peers,
                     identity,
                     states,
+                    observer,
                     inbox: Inbox::default(),
                     closed,
                     created,

@@ -215,6 +215,20 @@ pub fn recover(
     if claim == StoreClaim::Leave {
         leave_store(&mut state);
     }
+    replace(disk, dir, survey.state.cluster_id, |disk, dir| {
+        create_group_of_one(disk, dir, node, last, state)
+    })?;
+    Ok((survey.recovered_as(cluster_id), losses))
+}
+
+/// Creates a log that begins after `last` with this state, and with `node` as its only voter.
+pub(crate) fn create_group_of_one(
+    disk: &dyn Disk,
+    dir: &Path,
+    node: u64,
+    last: LogId,
+    mut state: ClusterState,
+) -> Result<Database, StoreError> {
     let entry = LogId::new(*last.committed_leader_id(), last.index + 1);
     state.epoch = entry.index;
     state.applied_index = entry.index;
@@ -225,14 +239,11 @@ pub fn recover(
         last_membership: Membership::new(Some(entry), voter),
     };
     let identity = Identity {
-        cluster_id,
+        cluster_id: state.cluster_id,
         node,
         founder: false,
     };
-    replace(disk, dir, survey.state.cluster_id, |disk, dir| {
-        Database::create_from(disk, dir, identity, &entry, &meta, &state)
-    })?;
-    Ok((survey.recovered_as(cluster_id), losses))
+    Database::create_from(disk, dir, identity, &entry, &meta, &state)
 }
 
 /// A cluster takes its store from the owner that its settings name. With its own id there, it takes it from nobody.

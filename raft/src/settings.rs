@@ -1,6 +1,7 @@
 //! The handle of the replicated settings.
 
-use std::sync::Arc;
+use std::io;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -17,7 +18,7 @@ use crate::limits::{LEADER_RETRY_MS, MAX_COMMAND_BYTES, PROPOSE_DEADLINE_MS, STO
 use crate::message::{Answer, Proposed, ReadIndex, Request, RequestBody};
 use crate::peers::Peers;
 use crate::state::{Applied, ClusterState, Command};
-use crate::store::Identity;
+use crate::store::{Identity, Observer};
 use crate::transport::TransportError;
 use crate::types::Group;
 
@@ -41,6 +42,7 @@ pub(crate) struct Inner {
     pub(crate) peers: Peers,
     pub(crate) identity: Identity,
     pub(crate) states: watch::Receiver<Arc<ClusterState>>,
+    pub(crate) observer: Arc<OnceLock<Observer>>,
     pub(crate) inbox: Inbox,
     pub(crate) closed: watch::Receiver<()>,
     pub(crate) created: bool,
@@ -78,6 +80,15 @@ impl Settings {
     #[must_use]
     pub fn state(&self) -> Arc<ClusterState> {
         self.inner.states.borrow().clone()
+    }
+
+    /// Has `observer` called with each later state, before any reader sees that state. Its error stops the group. Only the
+    /// first observer counts.
+    pub fn observe(
+        &self,
+        observer: impl Fn(&ClusterState) -> io::Result<()> + Send + Sync + 'static,
+    ) {
+        let _ = self.inner.observer.set(Box::new(observer));
     }
 
     /// The state after each change.

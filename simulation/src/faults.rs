@@ -33,6 +33,7 @@ pub enum FaultKind {
     ClockSkew,
     ClockJump,
     ClockDrift,
+    ClockLeap,
     Isolation,
     Partition,
     OneWay,
@@ -60,7 +61,7 @@ pub enum Setting {
 
 impl FaultKind {
     /// All of them.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::Kill,
         Self::PowerLoss,
         Self::Blackout,
@@ -83,6 +84,7 @@ impl FaultKind {
         Self::ClockSkew,
         Self::ClockJump,
         Self::ClockDrift,
+        Self::ClockLeap,
         Self::Isolation,
         Self::Partition,
         Self::OneWay,
@@ -176,6 +178,10 @@ impl FaultKind {
                 "clock-drift",
                 "the clock of a node runs faster or slower, by up to half, and is set right later",
             ),
+            Self::ClockLeap => (
+                "clock-leap",
+                "the clock of a node leaps beyond every retention, while it runs or between two starts, and is corrected",
+            ),
             Self::Isolation => ("isolation", "a node and all others do not reach each other"),
             Self::Partition => (
                 "partition",
@@ -232,6 +238,7 @@ impl FaultKind {
             | Self::FailedSync
             | Self::FullDisk
             | Self::LostIndex
+            | Self::ClockLeap
             | Self::PolicyChange
             | Self::MemoryPressure => Setting::Everywhere,
             _ => Setting::Clusters,

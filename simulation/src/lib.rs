@@ -49,6 +49,7 @@ mod disk;
 mod events;
 mod faults;
 mod history;
+mod leap;
 mod limits;
 pub mod message;
 mod minimize;

@@ -8,7 +8,7 @@ use rand::RngExt;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ports::{Admin, Query};
 use spandrel_model::settings::{ClusterSetting, Kind, PolicyFile, Stored};
-use spandrel_model::tenancy::{Author, Limit, LimitsFile, Setting, Tenants};
+use spandrel_model::tenancy::{Author, Consent, Limit, LimitsFile, Setting, Tenants};
 
 use crate::check::{Violation, record_promotion, violation};
 use crate::faults::FaultKind;
@@ -52,8 +52,11 @@ pub(crate) async fn set_tiers(world: &World, port: Arc<dyn Tenants>) -> Result<(
             file.tenants.entry(tenant.clone()).or_default().tier = Some(name);
         }
     }
-    let applied = port.apply_limits(&Author::default(), file, false).await;
-    for change in applied.map_err(|error| violation("answer", format!("tiers: {error}")))? {
+    let applied = port
+        .apply_limits(&Author::default(), file, Consent::Change)
+        .await;
+    let applied = applied.map_err(|error| violation("answer", format!("tiers: {error}")))?;
+    for change in applied.differences {
         world.note(format!("{}: {}", change.setting, change.after));
     }
     Ok(())

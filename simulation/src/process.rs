@@ -29,9 +29,11 @@ use crate::check::{
     retained_until, search_is_exact, series_are_plausible, very_late_spans_are_kept, violation,
 };
 use crate::client::Client;
+use crate::clock::OffsetClock;
 use crate::cold::{ProcessStore, check_aged, operate, search_meanwhile};
 use crate::disk::{DiskFault, ProcessDisk, ProcessDiskParts};
 use crate::faults::FaultKind;
+use crate::leap::Leap;
 use crate::limits::{AMPLE_CREDIT_BYTES, DISK_RESERVE_BYTES, HALT_MS, LINKER_REST_MS};
 use crate::model::RequestCounts;
 use crate::operators;
@@ -57,6 +59,8 @@ pub(crate) enum Purpose {
     Aged,
     /// Spans come after the journal has forgotten their traces.
     VeryLate,
+    /// The clock leaps and is corrected.
+    Leaping(Leap),
 }
 
 /// How a process ended.
@@ -340,7 +344,12 @@ async fn run_node(
     if let Some(Fault::PowerInRecovery(operations)) = fault {
         disk.fail_power_after(operations);
     }
-    let env = environment(&world, (&disk, &store), &signals);
+    let mut env = environment(&world, (&disk, &store), &signals);
+    let clock = Arc::new(OffsetClock::new(Arc::clone(&world.clock)));
+    if let Purpose::Leaping(leap) = purpose {
+        clock.set_offset_ms(if leap.is_at_start { leap.ahead_ms } else { 0 });
+        env.clock = clock.clone();
+    }
     let options = node_options(&world, purpose);
     world.exemptions().had_small_pool |= options.credit_bytes < AMPLE_CREDIT_BYTES;
     let node = match Node::start(options, env).await {
@@ -378,7 +387,7 @@ async fn run_node(
     match purpose {
         Purpose::Faulty(_) | Purpose::Settling => check_all(&world, &query, Phase::Running).await?,
         Purpose::Checking => check_all(&world, &query, Phase::Settled).await?,
-        Purpose::Ageing { .. } | Purpose::Aged | Purpose::VeryLate => {}
+        Purpose::Ageing { .. } | Purpose::Aged | Purpose::VeryLate | Purpose::Leaping(_) => {}
     }
     match fault {
         Some(Fault::PowerAfter(operations)) => disk.fail_power_after(operations),
@@ -428,6 +437,7 @@ async fn run_node(
             };
             tokio::time::timeout(left, checks).await.unwrap_or(Ok(()))?;
         }
+        Purpose::Leaping(leap) => leap.strike(&world, &node, &clock).await?,
         Purpose::Aged => check_aged(&world, &node).await?,
         Purpose::VeryLate => {
             very_late_spans_are_kept(

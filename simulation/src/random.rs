@@ -25,7 +25,8 @@ pub(crate) enum Stream {
     ColdPlan = 15,
     Store = 16,
     Flows = 17,
-    Outage = 24,
+    Leap = 24,
+    Outage = 25,
     VeryLate = 30,
     DeletedBlocks = 31,
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::process::Command;
 
 use parking_lot::Mutex;
-use spandrel_simulation::{ColdEvent, Fired};
+use spandrel_simulation::{ColdEvent, FaultKind, Fired};
 
 /// Runs of a single node, in every build. A seed that once failed and was fixed stays here.
 const SEEDS: [u64; 12] = [1, 2, 3, 4, 5, 6, 7, 8, 31, 32, 33, 34];
@@ -72,6 +72,12 @@ impl Run {
         self.report.lines().last().unwrap_or_default()
     }
 
+    fn has_leap(&self) -> bool {
+        let mut fired = Fired::default();
+        fired.add_report(&self.report);
+        fired.of(FaultKind::ClockLeap) > 0
+    }
+
     /// The numbers of the line `linked traces: N kept, M demanded`.
     fn linked(&self) -> [u32; 2] {
         let mut lines = self.report.lines();
@@ -127,6 +133,7 @@ fn every_seed_keeps_the_promises_and_is_deterministic() {
         );
     }
     assert!(runs.iter().any(|run| run.linked()[1] > 0));
+    assert!(runs.iter().any(Run::has_leap));
     for seed in REPEATED {
         let ends: Vec<&str> = runs
             .iter()
@@ -161,6 +168,7 @@ fn clusters_keep_the_promises_and_are_deterministic() {
         );
     }
     assert!(runs.iter().any(|run| run.linked()[0] > 0));
+    assert!(runs.iter().any(Run::has_leap));
     let mut ends = runs.iter().filter(|run| run.seed == 2).map(Run::last_line);
     assert_eq!(ends.next(), ends.next(), "two runs of one seed differ");
 }

@@ -31,10 +31,10 @@ pub mod placement;
 mod primary;
 mod proposed_changes;
 mod removal;
+pub mod withdrawal;
 mod zones;
 #[cfg(test)]
 mod zones_test;
-pub mod withdrawal;
 
 pub use comparable_nodes::comparable_nodes;
 pub use duties::{Duty, View, duties, next_leader};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use spandrel_assembler::CompiledSettings;
 use spandrel_model::credit::CreditPool;
-use spandrel_model::ids::{Bucket, NodeId, TenantId};
+use spandrel_model::ids::{Bucket, NodeId, TenantId, UnixNanos};
 use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
 
@@ -86,9 +86,27 @@ impl Shared {
 
     /// The files of buckets before this one are needed by no tenant.
     pub fn expired_before(&self, state: &ClusterState) -> Bucket {
-        let now = self.env.now();
+        let now = self.env.expiry_time();
         let longest = self.quotas.retentions(state, now).longest();
         self.storage.expired_before(now, longest)
+    }
+
+    /// The present, for a command that covers all traces so far and whose bound stays on record. After a leap of its clock,
+    /// a single node goes no further than its last commit, so that it does not record a wrong year without need.
+    pub fn present(&self, state: &ClusterState) -> UnixNanos {
+        let now = self.env.now();
+        if state.nodes.len() > 1 {
+            return now;
+        }
+        let commits = self
+            .storage
+            .journal
+            .slices()
+            .into_iter()
+            .filter_map(|slice| slice.last_commit);
+        commits
+            .fold(self.env.expiry_time(), UnixNanos::max)
+            .min(now)
     }
 
     /// The traces of a tenant in buckets before this one are hidden: other tenants may still need the files.

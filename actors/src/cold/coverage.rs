@@ -105,7 +105,7 @@ impl ColdNode {
         census: &Census,
     ) -> Result<Coverage, ColdError> {
         let (_, manifest) = self.manifest(bucket).await?;
-        let (state, now) = (self.state(), self.shared.env.now());
+        let (state, now) = (self.state(), self.shared.env.expiry_time());
         // A node that is cut off may not know that a retention is longer again.
         let is_fresh = self.contact.is_fresh().await;
         let retentions = self.shared.quotas.retentions(&self.state(), now);

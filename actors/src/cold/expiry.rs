@@ -38,7 +38,11 @@ async fn delete_in(
 
 impl ColdNode {
     pub(super) async fn expire(&self) -> Result<(), ColdError> {
-        if self.expired(self.shared.env.now()).await?.is_empty() {
+        if self
+            .expired(self.shared.env.expiry_time())
+            .await?
+            .is_empty()
+        {
             return Ok(());
         }
         let (now, mut outcome) = (self.agreed_time().await?, Ok(()));

@@ -57,8 +57,8 @@ impl ColdNode {
     }
 
     async fn delete_when_due(&self) -> Result<(), ColdError> {
-        let part =
-            self.shared.env.now().0 / (self.shared.storage.bucket_nanos / CHECKS_PER_HOUR).max(1);
+        let part = self.shared.env.expiry_time().0
+            / (self.shared.storage.bucket_nanos / CHECKS_PER_HOUR).max(1);
         let check = Some((self.state().applied_index, part));
         if self.leading.lock().checked != check {
             if self.settings().is_read_only {
@@ -91,7 +91,7 @@ impl ColdNode {
             return Ok(());
         };
         let due = |now| -> Bucket { self.shared.storage.expired_before(now, tier.after_seconds) };
-        if due(self.shared.env.now()) <= tier.moved_before {
+        if due(self.shared.env.expiry_time()) <= tier.moved_before {
             return Ok(());
         }
         self.own_store().await?;
@@ -99,8 +99,15 @@ impl ColdNode {
             .await
     }
 
+    /// Has the hours before this one moved, because this node needs the room.
+    pub(crate) async fn move_for_room(&self, before: Bucket) {
+        if let Err(error) = self.raise_moved_before(before).await {
+            tracing::warn!(%error, "the oldest hour was not moved to make room");
+        }
+    }
+
     async fn end_restores(&self) -> Result<(), ColdError> {
-        let (state, now) = (self.state(), self.shared.env.now());
+        let (state, now) = (self.state(), self.shared.env.expiry_time());
         let mut restores = Restore::all::<String>(&*state);
         restores.retain(|_, restore| restore.until <= now);
         let ended = restores
@@ -113,10 +120,10 @@ impl ColdNode {
         self.store_unrecorded(&ended).await
     }
 
-    /// The latest time that the clocks of this node and of a majority have reached. A node with a wrong clock deletes only
-    /// its own blocks, but the archives are the only copy.
+    /// The latest time that the clocks of this node and of a majority have reached. Each node has its own blocks, but the
+    /// archives are the only copy.
     pub(super) async fn agreed_time(&self) -> Result<UnixNanos, ColdError> {
-        let (others, own) = (self.ask_storage().await, self.shared.env.now());
+        let (others, own) = (self.ask_storage().await, self.shared.env.expiry_time());
         let mut times: Vec<UnixNanos> = others.iter().map(|(now, _)| *now).chain([own]).collect();
         times.sort_unstable_by(|a, b| b.cmp(a));
         let agreed = times.get(self.state().nodes.len() / 2);

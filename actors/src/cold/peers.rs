@@ -45,7 +45,7 @@ impl ColdNode {
             Request::Storage(_) => {
                 let storage = self.own_storage().await;
                 Answer::Storage(wire::ColdStorage {
-                    now: self.shared.env.now().0,
+                    now: self.shared.env.expiry_time().0,
                     hot_bytes: storage.hot_bytes,
                     cold_bytes: storage.cold_bytes,
                     free_bytes: storage.free_bytes,

@@ -139,13 +139,15 @@ impl Cold for ColdPort {
         let tier = ColdTier::in_force(&*state).filter(|tier| tier.is_enabled);
         node.probe(tier.ok_or(ColdError::Off)?.url.as_deref())
             .await?;
+        let present = Bucket::containing(shared.present(&state), shared.storage.bucket_nanos);
+        let all = Bucket(present.0.saturating_add(1));
         let (before, task) = match older_than_seconds {
-            0 => (
-                Bucket(node.current_bucket().0.saturating_add(1)),
-                ColdTask::MoveAll,
-            ),
+            0 => (all, ColdTask::MoveAll),
             seconds => (
-                shared.storage.expired_before(shared.env.now(), seconds),
+                shared
+                    .storage
+                    .expired_before(shared.env.now(), seconds)
+                    .min(all),
                 ColdTask::Move,
             ),
         };

@@ -47,7 +47,7 @@ impl ColdNode {
         bucket: Bucket,
         tenants: Vec<TenantId>,
     ) -> Result<Vec<TenantId>, ColdError> {
-        let (now, name) = (self.shared.env.now(), names::day(bucket));
+        let (now, name) = (self.shared.env.expiry_time(), names::day(bucket));
         let is_expired = |tenant: &TenantId| bucket < self.first_kept(tenant, now);
         let (mut gone, mut others): (Vec<_>, Vec<_>) = tenants.into_iter().partition(is_expired);
         let day = Day::list(store, &name, &[]).await?;

@@ -24,7 +24,7 @@ impl ColdNode {
     pub(super) fn restores(&self) -> Vec<Restore> {
         let (restores, now) = (
             Restore::all::<String>(&*self.state()),
-            self.shared.env.now(),
+            self.shared.env.expiry_time(),
         );
         restores
             .into_values()

@@ -69,7 +69,7 @@ impl ColdNode {
         let moving = tier.filter(|tier| tier.url.is_some() && error.is_none());
         let longest = shared
             .quotas
-            .retentions(&self.state(), shared.env.now())
+            .retentions(&self.state(), shared.env.expiry_time())
             .longest();
         let kept_seconds = moving.map_or(longest, |tier| tier.after_seconds.min(longest));
         let waiting = blocks

@@ -116,7 +116,7 @@ async fn wait_for(assemblers: &[ActorRef<AssemblerMessage>], settles: bool) -> b
 
 /// Deletes the counts that no tenant needs, or that exceed their part of a disk of this size. It blocks.
 pub(crate) fn expire(shared: &Shared, state: &ClusterState, disk_bytes: u64) {
-    let (now, bucket_nanos) = (shared.env.now(), shared.storage.bucket_nanos);
+    let (now, bucket_nanos) = (shared.env.expiry_time(), shared.storage.bucket_nanos);
     let retentions = shared.quotas.retentions(state, now);
     let kept_from = |tenant: &TenantId| {
         let first = retentions.first_kept(tenant, now, bucket_nanos);

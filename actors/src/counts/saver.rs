@@ -12,7 +12,7 @@ use spandrel_storage::counts::{CountsError, Gap, GapCause, NewOrigin, Origin, Sa
 use tokio::time::Instant;
 
 use super::CountsNode;
-use crate::limits::{COUNTS_CHECK_MS, COUNTS_IDLE_SAVE_MS, COUNTS_SAVE_MS};
+use crate::limits::{CLOCK_RECORD_NANOS, COUNTS_CHECK_MS, COUNTS_IDLE_SAVE_MS, COUNTS_SAVE_MS};
 
 /// The state between two saves.
 #[derive(Clone, Copy)]
@@ -153,6 +153,9 @@ fn open(shared: &Shared, state: &mut SaverState) -> Result<(), CountsError> {
             };
             if let Some(own) = own.filter(may_lack) {
                 let (from, to) = (own.saved_at, state.started_at.max(own.saved_at));
+                // The process before has ended soon after its last record of the time, whatever year the clock shows now.
+                let recorded = from.max(shared.env.expiry_time());
+                let to = to.min(recorded.plus(2 * CLOCK_RECORD_NANOS));
                 counts
                     .losses
                     .note(gap(shared.node, from, to, GapCause::Crashed));

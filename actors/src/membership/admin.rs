@@ -155,7 +155,10 @@ impl Member {
             hash: secret.hash(),
             expires,
         };
-        let command = Command::AddJoinToken { token, now };
+        let command = Command::AddJoinToken {
+            token,
+            now: env.expiry_time(),
+        };
         match self.settings.propose(command).await {
             Ok(_) => Ok(NewJoinToken {
                 token: secret.reveal().to_owned(),

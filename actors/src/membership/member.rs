@@ -107,6 +107,8 @@ impl Member {
         let settings = Settings::open(raft, Arc::new(RaftLink(Arc::clone(link))))
             .await
             .map_err(|error| start_error("open the settings")(&error))?;
+        let disk = Arc::clone(&env.disk);
+        crate::directory::follow(&settings, disk, &options.data_dir, Arc::clone(start_ids));
         router.set(
             PeerService::Raft,
             Arc::new(RaftHandler::new(settings.clone())),

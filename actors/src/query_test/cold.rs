@@ -411,7 +411,7 @@ async fn a_late_span_joins_a_moved_trace() {
                 _ => drop(move_now(&node.node).await),
             }
         }
-        node.clock.jump(30 * HOUR);
+        node.clock.leap(30 * HOUR, &node.node).await;
         pass(120).await;
     }
     assert_eq!(

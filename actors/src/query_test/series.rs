@@ -156,7 +156,7 @@ async fn a_span_counts_once_in_each_place_of_its_trace() {
     alone.assert_spans(7, "open again").await;
     alone.store().await;
     alone.assert_spans(7, "stored again").await;
-    alone.node.clock.jump(8 * 24 * HOUR);
+    alone.node.clock.leap(8 * 24 * HOUR, &alone.node.node).await;
     pass(60).await;
     alone.assert_spans(0, "expired").await;
     alone.node.node.stop().await;

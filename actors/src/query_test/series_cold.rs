@@ -263,7 +263,7 @@ async fn the_current_hour_goes_on_beside_its_archives() {
     check(9, 5, "in a later hour").await;
     move_now(&node.node).await;
     check(9, 5, "which has moved too").await;
-    cluster.clock.jump(8 * 24 * HOUR);
+    cluster.clock.leap(8 * 24 * HOUR, &node.node).await;
     pass(60).await;
     check(0, 0, "expired").await;
     node.node.stop().await;

@@ -12,8 +12,8 @@ use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::limits::MAX_TENANTS;
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::{
-    Author, DEFAULT_TIER, DeletionView, KeysView, Limit, LimitView, LimitsFile, LossView,
-    OwnLimits, TenantView, Tenants, Tier,
+    AppliedChange, Author, Consent, DEFAULT_TIER, DeletionView, KeysView, Limit, LimitView,
+    LimitsFile, LossView, OwnLimits, TenantView, Tenants, Tier,
 };
 use spandrel_raft::ClusterState;
 use spandrel_runtime::quotas::{Loss, LossReason, UseView};
@@ -83,6 +83,17 @@ impl TenantsPort {
         // Before the answer: the author's next query must see the new retention.
         self.shared.quotas.limits(&self.state());
         Ok(())
+    }
+}
+
+/// The limits of all tiers, and of the tenants that have any.
+pub(super) fn stored_limits(state: &ClusterState) -> LimitsFile {
+    let tiers = Tier::all(state).into_iter();
+    let mut tenants = OwnLimits::all(state);
+    tenants.retain(|_, own| !own.is_empty());
+    LimitsFile {
+        tiers: tiers.map(|(name, Tier(own))| (name, own)).collect(),
+        tenants,
     }
 }
 
@@ -238,7 +249,8 @@ impl Tenants for TenantsPort {
         tenant: &TenantId,
         set: &[(String, String)],
         unset: &[String],
-    ) -> Result<(), PortError> {
+        consent: Consent,
+    ) -> Result<AppliedChange, PortError> {
         let state = self.state();
         state.check_tenant(tenant)?;
         let mut own = OwnLimits::named(&*state, tenant.as_str()).unwrap_or_default();
@@ -250,17 +262,26 @@ impl Tenants for TenantsPort {
             let wrong = |message| PortError::invalid(name, message);
             own.unset(name).map_err(wrong)?;
         }
-        let update = Update::named(&*state, tenant.as_str(), Some(&own))?;
-        check_tier(&own, &state, &LimitsFile::default())?;
-        self.store(author, &[update]).await
+        let updates = [Update::named(&*state, tenant.as_str(), Some(&own))?];
+        let mut file = LimitsFile::default();
+        check_tier(&own, &state, &file)?;
+        file.tenants.insert(tenant.clone(), own);
+        let warnings = self.check_retentions(&state, &file, consent).await?;
+        if consent != Consent::DryRun {
+            self.store(author, &updates).await?;
+        }
+        Ok(AppliedChange {
+            differences: differences(&updates, &[]),
+            warnings,
+        })
     }
 
     async fn apply_limits(
         &self,
         author: &Author,
         file: LimitsFile,
-        dry_run: bool,
-    ) -> Result<Vec<Difference>, PortError> {
+        consent: Consent,
+    ) -> Result<AppliedChange, PortError> {
         let (state, mut updates) = (self.state(), Vec::new());
         for (name, own) in &file.tiers {
             updates.push(Update::named(&*state, name, Some(&Tier(own.clone())))?);
@@ -274,19 +295,22 @@ impl Tenants for TenantsPort {
         for tenant in &missing {
             check_free(&state, tenant, self.shared.env.now())?;
         }
-        let differences = differences(&updates, &missing);
+        let applied = AppliedChange {
+            differences: differences(&updates, &missing),
+            warnings: self.check_retentions(&state, &file, consent).await?,
+        };
         updates.retain(|update| !update.is_in_force);
         if let Some(version) = updates.iter().map(|update| update.link_version).max() {
             self.changes.check_nodes(version)?;
         }
-        if dry_run {
-            return Ok(differences);
+        if consent == Consent::DryRun {
+            return Ok(applied);
         }
         self.create(author, missing).await?;
         for some in updates.chunks(LIMITS_PER_COMMAND) {
             self.store(author, some).await?;
         }
-        Ok(differences)
+        Ok(applied)
     }
 
     async fn delete(
@@ -316,13 +340,6 @@ impl Tenants for TenantsPort {
     }
 
     async fn limits(&self) -> LimitsFile {
-        let state = self.state();
-        let tiers = Tier::all(&*state).into_iter();
-        let mut tenants = OwnLimits::all(&*state);
-        tenants.retain(|_, own| !own.is_empty());
-        LimitsFile {
-            tiers: tiers.map(|(name, Tier(own))| (name, own)).collect(),
-            tenants,
-        }
+        stored_limits(&self.state())
     }
 }

@@ -35,7 +35,7 @@ impl Peers {
     }
 
     /// Asks all other nodes at once. Also returns those that did not answer.
-    pub(super) async fn ask_all(&self, request: &Request) -> (Vec<Answer>, Vec<NodeId>) {
+    pub(crate) async fn ask_all(&self, request: &Request) -> (Vec<Answer>, Vec<NodeId>) {
         let state = self.member.settings.state();
         let others = state.nodes.keys();
         let others = others.filter(|node| **node != self.member.node());

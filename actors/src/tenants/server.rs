@@ -13,12 +13,14 @@ use wire::tenants_request::Body as Request;
 
 use super::shares::Report;
 use super::{Callers, Shares, keys, storage};
+use crate::clock::GuardedClock;
 
 /// Handles the calls of [`PeerService::Tenants`](spandrel_link::PeerService::Tenants).
 pub(crate) struct TenantsServer {
     pub(crate) shared: Arc<Shared>,
     pub(crate) callers: Arc<Callers>,
     pub(crate) shares: Arc<Shares>,
+    pub(crate) clock: Arc<GuardedClock>,
 }
 
 impl PeerHandler for TenantsServer {
@@ -44,7 +46,9 @@ impl TenantsServer {
             Some(Request::Use(request)) => {
                 let tenant: TenantId =
                     request.tenant.parse().map_err(|error| format!("{error}"))?;
-                Answer::Use(use_to_wire(self.shared.quotas.describe(&tenant, now)))
+                let quotas = &self.shared.quotas;
+                let is_unused = quotas.is_unused(&self.shared.storage, &tenant);
+                Answer::Use(use_to_wire(quotas.describe(&tenant, now), is_unused))
             }
             Some(Request::Stored(request)) => {
                 let state = self.shares.state();
@@ -55,6 +59,7 @@ impl TenantsServer {
                     request.tenant.parse().map_err(|error| format!("{error}"))?;
                 Answer::Keys(keys::describe(&self.shared, &tenant))
             }
+            Some(Request::Clock(request)) => Answer::Clock(self.clock.answer(request)),
             None => return Err("unknown request".to_owned()),
         };
         let answer = wire::TenantsAnswer { body: Some(body) };
@@ -62,7 +67,7 @@ impl TenantsServer {
     }
 }
 
-fn use_to_wire(view: UseView) -> wire::TenantUse {
+fn use_to_wire(view: UseView, is_unused: bool) -> wire::TenantUse {
     let losses = view.losses.into_iter().map(|loss| wire::Loss {
         kind: loss.reason.kind().to_owned(),
         cause: loss.reason.cause().to_owned(),
@@ -76,6 +81,7 @@ fn use_to_wire(view: UseView) -> wire::TenantUse {
         stored_bytes: view.stored_bytes,
         indexed_values: view.indexed_values,
         indexed_keys: view.indexed_keys,
+        is_unused,
     }
 }
 

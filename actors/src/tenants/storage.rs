@@ -78,7 +78,7 @@ impl StorageLimits {
         limits: &TenantLimits,
         mut hours: BTreeMap<TenantId, HourBytes>,
     ) -> Option<BTreeMap<TenantId, HourBytes>> {
-        let (now, none) = (self.shared.env.now(), HourBytes::new());
+        let (now, none) = (self.shared.env.expiry_time(), HourBytes::new());
         let mut tenants = self.shared.quotas.archived.sums();
         tenants.retain(|tenant, archived| {
             let most = limits.of(tenant).value(Limit::StoredBytes);
@@ -143,10 +143,13 @@ impl StorageLimits {
         }
         // A deleted tenant needs no first hour of its own.
         hours.retain(|tenant, _| DeletedTenant::of(state, tenant).is_none());
-        let updates = hours.into_iter().filter_map(|(tenant, hours)| {
+        let now = self.shared.env.expiry_time();
+        let updates = hours.into_iter().filter_map(|(tenant, mut hours)| {
+            // An hour of a wrong year must not become the first one, which would hide all new traces.
+            hours.retain(|hour, _| !hour.start(self.shared.storage.bucket_nanos).leaps_from(now));
             let kept = KeptFrom::named(state, tenant.as_str()).unwrap_or_default();
             let most = limits.of(&tenant).value(Limit::StoredBytes);
-            let next = kept.next(&hours, most, self.shared.env.now())?;
+            let next = kept.next(&hours, most, now)?;
             let first = next.visible().start(self.shared.storage.bucket_nanos);
             tracing::info!(%tenant, first = first.0, "the limit on stored bytes has changed the first hour");
             Update::named(state, tenant.as_str(), Some(&next)).ok()

@@ -3,7 +3,7 @@
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
 use spandrel_model::settings::{PolicyFile, VERSION_0_1, VERSION_0_2};
-use spandrel_model::tenancy::Author;
+use spandrel_model::tenancy::{Author, Consent};
 
 use crate::counts::{cluster, statistics, sums};
 use crate::flows::{policy, stop, stored, three, value};
@@ -22,7 +22,7 @@ async fn set_budget(node: &TestNode, traces_per_second: u32) -> Result<(), PortE
     let limit = [("kept_bytes_per_day".to_owned(), bytes.to_string())];
     let (tenants, author) = (node.node.tenants(), Author::default());
     tenants
-        .set_limits(&author, &TenantId::default(), &limit, &[])
+        .set_limits(&author, &TenantId::default(), &limit, &[], Consent::Change)
         .await
 }
 

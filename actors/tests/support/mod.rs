@@ -60,6 +60,17 @@ impl TestClock {
     pub fn jump(&self, nanos: u64) {
         self.base.fetch_add(nanos, Ordering::Relaxed);
     }
+
+    pub fn jump_back(&self, nanos: u64) {
+        self.base.fetch_sub(nanos, Ordering::Relaxed);
+    }
+
+    /// Jumps by more than a day, and confirms the new time to the cluster of a node.
+    pub async fn leap(&self, nanos: u64, node: &Node) {
+        self.jump(nanos);
+        let (admin, author) = (node.admin(), Author::default());
+        admin.resume_expiry(&author, true).await.unwrap();
+    }
 }
 
 impl Clock for TestClock {

@@ -119,6 +119,16 @@ impl Client {
         self.change("/v1/admin/retention", &body).await
     }
 
+    /// Confirms the node's clock, so that expiry goes on after a leap.
+    ///
+    /// # Errors
+    /// [`ClientError::Refused`] unless the loss is accepted, if most nodes have another time, and as every call.
+    pub async fn resume_expiry(&self, accept_loss: bool) -> Result<(), ClientError> {
+        let route = format!("/v1/admin/retention/resume?acceptLoss={accept_loss}");
+        let DoneResponse {} = self.call::<(), _>(Method::POST, &route, None).await?;
+        Ok(())
+    }
+
     /// Creates a tenant.
     ///
     /// # Errors

@@ -61,7 +61,21 @@ impl Client {
         tenant: &str,
         limits: &SetLimitsRequest,
     ) -> Result<(), ClientError> {
-        self.change(&path(tenant), limits).await
+        self.set_limits_with(tenant, limits, false).await.map(drop)
+    }
+
+    /// As [`Self::set_limits`], and returns the differences. With `accepts_loss`, a retention may shrink as a side effect.
+    ///
+    /// # Errors
+    /// As [`Self::set_limits`].
+    pub async fn set_limits_with(
+        &self,
+        tenant: &str,
+        limits: &SetLimitsRequest,
+        accepts_loss: bool,
+    ) -> Result<AppliedLimits, ClientError> {
+        let route = format!("{}?acceptLoss={accepts_loss}", path(tenant));
+        self.post(&route, limits).await
     }
 
     /// Deletes a tenant with its traces, tokens and limits. Its archives may take longer: see [`Self::tenant_deletion`].
@@ -104,7 +118,20 @@ impl Client {
         dry_run: bool,
     ) -> Result<AppliedLimits, ClientError> {
         let body = ApplyLimitsRequest { yaml, dry_run };
-        self.post("/v1/admin/limits", &body).await
+        self.apply_limits_with(&body, false).await
+    }
+
+    /// As [`Self::apply_limits`]. With `accepts_loss`, a retention may shrink as a side effect.
+    ///
+    /// # Errors
+    /// As [`Self::apply_limits`].
+    pub async fn apply_limits_with(
+        &self,
+        request: &ApplyLimitsRequest,
+        accepts_loss: bool,
+    ) -> Result<AppliedLimits, ClientError> {
+        let route = format!("/v1/admin/limits?acceptLoss={accepts_loss}");
+        self.post(&route, request).await
     }
 
     /// The goals for the samplers of programs.

@@ -467,6 +467,12 @@ pub struct StatusResponse {
     pub policies: Vec<String>,
     /// Period after which kept traces expire, in seconds.
     pub retention_seconds: u64,
+    /// The reason and the remedy while a leap of the clock pauses expiry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expiry_paused_because: Option<String>,
+    /// The oldest release that starts on the node's directory, such as `0.2`. Nodes before 0.3 do not say it.
+    #[serde(default)]
+    pub oldest_release: Option<String>,
     /// The port of OTLP/gRPC.
     #[serde(default)]
     pub otlp_grpc_port: u16,

@@ -174,12 +174,16 @@ pub struct ApplyLimitsRequest {
     pub dry_run: bool,
 }
 
-/// The differences that a file makes.
+/// The differences that a change of limits makes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AppliedLimits {
     /// The tiers and tenants that change.
+    #[serde(default)]
     pub changes: Vec<ChangedLimits>,
+    /// A sentence for each tenant whose retention becomes shorter.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A tier or tenant whose limits change.

@@ -1,15 +1,18 @@
 //! Administration, and the node's status.
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use http_body_util::{BodyExt, Limited};
 use serde::de::DeserializeOwned;
+use spandrel_model::tenancy::Permit;
 use spandrel_model::text_file::decode;
 
 use super::{Native, json_response};
 use crate::dto::{DoneResponse, StatusResponse};
+use crate::input::parameters::Parameters;
 use crate::limits::MAX_ADMIN_BODY_BYTES;
 use crate::server::error::ApiError;
 
@@ -31,6 +34,25 @@ pub(super) async fn status(State(native): State<Native>) -> Response {
 pub(super) async fn flush(State(native): State<Native>) -> Result<Response, ApiError> {
     native.ports.admin.flush().await?;
     Ok(json_response(&DoneResponse {}))
+}
+
+pub(super) async fn resume_expiry(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+    uri: Uri,
+) -> Result<Response, ApiError> {
+    let admin = &native.ports.admin;
+    admin
+        .resume_expiry(&permit.author, accepts_loss(&uri)?)
+        .await?;
+    Ok(json_response(&DoneResponse {}))
+}
+
+/// The parameter `acceptLoss`.
+pub(super) fn accepts_loss(uri: &Uri) -> Result<bool, ApiError> {
+    Ok(Parameters::parse(uri.query())?
+        .flag("acceptLoss")?
+        .unwrap_or(false))
 }
 
 pub(super) async fn read_json<T: DeserializeOwned>(request: Request<Body>) -> Result<T, ApiError> {

@@ -202,6 +202,11 @@ fn administration() -> Routes<Native> {
             "/v1/admin/retention",
             whole_cluster(post(settings::set_retention)),
         )
+        .add(
+            ADMIN,
+            "/v1/admin/retention/resume",
+            whole_cluster(post(admin::resume_expiry)),
+        )
         .add(ADMIN, "/v1/admin/flush", post(admin::flush))
         .add(ADMIN, "/v1/admin/nodes/leave", post(cluster::leave))
         .add(ADMIN, "/v1/admin/nodes/remove", post(cluster::remove))

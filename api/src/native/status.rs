@@ -39,6 +39,8 @@ impl StatusResponse {
             policy_version: status.policy_version,
             policies: status.policies,
             retention_seconds: status.retention_seconds,
+            expiry_paused_because: status.expiry_paused_because,
+            oldest_release: Some(status.oldest_release),
             otlp_grpc_port: addresses.otlp_grpc.port(),
             otlp_http_port: addresses.otlp_http.port(),
         }

@@ -7,11 +7,12 @@ use axum::response::Response;
 use spandrel_model::ids::TenantId;
 use spandrel_model::settings::ClusterSetting;
 use spandrel_model::tenancy::{
-    AllowedSamplers, LimitsFile, Permit, SamplersChange, SamplingGoal, SamplingView, ServiceGoals,
+    AllowedSamplers, AppliedChange, Consent, LimitsFile, Permit, SamplersChange, SamplingGoal,
+    SamplingView, ServiceGoals,
 };
 use spandrel_model::text_file::{check_yaml, without_byte_order_mark};
 
-use super::admin::read_json;
+use super::admin::{accepts_loss, read_json};
 use super::{Native, json_response};
 use crate::dto::{
     AllowSamplersRequest, AppliedLimits, ApplyLimitsRequest, CreateTenantRequest, DeletionResponse,
@@ -127,12 +128,27 @@ pub(super) async fn set_limits(
     Path(tenant): Path<String>,
     request: Request,
 ) -> Result<Response, ApiError> {
+    let consent = consent(request.uri())?;
     let body: SetLimitsRequest = read_json(request).await?;
     let set: Vec<(String, String)> = body.set.into_iter().collect();
     let (tenants, tenant) = (&native.ports.tenants, parse(&tenant)?);
-    let changed = tenants.set_limits(&permit.author, &tenant, &set, &body.unset);
-    changed.await?;
-    Ok(json_response(&DoneResponse {}))
+    let changed = tenants.set_limits(&permit.author, &tenant, &set, &body.unset, consent);
+    Ok(applied(changed.await?))
+}
+
+fn consent(uri: &Uri) -> Result<Consent, ApiError> {
+    Ok(if accepts_loss(uri)? {
+        Consent::Loss
+    } else {
+        Consent::Change
+    })
+}
+
+fn applied(change: AppliedChange) -> Response {
+    json_response(&AppliedLimits {
+        changes: change.differences.into_iter().map(Into::into).collect(),
+        warnings: change.warnings,
+    })
 }
 
 pub(super) async fn limits(State(native): State<Native>) -> Response {
@@ -145,17 +161,21 @@ pub(super) async fn apply_limits(
     Extension(permit): Extension<Permit>,
     request: Request,
 ) -> Result<Response, ApiError> {
+    let consent = consent(request.uri())?;
     let body: ApplyLimitsRequest = read_json(request).await?;
     let yaml = without_byte_order_mark(body.yaml);
     let wrong = |message: String| ApiError::invalid("limits", message);
     check_yaml(&yaml).map_err(|error| wrong(error.to_string()))?;
     let file = LimitsFile::parse(&yaml).map_err(|error| wrong(error.into()))?;
     let tenants = &native.ports.tenants;
-    let changes = tenants.apply_limits(&permit.author, file, body.dry_run);
-    let changes = changes.await?.into_iter();
-    Ok(json_response(&AppliedLimits {
-        changes: changes.map(Into::into).collect(),
-    }))
+    let consent = if body.dry_run {
+        Consent::DryRun
+    } else {
+        consent
+    };
+    Ok(applied(
+        tenants.apply_limits(&permit.author, file, consent).await?,
+    ))
 }
 
 pub(super) async fn sampling(State(native): State<Native>) -> Response {

@@ -295,6 +295,18 @@ async fn the_client_shows_and_changes_limits() {
         "tiers:\n  gold: {weight: 4}\n"
     );
     let file = "tiers: {gold: {burst: 5s}}".to_owned();
+    for (dry_run, accepts_loss, consent) in [
+        (false, false, "Change"),
+        (false, true, "Loss"),
+        (true, true, "DryRun"),
+    ] {
+        let request = spandrel_api::dto::ApplyLimitsRequest {
+            yaml: file.clone(),
+            dry_run,
+        };
+        let applied = client.apply_limits_with(&request, accepts_loss).await;
+        assert_eq!(applied.unwrap().warnings, [consent]);
+    }
     let applied = client.apply_limits(file, true).await.unwrap();
     assert_eq!(applied.changes[0].after, "burst: 5s");
     let wrong = client.apply_limits("tiers: 7".to_owned(), false).await;

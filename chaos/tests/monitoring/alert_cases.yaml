@@ -398,6 +398,19 @@ tests:
             exp_annotations:
               summary: "25% of the checked spans of shop fail unlinked_consumer: `spandrel doctor --tenant shop` names the service and the fix."
 
+  - name: a clock leaps
+    interval: 1m
+    input_series:
+      - {series: 'spandrel_expiry_paused{node="a"}', values: 0 1x5}
+      - {series: 'spandrel_expiry_paused{node="b"}', values: 0x6}
+    alert_rule_test:
+      - alertname: SpandrelExpiryPaused
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, node: a}
+            exp_annotations:
+              summary: "The clock of a has leapt by more than a day, so expiry is paused. Correct the clock, or confirm it with `spandrel retention resume`."
+
   - name: a certificate and a token expire
     interval: 1m
     input_series:

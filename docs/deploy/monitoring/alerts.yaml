@@ -217,6 +217,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Renew the certificate of {{ $labels.node }}: it expires in {{ $value | humanizeDuration }}."
+      - alert: SpandrelExpiryPaused
+        expr: spandrel_expiry_paused == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The clock of {{ $labels.node }} has leapt by more than a day, so expiry is paused. Correct the clock, or confirm it with `spandrel retention resume`."
       - alert: SpandrelTokenExpires
         expr: min(spandrel_token_expiry_seconds) < 14 * 86400
         for: 1h

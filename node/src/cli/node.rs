@@ -30,6 +30,15 @@ pub enum NodeCommand {
     },
     /// Recover a cluster that has lost the majority of its voters; on a stopped node
     Recover(RecoverArgs),
+    /// Make the lost folder raft/ of a single node again from its copy of the settings; on a stopped node
+    RestoreSettings {
+        /// The data directory of the node
+        #[arg(long, value_name = "DIRECTORY", env = "SPANDREL_DATA_DIR", value_parser = user_path())]
+        data_dir: PathBuf,
+        /// Use the copy even if it lacks later changes
+        #[arg(long)]
+        i_accept_loss: bool,
+    },
     /// Copy older data that has too few copies at once, and wait until it has enough
     Repair {
         /// Give up the traces of this node's missing or destroyed blocks that no other node has

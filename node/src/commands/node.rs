@@ -1,6 +1,7 @@
 //! `spandrel node`.
 
 use std::fmt::Write;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,16 +10,20 @@ use spandrel_api::dto::StatusResponse;
 use spandrel_api::time::format_second;
 use spandrel_model::amount::{counted, format_period, format_rounded_size};
 use spandrel_runtime::Clock;
+use spandrel_storage::disk::RealDisk;
 
 use super::scope::{NO_TENANT, SHOW_TENANT, Scope};
 use super::{config, connect, node_join, node_recover, node_start, nodes, print_json};
 use crate::cli::NodeCommand;
+use crate::data_dir::LockedDirectory;
 use crate::waterfall::escape;
 
 impl NodeCommand {
     pub(super) fn scope(&mut self) -> Scope<'_> {
         match self {
-            Self::Start(_) | Self::Join(_) | Self::Recover(_) => Scope::AsGiven,
+            Self::Start(_) | Self::Join(_) | Self::Recover(_) | Self::RestoreSettings { .. } => {
+                Scope::AsGiven
+            }
             Self::Status { client, .. } => Scope::Cluster(SHOW_TENANT, client),
             Self::Leave(client) | Self::Remove { client, .. } | Self::Repair { client, .. } => {
                 Scope::Cluster(NO_TENANT, client)
@@ -49,6 +54,10 @@ pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<
             client,
         } => return nodes::remove(node, i_accept_loss, &client).await,
         NodeCommand::Recover(args) => return node_recover::run(&args),
+        NodeCommand::RestoreSettings {
+            data_dir,
+            i_accept_loss,
+        } => return restore_settings(&data_dir, i_accept_loss),
         NodeCommand::Repair {
             i_accept_loss,
             client,
@@ -73,6 +82,18 @@ pub async fn run(command: NodeCommand, clock: Arc<dyn Clock>) -> anyhow::Result<
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+}
+
+fn restore_settings(data_dir: &Path, accepts_loss: bool) -> anyhow::Result<()> {
+    let shown = data_dir.display();
+    anyhow::ensure!(data_dir.is_dir(), "there is no data directory {shown}");
+    let _lock = LockedDirectory::lock(data_dir)?;
+    let state = spandrel_actors::directory::restore_settings(&RealDisk, data_dir, accepts_loss)?;
+    Ok(crate::output::print(&format!(
+        "the settings of cluster {:016x} are restored, with a retention of {}: start the node with `spandrel node start --data-dir {shown}`\n",
+        state.cluster_id,
+        format_period(Duration::from_secs(state.retention_seconds))
+    ))?)
 }
 
 fn render(status: &StatusResponse) -> String {
@@ -137,6 +158,16 @@ fn render(status: &StatusResponse) -> String {
         "retention   {}",
         format_period(Duration::from_secs(status.retention_seconds))
     );
+    if let Some(reason) = &status.expiry_paused_because {
+        let _ = writeln!(out, "expiry      PAUSED: {}", escape(reason));
+    }
+    if let Some(release) = &status.oldest_release {
+        let _ = writeln!(
+            out,
+            "rollback    the directory needs Spandrel {} or later",
+            escape(release)
+        );
+    }
     let _ = writeln!(out, "policy      version {}", status.policy_version);
     for policy in &status.policies {
         let _ = writeln!(out, "            {}", escape(policy));

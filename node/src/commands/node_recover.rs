@@ -28,6 +28,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<()> {
         "there is no data directory {shown}: name that of this node with --data-dir"
     );
     let _lock = LockedDirectory::lock(&args.data_dir)?;
+    spandrel_actors::directory::check(&RealDisk, &args.data_dir)?;
     let dir = settings_dir(&args.data_dir);
     if let Some(text) = &args.into {
         let recovered: RecoveredCluster = text.parse().map_err(anyhow::Error::msg)?;

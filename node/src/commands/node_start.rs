@@ -72,6 +72,8 @@ pub async fn run(
         otlp_http: listen(options.otlp_http_addr, "--otlp-http-addr").await?,
     };
     let _lock = LockedDirectory::lock(&options.data_dir)?;
+    // A refused directory must not get the mark of a founding.
+    spandrel_actors::directory::check(&RealDisk, &options.data_dir)?;
     let founds = !matches!(start, NodeStart::Join { .. });
     let founding = Founding::begin(&options.data_dir, founds)?;
     let node_options = node_options(&options, start)?;

@@ -6,8 +6,8 @@ use clap::Subcommand;
 use serde_json::json;
 use spandrel_model::amount::{format_period, parse_period};
 
-use super::scope::{SHOW_TENANT, Scope};
-use super::{connect, print_json};
+use super::scope::{NO_TENANT, SHOW_TENANT, Scope};
+use super::{answer, connect, print_json};
 use crate::cli::ClientArgs;
 use crate::output::print;
 
@@ -27,12 +27,22 @@ pub enum RetentionCommand {
         #[command(flatten)]
         client: ClientArgs,
     },
+    /// Confirm the clock of a node after a leap or a long stop, so that the cluster deletes expired traces again
+    Resume {
+        /// Delete the traces and archives that have expired by that clock
+        #[arg(long)]
+        i_accept_loss: bool,
+        /// How to reach the node
+        #[command(flatten)]
+        client: ClientArgs,
+    },
 }
 
 impl RetentionCommand {
     pub(super) fn scope(&mut self) -> Scope<'_> {
         match self {
             Self::Show(client) => Scope::Cluster(SHOW_TENANT, client),
+            Self::Resume { client, .. } => Scope::Cluster(NO_TENANT, client),
             Self::Set { client, .. } => Scope::Cluster(
                 "For one tenant, use `spandrel tenant set NAME retention=PERIOD`",
                 client,
@@ -56,6 +66,14 @@ pub async fn run(command: RetentionCommand) -> anyhow::Result<()> {
                 "{}\n",
                 format_period(Duration::from_secs(seconds))
             ))?)
+        }
+        RetentionCommand::Resume {
+            i_accept_loss,
+            client,
+        } => {
+            connect(&client).await?.resume_expiry(i_accept_loss).await?;
+            let text = "expiry goes on, on this node and on all running nodes whose clocks agree with it\n";
+            answer(&client, &json!({}), text)
         }
         RetentionCommand::Set {
             period: wanted,

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use spandrel_storage::disk::{Backend, Disk};
 use tokio::sync::watch;
 
-use super::Identity;
+use super::{Identity, fence};
 use crate::codec::{self, Kind};
 use crate::limits::LOG_CACHE_BYTES;
 use crate::state::ClusterState;
@@ -33,6 +33,7 @@ pub(super) mod key {
     pub(in crate::store) const VOTE: &str = "vote";
     pub(in crate::store) const COMMITTED: &str = "committed";
     pub(in crate::store) const PURGED: &str = "purged";
+    pub(in crate::store) const FENCED: &str = "fenced";
     pub(in crate::store) const SNAPSHOT_META: &str = "snapshot meta";
     pub(in crate::store) const SNAPSHOT_STATE: &str = "snapshot state";
 }
@@ -117,6 +118,9 @@ impl Database {
             put(transaction, key::COMMITTED, Kind::LogId, last)?;
             put(transaction, key::PURGED, Kind::LogId, last)?;
             put(transaction, key::SNAPSHOT_META, Kind::SnapshotMeta, meta)?;
+            if fence::is_needed(state) {
+                fence::raise(transaction)?;
+            }
             let state = state.seal().map_err(io::Error::other)?;
             put_bytes(transaction, key::SNAPSHOT_STATE, &state)
         })

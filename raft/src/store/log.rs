@@ -143,7 +143,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 .retain_in(..=upto.index, |_, _| false)
                 .map_err(redb_error)?;
             drop(table);
-            put(transaction, key::PURGED, Kind::LogId, &upto)
+            put(transaction, key::PURGED, Kind::LogId, &upto)?;
+            super::fence::renew(transaction)
         })?;
         Ok(())
     }

@@ -2,18 +2,21 @@
 //! its snapshot in the redb file.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::watch;
 
-use super::Database;
 use super::database::{StoreError, key, put, put_bytes};
+use super::{Database, fence};
 use crate::codec::Kind;
 use crate::state::{Applied, ClusterState};
 use crate::types::{LogId, Membership, Outcome, Snapshot, SnapshotMeta, TypeConfig};
+
+/// Gets each new state before any reader does.
+pub(crate) type Observer = Box<dyn Fn(&ClusterState) -> io::Result<()> + Send + Sync>;
 
 /// The state with the log id and the members that belong to it.
 ///
@@ -25,6 +28,9 @@ pub(crate) struct StateMachine {
     membership: Membership,
     state: Arc<ClusterState>,
     published: watch::Sender<Arc<ClusterState>>,
+    pub(crate) observer: Arc<OnceLock<Observer>>,
+    /// This process has written the [`fence`].
+    is_fenced: bool,
 }
 
 impl StateMachine {
@@ -36,6 +42,8 @@ impl StateMachine {
             membership: Membership::default(),
             state: Arc::default(),
             published: watch::Sender::new(Arc::default()),
+            observer: Arc::default(),
+            is_fenced: false,
         };
         let meta = machine
             .database
@@ -45,6 +53,7 @@ impl StateMachine {
             let state = ClusterState::unseal(&state)
                 .map_err(|error| machine.database.corrupt(key::SNAPSHOT_STATE, error))?;
             machine.replace(meta, state);
+            machine.published.send_replace(machine.state.clone());
         }
         Ok(machine)
     }
@@ -72,7 +81,19 @@ impl StateMachine {
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership;
         self.state = Arc::new(state);
+    }
+
+    /// Shows the state to its readers, once the directory has recorded what follows from it.
+    fn publish(&mut self) -> io::Result<()> {
+        if !self.is_fenced && fence::is_needed(&self.state) {
+            self.database.write(fence::raise)?;
+            self.is_fenced = true;
+        }
+        if let Some(observe) = self.observer.get() {
+            observe(&self.state)?;
+        }
         self.published.send_replace(self.state.clone());
+        Ok(())
     }
 
     /// Stores a snapshot unless a newer one is stored: a peer may send one while this node builds its own.
@@ -134,7 +155,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             answers.extend(responder.map(|responder| (responder, outcome)));
         }
         // Published first, so that a proposer that receives the response also sees the new state.
-        self.published.send_replace(self.state.clone());
+        self.publish()?;
         for (responder, outcome) in answers {
             responder.send(outcome);
         }
@@ -150,7 +171,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         self.store_snapshot(meta, &bytes)?;
         self.replace(meta.clone(), state);
-        Ok(())
+        self.publish()
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {

@@ -8,6 +8,7 @@
 //! wait are openraft's own, and writes then happen in the order of the calls, in the simulation as in production.
 
 mod database;
+mod fence;
 mod identity;
 mod log;
 mod machine;
@@ -18,4 +19,4 @@ pub(crate) use database::Database;
 pub use database::StoreError;
 pub(crate) use identity::Identity;
 pub(crate) use log::LogStore;
-pub(crate) use machine::StateMachine;
+pub(crate) use machine::{Observer, StateMachine};

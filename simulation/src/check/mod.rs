@@ -52,7 +52,10 @@ pub(crate) use p2_recomputed::verdicts_follow_from_their_records;
 pub(crate) use p5_search::{await_catalogue, search_is_exact};
 pub(crate) use p5_series::series_are_plausible;
 pub(crate) use p6_visible::visible_once_acknowledged;
-pub(crate) use p7_retention::{expired_traces_are_gone, gone_from, retained_until};
+pub(crate) use p7_retention::{
+    expired_traces_are_gone, expiry_is_paused, gone_from, nothing_expired_by_the_leap,
+    retained_until,
+};
 pub(crate) use p10_counts::{HostedQuery, counts_are_true};
 pub use p11_flows::LinkedKeeps;
 pub(crate) use p11_flows::linked_keeps_follow_seeds;

@@ -2,16 +2,19 @@
 //! that), and it is gone one bucket and some seconds after the retention of its last record has passed. Tenants with
 //! different retentions share blocks, which are written again without the expired ones.
 //!
-//! Not verified: dropped traces, which last as long as their journal slice, clocks that are wrong, and a node that was
-//! down when the time came.
+//! A leap of the clock pauses expiry, and every trace is there after its correction.
+//!
+//! Not verified: dropped traces, which last as long as their journal slice, clocks that are wrong by less than a leap, and
+//! a node that was down when the time came.
 
 use std::sync::Arc;
 
+use spandrel_actors::Node;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::ports::Query;
 use spandrel_model::search::TraceState;
 
-use super::{Violation, observe, violation};
+use super::{Phase, Violation, check_all, observe, search_is_exact, violation};
 use crate::limits::EXPIRY_SLACK_SECONDS;
 use crate::model::TraceRecord;
 use crate::plan::Plan;
@@ -57,4 +60,32 @@ pub(crate) async fn expired_traces_are_gone(
     }
     world.note(format!("{gone} traces have expired"));
     Ok(())
+}
+
+/// Checks that a node whose clock has leapt says so.
+pub(crate) async fn expiry_is_paused(node: &Node) -> Result<(), Violation> {
+    let pause = node.admin().status().await.expiry_paused_because;
+    pause
+        .map(drop)
+        .ok_or_else(|| violation("P7", "a leap of the clock has not paused expiry"))
+}
+
+/// Checks that the pause has ended with the correction of the clock, and that all traces are served.
+pub(crate) async fn nothing_expired_by_the_leap(
+    world: &Arc<World>,
+    node: &Node,
+) -> Result<(), Violation> {
+    if let Some(reason) = node.admin().status().await.expiry_paused_because {
+        return Err(violation(
+            "P7",
+            format!("the clock is right, and expiry is paused: {reason}"),
+        ));
+    }
+    let after_leap = |found| violation("P7", format!("after a leap of the clock: {found}"));
+    check_all(world, &node.query(), Phase::Settled)
+        .await
+        .map_err(after_leap)?;
+    search_is_exact(world, &node.query())
+        .await
+        .map_err(after_leap)
 }

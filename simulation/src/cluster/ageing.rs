@@ -1,5 +1,5 @@
 //! The ages of a cluster's traces with a cold tier: each begins with faults of the store and crashes, and then its work
-//! must finish.
+//! must finish. A clock leaps before the last age, also without a cold tier.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,8 @@ use super::driver::{Broken, Driver};
 use super::fleet::Stage;
 use crate::check::{kept_spans, spans_are_archived, undeleted, unmoved};
 use crate::cold::{AGE_FAULTS_MS, FINISH_MS, ages, skip_to};
+use crate::faults::FaultKind;
+use crate::leap::{Leap, WRONG_MS};
 
 impl Driver {
     /// Lets all hours move by their age, and checks the store and all nodes.
@@ -31,6 +33,28 @@ impl Driver {
         }
         let first = here.first();
         first.map_or(Ok(()), |place| self.stage(*place, Stage::Counting(*place)))
+    }
+
+    /// Lets the clock of one node leap, if the run has that fault.
+    pub(super) fn leap(&mut self) -> Result<(), Broken> {
+        let Some(leap) = Leap::of(self.fleet.plan.node.seed) else {
+            return Ok(());
+        };
+        let struck = self.here().into_iter().find(|place| {
+            let settings = self.fleet.places()[*place].now.settings.clone();
+            settings.is_some_and(|settings| settings.leads() == leap.strikes_leader)
+        });
+        let Some(place) = struck else { return Ok(()) };
+        self.fleet.set_stage(Stage::Settling);
+        self.fleet.note(place, &format!("{leap:?}"));
+        if leap.is_at_start {
+            self.end(place, self.now_ms());
+        }
+        self.fleet.clocks[place].set_offset_ms(leap.ahead_ms);
+        self.fleet.fired(FaultKind::ClockLeap);
+        self.pass(WRONG_MS)?;
+        self.finish("liveness", &|_| None)?;
+        self.stage(place, Stage::Leapt(place))
     }
 
     /// Waits until the archives of tenants whose traces have all expired are deleted.

@@ -435,6 +435,7 @@ impl Driver {
         }
         self.delete_blocks()?;
         self.move_by_age()?;
+        self.leap()?;
         let world = Arc::clone(&self.fleet.world);
         if let Some(place) = here.last().filter(|_| has_very_late_spans(&world)) {
             self.stage(*place, Stage::VeryLate(*place))?;

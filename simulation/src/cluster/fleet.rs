@@ -51,6 +51,8 @@ pub(super) enum Stage {
     VeryLate(usize),
     /// The node at this place is checked for expired traces.
     Expiring(usize),
+    /// The clock at this place has leapt. Its node is checked before and after the correction.
+    Leapt(usize),
     /// Hours are archived, move or expire while the store has faults. The node at this place also searches.
     Ageing(usize),
 }

@@ -22,9 +22,9 @@ use super::kernel::Kernel;
 use super::streams::{SimulatedLinks, address};
 use crate::check::{
     Phase, Violation, await_catalogue, check_all, check_trace, counts_are_true,
-    credit_is_held_by_entries, credit_within_pool, expired_traces_are_gone, is_pressed,
-    linked_keeps_follow_seeds, search_is_exact, series_are_plausible, very_late_spans_are_kept,
-    violation,
+    credit_is_held_by_entries, credit_within_pool, expired_traces_are_gone, expiry_is_paused,
+    is_pressed, linked_keeps_follow_seeds, nothing_expired_by_the_leap, search_is_exact,
+    series_are_plausible, very_late_spans_are_kept, violation,
 };
 use crate::client::Client;
 use crate::cold::{ProcessStore, SLOW_MS, operate, search_meanwhile};
@@ -163,7 +163,16 @@ async fn serve(
                     fleet.checked(place);
                     let _ = stages.changed().await;
                 }
+                Stage::Leapt(turn) if turn == place => {
+                    expiry_is_paused(&node).await?;
+                    check(fleet, place, &node, &query).await?;
+                    fleet.clocks[place].set_offset_ms(0);
+                    nothing_expired_by_the_leap(&fleet.world, &node).await?;
+                    fleet.checked(place);
+                    let _ = stages.changed().await;
+                }
                 Stage::Settling
+                | Stage::Leapt(_)
                 | Stage::Checking(_)
                 | Stage::Comparing(_)
                 | Stage::Counting(_)

@@ -252,7 +252,7 @@ fn can_strike(kind: FaultKind, nodes: usize, replication: u8) -> bool {
         // Only other faults cause it.
         FaultKind::TornWrite | FaultKind::Misdirected => false,
         // They have plans of their own.
-        FaultKind::LostZone | FaultKind::StopInTurn => false,
+        FaultKind::LostZone | FaultKind::StopInTurn | FaultKind::ClockLeap => false,
         // The others must be able to take the shards, and to vote.
         FaultKind::Leave => nodes > usize::from(replication) && nodes > 3,
         FaultKind::Partition => nodes > 3,
@@ -397,7 +397,11 @@ mod tests {
         let missed = FaultKind::ALL.iter().filter(|kind| !met.contains(kind));
         assert_eq!(
             missed.collect::<Vec<_>>(),
-            [&FaultKind::TornWrite, &FaultKind::Misdirected]
+            [
+                &FaultKind::TornWrite,
+                &FaultKind::Misdirected,
+                &FaultKind::ClockLeap
+            ]
         );
         assert_eq!(sites.len(), Site::ALL.len());
         assert!((100..300).contains(&without), "{without}");

@@ -12,22 +12,24 @@ use crate::check::{
     HostedQuery, Phase, Violation, check_all, counts_are_true, expired_traces_are_gone, gone_from,
     kept_spans, retained_until, search_is_exact, spans_are_archived, undeleted, unmoved, violation,
 };
+use crate::leap::leap_alone;
 use crate::process::{End, Purpose};
 use crate::world::World;
 
 /// Seconds before the end of the first retention at which everything is checked once more.
 const LAST_MOMENT_SECONDS: u64 = 30;
 
-/// Lets the hours move and the archives expire. `run` runs a process. `None` when a promise is broken.
+/// Lets the hours move, the clock leap and the archives expire. `run` runs a process. `None` when a promise is broken.
 pub(crate) fn age_alone(world: &World, run: &mut dyn FnMut(Purpose) -> End) -> Option<()> {
     if ages(world).is_empty() {
-        return Some(());
+        return leap_alone(world, run);
     }
     for age in ages(world) {
         skip_to(world, *age);
         faults(world, run)?;
     }
     (run(Purpose::Aged) != End::Violated).then_some(())?;
+    leap_alone(world, run)?;
     if !world.plan.outlives_retention() {
         return Some(());
     }

@@ -302,6 +302,12 @@ impl UnixNanos {
         self.0.saturating_sub(earlier.0)
     }
 
+    /// Whether this instant is more than [`LEAP_NANOS`](crate::limits::LEAP_NANOS) after another one.
+    #[must_use]
+    pub fn leaps_from(self, earlier: Self) -> bool {
+        self.since(earlier) > crate::limits::LEAP_NANOS
+    }
+
     /// This instant plus `nanos`, saturating.
     #[must_use]
     pub fn plus(self, nanos: u64) -> Self {

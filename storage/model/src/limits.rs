@@ -281,6 +281,8 @@ pub const MAX_ACCUMULATOR_ENCODING_BYTES: usize = 64 << 20;
 pub const MIN_RETENTION_SECONDS: u64 = 3_600;
 /// Longest retention in seconds: ten years; a longer one is likely a typing error.
 pub const MAX_RETENTION_SECONDS: u64 = 315_360_000;
+/// A step of a clock by more nanoseconds than this is a leap: a day, which is more than any mistake about a time zone.
+pub const LEAP_NANOS: u64 = 86_400_000_000_000;
 /// Most bytes of the URL of a cold store: far more than a path or a bucket with its endpoint takes.
 pub const MAX_STORE_URL_BYTES: usize = 2_048;
 /// Most restores that last at a time: every node compares each of them with its catalogue.

@@ -339,6 +339,10 @@ pub struct NodeStatus {
     pub policies: Vec<String>,
     /// Period after which kept traces expire, in seconds.
     pub retention_seconds: u64,
+    /// The reason and the remedy while a leap of the clock pauses expiry, for people.
+    pub expiry_paused_because: Option<String>,
+    /// The oldest release that starts on the node's directory, such as `0.2`.
+    pub oldest_release: String,
 }
 
 /// The active policy file, or the result of checking one.
@@ -406,6 +410,12 @@ pub trait Admin: Send + Sync {
     /// # Errors
     /// `Invalid` when too many are valid; `Unavailable`.
     async fn create_join_token(&self) -> Result<NewJoinToken, PortError>;
+
+    /// Confirms the clock of this node, which ends the pause of expiry on all nodes whose clocks agree with it.
+    ///
+    /// # Errors
+    /// `Invalid` with the code `clock` if most nodes have another time, and with `loss` unless the loss is accepted.
+    async fn resume_expiry(&self, author: &Author, accepts_loss: bool) -> Result<(), PortError>;
 
     /// Writes kept traces to blocks and the index immediately, without waiting for full pages, and saves the counts.
     ///

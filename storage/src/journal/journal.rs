@@ -151,6 +151,7 @@ impl Journal {
             let room = u32::MAX as usize - state.frames as usize;
             let full = state.bytes >= self.options.slice_bytes
                 || age >= self.options.slice_nanos
+                || state.first_commit.leaps_from(now)
                 || frames > room;
             let writable = !state.closed && !full;
             drop(state);

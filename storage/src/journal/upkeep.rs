@@ -78,7 +78,7 @@ impl Journal {
         for slice in self.held_slices() {
             let info = slice.info(self.allocated(&slice));
             let needed = |shard: &super::record::LsnRange| shard.last >= needed_from(shard.shard);
-            let last_commit = info.last_commit.unwrap_or_default();
+            let last_commit = self.corrected_last_commit(&slice, now);
             let old = last_commit.plus(recovery_window_nanos) <= now;
             if !info.closed || info.shards.iter().any(needed) || !(old || bytes > max_bytes) {
                 break;
@@ -91,6 +91,22 @@ impl Journal {
             trimmed.push(info);
         }
         Ok(trimmed)
+    }
+
+    /// The time of a slice's last commit. One that a wrong clock has put into the future would stop all trimming, so
+    /// the earliest time of the later slices takes its place.
+    fn corrected_last_commit(&self, slice: &Slice, now: UnixNanos) -> UnixNanos {
+        let own = slice.state.read().last_commit;
+        if !own.leaps_from(now) {
+            return own;
+        }
+        let slices = self.slices.read();
+        let later = slices
+            .iter()
+            .filter(|other| other.id > slice.id && other.state.read().frames > 0);
+        later
+            .map(|other| other.state.read().first_commit)
+            .fold(own, UnixNanos::min)
     }
 
     /// Removes the slice from the list: new readers do not find it, and current readers keep its file open.

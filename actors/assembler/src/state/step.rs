@@ -66,7 +66,10 @@ pub(crate) struct Waited {
 impl Step<'_> {
     pub(crate) fn waited(&self, version: u32, opened_at: UnixNanos, last_at: UnixNanos) -> Waited {
         let set = self.settings.policy(version).set();
-        let has_passed = |at, ms: u64| self.now.since(at) >= ms * UnixNanos::PER_MILLI;
+        // A trace that arrived in a wrong year must not wait for that year.
+        let has_passed = |at: UnixNanos, ms: u64| {
+            self.now.since(at) >= ms * UnixNanos::PER_MILLI || at.leaps_from(self.now)
+        };
         Waited {
             is_idle: has_passed(last_at, set.decision_idle_ms()),
             is_old: has_passed(opened_at, set.decision_max_age_ms()),

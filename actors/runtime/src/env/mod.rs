@@ -28,6 +28,12 @@ pub trait Clock: Send + Sync {
     /// The current time. It may jump in either direction; nothing that must be safe depends on it.
     fn now(&self) -> UnixNanos;
 
+    /// The time by which data may be deleted. It is never after [`Self::now`], and does not follow a leap of the clock
+    /// until that is confirmed. A node wraps the clock that it is given into one that knows the difference.
+    fn expiry_time(&self) -> UnixNanos {
+        self.now()
+    }
+
     /// Nanoseconds of processor time that the calling thread has used, for metrics only; 0 if it is not measured.
     fn thread_cpu_nanos(&self) -> u64 {
         0
@@ -75,6 +81,12 @@ impl Env {
     #[must_use]
     pub fn now(&self) -> UnixNanos {
         self.clock.now()
+    }
+
+    /// See [`Clock::expiry_time`]. Everything that deletes by age must use it.
+    #[must_use]
+    pub fn expiry_time(&self) -> UnixNanos {
+        self.clock.expiry_time()
     }
 
     /// A new random number.

@@ -349,6 +349,13 @@ impl Quotas {
         self.table.lock().tenants.contains_key(tenant)
     }
 
+    /// Whether this node is sure that a tenant has nothing in its blocks, and has sent nothing to it lately.
+    pub fn is_unused(&self, storage: &crate::Storage, tenant: &TenantId) -> bool {
+        !self.is_active(tenant)
+            && self.stored.covers(storage)
+            && self.stored.hours(tenant).is_empty()
+    }
+
     /// Describes a tenant, for operators.
     pub fn describe(&self, tenant: &TenantId, wall: UnixNanos) -> UseView {
         let mut hours = self.stored.hours(tenant);

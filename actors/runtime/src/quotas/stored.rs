@@ -81,6 +81,16 @@ impl StoredBytes {
         table.report();
     }
 
+    /// Whether every block has been counted at least once.
+    pub(super) fn covers(&self, storage: &Storage) -> bool {
+        storage.blocks.buckets().is_ok_and(|blocks| {
+            let table = self.0.lock();
+            blocks
+                .iter()
+                .all(|block| table.blocks.contains_key(&block.bucket))
+        })
+    }
+
     /// The entries of a tenant in the value index of the current hour.
     pub fn indexed_values(&self, tenant: &TenantId) -> u64 {
         self.0.lock().indexed.get(tenant).copied().unwrap_or(0)

@@ -228,7 +228,7 @@ impl ColdNode {
         (bucket, known): (Bucket, Option<Manifest>),
         adoption: &mut Adoption,
     ) -> Result<Manifest, ColdError> {
-        let (now, is_read_only) = (self.shared.env.now(), self.settings().is_read_only);
+        let (now, is_read_only) = (self.shared.env.expiry_time(), self.settings().is_read_only);
         let retentions = self.shared.quotas.retentions(&self.state(), now);
         let bucket_nanos = self.shared.storage.bucket_nanos;
         let is_kept =

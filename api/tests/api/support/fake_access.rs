@@ -10,10 +10,10 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::settings::ClusterSetting;
 use spandrel_model::tenancy::{
-    Access, AccessMode, AccessRules, AccessView, AllowedSamplers, ArchivesLeft, AuditView, Author,
-    Caller, DeletionView, KeysView, KnownToken, Limit, LimitView, LimitsChange, LimitsFile,
-    LossView, NewToken, NewTokenRequest, Origin, OwnLimits, Permit, Right, Setting, SignIn,
-    StrangerView, TenantView, Tenants, TokenView,
+    Access, AccessMode, AccessRules, AccessView, AllowedSamplers, AppliedChange, ArchivesLeft,
+    AuditView, Author, Caller, Consent, DeletionView, KeysView, KnownToken, Limit, LimitView,
+    LimitsChange, LimitsFile, LossView, NewToken, NewTokenRequest, Origin, OwnLimits, Permit,
+    Right, Setting, SignIn, StrangerView, TenantView, Tenants, TokenView,
 };
 
 /// The tokens are their own hashes.
@@ -206,7 +206,8 @@ impl Tenants for FakeAccess {
         _: &TenantId,
         set: &[(String, String)],
         unset: &[String],
-    ) -> Result<(), PortError> {
+        _: Consent,
+    ) -> Result<AppliedChange, PortError> {
         let mut own = OwnLimits::default();
         for (name, value) in set {
             let wrong = |message| PortError::invalid(name, message);
@@ -216,21 +217,24 @@ impl Tenants for FakeAccess {
             let wrong = |message| PortError::invalid(name, message);
             own.unset(name).map_err(wrong)?;
         }
-        Ok(())
+        Ok(AppliedChange::default())
     }
 
     async fn apply_limits(
         &self,
         _: &Author,
         file: LimitsFile,
-        _: bool,
-    ) -> Result<Vec<LimitsChange>, PortError> {
+        consent: Consent,
+    ) -> Result<AppliedChange, PortError> {
         let changes = file.tiers.iter().map(|(name, own)| LimitsChange {
             setting: format!("tier {name}"),
             before: String::new(),
             after: own.describe(),
         });
-        Ok(changes.collect())
+        Ok(AppliedChange {
+            differences: changes.collect(),
+            warnings: vec![format!("{consent:?}")],
+        })
     }
 
     async fn limits(&self) -> LimitsFile {

@@ -362,6 +362,8 @@ impl Admin for Fake {
             policy_version: 3,
             policies: vec!["errors: keep".to_owned()],
             retention_seconds: 604_800,
+            expiry_paused_because: None,
+            oldest_release: "0.1".to_owned(),
         }
     }
 
@@ -380,6 +382,10 @@ impl Admin for Fake {
 
     async fn create_tenant(&self, author: &Author, _: TenantId) -> Result<(), PortError> {
         self.authors.lock().push(author.clone());
+        Ok(())
+    }
+
+    async fn resume_expiry(&self, _: &Author, _: bool) -> Result<(), PortError> {
         Ok(())
     }
 

@@ -18,6 +18,7 @@ import { followStorage } from "./storage.js";
  * @property {string} version
  * @property {boolean} ready
  * @property {string} notReadyBecause
+ * @property {string} [expiryPausedBecause]
  * @property {number} pressure
  * @property {number} creditCapacityBytes
  * @property {number} creditUsedBytes
@@ -97,6 +98,10 @@ function ofNode(status) {
     const advice =
       "Its memory is used up; clients send again. Give it more by --memory, or add a node.";
     return [{ text: `Node ${status.node} refuses spans.`, advice, isBad: true }];
+  }
+  if (status.expiryPausedBecause) {
+    const text = `Node ${status.node} has paused the deletion of expired traces.`;
+    return [{ text, advice: `It found that ${status.expiryPausedBecause}.`, isBad: true }];
   }
   return [];
 }

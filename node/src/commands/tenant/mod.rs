@@ -9,7 +9,9 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::Subcommand;
 use serde_json::json;
-use spandrel_api::dto::{AppliedLimits, LossRow, SetLimitsRequest, TenantResponse};
+use spandrel_api::dto::{
+    AppliedLimits, ApplyLimitsRequest, LossRow, SetLimitsRequest, TenantResponse,
+};
 use spandrel_model::amount::counted;
 use spandrel_model::ids::TenantId;
 
@@ -78,6 +80,9 @@ pub enum TenantCommand {
         /// Such as spans_per_second=20000, bytes_per_second=10MB or tier=gold
         #[arg(required = true, value_name = "LIMIT=VALUE")]
         limits: Vec<String>,
+        /// Delete stored traces even if their retention becomes shorter only as a side effect
+        #[arg(long)]
+        i_accept_loss: bool,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,
@@ -89,6 +94,9 @@ pub enum TenantCommand {
         /// Such as queries
         #[arg(required = true, value_name = "LIMIT")]
         limits: Vec<String>,
+        /// Delete stored traces even if their retention becomes shorter only as a side effect
+        #[arg(long)]
+        i_accept_loss: bool,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,
@@ -101,6 +109,9 @@ pub enum TenantCommand {
         /// Only show the differences
         #[arg(long)]
         dry_run: bool,
+        /// Delete stored traces even if their retention becomes shorter only as a side effect
+        #[arg(long)]
+        i_accept_loss: bool,
         /// How to reach a node
         #[command(flatten)]
         client: ClientArgs,
@@ -182,6 +193,7 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
         TenantCommand::Set {
             name,
             limits,
+            i_accept_loss,
             client,
         } => {
             let set = limits.iter().map(|limit| {
@@ -195,18 +207,19 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
                 set: set.collect::<anyhow::Result<_>>()?,
                 unset: Vec::new(),
             };
-            change(&name.to_string(), &request, &client).await
+            change(&name.to_string(), &request, i_accept_loss, &client).await
         }
         TenantCommand::Unset {
             name,
             limits,
+            i_accept_loss,
             client,
         } => {
             let request = SetLimitsRequest {
                 unset: limits,
                 ..SetLimitsRequest::default()
             };
-            change(&name.to_string(), &request, &client).await
+            change(&name.to_string(), &request, i_accept_loss, &client).await
         }
         TenantCommand::Export(client) => {
             let yaml = connect(&client).await?.limits().await?;
@@ -215,15 +228,23 @@ pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
         TenantCommand::Apply {
             file,
             dry_run,
+            i_accept_loss,
             client,
         } => {
             let yaml = text_file::read(&file).with_context(|| file.display().to_string())?;
-            let applied = connect(&client).await?.apply_limits(yaml, dry_run).await?;
+            let (node, request) = (
+                connect(&client).await?,
+                ApplyLimitsRequest { yaml, dry_run },
+            );
+            let applied = node.apply_limits_with(&request, i_accept_loss).await?;
             let known = applied
                 .changes
                 .iter()
                 .filter(|change| !change.setting.ends_with("(new)"));
-            warn_of_deletion(known.flat_map(|change| [&change.before, &change.after]));
+            warn_of_deletion(
+                &applied,
+                known.flat_map(|change| [&change.before, &change.after]),
+            );
             answer(&client, &applied, &render_changes(&applied))
         }
     }
@@ -245,15 +266,20 @@ async fn show(
 async fn change(
     tenant: &str,
     request: &SetLimitsRequest,
+    accepts_loss: bool,
     client: &ClientArgs,
 ) -> anyhow::Result<()> {
-    connect(client).await?.set_limits(tenant, request).await?;
-    warn_of_deletion(request.set.keys().chain(&request.unset));
+    let node = connect(client).await?;
+    let applied = node.set_limits_with(tenant, request, accepts_loss).await?;
+    warn_of_deletion(&applied, request.set.keys().chain(&request.unset));
     show(Some(tenant), client, render).await
 }
 
-/// Says how long a mistake can be corrected, if one of these changes may delete traces.
-fn warn_of_deletion<'a>(mut changes: impl Iterator<Item = &'a String>) {
+/// Says what is deleted and how long a mistake can be corrected, if one of these changes may delete traces.
+fn warn_of_deletion<'a>(applied: &AppliedLimits, mut changes: impl Iterator<Item = &'a String>) {
+    for warning in &applied.warnings {
+        eprintln!("{warning}");
+    }
     let words = ["retention", "stored_bytes", "tier"];
     if changes.any(|change| words.iter().any(|word| change.contains(word))) {
         eprintln!(
@@ -404,7 +430,10 @@ mod tests {
             before: "weight: 4\nqueries: 16".to_owned(),
             after: "weight: 4\nqueries: 32".to_owned(),
         }];
-        let shown = render_changes(&AppliedLimits { changes });
+        let shown = render_changes(&AppliedLimits {
+            changes,
+            warnings: Vec::new(),
+        });
         assert_eq!(shown, "tier gold\n  - queries: 16\n  + queries: 32\n");
     }
 }

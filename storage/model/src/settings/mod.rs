@@ -39,6 +39,16 @@ pub const VERSION_0_2: u16 = 5;
 /// The link version of Spandrel 0.3. Every setting and every form of data that 0.2 cannot read or obey needs it.
 pub const VERSION_0_3: u16 = 6;
 
+/// The first release that speaks a link version.
+#[must_use]
+pub fn first_release(version: u16) -> &'static str {
+    match version {
+        ..=VERSION_0_1 => "0.1",
+        VERSION_0_2 => "0.2",
+        VERSION_0_3.. => "0.3",
+    }
+}
+
 /// A setting that all nodes of a cluster share.
 pub trait ClusterSetting: Sized + Send + Sync + 'static {
     /// Its line in the list of kinds.

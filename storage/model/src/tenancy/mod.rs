@@ -13,6 +13,7 @@ mod port;
 mod recent_rate;
 mod samplers;
 mod shares;
+mod shortening;
 mod sign_in;
 mod tenants_port;
 
@@ -35,9 +36,11 @@ pub use port::{
 pub use recent_rate::RecentRate;
 pub use samplers::{SamplingGoal, SamplingGoals, ServiceGoals, goal_of, steer};
 pub use shares::{ClusterTokenBucket, Demand, RateLimit, Share};
+pub use shortening::Shortening;
 pub use sign_in::{PROXY_SECRET_HEADER, SignIn, User};
 pub use tenants_port::{
-    KeyState, KeysView, LimitView, LossView, SamplingView, TenantView, Tenants,
+    AppliedChange, Consent, KeyState, KeysView, LimitView, LossView, SamplingView, TenantView,
+    Tenants,
 };
 
 pub use crate::settings::Difference as LimitsChange;

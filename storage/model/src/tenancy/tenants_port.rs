@@ -12,6 +12,26 @@ use super::{
 use crate::error::PortError;
 use crate::ids::{NodeId, TenantId};
 
+/// How far a change of limits may go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Consent {
+    /// It is only checked and described.
+    DryRun,
+    /// It is made, unless it shortens the retention of stored traces as a side effect.
+    Change,
+    /// It is made even then.
+    Loss,
+}
+
+/// The effects of a change of limits.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AppliedChange {
+    /// The tiers and tenants that change.
+    pub differences: Vec<LimitsChange>,
+    /// A sentence for each tenant whose retention becomes shorter.
+    pub warnings: Vec<String>,
+}
+
 /// A limit of a tenant, for operators.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LimitView {
@@ -110,26 +130,27 @@ pub trait Tenants: Send + Sync {
     /// Sets and removes limits of a tenant by their names.
     ///
     /// # Errors
-    /// `NotFound`; `Invalid` with the rule that a name or a value breaks; `Unavailable`.
+    /// `NotFound`; `Invalid` with the rule that a name or a value breaks, or as [`Self::apply_limits`]; `Unavailable`.
     async fn set_limits(
         &self,
         author: &Author,
         tenant: &TenantId,
         set: &[(String, String)],
         unset: &[String],
-    ) -> Result<(), PortError>;
+        consent: Consent,
+    ) -> Result<AppliedChange, PortError>;
 
     /// Replaces the limits of the tiers and tenants in a file, and returns the differences. Creates tenants that are
     /// unknown. A dry run changes nothing, and neither does a file with a fault.
     ///
     /// # Errors
-    /// `Invalid` for a tier that does not exist; `Unavailable`.
+    /// `Invalid` for a tier that does not exist, and with the code `loss` for a change beyond the consent; `Unavailable`.
     async fn apply_limits(
         &self,
         author: &Author,
         file: LimitsFile,
-        dry_run: bool,
-    ) -> Result<Vec<LimitsChange>, PortError>;
+        consent: Consent,
+    ) -> Result<AppliedChange, PortError>;
 
     /// Deletes a tenant with its traces and settings. A tenant that is deleted already stays as it is.
     ///

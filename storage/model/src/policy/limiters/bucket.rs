@@ -43,10 +43,13 @@ impl Bucket {
         self.capacity
     }
 
-    /// Refills up to `now`; does nothing when `now` is earlier than in the last call.
+    /// Refills up to `now`; does nothing when `now` is earlier than in the last call. After a leap back, it counts from `now`.
     pub fn advance(&mut self, now: UnixNanos) {
         let elapsed = now.since(self.advanced_to.unwrap_or(now));
-        if self.advanced_to.is_some_and(|before| now <= before) {
+        if self
+            .advanced_to
+            .is_some_and(|before| now <= before && !before.leaps_from(now))
+        {
             return;
         }
         self.advanced_to = Some(now);

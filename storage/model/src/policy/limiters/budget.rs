@@ -73,7 +73,9 @@ impl Demand {
 impl Account {
     fn advance(&mut self, earned: f64, now: UnixNanos) {
         let elapsed = now.since(self.advanced_to) as f64 / UnixNanos::PER_SECOND as f64;
-        self.advanced_to = self.advanced_to.max(now);
+        if now > self.advanced_to || self.advanced_to.leaps_from(now) {
+            self.advanced_to = now;
+        }
         self.earned = earned;
         self.savings = (self.savings + earned * elapsed)
             .clamp(-earned * DAY_SECONDS, earned * MOST_SAVINGS_SECONDS);

@@ -61,6 +61,9 @@ impl<const NANOS: u64> Periods<NANOS> {
     pub(super) fn advance(&mut self, now: UnixNanos) -> u64 {
         let current = now.0 / NANOS;
         let last = self.0.get_or_insert(current);
+        if UnixNanos(*last * NANOS).leaps_from(now) {
+            *last = current;
+        }
         let passed = current.saturating_sub(*last);
         *last += passed;
         passed

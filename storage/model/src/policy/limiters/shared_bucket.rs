@@ -61,7 +61,7 @@ impl SharedBucket {
     /// Refills up to `now`; does nothing when `now` is earlier than in the last call.
     pub(crate) fn advance(&mut self, now: UnixNanos) {
         self.all.advance(now);
-        if now.since(self.divided_at) >= DIVIDE_NANOS {
+        if now.since(self.divided_at) >= DIVIDE_NANOS || self.divided_at.leaps_from(now) {
             self.divided_at = now;
             self.divide();
         }

@@ -1,0 +1,177 @@
+//! Saves the trusted time, asks the other nodes after a leap, and reports and ends the pause of expiry.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use metrics::gauge;
+use spandrel_model::amount::{SECONDS_PER_DAY, counted};
+use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ids::UnixNanos;
+use spandrel_runtime::{Env, wire};
+use tokio::sync::Mutex;
+use wire::tenants_answer::Body as Answer;
+use wire::tenants_request::Body as Request;
+
+use super::GuardedClock;
+use super::record::{TimeRecord, are_apart};
+use crate::limits::{CLOCK_RECORD_NANOS, HOUSEKEEPING_TICK_MS};
+use crate::membership::Member;
+use crate::node::NodeOptions;
+use crate::tenants::Peers;
+
+const FILE: &str = "clock";
+
+pub(crate) struct ClockWatch {
+    pub(crate) clock: Arc<GuardedClock>,
+    env: Env,
+    peers: Peers,
+    path: PathBuf,
+    /// The record that this process has last tried to save. It is locked during a round.
+    saved: Mutex<Option<TimeRecord>>,
+}
+
+impl ClockWatch {
+    /// Compares the clock with its record. This must end before the node stores or deletes anything by the time.
+    pub(crate) async fn open(
+        clock: Arc<GuardedClock>,
+        env: &Env,
+        member: &Member,
+        options: &NodeOptions,
+    ) -> Arc<Self> {
+        let path = options.data_dir.join(FILE);
+        let (disk, file) = (Arc::clone(&env.disk), path.clone());
+        let bytes = env.block(move || disk.read(&file)).await;
+        let stored = bytes.ok().and_then(|bytes| TimeRecord::decode(&bytes));
+        // A new or upgraded node has no record, but primaries record the holders of each hour in which they run.
+        let last_hour = member.settings.state().holders.keys().next_back().copied();
+        let derived = last_hour.map(|hour| TimeRecord::trusting(hour.start(options.bucket_nanos)));
+        if let Some(earlier) = stored.or(derived) {
+            clock.update(|record| *record = earlier);
+        }
+        let watch = Self {
+            clock,
+            env: env.clone(),
+            peers: Peers {
+                member: member.clone(),
+            },
+            path,
+            saved: Mutex::default(),
+        };
+        watch.round().await;
+        Arc::new(watch)
+    }
+
+    pub(crate) async fn keep_watching(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(Duration::from_millis(HOUSEKEEPING_TICK_MS)).await;
+            self.round().await;
+        }
+    }
+
+    /// The reason and the remedy, while expiry is paused.
+    pub(crate) fn pause(&self) -> Option<String> {
+        let record = self.clock.read();
+        record.pauses_expiry().then(|| format!(
+            "{}. If the clock is wrong, correct it. If it is right, run `spandrel retention resume`, or wait until the node has run for a day",
+            describe(record)
+        ))
+    }
+
+    /// Ends the pause on this node, and on all nodes whose clocks agree with its clock.
+    pub(crate) async fn resume(&self, accepts_loss: bool) -> Result<(), PortError> {
+        let (majority, record) = (self.round().await, self.clock.read());
+        if record.has_leapt() && majority.is_some() {
+            let message = "most nodes have another time than this one: correct the clocks that are wrong, and expiry resumes by itself";
+            return Err(PortError::new(ErrorClass::Invalid, "clock", message));
+        }
+        if !accepts_loss {
+            let message = format!(
+                "{}. All traces and archives that have expired by this clock would be deleted: check the date on its machine, and confirm it with --i-accept-loss",
+                describe(record)
+            );
+            return Err(PortError::new(ErrorClass::Invalid, "loss", message));
+        }
+        self.clock.update(|current| current.confirm(record.shown));
+        self.ask(Some(record.shown)).await;
+        self.round().await;
+        Ok(())
+    }
+
+    /// After a leap, it returns the time of a majority that did not leap, if there is one.
+    async fn round(&self) -> Option<UnixNanos> {
+        let mut saved = self.saved.lock().await;
+        let nodes = self.peers.member.settings.state().nodes.len();
+        let majority = if self.clock.read().has_leapt() {
+            self.consult(nodes).await
+        } else {
+            // A member that runs keeps its time through a leap, until it has asked the others.
+            self.clock.ignores_leap.store(nodes > 1, Ordering::Relaxed);
+            None
+        };
+        let record = self.clock.read();
+        gauge!("spandrel_expiry_paused").set(f64::from(u8::from(record.pauses_expiry())));
+        let has_turned = saved.is_some_and(TimeRecord::pauses_expiry) != record.pauses_expiry();
+        if has_turned {
+            match self.pause() {
+                Some(reason) => tracing::warn!("expiry is paused: {reason}"),
+                None => tracing::info!("expiry has resumed"),
+            }
+        }
+        let is_old =
+            |saved: TimeRecord| saved.trusted.0.abs_diff(record.trusted.0) >= CLOCK_RECORD_NANOS;
+        if has_turned || saved.is_none_or(is_old) {
+            *saved = Some(record);
+            let (disk, path) = (Arc::clone(&self.env.disk), self.path.clone());
+            let write = move || disk.write_atomically(&path, &record.encode());
+            if let Err(error) = self.env.block(write).await {
+                tracing::warn!(%error, "the time was not recorded");
+            }
+        }
+        majority
+    }
+
+    /// Takes the latest time that a majority has reached without a leap, and returns it. If most clocks have leapt
+    /// together, as after a long stop, the node goes by them for everything but expiry.
+    async fn consult(&self, nodes: usize) -> Option<UnixNanos> {
+        let (readings, shown) = (self.ask(None).await, self.clock.read().shown);
+        let steady = readings.iter().filter(|reading| !reading.has_leapt);
+        let mut times: Vec<_> = steady.map(|reading| UnixNanos(reading.now)).collect();
+        times.sort_unstable_by(|a, b| b.cmp(a));
+        let majority = times.get(nodes / 2).copied();
+        let alike = readings
+            .iter()
+            .filter(|reading| !are_apart(UnixNanos(reading.now), shown));
+        if let Some(time) = majority {
+            self.clock.update(|record| record.confirm(time));
+            self.clock.ignores_leap.store(true, Ordering::Relaxed);
+        } else if alike.count() >= nodes / 2 {
+            self.clock.ignores_leap.store(false, Ordering::Relaxed);
+        }
+        majority
+    }
+
+    async fn ask(&self, confirmed: Option<UnixNanos>) -> Vec<wire::ClockReading> {
+        let confirmed = confirmed.map(|time| time.0);
+        let request = Request::Clock(wire::ClockRequest { confirmed });
+        let (answers, _) = self.peers.ask_all(&request).await;
+        let readings = answers.into_iter().filter_map(|answer| match answer {
+            Answer::Clock(reading) => Some(reading),
+            _ => None,
+        });
+        readings.collect()
+    }
+}
+
+fn describe(record: TimeRecord) -> String {
+    let hours = record.shown.since(record.trusted) / (SECONDS_PER_DAY / 24 * UnixNanos::PER_SECOND);
+    if hours == 0 {
+        return "the clock of this node has not leapt ahead".to_owned();
+    }
+    let (days, hours) = (
+        counted(hours / 24, "day", "days"),
+        counted(hours % 24, "hour", "hours"),
+    );
+    format!("the clock of this node is {days} and {hours} beyond the last time that it recorded")
+}

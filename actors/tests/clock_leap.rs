@@ -1,0 +1,172 @@
+//! A node that booted with a wrong year emptied its disk and its cold store within seconds.
+
+use spandrel_actors::Node;
+use spandrel_actors::membership::NodeStart;
+use spandrel_model::ids::TenantId;
+use spandrel_model::search::{SearchFilter, TraceState};
+use spandrel_model::tenancy::Author;
+use spandrel_storage::disk::SimulatedDisk;
+
+use crate::support::cold::{URL, manifests, move_now, turn_on};
+use crate::support::members::{Cluster, RESERVE_BYTES, stop_all};
+use crate::support::{HOUR, TestClock, TestNode, pass, span, start};
+
+const YEAR: u64 = 365 * 24 * HOUR;
+
+async fn keep(node: &TestNode, trace: u8) {
+    node.send(&TenantId::default(), &[span(trace, 1, 0)]).await;
+    pass(12).await;
+    node.flush().await;
+}
+
+/// The numbers of the kept traces that a complete search finds.
+async fn kept(node: &TestNode) -> Vec<u8> {
+    let mut found = node
+        .search(&TenantId::default(), SearchFilter::default())
+        .await;
+    found.retain(|trace| trace.state == TraceState::Kept);
+    let mut numbers: Vec<u8> = found.iter().map(|trace| trace.trace_id.0[1]).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+async fn is_paused(node: &Node) -> bool {
+    node.admin().status().await.expiry_paused_because.is_some()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_node_deletes_nothing_until_its_clock_is_confirmed() {
+    let (cluster, author) = (Cluster::new(), Author::default());
+    let mut node = cluster.test_node(cluster.found().await);
+    turn_on(&node.node).await;
+    keep(&node, 1).await;
+    let moved_before = move_now(&node.node).await.moved_before;
+    cluster.clock.jump(2 * HOUR);
+    keep(&node, 2).await;
+
+    // The first start lacks the record, as after an upgrade.
+    for is_first in [true, false] {
+        node.node.stop().await;
+        if is_first {
+            std::fs::remove_file(cluster.data_dir(1).join("clock")).unwrap();
+            cluster.clock.jump(YEAR);
+        }
+        node = cluster.test_node(cluster.restart(1).await);
+        pass(12).await;
+        assert!(is_paused(&node.node).await);
+    }
+    assert_eq!(node.node.cold().status().await.moved_before, moved_before);
+    assert_eq!(
+        move_now(&node.node).await.moved_before,
+        moved_before.map(|at| at.plus(2 * HOUR))
+    );
+    cluster.clock.jump_back(YEAR);
+    assert!(!is_paused(&node.node).await);
+    assert_eq!(kept(&node).await, [1, 2]);
+
+    cluster.clock.jump(YEAR);
+    let admin = node.node.admin();
+    assert_eq!(
+        admin.resume_expiry(&author, false).await.unwrap_err().code,
+        "loss"
+    );
+    admin.resume_expiry(&author, true).await.unwrap();
+    pass(12).await;
+    assert!(manifests(&node.node, &cluster.stores.at(URL)).is_empty());
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn decisions_and_rate_limits_do_not_wait_for_the_wrong_year() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), TestClock::new());
+    let policy = "policies: [{name: few, type: rate_limiting, spans_per_second: 1}]";
+    let node = start(dir.path(), &clock, policy).await;
+    clock.jump(YEAR);
+    keep(&node, 1).await;
+    node.send(&TenantId::default(), &[span(2, 1, 0)]).await;
+    pass(1).await;
+    clock.jump_back(YEAR);
+    for trace in 3..=6 {
+        keep(&node, trace).await;
+    }
+    assert_eq!(node.node.admin().status().await.open_traces, 0);
+    let mut kept = kept(&node).await;
+    // The limit may have had nothing left for the trace that was open.
+    kept.retain(|trace| *trace != 2);
+    assert_eq!(kept, [1, 3, 4, 5, 6]);
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_goes_by_the_majority() {
+    let (cluster, own) = (Cluster::new(), TestClock::new());
+    let start_first = async || {
+        let mut env = cluster.environment(1);
+        env.clock = own.clone();
+        cluster.test_node(
+            Node::start(cluster.options(1, NodeStart::Found), env)
+                .await
+                .unwrap(),
+        )
+    };
+    let first = start_first().await;
+    let others = [cluster.join(2).await, cluster.join(3).await];
+    pass(10).await;
+    keep(&first, 1).await;
+    let hours = || Vec::from_iter(others[0].cluster().holders.keys().copied());
+    let before = hours();
+
+    assert!(first.node.settings().leads());
+    own.jump(YEAR);
+    keep(&first, 2).await;
+    first.node.stop().await;
+    let first = start_first().await;
+    keep(&first, 3).await;
+    assert!(is_paused(&first.node).await);
+    assert_eq!((kept(&first).await, hours()), (vec![1, 2, 3], before));
+    let refused = first
+        .node
+        .admin()
+        .resume_expiry(&Author::default(), true)
+        .await;
+    assert_eq!(refused.unwrap_err().code, "clock");
+
+    // Its clock is corrected, and it returns after two days.
+    first.node.stop().await;
+    own.jump_back(YEAR - 48 * HOUR);
+    for _ in 0..2 {
+        cluster.clock.jump(24 * HOUR);
+        pass(2).await;
+    }
+    let first = start_first().await;
+    pass(2).await;
+    assert!(!is_paused(&first.node).await);
+    stop_all(others.into_iter().chain([first.node])).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_disk_costs_expired_blocks_unless_they_can_move() {
+    for (has_store, left) in [(false, 0), (true, 1)] {
+        let (mut cluster, disk) = (Cluster::new(), SimulatedDisk::new(1));
+        cluster.disks.insert(1, disk.clone());
+        let node = cluster.test_node(cluster.found().await);
+        if has_store {
+            turn_on(&node.node).await;
+        }
+        keep(&node, 1).await;
+        cluster.clock.jump(YEAR);
+        pass(12).await;
+        assert!(node.node.admin().status().await.block_bytes > 0);
+        disk.set_capacity(disk.used_bytes() + RESERVE_BYTES * 3 / 4);
+        pass(20).await;
+        assert_eq!(node.node.admin().status().await.block_bytes, 0);
+        cluster.clock.jump_back(YEAR);
+        let found = node
+            .node
+            .query()
+            .search(node.request(&TenantId::default(), SearchFilter::default()))
+            .await;
+        assert_eq!(found.unwrap().traces.len(), left);
+        node.node.stop().await;
+    }
+}
