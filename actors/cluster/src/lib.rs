@@ -14,6 +14,7 @@
 //! | `removal` | who takes the shards that wait for a node which is given up |
 //! | [`outdated`] | what a starting node gives up because its journal lacks records |
 //! | `zones` | which zones must not fail |
+//! | [`withdrawal`] | how a node stops counting as the holder of a block that it has lost |
 
 #![allow(missing_docs)] // a crate of the node alone: most names say what a comment would repeat
 

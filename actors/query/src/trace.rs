@@ -120,7 +120,7 @@ impl QueryPort {
             (None, Some(_)) => TraceState::Dropped,
             (None, None) if !stored.unopenable.is_empty() => {
                 let message = format!(
-                    "blocks of {} cannot be opened",
+                    "blocks of {} cannot be opened: run `spandrel node repair`",
                     counted(stored.unopenable.len(), "bucket", "buckets")
                 );
                 return Err(PortError::new(
@@ -232,7 +232,7 @@ impl QueryPort {
             from: starts(first.map_or(0, |bucket| bucket.0.into())),
             to: starts(last.map_or(0, |bucket| u64::from(bucket.0) + 1)),
             reason: format!(
-                "blocks of {} cannot be opened",
+                "blocks of {} cannot be opened: run `spandrel node repair`",
                 counted(buckets.len(), "bucket", "buckets")
             ),
         }

@@ -17,7 +17,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use spandrel_model::ids::{Bucket, TenantId};
+use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_model::search::MissingPart;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{ColdSettings, Shared};
 use tokio::sync::watch;
@@ -25,6 +26,9 @@ use tokio::time::Instant;
 
 use self::reads::ArchiveReader;
 use crate::limits::COLD_CATCH_UP_MS;
+
+const STORE_IS_AHEAD: &str = "the cold store is ahead of this cluster, \
+    which does not know all its hours until `spandrel cold adopt` has ended";
 
 /// The state that the queries of a coordinator share for reading archives.
 pub(crate) struct ColdAccess {
@@ -56,6 +60,21 @@ impl ColdAccess {
     /// Whether the cluster has a store, so that hours can move at any moment.
     pub(crate) fn has_store(&self) -> bool {
         self.settings().tier.is_some()
+    }
+
+    /// The missing part for a query that opens no archives, while the store has changed without this cluster.
+    pub(crate) fn store_ahead(&self, (from, to): (UnixNanos, UnixNanos)) -> Option<MissingPart> {
+        self.shared
+            .cold
+            .findings
+            .is_behind(&self.settings())
+            .then(|| MissingPart {
+                node: self.shared.node,
+                shards: Vec::new(),
+                from,
+                to,
+                reason: STORE_IS_AHEAD.to_owned(),
+            })
     }
 
     /// Whether an hour from `first` on has moved, as far as this node knows.

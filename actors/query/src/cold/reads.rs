@@ -233,9 +233,7 @@ impl ArchiveReader {
             self.add_missing(&mut missing, (from, to), &reason);
         }
         if self.is_behind_store {
-            let reason = "the cold store is ahead of this cluster, \
-                which does not know all its hours until `spandrel cold adopt` has ended";
-            self.add_missing(&mut missing, (from, to), &reason);
+            self.add_missing(&mut missing, (from, to), &super::STORE_IS_AHEAD);
         }
         if self.lagging.last().is_some_and(|last| *last >= first) {
             self.add_missing(&mut missing, (from, to), &ColdFailure::Lagging);

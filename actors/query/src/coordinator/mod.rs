@@ -140,6 +140,7 @@ impl Query for Coordinator {
         let answer = self.list(request).await.map(|mut answer| {
             // Names come from blocks alone. This tells the client that the range has archives, of which none was read.
             answer.receipt.cold = self.cold.has_moved(first).then(ColdReads::default);
+            add_missing_part(&mut answer.receipt, self.cold.store_ahead(range));
             add_missing_part(&mut answer.receipt, stale_map);
             answer
         });
