@@ -11,7 +11,7 @@ use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
 use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::{
-    CERTAIN, CONTINUED_POLICY, Trigger, UNCHECKED_POLICY, Verdict, VerdictRecord,
+    CERTAIN, CONTINUED, Trigger, UNCHECKED, Verdict, VerdictRecord, reserved_name,
 };
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{AssemblerMessage, CheckedDrop, RemovalMark, Shared, Stage};
@@ -158,7 +158,7 @@ impl QueryPort {
         references.dedup();
         let kept_before = dropped.is_some() && state == TraceState::Kept;
         let is_continued = |record: &VerdictRecord| {
-            matches!(record.policy, CONTINUED_POLICY | UNCHECKED_POLICY) && stored.summary.is_some()
+            reserved_name(record.policy).is_some_and(only_adds_spans) && stored.summary.is_some()
         };
         let record = record.filter(|record| !kept_before && !is_continued(record));
         let decision = match (&record, &stored.summary) {
@@ -356,6 +356,11 @@ impl QueryPort {
         let checked = self.remove_unreadable(parts, BTreeSet::new(), None).await;
         !checked.0.references.is_empty()
     }
+}
+
+/// Whether a keep by this policy has only added late spans to a trace. A fetch prefers any other decision.
+pub(crate) fn only_adds_spans(policy: &str) -> bool {
+    matches!(policy, CONTINUED | UNCHECKED)
 }
 
 /// The times of a trace. Each source knows those of some of its spans.

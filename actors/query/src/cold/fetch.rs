@@ -26,6 +26,7 @@ use super::{ColdAccess, has_moved};
 use crate::limits::COLD_REQUESTS_AT_ONCE;
 use crate::paid::Paid;
 use crate::pieces::PieceWriter;
+use crate::trace::only_adds_spans;
 
 const ALL_TIMES: (UnixNanos, UnixNanos) = (UnixNanos(0), UnixNanos(u64::MAX));
 /// The memory for the hash of a span in a set that may be half empty.
@@ -246,12 +247,19 @@ impl Collected {
     fn finish(mut self) -> Option<ArchivedTrace> {
         let read = u32::try_from(self.seen.len()).unwrap_or(u32::MAX);
         let fullest = fullest(&self.summaries);
+        let decisions = fullest
+            .into_iter()
+            .chain(&self.summaries)
+            .map(|summary| &summary.decision);
+        let decision = decisions
+            .min_by_key(|one| only_adds_spans(&one.policy))
+            .cloned();
         let extents = self.summaries.iter().map(|summary| TraceExtent {
             start: summary.earliest,
             end: summary.end,
         });
         (read > 0).then(|| ArchivedTrace {
-            decision: fullest.map(|summary| summary.decision.clone()),
+            decision,
             extent: extents.reduce(TraceExtent::joined),
             span_count: fullest.map_or(read, |summary| summary.span_count.max(read)),
             pieces: std::iter::from_fn(|| self.pieces.rest()).collect(),

@@ -11,7 +11,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{MissingPart, TraceState, add_missing};
-use spandrel_model::verdict::{CERTAIN, CONTINUED, UNCHECKED};
+use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::StoredTraces;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::{OpenTrace, query_request};
@@ -21,7 +21,7 @@ use super::super::message::{encode_part, malformed};
 use super::super::part::NodePart;
 use super::super::plan::{NodeStatus, QueryScope};
 use super::super::reader::PartsReader;
-use super::super::trace::{FoundPart, TracePart};
+use super::super::trace::{FoundPart, TracePart, only_adds_spans};
 use super::earlier_parts::EarlierParts;
 use super::holder_parts::{
     HolderAnswer, HolderPart, NodeAnswers, cold_unreachable, doubting_replica, merge_absences,
@@ -241,13 +241,10 @@ impl TraceQuery<'_> {
             .map_or(TraceState::Open, |(_, part)| part.state);
         let of_state = parts.iter().filter(|(_, part)| part.state == state);
         let newest = of_state.max_by_key(|(node, part)| {
-            // The decision that has kept a trace comes before those that only added late spans to it.
-            let rank = part.decision.as_ref().map(|one| {
-                (
-                    ![CONTINUED, UNCHECKED].contains(&&*one.policy),
-                    one.decided_at,
-                )
-            });
+            let rank = part
+                .decision
+                .as_ref()
+                .map(|one| (!only_adds_spans(&one.policy), one.decided_at));
             (rank, part.is_live, std::cmp::Reverse(*node))
         });
         let decision = newest.and_then(|(_, part)| part.decision.clone());
