@@ -286,7 +286,9 @@ async fn a_file_with_a_fault_changes_nothing() {
         .map(|one| one.setting)
         .collect();
     assert_eq!(settings, ["tier gold (new)", "tenant shop (new)"]);
-    apply("tenants: {shop: {tier: gold}}", false).await.unwrap();
+    apply("tenants: {shop: {tier: gold}}", Consent::Change)
+        .await
+        .unwrap();
     node.stop().await;
 }
 

@@ -24,6 +24,7 @@ async fn set_budget(node: &TestNode, traces_per_second: u32) -> Result<(), PortE
     tenants
         .set_limits(&author, &TenantId::default(), &limit, &[], Consent::Change)
         .await
+        .map(drop)
 }
 
 #[tokio::test(start_paused = true)]
