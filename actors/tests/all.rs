@@ -5,11 +5,10 @@
 #![allow(clippy::expect_used, clippy::panic, clippy::unwrap_used)]
 
 mod access;
-mod clock_leap;
+mod accidents;
 mod copies;
 mod counts;
 mod deletion;
-mod directory;
 mod dropped;
 mod dry_run;
 mod error_reserve;
@@ -19,11 +18,9 @@ mod full_disk;
 mod hung_disk;
 mod inventory;
 mod limits;
-mod lost_blocks;
 mod membership;
 mod mover;
 mod node;
-mod outages;
 mod peer_bytes;
 mod policy;
 mod rates;
@@ -36,4 +33,3 @@ mod shipping;
 mod store_accidents;
 mod support;
 mod takeover;
-mod very_late;

@@ -1,0 +1,7 @@
+//! Accidents of clocks, directories and nodes, none of which may lose data.
+
+mod clock_leap;
+mod directory;
+mod lost_blocks;
+mod outages;
+mod very_late;
