@@ -75,22 +75,22 @@ impl Unreadable {
         self.anywhere |= count > 0;
     }
 
-    /// The part of a search's range after `last` that may lack traces; `None` if everything could be read.
-    pub(super) fn damage(
-        &self,
-        node: NodeId,
-        request: &PlannedSearch,
-        last: Option<Cursor>,
-    ) -> Option<MissingPart> {
+    /// The part of a search's range that may lack traces; `None` if everything could be read.
+    pub(super) fn damage(&self, node: NodeId, request: &PlannedSearch) -> Option<MissingPart> {
         (self.count > 0).then(|| {
             let parts = counted(
                 self.count,
-                "record, fragment or page",
-                "records, fragments or pages",
+                "record, page or block",
+                "records, pages or blocks",
             );
             MissingPart {
                 shards: self.shards(),
-                ..unread_part(node, request, last, format!("{parts} cannot be read"))
+                ..unread_part(
+                    node,
+                    request,
+                    request.cursor,
+                    format!("{parts} cannot be read"),
+                )
             }
         })
     }

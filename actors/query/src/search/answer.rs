@@ -17,7 +17,7 @@ impl QueryPort {
         let missing = progress.missing(node);
         let mut unreadable = std::mem::take(&mut progress.inspected.unreadable);
         unreadable.add_anywhere(progress.unreadable_blocks);
-        let damage = unreadable.damage(node, request, progress.cursor);
+        let damage = unreadable.damage(node, request);
         // A trace may have got further spans since it became a candidate.
         progress
             .found

@@ -164,7 +164,7 @@ impl Count {
             damage: self
                 .inspected
                 .unreadable
-                .damage(self.shared.node, &self.request, None),
+                .damage(self.shared.node, &self.request),
             edition,
         }
     }
