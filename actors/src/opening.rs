@@ -92,6 +92,16 @@ pub(crate) async fn open_storage(
         let index = index.map_err(|reason| start_error("open the index")(&reason))?;
         let values = ValueIndex::open(Arc::clone(disk), &dir.join("values"));
         let values = values.map_err(|reason| start_error("open the value index")(&reason))?;
+        for (bucket, block_id, sequence) in index.buckets() {
+            let failed = start_error("compare the blocks with the index");
+            let is_older = blocks.notice_older_copy(bucket, block_id, sequence);
+            // The indexes would skip the next pages, which get the numbers of lost ones.
+            if is_older.map_err(|reason| failed(&reason))? {
+                let is_gone = |other| other == bucket;
+                values.remove(&is_gone);
+                index.remove(&is_gone).map_err(|reason| failed(&reason))?;
+            }
+        }
         Ok::<_, StartError>((journal, damage, blocks, index, values))
     });
     let (journal, damage, blocks, index, values) = opened.await?;

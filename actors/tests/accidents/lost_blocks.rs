@@ -103,3 +103,34 @@ async fn the_last_holder_reports_a_lost_block_until_the_loss_is_accepted() {
     assert_eq!(admin.status().await.differing_buckets, 0);
     node.node.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_older_copy_of_a_block_is_not_taken_for_the_whole() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let node = cluster.test_node(cluster.found().await);
+    store_traces(std::slice::from_ref(&node)).await;
+    node.node.stop().await;
+    let mut files = std::fs::read_dir(cluster.data_dir(1).join("blocks")).unwrap();
+    let path = files.next().unwrap().unwrap().path();
+    let backup = std::fs::read(&path).unwrap();
+    let node = cluster.test_node(cluster.restart(1).await);
+    node.send(&tenant, &[span(TRACES.end, 1, 0)]).await;
+    pass(30).await;
+    node.flush().await;
+    node.node.stop().await;
+
+    std::fs::write(&path, backup).unwrap();
+
+    // The second start has only the marker to go by.
+    for _ in 0..2 {
+        let node = cluster.test_node(cluster.restart(1).await);
+        pass(10).await;
+        let request = node.request(&tenant, SearchFilter::default());
+        let range = (request.filter.from, request.filter.to);
+        let found = node.node.query().search(request).await.unwrap();
+        assert!(found.traces.len() >= TRACES.len() && !found.receipt.complete);
+        let missing = &found.receipt.missing[0];
+        assert_eq!((missing.from, missing.to), range);
+        node.node.stop().await;
+    }
+}

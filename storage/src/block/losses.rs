@@ -83,6 +83,33 @@ impl BlockStore {
         Ok(())
     }
 
+    /// Counts a block as partly lost if it ends before a summary that it once had: somebody has put an older copy in its
+    /// place. Returns whether it does.
+    ///
+    /// # Errors
+    /// When the loss cannot be recorded.
+    pub fn notice_older_copy(
+        &self,
+        bucket: Bucket,
+        block_id: u128,
+        sequence: u64,
+    ) -> Result<bool, BlockError> {
+        let mut blocks = self.blocks.write();
+        let meta = blocks.files.get(&bucket).map(|file| file.meta());
+        let is_older = meta.is_some_and(|meta| {
+            u128::from(meta.block_id) == block_id && meta.last_sequence < sequence
+        });
+        if is_older {
+            tracing::error!(path = %self.path(bucket).display(), "a block file is an older copy, which lacks traces");
+            self.markers.set(bucket, Marker::Partial)?;
+            let key = (bucket, self.markers.path(bucket, Marker::Partial));
+            blocks
+                .unopenable
+                .insert(key, Unopenable::for_good("its file is an older copy"));
+        }
+        Ok(is_older)
+    }
+
     /// Adds the losses that only the markers know, and marks the blocks that an older version has written.
     pub(super) fn compare_with_markers(&self, blocks: &mut Blocks) -> Result<(), BlockError> {
         let held = self.markers.list(Marker::Held)?;

@@ -17,7 +17,7 @@ use crate::disk::Disk;
 pub(super) enum Marker {
     /// The bucket has a block.
     Held,
-    /// Its block was begun after an earlier one was lost.
+    /// Its block was begun after an earlier one was lost, or is an older copy.
     Partial,
 }
 
