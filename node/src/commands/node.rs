@@ -138,7 +138,7 @@ fn render(status: &StatusResponse) -> String {
     if (uncompared, differing) != (0, 0) {
         let _ = writeln!(
             out,
-            "comparison  {} yet to be compared with other nodes, {differing} could not be or {} data",
+            "comparison  {} yet to be compared with other nodes, {differing} could not be or {} data: `spandrel node repair` says more",
             counted(uncompared, "bucket is", "buckets are"),
             if differing == 1 { "lacks" } else { "lack" }
         );

@@ -97,6 +97,11 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
     let client = connect(args).await?;
     if accept_loss {
         client.give_up_lost_blocks().await?;
+        if !args.json {
+            print(
+                "any lost blocks that only this node had are given up, and its log names them; if their hours were archived, `spandrel cold move` makes queries read them from the store\n",
+            )?;
+        }
     }
     client.repair_node().await?;
     let (mut shown, mut has_warned) = (None, false);
@@ -116,7 +121,7 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
             let differing = status.differing_buckets;
             anyhow::ensure!(
                 differing == 0,
-                "{} something that no other node has: the node's log says why. If a block file is lost, stop the node and put it back, or give it up by `spandrel node repair --i-accept-loss`",
+                "{} something that no other node has: the node's log says why. If a block file is lost, stop the node and put it back unless a new file has its name, or give it up by `spandrel node repair --i-accept-loss`",
                 counted(
                     differing,
                     "bucket could not be compared, or lacks",

@@ -156,7 +156,11 @@ impl Database {
             .map_err(|error| StoreError::new(&path, "open", error))?;
         // redb turns an empty file into a new database, which would lose the vote here.
         if backend.len().is_ok_and(|length| length == 0) {
-            return Err(StoreError::corrupt(&path, "file", "it is empty"));
+            return Err(StoreError::corrupt(
+                &path,
+                "file",
+                "it is empty; move its folder away, and the next start names the remedy",
+            ));
         }
         let database = Self::with_backend(&path, backend)?;
         database.verify()?;

@@ -96,7 +96,7 @@ impl LostBlocks {
             if is_last_copy && !block.is_last_copy {
                 tracing::error!(
                     bucket = bucket.0,
-                    "no other node has all traces of a lost block: stop this node and put the file back, or give them up by `spandrel node repair --i-accept-loss`"
+                    "no other node has all traces of a lost block: stop this node and put the file back unless a new one has its name, or give them up by `spandrel node repair --i-accept-loss`"
                 );
             }
             block.is_last_copy = is_last_copy;
