@@ -210,3 +210,5 @@ pub const PROMOTION_PAUSE_MS: u64 = 20;
 /// Most bytes of journal since the first span of a trace that is kept as a linked one. Until its page is written, a
 /// restart replays them.
 pub const MAX_LINKED_JOURNAL_BYTES: u64 = 2 << 30;
+/// Milliseconds within which two keeps of a trace are taken for those of two primaries, of which the later one counts.
+pub const RIVAL_KEEPS_MS: u64 = 120_000;

@@ -9,7 +9,7 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
 use spandrel_model::search::{MissingPart, TraceState};
-use spandrel_model::summary::TraceSummary;
+use spandrel_model::summary::{SummaryDecision, TraceSummary};
 use spandrel_model::verdict::{
     CERTAIN, CONTINUED, Trigger, UNCHECKED, Verdict, VerdictRecord, reserved_name,
 };
@@ -54,6 +54,8 @@ pub(crate) struct FoundPart {
 struct Stored {
     fragments: Vec<FragmentLocation>,
     summary: Option<TraceSummary>,
+    /// The decision of the oldest fragment.
+    first_keep: Option<SummaryDecision>,
     verdict: Option<VerdictRecord>,
     /// Buckets whose blocks cannot be opened. They may hold more of the trace.
     unopenable: Vec<Bucket>,
@@ -172,6 +174,12 @@ impl QueryPort {
             (Some(record), _) => record.probability,
             (None, Some(summary)) => summary.decision.probability,
             (None, None) => CERTAIN,
+        };
+        let (decision, kept_with) = match (decision, stored.first_keep) {
+            (Some(last), Some(first)) if is_kept_again(first.decided_at, last.decided_at) => {
+                (Some(stored_decision(&first)), first.probability)
+            }
+            (decision, _) => (decision, kept_with),
         };
         let parts = TraceParts {
             tenant: tenant.clone(),
@@ -363,6 +371,11 @@ pub(crate) fn only_adds_spans(policy: &str) -> bool {
     matches!(policy, CONTINUED | UNCHECKED)
 }
 
+/// Whether a keep is so much later than the first that it was made for late spans alone. A fetch shows the first then.
+pub(crate) fn is_kept_again(first: UnixNanos, later: UnixNanos) -> bool {
+    later > first.plus(crate::limits::RIVAL_KEEPS_MS * UnixNanos::PER_MILLI)
+}
+
 /// The times of a trace. Each source knows those of some of its spans.
 fn extent(
     view: Option<&EntryView>,
@@ -392,6 +405,20 @@ fn stored(
         .blocks
         .newest_summary(&fragments)
         .map_err(block_error)?;
+    let summarised = fragments.iter().filter(|one| one.sequence != 0);
+    // If the oldest summary is damaged, the newest one still has a decision.
+    let first = summarised
+        .min_by_key(|one| one.fragment)
+        .and_then(|oldest| {
+            shared
+                .storage
+                .blocks
+                .newest_summary(std::slice::from_ref(oldest))
+                .ok()?
+        });
+    let first_keep = first
+        .map(|summary| summary.decision)
+        .filter(|keep| !only_adds_spans(&keep.policy));
     let asks = !decided
         && shared
             .storage
@@ -411,6 +438,7 @@ fn stored(
     Ok(Stored {
         fragments,
         summary,
+        first_keep,
         verdict,
         unopenable,
     })

@@ -45,14 +45,17 @@ async fn forget(nodes: &[&TestNode], first_probe: u8) {
     assert!(nodes[0].node.admin().status().await.journal_since > before.plus(HOUR));
 }
 
-/// Half of the workflows get their root, and the others another step.
+/// Half of the workflows get their root, and the others another step. The policy keeps some of these on their own.
 async fn send_late_spans(node: &TestNode) {
     let late = WORKFLOWS.map(|trace| match trace % 2 {
         0 => Sent {
             before_ms: 4 * 3_600_000,
             ..span(trace, 1, 0)
         },
-        _ => span(trace, 3, 1),
+        _ => Sent {
+            error: trace % 4 == 1,
+            ..span(trace, 3, 1)
+        },
     });
     let spans = late.chain(ORPHANS.map(|trace| span(trace, 3, 1)));
     node.send(&TenantId::default(), &Vec::from_iter(spans))
@@ -64,7 +67,13 @@ async fn assert_whole(node: &TestNode) {
     for trace in WORKFLOWS {
         assert_eq!(node.spans(&tenant, trace).await.len(), 2, "trace {trace}");
         let found = node.find(&tenant, trace).await.unwrap();
-        assert_eq!(found.decision.unwrap().policy, "errors");
+        let decision = found.decision.unwrap();
+        assert_eq!(decision.policy, "errors");
+        let first = node.find(&tenant, 2).await.unwrap().decision.unwrap();
+        assert!(
+            decision.decided_at < first.decided_at.plus(HOUR),
+            "trace {trace}"
+        );
     }
 }
 

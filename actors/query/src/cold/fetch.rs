@@ -26,7 +26,7 @@ use super::{ColdAccess, has_moved};
 use crate::limits::COLD_REQUESTS_AT_ONCE;
 use crate::paid::Paid;
 use crate::pieces::PieceWriter;
-use crate::trace::only_adds_spans;
+use crate::trace::{is_kept_again, only_adds_spans};
 
 const ALL_TIMES: (UnixNanos, UnixNanos) = (UnixNanos(0), UnixNanos(u64::MAX));
 /// The memory for the hash of a span in a set that may be half empty.
@@ -251,8 +251,18 @@ impl Collected {
             .into_iter()
             .chain(&self.summaries)
             .map(|summary| &summary.decision);
+        let first = decisions
+            .clone()
+            .map(|one| one.decided_at)
+            .min()
+            .unwrap_or(UnixNanos(0));
         let decision = decisions
-            .min_by_key(|one| only_adds_spans(&one.policy))
+            .min_by_key(|one| {
+                (
+                    only_adds_spans(&one.policy),
+                    is_kept_again(first, one.decided_at),
+                )
+            })
             .cloned();
         let extents = self.summaries.iter().map(|summary| TraceExtent {
             start: summary.earliest,
