@@ -37,8 +37,8 @@ const CLUSTER_SEEDS: [u64; 30] = [
     2, 3, 5, 8, 9, 15, 16, 26, 47, 54, 55, 67, 69, 72, 116, 118, 128, 195, 238, 319, 354, 430, 456,
     485, 505, 2028, 880090, 910235, 1226001, 1431037,
 ];
-/// Runs of clusters with an outage: 7 loses the zone that was there first, and 11 stops node after node.
-const OUTAGE_SEEDS: [u64; 2] = [7, 11];
+/// Runs of clusters with an outage: 382 loses the zone that was there first, and 11 stops node after node.
+const OUTAGE_SEEDS: [u64; 2] = [382, 11];
 /// Runs of a single node with its large plan.
 const LARGE_SEEDS: [u64; 3] = [6, 26, 102];
 /// Runs of a single node with the cold tier. The first runs twice. 3 catches the patch `block-removed-before-manifest`,
