@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use spandrel_actors::Node;
+use spandrel_model::cold::Lacking;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::settings::{Restore, Retention};
@@ -67,7 +68,9 @@ async fn an_hour_is_archived_then_moved_and_then_deleted() {
     let (cluster, node, store) = one_node().await;
     let (tenant, author) = (TenantId::default(), Author::default());
     let cold = node.node.cold();
-    cold.turn_on(&author, None, Some(DAY_S)).await.unwrap();
+    cold.turn_on(&author, None, Some(DAY_S), Lacking::Refuse)
+        .await
+        .unwrap();
     // Only the cold tier allows a retention that is longer than the records of holders can last.
     apply::<Retention>(&node.node, &(3_650 * DAY_S).to_string())
         .await
@@ -146,7 +149,9 @@ async fn blocks_stay_while_the_store_is_absent_or_not_ours() {
         .objects
         .lock()
         .insert(names::OWNER.to_owned(), "?".into());
-    let refused = cold.turn_on(&Author::default(), None, None).await;
+    let refused = cold
+        .turn_on(&Author::default(), None, None, Lacking::Refuse)
+        .await;
     let line = std::str::from_utf8(&owner).unwrap().trim();
     assert!(refused.unwrap_err().message.contains(line));
 
@@ -214,7 +219,7 @@ async fn one_of_three_replicas_archives_and_all_remove_their_blocks() {
     let refused = nodes[0]
         .node
         .cold()
-        .turn_on(&Author::default(), None, None)
+        .turn_on(&Author::default(), None, None, Lacking::Refuse)
         .await;
     assert_eq!(refused.unwrap_err().class, ErrorClass::Invalid);
     turn_on(&nodes[1].node).await;
@@ -246,7 +251,9 @@ async fn another_store_must_have_every_archive() {
     let cluster = Cluster::new();
     let node = cluster.test_node(cluster.found().await);
     let (tenant, author, cold) = (TenantId::default(), Author::default(), node.node.cold());
-    cold.turn_on(&author, None, None).await.unwrap();
+    cold.turn_on(&author, None, None, Lacking::Refuse)
+        .await
+        .unwrap();
     let refused = cluster.try_start(2, join_at(&[1])).await.err().unwrap();
     assert!(refused.reason.contains("data directory"), "{refused}");
     let sent = keep(&[&node], &tenant, 1..9).await;
@@ -260,7 +267,10 @@ async fn another_store_must_have_every_archive() {
     for lacking in all.keys().filter(needed) {
         *copy.objects.lock() = all.clone();
         copy.objects.lock().remove(lacking);
-        let refused = cold.turn_on(&author, Some(URL), None).await.unwrap_err();
+        let refused = cold
+            .turn_on(&author, Some(URL), None, Lacking::Refuse)
+            .await
+            .unwrap_err();
         assert!(refused.message.contains(lacking), "{refused}");
     }
     // An object that both stores lack cannot be copied, and must not tie the cluster to the old one.

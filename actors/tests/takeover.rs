@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use spandrel_actors::membership::{NodeStart, settings_dir};
 use spandrel_actors::{Node, StartError};
+use spandrel_model::cold::Lacking;
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::otlp::{AttributeAction, AttributeRule, RulesFile};
 use spandrel_model::policy::KEEP_ALL_POLICY;
@@ -245,7 +246,7 @@ async fn a_rehearsal_changes_nothing_and_follows_the_deletions_of_the_owner() {
     assert!(status.is_read_only && status.is_reachable && status.error.is_none());
     for refused in [
         cold.start_move(&author, 0).await,
-        cold.turn_on(&author, None, None).await,
+        cold.turn_on(&author, None, None, Lacking::Refuse).await,
     ] {
         assert!(refused.unwrap_err().message.contains("--read-only"));
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::future::join3;
-use spandrel_model::cold::{AdoptRequest, Cold, ColdStatus};
+use spandrel_model::cold::{AdoptRequest, Cold, ColdStatus, Lacking};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::limits::MAX_RETENTION_SECONDS;
@@ -13,7 +13,6 @@ use spandrel_model::tenancy::Author;
 use spandrel_runtime::wire::ColdTask;
 
 use super::error::ColdError;
-use super::switch::Lacking;
 use super::{ColdNode, losses};
 use crate::limits::COLD_CHANGE_ATTEMPTS;
 
@@ -92,20 +91,10 @@ impl Cold for ColdPort {
         author: &Author,
         url: Option<&str>,
         after_seconds: Option<u64>,
+        lacking: Lacking,
     ) -> Result<(), PortError> {
         self.0.check_writable()?;
-        self.repeated(|| self.0.turn_on(author, url, after_seconds, Lacking::Refuse))
-            .await
-    }
-
-    async fn turn_on_accepting_loss(
-        &self,
-        author: &Author,
-        url: Option<&str>,
-        after_seconds: Option<u64>,
-    ) -> Result<(), PortError> {
-        self.0.check_writable()?;
-        self.repeated(|| self.0.turn_on(author, url, after_seconds, Lacking::GiveUp))
+        self.repeated(|| self.0.turn_on(author, url, after_seconds, lacking))
             .await
     }
 

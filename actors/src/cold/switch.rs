@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use spandrel_model::amount::SECONDS_PER_DAY;
+use spandrel_model::cold::Lacking;
 use spandrel_model::error::PortError;
 use spandrel_model::settings::{ClusterSetting, ColdTier, Update, VERSION_0_2, longest_retention};
 use spandrel_model::tenancy::Author;
@@ -17,13 +18,6 @@ use super::ColdNode;
 use super::error::ColdError;
 use super::gaps::by_day;
 use crate::limits::{COLD_CALL_MS, COLD_PROBE_MS};
-
-/// What `cold on` does about the archives that its store lacks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lacking {
-    Refuse,
-    GiveUp,
-}
 
 impl ColdNode {
     pub(super) async fn turn_on(

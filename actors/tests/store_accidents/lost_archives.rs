@@ -1,5 +1,6 @@
 //! Archives that the store loses are noticed, written again or given up.
 
+use spandrel_model::cold::Lacking;
 use spandrel_model::tenancy::Author;
 use spandrel_storage::archive::names;
 
@@ -49,7 +50,7 @@ async fn a_query_the_command_and_the_daily_check_each_notice_a_loss() {
             .unwrap()
             .contains("--i-accept-loss")
     );
-    cold.turn_on_accepting_loss(&Author::default(), None, None)
+    cold.turn_on(&Author::default(), None, None, Lacking::GiveUp)
         .await
         .unwrap();
     assert_eq!(cold.status().await.error, None);
@@ -97,11 +98,14 @@ async fn a_store_without_an_owner_is_unreachable_until_cold_on_mends_or_replaces
         store.objects.lock().clear();
         cluster.clock.jump(24 * HOUR);
         assert_eq!(lost(&node).await, 0);
-        let refused = cold.turn_on(&author, url, None).await.unwrap_err();
+        let refused = cold
+            .turn_on(&author, url, None, Lacking::Refuse)
+            .await
+            .unwrap_err();
         assert!(refused.message.contains("--i-accept-loss"), "{refused}");
         assert!(objects(&store, "").is_empty());
 
-        cold.turn_on_accepting_loss(&author, url, None)
+        cold.turn_on(&author, url, None, Lacking::GiveUp)
             .await
             .unwrap();
         assert_eq!(move_now(&node.node).await.archived.spans, 1);

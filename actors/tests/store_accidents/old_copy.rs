@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use spandrel_actors::membership::settings_dir;
-use spandrel_model::cold::AdoptRequest;
+use spandrel_model::cold::{AdoptRequest, Lacking};
 use spandrel_model::ids::TenantId;
 use spandrel_model::search::SearchFilter;
 use spandrel_model::settings::{ClusterSetting, ColdRevision, Retention, VERSION_0_2, VERSION_0_3};
@@ -117,7 +117,7 @@ async fn a_restored_backup_deletes_nothing_before_or_after_it_adopts_the_store()
     assert!(
         copy.node
             .cold()
-            .turn_on_accepting_loss(&Author::default(), None, None)
+            .turn_on(&Author::default(), None, None, Lacking::GiveUp)
             .await
             .is_err()
     );
@@ -187,7 +187,7 @@ async fn a_backup_without_a_revision_adopts_the_store_by_its_url() {
     let refused = copy
         .node
         .cold()
-        .turn_on(&Author::default(), Some(URL), None)
+        .turn_on(&Author::default(), Some(URL), None, Lacking::Refuse)
         .await;
     assert!(refused.unwrap_err().message.contains("cold adopt"));
     let request = AdoptRequest {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use spandrel_actors::Node;
-use spandrel_model::cold::ColdStatus;
+use spandrel_model::cold::{ColdStatus, Lacking};
 use spandrel_model::ids::{Bucket, SpanId, TenantId, TraceId};
 use spandrel_model::settings::{ClusterSetting, ColdDay};
 use spandrel_model::tenancy::Author;
@@ -19,7 +19,9 @@ pub const URL: &str = "memory://cold";
 pub async fn turn_on(node: &Node) {
     let cold = node.cold();
     let author = Author::default();
-    cold.turn_on(&author, Some(URL), None).await.unwrap();
+    cold.turn_on(&author, Some(URL), None, Lacking::Refuse)
+        .await
+        .unwrap();
 }
 
 /// Moves all hours on all nodes, and expects success.

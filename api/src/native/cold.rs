@@ -5,18 +5,17 @@ use axum::extract::{Request, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 use spandrel_model::amount::parse_period;
-use spandrel_model::cold::AdoptRequest;
+use spandrel_model::cold::{AdoptRequest, Lacking};
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::settings::Restore;
 use spandrel_model::tenancy::{Permit, Right};
 
-use super::admin::read_json;
+use super::admin::{accepts_loss, read_json};
 use super::whole_cluster::{names_tenant, whole_cluster};
 use super::{Native, json_response};
 use crate::dto::{
     ColdAdoptRequest, ColdMoveRequest, ColdOnRequest, ColdResponse, ColdRestoreRequest,
 };
-use crate::input::parameters::Parameters;
 use crate::input::time::{now, parse_time};
 use crate::server::access::Routes;
 use crate::server::error::ApiError;
@@ -58,16 +57,15 @@ async fn turn_on(
     Extension(permit): Extension<Permit>,
     request: Request,
 ) -> Result<Response, ApiError> {
-    let accepts_loss = Parameters::parse(request.uri().query())?.flag("acceptLoss")?;
+    let lacking = if accepts_loss(request.uri())? {
+        Lacking::GiveUp
+    } else {
+        Lacking::Refuse
+    };
     let body: ColdOnRequest = read_json(request).await?;
     let after = body.after.map(|text| seconds("after", &text)).transpose()?;
     let (cold, url) = (&native.ports.cold, body.url.as_deref());
-    if accepts_loss == Some(true) {
-        cold.turn_on_accepting_loss(&permit.author, url, after)
-            .await?;
-    } else {
-        cold.turn_on(&permit.author, url, after).await?;
-    }
+    cold.turn_on(&permit.author, url, after, lacking).await?;
     Ok(status(State(native)).await)
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spandrel_actors::Node;
-use spandrel_model::cold::{Cold, ColdStatus};
+use spandrel_model::cold::{Cold, ColdStatus, Lacking};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::settings::{ClusterSetting, ColdTier, Restore};
@@ -59,7 +59,10 @@ impl Operator {
             let state = self.settings.state();
             if !ColdTier::is_on(&*state) && self.plan.on_at_ms <= self.world.elapsed_ms() {
                 let (author, after) = (Author::default(), Some(self.plan.after_seconds));
-                let outcome = self.cold.turn_on(&author, Some(URL), after).await;
+                let outcome = self
+                    .cold
+                    .turn_on(&author, Some(URL), after, Lacking::Refuse)
+                    .await;
                 self.note("cold on", outcome.map_err(|error| error.message));
             }
             let pause_ms = self.plan.command_pause_ms.unwrap_or(0) * state.nodes.len() as u64;

@@ -53,6 +53,15 @@ impl ColdStatus {
     }
 }
 
+/// The operator's choice for the archives that a store lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lacking {
+    /// The store is refused.
+    Refuse,
+    /// The archives are given up.
+    GiveUp,
+}
+
 /// The store that a cluster is to adopt, and what the operator allows for that.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AdoptRequest {
@@ -137,17 +146,7 @@ pub trait Cold: Send + Sync {
         author: &Author,
         url: Option<&str>,
         after_seconds: Option<u64>,
-    ) -> Result<(), PortError>;
-
-    /// As [`Self::turn_on`], and gives up the archives that the store lacks.
-    ///
-    /// # Errors
-    /// As [`Self::turn_on`].
-    async fn turn_on_accepting_loss(
-        &self,
-        author: &Author,
-        url: Option<&str>,
-        after_seconds: Option<u64>,
+        lacking: Lacking,
     ) -> Result<(), PortError>;
 
     /// Starts to take the hours and the retentions of a store that has changed without this cluster.

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use spandrel_model::cold::{AdoptRequest, ArchiveTotals, Cold, ColdStatus, NodeStorage};
+use spandrel_model::cold::{AdoptRequest, ArchiveTotals, Cold, ColdStatus, Lacking, NodeStorage};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::settings::Restore;
@@ -48,20 +48,15 @@ impl Cold for FakeCold {
         _: &Author,
         url: Option<&str>,
         after: Option<u64>,
+        lacking: Lacking,
     ) -> Result<(), PortError> {
         if url == Some("file:///absent") {
             return Err(PortError::unavailable("cold_unreachable", "absent", 1_000));
         }
-        self.record(format!("on {url:?} {after:?}"))
-    }
-
-    async fn turn_on_accepting_loss(
-        &self,
-        _: &Author,
-        url: Option<&str>,
-        _: Option<u64>,
-    ) -> Result<(), PortError> {
-        self.record(format!("on with loss {url:?}"))
+        self.record(match lacking {
+            Lacking::Refuse => format!("on {url:?} {after:?}"),
+            Lacking::GiveUp => format!("on with loss {url:?}"),
+        })
     }
 
     async fn start_adopt(&self, _: &Author, request: AdoptRequest) -> Result<(), PortError> {
