@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
+use spandrel_cluster::withdrawal::is_last_holder;
 use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
@@ -18,6 +19,7 @@ use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{Gauges, Shared, required_version};
 
 use crate::clock::ClockWatch;
+use crate::cold::ColdNode;
 use crate::counts::CountsNode;
 use crate::membership::Member;
 use crate::tenants::Changes;
@@ -28,6 +30,7 @@ pub(crate) struct AdminPort {
     pub(crate) changes: Changes,
     pub(crate) pages: Pages,
     pub(crate) clock: Arc<ClockWatch>,
+    pub(crate) cold: Arc<ColdNode>,
     pub(crate) counts: Arc<CountsNode>,
     pub(crate) query: QueryPort,
 }
@@ -146,15 +149,35 @@ impl Admin for AdminPort {
 
     async fn remove_node(&self, node: NodeId, accepts_loss: bool) -> Result<(), PortError> {
         let now = Bucket::containing(self.shared.env.now(), self.shared.storage.bucket_nanos);
-        self.member.remove(node, accepts_loss, now).await
+        self.member.remove(node, accepts_loss, now).await?;
+        let state = self.member.settings.state();
+        let mut lost = Vec::from_iter(state.holders.keys().copied());
+        lost.retain(|bucket| is_last_holder(&state, node, *bucket));
+        // The node is gone either way, and answers name its hours as missing.
+        if let Err(error) = self.cold.fall_back_on_archives(&lost).await {
+            tracing::warn!(%error, "queries read the archives of the removed node's hours only after `spandrel cold move`");
+        }
+        Ok(())
     }
 
     async fn repair(&self) -> Result<(), PortError> {
         self.pages.repair().await.map_err(unavailable)
     }
 
-    async fn give_up_lost_blocks(&self) -> Result<(), PortError> {
-        self.pages.accept_loss().await.map_err(unavailable)
+    async fn give_up_lost_blocks(&self, author: &Author) -> Result<(), PortError> {
+        let state = self
+            .member
+            .settings
+            .linearizable()
+            .await
+            .map_err(unavailable)?;
+        let mut lost = Vec::from_iter(self.shared.storage.blocks.lost().into_keys());
+        lost.retain(|bucket| is_last_holder(&state, self.shared.node, *bucket));
+        // First, because answers call themselves complete afterwards.
+        self.cold.fall_back_on_archives(&lost).await?;
+        let (by, address) = (&author.token, &author.address);
+        tracing::info!(by, address, ?lost, "giving up lost blocks on request");
+        self.pages.accept_loss(lost).await.map_err(unavailable)
     }
 
     async fn create_join_token(&self) -> Result<NewJoinToken, PortError> {

@@ -315,6 +315,7 @@ impl Node {
             changes: self.changes(),
             pages: self.pages.clone(),
             clock: Arc::clone(&self.clock),
+            cold: Arc::clone(&self.cold),
             counts: Arc::clone(&self.counts),
             query: self.query_port(),
         })

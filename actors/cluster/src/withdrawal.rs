@@ -68,6 +68,13 @@ impl Withdrawal {
     }
 }
 
+/// Whether a node may have had data of a bucket that no other member has.
+pub fn is_last_holder(state: &ClusterState, node: NodeId, bucket: Bucket) -> bool {
+    let is_other = |other: &NodeId| *other != node && state.nodes.contains_key(other);
+    !state.holders.contains_key(&bucket)
+        || held_by(state, node, bucket).any(|(_, holders)| !holders.iter().any(is_other))
+}
+
 /// The records of a bucket that name a node, each with all its holders.
 pub fn held_by(
     state: &ClusterState,

@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use ractor::{Actor, ActorCell, ActorRef, SpawnErr};
 use spandrel_link::{Link, PeerHandler, PeerService};
+use spandrel_model::ids::Bucket;
 use spandrel_raft::Settings;
 use spandrel_runtime::{AssemblerMessage, Shared};
 use tokio::sync::oneshot;
@@ -150,9 +151,9 @@ impl Pages {
     ///
     /// # Errors
     /// If the node is stopping, has no majority, or cannot remove their remains.
-    pub async fn accept_loss(&self) -> Result<(), String> {
+    pub async fn accept_loss(&self, buckets: Vec<Bucket>) -> Result<(), String> {
         let (reply, accepted) = oneshot::channel();
-        let _ = self.copier.cast(CopierMessage::AcceptLoss(reply));
+        let _ = self.copier.cast(CopierMessage::AcceptLoss(buckets, reply));
         let accepted = accepted.await.map_err(|_| "the node is stopping")?;
         accepted.map_err(|error| error.to_string())
     }

@@ -140,8 +140,7 @@ impl ColdNode {
         let mut outcome = Ok(());
         for _ in 0..COLD_CHANGE_ATTEMPTS {
             let state = self.newest_state().await?;
-            let tier = ColdTier::in_force(&*state).filter(|tier| tier.is_enabled);
-            let mut tier = tier.ok_or(ColdError::Off)?;
+            let mut tier = ColdTier::in_force(&*state).ok_or(ColdError::Off)?;
             if tier.moved_before >= to {
                 return Ok(());
             }

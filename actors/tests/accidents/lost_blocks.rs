@@ -3,9 +3,11 @@
 
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::SearchFilter;
+use spandrel_model::tenancy::Author;
 
-use crate::support::members::{Cluster, stop_all};
-use crate::support::{TestNode, pass, span, trace_id};
+use crate::support::cold::{URL, archived_spans, turn_on};
+use crate::support::members::{Cluster, address, stop_all};
+use crate::support::{HOUR, TestNode, pass, span, trace_id};
 
 const TRACES: std::ops::Range<u8> = 1..20;
 
@@ -18,6 +20,20 @@ async fn store_traces(nodes: &[TestNode]) {
         node.flush().await;
     }
     pass(2).await;
+}
+
+/// Stores the traces, and waits until their hour is archived. It does not move.
+async fn archive_traces(cluster: &Cluster, nodes: &[TestNode]) {
+    turn_on(&nodes[0].node).await;
+    store_traces(nodes).await;
+    cluster.clock.jump(2 * HOUR);
+    pass(30).await;
+    let archived = archived_spans(
+        &nodes[0].node,
+        &cluster.stores.at(URL),
+        &TenantId::default(),
+    );
+    assert_eq!(archived.len(), TRACES.len());
 }
 
 fn delete_blocks(cluster: &Cluster, node: u64) {
@@ -97,7 +113,7 @@ async fn the_last_holder_reports_a_lost_block_until_the_loss_is_accepted() {
     assert!(query.trace(&tenant, trace_id(1)).await.is_err());
     assert_eq!(admin.status().await.differing_buckets, 1);
 
-    admin.give_up_lost_blocks().await.unwrap();
+    admin.give_up_lost_blocks(&Author::default()).await.unwrap();
 
     assert_eq!(node.search(&tenant, SearchFilter::default()).await.len(), 1);
     assert_eq!(admin.status().await.differing_buckets, 0);
@@ -133,4 +149,58 @@ async fn an_older_copy_of_a_block_is_not_taken_for_the_whole() {
         assert_eq!((missing.from, missing.to), range);
         node.node.stop().await;
     }
+}
+
+/// Once the block was given up, its hour looked empty and complete although the store had all of it.
+#[tokio::test(start_paused = true)]
+async fn the_archives_answer_for_a_block_that_was_given_up() {
+    for is_tier_off in [false, true] {
+        let (cluster, author) = (Cluster::new(), Author::default());
+        let node = cluster.test_node(cluster.found().await);
+        archive_traces(&cluster, std::slice::from_ref(&node)).await;
+        if is_tier_off {
+            node.node.cold().turn_off(&author).await.unwrap();
+        }
+        delete_blocks(&cluster, 1);
+        pass(10).await;
+
+        node.node
+            .admin()
+            .give_up_lost_blocks(&author)
+            .await
+            .unwrap();
+
+        assert_has_all(&node).await;
+        let found = node
+            .search(&TenantId::default(), SearchFilter::default())
+            .await;
+        assert_eq!(found.len(), TRACES.len());
+        node.node.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_archives_answer_for_a_last_holder_that_was_removed() {
+    let cluster = Cluster {
+        replication: 1,
+        ..Cluster::new()
+    };
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    archive_traces(&cluster, &nodes).await;
+    cluster.network.cut_off(&address(3));
+    pass(5).await;
+
+    nodes[0]
+        .node
+        .admin()
+        .remove_node(NodeId(3), true)
+        .await
+        .unwrap();
+
+    pass(5).await;
+    for trace in TRACES {
+        let found = nodes[1].find(&TenantId::default(), trace).await;
+        assert_eq!(found.unwrap().span_count, 1);
+    }
+    stop_all(nodes.map(|one| one.node)).await;
 }

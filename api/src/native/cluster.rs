@@ -1,8 +1,10 @@
 //! The nodes of the cluster, and changes to them.
 
+use axum::Extension;
 use axum::extract::{Request, State};
 use axum::response::Response;
 use spandrel_model::ids::NodeId;
+use spandrel_model::tenancy::Permit;
 
 use super::admin::read_json;
 use super::{Native, json_response};
@@ -39,8 +41,15 @@ pub(super) async fn repair(State(native): State<Native>) -> Result<Response, Api
     Ok(json_response(&DoneResponse {}))
 }
 
-pub(super) async fn accept_loss(State(native): State<Native>) -> Result<Response, ApiError> {
-    native.ports.admin.give_up_lost_blocks().await?;
+pub(super) async fn accept_loss(
+    State(native): State<Native>,
+    Extension(permit): Extension<Permit>,
+) -> Result<Response, ApiError> {
+    native
+        .ports
+        .admin
+        .give_up_lost_blocks(&permit.author)
+        .await?;
     Ok(json_response(&DoneResponse {}))
 }
 

@@ -99,7 +99,7 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
         client.give_up_lost_blocks().await?;
         if !args.json {
             print(
-                "any lost blocks that only this node had are given up, and its log names them; if their hours were archived, `spandrel cold move` makes queries read them from the store\n",
+                "any lost blocks that only this node had are given up, and its log names them; queries read their hours from the cold store if these were archived\n",
             )?;
         }
     }

@@ -399,11 +399,11 @@ pub trait Admin: Send + Sync {
     /// `Unavailable` when the node is stopping.
     async fn repair(&self) -> Result<(), PortError>;
 
-    /// Gives up the traces of this node's missing or destroyed blocks that no other node has.
+    /// Gives up the traces of this node's missing or destroyed blocks that no other node and no archive has.
     ///
     /// # Errors
     /// `Unavailable`.
-    async fn give_up_lost_blocks(&self) -> Result<(), PortError>;
+    async fn give_up_lost_blocks(&self, author: &Author) -> Result<(), PortError>;
 
     /// Creates a token with which nodes can join for a day.
     ///

@@ -33,8 +33,8 @@ pub(crate) enum CopierMessage {
     Tick,
     /// Query holders again that have refused, on request of a user.
     Retry,
-    /// Give up the lost blocks whose data no other node has, on request of a user.
-    AcceptLoss(oneshot::Sender<Result<(), TransferError>>),
+    /// Give up the lost blocks of these buckets, on request of a user.
+    AcceptLoss(Vec<Bucket>, oneshot::Sender<Result<(), TransferError>>),
 }
 
 impl ractor::Message for CopierMessage {}
@@ -103,8 +103,8 @@ impl Actor for Copier {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             CopierMessage::Retry => state.refused_until.clear(),
-            CopierMessage::AcceptLoss(reply) => {
-                drop(reply.send(state.lost_blocks.accept_loss().await))
+            CopierMessage::AcceptLoss(buckets, reply) => {
+                drop(reply.send(state.lost_blocks.accept_loss(&buckets).await))
             }
             CopierMessage::Tick => {
                 let pause = state.tick().await;

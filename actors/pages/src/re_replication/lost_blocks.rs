@@ -60,17 +60,19 @@ impl LostBlocks {
             return false;
         }
         let grace = Duration::from_millis(WITHDRAWN_GRACE_MS);
-        let forgotten = self.forget(|one| !one.is_last_copy && one.changed_at.elapsed() >= grace);
+        let forgotten =
+            self.forget(|_, one| !one.is_last_copy && one.changed_at.elapsed() >= grace);
         if let Err(error) = forgotten.await {
             tracing::error!(%error, "the remains of a lost block were not removed");
         }
         is_calm
     }
 
-    /// Gives up the lost data that no other member has, so that answers are complete without it.
-    pub(super) async fn accept_loss(&mut self) -> Result<(), TransferError> {
+    /// Gives up the lost data of these buckets that no other member has, so that answers are complete without it.
+    pub(super) async fn accept_loss(&mut self, buckets: &[Bucket]) -> Result<(), TransferError> {
         self.withdraw(self.shared.storage.blocks.lost()).await?;
-        self.forget(|one| one.is_last_copy).await
+        self.forget(|bucket, one| one.is_last_copy && buckets.contains(&bucket))
+            .await
     }
 
     async fn withdraw(&mut self, lost: BTreeMap<Bucket, u64>) -> Result<(), ProposeError> {
@@ -105,8 +107,14 @@ impl LostBlocks {
     }
 
     /// Removes some lost blocks from the store.
-    async fn forget(&mut self, is_over: impl Fn(&LostBlock) -> bool) -> Result<(), TransferError> {
-        let over = self.known.iter().filter(|(_, one)| is_over(one));
+    async fn forget(
+        &mut self,
+        is_over: impl Fn(Bucket, &LostBlock) -> bool,
+    ) -> Result<(), TransferError> {
+        let over = self
+            .known
+            .iter()
+            .filter(|(bucket, one)| is_over(**bucket, one));
         let over = BTreeMap::from_iter(over.map(|(bucket, one)| (*bucket, one.serial)));
         if !over.is_empty() {
             let shared = Arc::clone(&self.shared);

@@ -454,7 +454,7 @@ impl Admin for Fake {
         Ok(())
     }
 
-    async fn give_up_lost_blocks(&self) -> Result<(), PortError> {
+    async fn give_up_lost_blocks(&self, _: &Author) -> Result<(), PortError> {
         Ok(())
     }
 
