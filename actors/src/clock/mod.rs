@@ -19,7 +19,7 @@ use spandrel_runtime::{Clock, wire};
 use tokio::time::Instant;
 
 use record::TimeRecord;
-pub(crate) use watch::ClockWatch;
+pub(crate) use watch::{ClockWatch, record_time};
 
 /// The clock of a node.
 pub(crate) struct GuardedClock {

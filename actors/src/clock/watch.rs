@@ -1,6 +1,7 @@
 //! Saves the trusted time, asks the other nodes after a leap, and reports and ends the pause of expiry.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,6 +23,17 @@ use crate::node::NodeOptions;
 use crate::tenants::Peers;
 
 const FILE: &str = "clock";
+
+/// Gives a new directory the time with which its first start compares the clock.
+pub(crate) async fn record_time(env: &Env, data_dir: &Path, time: UnixNanos) -> io::Result<()> {
+    save(env, data_dir.join(FILE), TimeRecord::trusting(time)).await
+}
+
+async fn save(env: &Env, path: PathBuf, record: TimeRecord) -> io::Result<()> {
+    let disk = Arc::clone(&env.disk);
+    env.block(move || disk.write_atomically(&path, &record.encode()))
+        .await
+}
 
 pub(crate) struct ClockWatch {
     pub(crate) clock: Arc<GuardedClock>,
@@ -123,9 +135,7 @@ impl ClockWatch {
             |saved: TimeRecord| saved.trusted.0.abs_diff(record.trusted.0) >= CLOCK_RECORD_NANOS;
         if has_turned || saved.is_none_or(is_old) {
             *saved = Some(record);
-            let (disk, path) = (Arc::clone(&self.env.disk), self.path.clone());
-            let write = move || disk.write_atomically(&path, &record.encode());
-            if let Err(error) = self.env.block(write).await {
+            if let Err(error) = save(&self.env, self.path.clone(), record).await {
                 tracing::warn!(%error, "the time was not recorded");
             }
         }

@@ -23,6 +23,8 @@ use spandrel_runtime::{Env, Store, StoreAddress, StoreError};
 use spandrel_storage::archive::limits::MAX_DOCUMENT_BYTES;
 use spandrel_storage::archive::{SavedDocument, SavedSettings, names};
 
+use super::inventory::last_hour;
+use crate::clock::record_time;
 use crate::limits::{LIMITS_PER_COMMAND, PROPOSALS_AT_ONCE};
 use crate::membership::{Member, NodeStart, settings_dir};
 use crate::node::{NodeOptions, StartError, start_error};
@@ -68,7 +70,7 @@ impl Founding {
         let identity = identity.await;
         let identity = identity.map_err(|error| start_error("open the settings")(&error))?;
         let path = options.data_dir.join(FILE);
-        let unfinished = Self::read(env, path.clone()).await?;
+        let unfinished = Self::read(env, path).await?;
         let founding = match (&options.start, unfinished) {
             (NodeStart::FromCold { url, is_read_only }, Some(unfinished)) if identity.is_some() => {
                 let begun = (&unfinished.source.url, unfinished.source.is_read_only);
@@ -85,7 +87,7 @@ impl Founding {
                 match unfinished.filter(|one| (&one.source.url, one.source.is_read_only) == wanted)
                 {
                     Some(unfinished) => unfinished,
-                    None => Self::begin(env, path, wanted).await?,
+                    None => Self::begin(env, options, wanted).await?,
                 }
             }
             (_, Some(unfinished)) if identity.is_some() => unfinished,
@@ -128,7 +130,7 @@ impl Founding {
 
     async fn begin(
         env: &Env,
-        path: PathBuf,
+        options: &NodeOptions,
         (url, is_read_only): (&String, bool),
     ) -> Result<Self, StartError> {
         let store = Store(env.stores.open(StoreAddress::Url(url)).map_err(failed)?);
@@ -145,6 +147,14 @@ impl Founding {
         };
         let settings = SavedSettings::decode(&bytes).map_err(failed)?;
         check_version(&settings)?;
+        // A new machine with a wrong year would otherwise delete every archive.
+        if let Some(hour) = last_hour(&store).await.map_err(failed)? {
+            let time = hour.end(options.bucket_nanos).min(env.now());
+            record_time(env, &options.data_dir, time)
+                .await
+                .map_err(failed)?;
+        }
+        let path = options.data_dir.join(FILE);
         let source = Source {
             url: url.clone(),
             is_read_only,

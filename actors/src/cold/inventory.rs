@@ -39,6 +39,16 @@ pub(super) async fn list_days(store: &Store) -> Result<BTreeMap<String, Vec<Tena
     Ok(days)
 }
 
+/// The newest hour of which a store has a manifest or an archive.
+pub(super) async fn last_hour(store: &Store) -> Result<Option<Bucket>, ColdError> {
+    for (name, tenants) in list_days(store).await?.iter().rev() {
+        if let Some(last) = Day::list(store, name, tenants).await?.buckets().last() {
+            return Ok(Some(*last));
+        }
+    }
+    Ok(None)
+}
+
 /// The objects of one day.
 pub(super) struct Day<'a> {
     store: &'a Store,

@@ -9,7 +9,7 @@ use spandrel_model::settings::{
 use spandrel_model::tenancy::{ArchivesLeft, Author, DeletedTenant, DeletionView};
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::tenancy::Action;
-use spandrel_runtime::required_version;
+use spandrel_runtime::{Env, required_version};
 use std::time::Duration;
 
 use super::change::unavailable;
@@ -32,7 +32,7 @@ impl TenantsPort {
         let state = settings.linearizable().await;
         let state = state.map_err(|error| unavailable(&error))?;
         if DeletedTenant::of(&*state, tenant).is_none() {
-            check_deletion(&state, tenant, accepts_loss)?;
+            check_deletion(&self.shared.env, &state, tenant, accepts_loss)?;
             self.changes.require(author, VERSION_0_2).await?;
             self.record_deletion(author, tenant).await?;
         }
@@ -96,6 +96,7 @@ impl TenantsPort {
 }
 
 fn check_deletion(
+    env: &Env,
     state: &ClusterState,
     tenant: &TenantId,
     accepts_loss: bool,
@@ -108,8 +109,13 @@ fn check_deletion(
     if accepts_loss {
         return Ok(());
     }
+    let leap = if env.now().leaps_from(env.expiry_time()) {
+        ". The clock of this node has leapt: if it is wrong, correct it first, or the name cannot be used again before the date that it shows"
+    } else {
+        ""
+    };
     let message = format!(
-        "all traces, archives, tokens and limits of tenant `{tenant}` would be deleted, and nothing brings them back; confirm it with --i-accept-loss"
+        "all traces, archives, tokens and limits of tenant `{tenant}` would be deleted, and nothing brings them back; confirm it with --i-accept-loss{leap}"
     );
     Err(PortError::new(ErrorClass::Invalid, "loss", message))
 }

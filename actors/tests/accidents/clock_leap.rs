@@ -10,6 +10,7 @@ use spandrel_storage::disk::SimulatedDisk;
 use crate::support::cold::{URL, manifests, move_now, turn_on};
 use crate::support::members::{Cluster, RESERVE_BYTES, stop_all};
 use crate::support::{HOUR, TestClock, TestNode, pass, span, start};
+use crate::takeover::{found, from_cold, objects, production, shop};
 
 const YEAR: u64 = 365 * 24 * HOUR;
 
@@ -169,4 +170,29 @@ async fn a_short_disk_costs_expired_blocks_unless_they_can_move() {
         assert_eq!(found.unwrap().traces.len(), left);
         node.node.stop().await;
     }
+}
+
+/// The new directory had no time on record, so it trusted the wrong year and emptied the store.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_takes_a_store_over_compares_its_clock_with_the_archives() {
+    let (cluster, old, store) = production().await;
+    old.node.stop().await;
+    let archives = objects(&store, "t=");
+    cluster.clock.jump(YEAR);
+
+    let node = from_cold(&cluster, 2, false).await;
+    pass(30).await;
+
+    assert!(is_paused(&node.node).await);
+    assert_eq!(objects(&store, "t="), archives);
+    let refused = node
+        .node
+        .tenants()
+        .delete(&Author::default(), &shop(), false)
+        .await;
+    assert!(refused.unwrap_err().message.contains("has leapt"));
+    cluster.clock.jump_back(YEAR);
+    assert!(!is_paused(&node.node).await);
+    assert_eq!(found(&node, 1..=3).await, [1, 2, 3]);
+    node.node.stop().await;
 }

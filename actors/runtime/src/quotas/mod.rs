@@ -90,6 +90,7 @@ pub struct UseView {
 pub struct Quotas {
     begun: Instant,
     compiled: Derived<Compiled>,
+    first_seen: Mutex<retentions::FirstSeen>,
     table: Mutex<Table>,
     pub full_traces: FullTraces,
     pub stored: StoredBytes,
@@ -137,6 +138,7 @@ impl Default for Quotas {
         Self {
             begun: Instant::now(),
             compiled: Derived::default(),
+            first_seen: Mutex::default(),
             table: Mutex::default(),
             full_traces: FullTraces::default(),
             stored: StoredBytes::default(),
@@ -182,6 +184,7 @@ impl Quotas {
             &compiled.source,
             Arc::clone(limits),
             Arc::clone(kept_from),
+            &mut self.first_seen.lock(),
             now,
         );
         *known = Some((retentions.clone(), until));

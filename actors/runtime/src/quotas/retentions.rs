@@ -14,6 +14,9 @@ use spandrel_raft::state::tenancy::{Document, RESPITE_NANOS};
 
 use super::compile;
 
+/// For each date of a change that lies a leap ahead, the time at which this process first saw it. The hour counts from then.
+pub(super) type FirstSeen = BTreeMap<UnixNanos, UnixNanos>;
+
 /// The retentions that deletions obey.
 #[derive(Debug, Clone)]
 pub struct Retentions {
@@ -29,13 +32,20 @@ impl Retentions {
         state: &ClusterState,
         current: Arc<TenantLimits>,
         kept_from: Arc<BTreeMap<TenantId, KeptFrom>>,
+        first_seen: &mut FirstSeen,
         now: UnixNanos,
     ) -> (Self, UnixNanos) {
-        let is_recent = |document: &Document| now.since(document.changed_at) < RESPITE_NANOS;
         let documents = [Kind::TIER, Kind::TENANT].into_iter();
         let documents = documents.flat_map(|kind| state.tenancy.of_kind(kind.stored_as));
-        let recent = documents.filter(|(_, document)| is_recent(document));
-        let until = recent.map(|(_, document)| document.changed_at.plus(RESPITE_NANOS));
+        let dates = Vec::from_iter(documents.map(|(_, document)| document.changed_at));
+        let ahead = dates.iter().filter(|date| date.leaps_from(now));
+        *first_seen = ahead
+            .map(|date| (*date, *first_seen.get(date).unwrap_or(&now)))
+            .collect();
+        let respite_end =
+            |date: &UnixNanos| first_seen.get(date).unwrap_or(date).plus(RESPITE_NANOS);
+        let is_recent = |document: &Document| now < respite_end(&document.changed_at);
+        let until = dates.iter().map(respite_end).filter(|end| now < *end);
         let Some(until) = until.min() else {
             let retentions = Self {
                 current,
@@ -130,6 +140,17 @@ mod tests {
             }),
             ..ClusterState::default()
         }
+    }
+
+    #[test]
+    fn a_change_that_a_wrong_clock_has_dated_deletes_after_an_hour_too() {
+        let (shop, quotas): (TenantId, _) = ("shop".parse().unwrap(), Quotas::default());
+        let state = state("7200", Some("36000"), 9_000);
+        let hours = [5 * HOUR, 6 * HOUR - 1, 6 * HOUR].map(|seconds| {
+            let now = UnixNanos(seconds * UnixNanos::PER_SECOND);
+            quotas.retentions(&state, now).of(&shop) / HOUR
+        });
+        assert_eq!(hours, [10, 10, 2]);
     }
 
     #[test]

@@ -110,7 +110,11 @@ impl ColdNode {
         let (state, mut tier) = self.adopting_state(&own).await?;
         tier.owner = state.cluster_id;
         if is_founding(&state) {
-            tier.moved_before = tier.moved_before.max(self.current_bucket());
+            let hour = Bucket::containing(
+                self.shared.env.expiry_time(),
+                self.shared.storage.bucket_nanos,
+            );
+            tier.moved_before = tier.moved_before.max(hour);
         }
         let mut updates = vec![
             Update::new(&*state, &tier)?,
