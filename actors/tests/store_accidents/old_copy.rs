@@ -8,6 +8,7 @@ use spandrel_actors::membership::settings_dir;
 use spandrel_model::cold::{AdoptRequest, Lacking};
 use spandrel_model::ids::TenantId;
 use spandrel_model::search::SearchFilter;
+use spandrel_model::services::MapRequest;
 use spandrel_model::settings::{ClusterSetting, ColdRevision, Retention, VERSION_0_2, VERSION_0_3};
 use spandrel_model::tenancy::{Author, Limit, Setting};
 use spandrel_raft::StoreClaim;
@@ -65,14 +66,26 @@ async fn is_behind(node: &TestNode) -> bool {
 }
 
 async fn is_complete(node: &TestNode) -> bool {
-    let request = node.request(&shop(), SearchFilter::default());
-    node.node
-        .query()
-        .search(request)
-        .await
-        .unwrap()
-        .receipt
-        .complete
+    let (query, search) = (
+        node.node.query(),
+        node.request(&shop(), SearchFilter::default()),
+    );
+    let map = MapRequest {
+        tenant: shop(),
+        from: search.filter.from,
+        to: search.filter.to,
+        service: None,
+        timeout_ms: 5_000,
+    };
+    let missing = query.service_map(map).await.unwrap().receipt.missing;
+    let is_complete = query.search(search).await.unwrap().receipt.complete;
+    assert_eq!(
+        missing
+            .iter()
+            .any(|part| part.reason.contains("cold adopt")),
+        !is_complete
+    );
+    is_complete
 }
 
 /// A backup that was started for a test deleted production's archives by its older, shorter retention.
