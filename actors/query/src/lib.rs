@@ -24,6 +24,7 @@ mod cold;
 mod columns;
 mod coordinator;
 mod dropped;
+mod first_keep;
 mod found;
 mod frame_spans;
 mod gate;

@@ -10,9 +10,7 @@ use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent};
 use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::summary::{SummaryDecision, TraceSummary};
-use spandrel_model::verdict::{
-    CERTAIN, CONTINUED, Trigger, UNCHECKED, Verdict, VerdictRecord, reserved_name,
-};
+use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord, reserved_name};
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{AssemblerMessage, CheckedDrop, RemovalMark, Shared, Stage};
 use spandrel_storage::block::FragmentLocation;
@@ -20,6 +18,7 @@ use spandrel_storage::block::FragmentLocation;
 use super::reader::{TraceParts, distinct_spans, holds};
 use super::removals::Attempts;
 use super::{QueryPort, block_error, storage_error, stored_decision, stored_fragments};
+use crate::first_keep::{FirstKeep, only_adds_spans};
 use crate::limits::{PROMOTION_PAUSE_MS, PROMOTION_TRIES};
 
 /// Records that are read before a response starts, so that it can say whether it is complete.
@@ -103,12 +102,12 @@ impl QueryPort {
         tenant: &TenantId,
         trace_id: TraceId,
         view: Option<EntryView>,
-        stored: Stored,
+        mut stored: Stored,
     ) -> Result<TracePart, PortError> {
         let record = view
             .as_ref()
             .and_then(|view| view.record.clone())
-            .or(stored.verdict);
+            .or(stored.verdict.take());
         let extent = extent(view.as_ref(), record.as_ref(), stored.summary.as_ref());
         let live = view.as_ref().map(|view| view.state);
         let dropped = record
@@ -141,57 +140,20 @@ impl QueryPort {
         let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
         let is_in_doubt = stored.fragments.is_empty() && replayed_keep > Some(committed);
         let seen = view.as_ref().map(|view| view.span_count);
-        let mut references: Vec<Lsn> = view.map(|view| view.references).unwrap_or_default();
-        if let Some(record) = dropped {
-            references.extend(record.references.iter().copied());
-        }
-        // This keep replaced a drop. The records of the drop are in a block by now, or missing on nodes that joined
-        // later.
-        let again = record.as_ref().filter(|record| {
-            let of_drop = matches!(record.trigger, Trigger::LateSpan | Trigger::Promoted);
-            record.verdict == Verdict::Keep && of_drop
-        });
-        let optional = again.into_iter().flat_map(|record| &record.references);
-        references.sort_unstable();
-        let is_known = |lsn: &Lsn| references.binary_search(lsn).is_ok();
-        let optional: BTreeSet<Lsn> = optional.copied().filter(|lsn| !is_known(lsn)).collect();
-        references.extend(&optional);
-        references.sort_unstable();
-        references.dedup();
+        let (references, optional) = journal_records(view, record.as_ref());
         let kept_before = dropped.is_some() && state == TraceState::Kept;
         let is_continued = |record: &VerdictRecord| {
             reserved_name(record.policy).is_some_and(only_adds_spans) && stored.summary.is_some()
         };
         let record = record.filter(|record| !kept_before && !is_continued(record));
-        let decision = match (&record, &stored.summary) {
-            (Some(record), _) if state != TraceState::Open => Some(self.decision(record)),
-            (_, Some(summary)) if state == TraceState::Kept => {
-                Some(stored_decision(&summary.decision))
-            }
-            _ => None,
-        };
-        let kept_with = match (&record, &stored.summary) {
-            (Some(record), _) => record.probability,
-            (None, Some(summary)) => summary.decision.probability,
-            (None, None) => CERTAIN,
-        };
-        let (decision, kept_with) = match (decision, stored.first_keep) {
-            (Some(last), Some(first)) if is_kept_again(first.decided_at, last.decided_at) => {
-                (Some(stored_decision(&first)), first.probability)
-            }
-            (decision, _) => (decision, kept_with),
-        };
+        let (decision, probability) = self.shown_decision(state, record.as_ref(), &stored);
         let parts = TraceParts {
             tenant: tenant.clone(),
             shard,
             trace_id,
-            references: references.into(),
+            references,
             fragments: stored.fragments.into(),
-            probability: if state == TraceState::Kept {
-                kept_with
-            } else {
-                CERTAIN
-            },
+            probability,
         };
         let counted = record.as_ref().map(|record| record.span_count);
         let expected = match (seen, &record) {
@@ -227,6 +189,31 @@ impl QueryPort {
             parts,
             located_at: RemovalMark::default(),
         }))
+    }
+
+    /// The decision that a fetch shows, and the probability with which it marks the spans.
+    fn shown_decision(
+        &self,
+        state: TraceState,
+        record: Option<&VerdictRecord>,
+        stored: &Stored,
+    ) -> (Option<DecisionView>, u64) {
+        let (newest, probability) = match (state, record, &stored.summary) {
+            (TraceState::Dropped, Some(record), _) => (self.decision(record), CERTAIN),
+            (TraceState::Kept, Some(record), _) => (self.decision(record), record.probability),
+            (TraceState::Kept, None, Some(TraceSummary { decision, .. })) => {
+                (stored_decision(decision), decision.probability)
+            }
+            _ => return (None, CERTAIN),
+        };
+        let first = stored.first_keep.as_ref().filter(|first| {
+            FirstKeep::among([(&*first.policy, first.decided_at)])
+                .outranks(&newest.policy, newest.decided_at)
+        });
+        match first {
+            Some(first) => (Some(stored_decision(first)), first.probability),
+            None => (Some(newest), probability),
+        }
     }
 
     /// The missing part for blocks that cannot be opened.
@@ -366,14 +353,28 @@ impl QueryPort {
     }
 }
 
-/// Whether a keep by this policy has only added late spans to a trace. A fetch prefers any other decision.
-pub(crate) fn only_adds_spans(policy: &str) -> bool {
-    matches!(policy, CONTINUED | UNCHECKED)
-}
-
-/// Whether a keep is so much later than the first that it was made for late spans alone. A fetch shows the first then.
-pub(crate) fn is_kept_again(first: UnixNanos, later: UnixNanos) -> bool {
-    later > first.plus(crate::limits::RIVAL_KEEPS_MS * UnixNanos::PER_MILLI)
+/// The records with spans of a trace, in order, and those among them that may be absent.
+fn journal_records(
+    view: Option<EntryView>,
+    record: Option<&VerdictRecord>,
+) -> (VecDeque<Lsn>, BTreeSet<Lsn>) {
+    let mut all = BTreeSet::from_iter(view.into_iter().flat_map(|view| view.references));
+    let mut optional = BTreeSet::new();
+    match record {
+        Some(drop) if drop.verdict == Verdict::Drop => all.extend(&drop.references),
+        // This keep replaced a drop. The records of the drop are in a block by now, or missing on nodes that joined
+        // later.
+        Some(keep) if matches!(keep.trigger, Trigger::LateSpan | Trigger::Promoted) => {
+            optional.extend(
+                keep.references
+                    .iter()
+                    .copied()
+                    .filter(|lsn| all.insert(*lsn)),
+            );
+        }
+        _ => {}
+    }
+    (all.into_iter().collect(), optional)
 }
 
 /// The times of a trace. Each source knows those of some of its spans.
@@ -406,19 +407,17 @@ fn stored(
         .newest_summary(&fragments)
         .map_err(block_error)?;
     let summarised = fragments.iter().filter(|one| one.sequence != 0);
-    // If the oldest summary is damaged, the newest one still has a decision.
-    let first = summarised
-        .min_by_key(|one| one.fragment)
-        .and_then(|oldest| {
-            shared
+    let first_keep = match summarised.min_by_key(|one| one.fragment) {
+        Some(oldest) if fragments.len() > 1 => {
+            // If the oldest summary is damaged, the newest one still has a decision.
+            let first = shared
                 .storage
                 .blocks
-                .newest_summary(std::slice::from_ref(oldest))
-                .ok()?
-        });
-    let first_keep = first
-        .map(|summary| summary.decision)
-        .filter(|keep| !only_adds_spans(&keep.policy));
+                .newest_summary(std::slice::from_ref(oldest));
+            first.ok().flatten().map(|first| first.decision)
+        }
+        _ => summary.as_ref().map(|only| only.decision.clone()),
+    };
     let asks = !decided
         && shared
             .storage

@@ -23,10 +23,10 @@ use super::page::{fragments_of, visit_fragments};
 use super::parts::{PartPiece, Place, fullest};
 use super::reads::{ArchiveReader, ColdFailure};
 use super::{ColdAccess, has_moved};
+use crate::first_keep::FirstKeep;
 use crate::limits::COLD_REQUESTS_AT_ONCE;
 use crate::paid::Paid;
 use crate::pieces::PieceWriter;
-use crate::trace::{is_kept_again, only_adds_spans};
 
 const ALL_TIMES: (UnixNanos, UnixNanos) = (UnixNanos(0), UnixNanos(u64::MAX));
 /// The memory for the hash of a span in a set that may be half empty.
@@ -251,18 +251,9 @@ impl Collected {
             .into_iter()
             .chain(&self.summaries)
             .map(|summary| &summary.decision);
-        let first = decisions
-            .clone()
-            .map(|one| one.decided_at)
-            .min()
-            .unwrap_or(UnixNanos(0));
+        let first = FirstKeep::among(decisions.clone().map(|one| (&*one.policy, one.decided_at)));
         let decision = decisions
-            .min_by_key(|one| {
-                (
-                    only_adds_spans(&one.policy),
-                    is_kept_again(first, one.decided_at),
-                )
-            })
+            .min_by_key(|one| first.outranks(&one.policy, one.decided_at))
             .cloned();
         let extents = self.summaries.iter().map(|summary| TraceExtent {
             start: summary.earliest,

@@ -21,7 +21,7 @@ use super::super::message::{encode_part, malformed};
 use super::super::part::NodePart;
 use super::super::plan::{NodeStatus, QueryScope};
 use super::super::reader::PartsReader;
-use super::super::trace::{FoundPart, TracePart, is_kept_again, only_adds_spans};
+use super::super::trace::{FoundPart, TracePart};
 use super::earlier_parts::EarlierParts;
 use super::holder_parts::{
     HolderAnswer, HolderPart, NodeAnswers, cold_unreachable, doubting_replica, merge_absences,
@@ -32,6 +32,7 @@ use super::peer::{PeerError, invalid_answer};
 use super::remote_reader::RemoteReader;
 use super::scatter::{Question, Scattered, scatter};
 use super::{Coordinator, lookup_deadline};
+use crate::first_keep::FirstKeep;
 use crate::limits::COLD_BESIDE_HOT_MS;
 use crate::message::{OpenedPart, OpenedTrace, decode_trace};
 
@@ -244,15 +245,12 @@ impl TraceQuery<'_> {
             .iter()
             .filter(|(_, part)| part.state == TraceState::Kept && !part.is_in_doubt);
         let keeps = kept.filter_map(|(_, part)| part.decision.as_ref());
-        let first = keeps
-            .filter(|keep| !only_adds_spans(&keep.policy))
-            .map(|keep| keep.decided_at)
-            .min();
+        let first = FirstKeep::among(keeps.map(|keep| (&*keep.policy, keep.decided_at)));
         let newest = of_state.max_by_key(|(node, part)| {
-            let rank = part.decision.as_ref().map(|one| {
-                let is_again = first.is_some_and(|first| is_kept_again(first, one.decided_at));
-                (!is_again && !only_adds_spans(&one.policy), one.decided_at)
-            });
+            let rank = part
+                .decision
+                .as_ref()
+                .map(|one| (!first.outranks(&one.policy, one.decided_at), one.decided_at));
             (rank, part.is_live, std::cmp::Reverse(*node))
         });
         let decision = newest.and_then(|(_, part)| part.decision.clone());
