@@ -14,7 +14,7 @@ use crate::types::{LogId, Vote};
 /// Replaces the copy, durably.
 ///
 /// # Errors
-/// Those of the disk; the earlier copy then stays.
+/// When the disk fails; the earlier copy then stays.
 pub fn write(disk: &dyn Disk, path: &Path, state: &ClusterState) -> io::Result<()> {
     disk.write_atomically(path, &state.seal().map_err(io::Error::other)?)
 }
@@ -30,7 +30,7 @@ pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<ClusterState> {
 /// Whether a group's directory has a log, intact or not.
 ///
 /// # Errors
-/// Those of the disk.
+/// When the disk fails.
 pub fn has_log(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     Ok(disk.list(dir)?.contains(&Database::path_in(dir)))
 }
@@ -39,7 +39,7 @@ pub fn has_log(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
 /// entries that could contradict the new log.
 ///
 /// # Errors
-/// Those of the disk; the directory then has a whole log or none.
+/// When the disk fails; the directory then has a whole log or none.
 pub fn restore(disk: &dyn Disk, dir: &Path, node: NodeId, state: ClusterState) -> io::Result<()> {
     let last = LogId::new(Vote::new(1, node.0).leader_id, state.applied_index);
     disk.remove(&Identity::path(dir))?;

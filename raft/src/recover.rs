@@ -116,7 +116,7 @@ impl FromStr for RecoveredCluster {
     }
 }
 
-/// What a recovered cluster does with a cold store outside its data directory.
+/// The claim of a recovered cluster to a cold store outside its data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreClaim {
     /// It only reads the store, whose cluster may still run.

@@ -36,7 +36,7 @@ impl ShardState {
             })
     }
 
-    /// Submits a drop that was held back, or a keep in its place. Nothing happens if the entry waits for it no longer.
+    /// Submits a drop that was held back, or a keep in its place. Nothing happens unless the entry still waits for it.
     pub fn settle_drop(
         &mut self,
         mut record: VerdictRecord,

@@ -21,7 +21,7 @@ pub struct LaterRecords {
     pub has_committed: bool,
 }
 
-/// What a node was writing when its directory was last used.
+/// The shards that a node was writing when its directory was last used.
 #[derive(Debug, Clone, Default)]
 pub struct LastWrites {
     /// The shards that it had in sync.

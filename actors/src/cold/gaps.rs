@@ -13,7 +13,7 @@ use super::coverage::{all_objects, missing_objects};
 use super::error::ColdError;
 use super::inventory::{Read, read};
 
-/// What a store lacks of an hour.
+/// The objects of an hour that a store lacks.
 pub(super) struct Gap {
     pub(super) bucket: Bucket,
     /// The number in the name of the manifest.

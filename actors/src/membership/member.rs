@@ -45,7 +45,7 @@ pub(crate) struct Member {
     peers: BTreeMap<NodeId, String>,
     /// The node is stopping: it does not register again when it is marked down.
     pub(super) stopping: Arc<AtomicBool>,
-    /// What the directory was writing before this start.
+    /// The shards that the directory was writing before this start.
     pub(super) last_writes: Arc<LastWrites>,
     /// The node's storage, once it is open.
     pub(super) shared: Arc<OnceLock<Weak<Shared>>>,

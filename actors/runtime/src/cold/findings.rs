@@ -1,4 +1,4 @@
-//! What this node has found out about the store, and what its queries and its work for the cold tier tell each other.
+//! The findings of this node about the store, which its queries and its work for the cold tier share.
 
 use std::collections::BTreeSet;
 
