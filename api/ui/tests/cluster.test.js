@@ -9,6 +9,20 @@ const SETTLED_MS = 60_000;
 
 const stage = setStage({ nodes: 3 });
 
+test("lost pieces and a zone that must not fail are named", () =>
+  stage.withPage(async (page) => {
+    await page.route("**/v1/cluster", async (route) => {
+      const cluster = await (await fetch(route.request().url())).json();
+      await route.fulfill({
+        json: { ...cluster, lostPieces: 2, criticalZones: [{ zone: "<a>" }] },
+      });
+    });
+    await page.goto(`/cluster`);
+    await page.getByRole("heading", { name: "Zone <a> must not fail." }).waitFor();
+    await page.getByRole("heading", { name: "2 pieces have been given up" }).waitFor();
+    await page.unrouteAll({ behavior: "wait" });
+  }));
+
 test("the sentence changes when one of three nodes is killed", (t) =>
   stage.withPage(async (page) => {
     await page.goto(`/cluster`);

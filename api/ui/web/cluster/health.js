@@ -28,6 +28,8 @@ import { counted, dayAndTime, ZONE } from "../lib/format.js";
  * @property {Node[]} nodes
  * @property {{ shard: number, copies: number }[]} lacking
  * @property {number} lackingCopies
+ * @property {number} [lostPieces]
+ * @property {{ zone: string }[]} [criticalZones]
  * @property {{ since: string | null } | null} lostMajority
  */
 
@@ -47,7 +49,7 @@ export function findings(cluster) {
   // The other findings would rest on an outdated state, and their commands need a majority.
   if (cluster.lostMajority) return [noMajority(cluster, cluster.lostMajority.since)];
   const found = [...waiting(cluster), ...down(cluster), ...others(cluster)];
-  return found.length > 0 ? found : [allIsWell(cluster)];
+  return [...(found.length > 0 ? found : [allIsWell(cluster)]), ...lasting(cluster)];
 }
 
 /**
@@ -152,6 +154,23 @@ function others({ nodes, lacking, lackingCopies, effectiveReplication }) {
     found.push({ text, advice, isBad: false });
   }
   return found;
+}
+
+/**
+ * Losses and risks that remain while all nodes are up.
+ * @param {Cluster} cluster
+ * @returns {Finding[]}
+ */
+function lasting({ lostPieces = 0, criticalZones = [] }) {
+  const zones = criticalZones.map(({ zone }) => ({
+    text: zone ? `Zone ${zone} must not fail.` : "The nodes without a zone must not fail together.",
+    advice: "Use three zones. This command says what depends on each:",
+    command: "spandrel node status",
+    isBad: false,
+  }));
+  const text = `${has(lostPieces, "piece")} been given up with removed nodes.`;
+  const advice = "Answers name their shards and hours until these expire.";
+  return lostPieces > 0 ? [{ text, advice, isBad: false }, ...zones] : zones;
 }
 
 /** @param {Node} node */
