@@ -3,10 +3,11 @@
 
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::SearchFilter;
-use spandrel_model::settings::PolicyFile;
+use spandrel_model::settings::{ClusterSetting, ColdRevision, PolicyFile};
 use spandrel_model::verdict::UNCHECKED;
+use spandrel_storage::archive::names;
 
-use crate::support::cold::{move_now, turn_on};
+use crate::support::cold::{URL, move_now, turn_on};
 use crate::support::members::{Cluster, address, stop_all};
 use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, trace_id};
 
@@ -102,6 +103,53 @@ async fn very_late_spans_join_their_trace_in_a_block_or_an_archive() {
         assert_eq!(node.search(&other, SearchFilter::default()).await, []);
         node.node.stop().await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_spans_are_kept_while_the_only_block_of_their_trace_is_away() {
+    let cluster = Cluster::new();
+    with_failed_steps(&cluster).await.node.stop().await;
+    let mut files = std::fs::read_dir(cluster.data_dir(1).join("blocks")).unwrap();
+    let (block, away) = (
+        files.next().unwrap().unwrap().path(),
+        cluster.data_dir(1).join("away"),
+    );
+    std::fs::rename(&block, &away).unwrap();
+    let node = cluster.test_node(cluster.restart(1).await);
+    send_late_spans(&node).await;
+    pass(10).await;
+    forget(&[&node], 120).await;
+    node.node.stop().await;
+
+    std::fs::rename(&away, &block).unwrap();
+
+    let node = cluster.test_node(cluster.restart(1).await);
+    assert_whole(&node).await;
+    node.node.stop().await;
+}
+
+/// The store may have their trace in an hour that a restored backup does not know.
+#[tokio::test(start_paused = true)]
+async fn spans_without_a_root_are_kept_while_the_store_is_ahead() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let node = with_failed_steps(&cluster).await;
+    turn_on(&node.node).await;
+    let mut revision = ColdRevision::in_force(&*node.node.cluster()).unwrap();
+    revision.number += 10;
+    cluster
+        .stores
+        .at(URL)
+        .objects
+        .lock()
+        .insert(names::revision(revision), "".into());
+    assert!(node.node.cold().status().await.is_behind);
+
+    node.send(&tenant, &[span(ORPHANS.start, 3, 1)]).await;
+    pass(10).await;
+
+    let found = node.find(&tenant, ORPHANS.start).await.unwrap();
+    assert_eq!(found.decision.unwrap().policy, UNCHECKED);
+    node.node.stop().await;
 }
 
 /// Three nodes, of which only the first has the first steps, and the others lead some shards.

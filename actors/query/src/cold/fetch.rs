@@ -109,7 +109,7 @@ impl ColdAccess {
         let Some(reader) = self.open(tenant, deadline).await else {
             return (Vec::new(), true);
         };
-        let is_current = !reader.is_behind && reader.lagging.is_empty();
+        let is_current = !reader.is_behind && !reader.is_behind_store && reader.lagging.is_empty();
         let traces = Vec::from_iter(traces.iter().map(|trace| (shard, *trace)));
         let locate = move || {
             let catalogue = &reader.shared().cold.catalogue;

@@ -59,15 +59,16 @@ impl EarlierParts<'_> {
         let mut status = coordinator.status(&state);
         let deadline = Instant::now() + Duration::from_millis(EARLIER_PARTS_MS);
         let hot = scatter(&scope, &mut status, deadline, self).await;
-        // Data on removed nodes and in destroyed blocks never comes back, so it is no reason to keep anything.
+        // A silent node or a lost file may come back. Data that an operator has given up is no reason to keep anything.
         let is_member = |node| state.nodes.contains_key(node);
-        let is_silent = !hot.missing.is_empty() && status.failed.keys().any(is_member);
+        let mut unread = status.failed.keys().chain(status.damaged.keys());
+        let is_unsure = !hot.missing.is_empty() && unread.any(is_member);
         let archived = coordinator
             .cold
             .listed((self.tenant, self.shard), self.traces, deadline);
         let (archived, is_complete) = archived.await;
         let stored = hot.replies.into_iter().flat_map(|reply| reply.answer.ids);
-        let of_others = if is_complete && !is_silent {
+        let of_others = if is_complete && !is_unsure {
             EarlierPart::None
         } else {
             EarlierPart::Unknown
