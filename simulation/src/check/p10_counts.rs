@@ -272,8 +272,8 @@ struct Balance {
     counted: u64,
     least: u64,
     most: u64,
-    /// The traces of its first spans, and the milliseconds at which these were first sent.
-    spans: Vec<(usize, u64)>,
+    /// The traces of its first spans, and the milliseconds at which these were sent.
+    spans: Vec<(usize, Vec<u64>)>,
 }
 
 fn compare(
@@ -326,9 +326,8 @@ fn compare(
             balance.least += count * allowed.start();
             balance.most += count * allowed.end();
             if count > 0 && balance.spans.len() < REPORTED_SPANS {
-                balance
-                    .spans
-                    .push((span.trace, elapsed_ms(attempts[0].sent_at)));
+                let sent = attempts.iter().map(|one| elapsed_ms(one.sent_at));
+                balance.spans.push((span.trace, sent.collect()));
             }
         }
     }
