@@ -2,15 +2,18 @@
 //!
 //! A restored backup has the id of its cluster, so only the revision tells the two apart. Invariants:
 //! - The cluster records a revision before it writes it to the store, so its own writes never put it behind.
-//! - It records the next one only when the store has the last, so a copy cannot catch up by counting on its own.
+//! - It accepts only revisions that it has recorded itself, so a copy cannot catch up by counting on its own.
 //! - Each revision is the name of an object, so a late or damaged write does not lower the store's revision. If two copies
 //!   write the same number, the higher tag goes on.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use spandrel_model::settings::{ClusterSetting, ColdRevision, ColdTier, Update, VERSION_0_3};
+use spandrel_model::settings::{
+    ClusterSetting, ColdRevision, ColdTier, OwnRevisions, Update, VERSION_0_3,
+};
 use spandrel_raft::ClusterState;
-use spandrel_runtime::{Store, StoreError};
+use spandrel_runtime::{ColdSettings, Store, StoreError};
 use spandrel_storage::archive::names;
 
 use super::ColdNode;
@@ -62,15 +65,19 @@ impl ColdNode {
             return Err(ADOPTING);
         }
         // A cluster whose store was taken from it still answers for its own traces, so that these can be exported.
-        if owner != cluster && settings.revision.is_some_and(|own| own.cluster == cluster) {
+        if owner != cluster
+            && settings
+                .revision()
+                .is_some_and(|own| own.cluster == cluster)
+        {
             return Err(ColdError::OtherOwner(owner));
         }
         let revisions = store.revisions().await?;
-        let ahead = self.ahead(&revisions).await?;
+        let behind = self.settings_behind(&revisions).await?;
         if tier.is_some_and(|tier| tier.url.as_deref() == url) {
-            self.shared.cold.findings.note_ahead(url, ahead);
+            self.shared.cold.findings.note_ahead(url, behind.as_deref());
         }
-        match ahead {
+        match behind {
             _ if owner != cluster => Err(ColdError::OtherOwner(owner)),
             Some(_) => Err(ColdError::Behind),
             None => Ok(revisions),
@@ -97,14 +104,22 @@ impl ColdNode {
         }
     }
 
-    /// The newest of the store's revisions, if it is ahead of the cluster and not only of this node's copy of the settings.
-    async fn ahead(&self, revisions: &[ColdRevision]) -> Result<Option<ColdRevision>, ColdError> {
-        let newest = revisions.last().copied();
-        let ahead = || newest.filter(|newest| newest.is_ahead_of(self.settings().revision));
-        if ahead().is_some() {
+    /// The newest settings, if the store is ahead of them and not only of this node's copy.
+    async fn settings_behind(
+        &self,
+        revisions: &[ColdRevision],
+    ) -> Result<Option<Arc<ColdSettings>>, ColdError> {
+        let behind = || {
+            Some(self.settings()).filter(|own| {
+                revisions
+                    .last()
+                    .is_some_and(|stored| own.is_behind(*stored))
+            })
+        };
+        if behind().is_some() {
             self.newest_state().await?;
         }
-        Ok(ahead())
+        Ok(behind())
     }
 
     /// One round of every node, by which its queries and its sweeper learn that the cluster is behind. It also completes a
@@ -114,7 +129,7 @@ impl ColdNode {
         let url = settings.tier.as_ref().ok_or(ColdError::Off)?.url.as_deref();
         let probed = self.probe(url).await;
         self.shared.cold.findings.end_first_look();
-        if probed?.last() < settings.revision.as_ref() {
+        if probed?.last() < settings.revision().as_ref() {
             self.write_revision(&self.own_store().await?).await?;
         }
         Ok(())
@@ -123,7 +138,11 @@ impl ColdNode {
     /// Checks the store, and gives it the cluster's revision unless it has that.
     pub(super) async fn write_revision(&self, own: &OwnStore) -> Result<(), ColdError> {
         let stored = self.check_store(own.url()).await?;
-        let Some(revision) = self.settings().revision.filter(|one| !stored.contains(one)) else {
+        let Some(revision) = self
+            .settings()
+            .revision()
+            .filter(|one| !stored.contains(one))
+        else {
             return Ok(());
         };
         let content = format!("{}\n", revision.number).into();
@@ -152,23 +171,25 @@ impl ColdNode {
         state: &ClusterState,
     ) -> Result<Option<Update>, ColdError> {
         self.write_revision(own).await?;
-        let next = || self.revision_after(state, ColdRevision::in_force(state), 1);
+        let next = || self.revision_after(state, None, 1);
         self.uses_revisions().then(next).transpose()
     }
 
-    /// The update for a revision that lies `step` beyond another.
+    /// The update for a revision that lies `step` beyond the cluster's, and beyond `stored`.
     pub(super) fn revision_after(
         &self,
         state: &ClusterState,
-        last: Option<ColdRevision>,
+        stored: Option<ColdRevision>,
         step: u64,
     ) -> Result<Update, ColdError> {
+        let own = OwnRevisions::in_force(state);
+        let last = stored.max(own.as_ref().map(|own| own.newest));
         let revision = ColdRevision {
             number: last.map_or(0, |last| last.number).saturating_add(step),
             cluster: state.cluster_id,
             tag: self.shared.env.random_number(),
         };
-        Ok(Update::new(state, &revision)?)
+        Ok(Update::new(state, &OwnRevisions::after(own, revision))?)
     }
 
     /// Puts all earlier copies of the cluster behind the store.

@@ -3,7 +3,7 @@
 
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::SearchFilter;
-use spandrel_model::settings::{ClusterSetting, ColdRevision, PolicyFile};
+use spandrel_model::settings::{ClusterSetting, OwnRevisions, PolicyFile};
 use spandrel_model::verdict::UNCHECKED;
 use spandrel_storage::archive::names;
 
@@ -134,8 +134,10 @@ async fn spans_without_a_root_are_kept_while_the_store_is_ahead() {
     let (cluster, tenant) = (Cluster::new(), TenantId::default());
     let node = with_failed_steps(&cluster).await;
     turn_on(&node.node).await;
-    let mut revision = ColdRevision::in_force(&*node.node.cluster()).unwrap();
-    revision.number += 10;
+    let mut revision = OwnRevisions::in_force(&*node.node.cluster())
+        .unwrap()
+        .newest;
+    (revision.number, revision.tag) = (revision.number + 1, 7);
     cluster
         .stores
         .at(URL)

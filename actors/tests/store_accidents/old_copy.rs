@@ -9,7 +9,7 @@ use spandrel_model::cold::{AdoptRequest, Lacking};
 use spandrel_model::ids::TenantId;
 use spandrel_model::search::SearchFilter;
 use spandrel_model::services::MapRequest;
-use spandrel_model::settings::{ClusterSetting, ColdRevision, Retention, VERSION_0_2, VERSION_0_3};
+use spandrel_model::settings::{ClusterSetting, OwnRevisions, Retention, VERSION_0_2, VERSION_0_3};
 use spandrel_model::tenancy::{Author, Limit, Setting};
 use spandrel_raft::StoreClaim;
 use spandrel_runtime::required_version;
@@ -164,6 +164,50 @@ async fn a_restored_backup_deletes_nothing_before_or_after_it_adopts_the_store()
     copy.node.stop().await;
 }
 
+/// `cold on` made an empty mount point the backup's store, where its revisions passed those of production. Once the real
+/// store was mounted, the backup took it for its own and deleted the archives.
+#[tokio::test(start_paused = true)]
+async fn a_backup_cannot_catch_up_in_another_store() {
+    let cluster = Cluster::new();
+    let (node, store) = (
+        cluster.test_node(cluster.found().await),
+        cluster.stores.at(URL),
+    );
+    turn_on(&node.node).await;
+    let node = back_up(&cluster, node).await;
+    apply_limits(
+        node.node.tenants().as_ref(),
+        "tenants: {shop: {retention: 90d}}",
+    )
+    .await;
+    keep(&[&node], &shop(), 1).await;
+    move_now(&node.node).await;
+    let revision = |node: &TestNode| {
+        OwnRevisions::in_force(&*node.node.cluster())
+            .unwrap()
+            .newest
+            .number
+    };
+    let reached = revision(&node);
+    node.node.stop().await;
+    let real = std::mem::take(&mut *store.objects.lock());
+    let copy = cluster.test_node(cluster.restart(COPY).await);
+    turn_on(&copy.node).await;
+    for days in 10..20 {
+        set_retention(&copy, days).await;
+    }
+    assert!(revision(&copy) > reached);
+
+    store.objects.lock().clone_from(&real);
+    pass(70).await;
+
+    assert!(is_behind(&copy).await);
+    assert_eq!(objects(&store, ""), real);
+    adopt(&copy, AdoptRequest::default()).await.unwrap();
+    assert_eq!(found(&copy, 1..=2).await, [1]);
+    copy.node.stop().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn of_two_equal_copies_the_first_to_write_goes_on_until_the_other_adopts() {
     let (cluster, node, store) = production().await;
@@ -262,7 +306,9 @@ async fn revisions_begin_after_the_upgrade_and_own_writes_put_no_node_behind() {
         assert!(!is_behind(node).await);
     }
     pass(60).await;
-    let own = ColdRevision::in_force(&*nodes[0].node.cluster()).unwrap();
+    let own = OwnRevisions::in_force(&*nodes[0].node.cluster())
+        .unwrap()
+        .newest;
     assert!(store.objects.lock().contains_key(&names::revision(own)));
 
     // A copy has written the same number at the same time.

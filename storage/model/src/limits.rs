@@ -283,6 +283,8 @@ pub const MIN_RETENTION_SECONDS: u64 = 3_600;
 pub const MAX_RETENTION_SECONDS: u64 = 315_360_000;
 /// A step of a clock by more nanoseconds than this is a leap: a day, which is more than any mistake about a time zone.
 pub const LEAP_NANOS: u64 = 86_400_000_000_000;
+/// Earlier revisions of its store that a cluster recognises. They take 2 kB in each change of a manifest.
+pub const KNOWN_REVISIONS: usize = 100;
 /// Most bytes of the URL of a cold store: far more than a path or a bucket with its endpoint takes.
 pub const MAX_STORE_URL_BYTES: usize = 2_048;
 /// Most restores that last at a time: every node compares each of them with its catalogue.

@@ -15,8 +15,9 @@ use crate::limits::MAX_SUSPECT_OBJECTS;
 pub struct Findings {
     /// True once the first look at the store has ended, with or without an answer.
     has_looked: watch::Sender<bool>,
-    /// The URL of a store that was ahead of the cluster at the last look, and its revision.
-    ahead: Mutex<Option<(Option<String>, ColdRevision)>>,
+    /// The URL of a store that was ahead of the cluster at the last look, and the cluster's revision then. Only an
+    /// adoption or another store lets the cluster record a further one.
+    ahead: Mutex<Option<(Option<String>, Option<ColdRevision>)>>,
     /// The objects that queries have found missing or damaged.
     suspects: Mutex<BTreeSet<String>>,
 }
@@ -27,9 +28,8 @@ impl Findings {
         let ahead = self.ahead.lock();
         let found = ahead.as_ref().zip(settings.tier.as_ref());
         settings.is_adopting
-            || found.is_some_and(|((url, stored), tier)| {
-                *url == tier.url && stored.is_ahead_of(settings.revision)
-            })
+            || found
+                .is_some_and(|((url, own), tier)| *url == tier.url && *own == settings.revision())
     }
 
     /// Whether the node may delete by the retentions of these settings. Those of an old copy may be too short.
@@ -37,9 +37,9 @@ impl Findings {
         settings.tier.is_none() || (*self.has_looked.borrow() && !self.is_behind(settings))
     }
 
-    /// Notes the revision by which a store is ahead, or that it is not.
-    pub fn note_ahead(&self, url: Option<&str>, revision: Option<ColdRevision>) {
-        *self.ahead.lock() = revision.map(|revision| (url.map(str::to_owned), revision));
+    /// Notes the settings that a store is ahead of, or that it is not ahead.
+    pub fn note_ahead(&self, url: Option<&str>, of: Option<&ColdSettings>) {
+        *self.ahead.lock() = of.map(|of| (url.map(str::to_owned), of.revision()));
     }
 
     pub fn end_first_look(&self) {

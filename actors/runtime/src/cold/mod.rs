@@ -14,7 +14,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use spandrel_model::ids::Bucket;
-use spandrel_model::settings::{ClusterSetting, ColdDay, ColdOrigin, ColdRevision, ColdTier};
+use spandrel_model::settings::{
+    ClusterSetting, ColdDay, ColdOrigin, ColdRevision, ColdTier, OwnRevisions,
+};
 use spandrel_raft::ClusterState;
 use spandrel_storage::archive::{Catalogue, CatalogueHour, Request, RestoredObjects};
 use tokio::sync::{Semaphore, watch};
@@ -42,7 +44,7 @@ pub struct ColdSettings {
     /// The cluster has begun to adopt the store, and does not know all its hours yet.
     pub is_adopting: bool,
     /// `None` until all members know revisions.
-    pub revision: Option<ColdRevision>,
+    pub revisions: Option<OwnRevisions>,
     /// The number in the name of each hour's manifest.
     pub manifests: BTreeMap<Bucket, u64>,
     /// The last result of [`Archives::lagging`], with the hours of the catalogue that it was for.
@@ -50,6 +52,21 @@ pub struct ColdSettings {
 }
 
 impl ColdSettings {
+    /// The newest revision that the cluster has recorded.
+    #[must_use]
+    pub fn revision(&self) -> Option<ColdRevision> {
+        self.revisions.as_ref().map(|own| own.newest)
+    }
+
+    /// Whether a store with this newest revision is ahead. An adoption accepts any revision that it has overtaken.
+    #[must_use]
+    pub fn is_behind(&self, stored: ColdRevision) -> bool {
+        let is_overtaken = self
+            .revision()
+            .is_some_and(|own| stored.number < own.number);
+        !(self.is_adopting && is_overtaken) && stored.is_ahead_of(self.revisions.as_ref())
+    }
+
     /// Queries read the archives of earlier buckets.
     #[must_use]
     pub fn moved_before(&self) -> Bucket {
@@ -105,7 +122,7 @@ impl Archives {
                 is_adopting: tier
                     .as_ref()
                     .is_some_and(|tier| tier.owner != state.cluster_id),
-                revision: ColdRevision::in_force(state),
+                revisions: OwnRevisions::in_force(state),
                 tier,
                 is_read_only: ColdOrigin::is_rehearsal(state),
                 manifests: days.flat_map(|day| day.0).collect(),

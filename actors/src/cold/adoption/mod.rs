@@ -14,7 +14,7 @@ use std::time::Duration;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_model::settings::{
-    Adoption, ClusterSetting, ColdDay, ColdOrigin, ColdRevision, ColdTier, StoredSettings, Update,
+    Adoption, ClusterSetting, ColdDay, ColdOrigin, ColdTier, StoredSettings, Update,
 };
 use spandrel_model::tenancy::Author;
 use spandrel_raft::ClusterState;
@@ -149,9 +149,8 @@ impl ColdNode {
         state: &ClusterState,
     ) -> Result<Option<Update>, ColdError> {
         let stored = store.revisions().await?.pop();
-        let last = stored.max(ColdRevision::in_force(state));
         stored
-            .map(|_| self.revision_after(state, last, ADOPTION_REVISION_STEP))
+            .map(|_| self.revision_after(state, stored, ADOPTION_REVISION_STEP))
             .transpose()
     }
 

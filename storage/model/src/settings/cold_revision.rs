@@ -4,8 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterSetting, Kind, VERSION_0_3, from_json, to_json};
 use crate::error::PortError;
+use crate::limits::KNOWN_REVISIONS;
 
-/// A revision of the store. As a setting it is the newest one that the cluster has recorded.
+/// A revision of the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ColdRevision {
     /// Rises with each change of a manifest, or of the settings in the store.
@@ -17,14 +18,38 @@ pub struct ColdRevision {
 }
 
 impl ColdRevision {
-    /// Whether a store with this newest revision is ahead of a cluster that has recorded `own`.
+    /// Whether a store with this newest revision has changed without a cluster. A lower number does not show the
+    /// opposite, because a copy of the cluster may have counted on in another store.
     #[must_use]
-    pub fn is_ahead_of(self, own: Option<Self>) -> bool {
-        own.is_none_or(|own| self != own && self.number >= own.number)
+    pub fn is_ahead_of(self, own: Option<&OwnRevisions>) -> bool {
+        own.is_none_or(|own| self != own.newest && !own.earlier_tags.contains(&self.tag))
     }
 }
 
-impl ClusterSetting for ColdRevision {
+/// The revisions that the cluster has recorded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnRevisions {
+    /// The one that the store has, or is about to get.
+    pub newest: ColdRevision,
+    /// The tags of the last ones before it, newest first.
+    earlier_tags: Vec<u64>,
+}
+
+impl OwnRevisions {
+    /// Adds a revision to those so far.
+    #[must_use]
+    pub fn after(before: Option<Self>, newest: ColdRevision) -> Self {
+        let tags = before
+            .into_iter()
+            .flat_map(|own| [own.newest.tag].into_iter().chain(own.earlier_tags));
+        Self {
+            newest,
+            earlier_tags: tags.take(KNOWN_REVISIONS).collect(),
+        }
+    }
+}
+
+impl ClusterSetting for OwnRevisions {
     const KIND: Kind = Kind::COLD_REVISION;
 
     fn parse(text: &str) -> Result<Self, PortError> {

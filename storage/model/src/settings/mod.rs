@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 
 pub use cold::{ColdDay, ColdTier, Restore};
 pub use cold_origin::{Adoption, ColdOrigin};
-pub use cold_revision::ColdRevision;
+pub use cold_revision::{ColdRevision, OwnRevisions};
 pub use indexed_keys::IndexedKeys;
 pub use kind::{Kind, Scope};
 pub use policy_file::PolicyFile;
