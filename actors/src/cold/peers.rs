@@ -1,5 +1,6 @@
 //! The calls between nodes about the cold tier: both sides of [`PeerService::Cold`].
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use prost::Message;
 use spandrel_link::{Caller, IncomingCall, LinkClass, PeerHandler, PeerService};
 use spandrel_model::cold::NodeStorage;
 use spandrel_model::ids::{NodeId, UnixNanos};
+use spandrel_runtime::limits::MAX_SUSPECT_OBJECTS;
 use spandrel_runtime::wire::cold_answer::Body as Answer;
 use spandrel_runtime::wire::cold_request::Body as Request;
 use spandrel_runtime::wire::{self, ColdAnswer, ColdRequest};
@@ -61,6 +63,16 @@ impl ColdNode {
                 let error = error.map(|error| error.to_string());
                 Answer::Probe(wire::ColdOutcome { error })
             }
+            Request::Suspects(_) => {
+                let objects = self
+                    .losses
+                    .suspects()
+                    .await
+                    .into_iter()
+                    .take(MAX_SUSPECT_OBJECTS)
+                    .collect();
+                Answer::Suspects(wire::ColdSuspects { objects })
+            }
             Request::Work(request) => Answer::Work(self.work_on(request)),
         }
     }
@@ -105,6 +117,18 @@ impl ColdNode {
             .map(|node| self.ask(*node, request.clone(), millis));
         let answers = join_all(calls.collect::<Vec<_>>()).await;
         nodes.into_iter().zip(answers).collect()
+    }
+
+    /// The objects that the queries of any node could not read. Only a read shows damage that keeps the size.
+    pub(super) async fn all_suspects(&self) -> BTreeSet<String> {
+        let request = Request::Suspects(wire::ColdSuspectsRequest {});
+        let mut all = self.losses.suspects().await;
+        for (_, answer) in self.ask_all(&request, COLD_CALL_MS).await {
+            if let Ok(Answer::Suspects(suspects)) = answer {
+                all.extend(suspects.objects);
+            }
+        }
+        all
     }
 
     /// The clocks and the storage of the other nodes that answer.

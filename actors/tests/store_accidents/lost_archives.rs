@@ -5,6 +5,7 @@ use spandrel_model::tenancy::Author;
 use spandrel_storage::archive::names;
 
 use crate::support::cold::{archived_spans, finished, move_now, turn_on};
+use crate::support::members::stop_all;
 use crate::support::{HOUR, TestNode, pass, trace_id};
 use crate::takeover::{found, keep, objects, production, shop};
 
@@ -112,4 +113,36 @@ async fn a_store_without_an_owner_is_unreachable_until_cold_on_mends_or_replaces
         assert_eq!(found(&node, 1..=4).await, [4]);
         node.node.stop().await;
     }
+}
+
+/// The command read only the objects that its own node had found damaged, and reported success.
+#[tokio::test(start_paused = true)]
+async fn any_node_gives_up_the_damage_that_another_has_met() {
+    let (cluster, first, store) = production().await;
+    let second = cluster.test_node(cluster.join(2).await);
+    pass(20).await;
+    let mut bodies = objects(&store, "t=").into_iter();
+    let (name, bytes) = bodies.find(|(name, _)| name.ends_with(".0")).unwrap();
+    store
+        .objects
+        .lock()
+        .insert(name, vec![0; bytes.len()].into());
+    assert!(
+        second
+            .node
+            .query()
+            .trace(&shop(), trace_id(1))
+            .await
+            .is_err()
+    );
+    assert_eq!(lost(&first).await, 1);
+
+    let cold = first.node.cold();
+    cold.turn_on(&Author::default(), None, None, Lacking::GiveUp)
+        .await
+        .unwrap();
+
+    assert_eq!(lost(&first).await, 0);
+    assert_eq!(found(&second, 1..=3).await, [2, 3]);
+    stop_all([first.node, second.node]).await;
 }
