@@ -54,6 +54,7 @@ impl GuardedClock {
         wire::ClockReading {
             now: record.shown.0,
             has_leapt: record.has_leapt(),
+            trusted: record.trusted.0,
         }
     }
 

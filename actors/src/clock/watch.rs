@@ -71,8 +71,24 @@ impl ClockWatch {
             path,
             saved: Mutex::default(),
         };
+        if stored.is_none() {
+            watch.inherit_pause().await;
+        }
         watch.round().await;
         Arc::new(watch)
+    }
+
+    /// Joins the pause of members whose clocks agree with this one. A node without a record has not seen whether its
+    /// clock has leapt, so it must not outvote them.
+    async fn inherit_pause(&self) {
+        let (readings, own) = (self.ask(None).await, self.clock.read());
+        let paused = readings
+            .iter()
+            .filter(|other| other.has_leapt && !are_apart(UnixNanos(other.now), own.shown));
+        if let Some(time) = paused.map(|other| UnixNanos(other.trusted)).min() {
+            self.clock
+                .update(|record| *record = TimeRecord::trusting(time));
+        }
     }
 
     pub(crate) async fn keep_watching(self: Arc<Self>) {

@@ -8,7 +8,7 @@ use spandrel_model::tenancy::Author;
 use spandrel_storage::disk::SimulatedDisk;
 
 use crate::support::cold::{URL, manifests, move_now, turn_on};
-use crate::support::members::{Cluster, RESERVE_BYTES, stop_all};
+use crate::support::members::{Cluster, RESERVE_BYTES, join_at, stop_all};
 use crate::support::{HOUR, TestClock, TestNode, pass, span, start};
 use crate::takeover::{found, from_cold, objects, production, shop};
 
@@ -181,6 +181,16 @@ async fn a_node_that_takes_a_store_over_compares_its_clock_with_the_archives() {
     cluster.clock.jump(YEAR);
 
     let node = from_cold(&cluster, 2, false).await;
+    // New members with the same clock are no majority against the pause.
+    let mut nodes = Vec::new();
+    for number in [3, 4] {
+        let options = cluster.options(number, join_at(&[2]));
+        nodes.push(
+            Node::start(options, cluster.environment(number))
+                .await
+                .unwrap(),
+        );
+    }
     pass(30).await;
 
     assert!(is_paused(&node.node).await);
@@ -194,5 +204,5 @@ async fn a_node_that_takes_a_store_over_compares_its_clock_with_the_archives() {
     cluster.clock.jump_back(YEAR);
     assert!(!is_paused(&node.node).await);
     assert_eq!(found(&node, 1..=3).await, [1, 2, 3]);
-    node.node.stop().await;
+    stop_all(nodes.into_iter().chain([node.node])).await;
 }
