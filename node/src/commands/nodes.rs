@@ -18,6 +18,9 @@ const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
 /// Checks for which a node without replicas waits to lose its vote: an election takes less. A leader of 0.2 may never
 /// take the vote away.
 const VOTE_CHECKS: u32 = 10;
+/// Checks without progress after which `node repair` names the possible causes: half a minute.
+const STALLED_CHECKS: u32 = 60;
+const STALLED: &str = "no copy has ended lately. A large hour takes minutes. If its last holder is down, start it. If that node has lost its block too, its log and the alert SpandrelBlocksLost say so: put the file back, or run `spandrel node repair --i-accept-loss` with --addr naming that node";
 /// Most shards with too few replicas to list by number.
 const SHOWN_SHARDS: usize = 16;
 
@@ -104,7 +107,7 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
         }
     }
     client.repair_node().await?;
-    let (mut shown, mut has_warned) = (None, false);
+    let (mut shown, mut has_warned, mut unchanged) = (None, false, 0);
     loop {
         let view = client.cluster().await?;
         let status = client.status().await?;
@@ -133,6 +136,14 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
             }
             let done = "all older data has enough copies, and this node lacks nothing that the others have\n";
             return Ok(print(&(lost_data(&view) + done))?);
+        }
+        unchanged = if shown == Some(left) {
+            unchanged + 1
+        } else {
+            0
+        };
+        if unchanged == STALLED_CHECKS && view.lacking_copies > 0 {
+            eprintln!("{STALLED}");
         }
         if !args.json && shown != Some(left) {
             print(&format!(
