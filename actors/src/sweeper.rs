@@ -142,7 +142,12 @@ fn seal_one(shared: &Shared, now: UnixNanos) {
             let end = block.bucket.end(shared.storage.bucket_nanos);
             let is_busy = busy.contains(&u64::from(block.bucket.0));
             let is_open = !block.sealed && block.unopenable.is_none();
-            is_open && !is_busy && now.since(end) > waited
+            // The hour of a wrong year is over too, and only a sealed block loses its deleted tenants.
+            let is_ahead = block
+                .bucket
+                .start(shared.storage.bucket_nanos)
+                .leaps_from(now);
+            is_open && !is_busy && (now.since(end) > waited || is_ahead)
         });
     if let Some(block) = due
         && let Err(error) =

@@ -17,7 +17,7 @@ use wire::tenants_request::Body as Request;
 
 use super::GuardedClock;
 use super::record::{TimeRecord, are_apart};
-use crate::limits::{CLOCK_RECORD_NANOS, HOUSEKEEPING_TICK_MS};
+use crate::limits::{CLOCK_RECORD_NANOS, HOUSEKEEPING_TICK_MS, REJOIN_CALL_MS};
 use crate::membership::Member;
 use crate::node::NodeOptions;
 use crate::tenants::Peers;
@@ -81,6 +81,11 @@ impl ClockWatch {
     /// Joins the pause of members whose clocks agree with this one. A node without a record has not seen whether its
     /// clock has leapt, so it must not outvote them.
     async fn inherit_pause(&self) {
+        // The registration has needed only one of the sessions.
+        let mut peers = self.peers.member.link.peers();
+        let linked =
+            peers.wait_for(|all| all.is_empty() || all.values().any(|peer| peer.connected));
+        let _ = tokio::time::timeout(Duration::from_millis(REJOIN_CALL_MS), linked).await;
         let (readings, own) = (self.ask(None).await, self.clock.read());
         let paused = readings
             .iter()

@@ -8,6 +8,7 @@ use spandrel_model::tenancy::Author;
 use spandrel_storage::disk::SimulatedDisk;
 
 use crate::support::cold::{URL, manifests, move_now, turn_on};
+use crate::support::counts::Counts;
 use crate::support::members::{Cluster, RESERVE_BYTES, join_at, stop_all};
 use crate::support::{HOUR, TestClock, TestNode, pass, span, start};
 use crate::takeover::{found, from_cold, objects, production, shop};
@@ -205,4 +206,33 @@ async fn a_node_that_takes_a_store_over_compares_its_clock_with_the_archives() {
     assert!(!is_paused(&node.node).await);
     assert_eq!(found(&node, 1..=3).await, [1, 2, 3]);
     stop_all(nodes.into_iter().chain([node.node])).await;
+}
+
+/// The block of the wrong year stayed open until that year, and kept the spans of deleted tenants.
+#[tokio::test(start_paused = true)]
+async fn a_tenant_that_was_deleted_during_a_leap_leaves_the_block_of_that_date() {
+    let counts = Counts::default();
+    let _recorder = metrics::set_default_local_recorder(&counts);
+    let (cluster, author) = (Cluster::new(), Author::default());
+    let node = cluster.test_node(cluster.found().await);
+    node.node
+        .admin()
+        .create_tenant(&author, shop())
+        .await
+        .unwrap();
+    cluster.clock.jump(YEAR);
+    node.send(&shop(), &[span(1, 1, 0)]).await;
+    keep(&node, 2).await;
+    node.node
+        .tenants()
+        .delete(&author, &shop(), true)
+        .await
+        .unwrap();
+
+    cluster.clock.jump_back(YEAR);
+    pass(20).await;
+
+    assert_eq!(counts.of("spandrel_spans_expired_total", ""), 1);
+    assert_eq!(kept(&node).await, [2]);
+    node.node.stop().await;
 }
