@@ -358,6 +358,10 @@ fn lacking(view: &ClusterResponse) -> String {
             counted(wanted, "in-sync replica", "in-sync replicas")
         );
     }
+    let running = view.nodes.iter().filter(|node| node.state != "down");
+    if few > 0 && view.replication > 1 && running.count() == 1 {
+        out += "WAITING     no shard takes spans, because these need two running nodes: start another, or give it up with `spandrel node remove ID`\n";
+    }
     out + &older
 }
 
@@ -461,6 +465,15 @@ mod tests {
         let zone = "a must not fail: it is needed for the majority of the voters, 2 pieces";
         assert!(shown.contains(zone), "{shown}");
         assert!(shown.contains("3 pieces were given up"), "{shown}");
+    }
+
+    #[test]
+    fn the_last_running_node_of_two_says_that_exports_wait() {
+        let mut view = view();
+        view.lacking = serde_json::from_str(r#"[{"shard": 0, "copies": 1}]"#).unwrap();
+        assert!(!render(&view).contains("WAITING"));
+        view.nodes[0].state = "down".to_owned();
+        assert!(render(&view).contains("no shard takes spans"));
     }
 
     #[test]
