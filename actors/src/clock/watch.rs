@@ -71,7 +71,7 @@ impl ClockWatch {
             path,
             saved: Mutex::default(),
         };
-        if stored.is_none() {
+        if stored.is_none() && member.settings.state().nodes.len() > 1 {
             watch.inherit_pause().await;
         }
         watch.round().await;
@@ -83,8 +83,7 @@ impl ClockWatch {
     async fn inherit_pause(&self) {
         // The registration has needed only one of the sessions.
         let mut peers = self.peers.member.link.peers();
-        let linked =
-            peers.wait_for(|all| all.is_empty() || all.values().any(|peer| peer.connected));
+        let linked = peers.wait_for(|all| all.values().any(|peer| peer.connected));
         let _ = tokio::time::timeout(Duration::from_millis(REJOIN_CALL_MS), linked).await;
         let (readings, own) = (self.ask(None).await, self.clock.read());
         let paused = readings

@@ -232,7 +232,7 @@ async fn a_tenant_that_was_deleted_during_a_leap_leaves_the_block_of_that_date()
     cluster.clock.jump_back(YEAR);
     pass(20).await;
 
-    assert_eq!(counts.of("spandrel_spans_expired_total", ""), 1);
+    assert_eq!(counts.get("spandrel_spans_expired_total", ""), 1);
     assert_eq!(kept(&node).await, [2]);
     node.node.stop().await;
 }
