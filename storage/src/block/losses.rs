@@ -62,7 +62,7 @@ impl BlockStore {
         lost
     }
 
-    /// Finds the files that were deleted while the store is open. `on_loss` gets each bucket before readers see the change.
+    /// Finds the files that were deleted or destroyed while the store is open. `on_loss` gets each bucket before readers see the change.
     ///
     /// # Errors
     /// When the directory cannot be listed.
@@ -79,6 +79,15 @@ impl BlockStore {
             file.note_deleted();
             self.open.retire(file.bucket);
             self.disk.create_dir_all(&self.dir)?;
+        }
+        for file in self.newest_first(Bucket(0)) {
+            if let Some(reason) = self.open.damage(file.bucket)
+                && let Ok(_writer) = file.lock()
+            {
+                tracing::error!(path = %file.path.display(), reason, "a block file cannot be opened");
+                on_loss(file.bucket);
+                self.blocks.write().lose(&file, reason);
+            }
         }
         Ok(())
     }

@@ -50,6 +50,24 @@ fn a_deleted_block_stays_lost_beside_a_new_one_until_it_is_given_up() {
     assert_eq!(open(&disk).buckets().unwrap().len(), 2);
 }
 
+/// Only a start noticed that a file could not be opened, so every fetch failed until then and nothing was repaired.
+#[test]
+fn a_block_that_is_destroyed_while_the_store_is_open_is_lost() {
+    let disk = two_blocks();
+    let store = open(&disk);
+    store.open.close(Bucket(2));
+    assert!(disk.flip(&store.path(Bucket(2)), 0, 0xff));
+    assert!(store.view(Bucket(2)).is_err());
+
+    store.notice_missing(&|_| ()).unwrap();
+    store.commit(&write(2, "a", 5..9)).unwrap();
+    store
+        .notice_missing(&|_| panic!("the new file is intact"))
+        .unwrap();
+
+    assert_eq!(Vec::from_iter(store.lost().into_keys()), [Bucket(2)]);
+}
+
 #[test]
 fn a_block_that_is_put_back_is_whole() {
     let disk = two_blocks();

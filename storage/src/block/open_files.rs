@@ -68,6 +68,8 @@ struct State {
     open: BTreeMap<Bucket, Open>,
     /// Databases of expired buckets that are still being read.
     retired: Vec<Arc<Opened>>,
+    /// The reasons why files were too damaged to be opened at the last attempt.
+    destroyed: BTreeMap<Bucket, String>,
     clock: u64,
 }
 
@@ -128,8 +130,15 @@ impl OpenFiles {
         };
         let database = match read_only {
             Some(database) => Opened::ReadOnly(database),
-            None => Opened::Writable(open_database(Backend(self.disk.open(path)?), share)?),
+            None => match open_database(Backend(self.disk.open(path)?), share) {
+                Err(error) if error.is_damage() => {
+                    state.destroyed.insert(bucket, error.to_string());
+                    return Err(error);
+                }
+                opened => Opened::Writable(opened?),
+            },
         };
+        state.destroyed.remove(&bucket);
         let database = Arc::new(database);
         state.open.insert(
             bucket,
@@ -140,6 +149,11 @@ impl OpenFiles {
             },
         );
         Ok(database)
+    }
+
+    /// The reason why the file of a bucket cannot be opened any more.
+    pub(crate) fn damage(&self, bucket: Bucket) -> Option<String> {
+        self.state.lock().destroyed.get(&bucket).cloned()
     }
 
     /// Locks the state after closing a database of the bucket that was opened for another purpose.
