@@ -307,7 +307,12 @@ impl Driver {
             return;
         };
         let is_turn = self.turns_taken.is_multiple_of(ORDER_TURNS);
-        let gone = self.fleet.gone();
+        let mut gone = self.fleet.gone();
+        // A stop takes seconds, and a node that is removed before its end halts.
+        for place in self.leaving.iter().filter(|place| self.runs(**place)) {
+            let stopping = self.fleet.places()[*place].node;
+            gone.retain(|node| Some(*node) != stopping);
+        }
         let running: Vec<usize> = self.here();
         for node in gone.iter().filter(|node| state.nodes.contains_key(node)) {
             let other = running.iter().find(|place| self.serves(**place));
