@@ -7,6 +7,7 @@
 //! Invariant: the time for expiry passes a leap only by a majority that did not leap, by a command, or after a day of
 //! running in which no majority contradicts it.
 
+mod history;
 mod record;
 mod watch;
 
@@ -18,6 +19,7 @@ use spandrel_model::ids::UnixNanos;
 use spandrel_runtime::{Clock, wire};
 use tokio::time::Instant;
 
+pub(crate) use history::History;
 use record::TimeRecord;
 pub(crate) use watch::{ClockWatch, record_time};
 

@@ -1,5 +1,6 @@
 //! Saves the trusted time, asks the other nodes after a leap, and reports and ends the pause of expiry.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,13 +11,15 @@ use metrics::gauge;
 use spandrel_model::amount::{SECONDS_PER_DAY, counted};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::UnixNanos;
+use spandrel_model::settings::{ClusterSetting, ColdDay};
+use spandrel_raft::ClusterState;
 use spandrel_runtime::{Env, wire};
 use tokio::sync::Mutex;
 use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
-use super::GuardedClock;
 use super::record::{TimeRecord, are_apart};
+use super::{GuardedClock, History};
 use crate::limits::{CLOCK_RECORD_NANOS, HOUSEKEEPING_TICK_MS, REJOIN_CALL_MS};
 use crate::membership::Member;
 use crate::node::NodeOptions;
@@ -33,6 +36,22 @@ async fn save(env: &Env, path: PathBuf, record: TimeRecord) -> io::Result<()> {
     let disk = Arc::clone(&env.disk);
     env.block(move || disk.write_atomically(&path, &record.encode()))
         .await
+}
+
+/// A new or upgraded node has no record, but primaries record the holders of each hour in which they run. A cluster that
+/// was founded from a store has only manifests of its earlier hours.
+fn derive_record(state: &ClusterState, bucket_nanos: u64) -> Option<TimeRecord> {
+    let mut hours = BTreeSet::from_iter(state.holders.keys().copied());
+    hours.extend(
+        ColdDay::all::<u32>(state)
+            .into_values()
+            .flat_map(|day| day.0.into_keys()),
+    );
+    let mut history = History::new(bucket_nanos);
+    history.read(hours.into_iter().rev());
+    Some(TimeRecord::trusting(
+        history.trusted_hour()?.start(bucket_nanos),
+    ))
 }
 
 pub(crate) struct ClockWatch {
@@ -56,10 +75,8 @@ impl ClockWatch {
         let (disk, file) = (Arc::clone(&env.disk), path.clone());
         let bytes = env.block(move || disk.read(&file)).await;
         let stored = bytes.ok().and_then(|bytes| TimeRecord::decode(&bytes));
-        // A new or upgraded node has no record, but primaries record the holders of each hour in which they run.
-        let last_hour = member.settings.state().holders.keys().next_back().copied();
-        let derived = last_hour.map(|hour| TimeRecord::trusting(hour.start(options.bucket_nanos)));
-        if let Some(earlier) = stored.or(derived) {
+        let derived = || derive_record(&member.settings.state(), options.bucket_nanos);
+        if let Some(earlier) = stored.or_else(derived) {
             clock.update(|record| *record = earlier);
         }
         let watch = Self {
@@ -72,24 +89,21 @@ impl ClockWatch {
             saved: Mutex::default(),
         };
         if stored.is_none() && member.settings.state().nodes.len() > 1 {
-            watch.inherit_pause().await;
+            watch.inherit_time().await;
         }
         watch.round().await;
         Arc::new(watch)
     }
 
-    /// Joins the pause of members whose clocks agree with this one. A node without a record has not seen whether its
-    /// clock has leapt, so it must not outvote them.
-    async fn inherit_pause(&self) {
+    /// Takes the earliest time that a member trusts, if any answers. They know better than the hours whether a pause has
+    /// begun or ended, and a node that has not seen a leap must not outvote them.
+    async fn inherit_time(&self) {
         // The registration has needed only one of the sessions.
         let mut peers = self.peers.member.link.peers();
         let linked = peers.wait_for(|all| all.values().any(|peer| peer.connected));
         let _ = tokio::time::timeout(Duration::from_millis(REJOIN_CALL_MS), linked).await;
-        let (readings, own) = (self.ask(None).await, self.clock.read());
-        let paused = readings
-            .iter()
-            .filter(|other| other.has_leapt && !are_apart(UnixNanos(other.now), own.shown));
-        if let Some(time) = paused.map(|other| UnixNanos(other.trusted)).min() {
+        let readings = self.ask(None).await;
+        if let Some(time) = readings.iter().map(|other| UnixNanos(other.trusted)).min() {
             self.clock
                 .update(|record| *record = TimeRecord::trusting(time));
         }

@@ -23,7 +23,7 @@ use spandrel_runtime::{Env, Store, StoreAddress, StoreError};
 use spandrel_storage::archive::limits::MAX_DOCUMENT_BYTES;
 use spandrel_storage::archive::{SavedDocument, SavedSettings, names};
 
-use super::inventory::last_hour;
+use super::inventory::trusted_hour;
 use crate::clock::record_time;
 use crate::limits::{LIMITS_PER_COMMAND, PROPOSALS_AT_ONCE};
 use crate::membership::{Member, NodeStart, settings_dir};
@@ -148,7 +148,10 @@ impl Founding {
         let settings = SavedSettings::decode(&bytes).map_err(failed)?;
         check_version(&settings)?;
         // A new machine with a wrong year would otherwise delete every archive.
-        if let Some(hour) = last_hour(&store).await.map_err(failed)? {
+        if let Some(hour) = trusted_hour(&store, options.bucket_nanos)
+            .await
+            .map_err(failed)?
+        {
             let time = hour.end(options.bucket_nanos).min(env.now());
             record_time(env, &options.data_dir, time)
                 .await

@@ -16,6 +16,7 @@ use spandrel_storage::archive::{
 
 use super::coverage::missing_object;
 use super::error::ColdError;
+use crate::clock::History;
 use crate::limits::{ADOPTION_READS, DOWNLOADS_AT_ONCE};
 
 /// The days of a store by their names, each with the tenants that have a folder for it.
@@ -39,14 +40,19 @@ pub(super) async fn list_days(store: &Store) -> Result<BTreeMap<String, Vec<Tena
     Ok(days)
 }
 
-/// The newest hour of which a store has a manifest or an archive.
-pub(super) async fn last_hour(store: &Store) -> Result<Option<Bucket>, ColdError> {
+/// The newest hour in a store that cannot have its date from a leap of the clock.
+pub(super) async fn trusted_hour(
+    store: &Store,
+    bucket_nanos: u64,
+) -> Result<Option<Bucket>, ColdError> {
+    let mut history = History::new(bucket_nanos);
     for (name, tenants) in list_days(store).await?.iter().rev() {
-        if let Some(last) = Day::list(store, name, tenants).await?.buckets().last() {
-            return Ok(Some(*last));
+        let hours = Day::list(store, name, tenants).await?.buckets();
+        if !history.read(hours.into_iter().rev()) {
+            break;
         }
     }
-    Ok(None)
+    Ok(history.trusted_hour())
 }
 
 /// The objects of one day.

@@ -208,6 +208,43 @@ async fn a_node_that_takes_a_store_over_compares_its_clock_with_the_archives() {
     stop_all(nodes.into_iter().chain([node.node])).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn hours_of_the_wrong_year_do_not_vouch_for_a_node_without_a_record() {
+    let (cluster, old, store) = production().await;
+    cluster.clock.jump(YEAR);
+    keep(&old, 4).await;
+    move_now(&old.node).await;
+    old.node.stop().await;
+    let archives = objects(&store, "t=");
+
+    let node = from_cold(&cluster, 2, false).await;
+    pass(30).await;
+    assert!(is_paused(&node.node).await);
+    // It then knows as little as a new member that nobody answers.
+    node.node.stop().await;
+    std::fs::remove_file(cluster.data_dir(2).join("clock")).unwrap();
+    let node = from_cold(&cluster, 2, false).await;
+    pass(30).await;
+    assert!(is_paused(&node.node).await);
+    assert_eq!(objects(&store, "t="), archives);
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_does_not_begin_a_pause_that_has_ended() {
+    let (cluster, first, _) = production().await;
+    cluster.clock.jump(72 * HOUR);
+    first
+        .node
+        .admin()
+        .resume_expiry(&Author::default(), true)
+        .await
+        .unwrap();
+    let second = cluster.join(2).await;
+    assert!(!is_paused(&second).await);
+    stop_all([first.node, second]).await;
+}
+
 /// The block of the wrong year stayed open until that year, and kept the spans of deleted tenants.
 #[tokio::test(start_paused = true)]
 async fn a_tenant_that_was_deleted_during_a_leap_leaves_the_block_of_that_date() {
