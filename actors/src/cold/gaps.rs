@@ -184,7 +184,7 @@ impl ColdNode {
 
     /// Removes the archives that the store lacks from the manifests. It deletes none of their objects.
     pub(super) async fn give_up_lost_archives(&self) -> Result<(), ColdError> {
-        let suspects = self.all_suspects().await;
+        let suspects = self.all_suspects().await?;
         for hours in by_day(self.settings().manifests.keys()) {
             // The change is for this state, so it fails if a node archives one of the hours again meanwhile.
             let state = self.newest_state().await?;

@@ -1,7 +1,6 @@
 //! The duties of the Raft leader: it adopts the store, keeps the settings there current, moves hours by their age, ends
 //! restores, and has expired archives deleted.
 
-use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::settings::{ClusterSetting, ColdDay, Restore, Update};
 
@@ -98,26 +97,6 @@ impl ColdNode {
         self.own_store().await?;
         self.raise_moved_before(due(self.agreed_time().await?))
             .await
-    }
-
-    /// Has the hours before this one moved, because this node needs the room.
-    pub(crate) async fn move_for_room(&self, before: Bucket) {
-        if let Err(error) = self.raise_moved_before(before).await {
-            tracing::warn!(%error, "the oldest hour was not moved to make room");
-        }
-    }
-
-    /// Makes queries read the archives of hours whose last blocks are lost. Earlier hours move with them.
-    pub(crate) async fn fall_back_on_archives(&self, lost: &[Bucket]) -> Result<(), PortError> {
-        let settings = self.settings();
-        let archived = lost
-            .iter()
-            .filter(|bucket| settings.manifests.contains_key(bucket));
-        if let Some(last) = archived.max() {
-            self.raise_moved_before(Bucket(last.0.saturating_add(1)))
-                .await?;
-        }
-        Ok(())
     }
 
     async fn end_restores(&self) -> Result<(), ColdError> {

@@ -27,6 +27,8 @@ pub(super) struct Losses {
     /// Held while hours are checked.
     checks: tokio::sync::Mutex<Checks>,
     hours: Mutex<BTreeMap<Bucket, LostHour>>,
+    /// The objects that queries could not read, until a check finds them intact.
+    suspects: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Default)]
@@ -35,8 +37,6 @@ struct Checks {
     daily: Option<(String, bool)>,
     /// The hours that wait for their check.
     due: BTreeSet<Bucket>,
-    /// The objects that queries could not read, until a check finds them intact.
-    suspects: BTreeSet<String>,
 }
 
 struct LostHour {
@@ -56,8 +56,8 @@ impl Losses {
         current.map(|(_, lost)| lost.archives).sum()
     }
 
-    pub(super) async fn suspects(&self) -> BTreeSet<String> {
-        self.checks.lock().await.suspects.clone()
+    pub(super) fn suspects(&self) -> BTreeSet<String> {
+        self.suspects.lock().clone()
     }
 
     /// The hours whose findings may no longer hold.
@@ -124,22 +124,22 @@ impl ColdNode {
     ) -> Result<(), ColdError> {
         for object in self.shared.cold.findings.take_suspects() {
             let hour = hour_of(&object);
-            if checks.suspects.insert(object) {
+            if self.losses.suspects.lock().insert(object) {
                 checks.due.extend(hour);
             }
         }
-        let mut mended = Ok(());
+        let (suspects, mut mended) = (self.losses.suspects(), Ok(()));
         for hours in by_day(&checks.due) {
-            let mut gaps = self.confirmed_gaps(&hours, &checks.suspects).await?;
+            let mut gaps = self.confirmed_gaps(&hours, &suspects).await?;
             match self.mend(&gaps).await {
-                Ok(true) => gaps = self.confirmed_gaps(&hours, &checks.suspects).await?,
+                Ok(true) => gaps = self.confirmed_gaps(&hours, &suspects).await?,
                 // A store that takes no writes must not hide its losses.
                 outcome => mended = mended.and(outcome.map(drop)),
             }
             self.record_losses(&hours, &gaps);
             let broken =
                 BTreeSet::from_iter(gaps.iter().flat_map(|gap| gap.archives.values().flatten()));
-            checks.suspects.retain(|object| {
+            self.losses.suspects.lock().retain(|object| {
                 broken.contains(object)
                     || hour_of(object).is_some_and(|hour| !hours.contains(&hour))
             });

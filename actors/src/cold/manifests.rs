@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use spandrel_model::error::PortError;
 use spandrel_model::ids::Bucket;
 use spandrel_model::settings::{ClusterSetting, ColdDay, ColdTier, Difference, Update};
 use spandrel_model::tenancy::Author;
@@ -133,6 +134,26 @@ impl ColdNode {
             .changes
             .store_all(&author, updates, &difference)
             .await?)
+    }
+
+    /// Has the hours before this one moved, because this node needs the room.
+    pub(crate) async fn move_for_room(&self, before: Bucket) {
+        if let Err(error) = self.raise_moved_before(before).await {
+            tracing::warn!(%error, "the oldest hour was not moved to make room");
+        }
+    }
+
+    /// Makes queries read the archives of hours whose last blocks are lost. Earlier hours move with them.
+    pub(crate) async fn fall_back_on_archives(&self, lost: &[Bucket]) -> Result<(), PortError> {
+        let settings = self.settings();
+        let archived = lost
+            .iter()
+            .filter(|bucket| settings.manifests.contains_key(bucket));
+        if let Some(last) = archived.max() {
+            self.raise_moved_before(Bucket(last.0.saturating_add(1)))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Raises `moved_before` to a bucket, unless it is there already.

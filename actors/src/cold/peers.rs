@@ -10,12 +10,14 @@ use prost::Message;
 use spandrel_link::{Caller, IncomingCall, LinkClass, PeerHandler, PeerService};
 use spandrel_model::cold::NodeStorage;
 use spandrel_model::ids::{NodeId, UnixNanos};
+use spandrel_model::settings::VERSION_0_3;
 use spandrel_runtime::limits::MAX_SUSPECT_OBJECTS;
 use spandrel_runtime::wire::cold_answer::Body as Answer;
 use spandrel_runtime::wire::cold_request::Body as Request;
 use spandrel_runtime::wire::{self, ColdAnswer, ColdRequest};
 
 use super::ColdNode;
+use super::error::ColdError;
 use crate::limits::COLD_CALL_MS;
 
 /// Handles the calls of other nodes.
@@ -67,7 +69,6 @@ impl ColdNode {
                 let objects = self
                     .losses
                     .suspects()
-                    .await
                     .into_iter()
                     .take(MAX_SUSPECT_OBJECTS)
                     .collect();
@@ -120,15 +121,27 @@ impl ColdNode {
     }
 
     /// The objects that the queries of any node could not read. Only a read shows damage that keeps the size.
-    pub(super) async fn all_suspects(&self) -> BTreeSet<String> {
+    pub(super) async fn all_suspects(&self) -> Result<BTreeSet<String>, ColdError> {
         let request = Request::Suspects(wire::ColdSuspectsRequest {});
-        let mut all = self.losses.suspects().await;
-        for (_, answer) in self.ask_all(&request, COLD_CALL_MS).await {
-            if let Ok(Answer::Suspects(suspects)) = answer {
-                all.extend(suspects.objects);
+        let (mut all, peers) = (
+            self.losses.suspects(),
+            self.member.link.peers().borrow().clone(),
+        );
+        for (node, answer) in self.ask_all(&request, COLD_CALL_MS).await {
+            match answer {
+                Ok(Answer::Suspects(suspects)) => all.extend(suspects.objects),
+                // Older nodes keep no such list.
+                _ if peers
+                    .get(&node)
+                    .is_some_and(|peer| peer.connected && peer.version < VERSION_0_3) => {}
+                _ => {
+                    return Err(ColdError::Later(
+                        "a node has not told which archives it found damaged",
+                    ));
+                }
             }
         }
-        all
+        Ok(all)
     }
 
     /// The clocks and the storage of the other nodes that answer.
