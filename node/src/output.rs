@@ -111,6 +111,9 @@ pub fn receipt_line(receipt: &Receipt) -> String {
         );
     }
     if receipt.complete {
+        if receipt.store_unchecked {
+            range += ", unless this node runs from a backup: it has not reached its cold store yet";
+        }
         return format!("complete from {range}\n");
     }
     let missing: Vec<String> = receipt

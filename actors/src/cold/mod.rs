@@ -141,7 +141,7 @@ impl ColdNode {
             node.note(Activity::Downloading, &opened.map_err(ColdError::from));
         } else {
             // The command that names a store looks at it first.
-            node.shared.cold.findings.end_first_look();
+            node.shared.cold.findings.end_look(true);
         }
         for activity in [
             Activity::Archiving,

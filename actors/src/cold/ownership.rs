@@ -128,7 +128,8 @@ impl ColdNode {
         let settings = self.settings();
         let url = settings.tier.as_ref().ok_or(ColdError::Off)?.url.as_deref();
         let probed = self.probe(url).await;
-        self.shared.cold.findings.end_first_look();
+        let is_conclusive = matches!(probed, Ok(_) | Err(ColdError::OtherOwner(_)));
+        self.shared.cold.findings.end_look(is_conclusive);
         if probed?.last() < settings.revision().as_ref() {
             self.write_revision(&self.own_store().await?).await?;
         }

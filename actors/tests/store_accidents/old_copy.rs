@@ -88,6 +88,37 @@ async fn is_complete(node: &TestNode) -> bool {
     is_complete
 }
 
+#[tokio::test(start_paused = true)]
+async fn answers_say_that_a_node_has_not_reached_its_store_since_its_start() {
+    let (cluster, node, store) = production().await;
+    let node = back_up(&cluster, node).await;
+    set_retention(&node, 9).await;
+    node.node.stop().await;
+    let is_unchecked = async |node: &TestNode| {
+        let search = node.request(&shop(), SearchFilter::default());
+        node.node
+            .query()
+            .search(search)
+            .await
+            .unwrap()
+            .receipt
+            .store_unchecked
+    };
+    for directory in [COPY, 1] {
+        store.is_absent.store(true, Ordering::Relaxed);
+        let node = cluster.test_node(cluster.restart(directory).await);
+        pass(10).await;
+        assert!(is_unchecked(&node).await);
+        store.is_absent.store(false, Ordering::Relaxed);
+        pass(30).await;
+        assert_eq!(is_complete(&node).await, directory != COPY);
+        store.is_absent.store(true, Ordering::Relaxed);
+        pass(70).await;
+        assert!(!is_unchecked(&node).await);
+        node.node.stop().await;
+    }
+}
+
 /// A backup that was started for a test deleted production's archives by its older, shorter retention.
 #[tokio::test(start_paused = true)]
 async fn a_restored_backup_deletes_nothing_before_or_after_it_adopts_the_store() {

@@ -186,6 +186,9 @@ pub struct Receipt {
     /// The reads of the cold tier; absent if no archive was in range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cold: Option<ColdReads>,
+    /// The node has not reached its cold store since its start. If it runs from a backup, later hours may be missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub store_unchecked: bool,
 }
 
 /// `GET /v1/traces/{traceId}` without the spans.

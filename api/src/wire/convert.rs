@@ -102,6 +102,7 @@ impl From<Receipt> for proto::Receipt {
             missing: receipt.missing.into_iter().map(Into::into).collect(),
             inspected_spans: receipt.inspected_spans,
             inspected_bytes: receipt.inspected_bytes,
+            store_unchecked: receipt.store_unchecked,
             cold: receipt.cold.map(|cold| proto::ColdReads {
                 archives: cold.archives,
                 requests: cold.requests,
@@ -121,6 +122,7 @@ impl From<proto::Receipt> for dto::Receipt {
             missing: receipt.missing.into_iter().map(Into::into).collect(),
             inspected_spans: receipt.inspected_spans,
             inspected_bytes: receipt.inspected_bytes,
+            store_unchecked: receipt.store_unchecked,
             cold: receipt.cold.map(|cold| dto::ColdReads {
                 archives: cold.archives,
                 requests: cold.requests,

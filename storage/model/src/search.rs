@@ -293,6 +293,9 @@ pub struct Receipt {
     pub dropped_since: UnixNanos,
     /// The reads of the cold tier; `None` if no archive was in range.
     pub cold: Option<ColdReads>,
+    /// The node has not reached its cold store since its start. If it runs from a backup, the store may have hours that it
+    /// does not know.
+    pub store_unchecked: bool,
 }
 
 /// The work of a query in the cold tier.
@@ -334,6 +337,7 @@ impl Receipt {
     /// Adds the receipt of another answer: its counters, its missing parts, and its watermark if that is older.
     pub fn add(&mut self, other: Self) {
         self.complete &= other.complete;
+        self.store_unchecked |= other.store_unchecked;
         self.index_watermark = self.index_watermark.min(other.index_watermark);
         self.inspected_spans = self.inspected_spans.saturating_add(other.inspected_spans);
         self.inspected_bytes = self.inspected_bytes.saturating_add(other.inspected_bytes);

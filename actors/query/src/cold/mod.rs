@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
-use spandrel_model::search::MissingPart;
+use spandrel_model::ids::{Bucket, TenantId};
+use spandrel_model::search::Receipt;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{ColdSettings, Shared};
 use tokio::sync::watch;
@@ -62,19 +62,27 @@ impl ColdAccess {
         self.settings().tier.is_some()
     }
 
-    /// The missing part for a query that opens no archives, while the store has changed without this cluster.
-    pub(crate) fn store_ahead(&self, (from, to): (UnixNanos, UnixNanos)) -> Option<MissingPart> {
+    /// Gives a node that has just started a moment to look at its store. Opening the archives does so too.
+    pub(crate) async fn await_first_look(&self) {
+        let until = Instant::now() + Duration::from_millis(COLD_CATCH_UP_MS);
         self.shared
             .cold
             .findings
-            .is_behind(&self.settings())
-            .then(|| MissingPart {
-                node: self.shared.node,
-                shards: Vec::new(),
-                from,
-                to,
-                reason: STORE_IS_AHEAD.to_owned(),
-            })
+            .await_first_look(&self.settings(), until)
+            .await;
+    }
+
+    /// Makes a receipt say if the store has changed without this cluster, or may have.
+    pub(crate) fn qualify(&self, receipt: &mut Receipt) {
+        let findings = &self.shared.cold.findings;
+        receipt.store_unchecked = findings.is_unchecked() && self.has_store();
+        let is_told = receipt
+            .missing
+            .iter()
+            .any(|part| part.reason.contains(STORE_IS_AHEAD));
+        if !is_told && findings.is_behind(&self.settings()) {
+            receipt.add_reasons(self.shared.node, [STORE_IS_AHEAD.to_owned()]);
+        }
     }
 
     /// Whether an hour from `first` on has moved, as far as this node knows.

@@ -160,7 +160,7 @@ impl Coordinator {
             .hidden_before(tenant)
             .start(shared.storage.bucket_nanos);
         let (from, to) = (range.from.start(), range.to.start());
-        let mut missing = if visible_from < to {
+        let missing = if visible_from < to {
             shared.counts.missing(
                 (&state, shared.node),
                 (from.max(visible_from), to),
@@ -169,7 +169,6 @@ impl Coordinator {
         } else {
             Vec::new()
         };
-        missing.extend(self.cold.store_ahead((from, to)));
         Ok(Reading {
             paid: Paid::for_scan(&shared, 0)?,
             tenant: tenant.clone(),

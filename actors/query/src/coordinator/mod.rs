@@ -104,29 +104,25 @@ impl Query for Coordinator {
             add_missing_part(&mut answer.receipt, other_secret);
             answer
         });
-        self.observe("search", started);
-        answer
+        self.conclude("search", started, answer, |it| &mut it.receipt)
     }
 
     async fn survey(&self, request: SurveyRequest) -> Result<SurveyAnswer, PortError> {
         let started = self.now();
         let answer = self.count_traces(request).await;
-        self.observe("survey", started);
-        answer
+        self.conclude("survey", started, answer, |it| &mut it.receipt)
     }
 
     async fn series(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
         let started = self.now();
         let answer = self.compute(request).await;
-        self.observe("series", started);
-        answer
+        self.conclude("series", started, answer, |it| &mut it.receipt)
     }
 
     async fn cost(&self, request: CostRequest) -> Result<CostAnswer, PortError> {
         let started = self.now();
         let answer = self.add_up_cost(request).await;
-        self.observe("series", started);
-        answer
+        self.conclude("series", started, answer, |it| &mut it.receipt)
     }
 
     async fn names(&self, request: NamesRequest) -> Result<NamesAnswer, PortError> {
@@ -140,26 +136,25 @@ impl Query for Coordinator {
         let answer = self.list(request).await.map(|mut answer| {
             // Names come from blocks alone. This tells the client that the range has archives, of which none was read.
             answer.receipt.cold = self.cold.has_moved(first).then(ColdReads::default);
-            add_missing_part(&mut answer.receipt, self.cold.store_ahead(range));
             add_missing_part(&mut answer.receipt, stale_map);
             answer
         });
-        self.observe("names", started);
-        answer
+        self.cold.await_first_look().await;
+        self.conclude("names", started, answer, |it| &mut it.receipt)
     }
 
     async fn statistics(&self, request: StatisticsRequest) -> Result<StatisticsAnswer, PortError> {
         let started = self.now();
         let answer = self.add_up_spans(request).await;
-        self.observe("statistics", started);
-        answer
+        self.cold.await_first_look().await;
+        self.conclude("statistics", started, answer, |it| &mut it.receipt)
     }
 
     async fn service_map(&self, request: MapRequest) -> Result<MapAnswer, PortError> {
         let started = self.now();
         let answer = self.add_up_edges(request).await;
-        self.observe("map", started);
-        answer
+        self.cold.await_first_look().await;
+        self.conclude("map", started, answer, |it| &mut it.receipt)
     }
 
     async fn service_totals(&self, tenant: &TenantId) -> Result<ServiceTotals, PortError> {
@@ -272,6 +267,21 @@ impl Coordinator {
 
     fn now(&self) -> UnixNanos {
         self.parts.local.shared.env.now()
+    }
+
+    /// The last step of every query that has a receipt.
+    fn conclude<T>(
+        &self,
+        what: &'static str,
+        started: UnixNanos,
+        mut answer: Result<T, PortError>,
+        receipt: fn(&mut T) -> &mut Receipt,
+    ) -> Result<T, PortError> {
+        if let Ok(answer) = &mut answer {
+            self.cold.qualify(receipt(answer));
+        }
+        self.observe(what, started);
+        answer
     }
 
     fn observe(&self, what: &'static str, started: UnixNanos) {

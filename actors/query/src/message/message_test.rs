@@ -242,6 +242,7 @@ fn receipts() -> impl Strategy<Value = Receipt> {
         inspected_bytes: numbers[4],
         dropped_since: UnixNanos(numbers[5]),
         cold: None,
+        store_unchecked: false,
     })
 }
 

@@ -206,5 +206,6 @@ fn decode_receipt(
         inspected_bytes: receipt.inspected_bytes,
         dropped_since: UnixNanos(receipt.dropped_since),
         cold: None,
+        store_unchecked: false,
     })
 }

@@ -52,6 +52,7 @@ impl QueryPort {
                     UnixNanos(0)
                 },
                 cold: None,
+                store_unchecked: false,
             },
             traces: progress.found,
         };

@@ -1,6 +1,7 @@
 //! The findings of this node about the store, which its queries and its work for the cold tier share.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use spandrel_model::settings::ColdRevision;
@@ -15,6 +16,8 @@ use crate::limits::MAX_SUSPECT_OBJECTS;
 pub struct Findings {
     /// True once the first look at the store has ended, with or without an answer.
     has_looked: watch::Sender<bool>,
+    /// True once a look has shown whether the store is ahead.
+    is_checked: AtomicBool,
     /// The URL of a store that was ahead of the cluster at the last look, and the cluster's revision then. Only an
     /// adoption or another store lets the cluster record a further one.
     ahead: Mutex<Option<(Option<String>, Option<ColdRevision>)>>,
@@ -40,9 +43,17 @@ impl Findings {
     /// Notes the settings that a store is ahead of, or that it is not ahead.
     pub fn note_ahead(&self, url: Option<&str>, of: Option<&ColdSettings>) {
         *self.ahead.lock() = of.map(|of| (url.map(str::to_owned), of.revision()));
+        self.is_checked.store(true, Ordering::Release);
     }
 
-    pub fn end_first_look(&self) {
+    /// Whether the node cannot know yet if it is an old copy.
+    pub fn is_unchecked(&self) -> bool {
+        !self.is_checked.load(Ordering::Acquire)
+    }
+
+    /// Ends a look at the store.
+    pub fn end_look(&self, is_conclusive: bool) {
+        self.is_checked.fetch_or(is_conclusive, Ordering::Release);
         self.has_looked.send_replace(true);
     }
 

@@ -177,6 +177,7 @@ pub fn receipt() -> Receipt {
         inspected_bytes: 9,
         dropped_since: UnixNanos(0),
         cold: None,
+        store_unchecked: false,
     }
 }
 

@@ -2,12 +2,15 @@
 
 import { counted, dayOf, timeOfDay, ZONE } from "./format.js";
 
+const STORE_UNCHECKED =
+  "This node has not reached its cold store yet. If it runs from a backup, later hours may be missing.";
+
 /**
  * @param {import("./types.js").Receipt} receipt
  * @returns {string | null} `null` when nothing is missing
  */
 export function missing(receipt) {
-  if (receipt.complete) return null;
+  if (receipt.complete) return receipt.storeUnchecked ? STORE_UNCHECKED : null;
   const today = dayOf(Date.now());
   // A reason is given once, however many nodes and hours it applies to.
   const reasons = receipt.missing.map((part) => part.reason);

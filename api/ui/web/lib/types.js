@@ -41,6 +41,7 @@
  * @property {string} to
  * @property {MissingPart[]} missing
  * @property {{ archives: number }} [cold] the reads of the cold tier
+ * @property {boolean} [storeUnchecked] the node has not reached its cold store since its start
  */
 
 /**
