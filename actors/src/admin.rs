@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
+use futures_util::future::join_all;
 use spandrel_cluster::withdrawal::is_last_holder;
 use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
@@ -22,7 +23,7 @@ use crate::clock::ClockWatch;
 use crate::cold::ColdNode;
 use crate::counts::CountsNode;
 use crate::membership::Member;
-use crate::tenants::Changes;
+use crate::tenants::{Changes, Peers};
 
 pub(crate) struct AdminPort {
     pub(crate) shared: Arc<Shared>,
@@ -40,6 +41,27 @@ fn unavailable(reason: impl std::fmt::Display) -> PortError {
 }
 
 impl AdminPort {
+    /// The table of the members, with the lost blocks of those that answer.
+    async fn view(&self) -> ClusterView {
+        let mut view = self.member.view().await;
+        let peers = &Peers {
+            member: self.member.clone(),
+        };
+        let asked = view.nodes.iter_mut().map(|one| async move {
+            if one.node == self.shared.node {
+                one.lost_blocks = self
+                    .shared
+                    .copy_progress
+                    .lost_for_good
+                    .load(Ordering::Relaxed);
+            } else if one.version.is_some() {
+                one.lost_blocks = peers.lost_blocks(one.node).await.unwrap_or(0);
+            }
+        });
+        join_all(Vec::from_iter(asked)).await;
+        view
+    }
+
     fn is_leaving(&self) -> bool {
         let state = self.member.settings.state();
         state
@@ -122,11 +144,11 @@ impl Admin for AdminPort {
 
     async fn cluster(&self) -> ClusterView {
         if !self.is_leaving() {
-            return self.member.view().await;
+            return self.view().await;
         }
         // In this order, because a holder stops reporting a lost block only after the records have changed.
         let doubtful = u32::try_from(self.pages.doubtful_copies().await).unwrap_or(u32::MAX);
-        let mut view = self.member.view().await;
+        let mut view = self.view().await;
         if let Some(own) = view
             .nodes
             .iter_mut()

@@ -34,6 +34,17 @@ impl Peers {
         wire::TenantsAnswer::decode(answer).ok()?.body
     }
 
+    /// The number of a node's lost blocks with data that no other node has.
+    pub(crate) async fn lost_blocks(&self, node: NodeId) -> Option<u64> {
+        match self
+            .ask(node, Request::LostBlocks(wire::LostBlocksRequest {}))
+            .await?
+        {
+            Answer::LostBlocks(blocks) => Some(blocks),
+            _ => None,
+        }
+    }
+
     /// Asks all other nodes at once. Also returns those that did not answer.
     pub(crate) async fn ask_all(&self, request: &Request) -> (Vec<Answer>, Vec<NodeId>) {
         let state = self.member.settings.state();

@@ -1,6 +1,7 @@
 //! Answers other nodes about tenants.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use prost::Message;
@@ -60,6 +61,12 @@ impl TenantsServer {
                 Answer::Keys(keys::describe(&self.shared, &tenant))
             }
             Some(Request::Clock(request)) => Answer::Clock(self.clock.answer(request)),
+            Some(Request::LostBlocks(_)) => Answer::LostBlocks(
+                self.shared
+                    .copy_progress
+                    .lost_for_good
+                    .load(Ordering::Relaxed),
+            ),
             None => return Err("unknown request".to_owned()),
         };
         let answer = wire::TenantsAnswer { body: Some(body) };

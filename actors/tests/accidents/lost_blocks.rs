@@ -120,6 +120,41 @@ async fn the_last_holder_reports_a_lost_block_until_the_loss_is_accepted() {
     node.node.stop().await;
 }
 
+/// `node repair` waited for ever, and did not say which node had to give the block up.
+#[tokio::test(start_paused = true)]
+async fn every_node_names_the_last_holders_of_a_block_that_all_have_lost() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    store_traces(&nodes).await;
+    (1..=3).for_each(|number| delete_blocks(&cluster, number));
+    pass(30).await;
+    let lost = async |asked: usize| {
+        let view = nodes[asked].node.admin().cluster().await;
+        Vec::from_iter(view.nodes.iter().map(|one| one.lost_blocks))
+    };
+    let named = lost(0).await;
+    assert!(named.contains(&1) && lost(1).await == named && lost(2).await == named);
+
+    for (node, _) in nodes.iter().zip(named).filter(|(_, blocks)| *blocks > 0) {
+        node.node
+            .admin()
+            .give_up_lost_blocks(&Author::default())
+            .await
+            .unwrap();
+    }
+    pass(60).await;
+
+    assert_eq!(lost(0).await, [0, 0, 0]);
+    assert_eq!(nodes[0].node.admin().cluster().await.lacking_copies, 0);
+    assert!(
+        nodes[0]
+            .search(&tenant, SearchFilter::default())
+            .await
+            .is_empty()
+    );
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_older_copy_of_a_block_is_not_taken_for_the_whole() {
     let (cluster, tenant) = (Cluster::new(), TenantId::default());

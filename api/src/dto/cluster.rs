@@ -40,6 +40,9 @@ pub struct ClusterNode {
     pub filling_shards: u32,
     /// Pieces of older data (one shard, term and hour each) that would have too few copies without this node.
     pub needed_copies: u32,
+    /// Its missing or destroyed blocks with traces that no other node has; 0 if it has not answered.
+    #[serde(default)]
+    pub lost_blocks: u64,
 }
 
 /// A shard with too few in-sync replicas.
@@ -190,6 +193,7 @@ impl From<NodeView> for ClusterNode {
             in_sync_shards: view.in_sync_shards,
             filling_shards: view.filling_shards,
             needed_copies: view.needed_copies,
+            lost_blocks: view.lost_blocks,
         }
     }
 }

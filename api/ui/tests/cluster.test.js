@@ -13,6 +13,7 @@ test("lost pieces and a zone that must not fail are named", () =>
   stage.withPage(async (page) => {
     await page.route("**/v1/cluster", async (route) => {
       const cluster = await (await fetch(route.request().url())).json();
+      cluster.nodes[1].lostBlocks = 1;
       await route.fulfill({
         json: { ...cluster, lostPieces: 2, criticalZones: [{ zone: "<a>" }] },
       });
@@ -20,6 +21,7 @@ test("lost pieces and a zone that must not fail are named", () =>
     await page.goto(`/cluster`);
     await page.getByRole("heading", { name: "Zone <a> must not fail." }).waitFor();
     await page.getByRole("heading", { name: "2 pieces have been given up" }).waitFor();
+    await page.getByRole("heading", { name: "Node 2 has lost 1 block with traces" }).waitFor();
     await page.unrouteAll({ behavior: "wait" });
   }));
 

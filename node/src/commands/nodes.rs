@@ -18,9 +18,6 @@ const PROGRESS_PAUSE: Duration = Duration::from_millis(500);
 /// Checks for which a node without replicas waits to lose its vote: an election takes less. A leader of 0.2 may never
 /// take the vote away.
 const VOTE_CHECKS: u32 = 10;
-/// Checks without progress after which `node repair` names the possible causes: half a minute.
-const STALLED_CHECKS: u32 = 60;
-const STALLED: &str = "no copy has ended lately. A large hour takes minutes. If its last holder is down, start it. If that node has lost its block too, its log and the alert SpandrelBlocksLost say so: put the file back, or run `spandrel node repair --i-accept-loss` with --addr naming that node";
 /// Most shards with too few replicas to list by number.
 const SHOWN_SHARDS: usize = 16;
 
@@ -107,10 +104,11 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
         }
     }
     client.repair_node().await?;
-    let (mut shown, mut has_warned, mut unchanged) = (None, false, 0);
+    let (mut shown, mut has_warned) = (None, false);
     loop {
-        let view = client.cluster().await?;
+        // In this order, because a block stops counting as uncompared when it counts as lost.
         let status = client.status().await?;
+        let view = client.cluster().await?;
         let left = (view.lacking_copies, status.uncompared_buckets);
         if let Some(lost) = view.lost_majority {
             if !args.json && !has_warned {
@@ -120,11 +118,13 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
             tokio::time::sleep(PROGRESS_PAUSE).await;
             continue;
         }
+        let lost = Vec::from_iter(view.nodes.iter().filter_map(lost_blocks));
+        anyhow::ensure!(lost.is_empty(), "{}", lost.join("\n"));
         if left == (0, 0) {
             let differing = status.differing_buckets;
             anyhow::ensure!(
                 differing == 0,
-                "{} something that no other node has: the node's log says why. If a block file is lost, stop the node and put it back unless a new file has its name, or give it up by `spandrel node repair --i-accept-loss`",
+                "{} something that no other node has: the node's log says why",
                 counted(
                     differing,
                     "bucket could not be compared, or lacks",
@@ -136,14 +136,6 @@ pub async fn repair(accept_loss: bool, args: &ClientArgs) -> anyhow::Result<()> 
             }
             let done = "all older data has enough copies, and this node lacks nothing that the others have\n";
             return Ok(print(&(lost_data(&view) + done))?);
-        }
-        unchanged = if shown == Some(left) {
-            unchanged + 1
-        } else {
-            0
-        };
-        if unchanged == STALLED_CHECKS && view.lacking_copies > 0 {
-            eprintln!("{STALLED}");
         }
         if !args.json && shown != Some(left) {
             print(&format!(
@@ -231,7 +223,11 @@ pub fn render(view: &ClusterResponse) -> String {
         Some(lost) => without_majority(view, lost),
         None => {
             let zones: String = view.critical_zones.iter().map(critical_zone).collect();
-            lacking(view) + &lost_data(view) + &zones
+            let lost = view.nodes.iter().filter_map(lost_blocks);
+            let lost: String = lost
+                .map(|text| "LAST COPY   ".to_owned() + &text + "\n")
+                .collect();
+            lacking(view) + &lost + &lost_data(view) + &zones
         }
     };
     table(&head, &rows) + &replicas
@@ -257,6 +253,16 @@ fn critical_zone(zone: &CriticalZone) -> String {
         escape(name),
         needs.join(", ")
     )
+}
+
+/// The loss and its remedies, if a node has lost the last copy of something.
+fn lost_blocks(node: &ClusterNode) -> Option<String> {
+    (node.lost_blocks > 0).then(|| format!(
+        "node {} has lost {} with traces that no other node has, as its log says: stop it and put each file back unless a new one has its name, or give them up by `spandrel node repair --i-accept-loss --addr {}`",
+        escape(&node.node),
+        counted(node.lost_blocks, "block", "blocks"),
+        escape(&node.http_address)
+    ))
 }
 
 fn lost_data(view: &ClusterResponse) -> String {
@@ -387,6 +393,7 @@ mod tests {
             in_sync_shards: 4,
             filling_shards: 0,
             needed_copies: 0,
+            lost_blocks: 0,
         }
     }
 
@@ -461,10 +468,16 @@ mod tests {
         let zones = r#"[{"zone": "a", "neededForMajority": true, "shards": 0, "pieces": 2}]"#;
         view.critical_zones = serde_json::from_str(zones).unwrap();
         view.lost_pieces = 3;
+        (view.nodes[1].lost_blocks, view.nodes[1].http_address) = (1, "10.0.0.2:4318".to_owned());
         let shown = render(&view);
         let zone = "a must not fail: it is needed for the majority of the voters, 2 pieces";
         assert!(shown.contains(zone), "{shown}");
         assert!(shown.contains("3 pieces were given up"), "{shown}");
+        assert!(shown.contains("node 2 has lost 1 block "), "{shown}");
+        assert!(
+            shown.contains("--i-accept-loss --addr 10.0.0.2:4318`"),
+            "{shown}"
+        );
     }
 
     #[test]

@@ -86,6 +86,8 @@ pub struct NodeView {
     pub filling_shards: u32,
     /// Pieces of older data (of one shard, term and hour) that would have too few copies without this node.
     pub needed_copies: u32,
+    /// Its missing or destroyed blocks with traces that no other node has; 0 if it has not answered.
+    pub lost_blocks: u64,
 }
 
 /// A shard that has fewer in-sync replicas than it should.

@@ -214,6 +214,7 @@ impl OpenFiles {
     /// Removes a bucket whose file is being deleted.
     pub(crate) fn retire(&self, bucket: Bucket) {
         let mut state = self.state.lock();
+        state.destroyed.remove(&bucket);
         if let Some(open) = state.open.remove(&bucket) {
             state.retired.push(open.database);
         }

@@ -410,6 +410,7 @@ impl Admin for Fake {
             in_sync_shards: 64,
             filling_shards: 0,
             needed_copies: 6,
+            lost_blocks: 0,
         };
         ClusterView {
             cluster: "00000000000000ab".to_owned(),

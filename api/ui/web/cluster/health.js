@@ -16,6 +16,7 @@ import { counted, dayAndTime, ZONE } from "../lib/format.js";
  * @property {number} primaryShards
  * @property {number} inSyncShards
  * @property {number} fillingShards
+ * @property {number} [lostBlocks]
  */
 
 /**
@@ -48,7 +49,7 @@ import { counted, dayAndTime, ZONE } from "../lib/format.js";
 export function findings(cluster) {
   // The other findings would rest on an outdated state, and their commands need a majority.
   if (cluster.lostMajority) return [noMajority(cluster, cluster.lostMajority.since)];
-  const found = [...waiting(cluster), ...down(cluster), ...others(cluster)];
+  const found = [...waiting(cluster), ...lastCopies(cluster), ...down(cluster), ...others(cluster)];
   return [...(found.length > 0 ? found : [allIsWell(cluster)]), ...lasting(cluster)];
 }
 
@@ -200,4 +201,18 @@ function has(number, noun) {
 /** @param {number} count */
 function copies(count) {
   return count === 1 ? "1 copy" : `${count} copies`;
+}
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Finding[]}
+ */
+function lastCopies({ nodes }) {
+  const affected = nodes.filter(({ lostBlocks }) => lostBlocks);
+  return affected.map(({ node, lostBlocks = 0, httpAddress }) => ({
+    text: `Node ${node} has lost ${counted(lostBlocks, "block")} with traces that no other node has.`,
+    advice: "Stop it and put each file back unless a new one has its name, or give them up:",
+    command: `spandrel node repair --i-accept-loss --addr ${httpAddress}`,
+    isBad: true,
+  }));
 }

@@ -114,7 +114,9 @@ function heading({ text, isBad }) {
 /** @param {Finding} finding */
 function explanation({ advice, command }) {
   const nodes = [];
-  if (advice) nodes.push(element("p", {}, advice));
+  // The node's messages put commands between backticks.
+  const parts = advice?.split("`").map((part, at) => (at % 2 ? element("code", {}, part) : part));
+  if (parts) nodes.push(element("p", {}, ...parts));
   if (command) nodes.push(element("pre", {}, command));
   return nodes;
 }
