@@ -258,10 +258,9 @@ fn critical_zone(zone: &CriticalZone) -> String {
 /// The loss and its remedies, if a node has lost the last copy of something.
 fn lost_blocks(node: &ClusterNode) -> Option<String> {
     (node.lost_blocks > 0).then(|| format!(
-        "node {} has lost {} with traces that no other node has, as its log says: stop it and put each file back unless a new one has its name, or give them up by `spandrel node repair --i-accept-loss --addr {}`",
+        "node {} has lost {} with traces that no other node has, as its log says: stop it and put each file back unless a new one has its name, or give them up by `spandrel node repair --i-accept-loss` with --addr naming that node",
         escape(&node.node),
         counted(node.lost_blocks, "block", "blocks"),
-        escape(&node.http_address)
     ))
 }
 
@@ -468,16 +467,12 @@ mod tests {
         let zones = r#"[{"zone": "a", "neededForMajority": true, "shards": 0, "pieces": 2}]"#;
         view.critical_zones = serde_json::from_str(zones).unwrap();
         view.lost_pieces = 3;
-        (view.nodes[1].lost_blocks, view.nodes[1].http_address) = (1, "10.0.0.2:4318".to_owned());
+        view.nodes[1].lost_blocks = 1;
         let shown = render(&view);
         let zone = "a must not fail: it is needed for the majority of the voters, 2 pieces";
         assert!(shown.contains(zone), "{shown}");
         assert!(shown.contains("3 pieces were given up"), "{shown}");
         assert!(shown.contains("node 2 has lost 1 block "), "{shown}");
-        assert!(
-            shown.contains("--i-accept-loss --addr 10.0.0.2:4318`"),
-            "{shown}"
-        );
     }
 
     #[test]

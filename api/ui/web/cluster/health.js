@@ -209,10 +209,10 @@ function copies(count) {
  */
 function lastCopies({ nodes }) {
   const affected = nodes.filter(({ lostBlocks }) => lostBlocks);
-  return affected.map(({ node, lostBlocks = 0, httpAddress }) => ({
+  return affected.map(({ node, lostBlocks = 0 }) => ({
     text: `Node ${node} has lost ${counted(lostBlocks, "block")} with traces that no other node has.`,
-    advice: "Stop it and put each file back unless a new one has its name, or give them up:",
-    command: `spandrel node repair --i-accept-loss --addr ${httpAddress}`,
+    advice: "Stop it and put each file back unless a new one has its name, or give them up there:",
+    command: "spandrel node repair --i-accept-loss",
     isBad: true,
   }));
 }
