@@ -3,9 +3,21 @@
 //! The newest hour may have its date from a wrong clock. A pause lasts a day, so the hours after a leap count only once
 //! they add up to more than that.
 
+use std::collections::BTreeSet;
+
 use spandrel_model::ids::Bucket;
+use spandrel_model::settings::{ClusterSetting, ColdDay};
+use spandrel_raft::ClusterState;
 
 use crate::limits::CLOCK_DOUBT_NANOS;
+
+/// The hours of which a cluster may have data. Primaries record the holders of each hour in which they run, and a cluster
+/// that was founded from a store has only manifests of its earlier hours.
+pub(crate) fn known_hours(state: &ClusterState) -> BTreeSet<Bucket> {
+    let days = ColdDay::all::<u32>(state).into_values();
+    let archived = days.flat_map(|day| day.0.into_keys());
+    archived.chain(state.holders.keys().copied()).collect()
+}
 
 /// The hours of a cluster, as far as they were read from the newest one back.
 pub(crate) struct History {

@@ -19,7 +19,7 @@ use spandrel_model::ids::UnixNanos;
 use spandrel_runtime::{Clock, wire};
 use tokio::time::Instant;
 
-pub(crate) use history::History;
+pub(crate) use history::{History, known_hours};
 use record::TimeRecord;
 pub(crate) use watch::{ClockWatch, record_time};
 

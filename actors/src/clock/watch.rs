@@ -1,6 +1,5 @@
 //! Saves the trusted time, asks the other nodes after a leap, and reports and ends the pause of expiry.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +10,6 @@ use metrics::gauge;
 use spandrel_model::amount::{SECONDS_PER_DAY, counted};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::UnixNanos;
-use spandrel_model::settings::{ClusterSetting, ColdDay};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{Env, wire};
 use tokio::sync::Mutex;
@@ -19,7 +17,7 @@ use wire::tenants_answer::Body as Answer;
 use wire::tenants_request::Body as Request;
 
 use super::record::{TimeRecord, are_apart};
-use super::{GuardedClock, History};
+use super::{GuardedClock, History, known_hours};
 use crate::limits::{CLOCK_RECORD_NANOS, HOUSEKEEPING_TICK_MS, REJOIN_CALL_MS};
 use crate::membership::Member;
 use crate::node::NodeOptions;
@@ -38,17 +36,10 @@ async fn save(env: &Env, path: PathBuf, record: TimeRecord) -> io::Result<()> {
         .await
 }
 
-/// A new or upgraded node has no record, but primaries record the holders of each hour in which they run. A cluster that
-/// was founded from a store has only manifests of its earlier hours.
+/// The record for a new or upgraded node, which has none.
 fn derive_record(state: &ClusterState, bucket_nanos: u64) -> Option<TimeRecord> {
-    let mut hours = BTreeSet::from_iter(state.holders.keys().copied());
-    hours.extend(
-        ColdDay::all::<u32>(state)
-            .into_values()
-            .flat_map(|day| day.0.into_keys()),
-    );
     let mut history = History::new(bucket_nanos);
-    history.read(hours.into_iter().rev());
+    history.read(known_hours(state).into_iter().rev());
     Some(TimeRecord::trusting(
         history.trusted_hour()?.start(bucket_nanos),
     ))

@@ -1,6 +1,6 @@
 //! Deletes tenants. The record of a deletion hides the traces at once; pruning and the expiry of archives remove them.
 
-use spandrel_model::amount::format_period;
+use spandrel_model::amount::{SECONDS_PER_DAY, format_period};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
 use spandrel_model::settings::{
@@ -9,11 +9,12 @@ use spandrel_model::settings::{
 use spandrel_model::tenancy::{ArchivesLeft, Author, DeletedTenant, DeletionView};
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::tenancy::Action;
-use spandrel_runtime::{Env, required_version};
+use spandrel_runtime::{Shared, required_version};
 use std::time::Duration;
 
 use super::change::unavailable;
 use super::{Changes, TenantsPort};
+use crate::clock::known_hours;
 use crate::limits::{DELETION_MARGIN_SECONDS, LIMITS_PER_COMMAND};
 
 impl TenantsPort {
@@ -32,7 +33,7 @@ impl TenantsPort {
         let state = settings.linearizable().await;
         let state = state.map_err(|error| unavailable(&error))?;
         if DeletedTenant::of(&*state, tenant).is_none() {
-            check_deletion(&self.shared.env, &state, tenant, accepts_loss)?;
+            check_deletion(&self.shared, &state, tenant, accepts_loss)?;
             self.changes.require(author, VERSION_0_2).await?;
             self.record_deletion(author, tenant).await?;
         }
@@ -44,7 +45,9 @@ impl TenantsPort {
     async fn record_deletion(&self, author: &Author, tenant: &TenantId) -> Result<(), PortError> {
         let (at, bucket_nanos) = (self.shared.env.now(), self.shared.storage.bucket_nanos);
         let last_span = at.plus(DELETION_MARGIN_SECONDS * UnixNanos::PER_SECOND);
-        let last = Bucket::containing(last_span, bucket_nanos);
+        let state = self.changes.member.settings.state();
+        let last =
+            hour_ahead(&self.shared, &state).unwrap_or(Bucket::containing(last_span, bucket_nanos));
         let window = self
             .recovery_window_seconds
             .saturating_mul(UnixNanos::PER_SECOND);
@@ -54,7 +57,6 @@ impl TenantsPort {
             free_at: last.end(bucket_nanos).plus(window),
             emptied_at: None,
         };
-        let state = self.changes.member.settings.state();
         let mut updates = vec![Update::named(&*state, tenant.as_str(), Some(&deleted))?];
         let removals = DeletedTenant::removals(&*state, tenant)?;
         updates.extend(removals.into_iter().take(LIMITS_PER_COMMAND));
@@ -95,8 +97,16 @@ impl TenantsPort {
     }
 }
 
+/// The cluster's last hour, if a wrong clock has put it into the future. A deletion must cover it too.
+fn hour_ahead(shared: &Shared, state: &ClusterState) -> Option<Bucket> {
+    let last = known_hours(state).pop_last()?;
+    last.start(shared.storage.bucket_nanos)
+        .leaps_from(shared.env.now())
+        .then_some(last)
+}
+
 fn check_deletion(
-    env: &Env,
+    shared: &Shared,
     state: &ClusterState,
     tenant: &TenantId,
     accepts_loss: bool,
@@ -109,8 +119,9 @@ fn check_deletion(
     if accepts_loss {
         return Ok(());
     }
-    let leap = if env.now().leaps_from(env.expiry_time()) {
-        ". The clock of this node has leapt: if it is wrong, correct it first, or the name cannot be used again before the date that it shows"
+    let has_leapt = shared.env.now().leaps_from(shared.env.expiry_time());
+    let leap = if has_leapt || hour_ahead(shared, state).is_some() {
+        ". A clock has leapt, and the name cannot be used again before the date that it has shown"
     } else {
         ""
     };
@@ -129,13 +140,18 @@ pub(super) fn check_free(
     let Some(deleted) = DeletedTenant::of(state, tenant).filter(|one| now < one.free_at) else {
         return Ok(());
     };
-    let minutes = deleted
+    let unit = if deleted.free_at.leaps_from(now) {
+        SECONDS_PER_DAY
+    } else {
+        60
+    };
+    let units = deleted
         .free_at
         .since(now)
-        .div_ceil(60 * UnixNanos::PER_SECOND);
+        .div_ceil(unit * UnixNanos::PER_SECOND);
     let message = format!(
-        "tenant `{tenant}` was deleted, and the journal may still have its spans: its name is free again in {}",
-        format_period(Duration::from_secs(minutes * 60))
+        "tenant `{tenant}` was deleted, and a new tenant could still see what remains of its traces: choose another name, or wait; its name is free again in {}",
+        format_period(Duration::from_secs(units * unit))
     );
     Err(PortError::new(ErrorClass::Invalid, "tenant_deleted", message).with_tenant(tenant))
 }

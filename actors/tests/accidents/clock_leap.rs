@@ -273,3 +273,42 @@ async fn a_tenant_that_was_deleted_during_a_leap_leaves_the_block_of_that_date()
     assert_eq!(kept(&node).await, [2]);
     node.node.stop().await;
 }
+
+/// The deletion ended at today's date, so the traces of the wrong year stayed for the next tenant of that name.
+#[tokio::test(start_paused = true)]
+async fn a_deletion_after_the_correction_covers_the_wrong_year() {
+    let counts = Counts::default();
+    let _recorder = metrics::set_default_local_recorder(&counts);
+    let (cluster, author) = (Cluster::new(), Author::default());
+    let node = cluster.test_node(cluster.found().await);
+    let admin = node.node.admin();
+    admin.create_tenant(&author, shop()).await.unwrap();
+    cluster.clock.jump(YEAR);
+    node.send(&shop(), &[span(1, 1, 0)]).await;
+    keep(&node, 2).await;
+    cluster.clock.jump_back(YEAR);
+
+    node.node
+        .tenants()
+        .delete(&author, &shop(), true)
+        .await
+        .unwrap();
+    cluster.clock.jump(12 * HOUR);
+    pass(20).await;
+
+    assert_eq!(counts.get("spandrel_spans_expired_total", ""), 1);
+    let refused = admin
+        .create_tenant(&author, shop())
+        .await
+        .unwrap_err()
+        .message;
+    assert!(
+        refused.contains("another name") && refused.ends_with("365d"),
+        "{refused}"
+    );
+    admin
+        .create_tenant(&author, "store".parse().unwrap())
+        .await
+        .unwrap();
+    node.node.stop().await;
+}
