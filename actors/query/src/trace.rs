@@ -132,7 +132,10 @@ impl QueryPort {
             }
             (None, None) => {
                 let retained_since = self.shared.storage.journal.covered_since();
-                return Ok(TracePart::Absent(TraceAbsence::Unknown { retained_since }));
+                return Ok(TracePart::Absent(TraceAbsence::Unknown {
+                    retained_since,
+                    store_unchecked: false,
+                }));
             }
         };
         let shard = self.shared.storage.shard(tenant, trace_id);
@@ -170,6 +173,7 @@ impl QueryPort {
                 Some(decision) => TraceAbsence::Dropped(decision),
                 None => TraceAbsence::Unknown {
                     retained_since: self.shared.storage.journal.covered_since(),
+                    store_unchecked: false,
                 },
             };
             return Ok(TracePart::Absent(absence));

@@ -135,6 +135,7 @@ impl ColdNode {
             errors: Mutex::default(),
         });
         if node.settings().tier.is_some() {
+            node.recall_ahead().await;
             let shared = Arc::clone(&node.shared);
             let open = move || Ok(shared.cold.restored.open()?).and(shared.cold.catalogue.open());
             let opened = node.shared.block(Stage::Archive, open).await;

@@ -20,6 +20,8 @@ use super::ColdNode;
 use super::error::ColdError;
 use crate::limits::{COLD_CHANGE_ATTEMPTS, COLD_PROBE_MS, KEPT_REVISIONS};
 
+/// The file by which a copy knows that it is behind when it starts without its store.
+const AHEAD_FILE: &str = "store-ahead";
 const ADOPTING: ColdError = ColdError::Later("the cluster is taking the store over");
 
 /// The cluster's store, which has just passed the check.
@@ -75,13 +77,42 @@ impl ColdNode {
         let revisions = store.revisions().await?;
         let behind = self.settings_behind(&revisions).await?;
         if tier.is_some_and(|tier| tier.url.as_deref() == url) {
-            self.shared.cold.findings.note_ahead(url, behind.as_deref());
+            self.note_ahead(url, behind.as_deref()).await;
         }
         match behind {
             _ if owner != cluster => Err(ColdError::OtherOwner(owner)),
             Some(_) => Err(ColdError::Behind),
             None => Ok(revisions),
         }
+    }
+
+    /// Records the settings that a store is ahead of, or that it is not ahead.
+    async fn note_ahead(&self, url: Option<&str>, of: Option<&ColdSettings>) {
+        let ahead = of.map(|of| (url.map(str::to_owned), of.revision()));
+        if !self.shared.cold.findings.note_ahead(&ahead) {
+            return;
+        }
+        let (disk, path) = (
+            Arc::clone(&self.shared.env.disk),
+            self.options.data_dir.join(AHEAD_FILE),
+        );
+        let write = move || disk.write_atomically(&path, &serde_json::to_vec(&ahead)?);
+        if let Err(error) = self.shared.env.block(write).await {
+            tracing::warn!(%error, "the comparison with the store was not recorded");
+        }
+    }
+
+    /// Reads that record.
+    pub(super) async fn recall_ahead(&self) {
+        let (disk, path) = (
+            Arc::clone(&self.shared.env.disk),
+            self.options.data_dir.join(AHEAD_FILE),
+        );
+        let read = move || serde_json::from_slice(&disk.read(&path).ok()?).ok();
+        self.shared
+            .cold
+            .findings
+            .recall_ahead(self.shared.env.block(read).await);
     }
 
     /// The check within a short time.

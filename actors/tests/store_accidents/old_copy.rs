@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use spandrel_actors::membership::settings_dir;
 use spandrel_model::cold::{AdoptRequest, Lacking};
 use spandrel_model::ids::TenantId;
+use spandrel_model::ports::{TraceAbsence, TraceLookup};
 use spandrel_model::search::SearchFilter;
 use spandrel_model::services::MapRequest;
 use spandrel_model::settings::{ClusterSetting, OwnRevisions, Retention, VERSION_0_2, VERSION_0_3};
@@ -109,6 +110,14 @@ async fn answers_say_that_a_node_has_not_reached_its_store_since_its_start() {
         let node = cluster.test_node(cluster.restart(directory).await);
         pass(10).await;
         assert!(is_unchecked(&node).await);
+        let fetched = node.node.query().trace(&shop(), trace_id(9)).await;
+        assert!(matches!(
+            fetched,
+            Ok(TraceLookup::Absent(TraceAbsence::Unknown {
+                store_unchecked: true,
+                ..
+            }))
+        ));
         store.is_absent.store(false, Ordering::Relaxed);
         pass(30).await;
         assert_eq!(is_complete(&node).await, directory != COPY);
@@ -150,8 +159,12 @@ async fn a_restored_backup_deletes_nothing_before_or_after_it_adopts_the_store()
     let fetched = copy.node.query().trace(&shop(), trace_id(3)).await;
     assert!(fetched.err().unwrap().message.contains("cold adopt"));
     pass(30).await;
-    // Changes while the store is away do not let the copy catch up.
+    // A restart and changes while the store is away do not let the copy catch up.
     store.is_absent.store(true, Ordering::Relaxed);
+    copy.node.stop().await;
+    let copy = cluster.test_node(cluster.restart(COPY).await);
+    pass(30).await;
+    assert!(!is_complete(&copy).await);
     for days in 3..9 {
         set_retention(&copy, days).await;
     }

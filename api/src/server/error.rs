@@ -122,10 +122,18 @@ impl ApiError {
                 error.detail.decision = Some(decision.into());
                 error
             }
-            TraceAbsence::Unknown { retained_since } => {
+            TraceAbsence::Unknown {
+                retained_since,
+                store_unchecked,
+            } => {
                 let since = format_second(retained_since);
+                let doubt = if store_unchecked {
+                    ". This node has not reached its cold store yet: if it runs from a backup, the trace may be there"
+                } else {
+                    ""
+                };
                 let message = format!(
-                    "no such trace in tenant `{tenant}`; dropped ones are known since {since}"
+                    "no such trace in tenant `{tenant}`; dropped ones are known since {since}{doubt}"
                 );
                 let mut error = not_found(&message);
                 error.detail.reason = Some("unknown".to_owned());

@@ -205,6 +205,8 @@ pub enum TraceAbsence {
     Unknown {
         /// Traces acknowledged since then would be known.
         retained_since: UnixNanos,
+        /// As in a receipt. Only the node that a client has asked sets it.
+        store_unchecked: bool,
     },
 }
 

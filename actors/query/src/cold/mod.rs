@@ -72,10 +72,15 @@ impl ColdAccess {
             .await;
     }
 
+    /// Whether the node has a store, and cannot know yet if that is ahead.
+    pub(crate) fn is_unchecked(&self) -> bool {
+        self.shared.cold.findings.is_unchecked() && self.has_store()
+    }
+
     /// Makes a receipt say if the store has changed without this cluster, or may have.
     pub(crate) fn qualify(&self, receipt: &mut Receipt) {
         let findings = &self.shared.cold.findings;
-        receipt.store_unchecked = findings.is_unchecked() && self.has_store();
+        receipt.store_unchecked = self.is_unchecked();
         let is_told = receipt
             .missing
             .iter()

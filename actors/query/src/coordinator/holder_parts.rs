@@ -133,7 +133,7 @@ pub(super) fn merge_absences(absences: Vec<TraceAbsence>) -> TraceAbsence {
     let mut dropped: Option<DecisionView> = None;
     for absence in absences {
         match absence {
-            TraceAbsence::Unknown { retained_since } => since = since.max(retained_since),
+            TraceAbsence::Unknown { retained_since, .. } => since = since.max(retained_since),
             TraceAbsence::Dropped(decision) => {
                 let is_newer = dropped
                     .as_ref()
@@ -147,6 +147,7 @@ pub(super) fn merge_absences(absences: Vec<TraceAbsence>) -> TraceAbsence {
     dropped.map_or(
         TraceAbsence::Unknown {
             retained_since: since,
+            store_unchecked: false,
         },
         TraceAbsence::Dropped,
     )

@@ -35,7 +35,7 @@ use futures_util::future::BoxFuture;
 use spandrel_link::Link;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::ports::{DecisionView, Query, TraceLookup};
+use spandrel_model::ports::{DecisionView, Query, TraceAbsence, TraceLookup};
 use spandrel_model::search::{
     ColdReads, MissingPart, NamesAnswer, NamesRequest, Receipt, SearchAnswer, SearchRequest,
 };
@@ -86,7 +86,13 @@ impl Query for Coordinator {
     async fn trace(&self, tenant: &TenantId, trace_id: TraceId) -> Result<TraceLookup, PortError> {
         self.check_not_deleted(tenant)?;
         let started = self.now();
-        let answer = self.fetch(tenant, trace_id).await;
+        let mut answer = self.fetch(tenant, trace_id).await;
+        if let Ok(TraceLookup::Absent(TraceAbsence::Unknown {
+            store_unchecked, ..
+        })) = &mut answer
+        {
+            *store_unchecked = self.cold.is_unchecked();
+        }
         self.observe("trace", started);
         answer
     }

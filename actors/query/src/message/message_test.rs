@@ -405,7 +405,7 @@ proptest! {
         let again = encode_trace(found);
         prop_assert_eq!(encode_trace(decode_trace(encoded_and_decoded(&again)).unwrap()), again);
         let absence = decision.map_or(
-            TraceAbsence::Unknown { retained_since: UnixNanos(probability) },
+            TraceAbsence::Unknown { retained_since: UnixNanos(probability), store_unchecked: false },
             TraceAbsence::Dropped,
         );
         let again = encode_trace(OpenedTrace::Absent(absence.clone()));

@@ -39,7 +39,7 @@ pub(crate) fn encode_trace(trace: OpenedTrace) -> wire::TraceAnswer {
         OpenedTrace::Absent(TraceAbsence::Dropped(decision)) => {
             Outcome::Dropped(encode_decision(&decision))
         }
-        OpenedTrace::Absent(TraceAbsence::Unknown { retained_since }) => {
+        OpenedTrace::Absent(TraceAbsence::Unknown { retained_since, .. }) => {
             Outcome::UnknownSince(retained_since.0)
         }
         OpenedTrace::Found(part) => Outcome::Found(wire::FoundPart {
@@ -70,6 +70,7 @@ pub(crate) fn decode_trace(answer: wire::TraceAnswer) -> Result<OpenedTrace, Mal
         }
         Outcome::UnknownSince(since) => OpenedTrace::Absent(TraceAbsence::Unknown {
             retained_since: UnixNanos(since),
+            store_unchecked: false,
         }),
         Outcome::Found(part) => {
             let first = part.first.ok_or_else(malformed("first"))?;

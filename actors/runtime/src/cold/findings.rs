@@ -11,6 +11,10 @@ use tokio::time::Instant;
 use super::ColdSettings;
 use crate::limits::MAX_SUSPECT_OBJECTS;
 
+/// The URL of a store that is ahead of the cluster, and the cluster's revision. Only an adoption or another store lets the
+/// cluster record a further one.
+type StoreAhead = (Option<String>, Option<ColdRevision>);
+
 /// The findings of this process.
 #[derive(Default)]
 pub struct Findings {
@@ -18,9 +22,8 @@ pub struct Findings {
     has_looked: watch::Sender<bool>,
     /// True once a look has shown whether the store is ahead.
     is_checked: AtomicBool,
-    /// The URL of a store that was ahead of the cluster at the last look, and the cluster's revision then. Only an
-    /// adoption or another store lets the cluster record a further one.
-    ahead: Mutex<Option<(Option<String>, Option<ColdRevision>)>>,
+    /// The finding of the last look.
+    ahead: Mutex<Option<StoreAhead>>,
     /// The objects that queries have found missing or damaged.
     suspects: Mutex<BTreeSet<String>>,
 }
@@ -40,10 +43,16 @@ impl Findings {
         settings.tier.is_none() || (*self.has_looked.borrow() && !self.is_behind(settings))
     }
 
-    /// Notes the settings that a store is ahead of, or that it is not ahead.
-    pub fn note_ahead(&self, url: Option<&str>, of: Option<&ColdSettings>) {
-        *self.ahead.lock() = of.map(|of| (url.map(str::to_owned), of.revision()));
+    /// Notes whether the store is ahead. Returns whether that is news.
+    pub fn note_ahead(&self, ahead: &Option<StoreAhead>) -> bool {
+        let before = std::mem::replace(&mut *self.ahead.lock(), ahead.clone());
         self.is_checked.store(true, Ordering::Release);
+        before != *ahead
+    }
+
+    /// Takes the finding of an earlier process.
+    pub fn recall_ahead(&self, ahead: Option<StoreAhead>) {
+        *self.ahead.lock() = ahead;
     }
 
     /// Whether the node cannot know yet if it is an old copy.

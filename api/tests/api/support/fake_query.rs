@@ -31,6 +31,7 @@ impl Query for Fake {
             let retained_since = UnixNanos(1_600_000_000_000_000_000);
             return Ok(TraceLookup::Absent(TraceAbsence::Unknown {
                 retained_since,
+                store_unchecked: false,
             }));
         }
         let pieces = if id == OTHER {

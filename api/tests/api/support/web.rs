@@ -38,6 +38,7 @@ impl Web {
             let retained_since = UnixNanos(0);
             return Ok(TraceLookup::Absent(TraceAbsence::Unknown {
                 retained_since,
+                store_unchecked: false,
             }));
         };
         let is_dropped = self.dropped.contains(&trace_id);

@@ -225,11 +225,15 @@ export class Traces {
    */
   async waitForFirst(signal) {
     const first = new URLSearchParams({ last: "30d", limit: "1" });
-    for (let round = 0; ; round += 1) {
+    let isDrawn = false;
+    for (;;) {
       /** @type {SearchAnswer} */
       const answer = await ask(address("/v1/traces/search", first), { signal });
       if (answer.traces.length > 0) break;
-      if (round === 0) await drawStart();
+      if (!isDrawn && !missing(answer.receipt)) {
+        isDrawn = true;
+        await drawStart();
+      }
       await pause(FIRST_TRACE_PAUSE_MS, signal);
       await untilVisible(signal);
     }
