@@ -120,20 +120,22 @@ impl ColdNode {
         nodes.into_iter().zip(answers).collect()
     }
 
+    /// Whether a node is too old to look for lost archives.
+    pub(super) fn ignores_losses(&self, node: NodeId) -> bool {
+        let peers = Arc::clone(&self.member.link.peers().borrow());
+        peers
+            .get(&node)
+            .is_some_and(|peer| peer.connected && peer.version < VERSION_0_3)
+    }
+
     /// The objects that the queries of any node could not read. Only a read shows damage that keeps the size.
     pub(super) async fn all_suspects(&self) -> Result<BTreeSet<String>, ColdError> {
         let request = Request::Suspects(wire::ColdSuspectsRequest {});
-        let (mut all, peers) = (
-            self.losses.suspects(),
-            self.member.link.peers().borrow().clone(),
-        );
+        let mut all = self.losses.suspects();
         for (node, answer) in self.ask_all(&request, COLD_CALL_MS).await {
             match answer {
                 Ok(Answer::Suspects(suspects)) => all.extend(suspects.objects),
-                // Older nodes keep no such list.
-                _ if peers
-                    .get(&node)
-                    .is_some_and(|peer| peer.connected && peer.version < VERSION_0_3) => {}
+                _ if self.ignores_losses(node) => {}
                 _ => {
                     return Err(ColdError::Later(
                         "a node has not told which archives it found damaged",

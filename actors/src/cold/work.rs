@@ -111,6 +111,10 @@ impl ColdNode {
         };
         let nodes = u32::try_from(state.nodes.len()).unwrap_or(u32::MAX);
         for (node, nodes_done) in state.nodes.keys().zip(0..) {
+            // Each of the other nodes checks all hours.
+            if task == ColdTask::Verify && self.ignores_losses(*node) {
+                continue;
+            }
             let progress = ColdProgress {
                 nodes_done,
                 nodes,
