@@ -258,7 +258,7 @@ fn critical_zone(zone: &CriticalZone) -> String {
 /// The loss and its remedies, if a node has lost the last copy of something.
 fn lost_blocks(node: &ClusterNode) -> Option<String> {
     (node.lost_blocks > 0).then(|| format!(
-        "node {} has lost {} with traces that no other node has, as its log says: stop it and put each file back unless a new one has its name, or give them up by `spandrel node repair --i-accept-loss` with --addr naming that node",
+        "node {} has lost {} with traces that no other node has, as its log says: stop it and put each file back there unless a new one has its name, or give them up by `spandrel node repair --i-accept-loss` with --addr naming that node",
         escape(&node.node),
         counted(node.lost_blocks, "block", "blocks"),
     ))
@@ -318,10 +318,16 @@ fn without_majority(view: &ClusterResponse, lost: LostMajority) -> String {
 /// The shards with too few replicas and the pieces of older data with too few copies, one line per kind.
 fn lacking(view: &ClusterResponse) -> String {
     let wanted = view.effective_replication;
+    let is_stuck = view.nodes.iter().any(|node| node.lost_blocks > 0);
+    let outlook = if is_stuck {
+        ""
+    } else {
+        ", they are being made"
+    };
     let older = match view.lacking_copies {
         0 => String::new(),
         some => format!(
-            "OLDER DATA  {} fewer than {}{}, they are being made\n",
+            "OLDER DATA  {} fewer than {}{}{outlook}\n",
             counted(some, "piece has", "pieces have"),
             counted(wanted, "copy", "copies"),
             or_zones(view)

@@ -149,7 +149,7 @@ function others({ nodes, lacking, lackingCopies, effectiveReplication }) {
     const text = `${has(lacking.length, "shard")} fewer than ${counted(effectiveReplication, "replica")}.`;
     found.push({ text, advice: "New replicas are joining.", isBad: false });
   }
-  if (lackingCopies > 0) {
+  if (lackingCopies > 0 && !nodes.some((node) => node.lostBlocks)) {
     const text = "Older data is being copied.";
     const advice = `${has(lackingCopies, "piece")} fewer than ${copies(effectiveReplication)}. It ends by itself.`;
     found.push({ text, advice, isBad: false });
