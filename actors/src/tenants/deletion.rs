@@ -46,8 +46,8 @@ impl TenantsPort {
         let (at, bucket_nanos) = (self.shared.env.now(), self.shared.storage.bucket_nanos);
         let last_span = at.plus(DELETION_MARGIN_SECONDS * UnixNanos::PER_SECOND);
         let state = self.changes.member.settings.state();
-        let last =
-            hour_ahead(&self.shared, &state).unwrap_or(Bucket::containing(last_span, bucket_nanos));
+        // A clock that was ahead may have left later hours.
+        let last = Bucket::containing(last_span, bucket_nanos).max(last_hour(&state));
         let window = self
             .recovery_window_seconds
             .saturating_mul(UnixNanos::PER_SECOND);
@@ -97,12 +97,8 @@ impl TenantsPort {
     }
 }
 
-/// The cluster's last hour, if a wrong clock has put it into the future. A deletion must cover it too.
-fn hour_ahead(shared: &Shared, state: &ClusterState) -> Option<Bucket> {
-    let last = known_hours(state).pop_last()?;
-    last.start(shared.storage.bucket_nanos)
-        .leaps_from(shared.env.now())
-        .then_some(last)
+fn last_hour(state: &ClusterState) -> Bucket {
+    known_hours(state).pop_last().unwrap_or_default()
 }
 
 fn check_deletion(
@@ -119,8 +115,10 @@ fn check_deletion(
     if accepts_loss {
         return Ok(());
     }
-    let has_leapt = shared.env.now().leaps_from(shared.env.expiry_time());
-    let leap = if has_leapt || hour_ahead(shared, state).is_some() {
+    let latest = last_hour(state)
+        .start(shared.storage.bucket_nanos)
+        .max(shared.env.now());
+    let leap = if latest.leaps_from(shared.env.expiry_time()) {
         ". A clock has leapt, and the name cannot be used again before the date that it has shown"
     } else {
         ""

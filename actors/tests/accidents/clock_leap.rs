@@ -312,3 +312,27 @@ async fn a_deletion_after_the_correction_covers_the_wrong_year() {
         .unwrap();
     node.node.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_covers_the_hours_of_a_clock_that_was_less_than_a_day_ahead() {
+    let (cluster, node, _) = production().await;
+    let author = Author::default();
+    node.send(&shop(), &[span(4, 1, 0)]).await;
+    keep(&node, 5).await;
+    cluster.clock.jump_back(10 * HOUR);
+
+    node.node
+        .tenants()
+        .delete(&author, &shop(), true)
+        .await
+        .unwrap();
+    cluster.clock.jump(14 * HOUR);
+    node.node
+        .admin()
+        .create_tenant(&author, shop())
+        .await
+        .unwrap();
+
+    assert!(found(&node, 1..=4).await.is_empty());
+    node.node.stop().await;
+}
