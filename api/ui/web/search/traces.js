@@ -225,19 +225,16 @@ export class Traces {
    */
   async waitForFirst(signal) {
     const first = new URLSearchParams({ last: "30d", limit: "1" });
-    let isDrawn = false;
+    let hasWaited = false;
     for (;;) {
       /** @type {SearchAnswer} */
       const answer = await ask(address("/v1/traces/search", first), { signal });
       if (answer.traces.length > 0) break;
-      if (!isDrawn && !missing(answer.receipt)) {
-        isDrawn = true;
-        await drawStart();
-      }
+      if (!missing(answer.receipt)) await drawStart();
+      hasWaited = true;
       await pause(FIRST_TRACE_PAUSE_MS, signal);
       await untilVisible(signal);
     }
-    // Refresh only if the instructions were shown.
-    if (!byId("start").hidden) await this.survey(signal);
+    if (hasWaited) await this.survey(signal);
   }
 }
