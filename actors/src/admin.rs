@@ -10,7 +10,7 @@ use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::ports::{Admin, NodeStatus};
-use spandrel_model::settings::{Kind, StoredSettings, Update, first_release};
+use spandrel_model::settings::{Kind, StoredSettings, Update, VERSION_0_3, first_release};
 use spandrel_model::tenancy::Author;
 use spandrel_pages::{FlushError, Pages};
 use spandrel_query::QueryPort;
@@ -54,7 +54,7 @@ impl AdminPort {
                     .copy_progress
                     .lost_for_good
                     .load(Ordering::Relaxed);
-            } else if one.version.is_some() {
+            } else if one.version.is_some() && !self.member.link.is_older(one.node, VERSION_0_3) {
                 one.lost_blocks = peers.lost_blocks(one.node).await.unwrap_or(0);
             }
         });

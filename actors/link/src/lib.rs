@@ -197,6 +197,14 @@ pub trait Link: Send + Sync + 'static {
     /// The peers and their state, updated after each change.
     fn peers(&self) -> watch::Receiver<Peers>;
 
+    /// Whether a node is connected with an earlier link version than this one.
+    fn is_older(&self, node: NodeId, version: u16) -> bool {
+        self.peers()
+            .borrow()
+            .get(&node)
+            .is_some_and(|peer| peer.connected && peer.version < version)
+    }
+
     /// Sets the nodes to connect to, with their link addresses. Sessions with all other nodes end.
     fn set_peers(&self, peers: BTreeMap<NodeId, String>);
 

@@ -122,10 +122,7 @@ impl ColdNode {
 
     /// Whether a node is too old to look for lost archives.
     pub(super) fn ignores_losses(&self, node: NodeId) -> bool {
-        let peers = Arc::clone(&self.member.link.peers().borrow());
-        peers
-            .get(&node)
-            .is_some_and(|peer| peer.connected && peer.version < VERSION_0_3)
+        self.member.link.is_older(node, VERSION_0_3)
     }
 
     /// The objects that the queries of any node could not read. Only a read shows damage that keeps the size.

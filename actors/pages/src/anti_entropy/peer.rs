@@ -259,17 +259,10 @@ pub(crate) async fn count_doubtful(link: &dyn Link, state: &ClusterState, me: No
         bucket: 0,
         ask: Some(Ask::Doubts(Look {})),
     };
-    let peers = Arc::clone(&link.peers().borrow());
-    let is_older = |node| {
-        peers
-            .get(&node)
-            .is_some_and(|peer| peer.connected && peer.version < VERSION_0_3)
-    };
-    let others = state
-        .nodes
-        .keys()
-        .copied()
-        .filter(|node| *node != me && !state.is_down(*node) && !is_older(*node));
+    let others =
+        state.nodes.keys().copied().filter(|node| {
+            *node != me && !state.is_down(*node) && !link.is_older(*node, VERSION_0_3)
+        });
     let calls = others.map(|node| async move {
         let buckets: Vec<Bucket> = match call(link, node, request).await {
             Ok(Answer::Doubts(doubts)) => doubts.buckets.into_iter().map(Bucket).collect(),
