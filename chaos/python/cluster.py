@@ -14,16 +14,15 @@ usage: cluster.py cost|form|idle|kill|join|memory|replace [--binary PATH] [--nod
               has its copies again, beside what taking the spans took
 
 Flags that are not its own go to the nodes (`--keep-all`). Needs Python 3 alone, on Linux; the data lies in a temporary
-directory. Ports 3210 to 3219, 4410 to 4429 and 7210 to 7219 must be free.
+directory.
 
 These did not lower the processor time: 8 shards instead of 64, one thread for each node instead of two, a read buffer of
 64 KiB for links.
 """
 
 import argparse
-import http.client
+import contextlib
 import json
-import os
 import pathlib
 import signal
 import subprocess
@@ -31,8 +30,8 @@ import tempfile
 import time
 
 from load import OPEN_POLICY
+from nodes import Node
 
-TICKS = os.sysconf("SC_CLK_TCK")
 READY_DEADLINE_SECONDS = 60
 POLL_SECONDS = 0.05
 # Spans a second, by default.
@@ -42,77 +41,28 @@ LEAST_MEMORY = "368MiB"
 STILL_AFTER_SECONDS, STILL_SECONDS = 30, 20
 IDLE_SECONDS = 30
 COPIED_DEADLINE_SECONDS = 400
+RUNNING = contextlib.ExitStack()
 
 
-def label(line, name):
-    """A label's value in a line of metrics."""
-    return line.split(f'{name}="')[1].split('"')[0]
+def add(nodes, binary, directory, number, flags):
+    """Starts a node, which joins the others; numbered from 1."""
+    node = Node(binary, *flags, join=nodes[0] if nodes else None, data=f"{directory}/{number}")
+    node.number = number
+    nodes.append(RUNNING.enter_context(node))
 
 
-class Node:
-    """A node as a child process; numbered from 1."""
+def cluster(node):
+    return json.loads(node.ask("/v1/cluster")[1])
 
-    def __init__(self, binary, directory, number, flags):
-        self.number, self.directory = number, directory
-        self.http, self.link = 3209 + number, 7209 + number
-        self.grpc, self.otlp_http = 4409 + number, 4419 + number
-        command = [
-            binary, "node", *(["start"] if number == 1 else ["join", "127.0.0.1:7210"]),
-            "--data-dir", f"{directory}/{number}",
-            "--http-addr", f"127.0.0.1:{self.http}", "--link-addr", f"127.0.0.1:{self.link}",
-            "--otlp-grpc-addr", f"127.0.0.1:{self.grpc}", "--otlp-http-addr", f"127.0.0.1:{self.otlp_http}",
-            *flags,
-        ]
-        log = open(f"{directory}/{number}.log", "ab")
-        self.process = subprocess.Popen(command, stdout=log, stderr=log)
-        end = time.monotonic() + READY_DEADLINE_SECONDS
-        while time.monotonic() < end:
-            try:
-                if self.ask("/ready")[0] == 200:
-                    return
-            except OSError:
-                pass
-            if self.process.poll() is not None:
-                raise SystemExit(f"node {number} ended with {self.process.returncode}: see {directory}/{number}.log")
-            time.sleep(POLL_SECONDS)
-        raise SystemExit(f"node {number} is not ready")
 
-    def ask(self, path, method="GET", body=None):
-        connection = http.client.HTTPConnection(f"127.0.0.1:{self.http}", timeout=60)
-        connection.request(method, path, body, {"content-type": "application/json"} if body else {})
-        answer = connection.getresponse()
-        return answer.status, answer.read()
-
-    def cluster(self):
-        return json.loads(self.ask("/v1/cluster")[1])
-
-    def cpu_seconds(self):
-        fields = pathlib.Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
-
-    def counts(self, name, *labels):
-        """The values of a counter, by these labels."""
-        counts = {}
-        for line in self.ask("/metrics")[1].decode().splitlines():
-            if line.startswith(name):
-                key = tuple(label(line, one) for one in labels)
-                counts[key] = counts.get(key, 0) + int(float(line.rsplit(" ", 1)[1]))
-        return counts
-
-    def pauses(self):
-        """The histogram of the pauses of shards, by reason and upper bound."""
-        return self.counts("spandrel_shard_pause_seconds_bucket", "why", "le")
-
-    def anonymous_bytes(self):
-        for line in pathlib.Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
-            if line.startswith("RssAnon"):
-                return int(line.split()[1]) * 1024
-        return 0
+def pauses(node):
+    """The histogram of the pauses of shards, by reason and upper bound."""
+    return node.series("spandrel_shard_pause_seconds_bucket", "why", "le")
 
 
 def settled(node, nodes):
     """Whether every shard has its replicas, none is joining, and no node leads more than 110 % of its share."""
-    view = node.cluster()
+    view = cluster(node)
     up = [one for one in view["nodes"] if one["state"] == "up"]
     led = [one["primaryShards"] for one in up]
     most = -(-sum(led) * 110 // (100 * max(len(up), 1)))
@@ -125,7 +75,7 @@ def wait_settled(node, nodes):
     started = time.monotonic()
     while not settled(node, nodes):
         if time.monotonic() > started + 120:
-            raise SystemExit(f"not settled: {json.dumps(node.cluster())}")
+            raise SystemExit(f"not settled: {json.dumps(cluster(node))}")
         time.sleep(POLL_SECONDS)
     return time.monotonic() - started
 
@@ -134,7 +84,7 @@ def start(arguments, flags, directory):
     nodes = []
     seeds = ["--replication", str(arguments.replication)]
     for number in range(1, arguments.nodes + 1):
-        nodes.append(Node(arguments.binary, directory, number, flags + (seeds if number == 1 else [])))
+        add(nodes, arguments.binary, directory, number, flags + (seeds if number == 1 else []))
     if arguments.nodes > 1:
         wait_settled(nodes[0], arguments.nodes)
     return nodes
@@ -142,16 +92,11 @@ def start(arguments, flags, directory):
 
 def stop(nodes):
     for node in nodes:
-        if node.process.poll() is None:
-            node.process.send_signal(signal.SIGKILL)
-            node.process.wait()
+        node.kill()
 
 
 def demo(arguments, node, *flags):
-    return [
-        arguments.binary, "demo", "--endpoint", f"http://127.0.0.1:{node.grpc}", "--grouping", "trace", "--json",
-        "--connections", str(arguments.connections), *flags,
-    ]
+    return node.command("demo", "--grouping", "trace", "--json", "--connections", arguments.connections, *flags)
 
 
 def cost(arguments, flags, directory):
@@ -167,7 +112,7 @@ def cost(arguments, flags, directory):
     used = sum(node.cpu_seconds() for node in nodes) - before
     stages, pages = stages_of(nodes), {}
     for node in nodes:
-        for (outcome,), count in node.counts("spandrel_pages_received_total", "outcome").items():
+        for (outcome,), count in node.series("spandrel_pages_received_total", "outcome").items():
             pages[outcome] = pages.get(outcome, 0) + count
     stop(nodes)
     spans = sent["acknowledgedSpans"]
@@ -180,7 +125,7 @@ def cost(arguments, flags, directory):
     print("  us a span: " + ", ".join(f"{stage} {seconds * 1e6 / spans:.2f}" for stage, seconds in stages.items())
           + f", the rest {rest * 1e6 / spans:.2f}")
     if pages:
-        print("  pages that followers got: " + ", ".join(f"{outcome} {count}" for outcome, count in pages.items()))
+        print("  pages that followers got: " + ", ".join(f"{outcome} {count:.0f}" for outcome, count in pages.items()))
 
 
 def form(arguments, flags, directory):
@@ -215,7 +160,7 @@ def report(what, load):
 
 def kill(arguments, flags, directory):
     nodes = start(arguments, flags, directory)
-    leader = int(nodes[0].cluster()["leader"])
+    leader = int(cluster(nodes[0])["leader"])
     others = [node for node in nodes if node.number != leader]
     victim = nodes[leader - 1] if arguments.victim == "leader" else others[-1]
     asked = next(node for node in nodes if node is not victim)
@@ -230,22 +175,22 @@ def say_pauses(nodes, before):
     """Prints the histogram buckets of the 99th percentile and of the longest pause, by reason."""
     counts = {}
     for node in nodes:
-        for bucket, count in node.pauses().items():
+        for bucket, count in pauses(node).items():
             counts[bucket] = counts.get(bucket, 0) + count - before.get((node.number, bucket), 0)
     for why in sorted({why for why, _ in counts}):
         buckets = sorted((float(most), count) for (of, most), count in counts.items() if of == why)
         total = buckets[-1][1]
         within = lambda share: next(most for most, count in buckets if count >= share * total)
         if total:
-            print(f"  {total} pauses, {why}: p99 at most {within(0.99)} s, all at most {within(1)} s")
+            print(f"  {total:.0f} pauses, {why}: p99 at most {within(0.99)} s, all at most {within(1)} s")
 
 
 def join(arguments, flags, directory):
     nodes = start(arguments, flags, directory)
-    before = {(node.number, bucket): count for node in nodes for bucket, count in node.pauses().items()}
+    before = {(node.number, bucket): count for node in nodes for bucket, count in pauses(node).items()}
     load = open_loop(arguments, nodes[0], 30)
     time.sleep(5)
-    nodes.append(Node(arguments.binary, directory, arguments.nodes + 1, flags))
+    add(nodes, arguments.binary, directory, arguments.nodes + 1, flags)
     took = wait_settled(nodes[0], arguments.nodes + 1)
     report(f"a node joins {arguments.nodes}, settled after {took:.1f} s", load)
     say_pauses(nodes, before)
@@ -268,22 +213,20 @@ def memory(arguments, flags, directory):
         time.sleep(POLL_SECONDS)
     report(f"{len(nodes)} nodes of {LEAST_MEMORY}, {arguments.replication} copies", load)
     for node in nodes:
-        uncovered = sum(node.counts("spandrel_credit_uncovered_bytes_total").values())
+        uncovered = int(node.metric("spandrel_credit_uncovered_bytes_total"))
         print(f"  node {node.number}: at most {most[node.number] >> 20} MiB, uncovered {uncovered} bytes")
     stop(nodes)
 
 
 def flush(nodes):
     for node in nodes:
-        status, answer = node.ask("/v1/admin/flush", "POST", "{}")
-        if status != 200:
-            raise SystemExit(f"node {node.number} does not flush: {status} {answer.decode()}")
+        node.flush()
 
 
 def stages_of(nodes):
     stages = {}
     for node in nodes:
-        for (stage,), nanoseconds in node.counts("spandrel_stage_cpu_nanoseconds_total", "stage").items():
+        for (stage,), nanoseconds in node.series("spandrel_stage_cpu_nanoseconds_total", "stage").items():
             stages[stage] = stages.get(stage, 0) + nanoseconds / 1e9
     return stages
 
@@ -300,20 +243,19 @@ def replace(arguments, flags, directory):
     taking = sum(node.cpu_seconds() for node in nodes) - before
 
     gone = nodes.pop()
-    gone.process.send_signal(signal.SIGKILL)
-    gone.process.wait()
+    gone.kill()
     before = sum(node.cpu_seconds() for node in nodes)
     stages_before = stages_of(nodes)
-    remove = [arguments.binary, "node", "remove", str(gone.number), "--addr", f"http://127.0.0.1:{nodes[0].http}"]
+    remove = nodes[0].command("node", "remove", gone.number)
     end = time.monotonic() + READY_DEADLINE_SECONDS
     while subprocess.run(remove, capture_output=True).returncode != 0:
         if time.monotonic() > end:
             raise SystemExit(subprocess.run(remove, capture_output=True, text=True).stderr)
         time.sleep(1)
     began = time.monotonic()
-    nodes.append(Node(arguments.binary, directory, arguments.nodes + 1, flags))
+    add(nodes, arguments.binary, directory, arguments.nodes + 1, flags)
     wait_settled(nodes[0], arguments.nodes)
-    while lacking := nodes[0].cluster()["lackingCopies"]:
+    while lacking := cluster(nodes[0])["lackingCopies"]:
         if time.monotonic() > began + COPIED_DEADLINE_SECONDS:
             raise SystemExit(f"{lacking} records of older data lack copies still")
         time.sleep(POLL_SECONDS)
@@ -340,7 +282,7 @@ def main():
     parser.add_argument("--victim", choices=["leader", "other"], default="other")
     parser.add_argument("--signal", choices=["KILL", "STOP", "TERM"], default="KILL")
     arguments, flags = parser.parse_known_args()
-    with tempfile.TemporaryDirectory() as directory:
+    with tempfile.TemporaryDirectory() as directory, RUNNING:
         what = {"cost": cost, "form": form, "idle": idle, "kill": kill, "join": join, "memory": memory, "replace": replace}[arguments.what]
         what(arguments, flags, directory)
 

@@ -8,7 +8,6 @@ of the machine's speed affects all alike. Prints medians in milliseconds, as a t
 
 from __future__ import annotations
 
-import http.client
 import json
 import statistics
 import sys
@@ -16,6 +15,8 @@ import time
 import urllib.parse
 from datetime import datetime
 from typing import Any
+
+from nodes import Client
 
 ROUNDS = 15
 # A row gets at least three rounds, and no further ones after so many seconds.
@@ -37,10 +38,11 @@ ROWS = [
 ]
 
 
-class Node:
+class Node(Client):
     """A node, and the range of its traces."""
 
     def __init__(self, host: str) -> None:
+        super().__init__(host)
         self.host = host
         self.range = "last=1d"
         end = self.newest_start() + 1
@@ -59,15 +61,9 @@ class Node:
 
     def get(self, path: str) -> tuple[float, dict[str, Any]]:
         """Milliseconds and body of a response."""
-        connection = http.client.HTTPConnection(self.host)
-        connection.connect()
-        start = time.perf_counter()
-        connection.request("GET", f"/v1/{path}&{self.range}")
-        response = connection.getresponse()
-        body = response.read()
-        milliseconds = (time.perf_counter() - start) * 1e3
-        connection.close()
-        if 400 <= response.status < 500:
+        self.connection.connect()
+        milliseconds, status, body = self.timed(f"/v1/{path}&{self.range}")
+        if 400 <= status < 500:
             raise SystemExit(f"{path}: {body.decode()}")
         return milliseconds, json.loads(body)
 

@@ -23,16 +23,13 @@ import pathlib
 import sys
 import tempfile
 import time
-import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
 
-from queues import DEADLINE_SECONDS, POLL_SECONDS, free_addresses, running, wait_for
-
-Json = dict[str, Any]
+from nodes import Client, Json, Node, free_addresses
+from queues import DEADLINE_SECONDS, POLL_SECONDS, running, wait_for
 
 POLICY = "decision: {idle: 200ms, max_age: 1s}\npolicies:\n- {name: all, type: always_sample}\n"
 # The flags of all ports that Jaeger opens. Without them it listens on every interface.
@@ -68,24 +65,17 @@ class Backend:
     zipkin: str
 
     def get(self, path: str) -> tuple[int, Json]:
-        try:
-            with urllib.request.urlopen(f"{self.api}/{path}", timeout=DEADLINE_SECONDS) as answer:
-                return answer.status, json.load(answer)
-        except urllib.error.HTTPError as error:
-            return error.code, json.load(error)
+        status, answer = Client(self.api).ask(f"/{path}")
+        return status, json.loads(answer)
 
     def send(self, spans: list[Json]) -> int:
-        request = urllib.request.Request(self.zipkin, json.dumps(spans).encode(), {"content-type": "application/json"})
-        with urllib.request.urlopen(request, timeout=DEADLINE_SECONDS) as answer:
-            return int(answer.status)
+        return Client(self.zipkin).ask("", spans)[0]
 
 
 @contextlib.contextmanager
 def backends(binary: str, jaeger: str) -> Iterator[tuple[Backend, Backend]]:
     """Runs a node and Jaeger."""
-    api, grpc, otlp, link, *ports = free_addresses(4 + len(JAEGER_PORTS))
-    node = [binary, "node", "start", "--data-dir", "data", "--disk-reserve", "64MiB", "--policy", "policy.yaml"]
-    node += ["--http-addr", api, "--otlp-grpc-addr", grpc, "--otlp-http-addr", otlp, "--link-addr", link]
+    ports = free_addresses(len(JAEGER_PORTS))
     flags = [f"--{flag}={port}" for flag, port in zip(JAEGER_PORTS, ports, strict=True)]
     reference = [jaeger, *flags, f"--reporter.grpc.host-port={ports[2]}"]
     with tempfile.TemporaryDirectory(prefix="spandrel-jaeger-") as name:
@@ -93,11 +83,12 @@ def backends(binary: str, jaeger: str) -> Iterator[tuple[Backend, Backend]]:
         (directory / "policy.yaml").write_text(POLICY)
         # Jaeger would trace its own queries.
         of_jaeger = {"JAEGER_DISABLED": "true"}
-        with running(node, directory / "node.log", {"HOME": name}), running(reference, directory / "jaeger.log", of_jaeger):
-            for address in (f"{api}/ready", ports[0], ports[5]):
+        with running(reference, directory / "jaeger.log", of_jaeger):
+            for address in (ports[0], ports[5]):
                 wait_for(functools.partial(urllib.request.urlopen, f"http://{address}"))
-            ours = Backend(f"http://{api}/jaeger/api", f"http://{otlp}/api/v2/spans")
-            yield ours, Backend(f"http://{ports[0]}/api", f"http://{ports[1]}/api/v2/spans")
+            with Node(binary, "--disk-reserve", "64MiB", "--policy", directory / "policy.yaml") as node:
+                ours = Backend(f"http://{node.http}/jaeger/api", f"http://{node.otlp_http}/api/v2/spans")
+                yield ours, Backend(f"http://{ports[0]}/api", f"http://{ports[1]}/api/v2/spans")
 
 
 def span(trace: str, ids: tuple[int, int], service: str, name: str, ms: tuple[int, int], **more: object) -> Json:

@@ -13,7 +13,7 @@ processor time a span. The sender is always `--binary`, and `--demo='--batch 64'
 `rate --rules FILE` applies attribute rules first.
 
 Flags that are not its own go to the node (`--keep-all`). Needs Python 3 alone, on Linux; the data lies in a temporary
-directory. The node listens on `--port` and the next three ports.
+directory. The node listens on free ports, or on `--port` and the next three ports.
 
 With `--keep-all` a span costs more in a run of minutes than in a short one: pages and index share the processors with
 the load generator, and the disk writes what a short run leaves to the end.
@@ -22,7 +22,6 @@ For a profile, run `perf record --call-graph dwarf -p PID` meanwhile.
 """
 
 import argparse
-import http.client
 import json
 import os
 import pathlib
@@ -34,11 +33,9 @@ import threading
 import time
 from typing import Any, NamedTuple
 
-HOST = "127.0.0.1"
-LISTENERS = ("http", "otlp-grpc", "otlp-http", "link")
-READY_POLL_SECONDS = 0.02
+from nodes import Node, disk_bytes
+
 MEMORY_POLL_SECONDS = 0.2
-READY_DEADLINE_SECONDS = 120
 GAUGES_SECONDS = 3
 # The mix of traces follows from it: about 12 spans a trace.
 DEMO_SEED = 2
@@ -50,77 +47,13 @@ policies:
     key: no.such.key
     values: [none]
 """
-TICKS = os.sysconf("SC_CLK_TCK")
 
 
-class Node:
-    """A node as a child process, which is killed at the end of a `with` block."""
-
-    def __init__(self, binary: str, directory: str, port: int, flags: list[str]) -> None:
-        self.started, self.port = time.monotonic(), port
-        addresses = [f"--{name}-addr={HOST}:{port + number}" for number, name in enumerate(LISTENERS)]
-        command = [binary, "node", "start", "--data-dir", directory, *addresses, *flags]
-        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-
-    def __enter__(self) -> "Node":
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    def ask(self, path: str, body: str | None = None) -> tuple[int, bytes]:
-        connection = http.client.HTTPConnection(HOST, self.port, timeout=60)
-        headers = {"content-type": "application/json"} if body else {}
-        connection.request("POST" if body else "GET", path, body, headers)
-        answer = connection.getresponse()
-        return answer.status, answer.read()
-
-    def read(self, path: str, body: str | None = None) -> str:
-        status, answer = self.ask(path, body)
-        if status >= http.client.BAD_REQUEST:
-            raise SystemExit(f"{path}: {answer.decode()}")
-        return answer.decode()
-
-    def series(self, name: str) -> dict[str, float]:
-        """The values of a metric by their labels."""
-        lines = (line for line in self.read("/metrics").splitlines() if line.startswith((name + " ", name + "{")))
-        return {labels: float(value) for labels, value in (line.rsplit(" ", 1) for line in lines)}
-
-    def metric(self, name: str) -> float:
-        return sum(self.series(name).values())
-
-    def open_traces(self) -> int:
-        return int(json.loads(self.read("/v1/status"))["openTraces"])
-
-    def finish(self) -> None:
-        """Waits until all traces are decided, and the kept ones are in blocks and indexed."""
-        while self.open_traces() > 0:
-            time.sleep(1)
-        self.read("/v1/admin/flush", "{}")
-
-    def ready_after(self) -> float:
-        """Seconds from the start of the process until it answers that it is ready."""
-        while time.monotonic() < self.started + READY_DEADLINE_SECONDS:
-            try:
-                if self.ask("/ready")[0] == 200:
-                    return time.monotonic() - self.started
-            except OSError:
-                pass
-            if self.process.poll() is not None:
-                raise SystemExit(f"the node ended with {self.process.returncode}")
-            time.sleep(READY_POLL_SECONDS)
-        raise SystemExit(f"not ready within {READY_DEADLINE_SECONDS} s")
-
-    def cpu_seconds(self) -> float:
-        fields = pathlib.Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / TICKS
-
-    def anonymous_bytes(self) -> int:
-        for line in pathlib.Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
-            if line.startswith("RssAnon"):
-                return int(line.split()[1]) * 1024
-        return 0
+def finish(node: Node) -> None:
+    """Waits until all traces are decided, and the kept ones are in blocks and indexed."""
+    while node.json("/v1/status")["openTraces"] > 0:
+        time.sleep(1)
+    node.flush()
 
 
 class Memory(threading.Thread):
@@ -146,38 +79,32 @@ class Cost(NamedTuple):
     memory_bytes: int
 
 
-def demo_command(arguments: argparse.Namespace, rate: int, *flags: str, seed: int = DEMO_SEED) -> list[str]:
-    endpoint = f"http://{HOST}:{arguments.port + LISTENERS.index('otlp-grpc')}"
+def demo_command(arguments: argparse.Namespace, node: Node, rate: int, *flags: str, seed: int = DEMO_SEED) -> list[str]:
     traffic = ["--rate", str(rate), "--grouping", "trace", "--seed", str(seed)]
-    return [arguments.binary, "demo", "--endpoint", endpoint, *traffic, *flags, *arguments.demo]
+    return [arguments.binary, "demo", "--endpoint", f"http://{node.grpc}", *traffic, *flags, *arguments.demo]
 
 
-def demo(arguments: argparse.Namespace, rate: int) -> dict[str, Any]:
-    command = demo_command(arguments, rate, "--duration", f"{arguments.seconds}s", "--json")
+def demo(arguments: argparse.Namespace, node: Node, rate: int) -> dict[str, Any]:
+    command = demo_command(arguments, node, rate, "--duration", f"{arguments.seconds}s", "--json")
     done = subprocess.run(command, capture_output=True, check=False, text=True)
     if done.returncode != 0:
         raise SystemExit(done.stderr)
     return dict(json.loads(done.stdout))
 
 
-def disk_bytes(directory: pathlib.Path) -> int:
-    return sum(file.stat().st_blocks * 512 for file in directory.rglob("*") if file.is_file())
-
-
 def measure(arguments: argparse.Namespace, binary: str, parent: str, flags: list[str]) -> Cost:
-    with tempfile.TemporaryDirectory(dir=parent) as directory, Node(binary, directory, arguments.port, flags) as node:
-        node.ready_after()
+    with tempfile.TemporaryDirectory(dir=parent) as directory, Node(binary, *flags, data=directory, port=arguments.port) as node:
         if arguments.rules:
-            subprocess.run([binary, "rules", "apply", arguments.rules, "--addr", f"http://{HOST}:{node.port}"], check=True)
+            subprocess.run(node.command("rules", "apply", arguments.rules), check=True)
         memory = Memory(node)
         memory.start()
-        report = demo(arguments, 0)
-        node.finish()
+        report = demo(arguments, node, 0)
+        finish(node)
         memory.done.set()
         spans = report["acknowledgedSpans"]
         micros = {"in all": node.cpu_seconds() / spans * 1e6}
-        for labels, nanos in sorted(node.series("spandrel_stage_cpu_nanoseconds_total").items()):
-            micros[labels.split('stage="')[1].split('"')[0]] = nanos / spans / 1e3
+        for (stage,), nanos in sorted(node.series("spandrel_stage_cpu_nanoseconds_total", "stage").items()):
+            micros[stage] = nanos / spans / 1e3
         parts = ("", "journal", "blocks", "index")
         disk = {part or "in all": disk_bytes(pathlib.Path(directory, part)) / spans for part in parts}
         return Cost(report, micros, disk, memory.most)
@@ -209,25 +136,24 @@ def compare(arguments: argparse.Namespace, directory: str, flags: list[str]) -> 
 
 
 def half(arguments: argparse.Namespace, directory: str, flags: list[str]) -> None:
-    with Node(arguments.binary, directory, arguments.port, flags) as node:
-        node.ready_after()
-        print(json.dumps(demo(arguments, arguments.spans_per_second)))
+    with Node(arguments.binary, *flags, data=directory, port=arguments.port) as node:
+        print(json.dumps(demo(arguments, node, arguments.spans_per_second)))
 
 
 def kill(arguments: argparse.Namespace, directory: str, flags: list[str]) -> None:
     open_traces = 0
     for life in range(arguments.lives + 1):
-        with Node(arguments.binary, directory, arguments.port, flags) as node:
-            ready = f"ready after {node.ready_after():.2f} s, load {os.getloadavg()[0]:.1f}"
+        with Node(arguments.binary, *flags, data=directory, port=arguments.port) as node:
+            ready = f"ready after {node.ready_seconds:.2f} s, load {os.getloadavg()[0]:.1f}"
             if life > 0:
                 print(f"life {life}: {open_traces} open traces when killed, {ready}", flush=True)
             if life == arguments.lives:
                 return
             # The processes share a directory, and ids follow from the seed.
-            command = demo_command(arguments, 0, "--duration", f"{arguments.seconds + 30}s", seed=DEMO_SEED + life + 1)
+            command = demo_command(arguments, node, 0, "--duration", f"{arguments.seconds + 30}s", seed=DEMO_SEED + life + 1)
             load = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
             time.sleep(arguments.seconds)
-            open_traces = node.open_traces()
+            open_traces = node.json("/v1/status")["openTraces"]
         load.kill()
         load.wait()
 
@@ -236,11 +162,10 @@ def hold_open(arguments: argparse.Namespace, directory: str, flags: list[str]) -
     policy = pathlib.Path(directory, "policy.yaml")
     policy.write_text(OPEN_POLICY)
     flags = ["--memory", "1GiB", "--policy", str(policy), *flags]
-    with Node(arguments.binary, os.path.join(directory, "data"), arguments.port, flags) as node:
-        node.ready_after()
+    with Node(arguments.binary, *flags, data=os.path.join(directory, "data"), port=arguments.port) as node:
         memory = Memory(node)
         memory.start()
-        command = demo_command(arguments, arguments.spans_per_second, "--spans", str(arguments.spans))
+        command = demo_command(arguments, node, arguments.spans_per_second, "--spans", str(arguments.spans))
         subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=True)
         time.sleep(GAUGES_SECONDS)
         memory.done.set()
@@ -251,13 +176,12 @@ def hold_open(arguments: argparse.Namespace, directory: str, flags: list[str]) -
 
 
 def dry_run(arguments: argparse.Namespace, directory: str, flags: list[str]) -> None:
-    with Node(arguments.binary, directory, arguments.port, flags) as node:
-        node.ready_after()
-        spans = demo(arguments, 0)["acknowledgedSpans"]
-        node.finish()
+    with Node(arguments.binary, *flags, data=directory, port=arguments.port) as node:
+        spans = demo(arguments, node, 0)["acknowledgedSpans"]
+        finish(node)
         ingest = node.cpu_seconds()
-        policy = json.loads(node.read("/v1/admin/policy"))["yaml"]
-        answer = json.loads(node.read("/v1/sampling/try", json.dumps({"yaml": policy})))
+        policy = node.json("/v1/admin/policy")["yaml"]
+        answer = node.json("/v1/sampling/try", {"yaml": policy})
         replay = node.cpu_seconds() - ingest
     replayed = int(answer["receipt"]["inspectedSpans"])
     print(f"ingest {ingest / spans * 1e6:.2f} us a span, of {spans}")
@@ -277,7 +201,7 @@ def main() -> None:
     parser.add_argument("--rules")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--demo", type=shlex.split, default=[])
-    parser.add_argument("--port", type=int, default=3200)
+    parser.add_argument("--port", type=int)
     arguments, flags = parser.parse_known_args()
     if arguments.against and (arguments.what != "rate" or arguments.rounds < 1):
         parser.error("--against needs `rate`, and at least one round")

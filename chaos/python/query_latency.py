@@ -8,15 +8,15 @@ spread over all that the node holds. Keep the node idle meanwhile.
 
 from __future__ import annotations
 
-import http.client
 import itertools
 import json
 import random
 import re
 import sys
-import time
 import urllib.parse
 from typing import Any, Sequence
+
+from nodes import Client
 
 HOST = sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:3200"
 QUERIES = 300
@@ -38,16 +38,7 @@ TRACEQL = [
     ("pipeline: several spans of a service", "{ SERVICE } | count() > 1", 3),
 ]
 
-connection = http.client.HTTPConnection(HOST)
-
-
-def get(path: str) -> tuple[float, int, bytes]:
-    """Milliseconds, status and body of a response."""
-    start = time.perf_counter()
-    connection.request("GET", path)
-    response = connection.getresponse()
-    body = response.read()
-    return (time.perf_counter() - start) * 1e3, response.status, body
+get = Client(HOST, keep_alive=True).timed
 
 
 def search(conditions: Sequence[tuple[str, object]]) -> str:

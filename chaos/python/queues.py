@@ -12,18 +12,17 @@ run by `cargo test`, because it needs `redis-server` and packages:
 
 import argparse
 import contextlib
-import json
 import os
 import pathlib
 import socket
 import subprocess
 import sys
-import tempfile
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
+
+from nodes import Node, free_addresses
 
 ORDERS = 10
 # The application delays each message by 2 s, counted from shortly before its producer span ends.
@@ -31,12 +30,6 @@ LEAST_WAIT_MS = 1_500
 DEADLINE_SECONDS = 60
 POLL_SECONDS = 0.1
 APP = [sys.executable, "-B", str(pathlib.Path(__file__).with_name("queues_app.py"))]
-
-
-def free_addresses(count: int) -> list[str]:
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
 
 
 @contextlib.contextmanager
@@ -72,32 +65,26 @@ def wait_for(attempt: Callable[[], object]) -> None:
 
 @dataclass
 class Servers:
-    binary: str
+    node: Node
     directory: pathlib.Path
-    api: str
-    otlp: str
     redis: str
-
-    def get(self, path: str) -> bytes:
-        with urllib.request.urlopen(f"http://{self.api}{path}", timeout=DEADLINE_SECONDS) as answer:
-            return bytes(answer.read())
 
     def show(self, *arguments: str) -> int:
         """Runs a command with its output, and returns its exit code."""
         print(f"$ spandrel {' '.join(arguments)}", flush=True)
-        code = subprocess.run([self.binary, *arguments, "--addr", self.api], check=False).returncode
+        code = subprocess.run(self.node.command(*arguments), check=False).returncode
         print(f"(exit code {code})\n", flush=True)
         return code
 
     def place_orders(self, strips_headers: bool) -> list[str]:
         """Runs the shop and the worker until both have exported everything. Returns the traces of the orders."""
-        shared = {"BROKER": f"redis://{self.redis}", "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{self.otlp}"}
+        shared = {"BROKER": f"redis://{self.redis}", "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{self.node.otlp_http}"}
         of_shop = {**os.environ, **shared, "OTEL_SERVICE_NAME": "shop", "STRIP_HEADERS": str(int(strips_headers))}
         with running([*APP, "worker"], self.directory / "worker.log", {**shared, "OTEL_SERVICE_NAME": "worker"}):
             return subprocess.check_output([*APP, "shop", str(ORDERS)], env=of_shop, text=True).split()
 
     def findings(self) -> list[tuple[str, str, str, int]]:
-        found: list[dict[str, Any]] = json.loads(self.get("/v1/doctor?settled=true"))["findings"]
+        found: list[dict[str, Any]] = self.node.json("/v1/doctor?settled=true")["findings"]
         return [(one["check"], one["service"], one["peer"], one["spans"]) for one in found]
 
 
@@ -107,7 +94,7 @@ def check(servers: Servers) -> dict[str, bool]:
     results = {"the doctor finds nothing": servers.show(*doctor) == 0}
 
     servers.show("query", "flow", failed_order)
-    handovers = json.loads(servers.get(f"/v1/traces/{failed_order}/flow"))["handovers"]
+    handovers = servers.node.json(f"/v1/traces/{failed_order}/flow")["handovers"]
     waits = [(one["from"]["service"], one["to"]["service"], one["queue"], one["waitMs"] >= LEAST_WAIT_MS) for one in handovers]
     results["the flow shows the wait"] = waits == [("shop", "worker", "receipts", True)]
 
@@ -121,15 +108,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--binary", default="target/release/spandrel", type=os.path.abspath)
     binary = parser.parse_args().binary
-    api, grpc, otlp, link, redis = free_addresses(5)
-    host, port = redis.split(":")
-    node = [binary, "node", "start", "--data-dir", "data", "--disk-reserve", "64MiB", "--http-addr", api]
-    node += ["--otlp-grpc-addr", grpc, "--otlp-http-addr", otlp, "--link-addr", link]
-    broker = ["redis-server", "--bind", host, "--port", port, "--save", ""]
-    with tempfile.TemporaryDirectory(prefix="spandrel-queues-") as name:
-        servers = Servers(binary, pathlib.Path(name), api, otlp, redis)
-        with running(node, servers.directory / "node.log", {"HOME": name}), running(broker, servers.directory / "redis.log", {}):
-            wait_for(lambda: servers.get("/ready"))
+    with Node(binary, "--disk-reserve", "64MiB") as node:
+        servers = Servers(node, pathlib.Path(node.home), free_addresses(1)[0])
+        host, port = servers.redis.split(":")
+        broker = ["redis-server", "--bind", host, "--port", port, "--save", ""]
+        with running(broker, servers.directory / "redis.log", {}):
             wait_for(lambda: socket.create_connection((host, int(port))).close())
             results = check(servers)
     for claim, holds in results.items():

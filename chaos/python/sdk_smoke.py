@@ -9,11 +9,8 @@ because it needs packages:
 """
 
 import argparse
-import json
 import sys
 import time
-import urllib.parse
-import urllib.request
 
 from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import (
     OTLPSpanExporter as GrpcExporter,
@@ -25,6 +22,8 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.trace import SpanKind, Status, StatusCode
+
+from nodes import Client
 
 DEADLINE_SECONDS = 5.0
 POLL_SECONDS = 0.05
@@ -54,9 +53,8 @@ def send(exporter, service, traces):
 
 
 def found(http, service):
-    query = urllib.parse.urlencode({"service": service, "limit": 1000})
-    with urllib.request.urlopen(f"{http}/v1/traces/search?{query}", timeout=5) as answer:
-        return {trace["traceId"]: trace for trace in json.load(answer)["traces"]}
+    answer = Client(http, timeout=5).json("/v1/traces/search", service=service, limit=1000)
+    return {trace["traceId"]: trace for trace in answer["traces"]}
 
 
 def wait(http, service, ids):

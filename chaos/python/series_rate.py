@@ -10,18 +10,15 @@ leaves out the network and the encoding of the answer.
 from __future__ import annotations
 
 import argparse
-import http.client
-import json
-import re
 import statistics
 import time
-import urllib.parse
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import Any
 
+from nodes import Client
+
 TIMEOUT_MS = 60_000
-STAGE = re.compile(rb'^spandrel_stage_cpu_nanoseconds_total\{[^}]*stage="query"[^}]*\} (\S+)$', re.MULTILINE)
 BY_SERVICE = "{} | rate() by (resource.service.name)"
 # The first two are the usual measure. The others are of the kinds that Grafana's Traces Drilldown sends.
 QUERIES = [
@@ -49,26 +46,17 @@ class Node:
     """A connection to a node."""
 
     def __init__(self, host: str) -> None:
-        self.connection = http.client.HTTPConnection(host)
-
-    def get(self, path: str, parameters: dict[str, str]) -> bytes:
-        self.connection.request("GET", f"{path}?{urllib.parse.urlencode(parameters)}")
-        response = self.connection.getresponse()
-        body = response.read()
-        if response.status != 200:
-            raise SystemExit(f"{path} {parameters}: {body.decode()}")
-        return body
+        self.client = Client(host, keep_alive=True)
 
     def ask(self, path: str, parameters: dict[str, str]) -> dict[str, Any]:
         """The answer to a query, which must be complete."""
-        answer: dict[str, Any] = json.loads(self.get(path, {**parameters, "timeoutMs": str(TIMEOUT_MS)}))
+        answer = self.client.json(path, **parameters, timeoutMs=TIMEOUT_MS)
         if not answer["receipt"]["complete"]:
             raise SystemExit(f"{parameters} is incomplete: {answer['receipt']['missing']}")
         return answer
 
     def processor_seconds(self) -> float:
-        found = STAGE.search(self.get("/metrics", {}))
-        return float(found[1]) / 1e9 if found else 0.0
+        return self.client.metric("spandrel_stage_cpu_nanoseconds_total", stage="query") / 1e9
 
     def run(self, path: str, parameters: dict[str, str]) -> Run:
         used, start = self.processor_seconds(), time.perf_counter()
