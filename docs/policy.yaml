@@ -1,5 +1,5 @@
 # A policy file with every kind of policy, to copy from. `spandrel policy check FILE` reads one without applying it.
-# What each field means is in policy.md.
+# What each field means is in docs/reference/policies.md.
 
 # When a trace is decided.
 decision:
@@ -126,7 +126,7 @@ policies:
     traces_per_second: 100
     attributes: [http.response.status_code]
 
-# Keep the producers and consumers that are linked to a failed trace (docs/queues.md). These are the defaults.
+# Keep the producers and consumers that are linked to a failed trace (docs/reference/flows.md). These are the defaults.
 flows:
   traces: 16              # for one failed trace, in each direction
   hops: 3

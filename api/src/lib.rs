@@ -1,6 +1,6 @@
 //! The protocols of Spandrel's clients: OTLP by gRPC and HTTP, the native HTTP and gRPC API with the web interface,
 //! the query APIs of Tempo and Jaeger, Jaeger's remote sampling and Zipkin's spans; and [`client`], a typed client.
-//! docs/api.md describes them for users.
+//! docs/reference/api.md describes them for users.
 //!
 //! **Order.** `serve` puts the protocols (`otlp`, `native`, `grpc`, `tempo`, `jaeger`, `mcp`) on the listeners of `server`. No
 //! protocol imports another, and `server` imports none. `analysis` computes answers from the ports without HTTP. Below

@@ -1,4 +1,4 @@
-"""Drives a cluster of its own on this machine, and says what that took (docs/benchmarks.md).
+"""Drives a cluster of its own on this machine, and says what that took (docs/internals/benchmarks.md).
 
 usage: cluster.py cost|form|idle|kill|join|memory|replace [--binary PATH] [--nodes N] [--replication R] [--spans N] [--rate N]
        [--connections N] [--victim leader|other] [--signal KILL|STOP|TERM] [NODE FLAGS...]

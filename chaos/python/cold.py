@@ -1,4 +1,4 @@
-"""Measures the cold tier with a node of its own and a directory as the store: for the table of docs/benchmarks.md.
+"""Measures the cold tier with a node of its own and a directory as the store: for the table of docs/internals/benchmarks.md.
 
 usage: cold.py cost|months [--binary PATH] [--spans N] [--hours N] [--every N] [--faketime LIBRARY]
        cost    takes spans in a past hour, and archives them beside exports: processor time, bytes, the p99 of exports,

@@ -3,7 +3,7 @@
 usage: first_page.py HOST:PORT...    (needs Python 3 alone)
 
 Each node must hold the demonstration traffic of the last day, and be idle. The nodes are asked in turns, so that a change
-of the machine's speed affects all alike. Prints medians in milliseconds, as a table of docs/benchmarks.md.
+of the machine's speed affects all alike. Prints medians in milliseconds, as a table of docs/internals/benchmarks.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Measures flows on nodes of its own: for the table of docs/benchmarks.md.
+"""Measures flows on nodes of its own: for the table of docs/internals/benchmarks.md.
 
 usage: flows.py together|storm [--binary PATH] [--seconds N] [--without-flows]
        together  three nodes that keep only errors and their flows take the demo: the share of the neighbours of failed

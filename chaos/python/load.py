@@ -1,4 +1,4 @@
-"""Drives one node of its own hard, and says what that took: for the tables of docs/benchmarks.md.
+"""Drives one node of its own hard, and says what that took: for the tables of docs/internals/benchmarks.md.
 
 usage: load.py rate|half|kill|open|try [--binary PATH] [--seconds N] [--spans-per-second N] [--spans N] [--lives N]
                [--against PATH] [--rounds N] [--demo='FLAGS'] [--rules FILE] [--port N] [NODE FLAGS...]

@@ -1,4 +1,4 @@
-"""Latencies of queries to a node that holds the demonstration traffic, as a table of docs/benchmarks.md.
+"""Latencies of queries to a node that holds the demonstration traffic, as a table of docs/internals/benchmarks.md.
 
 usage: query_latency.py [HOST:PORT]    (default 127.0.0.1:3200; needs Python 3 alone)
 

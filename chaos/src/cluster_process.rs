@@ -14,7 +14,7 @@ use crate::observe::wait_until;
 
 /// The policy of clusters under faults. Traces are decided during the run. Healthy traces are kept or dropped by their
 /// id, so that there are both kinds. Decisions wait longer than a fault delays spans: a span that is late for a dropped
-/// trace and reaches a replica that joined since is decided again, a known gap (docs/cluster.md).
+/// trace and reaches a replica that joined since is decided again, a known gap (docs/concepts/accuracy.md).
 pub const CLUSTER_POLICY: &str = "
 decision: {idle: 8s, max_age: 12s}
 policies:

@@ -121,7 +121,7 @@ async fn examine_each(
 }
 
 /// The responses without spans of dropped traces. Which of these spans a fetch returns after shards have moved is not
-/// promised (docs/cluster.md).
+/// promised (docs/concepts/accuracy.md).
 fn comparable(answers: &Answers) -> Answers {
     let mut answers = answers.clone();
     for answer in answers.values_mut() {
@@ -182,7 +182,7 @@ async fn judged(
 }
 
 /// As [`judge_traces`], without violations of what is not promised. Spans of dropped traces may be missing, because
-/// they are not copied when shards move (docs/cluster.md). A response with all spans may claim to be incomplete; if
+/// they are not copied when shards move (docs/concepts/accuracy.md). A response with all spans may claim to be incomplete; if
 /// `receipts` demands complete responses, only for dropped traces: when a repeated span of such a trace arrives after a
 /// replica joined, the replica reports the records before it as missing.
 fn judged_traces(

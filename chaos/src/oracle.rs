@@ -1,6 +1,6 @@
 //! Finds the promises that the answers of a node break. Pure: takes a history and answers, returns violations.
 //!
-//! The promises are those of docs/promises.md: acknowledged spans are stored (P1), traces with an error are kept (P2),
+//! The promises are those of docs/concepts/promises.md: acknowledged spans are stored (P1), traces with an error are kept (P2),
 //! and a search agrees with fetches by id (P5). Of traces without any acknowledged span it checks only that they
 //! contain no span that was never sent.
 

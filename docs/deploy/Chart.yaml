@@ -1,4 +1,4 @@
-# This folder is a Helm chart: docs/kubernetes.md describes it.
+# This folder is a Helm chart: docs/operating/kubernetes.md describes it.
 apiVersion: v2
 name: spandrel
 description: A store for OpenTelemetry traces, with tail sampling built in

@@ -13,6 +13,7 @@ RUN groupadd --system --gid 10001 spandrel \
     && install -d -o spandrel -g spandrel -m 0700 /data
 COPY --from=build /source/target/release/spandrel /usr/local/bin/spandrel
 COPY --chmod=0755 docs/deploy/entrypoint.sh /usr/local/bin/spandrel-entrypoint
+COPY docs CHANGELOG.md /usr/share/doc/spandrel/
 USER 10001:10001
 # All requests need a token, also those of a sidecar. Commands in the container find their own: `spandrel token create`.
 ENV SPANDREL_DATA_DIR=/data SPANDREL_ACCESS=always

@@ -8,7 +8,7 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The number of nodes. Before you lower it, let the last nodes leave (docs/kubernetes.md).
+# The number of nodes. Before you lower it, let the last nodes leave (docs/operating/kubernetes.md).
 replicas: 3
 
 # With true a new pod only sleeps, so that `spandrel node recover` can use its volume.

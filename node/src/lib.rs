@@ -11,7 +11,7 @@
 //! `examples/shifted_clock.rs` is the same program with a clock that the chaos runner shifts.
 //!
 //! `tests/architecture` checks rules of the whole repository, such as the direction of imports and the length of
-//! files. `SPANDREL_UPDATE_GOLDEN=1` rewrites the drawings in `waterfall/testdata` and `docs/commands.md`.
+//! files. `SPANDREL_UPDATE_GOLDEN=1` rewrites the drawings in `waterfall/testdata` and `docs/reference/commands.md`.
 
 mod allocator;
 pub mod authority;

@@ -122,7 +122,7 @@ fn the_recipe_and_the_shipped_files_always_need_a_token() {
         ("env", "SPANDREL_ACCESS=always"),
         ("Dockerfile", "SPANDREL_ACCESS=always"),
         ("values.yaml", "  access: always"),
-        ("../tenants.md", "spandrel access set always  "),
+        ("../operating/tenants.md", "spandrel access set always  "),
     ] {
         let text = std::fs::read_to_string(format!("{DEPLOY}/{file}")).unwrap();
         assert!(text.contains(setting), "{file}");

@@ -1,4 +1,4 @@
-//! `spandrel query` on the demo's traffic, with the questions of docs/searching.md.
+//! `spandrel query` on the demo's traffic, with the questions of docs/guides/search.md.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::access::{FOUNDS, MOST_POLLS, Node, POLL_INTERVAL, fails, succeeds};
 
-const PAGE: &str = include_str!("../../docs/searching.md");
+const PAGE: &str = include_str!("../../docs/guides/search.md");
 
 /// The queries of the section about an incident.
 fn questions() -> Vec<&'static str> {

@@ -1,5 +1,5 @@
 //! The one place where values become bytes, on disk and between nodes: a version byte, a kind byte, bincode of the
-//! value, and xxh3-64 of all before it. `docs/formats.md` lists the kinds.
+//! value, and xxh3-64 of all before it. `docs/internals/formats.md` lists the kinds.
 //!
 //! bincode is unmaintained (RUSTSEC-2025-0141; no known vulnerability): deny.toml holds the exception. Only this file
 //! may name it, so that a change of the encoding is a change of [`VERSION`] here.

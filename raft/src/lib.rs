@@ -13,7 +13,7 @@
 //! crate. Must never open a socket (nodes reach each other through [`RaftTransport`], which others implement) or start
 //! a task of its own; openraft runs its own.
 //!
-//! `codec` is the only place that knows the encoding, which `docs/formats.md` describes. openraft's own storage tests
+//! `codec` is the only place that knows the encoding, which `docs/internals/formats.md` describes. openraft's own storage tests
 //! run in `store/suite_test.rs`, the properties of `apply` are in `state/apply_test.rs`.
 
 pub mod copy;

@@ -1,5 +1,5 @@
 //! Whole nodes in a deterministic simulation: one seed determines the workload, the faults and every random number, so
-//! that a failure is replayed by its number. docs/testing.md has the commands.
+//! that a failure is replayed by its number. docs/internals/testing.md has the commands.
 //!
 //! A run is a [`ClusterPlan`], three to five nodes over a simulated network, or a [`Plan`], one node through several
 //! lives. [`message`] simulates the cores of shards alone, thousands of seeds a minute. [`FaultKind`] describes the

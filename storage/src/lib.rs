@@ -12,7 +12,7 @@
 //! thread: every call blocks, the caller chooses the thread and passes the time. The crate decides nothing: its callers
 //! say which traces are kept, and when to trim and expire.
 //!
-//! The bytes are described in `docs/formats.md`. Tests with [`disk::SimulatedDisk`], which loses, tears and fails
+//! The bytes are described in `docs/internals/formats.md`. Tests with [`disk::SimulatedDisk`], which loses, tears and fails
 //! writes: `tests/journal_crash.rs` and `src/block/block_test.rs` crash at seeded points,
 //! `tests/journal_failed_sync.rs` fails every sync. `tests/journal_salvage.rs` flips bytes in every page.
 

@@ -1,4 +1,4 @@
-//! The cold tier: copies each finished hour to an object store, and later removes its blocks. `docs/cold.md` is the manual.
+//! The cold tier: copies each finished hour to an object store, and later removes its blocks. `docs/operating/cold-tier.md` is the manual.
 //!
 //! Its one rule is: **a node removes a block only when archives cover it.** A tenant's shard in a block is covered if the
 //! manifest in force has an archive with an equal tally whose objects are intact in the store, or if the tenant's retention allows

@@ -41,7 +41,7 @@ describe("people behind nginx", { skip }, () => {
     const [program] = stage.programs;
     const made = JSON.parse(await run("spandrel sign-in secret --json"));
     secret = made.secret;
-    const file = await fromManual("sign-in.md", "Setting it up", "yaml");
+    const file = await fromManual("operating/sign-in.md", "Setting it up", "yaml");
     await writeFile(join(program.directory, "sign-in.yaml"), file.replace("HASH", made.sha256));
     await run("spandrel tenant create shop; spandrel tenant create billing");
     for (const [tenant, traceId] of Object.entries(traces)) {
@@ -52,11 +52,11 @@ describe("people behind nginx", { skip }, () => {
       });
       assert.equal(sent.status, 200, await sent.text());
     }
-    await run(await fromManual("sign-in.md", "Setting it up", "sh"));
+    await run(await fromManual("operating/sign-in.md", "Setting it up", "sh"));
 
     await once(identities.listen(0, "127.0.0.1"), "listening");
     const [port] = await freePorts(1);
-    const block = (await fromManual("sign-in.md", "nginx with oauth2-proxy", "nginx"))
+    const block = (await fromManual("operating/sign-in.md", "nginx with oauth2-proxy", "nginx"))
       .replace(/ssl_certificate.*/g, "")
       .replaceAll("127.0.0.1:4180", `127.0.0.1:${identities.address().port}`)
       .replace("http://127.0.0.1:3200", program.url)

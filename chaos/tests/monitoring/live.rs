@@ -131,7 +131,7 @@ async fn label_values(prometheus: &Prometheus, query: &str, label: &str) -> BTre
 
 /// The manual names every metric that the nodes have shown.
 async fn check_manual(prometheus: &Prometheus) {
-    let manual = read("docs/metrics.md");
+    let manual = read("docs/reference/metrics.md");
     let all = r#"count by (__name__) ({__name__=~"spandrel_.+"})"#;
     for name in label_values(prometheus, all, "__name__").await {
         let ends = ["_bucket", "_sum", "_count"].iter();

@@ -9,7 +9,7 @@ use spandrel_chaos::node_process::NodeProcess;
 use spandrel_test_spans::{encoded, without_resource};
 use tokio::process::Command;
 
-const MANUAL: &str = include_str!("../../../docs/policy.md");
+const MANUAL: &str = include_str!("../../../docs/guides/keep-fewer-traces.md");
 /// Spares the test the default wait of ten seconds for each trace.
 const QUICKLY: &str = "decision: {idle: 50ms}\n";
 /// Longest wait for an answer or a verdict.

@@ -274,6 +274,14 @@ pub(crate) fn files_ending(end: &str) -> Vec<(PathBuf, String)> {
     files.into_iter().map(read).collect()
 }
 
+/// Every file that is text.
+pub(crate) fn texts() -> impl Iterator<Item = (PathBuf, String)> {
+    files().into_iter().filter_map(|file| {
+        let bytes = std::fs::read(root().join(&file)).expect("it can be read");
+        Some((file, String::from_utf8(bytes).ok()?))
+    })
+}
+
 pub(crate) fn assert_none(broken: &[String], rule: &str) {
     assert!(broken.is_empty(), "{rule}:\n  {}", broken.join("\n  "));
 }
@@ -406,11 +414,7 @@ fn no_file_contains_paths_of_a_developer_machine() {
         before.is_none_or(|c| c.is_whitespace() || "\"'`(=:<,[".contains(c))
     };
     let mut broken = Vec::new();
-    for file in files() {
-        let bytes = std::fs::read(root().join(&file)).expect("it can be read");
-        let Ok(text) = String::from_utf8(bytes) else {
-            continue;
-        };
+    for (file, text) in texts() {
         for place in &places {
             let found = text.match_indices(place.as_str());
             if let Some((at, _)) = found.into_iter().find(|(at, _)| begins_a_path(&text, *at)) {

@@ -9,7 +9,7 @@ use super::Site;
 use super::spans::{TIMES, plain, rich};
 use crate::access::succeeds;
 
-const PAGE: &str = include_str!("../../../docs/export.md");
+const PAGE: &str = include_str!("../../../docs/guides/export-and-import.md");
 const PROGRAM: &str = "import duckdb, json, sys
 database = duckdb.connect(config={'autoinstall_known_extensions': False})
 print(json.dumps(database.execute(sys.argv[1]).fetchall()))";

@@ -201,7 +201,7 @@ pub(crate) fn record_promotion(world: &World, number: usize, decision: &Decision
 
 /// Fetches the trace with this number, checks P1 and P2 on it, and remembers its decision. Repeats the query while a
 /// replica may respond that does not know the commit position yet, because its primary is unreachable
-/// (docs/promises.md, P6).
+/// (docs/concepts/accuracy.md).
 pub(crate) async fn check_trace(
     world: &World,
     query: &Arc<dyn Query>,

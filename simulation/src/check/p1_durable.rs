@@ -19,7 +19,7 @@ pub(crate) struct Needed {
     pub(crate) window_nanos: u64,
     /// Spans of a kept trace: until then.
     pub(crate) retained_until: UnixNanos,
-    /// Whether shards move. Replicas that join then do not get the spans of dropped traces (docs/cluster.md).
+    /// Whether shards move. Replicas that join then do not get the spans of dropped traces (docs/concepts/accuracy.md).
     pub(crate) may_forget_drops: bool,
     /// False when no span is required: the answer says that it is incomplete, or no node holds the data any more.
     pub(crate) all: bool,

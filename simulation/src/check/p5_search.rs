@@ -156,7 +156,7 @@ pub(crate) async fn await_catalogue(world: &World, query: &Arc<dyn Query>) {
     }
 }
 
-/// The traces whose later spans may have a summary of their own (docs/promises.md, P5): they arrived while the hour of the
+/// The traces whose later spans may have a summary of their own (docs/concepts/accuracy.md): they arrived while the hour of the
 /// earlier ones moved, or in an hour that may not have its archive yet.
 fn in_both_tiers(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
     let traces = world.traces();

@@ -1,7 +1,7 @@
 //! P6: the spans of a request are visible by trace id as soon as its export is acknowledged.
 //!
 //! In a cluster the query is repeated for some seconds if spans are missing: a replica whose primary is unreachable
-//! does not know yet that they are committed (docs/promises.md).
+//! does not know yet that they are committed (docs/concepts/accuracy.md).
 //!
 //! Not verified: that they are visible by search at that moment, which nothing promises. A trace with many spans is not
 //! read after each request, but when it has grown by a quarter: each time all of it is read.

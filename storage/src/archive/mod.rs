@@ -1,4 +1,4 @@
-//! Archives: the form in which traces lie in an object store. `docs/formats.md` describes the bytes.
+//! Archives: the form in which traces lie in an object store. `docs/internals/formats.md` describes the bytes.
 //!
 //! An archive has the traces that one block had of one tenant, for some or all shards. Its body consists of formats that
 //! blocks have too: the pages (*parts*), their summaries, a run from attribute values to parts, and a run from trace ids

@@ -1,5 +1,5 @@
 //! Block files: the pages, resources, locators and summaries of one time bucket, in one redb file each.
-//! `docs/formats.md` describes the tables.
+//! `docs/internals/formats.md` describes the tables.
 //!
 //! Kept traces are committed as pages with their summaries in one durable transaction. Pages are not journaled, which
 //! would write every kept span twice: the spans stay in the journal until the transaction has returned. Traces are

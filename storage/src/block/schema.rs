@@ -1,4 +1,4 @@
-//! The tables of a block file, their keys and their rows, as `docs/formats.md` describes them.
+//! The tables of a block file, their keys and their rows, as `docs/internals/formats.md` describes them.
 
 use redb::TableDefinition;
 use spandrel_model::ids::{Lsn, ShardId, TraceId, UnixNanos};

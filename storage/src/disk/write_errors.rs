@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Disk;
 
-/// The name of the file in the data directory. `docs/formats.md` describes its bytes.
+/// The name of the file in the data directory. `docs/internals/formats.md` describes its bytes.
 const FILE: &str = "write-errors";
 const VERSION: u8 = 1;
 

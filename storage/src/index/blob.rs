@@ -1,5 +1,5 @@
 //! A segment as one file: tantivy's files joined into a blob, and the read-only directory that serves them from it.
-//! `docs/formats.md` describes the bytes.
+//! `docs/internals/formats.md` describes the bytes.
 //!
 //! Equal summaries added in equal steps make equal bytes: tantivy's random id and its note about the merge are taken
 //! out.

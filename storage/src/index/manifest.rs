@@ -1,5 +1,5 @@
 //! The manifest of a bucket's index: names the valid segments and the last summary of the block that they cover.
-//! `docs/formats.md` describes the bytes.
+//! `docs/internals/formats.md` describes the bytes.
 
 use spandrel_model::ids::Bucket;
 use xxhash_rust::xxh3::xxh3_64;

@@ -1,5 +1,5 @@
 //! The search index over the summaries of the blocks: per bucket some tantivy segments, each one file, and a manifest
-//! that names the valid segments and the last summary that they cover. `docs/formats.md` describes the files.
+//! that names the valid segments and the last summary that they cover. `docs/internals/formats.md` describes the files.
 //!
 //! The index is derived: whatever is wrong with it, it is dropped and built again from the block. It answers conditions
 //! on service, operation and status of one span exactly, because a document holds the combinations that occurred. For

@@ -1,4 +1,4 @@
-//! The terms of the index, byte by byte, as `docs/formats.md` describes them.
+//! The terms of the index, byte by byte, as `docs/internals/formats.md` describes them.
 //!
 //! Every term begins with its tenant, and only [`TenantTerms`] creates terms, so no query can refer to a document of
 //! another tenant.

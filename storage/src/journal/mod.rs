@@ -2,7 +2,7 @@
 //!
 //! A [`FrameBuilder`] packs records of many shards into frames, off the thread that commits. [`Journal::commit`] makes
 //! frames durable in the open slice, one redb file. A slice is closed by size or age, sealed by [`Journal::maintain`]
-//! and deleted whole by [`Journal::trim`]. Records are found by `(shard, lsn)`, verdicts by trace. `docs/formats.md`
+//! and deleted whole by [`Journal::trim`]. Records are found by `(shard, lsn)`, verdicts by trace. `docs/internals/formats.md`
 //! describes the bytes.
 //!
 //! A frame's checksum is verified on every read from disk. A frame that fails is reported and skipped alone. A

@@ -15,7 +15,7 @@ const BLOB_VERSION: u8 = 1;
 /// Version and checksum before a blob's content.
 const BLOB_HEADER_BYTES: usize = 9;
 
-/// Offset of the flags in a redb file, after the magic number (see redb's docs/design.md).
+/// Offset of the flags in a redb file, after the magic number (see redb's design document).
 const REDB_FLAGS: usize = 9;
 /// The flag of a file that is open or was not closed cleanly.
 const REDB_RECOVERY_REQUIRED: u8 = 2;

@@ -1,4 +1,4 @@
-//! Places the columns of a page: prefix, head and compressed groups, as `docs/formats.md` describes them.
+//! Places the columns of a page: prefix, head and compressed groups, as `docs/internals/formats.md` describes them.
 
 use bytes::Bytes;
 use spandrel_model::varint::put_varint;

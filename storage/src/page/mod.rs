@@ -1,4 +1,4 @@
-//! The columnar page: kept traces of one tenant, encoded once, rebuilt byte for byte. `docs/formats.md` describes the
+//! The columnar page: kept traces of one tenant, encoded once, rebuilt byte for byte. `docs/internals/formats.md` describes the
 //! bytes.
 //!
 //! A page holds fragments of traces, its rows sorted by (shard, trace id, fragment). Each field of a span and each

@@ -115,7 +115,7 @@ impl ValuesBuilder {
         self.entries.iter().map(|entry| entry.hash)
     }
 
-    /// Appends the column, as docs/formats.md describes it under Page.
+    /// Appends the column, as docs/internals/formats.md describes it under Page.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let (distinct, all) = (self.entries.len(), self.indexes.len());
         if distinct == 1 {

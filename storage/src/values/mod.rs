@@ -1,5 +1,5 @@
 //! The value index finds order ids, user ids and other values that are too many for the search index: it says which
-//! pages of a block, and which frames of the journal, may contain a value. `docs/formats.md` describes its files.
+//! pages of a block, and which frames of the journal, may contain a value. `docs/internals/formats.md` describes its files.
 //!
 //! [`ValueHasher`] turns the attributes of spans and resources into hashes of 64 bits. A frame has a Bloom filter of
 //! its hashes. A block has runs: sorted lists from hash to page, so that the work of a lookup hardly grows with the

@@ -1,4 +1,4 @@
-//! The wire format of the links, which `docs/formats.md` describes: every value round-trips, known bytes do not change,
+//! The wire format of the links, which `docs/internals/formats.md` describes: every value round-trips, known bytes do not change,
 //! and foreign bytes are refused.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The header of a call and the status of a response. `docs/formats.md` describes both. The header travels apart from
+//! The header of a call and the status of a response. `docs/internals/formats.md` describes both. The header travels apart from
 //! the payload, so that the payload is not copied.
 
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! The handshake of two nodes. It takes place on the bare stream, before ractor_cluster sees it: a refused node never
-//! reaches the parser of ractor_cluster, and the certificate of the stream is available. `docs/formats.md` describes
+//! reaches the parser of ractor_cluster, and the certificate of the stream is available. `docs/internals/formats.md` describes
 //! the bytes.
 //!
 //! ractor_cluster does not tell a receiving actor which session a message came from, and its cookie proves no identity.

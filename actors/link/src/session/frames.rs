@@ -1,4 +1,4 @@
-//! Carries the calls of a bulk session in frames of its own, which `docs/formats.md` describes.
+//! Carries the calls of a bulk session in frames of its own, which `docs/internals/formats.md` describes.
 //!
 //! Through ractor_cluster a call and its response pass some twenty actors and tasks, and each wake-up costs 13 to 17
 //! us, because a thread finds neither its code nor its data in a cache. Here each side has one task per session.

@@ -1,4 +1,4 @@
-//! Transcodes Zipkin's JSON v2 to OTLP's protobuf, one span at a time. docs/sending.md has the mapping.
+//! Transcodes Zipkin's JSON v2 to OTLP's protobuf, one span at a time. docs/reference/ingest.md has the mapping.
 //!
 //! **Invariant.** Each element of the list becomes one `Span` message. A faulty element becomes one that the scanner
 //! rejects, so it is counted and reported like a faulty span of OTLP.

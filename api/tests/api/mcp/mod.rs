@@ -61,7 +61,7 @@ async fn a_stateless_client_discovers_tools_that_only_read() {
         assert!(result["ttlMs"].is_u64() && result["cacheScope"].is_string());
     }
     let tools = listed["result"]["tools"].as_array().unwrap();
-    let manual = include_str!("../../../../docs/mcp.md");
+    let manual = include_str!("../../../../docs/reference/mcp.md");
     assert_eq!(tools.len(), 11);
     for tool in tools {
         assert_eq!(tool["annotations"]["readOnlyHint"], true);

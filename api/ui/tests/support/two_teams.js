@@ -32,7 +32,7 @@ export async function shell(program, script, settings = {}) {
 
 /** The manual's block with the ports and the certificate of this test, and nothing else changed. */
 async function nginxBlock(program, port) {
-  let block = await fromManual("proxy.md", "nginx", "nginx");
+  let block = await fromManual("operating/proxy.md", "nginx", "nginx");
   for (const [written, here] of [
     ["listen 443", `listen 127.0.0.1:${port}`],
     ["/etc/nginx/tls/tools.example", join(program.directory, "tls/node")],
@@ -56,7 +56,7 @@ export async function setUpTwoTeams(program) {
     spandrel token create --role admin --name administrators`,
   );
   const [all, admin] = others.match(TOKEN);
-  const recipe = await fromManual("tenants.md", "Two teams on one cluster", "sh");
+  const recipe = await fromManual("operating/tenants.md", "Two teams on one cluster", "sh");
   const created = (await shell(program, recipe)).match(TOKEN);
   const ofRole = (role) => created.filter((token) => token.startsWith(`spandrel-${role}-`));
   const team = (at) => ({ ingest: ofRole("ingest")[at], read: ofRole("read")[at] });

@@ -24,7 +24,7 @@ const stage = setStage({ spans: [root, child] });
 /** @param {string} yaml */
 async function apply(yaml) {
   await writeFile(join(stage.programs[0].directory, "links.yaml"), yaml);
-  return shell(stage.programs[0], await fromManual("links.md", "Setting it up", "sh"));
+  return shell(stage.programs[0], await fromManual("guides/link-to-logs.md", "Setting it up", "sh"));
 }
 
 /**
@@ -38,7 +38,7 @@ async function linkOfChild(page, name) {
 
 test("a span leads to its logs, and says which value it lacks", () =>
   stage.withPage(async (page) => {
-    assert.match(await apply(await fromManual("links.md", "Setting it up", "yaml")), /^2 links/);
+    assert.match(await apply(await fromManual("guides/link-to-logs.md", "Setting it up", "yaml")), /^2 links/);
     assert.equal(
       (await linkOfChild(page, "Logs")).search,
       `?trace=${traceId}&span=${child.spanId}&from=${startMs + 10 - 60_000}&to=${startMs + 31 + 60_000}`,
@@ -55,7 +55,7 @@ test("a span leads to its logs, and says which value it lacks", () =>
 
 test("a value stays within its string in the queries of Loki and Kibana", () =>
   stage.withPage(async (page) => {
-    await apply(await fromManual("links.md", "Loki in Grafana", "yaml"));
+    await apply(await fromManual("guides/link-to-logs.md", "Loki in Grafana", "yaml"));
     const pane = JSON.parse((await linkOfChild(page, "Loki")).searchParams.get("panes")).a;
     assert.equal(
       pane.queries[0].expr,
@@ -63,7 +63,7 @@ test("a value stays within its string in the queries of Loki and Kibana", () =>
     );
     assert.deepEqual(pane.range, { from: `${startMs - 60_000}`, to: `${startMs + 60_100}` });
 
-    await apply(await fromManual("links.md", "Kibana and OpenSearch Dashboards", "yaml"));
+    await apply(await fromManual("guides/link-to-logs.md", "Kibana and OpenSearch Dashboards", "yaml"));
     const state = new URLSearchParams((await linkOfChild(page, "Kibana")).hash.slice(2));
     assert.ok(state.get("_a").endsWith(String.raw`name:"a\"b\\c!'!!&d=#/?@%2F é"'))`));
     assert.ok(state.get("_g").includes(new Date(startMs + 10 - 300_000).toISOString()));

@@ -1,4 +1,4 @@
-// Responses of the node. docs/api.md lists the routes.
+// Responses of the node. docs/reference/api.md lists the routes.
 
 /**
  * @typedef {object} ErrorDetail

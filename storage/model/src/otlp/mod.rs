@@ -1,7 +1,7 @@
 //! OTLP: the wire-format scanner, the attribute rules, and writing `TracesData` back.
 //!
 //! The hot path never decodes a span: it walks the wire format once, checks all of its structure, reads the header
-//! and the attributes of interest, and leaves the span where it lies. docs/api.md says what is accepted,
+//! and the attributes of interest, and leaves the span where it lies. docs/reference/ingest.md says what is accepted,
 //! changed and rejected. What is *not* checked: UTF-8 of text that nobody compares (`text.rs` mends it for readers), and
 //! the ids of links.
 //!

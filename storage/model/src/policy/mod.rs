@@ -1,6 +1,6 @@
 //! Tail-sampling policies: parsing, compilation, evaluation of spans, and decisions on compact facts.
 //!
-//! A policy file (`docs/policy.md`) becomes a [`PolicySet`]: boolean expressions over *leaf conditions* ("some span of
+//! A policy file (`docs/reference/policies.md`) becomes a [`PolicySet`]: boolean expressions over *leaf conditions* ("some span of
 //! the trace satisfies X" or "its tenant is of tier Y", one bit each), facts of the trace (duration, span count,
 //! tenant), samplers on the trace id and rate limits. A [`BoundPolicy`] determines the bits of each span as it arrives,
 //! and [`TierBits`] those of the tier. To decide about the trace, [`PolicySet::decide`] needs only its [`TraceFacts`]

@@ -75,7 +75,7 @@ pub(super) enum Role {
 }
 
 impl PolicySet {
-    /// Compiles a policy file (`docs/policy.md`). `version` is the number under which verdicts name it.
+    /// Compiles a policy file (`docs/reference/policies.md`). `version` is the number under which verdicts name it.
     ///
     /// # Errors
     /// Anything that the file may not say, with line, column and field.

@@ -1,4 +1,4 @@
-//! TraceQL: from text to the tree of [`query`](crate::query), and back. docs/traceql.md defines the language.
+//! TraceQL: from text to the tree of [`query`](crate::query), and back. docs/reference/traceql.md defines the language.
 //!
 //! The parser is a Pratt parser over a lexer with a mode for attribute names. It checks types and folds constants while
 //! it reads, and lowers conditions to the tests that indexes know. `Display` prints a tree as TraceQL that parses to

@@ -1,11 +1,11 @@
-//! The examples and names of docs/traceql.md.
+//! The examples and names of docs/reference/traceql.md.
 
 use spandrel_model::query::Field;
 
 use super::parsed;
 use crate::traceql_text::check_any;
 
-const PAGE: &str = include_str!("../../../../docs/traceql.md");
+const PAGE: &str = include_str!("../../../../docs/reference/traceql.md");
 
 #[test]
 fn every_example_is_a_query() {

@@ -224,7 +224,7 @@ impl BlockWrite {
         Ok(self)
     }
 
-    /// The form in which it goes to another node: docs/formats.md, Block.
+    /// The form in which it goes to another node: docs/internals/formats.md, Block.
     ///
     /// # Errors
     /// When zstd fails, which means that memory is short.

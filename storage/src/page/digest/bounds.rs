@@ -101,7 +101,7 @@ impl Bounds {
         numbers
     }
 
-    /// Appends the form that docs/formats.md describes under Block.
+    /// Appends the form that docs/internals/formats.md describes under Block.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend(self.shortest.to_le_bytes());
         out.extend(self.longest.to_le_bytes());

@@ -51,7 +51,7 @@ impl KeyList {
         })
     }
 
-    /// Appends the form that docs/formats.md describes under Block.
+    /// Appends the form that docs/internals/formats.md describes under Block.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         let mut sorted = Vec::from_iter(&self.scopes);
         sorted.sort_unstable();

@@ -58,7 +58,7 @@ pub struct PlacedFragment {
 /// A page, ready to be stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedPage {
-    /// The page, versioned and checksummed (docs/formats.md).
+    /// The page, versioned and checksummed (docs/internals/formats.md).
     pub bytes: Bytes,
     /// Its fragments in order of (shard, trace id, fragment), without duplicates.
     pub fragments: Vec<PlacedFragment>,

@@ -1,7 +1,7 @@
 //! The rules of operators for attributes and span names. They change requests before anything is stored.
 //!
 //! **Invariant.** A value that a rule drops, hashes, masks or cuts is in no byte of the edited request, under whatever
-//! key it was sent or would be stored (`secrecy_test.rs`). `docs/rules.md` describes the rules for users.
+//! key it was sent or would be stored (`secrecy_test.rs`). `docs/reference/rules.md` describes the rules for users.
 //!
 //! `engine` is the entry, `editor` walks a request, `treatment` decides which rules apply to a value, and `values` applies them.
 //! `indexing` has the rules for the value index, which change no request.
