@@ -6,11 +6,11 @@ import { writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
+import { fromManual, shell } from "./support/manual.js";
 import { NGINX, startNginx } from "./support/nginx.js";
 import { newTraceId, request } from "./support/otlp.js";
 import { freePorts } from "./support/program.js";
 import { setStage } from "./support/stage.js";
-import { fromManual, shell } from "./support/two_teams.js";
 
 const skip = !NGINX && "nginx is missing: install it";
 const MANY = Array.from({ length: 500 }, (_, number) => `another-group-${number}`);

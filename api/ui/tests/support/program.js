@@ -30,7 +30,8 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) {
 
 /**
  * Starts a node and waits until it is ready. It keeps every trace unless `policy` (the text of a file) says otherwise.
- * `demo` sends the traffic of the demo shop. `joins` is another program whose cluster the node joins.
+ * `demo` sends the traffic of the demo shop, under the default policy. `joins` is another program whose cluster
+ * the node joins.
  */
 export async function startProgram({ demo = false, policy, joins } = {}) {
   const directory = await mkdtemp(join(tmpdir(), "spandrel-ui-"));
@@ -44,7 +45,7 @@ export async function startProgram({ demo = false, policy, joins } = {}) {
     [
       ...(joins ? ["node", "join", joins.link] : ["node", "start"]),
       ...(demo ? ["--demo"] : []),
-      ...(policy ? ["--policy", policyFile] : joins ? [] : ["--keep-all"]),
+      ...(policy ? ["--policy", policyFile] : joins || demo ? [] : ["--keep-all"]),
       ...["--data-dir", join(directory, "data"), "--disk-reserve", "64MiB"],
       ...["--http-addr", `127.0.0.1:${http}`, "--link-addr", `127.0.0.1:${link}`],
       ...["--otlp-grpc-addr", `127.0.0.1:${grpc}`, "--otlp-http-addr", `127.0.0.1:${otlp}`],

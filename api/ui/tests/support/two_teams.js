@@ -1,34 +1,17 @@
 // Follows the manual: "Two teams on one cluster", and then its nginx block.
 
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { readFile } from "node:fs/promises";
 import { connect } from "node:http2";
 import { request } from "node:https";
-import { delimiter, dirname, join } from "node:path";
+import { join } from "node:path";
 import { text } from "node:stream/consumers";
-import { promisify } from "node:util";
+import { fromManual, shell } from "./manual.js";
 import { startNginx } from "./nginx.js";
-import { BINARY, environment, freePorts } from "./program.js";
+import { freePorts } from "./program.js";
 
 const TOKEN = /spandrel-(?:ingest|read|admin)-\S+/g;
-
-/** The first block of code in a language below a heading of the manual. */
-export async function fromManual(file, heading, language) {
-  const manual = await readFile(new URL(`../../../../docs/${file}`, import.meta.url), "utf8");
-  const block = manual.split(`# ${heading}\n`)[1]?.split(`\`\`\`${language}\n`)[1];
-  assert.ok(block, `${file} has no block of ${language} below "${heading}"`);
-  return block.split("```")[0];
-}
-
-/** Runs lines of a shell in the program's directory, and returns their output. */
-export async function shell(program, script, settings = {}) {
-  const PATH = dirname(BINARY) + delimiter + process.env.PATH;
-  const env = { ...environment(), PATH, SPANDREL_ADDR: program.url, ...settings };
-  const options = { cwd: program.directory, env };
-  return (await promisify(execFile)("sh", ["-ec", script], options)).stdout;
-}
 
 /** The manual's block with the ports and the certificate of this test, and nothing else changed. */
 async function nginxBlock(program, port) {

@@ -1,12 +1,10 @@
 import { setTimeout as pause } from "node:timers/promises";
 
-const PAUSE_MS = 50;
-
 /**
  * Polls until `condition` returns a truthy value, and returns that. Errors mean "not yet"; after the deadline the last
  * one is reported.
  */
-export async function waitFor(what, condition, deadlineMs = 20_000) {
+export async function waitFor(what, condition, deadlineMs = 20_000, pauseMs = 50) {
   const deadline = performance.now() + deadlineMs;
   let last;
   for (;;) {
@@ -20,6 +18,6 @@ export async function waitFor(what, condition, deadlineMs = 20_000) {
     if (performance.now() > deadline) {
       throw new Error(`after ${deadlineMs} ms still waiting for ${what}`, { cause: last });
     }
-    await pause(PAUSE_MS);
+    await pause(pauseMs);
   }
 }

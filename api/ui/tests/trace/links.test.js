@@ -5,10 +5,10 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { test } from "node:test";
 import { violations } from "../support/accessibility.js";
+import { fromManual, shell } from "../support/manual.js";
 import { newTraceId } from "../support/otlp.js";
 import { setStage } from "../support/stage.js";
 import { spanId } from "../support/traces.js";
-import { fromManual, shell } from "../support/two_teams.js";
 
 const ODD = `a"b\\c'!&d=#/?@%2F é`;
 const traceId = newTraceId();
@@ -24,7 +24,10 @@ const stage = setStage({ spans: [root, child] });
 /** @param {string} yaml */
 async function apply(yaml) {
   await writeFile(join(stage.programs[0].directory, "links.yaml"), yaml);
-  return shell(stage.programs[0], await fromManual("guides/link-to-logs.md", "Setting it up", "sh"));
+  return shell(
+    stage.programs[0],
+    await fromManual("guides/link-to-logs.md", "Setting it up", "sh"),
+  );
 }
 
 /**
@@ -38,7 +41,10 @@ async function linkOfChild(page, name) {
 
 test("a span leads to its logs, and says which value it lacks", () =>
   stage.withPage(async (page) => {
-    assert.match(await apply(await fromManual("guides/link-to-logs.md", "Setting it up", "yaml")), /^2 links/);
+    assert.match(
+      await apply(await fromManual("guides/link-to-logs.md", "Setting it up", "yaml")),
+      /^2 links/,
+    );
     assert.equal(
       (await linkOfChild(page, "Logs")).search,
       `?trace=${traceId}&span=${child.spanId}&from=${startMs + 10 - 60_000}&to=${startMs + 31 + 60_000}`,
@@ -63,7 +69,9 @@ test("a value stays within its string in the queries of Loki and Kibana", () =>
     );
     assert.deepEqual(pane.range, { from: `${startMs - 60_000}`, to: `${startMs + 60_100}` });
 
-    await apply(await fromManual("guides/link-to-logs.md", "Kibana and OpenSearch Dashboards", "yaml"));
+    await apply(
+      await fromManual("guides/link-to-logs.md", "Kibana and OpenSearch Dashboards", "yaml"),
+    );
     const state = new URLSearchParams((await linkOfChild(page, "Kibana")).hash.slice(2));
     assert.ok(state.get("_a").endsWith(String.raw`name:"a\"b\\c!'!!&d=#/?@%2F é"'))`));
     assert.ok(state.get("_g").includes(new Date(startMs + 10 - 300_000).toISOString()));
