@@ -1,4 +1,4 @@
-//! The checks that the targets in `fuzz` run. They belong to the crate, so that its tests compile them.
+//! The checks that the targets in `chaos/fuzz` run. They belong to the crate, so that its tests compile them.
 
 pub use crate::input::oracle::check_query_parameters;
 pub use crate::otlp::decompress_oracle::check_decompression;
@@ -14,7 +14,10 @@ mod tests {
     #[test]
     fn the_seeds_of_the_fuzz_targets_pass() {
         let check_seeds = |target: &str, check: fn(&[u8])| {
-            let folder = format!("{}/fuzz/seeds/{target}", env!("CARGO_MANIFEST_DIR"));
+            let folder = format!(
+                "{}/../chaos/fuzz/seeds/{target}",
+                env!("CARGO_MANIFEST_DIR")
+            );
             for seed in fs::read_dir(folder).unwrap() {
                 check(&fs::read(seed.unwrap().path()).unwrap());
             }

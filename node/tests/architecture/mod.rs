@@ -1,6 +1,5 @@
 //! Rules of the repository that no compiler checks: the direction of imports, and the size of files and folders.
 
-mod fuzz_targets;
 mod rooms;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +22,7 @@ struct Rule {
     never: &'static [&'static str],
 }
 
-const RULES: [Rule; 17] = [
+const RULES: [Rule; 18] = [
     Rule {
         name: "spandrel-model",
         may: &[],
@@ -175,6 +174,21 @@ const RULES: [Rule; 17] = [
         never: &[],
     },
     Rule {
+        name: "spandrel-fuzz",
+        may: &[
+            "spandrel-actors",
+            "spandrel-api",
+            "spandrel-link",
+            "spandrel-model",
+            "spandrel-pages",
+            "spandrel-query",
+            "spandrel-raft",
+            "spandrel-storage",
+            "spandrel-test-spans",
+        ],
+        never: &[],
+    },
+    Rule {
         name: "spandrel-chaos",
         may: &["spandrel-model", "spandrel-api", "spandrel-test-spans"],
         never: &["openraft", "ractor", "redb", "tantivy"],
@@ -248,7 +262,6 @@ fn walk(dir: &Path) -> Vec<PathBuf> {
         let entry = entry.expect("an entry");
         let path = dir.join(entry.file_name());
         let made = [".git", "spandrel-data"].map(Path::new);
-        // Fuzz crates have their own `target` folders.
         let is_made = ["target", "node_modules"]
             .iter()
             .any(|end| path.ends_with(end));

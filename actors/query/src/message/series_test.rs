@@ -12,8 +12,8 @@ use super::message_oracle::{check_any, series_request};
 use super::*;
 use crate::cells::Cells;
 
-const QUESTION: &[u8] = include_bytes!("../../../fuzz/seeds/query_message/series");
-const ANSWER: &[u8] = include_bytes!("../../../fuzz/seeds/query_message/sums");
+const QUESTION: &[u8] = include_bytes!("../../../../chaos/fuzz/seeds/query_message/series");
+const ANSWER: &[u8] = include_bytes!("../../../../chaos/fuzz/seeds/query_message/sums");
 
 fn question() -> SeriesQuestion {
     match QueryRequest::decode(QUESTION).unwrap().question {

@@ -177,7 +177,7 @@ proptest! {
     fn damaged_lists_are_read_or_refused(
         damages in prop::collection::vec((any::<prop::sample::Index>(), r#"[\[\]{}",:\\0-9a-fn .-]"#), 1..4),
     ) {
-        let mut body = include_bytes!("../../../fuzz/seeds/zipkin_json/spans.json").to_vec();
+        let mut body = include_bytes!("../../../../chaos/fuzz/seeds/zipkin_json/spans.json").to_vec();
         for (place, byte) in damages {
             *place.get_mut(&mut body) = byte.as_bytes()[0];
         }
