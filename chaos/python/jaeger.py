@@ -1,8 +1,9 @@
 """Compares Zipkin's ingest and Jaeger's query API v1 with those of Jaeger itself.
 
 It sends the same spans to a node and to Jaeger: a list in the style of Brave, and a trace of OpenTelemetry's stock Zipkin
-exporter. Then it asks both the same questions. The answers must be equal, but for the differences that docs/reference/jaeger-api.md lists
-and that the functions `comparable_...` remove. Exits with 1 otherwise. It starts both servers on free ports of 127.0.0.1.
+exporter. Then it asks both the same questions. The answers must be equal, but for the differences that the functions
+`comparable_...` remove; docs/reference/jaeger-api.md lists them. Exits with 1 otherwise.
+It starts both servers on free ports of 127.0.0.1.
 It is not run by `cargo test`, because it needs Jaeger 1.31 and packages:
 
     micromamba create -y -p /tmp/jaeger -c conda-forge jaeger-all-in-one=1.31

@@ -54,6 +54,9 @@ enum Action {
     Bank {
         /// Names of the bugs; all of `simulation/bank` by default.
         names: Vec<String>,
+        /// The first seed, to go on with a search that was interrupted.
+        #[arg(long, default_value_t = 1)]
+        from: u64,
     },
     /// Finds the fewest faults and spans with which a seed still fails. For whole nodes it prints the flags that replay
     /// the smaller run, for the message level it writes a regression file.
@@ -144,9 +147,9 @@ fn main() -> anyhow::Result<ExitCode> {
             Ok(exit(command::replay(it.seed, it.events)))
         }
         Action::Replay(it) => Ok(it.run()),
-        Action::Bank { names } => {
+        Action::Bank { names, from } => {
             let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-            Ok(exit(spandrel_simulation::bank::run(root, &names)?))
+            Ok(exit(spandrel_simulation::bank::run(root, &names, from)?))
         }
         Action::Shrink {
             seed,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::faults::{Cause, Fired, Setting};
-use crate::replay::{BROKEN, replay};
+use crate::replay::replay;
 
 /// Seeds of clusters after which every kind of fault has struck.
 const SEEDS_FOR_ALL_KINDS: u64 = 200;
@@ -78,6 +78,14 @@ impl Soak {
         (self.cold || seed.is_multiple_of(COLD_SHARE)).then_some("--cold")
     }
 
+    /// A seed with the flag that its replay needs.
+    fn named(&self, seed: u64) -> String {
+        match self.cold_flag(seed) {
+            Some(flag) => format!("{seed} {flag}"),
+            None => seed.to_string(),
+        }
+    }
+
     /// Runs one seed; false when the program cannot be run.
     fn one(&self, seed: u64, tally: &Mutex<SoakResults>) -> bool {
         let flags = self.flags.iter().map(String::as_str);
@@ -90,9 +98,11 @@ impl Soak {
                 return false;
             }
         };
-        let says = |line: &&str| line.starts_with(BROKEN) || line.starts_with("seed ");
-        let lines = report.text.lines();
-        lines.filter(says).for_each(|line| println!("{line}"));
+        if let Some(line) = report.broken() {
+            println!("{line}");
+        }
+        let word = if report.is_well { "ok" } else { "FAILED" };
+        println!("seed {}: {word}", self.named(seed));
         tally.ran += 1;
         tally.fired.add_report(&report.text);
         if !report.is_well {
@@ -104,10 +114,7 @@ impl Soak {
     fn judge(&self, mut tally: SoakResults) -> bool {
         tally.failed.sort_unstable();
         let never = self.print_fired(&tally.fired);
-        let named = |seed: &u64| match self.cold_flag(*seed) {
-            Some(flag) => format!("{seed} {flag}"),
-            None => seed.to_string(),
-        };
+        let named = |seed: &u64| self.named(*seed);
         let (ran, failed) = (tally.ran, Vec::from_iter(tally.failed.iter().map(named)));
         println!(
             "{ran} seeds, {} failed: [{}]",

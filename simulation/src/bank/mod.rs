@@ -2,7 +2,7 @@
 //! it. So the tester is tested: a checker that sees nothing any more is found out.
 //!
 //! Every build checks that each patch still applies. If its lines have changed, apply it by hand and replace the diff.
-//! Patches also lose their checkers when the mixture of faults changes: run the whole bank then, which takes an hour.
+//! Patches also lose their checkers when the mixture of faults changes: run `.ci/long bank` then.
 //!
 //! Some bugs are not in the bank, because a second line of defence hides them from 200 seeds: frames of a node that is
 //! not the primary, late attempts, duplicates taken for gaps, notices of another term, responses that do not name a
@@ -13,9 +13,10 @@ mod patch;
 use std::io;
 use std::num::NonZero;
 use std::panic::resume_unwind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use anyhow::Context;
 pub use patch::{Patch, PatchError, PatchLevel};
 
 use crate::replay::{BROKEN, replay};
@@ -35,8 +36,8 @@ const UNOPTIMISED: [&str; 9] = [
     "spandrel-actors",
     "spandrel-simulation",
 ];
-/// Directories that are not copied: build output, and the history.
-const NOT_COPIED: [&str; 2] = ["target", ".git"];
+/// Directories that are not copied: build output, the data of a node, and the history.
+const NOT_COPIED: [&str; 4] = ["target", "node_modules", "spandrel-data", ".git"];
 
 /// The patches of a folder, by name.
 ///
@@ -58,13 +59,17 @@ pub fn patches(dir: &Path) -> anyhow::Result<Vec<Patch>> {
 }
 
 /// Puts each bug into a copy of the sources, builds it and runs seeds until its checker detects it. True when all were
-/// detected. `names` selects bugs; all when empty.
+/// detected. `names` selects bugs; all when empty. Seeds before `from` are left out.
 ///
 /// # Errors
-/// When the sources cannot be copied, or a patch does not apply or build.
-pub fn run(root: &Path, names: &[String]) -> anyhow::Result<bool> {
+/// When a name is unknown, the sources cannot be copied, or a patch does not apply or build.
+pub fn run(root: &Path, names: &[String], from: u64) -> anyhow::Result<bool> {
     let wanted = |patch: &Patch| names.is_empty() || names.contains(&patch.name);
     let patches = patches(&root.join("simulation/bank"))?;
+    for name in names {
+        let is_known = patches.iter().any(|patch| patch.name == *name);
+        anyhow::ensure!(is_known, "there is no simulation/bank/{name}.patch");
+    }
     let patches: Vec<Patch> = patches.into_iter().filter(wanted).collect();
     let copy = root.join("target/bank");
     copy_tree(root, &copy)?;
@@ -75,11 +80,11 @@ pub fn run(root: &Path, names: &[String]) -> anyhow::Result<bool> {
         for (path, text) in &files {
             std::fs::write(copy.join(path), text)?;
         }
-        let detected = detect(patch, &copy);
+        let detected = build(root, &copy).and_then(|program| detect(patch, &program, from));
         for path in files.keys() {
             std::fs::copy(root.join(path), copy.join(path))?;
         }
-        match detected? {
+        match detected.with_context(|| patch.name.clone())? {
             Some((seed, line)) => println!("{}: caught at seed {seed}: {line}", patch.name),
             None => {
                 println!("{}: MISSED by {:?}", patch.name, patch.checkers);
@@ -95,53 +100,78 @@ pub fn run(root: &Path, names: &[String]) -> anyhow::Result<bool> {
     Ok(missed.is_empty())
 }
 
-/// Builds the copy and runs seeds. Returns the first seed at which the checker reports the bug, with its report.
-fn detect(patch: &Patch, copy: &Path) -> anyhow::Result<Option<(u64, String)>> {
+/// Builds the simulation from the copy, and returns its program.
+fn build(root: &Path, copy: &Path) -> anyhow::Result<PathBuf> {
     let target = copy.join("target");
     let unoptimised = UNOPTIMISED.map(|name| {
         let package = format!("profile.dev.package.{name}");
         [
             format!("{package}.opt-level=0"),
             format!("{package}.debug=false"),
+            format!("{package}.codegen-units=256"),
         ]
     });
     let unoptimised = unoptimised.as_flattened().iter();
     let built = Command::new("cargo")
-        .args(["build", "--quiet", "--locked", "-p", "spandrel-simulation"])
+        .args(["build", "--quiet", "--locked", "--workspace"])
+        .args(["--bin", "spandrel-simulation"])
         .args(unoptimised.flat_map(|setting| ["--config", setting]))
         .current_dir(copy)
         .env("CARGO_TARGET_DIR", &target)
+        // Dependencies come from the build of the tests. Cargo keeps the workspace's crates apart by their wrapper, so
+        // no planted bug gets into another build.
+        .env("CARGO_BUILD_BUILD_DIR", root.canonicalize()?.join("target"))
+        .env("RUSTC_WORKSPACE_WRAPPER", "env")
         // Each patch changes a few lines of one crate.
         .env("CARGO_INCREMENTAL", "1")
         .status()?;
-    anyhow::ensure!(built.success(), "{} does not build", patch.name);
-    let program = target.join("debug/spandrel-simulation");
+    anyhow::ensure!(built.success(), "it does not build");
+    Ok(target.join("debug/spandrel-simulation"))
+}
+
+/// Returns the first seed at which the checker reports the bug, with its report.
+fn detect(patch: &Patch, program: &Path, from: u64) -> anyhow::Result<Option<(u64, String)>> {
     let level: &[&str] = match patch.level {
         PatchLevel::Byte => &[],
         PatchLevel::Message => &["--level", "message"],
     };
     let options = patch.options.iter().map(String::as_str);
     let flags: Vec<&str> = level.iter().copied().chain(options).collect();
-    let at_once = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let seeds: Vec<u64> = (1..=MOST_SEEDS).collect();
-    for seeds in seeds.chunks(at_once) {
-        let reports = std::thread::scope(|scope| {
-            let run = |seed: &u64| {
-                let (program, flags, seed) = (&program, &flags, *seed);
-                scope.spawn(move || replay(program, seed, flags.iter().copied()))
-            };
-            // Starts all runs before it waits for the first.
-            let runs: Vec<_> = seeds.iter().map(run).collect();
-            let ended = runs.into_iter().map(|run| run.join());
-            let ended = ended.map(|report| report.unwrap_or_else(|panic| resume_unwind(panic)));
-            ended.collect::<io::Result<Vec<_>>>()
-        });
-        for (seed, report) in seeds.iter().zip(reports?) {
-            let names = |line: &&str| patch.checkers.iter().any(|name| line.contains(name));
-            if let Some(line) = report.broken().filter(names) {
-                return Ok(Some((*seed, line.trim_start_matches(BROKEN).to_owned())));
-            }
+    let sound = std::env::current_exe()?;
+    let catches = |seed: u64| -> io::Result<Option<(u64, String)>> {
+        let report = replay(program, seed, flags.iter().copied())?;
+        let names = |line: &&str| patch.checkers.iter().any(|name| line.contains(name));
+        let Some(line) = report.broken().filter(names) else {
+            return Ok(None);
+        };
+        // A seed that also fails without the bug proves nothing.
+        let passes_without = replay(&sound, seed, flags.iter().copied())?.is_well;
+        Ok(passes_without.then(|| (seed, line.trim_start_matches(BROKEN).to_owned())))
+    };
+    if let Some(seed) = patch.seed.filter(|_| from <= 1) {
+        match catches(seed)? {
+            None => println!(
+                "{}: replace its seed {seed}, which no longer catches it",
+                patch.name
+            ),
+            caught => return Ok(caught),
         }
+    }
+    let at_once = std::thread::available_parallelism().map_or(1, NonZero::get);
+    for first in (from..=MOST_SEEDS).step_by(at_once) {
+        let last = MOST_SEEDS.min(first + at_once as u64 - 1);
+        let caught = std::thread::scope(|scope| {
+            // Starts all runs before it waits for the first.
+            let runs =
+                Vec::from_iter((first..=last).map(|seed| scope.spawn(move || catches(seed))));
+            let ended = runs.into_iter().map(|run| run.join());
+            let mut ended = ended.map(|caught| caught.unwrap_or_else(|panic| resume_unwind(panic)));
+            ended.find_map(Result::transpose)
+        });
+        if let Some(caught) = caught {
+            return Ok(Some(caught?));
+        }
+        println!("{}: not caught up to seed {last}", patch.name);
     }
     Ok(None)
 }
@@ -150,6 +180,13 @@ fn detect(patch: &Patch, copy: &Path) -> anyhow::Result<Option<(u64, String)>> {
 /// again.
 fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to)?;
+    for entry in std::fs::read_dir(to)? {
+        // A module that has become a folder does not build beside its old file.
+        let entry = entry?;
+        if entry.file_type()?.is_file() && !from.join(entry.file_name()).exists() {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -157,7 +194,7 @@ fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
             continue;
         }
         let target = to.join(&name);
-        if entry.file_type()?.is_dir() {
+        if entry.path().is_dir() {
             copy_tree(&entry.path(), &target)?;
         } else if std::fs::read(&target).ok() != Some(std::fs::read(entry.path())?) {
             std::fs::copy(entry.path(), &target)?;

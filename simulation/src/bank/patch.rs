@@ -24,6 +24,8 @@ pub struct Patch {
     pub level: PatchLevel,
     /// Further arguments of these runs.
     pub options: Vec<String>,
+    /// A seed that has caught it, which is tried first.
+    pub seed: Option<u64>,
     files: Vec<FilePatch>,
 }
 
@@ -84,6 +86,7 @@ impl Patch {
             checkers: Vec::new(),
             level: PatchLevel::Message,
             options: Vec::new(),
+            seed: None,
             files: Vec::new(),
         };
         for line in text.lines() {
@@ -105,12 +108,13 @@ impl Patch {
         Ok(patch)
     }
 
-    /// Reads a line of the header: `Checker`, `Level` or `Options`; any other line describes the bug.
+    /// Reads a line of the header: `Checker`, `Level`, `Options` or `Seed`; any other line describes the bug.
     fn head(&mut self, line: &str) -> Option<()> {
         let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
         match line.split_once(": ") {
             Some(("Checker", checkers)) => self.checkers = words(checkers),
             Some(("Options", options)) => self.options = words(options),
+            Some(("Seed", seed)) => self.seed = Some(seed.parse().ok()?),
             Some(("Level", "message")) => self.level = PatchLevel::Message,
             Some(("Level", "byte")) => self.level = PatchLevel::Byte,
             Some(("Level", _)) => return None,
@@ -188,12 +192,13 @@ mod tests {
 
     use super::*;
 
-    const TEXT: &str = "A story.\nChecker: one two\nLevel: byte\nOptions: --alone\n\n--- a/x.rs\n+++ b/x.rs\n@@ -2,3 +2,3 @@\n b\n-c\n+C\n d\n";
+    const TEXT: &str = "A story.\nChecker: one two\nLevel: byte\nOptions: --alone\nSeed: 7\n\n--- a/x.rs\n+++ b/x.rs\n@@ -2,3 +2,3 @@\n b\n-c\n+C\n d\n";
 
     #[test]
     fn hunks_apply_only_where_their_lines_occur_once() {
         let patch = Patch::parse("x", TEXT).unwrap();
         assert_eq!(patch.checkers, ["one", "two"]);
+        assert_eq!(patch.seed, Some(7));
         assert_eq!(
             (patch.level, patch.options.as_slice()),
             (PatchLevel::Byte, ["--alone".to_owned()].as_slice())

@@ -1,0 +1,1 @@
+"""The checks that are too long for every change. `.ci/long` runs them from the root of the repository."""
