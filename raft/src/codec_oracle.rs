@@ -15,6 +15,7 @@ use crate::store::Identity;
 use crate::types::{Entry, LogId, SnapshotMeta, Vote};
 
 const HEAD_BYTES: usize = 2;
+#[cfg(test)]
 const CHECKSUM_BYTES: usize = 8;
 
 /// Kinds that a node keeps in its log and its snapshot.
