@@ -4,46 +4,21 @@ use std::collections::VecDeque;
 use std::process::Command;
 
 use parking_lot::Mutex;
+use spandrel_simulation::bank::{PatchLevel, patches};
 use spandrel_simulation::{ColdEvent, FaultKind, Fired};
 
-/// Runs of a single node, in every build. A seed that once failed and was fixed stays here.
-const SEEDS: [u64; 12] = [1, 2, 3, 4, 5, 6, 7, 8, 31, 32, 33, 34];
-/// Runs of clusters. Most seeds have once broken a promise:
-/// - 2: a restarted primary showed a keep that was never committed, in an answer that claimed to be complete.
-/// - 9, 55: a search missed a trace, because it read only the part that one replica had.
-/// - 15, 72: a node that could write no more checkpoints continued, and began no replicas.
-/// - 16: a damaged block file stopped its shards from accepting spans.
-/// - 26: each resync doubled the records of the next one, so that the run did not end.
-/// - 47: an old image of a node took the leader down.
-/// - 54: a late error kept a trace without its beginning.
-/// - 67: the founder left its shards with one replica for ten seconds.
-/// - 69: a resync started over at each refusal, until its attempts had used up the receivers' memory.
-/// - 116: a damaged page was reported as a defect of the program.
-/// - 118: the database panicked over a damaged block.
-/// - 128: a trace was decided a second time, because the disk did not return the first verdict.
-/// - 195, 238: spans that a drop had covered were not sent to a replica that joined later.
-/// - 354: a kept trace was decided again, because a page of its block was in the place of another one.
-/// - 485: a node could not start, because a page was in the place of another one.
-/// - 505: a fetch did not query other nodes for a block that one node could not open.
-/// - 2028: the only voter did not start, because a node with older settings took it for removed.
-/// - 880090: a replica that had joined held a part of a trace, which hid the whole trace; a replica accepted a frame after
-///   it had refused the one before.
-/// - 910235: an old image of the only voter led a cluster of its own; a fetch failed for lack of a lost hour that had
-///   expired for its tenant.
-/// - 1226001: the checker took credit that was still in flight for leaked.
-/// - 1431037: a joining node that had stored a vote but no log never started again; a trace that was kept in a later
-///   term than its spans was missing on a replica.
-const CLUSTER_SEEDS: [u64; 30] = [
-    2, 3, 5, 8, 9, 15, 16, 26, 47, 54, 55, 67, 69, 72, 116, 118, 128, 195, 238, 319, 354, 430, 456,
-    485, 505, 2028, 880090, 910235, 1226001, 1431037,
-];
+/// Runs of a single node, in every build.
+const SEEDS: [u64; 13] = [1, 2, 3, 4, 5, 6, 7, 8, 31, 32, 33, 34, 107];
+/// Runs of clusters. They are a cheap set in which each kind of fault strikes that does in those of `old_seeds.txt`.
+const CLUSTER_SEEDS: [u64; 14] = [5, 8, 10, 26, 29, 54, 90, 116, 118, 238, 354, 456, 485, 2028];
+/// The run of a cluster that is repeated.
+const REPEATED_CLUSTER: u64 = 116;
 /// Runs of clusters with an outage: 382 loses the zone that was there first, and 11 stops node after node.
 const OUTAGE_SEEDS: [u64; 2] = [382, 11];
 /// Runs of a single node with its large plan.
-const LARGE_SEEDS: [u64; 3] = [6, 26, 102];
-/// Runs of a single node with the cold tier. The first runs twice. 3 catches the patch `block-removed-before-manifest`,
-/// and 21 `block-removed-without-read-back`.
-const COLD_SEEDS: [u64; 4] = [3, 3, 6, 21];
+const LARGE_SEEDS: [u64; 4] = [6, 15, 26, 102];
+/// Runs of a single node with the cold tier. The first runs twice.
+const COLD_SEEDS: [u64; 5] = [3, 3, 6, 21, 30];
 /// Runs of three nodes with the cold tier:
 /// - 13: the checker took the credit of a slow request to the store for leaked.
 /// - 20: two nodes counted a trace whose late span waited for its page, and the receipt did not say so; a follower that
@@ -121,6 +96,24 @@ fn replay_all(seeds: impl IntoIterator<Item = u64>, arguments: &[&str]) -> Vec<R
     runs.into_inner()
 }
 
+/// `.ci/long bank` shows that these seeds catch their bugs. Those of the message level are all in `messages.rs`.
+#[test]
+fn the_seed_that_catches_each_planted_bug_runs_here() {
+    let patches = patches(concat!(env!("CARGO_MANIFEST_DIR"), "/bank").as_ref()).unwrap();
+    for patch in patches.iter().filter(|one| one.level == PatchLevel::Byte) {
+        let seeds: &[u64] = match patch.options.join(" ").as_str() {
+            "" => &[&CLUSTER_SEEDS[..], &OUTAGE_SEEDS].concat(),
+            "--cold" => &COLD_CLUSTER_SEEDS,
+            "--alone" => &SEEDS,
+            "--alone --large" => &LARGE_SEEDS,
+            "--alone --cold" => &COLD_SEEDS,
+            _ => &[],
+        };
+        let runs = patch.seed.is_some_and(|seed| seeds.contains(&seed));
+        assert!(runs, "{} needs a `Seed` that this file lists", patch.name);
+    }
+}
+
 #[test]
 fn every_seed_keeps_the_promises_and_is_deterministic() {
     let runs = replay_all(SEEDS.into_iter().chain(REPEATED), &["--alone"]);
@@ -156,7 +149,10 @@ fn every_seed_keeps_the_promises_and_is_deterministic() {
 #[test]
 fn clusters_keep_the_promises_and_are_deterministic() {
     let runs = replay_all(
-        CLUSTER_SEEDS.into_iter().chain(OUTAGE_SEEDS).chain([2]),
+        CLUSTER_SEEDS
+            .into_iter()
+            .chain(OUTAGE_SEEDS)
+            .chain([REPEATED_CLUSTER]),
         &[],
     );
 
@@ -169,7 +165,10 @@ fn clusters_keep_the_promises_and_are_deterministic() {
     }
     assert!(runs.iter().any(|run| run.linked()[0] > 0));
     assert!(runs.iter().any(Run::has_leap));
-    let mut ends = runs.iter().filter(|run| run.seed == 2).map(Run::last_line);
+    let mut ends = runs
+        .iter()
+        .filter(|run| run.seed == REPEATED_CLUSTER)
+        .map(Run::last_line);
     assert_eq!(ends.next(), ends.next(), "two runs of one seed differ");
 }
 
