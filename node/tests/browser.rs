@@ -10,7 +10,12 @@ use std::process::Command;
 
 const UI: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../api/ui");
 /// The names that `api/ui/tests/support/browser.js` looks for, unless `CHROMIUM` is set.
-const CHROMIUM: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
+const CHROMIUM: [&str; 4] = [
+    "chromium-headless-shell",
+    "chromium",
+    "chromium-browser",
+    "google-chrome",
+];
 
 #[test]
 fn the_pages_work_in_a_browser() {
