@@ -90,7 +90,8 @@ def fuzz(turn: Turn) -> None:
     program = TARGET / "debug/spandrel-fuzz"
     listed: list[str] = []
     turn.run(program, on_line=listed.append)
-    targets = {name: rest for name, *rest in map(str.split, listed)}
+    # libFuzzer warns first that no sanitizer is linked.
+    targets = {name: rest for name, *rest in map(str.split, listed) if name != "WARNING:"}
 
     def feed(name: str) -> None:
         most_bytes, *examples = targets[name]
