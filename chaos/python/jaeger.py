@@ -56,6 +56,9 @@ RENAMED = {
 }
 ONLY_JAEGER = {"internal.span.format"}
 ONLY_OURS = {"network.local.port"}
+IMPLIED = [("peer.service", ""), ("component", ""), ("span.kind", "internal"), ("otel.status_code", "ERROR")]
+# The node of our map for a queue whose spans do not name it.
+QUEUE = "(unnamed)"
 BEGIN = time.time_ns() // 1_000 - 60_000_000
 FAILED, HEALTHY, QUEUED = "463ac35c9f6413ad", "4bf92f3577b34da6a3ce929d0e0e4736", "00000000000000000000000000000abc"
 
@@ -142,10 +145,11 @@ def comparable_tags(tags: list[Json]) -> list[tuple[str, str, object]]:
         key, kind, value = tag["key"], tag["type"], tag["value"]
         if key == "peer.ipv6":
             kind, value = "string", str(ipaddress.IPv6Address(base64.b64decode(value)))
+        if key in ("ip", "peer.ipv4"):
+            kind, value = "string", str(ipaddress.IPv4Address(value))
         if (key, value) == ("error", "false"):
             kind, value = "bool", False
-        is_implied = (key, value) in [("peer.service", ""), ("span.kind", "internal"), ("otel.status_code", "ERROR")]
-        if key not in ONLY_JAEGER | ONLY_OURS and not is_implied:
+        if key not in ONLY_JAEGER | ONLY_OURS and (key, value) not in IMPLIED:
             found[RENAMED.get(str(key), str(key))] = (kind, value)
     return sorted((key, *typed) for key, typed in found.items())
 
@@ -168,8 +172,17 @@ def comparable_trace(trace: Json) -> Json:
     return {**trace, "processes": None, "spans": sorted(spans, key=lambda one: (one["startTime"], one["spanID"]))}
 
 
-def comparable_answer(answer: tuple[int, Json]) -> Json:
-    status, body = answer
+def comparable_dependencies(body: Json) -> Json:
+    """Joins the edges into and out of the queue, if their counts agree."""
+    into, out = ([edge for edge in body["data"] if edge[end] == QUEUE] for end in ("child", "parent"))
+    joined = [{**a, "child": b["child"]} for a, b in zip(into, out, strict=True) if a["callCount"] == b["callCount"]]
+    return {**body, "total": 0, "data": [edge for edge in body["data"] if edge not in into + out] + joined}
+
+
+def comparable_answer(backend: Backend, path: str) -> Json:
+    status, body = backend.get(path)
+    if path.startswith("dependencies"):
+        body = comparable_dependencies(body)
     data = [comparable_trace(one) if isinstance(one, dict) and "spans" in one else one for one in body["data"] or []]
     errors = [{**error, "msg": None} for error in body["errors"] or []]
     return {**body, "status": status, "data": sorted(data, key=lambda one: json.dumps(one, sort_keys=True)), "errors": errors}
@@ -205,6 +218,7 @@ def questions(of_sdk: str) -> list[str]:
         "operations",
         *(f"traces/{trace}" for trace in (FAILED, HEALTHY, QUEUED, "abc", of_sdk, f"{FAILED}?raw=true", "12", "xyz")),
         *(f"traces?{urllib.parse.urlencode(search, doseq=True)}" for search in searches),
+        # This comes last, because Jaeger changes the ids of its stored shared spans while it answers.
         f"dependencies?endTs={BEGIN // 1_000 + 600_000}&lookback=3600000",
     ]
 
@@ -221,9 +235,9 @@ def compare(ours: Backend, theirs: Backend) -> bool:
     paths = questions(send_with_sdk([ours.zipkin, theirs.zipkin]))
     # Jaeger stores spans after it has answered, and a node counts calls when their trace has ended.
     eventually(lambda: "shop" in (theirs.get("services")[1]["data"] or []))
-    eventually(lambda: len(ours.get(paths[-1])[1]["data"] or []) >= len(theirs.get(paths[-1])[1]["data"]))
+    eventually(lambda: {"pay", "mail"} <= {edge["child"] for edge in ours.get(paths[-1])[1]["data"] or []})
     for path in paths:
-        found, expected = comparable_answer(ours.get(path)), comparable_answer(theirs.get(path))
+        found, expected = comparable_answer(ours, path), comparable_answer(theirs, path)
         print(f"{'ok    ' if found == expected else 'FAILED'} {found['status']} with {len(found['data'])}: {path}")
         if found != expected:
             is_equal = False
