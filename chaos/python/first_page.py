@@ -8,9 +8,9 @@ of the machine's speed affects all alike. Prints medians in milliseconds, as a t
 
 from __future__ import annotations
 
+import argparse
 import json
 import statistics
-import sys
 import time
 import urllib.parse
 from datetime import datetime
@@ -79,9 +79,9 @@ def show(name: str, cells: list[str]) -> None:
 
 
 def main() -> None:
-    nodes = [Node(host) for host in sys.argv[1:]]
-    if not nodes:
-        raise SystemExit(__doc__)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("hosts", nargs="+")
+    nodes = [Node(host) for host in parser.parse_args().hosts]
     show("", [node.host for node in nodes])
     for name, path in ROWS:
         rounds: list[list[tuple[float, dict[str, Any]]]] = []

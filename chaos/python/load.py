@@ -172,6 +172,7 @@ def hold_open(arguments: argparse.Namespace, directory: str, flags: list[str]) -
         metric = node.metric
         print(f"open traces {metric('spandrel_open_traces'):.0f}, decided {metric('spandrel_traces_decided_total'):.0f}")
         print(f"credit used {metric('spandrel_credit_used_bytes') / metric('spandrel_credit_capacity_bytes'):.1%}")
+        print(f"credit for an open trace {metric('spandrel_credit_entries_bytes') / metric('spandrel_open_traces'):.0f} bytes")
         print(f"anonymous memory, most seen {memory.most / 2**20:.0f} MiB")
 
 

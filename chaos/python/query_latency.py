@@ -8,17 +8,19 @@ spread over all that the node holds. Keep the node idle meanwhile.
 
 from __future__ import annotations
 
+import argparse
 import itertools
 import json
 import random
 import re
-import sys
 import urllib.parse
 from typing import Any, Sequence
 
 from nodes import Client
 
-HOST = sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:3200"
+PARSER = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+PARSER.add_argument("host", nargs="?", default="127.0.0.1:3200")
+HOST = PARSER.parse_args().host
 QUERIES = 300
 PAGE = 1_000
 # A structure that no trace has takes seconds, which would make a run last an hour and changes no median.
