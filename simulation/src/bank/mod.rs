@@ -59,7 +59,7 @@ pub fn patches(dir: &Path) -> anyhow::Result<Vec<Patch>> {
 }
 
 /// Puts each bug into a copy of the sources, builds it and runs seeds until its checker detects it. True when all were
-/// detected. `names` selects bugs; all when empty. Seeds before `from` are left out.
+/// detected. `names` selects bugs; all when empty. After a patch's own seed, seeds are tried from `from` on.
 ///
 /// # Errors
 /// When a name is unknown, the sources cannot be copied, or a patch does not apply or build.
@@ -84,10 +84,11 @@ pub fn run(root: &Path, names: &[String], from: u64) -> anyhow::Result<bool> {
         for path in files.keys() {
             std::fs::copy(root.join(path), copy.join(path))?;
         }
-        match detected.with_context(|| patch.name.clone())? {
-            Some((seed, line)) => println!("{}: caught at seed {seed}: {line}", patch.name),
-            None => {
-                println!("{}: MISSED by {:?}", patch.name, patch.checkers);
+        let detected = detected.with_context(|| patch.name.clone())?;
+        match judge(patch.seed, detected) {
+            Ok(caught) => println!("{}: {caught}", patch.name),
+            Err(why) => {
+                println!("{}: MISSED by {:?} {why}", patch.name, patch.checkers);
                 missed.push(patch.name.clone());
             }
         }
@@ -98,6 +99,15 @@ pub fn run(root: &Path, names: &[String], from: u64) -> anyhow::Result<bool> {
         missed.len()
     );
     Ok(missed.is_empty())
+}
+
+/// A patch's own seed is one that every change runs, so the bug counts as missed if only another seed catches it.
+fn judge(own_seed: Option<u64>, detected: Option<(u64, String)>) -> Result<String, String> {
+    let (seed, report) = detected.ok_or(format!("up to seed {MOST_SEEDS}"))?;
+    match own_seed {
+        Some(own) if own != seed => Err(format!("at its seed {own}; replace that by {seed}")),
+        _ => Ok(format!("caught at seed {seed}: {report}")),
+    }
 }
 
 /// Builds the simulation from the copy, and returns its program.
@@ -148,14 +158,10 @@ fn detect(patch: &Patch, program: &Path, from: u64) -> anyhow::Result<Option<(u6
         let passes_without = replay(&sound, seed, flags.iter().copied())?.is_well;
         Ok(passes_without.then(|| (seed, line.trim_start_matches(BROKEN).to_owned())))
     };
-    if let Some(seed) = patch.seed.filter(|_| from <= 1) {
-        match catches(seed)? {
-            None => println!(
-                "{}: replace its seed {seed}, which no longer catches it",
-                patch.name
-            ),
-            caught => return Ok(caught),
-        }
+    if let Some(seed) = patch.seed
+        && let Some(caught) = catches(seed)?
+    {
+        return Ok(Some(caught));
     }
     let at_once = std::thread::available_parallelism().map_or(1, NonZero::get);
     for first in (from..=MOST_SEEDS).step_by(at_once) {
@@ -201,4 +207,21 @@ fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bug_that_its_own_seed_does_not_catch_is_missed() {
+        let at = |seed| Some((seed, "P1".to_owned()));
+        assert_eq!(judge(Some(7), at(7)).unwrap(), "caught at seed 7: P1");
+        assert_eq!(judge(None, at(9)).unwrap(), "caught at seed 9: P1");
+        assert_eq!(
+            judge(Some(7), at(9)).unwrap_err(),
+            "at its seed 7; replace that by 9"
+        );
+        assert!(judge(None, None).is_err());
+    }
 }
