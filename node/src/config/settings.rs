@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::BoolishValueParser;
 use serde::{Deserialize, Serialize};
 use spandrel_model::tenancy::AccessMode;
+use spandrel_model::yaml::error_message;
 
 use super::ConfigError;
 use crate::host_port::{deserialize_listener, parse_listener};
@@ -167,14 +168,9 @@ impl NodeSettings {
         if yaml.trim().is_empty() {
             return Ok(Self::default());
         }
-        serde_saphyr::from_str(&yaml).map_err(|error| {
-            // The first line has the error and its position. A drawing of the position follows.
-            let message = error.to_string();
-            let first = message.lines().next().unwrap_or_default();
-            ConfigError::Parse {
-                path: shown,
-                message: first.strip_prefix("error: ").unwrap_or(first).to_owned(),
-            }
+        serde_saphyr::from_str(&yaml).map_err(|error| ConfigError::Parse {
+            path: shown,
+            message: error_message(&error),
         })
     }
 

@@ -49,4 +49,4 @@ pub mod traceql;
 mod tracestate;
 pub mod varint;
 pub mod verdict;
-mod yaml;
+pub mod yaml;

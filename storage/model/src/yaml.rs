@@ -1,7 +1,7 @@
 //! YAML as Spandrel reads and writes it: the bounds of the parser, and a tree that is written for people to read.
 
 use serde::{Serialize, Serializer};
-use serde_saphyr::{DoubleQuoted, FlowMap, FlowSeq, Options, ser_options};
+use serde_saphyr::{DoubleQuoted, FlowMap, FlowSeq, Options, UserMessageFormatter, ser_options};
 
 use crate::limits::{MAX_POLICY_ALIAS_EVENTS, MAX_POLICY_YAML_DEPTH};
 
@@ -12,6 +12,14 @@ pub(crate) fn parser_options() -> Options {
     options.budget.get_or_insert_default().max_depth = MAX_POLICY_YAML_DEPTH;
     options.alias_limits.max_total_replayed_events = MAX_POLICY_ALIAS_EVENTS;
     options
+}
+
+/// One line that tells a file's author what is wrong and where. The error's own text advises on the parser's API.
+#[must_use]
+pub fn error_message(error: &serde_saphyr::Error) -> String {
+    let error = error.without_snippet();
+    let message = error.render_with_formatter(&UserMessageFormatter);
+    message.lines().next().unwrap_or_default().to_owned()
 }
 
 /// A YAML value to write.

@@ -20,3 +20,4 @@ mod series_results;
 mod series_support;
 mod traceql;
 mod traceql_text;
+mod yaml_errors;

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::limit::InvalidLimits;
 use super::limits::{DEFAULT_TIER, OwnLimits, check_tier_name};
 use crate::ids::TenantId;
-use crate::yaml::Out;
+use crate::yaml::{Out, error_message};
 
 /// The limits of the tiers and tenants that a file names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,11 +49,8 @@ impl LimitsFile {
     /// # Errors
     /// A message that names the tier or tenant at fault.
     pub fn parse(yaml: &str) -> Result<Self, InvalidLimits> {
-        let given: Given = serde_saphyr::from_str(yaml).map_err(|error| {
-            let message = error.to_string();
-            let line = message.lines().next().unwrap_or_default();
-            InvalidLimits(line.trim_start_matches("error: ").to_owned())
-        })?;
+        let given: Given =
+            serde_saphyr::from_str(yaml).map_err(|error| InvalidLimits(error_message(&error)))?;
         let mut file = Self::default();
         for (name, fields) in given.tiers {
             check_tier_name(&name)?;

@@ -16,7 +16,7 @@ use crate::limits::{
 use crate::settings::{
     ClusterSetting, FileSetting, Kind, PolicyFile, StoredSettings, VERSION_0_2, invalid,
 };
-use crate::yaml::{parser_options, quote};
+use crate::yaml::{error_message, parser_options, quote};
 
 /// The header in which the proxy sends its secret.
 pub const PROXY_SECRET_HEADER: &str = "x-spandrel-proxy-secret";
@@ -159,7 +159,7 @@ impl SignIn {
             ));
         }
         let file: File = serde_saphyr::from_str_with_options(yaml, parser_options())
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| error_message(&error))?;
         let secrets = hashes(&file.secret_sha256)?;
         let user_header = match file.user_header {
             Some(name) => header_name("user_header", &name)?,

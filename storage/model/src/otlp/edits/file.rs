@@ -11,7 +11,7 @@ use crate::limits::{
     MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_RULES, MAX_ATTRIBUTE_VALUE_BYTES, MAX_MASK_RULES,
     MAX_POLICY_BYTES,
 };
-use crate::yaml::{parser_options, quote};
+use crate::yaml::{error_message, parser_options, quote};
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -128,8 +128,7 @@ impl RulesFile {
 
 /// The parser's message, with advice for the usual mistakes.
 fn not_a_rules_file(error: &serde_saphyr::Error) -> InvalidRules {
-    let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-    let message = message.lines().next().unwrap_or_default();
+    let message = error_message(error);
     let advice = if message.contains("escape") {
         "write a pattern in single quotes, as in `do: {mask: '\\d+'}`"
     } else {

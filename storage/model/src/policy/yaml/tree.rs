@@ -8,7 +8,7 @@ use serde_saphyr::{Location, Spanned};
 
 use crate::limits::MAX_POLICY_BYTES;
 use crate::policy::error::PolicyError;
-use crate::yaml::parser_options;
+use crate::yaml::{error_message, parser_options};
 
 /// A position in the file; lines and columns count from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -130,16 +130,15 @@ pub(crate) fn parse_all(yaml: &str) -> Result<Vec<Node>, PolicyError> {
     let documents: Vec<Spanned<Raw>> =
         serde_saphyr::from_multiple_with_options(yaml, parser_options()).map_err(|error| {
             let place = error.location().map(place_of).unwrap_or_default();
-            PolicyError::new(place, "", sentence(&error.to_string(), place))
+            PolicyError::new(place, "", sentence(&error_message(&error), place))
         })?;
     Ok(documents.into_iter().map(|raw| node(raw, yaml)).collect())
 }
 
-/// The first line of the parser's message without the position, which is reported separately.
+/// The parser's message without the position, which is reported separately.
 fn sentence(message: &str, place: Place) -> String {
     let suffix = format!("at line {}, column {}", place.line, place.column);
-    let line = message.lines().next().unwrap_or_default();
-    let line = line.replace(&suffix, "");
+    let line = message.replace(&suffix, "");
     let line = line.trim().trim_end_matches(':');
     let line = if line.contains("ScalarBytes") {
         "its aliases expand to too much text"

@@ -18,7 +18,7 @@ use crate::limits::{
     DEFAULT_SPAN_LINK_MARGIN_MS, MAX_SPAN_LINK_MARGIN_HOURS, MAX_SPAN_LINK_NAME_CHARACTERS,
     MAX_SPAN_LINKS_FILE_BYTES,
 };
-use crate::yaml::parser_options;
+use crate::yaml::{error_message, parser_options};
 
 /// The setting. It is stored as it was written.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl SpanLinks {
             ));
         }
         let file: File = serde_saphyr::from_str_with_options(yaml, parser_options())
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| error_message(&error))?;
         let links = file.links.into_iter().enumerate().map(|(at, entry)| {
             SpanLink::new(entry).map_err(|rule| format!("link {}: {rule}", at + 1))
         });
