@@ -32,7 +32,7 @@ fn malformed_yaml() {
         "policies: [{name: a, type: probabilistic, sampling_percentage: .nan}]",
         (1, 64),
         "",
-        "non-finite",
+        "`.nan` is not a finite number",
     );
     check("", (1, 1), "", "must be a map");
     check(&" ".repeat(300_000), (0, 0), "", "300000 bytes");
