@@ -85,7 +85,10 @@ fn sums_of(last: u64) -> Vec<(&'static str, u64, u64)> {
 async fn gaps_beside(node: &TestNode, last: u64) -> Vec<MissingPart> {
     let answer = statistics(node, &TenantId::default()).await;
     assert_eq!(sums(&answer), sums_of(last), "{:?}", answer.receipt);
-    assert_eq!(answer.receipt.complete, answer.receipt.missing.is_empty());
+    assert_eq!(
+        answer.receipt.is_complete(),
+        answer.receipt.missing.is_empty()
+    );
     answer.receipt.missing
 }
 
@@ -242,7 +245,7 @@ async fn a_crash_is_named_from_the_last_save_to_the_next_start() {
         from: started_at.plus(2 * Minute::NANOS),
         ..request(&first, &tenant)
     };
-    assert!(ask(&first, later).await.receipt.complete);
+    assert!(ask(&first, later).await.receipt.is_complete());
     stop_all([first.node, second.node, third.node]).await;
 }
 
@@ -302,7 +305,7 @@ async fn a_silent_member_is_named_until_it_answers() {
         let gaps = &answer.receipt.missing;
         assert_eq!(nodes_of(gaps), silent);
         assert!(gaps.iter().all(|gap| gap.from <= sent_at), "{gaps:?}");
-        assert!(!answer.receipt.complete && answer.receipt.inspected_spans < 60);
+        assert!(!answer.receipt.is_complete() && answer.receipt.inspected_spans < 60);
     }
     cluster.network.heal(&address(3));
     pass(SHARED_S).await;
@@ -434,7 +437,7 @@ async fn hourly_sums_agree_with_the_minutes_and_outlive_them() {
             ..request(node, &tenant)
         };
         let answer = ask(node, request).await;
-        assert!(answer.receipt.complete, "{:?}", answer.receipt);
+        assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
         let calls = answer.series[0].steps.iter().map(|step| step.calls);
         let tallies = answer.series.iter().map(|series| series.tally.clone());
         (

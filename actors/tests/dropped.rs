@@ -56,7 +56,7 @@ async fn pages(node: &TestNode, filter: &SearchFilter, limit: usize) -> (Vec<Fou
 /// All traces that match the filter; checks that pages of any size yield the same.
 async fn found(node: &TestNode, filter: &SearchFilter) -> Vec<FoundTrace> {
     let (all, receipt) = pages(node, filter, 1_000).await;
-    assert!(receipt.complete, "{receipt:?}");
+    assert!(receipt.is_complete(), "{receipt:?}");
     let places: Vec<_> = all
         .iter()
         .map(|found| (std::cmp::Reverse(found.start), found.trace_id))
@@ -243,7 +243,7 @@ async fn a_search_without_time_reports_unread_verdicts() {
         ..node.request(&tenant(), SearchFilter::default())
     };
     let answer = node.node.query().search(request).await.unwrap();
-    assert!(!answer.receipt.complete);
+    assert!(!answer.receipt.is_complete());
     let reasons = answer.receipt.missing.iter().map(|part| &*part.reason);
     assert!(
         reasons.clone().any(|reason| reason.contains("verdicts")),
@@ -294,7 +294,7 @@ async fn replicas_that_joined_later_report_missing_drops() {
         let (all, receipt) = pages(node, &SearchFilter::default(), 1_000).await;
         let states = states(&all);
         assert!((11..=18).all(|trace| states.get(&trace) == Some(&(TraceState::Dropped, 1))));
-        assert!(!receipt.complete);
+        assert!(!receipt.is_complete());
         let [missing] = receipt.missing.as_slice() else {
             panic!("{:?}", receipt.missing);
         };

@@ -64,10 +64,13 @@ async fn kept_of(node: &TestNode, tenant: &TenantId, numbers: Range<u32>) -> [Ve
         let Ok(TraceLookup::Found(answer)) = query.trace(tenant, stage_id(number)).await else {
             panic!("trace {number} is not found");
         };
-        let decision = answer.decision.expect("decided");
+        let decision = answer.decision.as_ref().expect("decided");
         if answer.state == TraceState::Kept {
             let is_linked = decision.policy == LINKED;
-            assert!(answer.complete && answer.span_count == 1, "trace {number}");
+            assert!(
+                answer.is_complete() && answer.span_count == 1,
+                "trace {number}"
+            );
             assert_eq!(decision.probability <= 0.0, is_linked, "{decision:?}");
             kept[usize::from(is_linked)].push(number);
         }
@@ -94,7 +97,7 @@ pub(crate) async fn value(node: &TestNode, text: &str) -> f64 {
         timeout_ms: 10_000,
     };
     let answer = node.node.query().series(request).await.unwrap();
-    assert!(answer.receipt.complete, "{:?}", answer.receipt);
+    assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
     let samples = answer.series.iter().flat_map(|series| &series.samples);
     samples.map(|(_, value)| value).sum()
 }

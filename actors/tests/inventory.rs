@@ -95,7 +95,7 @@ async fn check_repair(
     let alone = second.node.query_local();
     let found = alone.search(second.request(&tenant, SearchFilter::default()));
     let found = found.await.unwrap();
-    assert!(found.receipt.complete, "{:?}", found.receipt);
+    assert!(found.receipt.is_complete(), "{:?}", found.receipt);
     assert_eq!(found.traces.len(), TRACES.len());
     assert!(found.traces.iter().all(|found| found.span_count == 2));
     // The block stays complete, also after it was sealed again and an operator starts a repair.
@@ -119,7 +119,7 @@ async fn check_queries_despite_damage(node: &TestNode, tenant: &TenantId) {
     let by_columns = SearchFilter::of(Test::tag("shop.note", "plain"));
     let alone = node.node.query_local();
     let alone = alone.search(node.request(tenant, by_columns.clone()));
-    assert!(!alone.await.unwrap().receipt.complete);
+    assert!(!alone.await.unwrap().receipt.is_complete());
     for filter in [SearchFilter::default(), by_columns] {
         assert_eq!(node.search(tenant, filter).await.len(), TRACES.len());
     }

@@ -312,7 +312,7 @@ async fn pages_of_a_search_neither_repeat_nor_skip() {
         let mut seen = Vec::new();
         loop {
             let answer = node.node.query().search(request.clone()).await.unwrap();
-            assert!(answer.receipt.complete, "{:?}", answer.receipt);
+            assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
             assert!(answer.traces.len() <= 7);
             for found in &answer.traces {
                 assert_eq!(found.matched_spans.len(), 1);
@@ -363,7 +363,7 @@ async fn live_traces_are_searched_by_their_spans() {
     let answer = node.node.query().search(request).await.unwrap();
     assert_eq!((answer.traces.len(), answer.next), (0, None));
     let missing = &answer.receipt.missing;
-    assert!(!answer.receipt.complete);
+    assert!(!answer.receipt.is_complete());
     assert_eq!(missing.len(), 1);
     assert_eq!(missing[0].reason, "not inspected within 0 ms");
     assert!(missing[0].to > found[0].start);
@@ -455,7 +455,7 @@ async fn names_do_not_need_the_index() {
                 limit: 10,
             };
             let answer = node.node.query().names(request).await.unwrap();
-            assert!(answer.receipt.complete);
+            assert!(answer.receipt.is_complete());
             let names: Vec<&str> = answer.names.iter().map(|name| &*name.name).collect();
             assert_eq!(names, [expected]);
         }

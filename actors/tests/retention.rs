@@ -148,7 +148,7 @@ async fn a_damaged_block_affects_only_tenants_that_still_keep_its_hour() {
     assert!(!finds(&node, &shop, 2).await);
     node.send(&shop, &[span(3, 1, 0)]).await;
     pass(15).await;
-    assert!(node.find(&shop, 3).await.unwrap().complete);
+    assert!(node.find(&shop, 3).await.unwrap().is_complete());
     node.node.stop().await;
 }
 

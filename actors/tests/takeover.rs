@@ -140,7 +140,7 @@ async fn a_new_cluster_has_the_settings_and_traces_and_the_old_one_keeps_its_blo
     let by_mail = Predicate::Test(Test::tag("user.email", "ann"));
     let request = new.request(&shop(), SearchFilter::of(by_mail));
     let receipt = new.node.query().search(request).await.unwrap().receipt;
-    assert!(!receipt.complete && receipt.missing[0].reason.contains("keyed_hash"));
+    assert!(!receipt.is_complete() && receipt.missing[0].reason.contains("keyed_hash"));
 
     let archives = objects(&store, "t=");
     cluster.clock.leap(8 * 24 * HOUR, &old.node).await;

@@ -178,7 +178,6 @@ async fn merge(
         }
     }
     receipt.missing = parts.missing(from, to);
-    receipt.complete = receipt.missing.is_empty();
     Ok(answer)
 }
 

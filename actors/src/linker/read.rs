@@ -73,7 +73,7 @@ pub(super) async fn read(shared: &Arc<Shared>, query: &dyn Query, task: &Task) -
     }
     // A part that leads nowhere says nothing about the rest.
     let leads_on = reading.contents.has_producer || !reading.links.is_empty();
-    (trace.complete || leads_on).then(|| Contents {
+    (trace.is_complete() || leads_on).then(|| Contents {
         targets: reading.links.iter().map(|link| link.3).collect(),
         ..reading.contents
     })

@@ -154,7 +154,7 @@ async fn answers(
         let TraceLookup::Found(answer) = port.trace(&tenant(), id(trace)).await.unwrap() else {
             panic!("trace {trace} is absent");
         };
-        assert!(answer.complete, "{:?}", answer.missing);
+        assert!(answer.is_complete(), "{:?}", answer.missing);
         let policy = answer.decision.as_ref().map(|one| one.policy.clone());
         let head = (answer.state, answer.span_count, answer.extent, policy);
         fetched.push(format!("{head:?} {:?}", read(answer).await.0));
@@ -257,7 +257,7 @@ async fn queries_send_few_requests() {
     assert!(node.find(&tenant(), 199).await.is_none());
     let newest = port.search(search_for("{}", 10)).await.unwrap();
     assert_eq!((newest.traces.len(), store.reads()), (10, 0));
-    assert!(newest.receipt.complete && newest.next.is_some());
+    assert!(newest.receipt.is_complete() && newest.next.is_some());
 
     // The second trace is in the same page, which the cache has then.
     for (trace, reads) in [(55, 2), (56, 0)] {
@@ -309,7 +309,7 @@ async fn a_slow_store_ends_a_search_where_its_cursor_continues() {
         found.extend(answer.traces.iter().map(|one| one.trace_id));
         request.cursor = answer.next;
         let Some(cursor) = answer.next else {
-            assert!(answer.receipt.complete);
+            assert!(answer.receipt.is_complete());
             break;
         };
         let [rest] = &answer.receipt.missing[..] else {
@@ -363,10 +363,13 @@ async fn unreadable_archives_are_named() {
             (ErrorClass::Unavailable, "cold_unreachable")
         );
         assert!(error.message.contains(reason), "{error}");
-        assert!(node.find(&tenant(), 9).await.unwrap().complete);
+        assert!(node.find(&tenant(), 9).await.unwrap().is_complete());
         assert!(node.find(&tenant(), 8).await.is_none());
         let answer = uncached(&node).search(search_for("{}", 10)).await.unwrap();
-        assert_eq!((answer.traces.len(), answer.receipt.complete), (1, false));
+        assert_eq!(
+            (answer.traces.len(), answer.receipt.is_complete()),
+            (1, false)
+        );
         assert!(answer.receipt.missing[0].reason.contains(reason));
         store.store.is_absent.store(false, Relaxed);
         store.store.objects.lock().clone_from(&intact);
@@ -393,7 +396,7 @@ async fn a_late_span_joins_a_moved_trace() {
             let answer = node.find(&owner, trace).await.unwrap();
             // The catalogue lists the trace, so the fetch waits for the store as long as for a node.
             let most = Duration::from_millis(spandrel_query::limits::LOOKUP_TIMEOUT_MS + 1_000);
-            assert!(!answer.complete && began.elapsed() < most);
+            assert!(!answer.is_complete() && began.elapsed() < most);
             store.delay_ms.store(0, Relaxed);
         }
         for step in 0..3 {
@@ -402,7 +405,7 @@ async fn a_late_span_joins_a_moved_trace() {
                 answer.state,
                 answer.span_count,
                 answer.is_cold,
-                answer.complete,
+                answer.is_complete(),
             );
             assert_eq!(head, (TraceState::Kept, 3, true, true), "{trace} {step}");
             assert_eq!(read(answer).await.0, [[1; 8], [2; 8], [3; 8]].into());

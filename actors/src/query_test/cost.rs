@@ -34,7 +34,7 @@ fn request(by: CostBy) -> CostRequest {
 
 async fn costs(query: &dyn Query, request: CostRequest) -> Costs {
     let answer = query.cost(request).await.unwrap();
-    assert!(answer.receipt.complete, "{:?}", answer.receipt);
+    assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
     answer.costs
 }
 
@@ -271,7 +271,7 @@ async fn an_older_node_without_replicas_is_named() {
     };
     let search = query.search(super::cluster::request(SearchFilter::of(large), 100));
     for receipt in [cost, search.await.unwrap().receipt] {
-        assert!(!receipt.complete && receipt.missing[0].node == NodeId(3));
+        assert!(!receipt.is_complete() && receipt.missing[0].node == NodeId(3));
         assert!(receipt.missing[0].reason.contains("upgrade"), "{receipt:?}");
     }
     cluster.stop().await;

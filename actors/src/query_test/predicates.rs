@@ -151,7 +151,7 @@ pub(super) async fn found(query: &dyn Query, filter: SearchFilter) -> BTreeSet<T
     let (mut request, mut found) = (request(filter, 7), BTreeSet::new());
     loop {
         let answer = query.search(request.clone()).await.unwrap();
-        assert!(answer.receipt.complete, "{:?}", answer.receipt);
+        assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
         for trace in &answer.traces {
             assert!(
                 found.insert(trace.trace_id),
@@ -247,7 +247,7 @@ async fn a_rare_value_is_found_without_reading_the_rest() {
         let answer = cluster.query(1).search(request(filter.clone(), 7)).await;
         let answer = answer.unwrap();
         assert_eq!(answer.traces.len(), 1);
-        assert!(answer.receipt.complete);
+        assert!(answer.receipt.is_complete());
         read.push(answer.receipt.inspected_spans);
     }
     assert!((1..=3).contains(&read[0]), "{read:?}");

@@ -28,7 +28,7 @@ async fn pages(query: &Coordinator, mut request: SearchRequest) -> Vec<FoundTrac
     let mut all = Vec::new();
     loop {
         let answer = search(query, request.clone()).await;
-        assert!(answer.receipt.complete, "{:?}", answer.receipt);
+        assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
         assert!(answer.traces.len() <= request.limit);
         all.extend(answer.traces);
         request.cursor = answer.next;
@@ -130,7 +130,7 @@ async fn shards_of_a_dead_node_are_searched_elsewhere_or_listed_as_missing() {
     send_traces(&cluster).await;
     cluster.fault(3, Some(Fault::Dead));
     let answer = search(&cluster.query(1), everything(100)).await;
-    assert!(!answer.receipt.complete);
+    assert!(!answer.receipt.is_complete());
     let [missing] = answer.receipt.missing.as_slice() else {
         panic!("{:?}", answer.receipt.missing);
     };
@@ -156,7 +156,7 @@ async fn the_next_holder_is_asked_when_a_node_is_slow() {
         let started = Instant::now();
         let answer = search(&cluster.query(1), everything(100)).await;
         assert_eq!(answer.traces, all);
-        assert!(answer.receipt.complete, "{:?}", answer.receipt);
+        assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
         assert_eq!(started.elapsed(), Duration::from_secs(1), "in virtual time");
     }
     // The next holder is slow too: the first response is used.
@@ -166,7 +166,10 @@ async fn the_next_holder_is_asked_when_a_node_is_slow() {
     spare.fault(3, Some(Fault::Slow(Duration::from_millis(1_500))));
     let started = Instant::now();
     let answer = search(&spare.query(1), everything(100)).await;
-    assert_eq!((answer.traces.len(), answer.receipt.complete), (60, true));
+    assert_eq!(
+        (answer.traces.len(), answer.receipt.is_complete()),
+        (60, true)
+    );
     assert_eq!(started.elapsed(), Duration::from_millis(1_500));
     spare.stop().await;
     // No other node holds shard 2: a slow node is waited for, a mute one is listed as missing.
@@ -177,7 +180,7 @@ async fn the_next_holder_is_asked_when_a_node_is_slow() {
         search(&alone.query(1), everything(100))
             .await
             .receipt
-            .complete
+            .is_complete()
     );
     alone.fault(3, Some(Fault::Mute));
     let answer = search(&alone.query(1), everything(100)).await;
@@ -203,7 +206,10 @@ async fn a_trace_is_found_through_a_node_that_does_not_hold_it() {
     cluster.send(&[span(trace, 1, 0)]).await;
     for node in 1..=3 {
         let answer = fetch(&cluster.query(node), trace).await;
-        assert_eq!((answer.state, answer.complete), (TraceState::Open, true));
+        assert_eq!(
+            (answer.state, answer.is_complete()),
+            (TraceState::Open, true)
+        );
         assert_eq!(read(answer).await.0.len(), 1);
     }
     cluster.send(&[failed]).await;
@@ -290,18 +296,21 @@ async fn parts_of_a_trace_are_merged_without_repeated_spans() {
     for node in 1..=3 {
         let query = cluster.query(node);
         let answer = fetch(&query, trace).await;
-        assert_eq!((answer.state, answer.complete), (TraceState::Kept, true));
+        assert_eq!(
+            (answer.state, answer.is_complete()),
+            (TraceState::Kept, true)
+        );
         let all = BTreeSet::from([[1; 8], [2; 8], [3; 8], [4; 8]]);
         assert_eq!(read(answer).await.0, all);
         let found = search(&query, everything(10)).await;
-        assert!(found.receipt.complete);
+        assert!(found.receipt.is_complete());
         assert_eq!(found.traces.len(), 1, "one trace, though of two nodes");
         assert_eq!(found.traces[0].span_count, 3, "the version with most spans");
     }
     // The holder of the old part is dead: the remaining spans are returned, marked as incomplete.
     cluster.fault(2, Some(Fault::Dead));
     let answer = fetch(&query, trace).await;
-    assert!(!answer.complete);
+    assert!(!answer.is_complete());
     assert_eq!(answer.missing[0].node, NodeId(2));
     assert_eq!(read(answer).await.0.len(), 3);
     cluster.stop().await;
@@ -381,7 +390,7 @@ async fn names_of_all_nodes_are_merged() {
     };
     for node in 1..=3 {
         let answer = names(node, 10).await;
-        assert!(answer.receipt.complete);
+        assert!(answer.receipt.is_complete());
         let services: Vec<&str> = answer.names.iter().map(|name| &*name.name).collect();
         assert_eq!(services, ["billing", "cart", "shop"]);
         assert_eq!(names(node, 2).await.names.len(), 2);
@@ -461,10 +470,10 @@ async fn results_without_a_majority_are_incomplete() {
     cluster.has_contact.store(false, Ordering::Relaxed);
     let answer = search(&cluster.query(1), everything(100)).await;
     assert_eq!(answer.traces.len(), 60);
-    assert!(!answer.receipt.complete);
+    assert!(!answer.receipt.is_complete());
     assert!(answer.receipt.missing[0].reason.contains("majority"));
     let answer = fetch(&cluster.query(1), known).await;
-    assert!(!answer.complete);
+    assert!(!answer.is_complete());
     assert_eq!(read(answer).await.0.len(), 1);
     let error = cluster
         .query(1)

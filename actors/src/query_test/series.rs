@@ -46,7 +46,7 @@ pub(super) fn sum(answer: &SeriesAnswer) -> f64 {
 
 pub(super) async fn complete(query: &dyn Query, request: SeriesRequest) -> SeriesAnswer {
     let answer = query.series(request).await.unwrap();
-    assert!(answer.receipt.complete, "{:?}", answer.receipt);
+    assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
     answer
 }
 
@@ -397,7 +397,7 @@ async fn limits_of_series_time_and_memory_are_reported_and_leave_no_credit_behin
 
     let places = (scans.place(&tenant()).await, scans.place(&tenant()).await);
     let late = query.series(instant("{} | rate()")).await.unwrap();
-    assert!(!late.receipt.complete && late.receipt.missing[0].reason.contains("in time"));
+    assert!(!late.receipt.is_complete() && late.receipt.missing[0].reason.contains("in time"));
     // More than `queries` allows: they wait for each other for longer than searches would.
     let waiting = (0..40).map(|_| complete(&*query, instant("{} | count_over_time()")));
     let searcher = &query;

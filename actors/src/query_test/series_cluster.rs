@@ -21,7 +21,7 @@ const COUNT: &str = "{} | count_over_time()";
 /// The count of an incomplete answer, and its only missing part.
 async fn incomplete(query: &dyn Query) -> (f64, MissingPart) {
     let answer = query.series(instant(COUNT)).await.unwrap();
-    assert!(!answer.receipt.complete);
+    assert!(!answer.receipt.is_complete());
     let [missing] = &answer.receipt.missing[..] else {
         panic!("{:?}", answer.receipt);
     };
@@ -118,7 +118,7 @@ async fn a_shard_that_has_moved_is_counted_by_the_holders_of_its_hours() {
     cluster.fault(2, Some(Fault::Dead));
     let unknown = query.series(later).await.unwrap().receipt;
     assert!(
-        !unknown.complete,
+        !unknown.is_complete(),
         "only node 2 knows that its spans are earlier"
     );
     cluster.stop().await;

@@ -216,7 +216,7 @@ async fn series_are_the_same_from_blocks_archives_and_restored_copies() {
     };
     assert!(missing.reason.contains("cannot be reached"), "{missing:?}");
     assert_eq!((missing.from, missing.to), (BEGIN, BEGIN.plus(HOUR + 1)));
-    assert_eq!((sum(&absent), absent.receipt.complete), (0.0, false));
+    assert_eq!((sum(&absent), absent.receipt.is_complete()), (0.0, false));
     let later = SeriesRequest {
         steps: Steps::instant(BEGIN.plus(2 * HOUR), BEGIN.plus(3 * HOUR)),
         ..instant(COUNT)

@@ -15,7 +15,7 @@ async fn a_node_searches_by_its_own_shard_map() {
     send_traces(&cluster).await;
     let query = cluster.query(1);
     let before = search(&query, everything(100)).await;
-    assert!(before.receipt.complete);
+    assert!(before.receipt.is_complete());
     // The sender's map still names node 2 for shard 1; node 2 has a newer one.
     let mut stale = cluster.state.borrow().as_ref().clone();
     stale.epoch = 4;
@@ -27,7 +27,7 @@ async fn a_node_searches_by_its_own_shard_map() {
     });
     let query = cluster.query_by(1, asker.subscribe());
     let answer = search(&query, everything(100)).await;
-    assert!(!answer.receipt.complete);
+    assert!(!answer.receipt.is_complete());
     let missing = &answer.receipt.missing[0];
     assert_eq!(
         (missing.node, missing.shards.as_slice()),

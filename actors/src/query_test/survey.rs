@@ -26,7 +26,7 @@ const MANY: u32 = 6_000;
 
 async fn survey(port: &dyn Query, request: &SurveyRequest) -> Survey {
     let answer = port.survey(request.clone()).await.unwrap();
-    assert!(answer.receipt.complete, "{:?}", answer.receipt);
+    assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
     answer.survey
 }
 
@@ -132,7 +132,10 @@ async fn a_released_node_is_counted_and_ordered_and_a_dead_one_is_named() {
     cluster.fault(3, Some(Fault::Dead));
     let answer = port.survey(SurveyRequest::of(&slowest)).await.unwrap();
     assert_eq!(
-        (answer.receipt.complete, answer.receipt.missing[0].node.0),
+        (
+            answer.receipt.is_complete(),
+            answer.receipt.missing[0].node.0
+        ),
         (false, 3)
     );
     cluster.stop().await;
@@ -358,7 +361,10 @@ async fn a_scan_for_the_slowest_passes_its_bound_of_candidates_and_names_unread_
         })
         .await
         .unwrap();
-    assert_eq!((hurried.traces.len(), hurried.receipt.complete), (3, false));
+    assert_eq!(
+        (hurried.traces.len(), hurried.receipt.is_complete()),
+        (3, false)
+    );
     assert!(
         hurried.receipt.missing[0]
             .reason

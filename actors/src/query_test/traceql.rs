@@ -60,7 +60,7 @@ pub(super) async fn pages(port: &dyn Query, mut request: SearchRequest) -> Vec<F
     let mut found = Vec::new();
     loop {
         let answer = port.search(request.clone()).await.unwrap();
-        assert!(answer.receipt.complete, "{:?}", answer.receipt);
+        assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
         assert!(answer.traces.len() <= request.limit);
         found.extend(answer.traces);
         request.cursor = answer.next;
@@ -384,7 +384,7 @@ async fn a_released_node_answers_what_its_questions_can_say() {
             .search(search_for("{} | count() = 1", 100))
             .await;
         let answer = answer.unwrap();
-        assert_eq!(answer.receipt.complete, has_other_holder);
+        assert_eq!(answer.receipt.is_complete(), has_other_holder);
         assert_eq!(answer.traces.len() == 60, has_other_holder);
         for missing in &answer.receipt.missing {
             assert_eq!(missing.node, NodeId(3));
@@ -410,7 +410,10 @@ async fn large_traces_and_details_are_paid_for_or_named_in_the_receipt() {
     let mut request = search_for("{} | count() > 1 | select(span.stack)", 20);
     request.spans_per_set = 10;
     let answer = cluster.query(1).search(request.clone()).await.unwrap();
-    assert_eq!((answer.traces.len(), answer.receipt.complete), (12, true));
+    assert_eq!(
+        (answer.traces.len(), answer.receipt.is_complete()),
+        (12, true)
+    );
     for found in &answer.traces {
         assert_eq!(found.details.as_ref().unwrap().spansets[0].spans.len(), 10);
     }

@@ -109,7 +109,7 @@ async fn the_last_holder_reports_a_lost_block_until_the_loss_is_accepted() {
 
     let (query, admin) = (node.node.query(), node.node.admin());
     let found = query.search(node.request(&tenant, SearchFilter::default()));
-    assert!(!found.await.unwrap().receipt.complete);
+    assert!(!found.await.unwrap().receipt.is_complete());
     assert!(query.trace(&tenant, trace_id(1)).await.is_err());
     assert_eq!(admin.status().await.differing_buckets, 1);
 
@@ -179,7 +179,7 @@ async fn an_older_copy_of_a_block_is_not_taken_for_the_whole() {
         let request = node.request(&tenant, SearchFilter::default());
         let range = (request.filter.from, request.filter.to);
         let found = node.node.query().search(request).await.unwrap();
-        assert!(found.traces.len() >= TRACES.len() && !found.receipt.complete);
+        assert!(found.traces.len() >= TRACES.len() && !found.receipt.is_complete());
         let missing = &found.receipt.missing[0];
         assert_eq!((missing.from, missing.to), range);
         node.node.stop().await;

@@ -110,7 +110,7 @@ async fn two_lost_disks_are_given_up_one_after_the_other() {
         send(asked, 13..45).await;
         let request = asked.request(&TenantId::default(), SearchFilter::default());
         let answer = asked.node.query().search(request).await.unwrap();
-        assert!(answer.traces.len() >= 32 && !answer.receipt.complete);
+        assert!(answer.traces.len() >= 32 && !answer.receipt.is_complete());
         for part in &answer.receipt.missing {
             assert!(lost.contains(&part.node) && part.reason.contains("was removed"));
         }

@@ -55,7 +55,7 @@ async fn three_nodes_give_the_sum_and_absent_ones_are_named() {
         [NodeId(2), NodeId(3)]
     );
     assert!(missing[0].reason.contains("older version"), "{missing:?}");
-    assert!(!answer.receipt.complete && (1..101).contains(&answer.sums.traces));
+    assert!(!answer.receipt.is_complete() && (1..101).contains(&answer.sums.traces));
     cluster.network.heal(&address(3));
     stop_all(nodes.map(|node| node.node)).await;
 }

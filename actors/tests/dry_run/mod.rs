@@ -99,7 +99,7 @@ async fn run(node: &TestNode, request: DryRunRequest) -> Result<DryRunAnswer, Po
 
 pub(crate) async fn try_file(node: &TestNode, yaml: &str) -> DryRunAnswer {
     let answer = run(node, request(yaml)).await.unwrap();
-    assert!(answer.receipt.complete, "{:?}", answer.receipt);
+    assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
     answer
 }
 

@@ -79,7 +79,7 @@ async fn is_complete(node: &TestNode) -> bool {
         timeout_ms: 5_000,
     };
     let missing = query.service_map(map).await.unwrap().receipt.missing;
-    let is_complete = query.search(search).await.unwrap().receipt.complete;
+    let is_complete = query.search(search).await.unwrap().receipt.is_complete();
     assert_eq!(
         missing
             .iter()

@@ -262,7 +262,7 @@ impl TestNode {
     pub async fn try_spans_alone(&self, tenant: &TenantId, trace: u8) -> Option<BTreeSet<SpanId>> {
         let query = self.node.query_local();
         match query.trace(tenant, trace_id(trace)).await {
-            Ok(TraceLookup::Found(answer)) if answer.complete => {
+            Ok(TraceLookup::Found(answer)) if answer.is_complete() => {
                 read_spans(answer, trace).await.ok()
             }
             _ => None,
@@ -292,7 +292,7 @@ impl TestNode {
             .search(self.request(tenant, filter))
             .await
             .unwrap();
-        assert!(answer.receipt.complete, "{:?}", answer.receipt);
+        assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
         answer.traces
     }
 

@@ -70,7 +70,7 @@ fn rounded(amount: f64) -> u64 {
 
 fn hints(answer: &CostAnswer) -> Vec<String> {
     let (costs, mut hints) = (&answer.costs, Vec::new());
-    if costs.total.spans <= 0.0 && answer.receipt.complete {
+    if costs.total.spans <= 0.0 && answer.receipt.is_complete() {
         hints
             .push("no kept span starts in the range; a trace counts once it is decided".to_owned());
     }

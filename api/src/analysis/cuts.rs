@@ -73,7 +73,7 @@ impl CutResults {
                 results.is_incomplete = true;
                 continue;
             };
-            results.is_incomplete |= !answer.receipt.complete || answer.next.is_some();
+            results.is_incomplete |= !answer.receipt.is_complete() || answer.next.is_some();
             for trace in answer.traces {
                 results
                     .cuts

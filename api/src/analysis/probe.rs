@@ -101,6 +101,6 @@ impl<'a> Probe<'a> {
     pub(super) async fn finds(&self, query: Spansets) -> Option<bool> {
         let answer = self.search(query, 1).await?;
         let is_found = !answer.traces.is_empty();
-        (is_found || answer.receipt.complete).then_some(is_found)
+        (is_found || answer.receipt.is_complete()).then_some(is_found)
     }
 }

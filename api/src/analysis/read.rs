@@ -38,7 +38,7 @@ pub(crate) fn head_of(trace_id: TraceId, answer: &TraceAnswer) -> TraceHead {
     TraceHead {
         trace_id: trace_id.to_string(),
         state: answer.state.as_str().to_owned(),
-        complete: answer.complete,
+        complete: answer.is_complete(),
         missing: answer.missing.iter().cloned().map(Into::into).collect(),
         decision: answer.decision.clone().map(Into::into),
         span_count: answer.span_count,

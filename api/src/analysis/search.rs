@@ -1,6 +1,7 @@
 //! Searches and name listings as every protocol answers them.
 
 use spandrel_model::error::PortError;
+use spandrel_model::ids::NodeId;
 use spandrel_model::ports::Query;
 use spandrel_model::search::{
     FoundTrace, NamesAnswer, NamesRequest, Receipt, SearchAnswer, SearchRequest,
@@ -14,6 +15,9 @@ use super::survey::Selection;
 use crate::input::query::next_cursor;
 use crate::input::time::now;
 use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, MAX_NAMED_REASONS};
+
+/// The node of a missing part that no node has caused. Ids begin with 1.
+const NO_NODE: NodeId = NodeId(0);
 
 /// A page of results.
 pub(crate) struct ResultPage {
@@ -73,7 +77,7 @@ impl ResultPage {
         if request.cursor.is_some() || count >= request.limit {
             return;
         }
-        let is_complete = self.receipt.complete && self.next_cursor.is_none();
+        let is_complete = self.receipt.is_complete() && self.next_cursor.is_none();
         let has_archives = self.receipt.cold.is_some();
         let found = match selection {
             None | Some(Selection::All) if has_archives => Found::InArchives { count },
@@ -103,21 +107,27 @@ pub(crate) async fn names(
     Ok(answer)
 }
 
+/// Notes that the time ran out between two queries of one answer.
+pub(crate) fn run_out(receipt: &mut Receipt) {
+    receipt.add_reasons(NO_NODE, ["the time ran out".to_owned()]);
+}
+
 /// A sentence about the data that was not read, for protocols without a receipt.
 pub(crate) fn unread(receipt: &Receipt) -> Option<String> {
-    if receipt.complete {
+    if receipt.is_complete() {
         return None;
     }
     let parts = receipt.missing.iter();
     let mut reasons: Vec<String> = parts
-        .map(|part| format!("node {}: {}", part.node.0, part.reason))
+        .map(|part| match part.node {
+            NO_NODE => part.reason.clone(),
+            node => format!("node {}: {}", node.0, part.reason),
+        })
         .collect();
     reasons.sort();
     reasons.dedup();
     reasons.truncate(MAX_NAMED_REASONS);
-    if reasons.is_empty() {
-        reasons.push("the time ran out".to_owned());
-    }
+
     Some(format!("some data was not read ({})", reasons.join("; ")))
 }
 

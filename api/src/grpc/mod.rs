@@ -102,7 +102,7 @@ impl Queries {
         let head = proto::TraceHead {
             trace_id: trace_id.to_string(),
             state: state_to_proto(answer.state).into(),
-            complete: answer.complete,
+            complete: answer.is_complete(),
             missing: answer.missing.into_iter().map(Into::into).collect(),
             decision: answer.decision.map(Into::into),
             span_count: answer.span_count,

@@ -89,9 +89,7 @@ fn lacks(map: &MapAnswer) -> Vec<String> {
         format!("calls may be missing from {from} to {to} (node {node}: {reason})")
     });
     let mut lacks: Vec<String> = missing.collect();
-    if lacks.is_empty() && !map.receipt.complete {
-        lacks.push("some counts were not read".to_owned());
-    }
+
     if map.is_cut {
         lacks.push("only the busiest dependencies are listed".to_owned());
     }

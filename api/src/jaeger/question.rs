@@ -15,7 +15,7 @@ use spandrel_model::search::{FoundTrace, Receipt, SearchOrder, SearchRequest};
 use super::Jaeger;
 use super::answer::Lacks;
 use crate::analysis::budget::{Budget, in_time};
-use crate::analysis::search::unread;
+use crate::analysis::search::{run_out, unread};
 use crate::analysis::slots::AnalysisSlots;
 use crate::input::jaeger::JaegerSearch;
 use crate::input::parameters::Parameters;
@@ -85,7 +85,7 @@ impl Source {
                 break;
             }
             if budget.is_over() || page.next == cursor {
-                receipt.complete = false;
+                run_out(&mut receipt);
                 break;
             }
             cursor = page.next;

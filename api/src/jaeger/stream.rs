@@ -193,11 +193,11 @@ impl TraceStream {
 async fn open(source: &Source, form: Form, id: TraceId) -> Result<OpenTrace, LookupError> {
     let fetch = || lookup(source.query.as_ref(), &source.tenant, id);
     let TraceAnswer {
-        complete, reader, ..
+        missing, reader, ..
     } = fetch().await?;
     let mut trace = OpenTrace {
         id,
-        is_complete: complete,
+        is_complete: missing.is_empty(),
         cuts: Cuts::default(),
         held: VecDeque::new(),
         reader: None,
@@ -226,7 +226,7 @@ async fn open(source: &Source, form: Form, id: TraceId) -> Result<OpenTrace, Loo
         Some(pieces) => trace.held = pieces.into(),
         None => {
             let again = fetch().await?;
-            (trace.is_complete, trace.reader) = (again.complete, Some(again.reader));
+            (trace.is_complete, trace.reader) = (again.is_complete(), Some(again.reader));
         }
     }
     let mut warnings = Vec::from_iter(what_lacks(trace.is_complete, &cut_by));

@@ -76,7 +76,7 @@ async fn summary(
     found: FoundTrace,
 ) -> Result<(Summary, Vec<String>), LookupError> {
     let trace = lookup(source.query.as_ref(), &source.tenant, found.trace_id).await?;
-    let is_complete = trace.complete;
+    let is_complete = trace.is_complete();
     let summarise = move |skeleton: Skeleton| {
         let mut lacks = Vec::from_iter(what_lacks(is_complete, &skeleton.cuts.names()));
         let orphan_span_count = if skeleton.is_too_large {

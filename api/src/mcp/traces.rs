@@ -57,7 +57,7 @@ pub(super) async fn compare(
     let (b_id, b) = named_trace(&mcp, &tenant, &mut parameters, "b").await?;
     parameters.finish()?;
     let answer = Answer::new(json!({
-        "complete": a.complete && b.complete,
+        "complete": a.is_complete() && b.is_complete(),
         "a": head_of(a_id, &a),
         "b": head_of(b_id, &b),
     }));

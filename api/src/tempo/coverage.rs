@@ -4,7 +4,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::Receipt;
 
-use crate::analysis::search::unread;
+use crate::analysis::search::{run_out, unread};
 use crate::limits::DEFAULT_RETRY_MS;
 use crate::wire::proto::tempo::{MetadataMetrics, SearchMetrics};
 
@@ -33,7 +33,7 @@ impl Coverage {
 
     /// Notes that the time ran out between two queries.
     pub(super) fn run_out(&mut self) {
-        self.receipt.complete = false;
+        run_out(&mut self.receipt);
     }
 
     /// A sentence about the data that was not read, if there is any.
@@ -59,7 +59,7 @@ impl Coverage {
 
     /// The completed jobs, and all jobs.
     fn jobs(&self) -> (u32, u32) {
-        let is_partial = self.has_more || !self.receipt.complete;
+        let is_partial = self.has_more || !self.receipt.is_complete();
         let completed = self.jobs.max(1);
         (completed, completed.saturating_add(is_partial.into()))
     }

@@ -192,7 +192,6 @@ mod tests {
             is_estimate: true,
             notes: vec!["a note".to_owned()],
             receipt: Receipt {
-                complete: missing.is_none(),
                 missing: missing.map(part).into_iter().collect(),
                 ..Receipt::default()
             },

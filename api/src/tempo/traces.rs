@@ -36,7 +36,7 @@ pub(super) async fn trace_v2(
     headers: HeaderMap,
 ) -> Result<Response, PlainError> {
     let answer = find(&ports, &trace_id, &headers).await?;
-    let complete = answer.complete;
+    let complete = answer.is_complete();
     if wants_protobuf(&headers) {
         let end = move |cut_by: &[String]| {
             let lacks = what_lacks(complete, cut_by);

@@ -95,7 +95,7 @@ impl From<proto::MissingPart> for dto::MissingPart {
 impl From<Receipt> for proto::Receipt {
     fn from(receipt: Receipt) -> Self {
         Self {
-            complete: receipt.complete,
+            complete: receipt.is_complete(),
             from_unix_nano: receipt.from.0,
             to_unix_nano: receipt.to.0,
             index_watermark_unix_nano: receipt.index_watermark.0,

@@ -164,7 +164,7 @@ pub(crate) async fn observe(
                 world.fired(ColdEvent::ColdFetch);
             }
             observation.state = Some(answer.state);
-            observation.complete = answer.complete;
+            observation.complete = answer.is_complete();
             let reasons = answer.missing.iter();
             let reasons = reasons.map(|part| format!("node {}: {}", part.node.0, part.reason));
             observation.missing = reasons.collect();

@@ -291,7 +291,7 @@ fn compare(
         gaps,
         delay: subject.delay_ms * UnixNanos::PER_MILLI,
     };
-    if receipt.complete != gaps.is_empty() {
+    if receipt.is_complete() != gaps.is_empty() {
         return Err(format!(
             "{name}: the receipt contradicts itself: {receipt:?}"
         ));

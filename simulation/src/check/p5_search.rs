@@ -312,7 +312,7 @@ async fn survey_agrees(
         Err(error) => return Err(violation("answer", format!("{what}: {error}"))),
     };
     let counted: f64 = answer.survey.outcomes.iter().map(|one| one.traces).sum();
-    let is_exact = answer.receipt.complete
+    let is_exact = answer.receipt.is_complete()
         && !answer.survey.is_approximate
         && expired(world, tenant).is_empty();
     if is_exact && counted != found as f64 {
@@ -341,8 +341,8 @@ async fn search(
             Err(error) if has_gaps && may_be_unreachable(world, &error) => return Ok(None),
             Err(error) => return Err(violation("answer", format!("{what}: {error}"))),
         };
-        found.has_gaps |= !answer.receipt.complete;
-        if !answer.receipt.complete && !has_gaps {
+        found.has_gaps |= !answer.receipt.is_complete();
+        if !answer.receipt.is_complete() && !has_gaps {
             return Err(violation(
                 "P5",
                 format!("{what} is not complete: {:?}", answer.receipt.missing),

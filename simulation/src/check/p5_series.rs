@@ -87,7 +87,7 @@ async fn count(
     };
     // A cluster may lack a node that holds all terms of an hour, even when no data is lost.
     let may_lack = world.scene == Scene::Cluster || may_have_gaps(world, phase);
-    if !answer.receipt.complete && !may_lack && phase == Phase::Settled {
+    if !answer.receipt.is_complete() && !may_lack && phase == Phase::Settled {
         let problem = format!("{what} is not complete: {:?}", answer.receipt.missing);
         return Err(violation("P5", problem));
     }

@@ -180,8 +180,7 @@ impl TraceExtent {
 pub struct TraceAnswer {
     /// Open, kept or dropped.
     pub state: TraceState,
-    /// True when a replica of everything that may hold part of the trace answered.
-    pub complete: bool,
+
     /// The parts that could not be read.
     pub missing: Vec<MissingPart>,
     /// The decision; `None` while the trace is open.
@@ -194,6 +193,14 @@ pub struct TraceAnswer {
     pub is_cold: bool,
     /// The spans.
     pub reader: Box<dyn TraceReader>,
+}
+
+impl TraceAnswer {
+    /// Whether every place that may hold a part of the trace was read.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
 }
 
 /// Why a trace was not found.

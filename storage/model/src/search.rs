@@ -274,8 +274,6 @@ pub struct MissingPart {
 /// The part of an answer that says what the answer covers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Receipt {
-    /// True when all requested data was inspected.
-    pub complete: bool,
     /// Start of the requested range.
     pub from: UnixNanos,
     /// End of that range, exclusive.
@@ -326,7 +324,6 @@ impl Receipt {
     #[must_use]
     pub fn empty(from: UnixNanos, to: UnixNanos) -> Self {
         Self {
-            complete: true,
             from,
             to,
             index_watermark: UnixNanos(u64::MAX),
@@ -334,9 +331,14 @@ impl Receipt {
         }
     }
 
+    /// Whether nothing was left out.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+
     /// Adds the receipt of another answer: its counters, its missing parts, and its watermark if that is older.
     pub fn add(&mut self, other: Self) {
-        self.complete &= other.complete;
         self.store_unchecked |= other.store_unchecked;
         self.index_watermark = self.index_watermark.min(other.index_watermark);
         self.inspected_spans = self.inspected_spans.saturating_add(other.inspected_spans);
@@ -361,7 +363,6 @@ impl Receipt {
                 reason,
             };
             add_missing(&mut self.missing, [part]);
-            self.complete = false;
         }
     }
 }
@@ -519,7 +520,7 @@ mod tests {
                 ..Receipt::default()
             });
         }
-        assert_eq!((sum.complete, sum.index_watermark.0), (false, 10));
+        assert_eq!((sum.is_complete(), sum.index_watermark.0), (false, 10));
         assert_eq!((sum.inspected_spans, sum.inspected_bytes), (10, 15));
         let missing = sum.missing.iter().map(|part| (part.from.0, part.to.0));
         assert_eq!(missing.collect::<Vec<_>>(), [(10, 30), (10, 20), (50, 60)]);

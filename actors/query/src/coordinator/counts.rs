@@ -175,7 +175,6 @@ impl Coordinator {
             visible_from: Minute::containing(visible_from),
             deadline: Instant::now() + Duration::from_millis(timeout_ms),
             receipt: Receipt {
-                complete: missing.is_empty(),
                 from,
                 to,
                 missing,
@@ -294,6 +293,5 @@ impl Reading {
             reason: reason.to_owned(),
         };
         add_missing(&mut self.receipt.missing, [part]);
-        self.receipt.complete = false;
     }
 }

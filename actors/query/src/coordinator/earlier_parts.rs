@@ -103,7 +103,7 @@ fn part_of(found: &TraceAnswer) -> EarlierPart {
             probability: (keep.probability * CERTAIN as f64) as u64,
             start: found.extent.map_or(ALL_TIMES.1, |extent| extent.start),
         },
-        (TraceState::Open | TraceState::Dropped, _) if found.complete => EarlierPart::None,
+        (TraceState::Open | TraceState::Dropped, _) if found.is_complete() => EarlierPart::None,
         _ => EarlierPart::Unknown,
     }
 }

@@ -126,7 +126,6 @@ impl Coordinator {
         let mut counted = self.gather(request, deadline).await?;
         let receipt = &mut counted.receipt;
         add_missing_part(receipt, stale_map);
-        receipt.complete = receipt.missing.is_empty();
         receipt.index_watermark = receipt.index_watermark.min(self.now());
         Ok(counted)
     }
@@ -304,7 +303,7 @@ impl<Q: CellQuery> Gathering<'_, Q> {
                     .await
                 && Q::is_empty(&part)
                 && part.edition == edition
-                && part.receipt.complete
+                && part.receipt.is_complete()
                 && part.damage.is_none()
             {
                 return Reply::Missing(Vec::new());

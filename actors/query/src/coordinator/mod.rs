@@ -372,7 +372,6 @@ impl Coordinator {
 }
 
 fn add_missing_part(receipt: &mut Receipt, missing: Option<MissingPart>) {
-    receipt.complete &= missing.is_none();
     receipt.missing.extend(missing);
 }
 

@@ -61,7 +61,6 @@ impl Coordinator {
                 reason: "more names than one message holds: ask by prefix".to_owned(),
             });
         }
-        receipt.complete = receipt.missing.is_empty();
         receipt.index_watermark = receipt.index_watermark.min(self.now());
         Ok(NamesAnswer { names, receipt })
     }

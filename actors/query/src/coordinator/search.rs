@@ -164,7 +164,7 @@ impl Progress {
                 answer, reached, ..
             } = reply.answer;
             // The node has stopped because its time or budget was used up, not because the page was full.
-            let is_short = !answer.receipt.complete && answer.traces.len() < limit;
+            let is_short = !answer.receipt.is_complete() && answer.traces.len() < limit;
             is_stopped |= is_short && reached != Reached::End;
             answers.push(Found {
                 versions: versions(answer.traces, &reply.part, shard),
@@ -207,7 +207,6 @@ impl Progress {
     }
 
     fn answer(mut self, now: UnixNanos) -> SearchAnswer {
-        self.receipt.complete = self.receipt.missing.is_empty();
         self.receipt.index_watermark = self.receipt.index_watermark.min(now);
         SearchAnswer {
             traces: self.found,
@@ -391,13 +390,12 @@ mod tests {
     }
 
     fn reply(starts: &[u64], reached: Reached, complete: bool) -> Reply<SearchPart> {
+        let mut receipt = Receipt::default();
+        receipt.add_reasons(NodeId(1), (!complete).then(|| "late".to_owned()));
         let answer = SearchAnswer {
             traces: starts.iter().copied().map(found).collect(),
             next: None,
-            receipt: Receipt {
-                complete,
-                ..Receipt::default()
-            },
+            receipt,
         };
         Reply {
             node: NodeId(1),

@@ -72,7 +72,6 @@ impl Coordinator {
             ..request
         };
         let mut counted = self.count(&request, deadline).await?;
-        counted.receipt.complete &= counted.lacking.is_empty();
         add_missing(&mut counted.receipt.missing, counted.lacking.drain(..));
         add_missing_part(&mut counted.receipt, other_secret);
         Ok((request, counted, turn))

@@ -46,7 +46,6 @@ impl Coordinator {
             rules.with_hashes(&self.state(), &request.tenant, request.filter.query);
         let mut answer = self.count_both_tiers(&request, deadline).await?;
         add_missing_part(&mut answer.receipt, other_secret);
-        answer.receipt.complete = answer.receipt.missing.is_empty();
         Ok(answer)
     }
 
@@ -122,7 +121,7 @@ impl Coordinator {
                 .find(search.clone())
                 .await
                 .ok()
-                .filter(|page| page.receipt.complete)?;
+                .filter(|page| page.receipt.is_complete())?;
             page.traces
                 .iter()
                 .for_each(|found| survey.add(&SurveyedTrace::from(found), 1.0));

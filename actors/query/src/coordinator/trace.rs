@@ -149,7 +149,6 @@ impl Coordinator {
                 };
                 TraceLookup::Found(TraceAnswer {
                     state: found.state,
-                    complete: found.missing.is_empty(),
                     missing: found.missing,
                     decision: found.decision,
                     span_count: found.span_count,
@@ -280,7 +279,6 @@ impl TraceQuery<'_> {
         }
         Ok(TraceAnswer {
             state,
-            complete: missing.is_empty(),
             missing,
             decision,
             span_count,

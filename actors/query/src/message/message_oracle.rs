@@ -243,7 +243,7 @@ fn check_names(answer: wire::NamesAnswer) {
 
 fn check_receipt(receipt: &Receipt) {
     assert_eq!((receipt.from, receipt.to), (UnixNanos(1), UnixNanos(2)));
-    assert_eq!(receipt.complete, receipt.missing.is_empty());
+    assert_eq!(receipt.is_complete(), receipt.missing.is_empty());
     assert!(receipt.missing.len() <= MAX_PEER_MISSING_PARTS);
     for missing in &receipt.missing {
         assert!(missing.reason.len() <= MAX_MISSING_REASON_BYTES);

@@ -233,7 +233,6 @@ fn missing() -> impl Strategy<Value = Vec<MissingPart>> {
 
 fn receipts() -> impl Strategy<Value = Receipt> {
     (missing(), any::<[u64; 6]>()).prop_map(|(missing, numbers)| Receipt {
-        complete: missing.is_empty(),
         from: UnixNanos(numbers[0]),
         to: UnixNanos(numbers[1]),
         index_watermark: UnixNanos(numbers[2]),

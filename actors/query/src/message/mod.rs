@@ -197,7 +197,6 @@ fn decode_receipt(
     let receipt = receipt.ok_or_else(malformed("receipt"))?;
     let missing = decode_missing(receipt.missing)?;
     Ok(Receipt {
-        complete: missing.is_empty(),
         from,
         to,
         index_watermark: UnixNanos(receipt.index_watermark),

@@ -102,7 +102,6 @@ impl QueryPort {
             let answer = NamesAnswer {
                 names: names.names.into_names(),
                 receipt: Receipt {
-                    complete: true,
                     from: request.from,
                     to: request.to,
                     index_watermark: watermark,

@@ -39,7 +39,6 @@ impl QueryPort {
         let answer = SearchAnswer {
             next,
             receipt: Receipt {
-                complete: missing.is_empty(),
                 from: request.filter.from,
                 to: request.filter.to,
                 index_watermark: self.index_watermark(),

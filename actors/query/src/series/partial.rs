@@ -246,7 +246,6 @@ impl PartialResult {
         SeriesPart {
             sums: self.sums,
             receipt: Receipt {
-                complete: missing.is_empty(),
                 index_watermark,
                 missing,
                 inspected_spans: self.inspected_spans,

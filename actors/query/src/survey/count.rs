@@ -156,7 +156,6 @@ impl Count {
         CellsPart {
             sums: self.survey.clone(),
             receipt: Receipt {
-                complete: self.receipt.missing.is_empty(),
                 inspected_spans: self.inspected.spans,
                 inspected_bytes: self.inspected.bytes,
                 ..self.receipt.clone()

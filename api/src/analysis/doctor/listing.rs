@@ -65,7 +65,7 @@ impl Listing {
             listing.is_limited |= has_more && listing.traces.len() == request.limit;
             let is_stuck = has_more && answer.next == cursor;
             // A search that runs out of time may have no cursor.
-            let is_cut_off = budget.is_over() && (has_more || !answer.receipt.complete);
+            let is_cut_off = budget.is_over() && (has_more || !answer.receipt.is_complete());
             listing.is_late = !listing.is_limited && (is_stuck || is_cut_off);
             cursor = answer.next;
             if cursor.is_none() || listing.is_limited || listing.is_late {
@@ -89,7 +89,6 @@ fn up_to_cursor(answer: &SearchAnswer) -> Receipt {
         receipt
             .missing
             .retain(|part| part.to.0 > next.rank.saturating_add(1));
-        receipt.complete = receipt.missing.is_empty();
     }
     receipt
 }

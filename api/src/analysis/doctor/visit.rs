@@ -170,7 +170,7 @@ async fn fetch(
     let TraceLookup::Found(mut answer) = query.trace(tenant, trace_id).await? else {
         return Ok(Fetched::Deleted);
     };
-    if !answer.complete {
+    if !answer.is_complete() {
         return Ok(Fetched::Partly(answer.missing));
     }
     if answer.state == TraceState::Open && request.finished_by.is_some() {

@@ -131,7 +131,6 @@ impl Digester {
             root: None,
             extent: None,
             receipt: Receipt {
-                complete: answer.complete,
                 missing: answer.missing,
                 ..Receipt::empty(never, never)
             },

@@ -22,7 +22,7 @@ pub(super) async fn hint(
     if answer.traces.len() <= found {
         return None;
     }
-    let is_all = answer.next.is_none() && answer.receipt.complete;
+    let is_all = answer.next.is_none() && answer.receipt.is_complete();
     let least = if is_all { "" } else { "at least " };
     let traces = counted(answer.traces.len(), "trace", "traces");
     let sentence = format!(

@@ -97,7 +97,7 @@ pub(super) async fn for_search(
         }
         Found::Selected => match probe.search(search.clone(), request.limit).await {
             Some(all) if all.traces.len() < request.limit => {
-                (all.traces.len(), all.receipt.complete)
+                (all.traces.len(), all.receipt.is_complete())
             }
             _ => return Vec::new(),
         },

@@ -8,6 +8,7 @@ use super::Hint;
 use super::similar::{absence, has, shown, similar};
 use super::tree::{attribute, blamed, filters, replaced, tests};
 use crate::analysis::probe::Probe;
+use crate::analysis::search::run_out;
 use crate::limits::{MAX_HINT_PROBES, MAX_HINTED_SERVICES, MAX_HINTED_VALUES, MAX_NAMES_LIMIT};
 
 /// A hint about the first service of a query that does not exist, or else the first operation of a service.
@@ -53,10 +54,9 @@ async fn operation_of_any_service(
         names: Vec::new(),
         receipt: services.receipt,
     };
-    all.receipt.complete &= services.names.len() < MAX_HINTED_SERVICES;
     for service in &services.names {
         let Some(of_service) = operations(probe, &service.name).await else {
-            all.receipt.complete = false;
+            run_out(&mut all.receipt);
             break;
         };
         all.names.extend(of_service.names);

@@ -43,7 +43,8 @@ pub(super) fn absence(noun: &str, wanted: &str, known: &NamesAnswer) -> Option<S
     let shown = shown(wanted);
     match similar(wanted, known).as_slice() {
         [] => {
-            let is_known_to_miss = known.receipt.complete && known.names.len() < MAX_NAMES_LIMIT;
+            let is_known_to_miss =
+                known.receipt.is_complete() && known.names.len() < MAX_NAMES_LIMIT;
             let is_sure = is_known_to_miss && !known.names.is_empty();
             is_sure.then(|| format!("no {noun} `{shown}` in this time"))
         }
@@ -91,10 +92,7 @@ mod tests {
         };
         NamesAnswer {
             names: names.iter().map(name).collect(),
-            receipt: Receipt {
-                complete: true,
-                ..Receipt::default()
-            },
+            receipt: Receipt::default(),
         }
     }
 
@@ -128,7 +126,7 @@ mod tests {
     fn incomplete_names_give_no_hint() {
         assert_eq!(absence("service", "mail", &known(&[])), None);
         let mut some = known(&["order-service"]);
-        some.receipt.complete = false;
+        crate::analysis::search::run_out(&mut some.receipt);
         assert_eq!(absence("service", "mail", &some), None);
     }
 }

@@ -104,7 +104,7 @@ impl Trial {
         let is_explained = is_empty || answer.begins_late || answer.ends_early;
         let notes = [
             (
-                !answer.receipt.complete,
+                !answer.receipt.is_complete(),
                 "Some traces are missing from all figures: the receipt names the nodes.",
             ),
             (

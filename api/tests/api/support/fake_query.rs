@@ -8,7 +8,6 @@ impl Query for Fake {
         if let Some(stored) = self.stock.as_ref().and_then(|stock| stock.get(trace_id)) {
             return Ok(TraceLookup::Found(TraceAnswer {
                 state: stored.found.state,
-                complete: true,
                 missing: Vec::new(),
                 decision: None,
                 span_count: stored.found.span_count,
@@ -41,8 +40,11 @@ impl Query for Fake {
         };
         Ok(TraceLookup::Found(TraceAnswer {
             state: TraceState::Kept,
-            complete: self.complete,
-            missing: Vec::new(),
+            missing: if self.complete {
+                Vec::new()
+            } else {
+                receipt().missing
+            },
             decision: Some(decision()),
             span_count: 2,
             extent: None,

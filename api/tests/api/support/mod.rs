@@ -162,7 +162,6 @@ pub fn decision() -> DecisionView {
 
 pub fn receipt() -> Receipt {
     Receipt {
-        complete: false,
         from: UnixNanos(1),
         to: UnixNanos(2),
         index_watermark: UnixNanos(3),

@@ -77,10 +77,7 @@ fn rows(trace: &[u8]) -> MessageRows<'_> {
 }
 
 fn complete() -> Receipt {
-    Receipt {
-        complete: true,
-        ..Receipt::default()
-    }
+    Receipt::default()
 }
 
 impl Shop {

@@ -170,7 +170,6 @@ impl Stock {
             traces: page,
             next,
             receipt: Receipt {
-                complete: true,
                 missing: Vec::new(),
                 inspected_spans: 1,
                 ..receipt()

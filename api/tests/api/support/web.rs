@@ -48,7 +48,6 @@ impl Web {
             } else {
                 TraceState::Kept
             },
-            complete: true,
             missing: Vec::new(),
             decision: None,
             span_count: 0,

@@ -320,8 +320,6 @@ impl<'a> Search<'a> {
             missing.push(unread_part(node, request, last, failure.clone()));
         }
         let receipt = Receipt {
-            // The coordinator learns from this whether another round may find more.
-            complete: stopped.is_none(),
             cold: (self.is_in_range || !missing.is_empty()).then(Default::default),
             missing,
             inspected_spans: self.inspected.spans,
