@@ -160,7 +160,7 @@ async fn a_trace_at_its_limit_gets_no_more_spans_from_any_node() {
             .unwrap();
         assert_eq!(
             (extent.start, extent.end.since(extent.start)),
-            (found.earliest, found.duration)
+            (found.start, found.duration)
         );
     }
     stop_all(others.map(|node| node.node)).await;

@@ -21,7 +21,7 @@ use spandrel_model::search::TagCondition;
 use spandrel_model::summary::{AttributeText, RootSpan, SpanClass, SummaryDecision, TraceSummary};
 use spandrel_model::verdict::Trigger;
 use spandrel_storage::block::{
-    BlockOptions, BlockStore, BlockWrite, FragmentLocation, ScanRequest,
+    BlockOptions, BlockSnapshot, BlockStore, BlockWrite, FragmentLocation, find_fragments,
 };
 use spandrel_storage::disk::RealDisk;
 use spandrel_storage::page::PageBuilder;
@@ -63,7 +63,6 @@ fn summary(trace: &Trace, random: &mut Random) -> TraceSummary {
         fragment: trace.head.fragment,
         bucket: Bucket(0),
         start: trace.head.received_at,
-        earliest: trace.head.received_at,
         end: trace.head.received_at.plus(300_000_000),
         root: Some(RootSpan {
             span_id: spandrel_model::ids::SpanId([7; 8]),
@@ -167,18 +166,26 @@ fn search(criterion: &mut Criterion) {
     ] {
         criterion.bench_function(&format!("scan of 600,000 spans, {name}"), |bencher| {
             bencher.iter(|| {
-                let request = ScanRequest {
-                    bucket: Bucket(0),
-                    tenant: &tenant,
-                    condition: &condition,
-                    from: UnixNanos(0),
-                    to: UnixNanos(u64::MAX),
-                    found: None,
-                };
-                let mut scan = store.scan(&request).unwrap().unwrap();
-                let mut found = 0;
-                while let Some(page) = scan.next_page().unwrap() {
-                    found += page.found.len();
+                let mut snapshot = BlockSnapshot::new(&store, tenant.clone());
+                let pages = snapshot.add(
+                    Bucket(0),
+                    &(UnixNanos(0)..=UnixNanos(u64::MAX)),
+                    &condition,
+                    None,
+                );
+                let (condition, mut contexts, mut found) = (
+                    spandrel_model::evaluate::Condition::new(&condition),
+                    snapshot.contexts(Bucket(0)).unwrap(),
+                    0,
+                );
+                for page in pages.unwrap() {
+                    found += snapshot
+                        .read((page.bucket, page.page), |reader| {
+                            find_fragments(reader, &condition, &mut contexts)
+                                .unwrap()
+                                .len()
+                        })
+                        .unwrap();
                 }
                 black_box(found)
             });

@@ -243,15 +243,6 @@ impl Entry {
         }
     }
 
-    /// The start by which search sorts. Once a trace is kept it is the start in the verdict: late spans do not change
-    /// it, and all nodes use the same one whichever spans they have.
-    pub(crate) fn fixed_start(&self) -> UnixNanos {
-        match &self.phase {
-            Phase::Kept(kept) => kept.record.start,
-            _ => self.earliest(),
-        }
-    }
-
     /// Makes room for the first spans in one step. [`Self::release_spare`] follows when they are added.
     pub(crate) fn reserve(&mut self, spans: usize) {
         self.rows.reserve_exact(spans.next_multiple_of(ROWS_STEP));

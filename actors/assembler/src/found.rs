@@ -44,9 +44,9 @@ pub struct ResultFacts<'a> {
     pub trace_id: TraceId,
     pub root: Option<&'a RootSpan>,
     pub root_status: StatusCode,
-    /// The start by which results are sorted.
+
     pub start: UnixNanos,
-    pub earliest: UnixNanos,
+
     /// In nanoseconds.
     pub duration: u64,
     pub span_count: u32,
@@ -71,7 +71,7 @@ impl ResultFacts<'_> {
             root_operation: text(|root| &root.operation),
             root_is_guessed: self.root.is_some_and(|root| !root.parentless),
             start: self.start,
-            earliest: self.earliest,
+
             duration: self.duration,
             status: match self.error_count {
                 0 => self.root_status,

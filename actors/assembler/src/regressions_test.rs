@@ -134,10 +134,9 @@ fn a_second_drop_under_another_policy_names_that_policy() {
     );
 }
 
-/// Search sorts by the start that the trace has in its block. A late span with an earlier start changed it in memory
-/// but not in the block, and the trace was returned out of order.
+/// A failed step keeps a job before its root arrives, and the job was missing from its own minute.
 #[test]
-fn a_late_span_does_not_change_the_start_that_search_sorts_by() {
+fn a_late_span_moves_the_start_back() {
     let mut shard = TestShard::new(KEEP_ALL_POLICY);
     shard.send(1, &[span(1, 0)]);
     shard.wait(10);
@@ -149,18 +148,25 @@ fn a_late_span_does_not_change_the_start_that_search_sorts_by() {
         start_ms: 400,
         ..span(2, 1)
     };
+    let true_start = shard.base().plus(400 * UnixNanos::PER_MILLI);
+    assert!(true_start < start);
     shard.send(1, std::slice::from_ref(&earlier));
     let starts = |shard: &TestShard| -> Vec<_> {
-        let starts = hits(shard).into_iter().map(|hit| match hit {
-            MemoryHit::Meets(found, _) => found.start,
-            MemoryHit::Unverified(trace) => trace.start,
-        });
-        starts.collect()
+        let search = search_of(
+            &any_trace(),
+            HitLimits {
+                all: 10,
+                meeting: 10,
+            },
+        );
+        let found = shard.state.search(&search, &|_| "".into());
+        assert_eq!(found.hits, []);
+        found.unplaced.iter().map(|trace| trace.extent.0).collect()
     };
 
     let paged = kept[0].paged();
     shard.step(|state, _, _| state.paged(&[paged]));
-    assert_eq!(starts(&shard), [start]);
+    assert_eq!(starts(&shard), [true_start]);
 
     let kept = shard
         .step(|state, _, _| state.collect_kept(UnixNanos(u64::MAX), EVERYTHING, &|_| "all".into()));
@@ -172,7 +178,7 @@ fn a_late_span_does_not_change_the_start_that_search_sorts_by() {
     shard.confirm();
     assert_eq!(
         starts(&shard),
-        [start],
+        [true_start],
         "also when the verdict is read from the journal"
     );
 }

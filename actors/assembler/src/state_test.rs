@@ -74,7 +74,7 @@ fn a_trace_can_have_several_roots_in_any_order() {
     );
     // The trace was kept when it had only its first spans, which started later.
     assert_eq!(summary.start, shard.base().plus(1_000_000_000));
-    assert_eq!(summary.earliest, shard.base().plus(50_000_000));
+    assert_eq!(summary.start, shard.base().plus(50_000_000));
     assert_eq!(kept[0].references, [Lsn(1), Lsn(2)]);
 }
 

@@ -109,31 +109,40 @@ impl Actor for Indexer {
     }
 }
 
-/// Runs one step for each bucket with enough new summaries; with `all`, runs steps until everything is indexed. A block
-/// with unreadable summaries does not hold up the others. Returns the first error.
+/// Indexes the buckets with enough new summaries; with `all`, everything. Each step takes the newest one, so that building
+/// older indexes again does not hold it up. Nor does a block with unreadable summaries. Returns the first error.
 async fn catch_up(shared: &Arc<Shared>, all: bool) -> Result<(), WriteError> {
-    let current = Bucket::containing(shared.env.now(), shared.storage.bucket_nanos);
-    let mut first_error = None;
-    for block in shared.storage.blocks.buckets()? {
-        loop {
-            let done = shared
-                .storage
+    let (storage, mut failed, mut result) = (&shared.storage, Vec::new(), Ok(()));
+    let at_first = storage.blocks.buckets()?;
+    let current = Bucket::containing(shared.env.now(), storage.bucket_nanos);
+    loop {
+        let due = storage.blocks.buckets()?.into_iter().filter_map(|block| {
+            let done = storage
                 .index
                 .checkpoint(block.bucket, block.block_id.into());
             let waiting = block.last_sequence.saturating_sub(done);
-            let closed = block.bucket < current;
-            if waiting == 0 || !(all || closed || waiting >= INDEX_STEP_SUMMARIES as u64) {
-                break;
-            }
-            let worker = Arc::clone(shared);
-            let step = move || index_step(&worker, block.bucket, block.block_id, done);
-            if let Err(error) = shared.block(Stage::Index, step).await {
-                first_error.get_or_insert(error);
-                break;
-            }
-        }
+            let was_behind = || {
+                at_first
+                    .iter()
+                    .any(|one| one.bucket == block.bucket && one.last_sequence > done)
+            };
+            let is_due = waiting >= INDEX_STEP_SUMMARIES as u64
+                || (waiting > 0 && (all || block.bucket < current) && was_behind());
+            (is_due && !failed.contains(&block.bucket)).then_some((
+                block.bucket,
+                block.block_id,
+                done,
+            ))
+        });
+        let Some((bucket, block_id, done)) = due.max() else {
+            return result;
+        };
+        let worker = Arc::clone(shared);
+        let step = move || index_step(&worker, bucket, block_id, done);
+        let indexed = shared.block(Stage::Index, step).await;
+        failed.extend(indexed.is_err().then_some(bucket));
+        result = result.and(indexed);
     }
-    first_error.map_or(Ok(()), Err)
 }
 
 fn index_step(shared: &Shared, bucket: Bucket, block_id: u64, done: u64) -> Result<(), WriteError> {

@@ -141,7 +141,7 @@ pub const MAX_SURVEY_MATCHES: usize = 900_000;
 pub const MAX_UNVERIFIED: usize = 16_384;
 /// Matches among them after which it verifies no more: their share is then known to about 2 percent.
 pub const ENOUGH_VERIFIED: usize = 2_048;
-/// Candidates that it verifies in one step.
+/// Candidates that it verifies together, as a search in archives does: about half the traces of a page.
 pub const VERIFIED_TOGETHER: usize = 256;
 /// Most traces that a survey lists instead of adding sums, if shards have moved: a second or two.
 pub const MAX_LISTED_TRACES: f64 = 50_000.0;
@@ -158,14 +158,15 @@ pub const TRACE_PIECE_BYTES: usize = (1 << 20) - (64 << 10);
 /// Nanoseconds before and after the range of a query for series in which it looks for the other spans of a trace: a day.
 /// Without the bound, each trace would cost a lookup in every block of the retention.
 pub const SERIES_TRACE_REACH_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
-/// Most bytes of pages that a query for series reads with one request. The bound then ends at its bytes, not at its
-/// requests.
-pub const SERIES_COLD_REQUEST_BYTES: u64 = 1 << 20;
-/// Bytes after which it counts what it has read, before it sends further requests.
-pub const SERIES_COLD_ROUND_BYTES: u64 = 8 << 20;
-/// Reasons for unread archives that a node lists in the receipt of such a query: people read them.
-pub const MAX_SERIES_COLD_REASONS: usize = 8;
-/// Counts of a node's cells in one query, if hours move meanwhile. A move takes seconds for each block.
+/// Bytes of pages after which a scan of archives uses what it has read, before it sends further requests.
+pub const COLD_ROUND_BYTES: u64 = 8 << 20;
+/// Bytes of pages in archives after which a list reads no more: about 600,000 spans. Editors ask for lists while people type.
+pub const MAX_LISTED_COLD_BYTES: u64 = 64 << 20;
+/// Whole traces that a scan reads together: those of any page but one of tiny traces.
+pub const COUNTED_TOGETHER: usize = 2_048;
+/// Percent of the time of a search or a list after which it scans no more. The rest is for what it has found by then.
+pub const SCAN_TIME_PERCENT: u32 = 75;
+/// Counts of all cells in one survey, if hours move meanwhile. A move takes seconds for each block.
 pub const COUNT_ATTEMPTS: u32 = 3;
 /// Most blocks that a query for series reads on one node: it keeps their files open, and a node opens 256 otherwise.
 pub const MAX_SERIES_BLOCKS: usize = 256;
@@ -180,10 +181,10 @@ pub const MAX_COLD_FAILURES: u64 = 16;
 /// Milliseconds that a query waits for the newest settings and for the manifests that they name. Both arrive within a
 /// round trip unless the node is cut off.
 pub const COLD_CATCH_UP_MS: u64 = 2_000;
-/// Milliseconds that a fetch waits for a catalogue that lags if nodes have spans of the trace already.
+/// Milliseconds that a fetch has for the archives if the nodes have used up its time.
 pub const COLD_BESIDE_HOT_MS: u64 = 1_000;
-/// Most bytes of the summaries that share a request: those of some dozen parts.
-pub const MAX_JOINED_SUMMARY_BYTES: u64 = spandrel_runtime::limits::MAX_CACHED_REQUEST_BYTES;
+/// Most bytes of the pages or summaries that share a request. A scan then meets the bound of bytes before that of requests.
+pub const MAX_JOINED_BYTES: u64 = spandrel_runtime::limits::MAX_CACHED_REQUEST_BYTES;
 /// Hours whose archives a search lists at a time: a week, about a millisecond.
 pub const LISTED_BUCKETS: u32 = 168;
 /// Archives whose value runs a search asks in its first step. Each further step takes four times as many.
@@ -192,12 +193,10 @@ pub const FIRST_OPENED_ARCHIVES: usize = 4;
 pub const MAX_OPENED_ARCHIVES: usize = 64;
 /// Most parts whose summaries a search judges in one step: 30,000 traces or so.
 pub const MAX_SCANNED_PARTS: usize = 64;
-/// Most candidates in archives that are verified together: about half the traces of a page.
-pub const MAX_VERIFIED_TOGETHER: usize = 256;
 /// Credit in bytes for each archive, part or candidate that a search has yet to read.
 pub const PLANNED_ITEM_BYTES: usize = 128;
 /// Attempts of a query on one node while blocks are removed under it. Removals are at least a sync apart.
-pub const REMOVAL_ATTEMPTS: usize = 8;
+pub const READ_ATTEMPTS: usize = 8;
 /// Bytes of rows of counts that a query adds up before another one gets a turn: some milliseconds.
 pub const COUNTS_STEP_BYTES: usize = 2 << 20;
 /// Minutes before its range in which the map looks for services. Calls to one that has died since are no external ones.

@@ -1,7 +1,7 @@
 //! Reads the traces of a time range straight from an object store, without a cluster.
 //!
-//! A fragment is selected by the start in its summary, as in a search. The summaries of late spans repeat the start of
-//! their trace, so these are found in whichever hour they arrived.
+//! A fragment is selected by the start in its summary, as in a search. A root that arrives later can move that start back
+//! across an edge of the range, so the summaries around both edges are read first.
 
 mod part;
 mod plan;
@@ -72,6 +72,7 @@ pub struct ScannedSpans {
 pub struct ArchiveScan {
     parts: BoxStream<'static, Result<ReadPart, ScanError>>,
     range: Range<UnixNanos>,
+    starts: plan::TrueStarts,
     spans: Recent,
     traces: Recent,
     read_parts: u64,
@@ -88,12 +89,13 @@ impl ArchiveScan {
         tenant: &TenantId,
         range: Range<UnixNanos>,
     ) -> Result<Self, ScanError> {
-        let planned = plan::parts_to_read(&store, tenant, &range).await?;
+        let (planned, starts) = plan::parts_to_read(&store, tenant, &range).await?;
         let all_parts = planned.len() as u64;
         let reads = stream::iter(planned).map(move |part| ReadPart::read(store.clone(), part));
         Ok(Self {
             parts: reads.buffered(SCAN_PARTS_AT_ONCE).boxed(),
             range,
+            starts,
             spans: Recent::default(),
             traces: Recent::default(),
             read_parts: 0,
@@ -116,7 +118,11 @@ impl ArchiveScan {
             return Ok(None);
         };
         self.read_parts += 1;
-        let pieces = part.new_spans(&self.range, &mut self.spans, &mut self.traces)?;
+        let pieces = part.new_spans(
+            (&self.range, &self.starts),
+            &mut self.spans,
+            &mut self.traces,
+        )?;
         if self.spans.len() > SCAN_REMEMBERED_SPANS {
             return Err(ScanError::TooDense);
         }

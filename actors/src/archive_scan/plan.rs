@@ -1,16 +1,16 @@
 //! Finds the parts that a scan must read. It goes by the heads, because only a cluster knows which manifests are current.
 
 use std::collections::BTreeMap;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use spandrel_model::ids::{Bucket, TenantId, UnixNanos};
+use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::{Store, StoreError};
 use spandrel_storage::archive::limits::MAX_DOCUMENT_BYTES;
-use spandrel_storage::archive::{Head, Manifest, names, shards_to_read};
+use spandrel_storage::archive::{Head, Manifest, Part, names, shards_to_read};
 
 use super::ScanError;
 use crate::limits::SCAN_HEADS_AT_ONCE;
@@ -30,34 +30,84 @@ pub(super) struct Source {
 pub(super) struct PlannedPart {
     pub(super) source: Arc<Source>,
     pub(super) number: usize,
-    /// Bounds of the starts of its spans and of their traces.
-    pub(super) starts: RangeInclusive<UnixNanos>,
 }
 
-/// The parts with traces that may start in the range, by their earliest start.
+impl PlannedPart {
+    pub(super) fn facts(&self) -> &Part {
+        &self.source.head.parts[self.number]
+    }
+}
+
+/// The earliest start in any summary of some traces.
+pub(super) type TrueStarts = BTreeMap<TraceId, UnixNanos>;
+
+/// The parts with spans of traces that may start in the range, by their earliest start, and the starts of the traces that
+/// [cross](crosses) an edge.
 pub(super) async fn parts_to_read(
     store: &Store,
     tenant: &TenantId,
     range: &Range<UnixNanos>,
-) -> Result<Vec<PlannedPart>, ScanError> {
+) -> Result<(Vec<PlannedPart>, TrueStarts), ScanError> {
     let listed = store.list(&names::tenant_folder(tenant)).await?;
     let sizes: Sizes = listed.into_iter().map(|o| (o.name, o.bytes)).collect();
     if sizes.is_empty() {
         return Err(why_empty(store, tenant).await?);
     }
-    let mut parts = Vec::new();
-    for (bucket, heads) in heads_by_hour(store, &sizes, range).await? {
-        for source in sources(bucket, tenant, heads, &sizes) {
-            let needed = parts_in(&source, range);
-            if let Some(object) = lacking(&source.head, &sizes).filter(|_| !needed.is_empty()) {
-                let head = names::head(&source.head.entry.id);
-                return Err(ScanError::Incomplete { head, object });
+    let (mut parts, mut starts) = (Vec::new(), TrueStarts::new());
+    let (mut listed, mut reach) = (range.start..range.start, range.clone());
+    while listed.end < reach.end {
+        listed.end = reach.end.plus(HOUR_NANOS);
+        let hours = heads_by_hour(store, &sizes, &listed).await?.into_iter();
+        parts = hours
+            .flat_map(|(bucket, heads)| sources(bucket, tenant, heads, &sizes))
+            .flat_map(parts_of)
+            .collect();
+
+        let crossing = Vec::from_iter(
+            parts
+                .iter()
+                .filter(|part| crosses(range, part.facts().earliest(), part.facts().latest_end)),
+        );
+        crossing
+            .iter()
+            .try_for_each(|part| check_whole(&part.source.head, &sizes))?;
+        let mut reads = stream::iter(Vec::from_iter(
+            crossing.into_iter().map(|part| part.summaries(store)),
+        ))
+        .buffered(SCAN_HEADS_AT_ONCE);
+        while let Some(summaries) = reads.try_next().await? {
+            for one in summaries
+                .iter()
+                .filter(|one| crosses(range, one.start, one.end))
+            {
+                let start = starts.entry(one.trace_id).or_insert(one.start);
+                *start = one.start.min(*start);
+                if range.contains(&one.start) {
+                    reach.end = reach.end.max(one.end.plus(1));
+                }
             }
-            parts.extend(needed);
         }
     }
-    parts.sort_by_key(|part| *part.starts.start());
-    Ok(parts)
+    parts.retain(|part| {
+        *part.facts().starts().start() < reach.end && range.start <= *part.facts().starts().end()
+    });
+    for archive in parts.chunk_by(|one, next| Arc::ptr_eq(&one.source, &next.source)) {
+        check_whole(&archive[0].source.head, &sizes)?;
+    }
+    parts.sort_by_key(|part| *part.facts().starts().start());
+    Ok((parts, starts))
+}
+
+/// Whether an edge of the range lies between two times, or a midnight within it: an export has a folder for each day.
+fn crosses(range: &Range<UnixNanos>, start: UnixNanos, end: UnixNanos) -> bool {
+    let side = |time: UnixNanos| {
+        (
+            time >= range.start,
+            time >= range.end,
+            range.contains(&time).then_some(time.0 / (24 * HOUR_NANOS)),
+        )
+    };
+    side(start) != side(end)
 }
 
 async fn why_empty(store: &Store, tenant: &TenantId) -> Result<ScanError, StoreError> {
@@ -86,7 +136,7 @@ async fn heads_by_hour(
     let mut heads = stream::iter(reads).buffered(SCAN_HEADS_AT_ONCE);
     let mut hours: BTreeMap<Bucket, Vec<Head>> = BTreeMap::new();
     while let Some(head) = heads.try_next().await? {
-        if head.entry.may_start_in(range.start, range.end) {
+        if *head.entry.starts.start() < range.end && range.start <= head.entry.latest_end {
             hours.entry(head.entry.id.bucket).or_default().push(head);
         }
     }
@@ -103,11 +153,18 @@ async fn read_head(store: &Store, name: &str, bytes: u64) -> Result<Head, ScanEr
     Ok(head)
 }
 
-/// The first object of an archive that the store does not have in its size.
-fn lacking(head: &Head, sizes: &Sizes) -> Option<String> {
-    let mut objects = head.objects();
-    let object = objects.find(|object| sizes.get(&object.name) != Some(&object.bytes));
-    object.map(|object| object.name)
+/// Fails unless the store has each object of an archive in its size.
+fn check_whole(head: &Head, sizes: &Sizes) -> Result<(), ScanError> {
+    match head
+        .objects()
+        .find(|object| sizes.get(&object.name) != Some(&object.bytes))
+    {
+        Some(object) => Err(ScanError::Incomplete {
+            head: names::head(&head.entry.id),
+            object: object.name,
+        }),
+        None => Ok(()),
+    }
 }
 
 /// The archives of an hour that are needed for some shard.
@@ -118,7 +175,7 @@ fn sources(
     sizes: &Sizes,
 ) -> Vec<Arc<Source>> {
     // The later of two archives with the same spans is read, so the whole ones come last.
-    heads.sort_by_cached_key(|head| lacking(head, sizes).is_none());
+    heads.sort_by_cached_key(|head| check_whole(head, sizes).is_ok());
     let mut manifest = Manifest::empty(bucket);
     for head in &heads {
         manifest.add(head.entry.clone());
@@ -133,17 +190,9 @@ fn sources(
     heads.into_iter().filter_map(source).collect()
 }
 
-fn parts_in(source: &Arc<Source>, range: &Range<UnixNanos>) -> Vec<PlannedPart> {
-    let parts = source.head.parts.iter().enumerate();
-    let planned = parts.map(|(number, part)| {
-        let (spans, traces) = (&part.span_starts, &part.trace_starts);
-        PlannedPart {
-            source: Arc::clone(source),
-            number,
-            starts: *spans.start().min(traces.start())..=*spans.end().max(traces.end()),
-        }
-    });
-    planned
-        .filter(|part| *part.starts.start() < range.end && range.start <= *part.starts.end())
-        .collect()
+fn parts_of(source: Arc<Source>) -> impl Iterator<Item = PlannedPart> {
+    (0..source.head.parts.len()).map(move |number| PlannedPart {
+        source: Arc::clone(&source),
+        number,
+    })
 }

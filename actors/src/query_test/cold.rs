@@ -98,20 +98,20 @@ async fn one_node() -> (Cluster, TestNode, Watched) {
     (cluster, node, store)
 }
 
-async fn send(node: &TestNode, tenant: &TenantId, spans: Vec<ResourceSpans>) {
+pub(super) async fn send(node: &TestNode, tenant: &TenantId, spans: Vec<ResourceSpans>) {
     let (bytes, ingest) = (Bytes::from(encoded(spans)), node.node.ingest());
     let sent = ingest.send(tenant, (bytes.len() as u64, || bytes), Duration::ZERO);
     assert_eq!(sent.await.unwrap().rejected, 0);
 }
 
-async fn settle(nodes: &[&TestNode]) {
+pub(super) async fn settle(nodes: &[&TestNode]) {
     pass(20).await;
     for node in nodes {
         node.flush().await;
     }
 }
 
-async fn next_hour(node: &TestNode) {
+pub(super) async fn next_hour(node: &TestNode) {
     node.clock.jump(HOUR);
     pass(SETTLED_S).await;
 }
@@ -166,11 +166,7 @@ async fn answers(
 async fn compare_tiers(nodes: &[&TestNode]) {
     let mut numbers = Numbers(46);
     let first = fill(nodes, &mut numbers).await;
-    // All traces are kept, and replicas that have just joined would report that they lack dropped ones.
-    let request = |_| SearchRequest {
-        include_dropped: false,
-        ..random_request(&mut numbers, first)
-    };
+    let request = |_| random_request(&mut numbers, first);
     let mut requests = Vec::from_iter((0..QUERIES).map(request));
     requests.extend([search_for("{}", 7), search_for("{}", 100)]);
     requests[QUERIES].tenant = "other".parse().unwrap();
@@ -282,11 +278,14 @@ async fn queries_send_few_requests() {
         limit: 10,
         prefix: String::new(),
     };
-    let names = port.names(names).await.unwrap();
-    assert_eq!(
-        (names.receipt.cold, store.reads()),
-        (Some(Default::default()), 0)
-    );
+    // The catalogue remembers the vocabulary of each archive.
+    for reads in [12, 0] {
+        let listed = uncached(&node).names(names.clone()).await.unwrap();
+        assert_eq!(
+            (listed.receipt.cold.unwrap().requests, store.reads()),
+            (reads, reads)
+        );
+    }
     node.node.stop().await;
 }
 

@@ -1,11 +1,14 @@
 //! Queries over whole nodes.
 
+mod agreement;
 mod cluster;
 mod cold;
 mod cost;
+mod drops;
 mod generated;
 mod indexed_keys;
 mod large_trace;
+mod lists;
 mod predicates;
 mod queries;
 mod series;

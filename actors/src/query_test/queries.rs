@@ -12,9 +12,8 @@ use spandrel_model::predicate::Test;
 use spandrel_model::search::{
     FoundTrace, NamesKind, NamesRequest, SearchFilter, SearchRequest, TraceState,
 };
-use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::{Trigger, Verdict};
-use spandrel_query::{Coordinator, NodePart};
+use spandrel_query::Coordinator;
 use tokio::time::Instant;
 
 use super::cluster::support::{ERRORS_ONLY, Sent, pass, span};
@@ -78,20 +77,22 @@ async fn a_search_pages_through_all_nodes_in_order() {
 async fn a_node_searches_only_the_requested_shards() {
     let cluster = TestCluster::start(KEEP_ALL_POLICY, [&[1], &[1], &[1], &[1]]).await;
     send_traces(&cluster).await;
-    let local = cluster.nodes[&1].node.query_port();
+    // Node 2, which has nothing, gets all shards but one.
+    cluster.change(|state| {
+        for shard in [0, 2, 3] {
+            (state.shard_map[shard].primary, state.shard_map[shard].isr) =
+                (NodeId(2), vec![NodeId(2)]);
+        }
+    });
+    cluster.holds(ShardId(2), &[1]);
     let by_note = SearchFilter::of(Test::tag("shop.note", "plain"));
-    let shards = |numbers: &[u16]| -> ShardSet { numbers.iter().copied().map(ShardId).collect() };
-    let part = NodePart {
-        live: shards(&[1]),
-        stored: shards(&[1, 2]),
-    };
-    let is_asked = |trace: u8| part.stored.contains(cluster.shard(trace));
+    let is_asked = |trace: u8| [1, 2].contains(&cluster.shard(trace).0);
     let expected: BTreeSet<_> = (1..=60).filter(|n| is_asked(*n)).map(id).collect();
     for filter in [SearchFilter::default(), by_note] {
         let mut page = request(filter, 4);
         let mut found = Vec::new();
         loop {
-            let answer = local.find(page.clone(), &part).await.unwrap().answer;
+            let answer = search(&cluster.query(1), page.clone()).await;
             found.extend(answer.traces.iter().map(|found| found.trace_id));
             page.cursor = answer.next;
             if page.cursor.is_none() {

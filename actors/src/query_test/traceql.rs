@@ -75,12 +75,12 @@ async fn ids(port: &dyn Query, request: SearchRequest) -> BTreeSet<TraceId> {
     found.map(|found| found.trace_id).collect()
 }
 
-fn spans_of(trace: &[ResourceSpans]) -> impl Iterator<Item = &Span> {
+pub(super) fn spans_of(trace: &[ResourceSpans]) -> impl Iterator<Item = &Span> {
     trace.iter().flat_map(|one| &one.scope_spans[0].spans)
 }
 
 /// The details of a trace, or `None` if it does not match.
-fn evaluated(query: &Spansets, trace: &[ResourceSpans]) -> Option<SpanDetails> {
+pub(super) fn evaluated(query: &Spansets, trace: &[ResourceSpans]) -> Option<SpanDetails> {
     let resources = trace
         .iter()
         .map(|one| one.resource.clone().unwrap().encode_to_vec());
@@ -100,13 +100,13 @@ fn evaluated(query: &Spansets, trace: &[ResourceSpans]) -> Option<SpanDetails> {
     (!sets.is_empty()).then(|| query.details(&mut rows, &sets, 2).unwrap())
 }
 
-fn duration_of(trace: &[ResourceSpans]) -> u64 {
+pub(super) fn duration_of(trace: &[ResourceSpans]) -> u64 {
     let start = spans_of(trace).map(|span| span.start_time_unix_nano).min();
     let end = spans_of(trace).map(|span| span.end_time_unix_nano).max();
     end.unwrap() - start.unwrap()
 }
 
-fn is_in_range(filter: &SearchFilter, trace: &[ResourceSpans]) -> bool {
+pub(super) fn is_in_range(filter: &SearchFilter, trace: &[ResourceSpans]) -> bool {
     let start = spans_of(trace).map(|span| span.start_time_unix_nano).min();
     let end = spans_of(trace).map(|span| span.end_time_unix_nano).max();
     let last = if filter.overlaps { end } else { start };

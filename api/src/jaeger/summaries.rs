@@ -95,8 +95,8 @@ async fn summary(
             trace_id: found.trace_id.to_string(),
             root_service_name: found.root_service,
             root_operation_name: found.root_operation,
-            min_start_time_unix_nano: found.earliest.0.to_string(),
-            max_end_time_unix_nano: found.earliest.plus(found.duration).0.to_string(),
+            min_start_time_unix_nano: found.start.0.to_string(),
+            max_end_time_unix_nano: found.start.plus(found.duration).0.to_string(),
             span_count: services.iter().map(|service| service.span_count).sum(),
             error_span_count: services
                 .iter()

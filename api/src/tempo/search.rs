@@ -140,7 +140,7 @@ impl Search {
             trace_id: found.trace_id.to_string(),
             root_service_name: found.root_service,
             root_trace_name: found.root_operation,
-            start_time_unix_nano: found.earliest.0,
+            start_time_unix_nano: found.start.0,
             duration_ms: u32::try_from(found.duration / 1_000_000).unwrap_or(u32::MAX),
             span_set: span_sets.first().cloned(),
             span_sets,

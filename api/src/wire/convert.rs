@@ -173,7 +173,7 @@ impl From<FoundTrace> for proto::FoundTrace {
             root_service: trace.root_service,
             root_operation: trace.root_operation,
             root_is_guessed: trace.root_is_guessed,
-            start_unix_nano: trace.earliest.0,
+            start_unix_nano: trace.start.0,
             duration_nanos: trace.duration,
             status: status_to_proto(trace.status).into(),
             span_count: trace.span_count,

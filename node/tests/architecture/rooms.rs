@@ -1,4 +1,4 @@
-//! The direction of imports inside the crate `api`. A room is a folder or a file at the top of its sources.
+//! The direction of imports inside the crates `api` and `query`. A room is a folder or a file at the top of the sources.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -200,4 +200,74 @@ fn wrong_imports_are_seen_in_every_spelling() {
         assert_eq!(check("analysis/hints.rs", source), [wrong], "{source}");
     }
     assert_eq!(check("zipkin/mod.rs", "").len(), 1);
+}
+
+/// The rooms of `actors/query`. Each imports only earlier ones.
+const QUERY_ROOMS: [&str; 11] = [
+    "limits",
+    "paid",
+    "coverage",
+    "plan",
+    "store",
+    "message",
+    "coordinator",
+    "kinds",
+    "server",
+    "port",
+    "lib",
+];
+
+/// Words by which code reaches the journal, the blocks or the archives without the store.
+const TIERS: [&str; 8] = [
+    "storage",
+    "journal",
+    "blocks",
+    "catalogue",
+    "archives",
+    "open_archives",
+    "cold_settings",
+    "snapshot",
+];
+
+#[test]
+fn rooms_of_query_import_in_one_direction_and_kinds_know_no_tier() {
+    let (mut broken, mut kinds) = (Vec::new(), 0);
+    for (file, source) in files_ending("rs") {
+        let Ok(inside) = file
+            .strip_prefix("actors/query/src")
+            .map(|one| one.with_extension(""))
+        else {
+            continue;
+        };
+        let names = inside.iter().map(|name| name.to_str().expect("a name"));
+        let module = Vec::from_iter(
+            ["crate"]
+                .into_iter()
+                .chain(names.filter(|name| *name != "mod")),
+        );
+        let rank = |room| QUERY_ROOMS.iter().position(|known| *known == room);
+        let (own, is_kind) = (
+            rank(module[1]).expect("each room is in the list"),
+            module[1] == "kinds",
+        );
+        let wrong = paths(&module, &source)
+            .into_iter()
+            .filter(|path| match path[..] {
+                ["crate", room, ..] => rank(room).is_none_or(|other| other > own),
+                // The sheets of counts are on every node, and in no other tier.
+                ["spandrel_storage", part, ..] => is_kind && part != "counts",
+                _ => false,
+            });
+        let words = Vec::from_iter(source.lines().flat_map(tokens));
+        let reaching = words
+            .windows(2)
+            .filter(|pair| is_kind && pair[0] == "." && TIERS.contains(&pair[1]));
+        let wrong = wrong
+            .map(|path| path.join("::"))
+            .chain(reaching.map(<[_]>::concat));
+        broken.extend(wrong.map(|what| format!("{}: {what}", file.display())));
+        kinds += usize::from(is_kind);
+    }
+    assert!(kinds > 0, "the kinds have moved");
+    assert_none(&broken, "imports against the direction of ARCHITECTURE.md");
 }

@@ -109,6 +109,16 @@ impl Cursor {
     pub fn is_after(self, cursor: Option<Self>) -> bool {
         cursor.is_none_or(|cursor| self > cursor)
     }
+
+    /// The last place before this one.
+    #[must_use]
+    pub fn previous(self) -> Self {
+        let earlier = u128::from_be_bytes(self.trace_id.0).saturating_sub(1);
+        Self {
+            trace_id: TraceId(earlier.to_be_bytes()),
+            ..self
+        }
+    }
 }
 
 impl Ord for Cursor {
@@ -178,12 +188,9 @@ pub struct FoundTrace {
     pub root_operation: String,
     /// Whether the earliest span stands in for the root, because every span has a parent.
     pub root_is_guessed: bool,
-    /// Its place in the order of results, and the time that search ranges are compared with. For a kept trace it is
-    /// the earliest start that the verdict knew, so spans that arrive later do not move it.
+    /// The earliest start of its spans, by which ranges select and results are ordered.
     pub start: UnixNanos,
-    /// Earliest start of its spans, at most `start`.
-    pub earliest: UnixNanos,
-    /// Duration in nanoseconds, from `earliest`.
+    /// Duration in nanoseconds.
     pub duration: u64,
     /// `Error` when any span has it, else the status of the root span.
     pub status: StatusCode,
@@ -270,6 +277,12 @@ pub struct MissingPart {
     /// Why, for people.
     pub reason: String,
 }
+
+/// Cut.
+pub const LIST_IS_CUT: &str = "there are more names than the limit: raise it, or give a prefix";
+/// Expired.
+pub const DROPS_HAVE_EXPIRED: &str =
+    "dropped traces of this time are older than the recovery window, and are no longer known";
 
 /// The part of an answer that says what the answer covers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -423,7 +436,7 @@ pub enum NamesKind {
         /// The service.
         service: String,
     },
-    /// Attribute keys, each once: with the scope `span` if a span, an event or a link has it, else with `resource`.
+    /// Attribute keys, each once: with the first of the [scopes](Scope::NAMED) in which it occurs.
     Tags,
     /// Values of an attribute, each once.
     TagValues {
@@ -442,6 +455,20 @@ pub enum NamesKind {
         /// The key.
         key: String,
     },
+}
+
+impl NamesKind {
+    /// The scope of a request for attributes, and the key if it asks for values.
+    #[must_use]
+    pub fn attribute(&self) -> Option<(Scope, Option<&str>)> {
+        match self {
+            Self::Services | Self::Operations { .. } => None,
+            Self::Tags => Some((Scope::Unscoped, None)),
+            Self::TagValues { key } => Some((Scope::Unscoped, Some(key))),
+            Self::ScopedTags { scope } => Some((*scope, None)),
+            Self::ScopedValues { scope, key } => Some((*scope, Some(key))),
+        }
+    }
 }
 
 impl Scope {

@@ -79,7 +79,7 @@ impl Default for SummaryDecision {
 /// The summary of a trace when one of its fragments was stored. Summaries are cumulative: the one with the highest
 /// fragment covers the whole trace.
 ///
-/// Invariants: `earliest <= start <= end`; `error_count <= span_count`; classes and attributes are sorted and
+/// Invariants: `start <= end`; `error_count <= span_count`; classes and attributes are sorted and
 /// distinct; there are at most [`MAX_SUMMARY_CLASSES`] classes, [`MAX_SUMMARY_ATTRIBUTES`] attributes with standard keys
 /// and [`MAX_ADDED_VALUES`] with `added_keys`, and none with another key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,10 +95,8 @@ pub struct TraceSummary {
     pub fragment: Lsn,
     /// The bucket of the fragment's block.
     pub bucket: Bucket,
-    /// Earliest span start that the verdict knew. Search sorts by it, and it is the same on all nodes.
+    /// Earliest span start so far.
     pub start: UnixNanos,
-    /// Earliest span start so far; the duration is measured from here.
-    pub earliest: UnixNanos,
     /// Latest span end so far.
     pub end: UnixNanos,
     /// The root span; `None` before a span was seen.
@@ -176,14 +174,14 @@ impl TraceSummary {
             && !self.attributes.iter().any(is_wanted)
     }
 
-    /// Combines two summaries of one trace; the fragment and bucket are those of `later`. Start and decision do not
-    /// change, because search sorts by the start. Spans that both summaries cover count twice.
+    /// Combines two summaries of one trace; the fragment and bucket are those of `later`. The decision does not
+    /// change. Spans that both summaries cover count twice.
     #[must_use]
     pub fn merged(self, later: Self) -> Self {
         // A span without a parent always replaces a stand-in; between equals the earlier span wins.
         let rank = |summary: &Self| {
             let root = summary.root.as_ref()?;
-            Some((root.parentless, Reverse(summary.earliest)))
+            Some((root.parentless, Reverse(summary.start)))
         };
         let root = if rank(&self) >= rank(&later) {
             self.root
@@ -191,8 +189,7 @@ impl TraceSummary {
             later.root
         };
         let mut merged = Self {
-            start: self.start,
-            earliest: self.earliest.min(later.earliest),
+            start: self.start.min(later.start),
             end: self.end.max(later.end),
             root,
             span_count: self.span_count.saturating_add(later.span_count),
@@ -214,7 +211,7 @@ impl TraceSummary {
     /// The trace's duration in nanoseconds.
     #[must_use]
     pub fn duration_nanos(&self) -> u64 {
-        self.end.since(self.earliest)
+        self.end.since(self.start)
     }
 }
 
@@ -230,7 +227,7 @@ mod tests {
             fragment: Lsn(1),
             bucket: Bucket(0),
             start: UnixNanos(earliest),
-            earliest: UnixNanos(earliest),
+
             end: UnixNanos(100),
             root: root.map(|(service, parentless)| RootSpan {
                 span_id: SpanId([1; 8]),

@@ -11,11 +11,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use spandrel_model::ids::{Bucket, ShardId, TraceId};
+use spandrel_model::query::Scope;
 use spandrel_model::shard_set::ShardSet;
 
 use super::{
-    ArchiveEntry, ArchiveError, ArchiveSource, ArchiveWriter, Head, Manifest, Request, names,
-    shards_to_read,
+    ArchiveEntry, ArchiveError, ArchiveSource, ArchiveWriter, Head, Manifest, Request, Vocabulary,
+    names, shards_to_read,
 };
 use crate::block::block_test::{open, spans, summary, tenant, trace, write};
 use crate::block::{BlockStore, Census, CensusTaker, FrozenBlock};
@@ -311,6 +312,7 @@ fn the_first_format_is_read() {
     let mut objects: Objects = objects.collect();
     assert_eq!(traces(&head, &objects), sent(0..30));
     assert!(parts_with(&head, &objects, 25).contains(&2));
+    assert_eq!(head.vocabulary_request(), None);
 
     objects.insert(names::head(&entry.id), file(&names::head(&entry.id)));
     let catalogue = super::catalogue_test::catalogue(&SimulatedDisk::new(1));
@@ -318,5 +320,39 @@ fn the_first_format_is_read() {
     assert_eq!(
         super::catalogue_test::locate(&catalogue, "a", 25),
         [(499_000, vec![2])]
+    );
+}
+
+#[test]
+fn an_archive_has_its_vocabulary() {
+    let (hot, mut objects) = (Hot::new(1), Objects::new());
+    hot.store(5, "a", 0..30);
+    let head = hot.archive(5, "a", &mut objects);
+    let piece = read(&objects, &head.vocabulary_request().unwrap())
+        .unwrap()
+        .remove(0);
+    let vocabulary = Vocabulary::decode(&piece).unwrap();
+    assert_eq!(vocabulary.parts, head.parts.len());
+    assert_eq!(
+        Vec::from_iter(vocabulary.keys().map(|(_, key)| key)),
+        ["k", "l", "n", "service.name"]
+    );
+}
+
+#[test]
+fn the_first_format_of_vocabularies_is_read() {
+    let stored = include_bytes!("../../tests/golden/vocabulary-1.bin");
+    let vocabulary = Vocabulary::decode(stored).unwrap();
+    let operations = vocabulary
+        .operations()
+        .map(|(service, name, kind)| (service, name, kind.as_str()));
+    assert_eq!(Vec::from_iter(operations), [("shop", "GET /", "server")]);
+    assert_eq!(
+        Vec::from_iter(vocabulary.keys()),
+        [(Scope::Event, "attempt"), (Scope::Resource, "service.name")]
+    );
+    assert_eq!(
+        (vocabulary.parts, vocabulary.encode()),
+        (3, stored.to_vec())
     );
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use spandrel_model::ids::{Bucket, ShardId};
 
 use super::archive_test::{Hot, Objects, read};
-use super::{Catalogue, Head, LocatedTrace, Manifest, names};
+use super::{Catalogue, Head, Manifest, names};
 use crate::block::block_test::{tenant, trace};
 use crate::disk::{Disk, SimulatedDisk};
 
@@ -43,16 +43,11 @@ pub(super) fn download(catalogue: &Catalogue, objects: &Objects, manifest: &Mani
         .unwrap();
 }
 
-fn located(catalogue: &Catalogue, name: &str, number: u64) -> LocatedTrace {
-    let wanted = (&tenant(name), ShardId(number as u16 % 8), trace(number));
-    catalogue
-        .locate(wanted, Bucket(0)..Bucket(u32::MAX))
-        .unwrap()
-}
-
 /// The buckets and parts of a trace.
 pub(super) fn locate(catalogue: &Catalogue, name: &str, number: u64) -> Vec<(u32, Vec<usize>)> {
-    let found = located(catalogue, name, number).found.into_iter();
+    let wanted = [(ShardId(number as u16 % 8), trace(number))];
+    let found = catalogue.locate_all(&tenant(name), &wanted, Bucket(0)..Bucket(u32::MAX));
+    let found = found.unwrap().concat().into_iter();
     found
         .map(|(head, parts)| (head.entry.id.bucket.0, parts))
         .collect()
@@ -129,8 +124,8 @@ fn an_archive_is_unknown_until_its_head_is_there_and_gone_with_its_hour() {
     download_heads(&catalogue, &objects, manifest);
     update(&catalogue);
     catalogue.set_hour(Bucket(5), Some((1, manifest))).unwrap();
-    let lacking = located(&catalogue, "a", 513);
-    assert_eq!(lacking.unknown, [manifest.of(&tenant("a"))[0].id.clone()]);
+    let lacking = catalogue.lacking(Some(&tenant("a"))).unwrap();
+    assert_eq!(lacking, [manifest.of(&tenant("a"))[0].id.clone()]);
 
     download_heads(&catalogue, &objects, manifest);
     update(&catalogue);

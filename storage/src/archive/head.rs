@@ -52,7 +52,8 @@ pub struct Part {
     pub raw_bytes: u64,
     /// Bounds of the starts of its spans.
     pub span_starts: RangeInclusive<UnixNanos>,
-    /// Bounds of the starts in its summaries, by which searches sort; those of its spans if it has no summary.
+    /// Bounds of the starts in its summaries, or of its spans if it has no summary. Up to 0.2 these
+    /// were the starts that the verdicts knew, so a trace may start up to `longest_nanos` earlier.
     pub trace_starts: RangeInclusive<UnixNanos>,
     /// The latest end in its summaries.
     pub latest_end: UnixNanos,
@@ -139,6 +140,28 @@ impl PlacedRun {
 }
 
 impl Part {
+    /// Bounds of the starts of its spans and in its summaries.
+    #[must_use]
+    pub fn starts(&self) -> RangeInclusive<UnixNanos> {
+        let (spans, traces) = (&self.span_starts, &self.trace_starts);
+        *spans.start().min(traces.start())..=*spans.end().max(traces.end())
+    }
+
+    /// No summary in it has an earlier start.
+    #[must_use]
+    pub fn earliest(&self) -> UnixNanos {
+        self.trace_starts
+            .start()
+            .minus(self.longest_nanos)
+            .min(*self.span_starts.start())
+    }
+
+    /// Whether one of its summaries may start before a time and last until then.
+    #[must_use]
+    pub fn crosses(&self, time: UnixNanos) -> bool {
+        self.earliest() < time && time <= self.latest_end
+    }
+
     /// The size of its page in bytes.
     #[must_use]
     pub fn page_bytes(&self) -> u64 {
@@ -333,6 +356,16 @@ impl Head {
     ) -> Result<Request, ArchiveError> {
         let requests = parts.map(|part| self.piece_request(part, |part| part.summaries));
         joined(requests, most_bytes)
+    }
+
+    /// The request for the archive's [`Vocabulary`](super::Vocabulary). It lies between the pages and the summaries, where
+    /// 0.2 neither writes nor reads anything.
+    #[must_use]
+    pub fn vocabulary_request(&self) -> Option<Request> {
+        let last = self.parts.last()?.page;
+        let offset = last.offset.checked_add(last.bytes)?;
+        let bytes = self.parts.first()?.summaries.offset.checked_sub(offset);
+        self.request(offset, bytes.filter(|bytes| *bytes > 0)?, Check::Own)
     }
 
     /// The requests for the groups of the value run that a lookup needs, by the numbers of the groups.

@@ -26,3 +26,8 @@ pub const HEAD_CACHE_BYTES: usize = 4 << 20;
 pub const DIRECTORY_BUCKETS: u32 = 168;
 /// Trace ids that are added to the catalogue's runs at a time: 4 MiB of memory.
 pub const DIRECTORY_STEP_IDS: u64 = 1 << 18;
+
+/// Operations of one service that a vocabulary lists, and attribute keys. More are usually ids that have got into names.
+pub const MAX_VOCABULARY_NAMES: usize = 2_000;
+/// Bytes of names after which a vocabulary takes no further part: a list of 90 days reads 2,160 of them.
+pub const MAX_VOCABULARY_BYTES: usize = 1 << 20;

@@ -23,6 +23,7 @@ mod part;
 mod request;
 mod restored;
 mod settings;
+mod vocabulary;
 mod writer;
 
 #[cfg(test)]
@@ -30,11 +31,12 @@ mod archive_test;
 #[cfg(test)]
 mod catalogue_test;
 
-pub use catalogue::{Catalogue, CatalogueHour, LocatedTrace};
+pub use catalogue::{Catalogue, CatalogueHour};
 pub use error::ArchiveError;
 pub use head::{BodyObject, Head, IdGroups, Part};
 pub use manifest::{ArchiveEntry, ArchiveId, Manifest, shards_to_read};
 pub use request::Request;
 pub use restored::RestoredObjects;
 pub use settings::{SavedDocument, SavedSettings};
+pub use vocabulary::Vocabulary;
 pub use writer::{ArchiveSource, ArchiveWriter, Object};

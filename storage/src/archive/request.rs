@@ -23,6 +23,8 @@ pub struct Request {
 pub(super) enum Check {
     /// Its XXH3-64.
     Sum(u64),
+    /// It ends with its XXH3-64.
+    Own,
     /// A group of a run, which ends with a checksum.
     Group(GroupCheck),
 }
@@ -51,6 +53,7 @@ impl Request {
             let piece = bytes.split_to(length.filter(|length| *length <= bytes.len())?);
             let is_intact = match check {
                 Check::Sum(sum) => xxh3_64(&piece) == *sum,
+                Check::Own => super::codec::checked(&piece).is_some(),
                 Check::Group(check) => check.passes(&piece),
             };
             is_intact.then_some(piece)

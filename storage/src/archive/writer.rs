@@ -13,6 +13,7 @@ use super::head::{Head, HeadFields, Part, Piece, PlacedRun};
 use super::limits::{SMALL_ARCHIVE_PARTS, SMALL_TENANT_FACTOR};
 use super::names;
 use super::part::encode_page;
+use super::vocabulary::Vocabulary;
 use crate::block::{BlockWrite, FrozenBlock, ShardTallies};
 use crate::page::PageReader;
 use crate::values::{HeldRuns, IdRunBuilder, RunCopy, ValueHasher};
@@ -67,6 +68,7 @@ pub struct ArchiveWriter {
     offset: u64,
     objects: Vec<(u128, u64)>,
     parts: Vec<Part>,
+    vocabulary: Vocabulary,
     values: Option<PlacedRun>,
     head: Option<Head>,
 }
@@ -103,6 +105,7 @@ impl ArchiveWriter {
             offset: 0,
             objects: Vec::new(),
             parts: Vec::new(),
+            vocabulary: Vocabulary::default(),
             values: None,
             head: None,
         })
@@ -160,12 +163,14 @@ impl ArchiveWriter {
 
     fn write_page(&mut self, mut pages: VecDeque<u64>) -> Result<Section, ArchiveError> {
         let Some(page_number) = pages.pop_front() else {
+            self.put(&self.vocabulary.encode());
             return Ok(Section::Summaries(0, IdRunBuilder::default()));
         };
         let block = &self.source.block;
         if let Some(page) = block.page((&self.tenant, page_number), &self.shards)? {
             let raw_bytes = PageReader::open(&page.bytes).map_or(0, |page| page.raw_bytes());
             let piece = self.put(&encode_page(&page)?);
+            self.vocabulary.add(self.parts.len(), &page);
             self.parts.push(Part {
                 page_number,
                 page: piece,

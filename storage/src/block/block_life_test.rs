@@ -117,20 +117,12 @@ fn a_scan_keeps_its_range_and_order() {
             .commit(&write(5, "a", start * 10..start * 10 + 10))
             .unwrap();
     }
-    let (condition, tenant) = (Predicate::default(), tenant("a"));
-    let mut request = ScanRequest {
-        bucket: Bucket(5),
-        tenant: &tenant,
-        condition: &condition,
-        from: UnixNanos(0),
-        to: UnixNanos(u64::MAX),
-        found: None,
-    };
-    let mut scan = store.scan(&request).unwrap().unwrap();
+    let pages = |starts| scan_pages(&store, (5, "a"), &Predicate::default(), starts).unwrap();
+    let mut scan = pages(0..=u64::MAX).into_iter();
     for newest in (0..5u64).rev() {
         let latest = UnixNanos(1_000 * (10 * newest + 9) + 3);
-        assert_eq!(scan.next_start(), Some(latest), "newest pages first");
-        let page = scan.next_page().unwrap().unwrap();
+        let page = scan.next().unwrap();
+        assert_eq!(page.latest, latest);
         assert_eq!(
             (page.spans, page.found.len(), page.corrupt),
             (30, 10, false)
@@ -141,9 +133,8 @@ fn a_scan_keeps_its_range_and_order() {
                 .all(|found| found.trace_id >= trace(10 * newest))
         );
     }
-    assert_eq!((scan.next_start(), scan.next_page().unwrap()), (None, None));
-    (request.from, request.to) = (UnixNanos(10_500), UnixNanos(20_000));
-    assert_eq!(spans_of(&pages(store.scan(&request).unwrap())), 30);
+    assert!(scan.next().is_none());
+    assert_eq!(spans_of(&pages(10_500..=19_999)), 30);
 }
 
 #[test]
@@ -170,18 +161,16 @@ fn keys_and_values_come_from_pages_and_resources() {
     assert_eq!(keys("a", Scope::Unscoped), expected.into());
     assert_eq!(keys("a", Scope::Span), [("n".into(), Scope::Span)].into());
     assert!(keys("b", Scope::Unscoped).is_empty());
-    let values = |attribute, prefix, limit| {
-        let values = store.attribute_values(Bucket(5), &tenant("a"), attribute, prefix, limit);
-        values.unwrap()
-    };
-    assert_eq!(values((Scope::Unscoped, "n"), "", 100).len(), 10);
-    assert_eq!(values((Scope::Span, "n"), "", 4).len(), 4);
-    let seven = [("7".to_owned(), ValueKind::Int)];
-    assert_eq!(values((Scope::Span, "n"), "7", 1), seven.into());
-    let of_resource = [("b".to_owned(), ValueKind::Text)];
-    assert_eq!(values((Scope::Unscoped, "k"), "", 4), of_resource.into());
-    assert!(values((Scope::Span, "k"), "", 4).is_empty());
-    assert!(values((Scope::Resource, "n"), "", 4).is_empty());
+    let mut values = Vec::new();
+    store
+        .visit_resources(Bucket(5), &tenant("a"), &mut |scope, key, value| {
+            crate::page::visit_texts("k", key, value, &mut |kind, text| {
+                values.push((scope, kind, text.to_owned()))
+            });
+        })
+        .unwrap();
+    values.dedup();
+    assert_eq!(values, [(Scope::Resource, ValueKind::Text, "b".to_owned())]);
 }
 
 /// A block file was damaged. New traces of its bucket waited for their page for ever, joining replicas waited for

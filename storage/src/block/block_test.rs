@@ -99,7 +99,6 @@ pub(crate) fn summary(number: u64, bucket: u32, tenant: &TenantId) -> TraceSumma
         fragment: Lsn(number + 1),
         bucket: Bucket(bucket),
         start: UnixNanos(1_000 * number),
-        earliest: UnixNanos(1_000 * number),
         end: UnixNanos(1_000 * number + 900),
         root: None,
         span_count: 3,
@@ -161,23 +160,56 @@ pub(crate) fn scan(
     name: &str,
     condition: &Predicate,
 ) -> (Vec<FoundFragment>, Vec<ScannedPage>) {
-    let tenant = tenant(name);
-    let request = ScanRequest {
-        bucket: Bucket(bucket),
-        tenant: &tenant,
-        condition,
-        from: UnixNanos(0),
-        to: UnixNanos(u64::MAX),
-        found: None,
-    };
-    let pages = pages(store.scan(&request).unwrap());
+    let pages = scan_pages(store, (bucket, name), condition, 0..=u64::MAX).unwrap();
     let found = pages.iter().flat_map(|page| page.found.clone());
     (found.collect(), pages)
 }
 
-pub(crate) fn pages(scan: Option<BlockScan>) -> Vec<ScannedPage> {
-    let mut scan = scan.unwrap();
-    std::iter::from_fn(|| scan.next_page().unwrap()).collect()
+/// The result of a scan for one page.
+pub(crate) struct ScannedPage {
+    pub(crate) found: Vec<FoundFragment>,
+    pub(crate) spans: u64,
+    pub(crate) latest: UnixNanos,
+    pub(crate) corrupt: bool,
+}
+
+/// Scans the pages with such starts, the newest first.
+pub(crate) fn scan_pages(
+    store: &BlockStore,
+    (bucket, name): (u32, &str),
+    predicate: &Predicate,
+    starts: std::ops::RangeInclusive<u64>,
+) -> Result<Vec<ScannedPage>, BlockError> {
+    let (mut snapshot, condition) = (
+        BlockSnapshot::new(store, tenant(name)),
+        spandrel_model::evaluate::Condition::new(predicate),
+    );
+    let mut pages = snapshot.add(
+        Bucket(bucket),
+        &(UnixNanos(*starts.start())..=UnixNanos(*starts.end())),
+        predicate,
+        None,
+    )?;
+    pages.sort_by_key(|page| *page.starts.end());
+    pages
+        .iter()
+        .rev()
+        .map(|page| {
+            let mut contexts = snapshot.contexts(page.bucket)?;
+            let found = snapshot
+                .read((page.bucket, page.page), |reader| {
+                    find_fragments(reader, &condition, &mut contexts).ok()
+                })
+                .ok()
+                .flatten();
+            Ok(ScannedPage {
+                corrupt: found.is_none(),
+                found: found.unwrap_or_default(),
+                spans: page.spans.into(),
+                latest: *page.starts.end(),
+            })
+        })
+        .collect()
 }
 
 pub(crate) fn spans_of(pages: &[ScannedPage]) -> u64 {
@@ -390,8 +422,8 @@ fn a_corrupt_batch_of_summaries_does_not_affect_others() {
     }
 }
 
-/// A scan stops at the latest start among the remaining pages. A late span can start before its trace, which keeps
-/// its place in the order. When pages were ordered by the starts of their spans alone, the scan stopped too early and
+/// A scan stops at the latest start among the remaining pages. A span whose time was corrected can start before
+/// its trace. When pages were ordered by the starts of their spans alone, the scan stopped too early and
 /// missed the trace.
 #[test]
 fn a_page_starts_no_earlier_than_its_traces() {
@@ -401,16 +433,12 @@ fn a_page_starts_no_earlier_than_its_traces() {
     late.summaries[0].start = UnixNanos(1_000_000);
     store.commit(&late).unwrap();
     store.commit(&write(5, "a", 4..5)).unwrap();
-    let (tenant, condition) = (tenant("a"), Predicate::default());
-    let request = ScanRequest {
-        bucket: Bucket(5),
-        tenant: &tenant,
-        condition: &condition,
-        from: UnixNanos(0),
-        to: UnixNanos(u64::MAX),
-        found: None,
+    let next_start = || {
+        scan(&store, 5, "a", &Predicate::default())
+            .1
+            .first()
+            .map(|page| page.latest)
     };
-    let next_start = || store.scan(&request).unwrap().unwrap().next_start();
     assert_eq!(next_start(), Some(UnixNanos(1_000_000)));
     assert_eq!(store.buckets().unwrap()[0].max_start, UnixNanos(1_000_000));
     store.seal(Bucket(5)).unwrap();

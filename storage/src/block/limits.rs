@@ -47,5 +47,3 @@ pub const MAX_SUMMARIES: usize = 100_000;
 /// Slices of a tenant's traces in one shard: with 64 shards, a difference among a million traces is narrowed down to
 /// a thousand.
 pub const INVENTORY_SLICES: u8 = 16;
-/// Newest pages of a block whose events, links and maps a list of keys or values includes: whole columns, a millisecond each.
-pub const MAX_NESTED_PAGES: usize = 16;

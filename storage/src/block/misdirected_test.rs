@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use spandrel_model::ids::{Bucket, ShardId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, ShardId, TraceId};
 use spandrel_model::predicate::Predicate;
 use spandrel_model::summary::TraceSummary;
 
@@ -74,20 +74,11 @@ fn read_summaries(store: &BlockStore) -> Option<BTreeSet<TraceId>> {
 /// The traces found by a scan that matches all spans of a tenant; empty when the tenant is unknown. `None` when an
 /// error is reported.
 fn scan(store: &BlockStore, name: &str) -> Option<BTreeSet<TraceId>> {
-    let tenant = tenant(name);
-    let request = ScanRequest {
-        bucket: BUCKET,
-        tenant: &tenant,
-        condition: &Predicate::default(),
-        from: UnixNanos(0),
-        to: UnixNanos(u64::MAX),
-        found: None,
-    };
     let mut found = BTreeSet::new();
-    let Some(mut scan) = store.scan(&request).ok()? else {
-        return Some(found);
-    };
-    while let Some(page) = scan.next_page().ok()? {
+    for page in
+        super::block_test::scan_pages(store, (BUCKET.0, name), &Predicate::default(), 0..=u64::MAX)
+            .ok()?
+    {
         if page.corrupt {
             return None;
         }

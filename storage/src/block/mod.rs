@@ -44,7 +44,7 @@ pub use error::BlockError;
 pub use read::FragmentLocation;
 pub use read::distinct::Counting;
 pub use read::fragments::VisitSpan;
-pub use read::scan::{BlockScan, FoundFragment, ScanRequest, ScannedPage};
+pub use read::scan::{FoundFragment, find_fragments};
 pub use read::snapshot::{BlockSnapshot, ListedPage};
 pub use store::{BlockInfo, BlockOptions, BlockStore};
 pub use write::commit::BlockWrite;

@@ -66,7 +66,8 @@ pub(crate) fn encode(tenant: &TenantId, summaries: &[&TraceSummary]) -> std::io:
         body.extend_from_slice(&summary.trace_id.0);
         put_varint(&mut body, summary.fragment.0);
         put_varint(&mut body, delta(before, summary.start.0));
-        put_varint(&mut body, delta(summary.start.0, summary.earliest.0));
+        // Up to 0.2 the first time was the start that the verdict knew, and this the way from there to the true one.
+        put_varint(&mut body, delta(summary.start.0, summary.start.0));
         put_varint(&mut body, delta(summary.start.0, summary.end.0));
         before = summary.start.0;
         let root = match &summary.root {
@@ -380,8 +381,7 @@ impl Dictionaries {
             trace_id,
             fragment,
             bucket,
-            start: UnixNanos(start),
-            earliest: UnixNanos(earliest),
+            start: UnixNanos(earliest),
             end: UnixNanos(end),
             root,
             span_count: u32::try_from(wire.minimal_varint()?).ok()?,
@@ -441,7 +441,6 @@ mod tests {
                     fragment: Lsn(ids.2),
                     bucket: Bucket(3),
                     start: UnixNanos(ids.3),
-                    earliest: UnixNanos(ids.3.wrapping_sub(ids.2)),
                     end: UnixNanos(ids.4),
                     root: root.map(|(id, service, operation, parentless)| RootSpan {
                         span_id: SpanId(id),
@@ -474,8 +473,7 @@ mod tests {
             trace_id: TraceId([7; 16]),
             fragment: Lsn(9),
             bucket: Bucket(3),
-            start: UnixNanos(1_700_000_000_000_000_000),
-            earliest: UnixNanos(1_699_999_999_000_000_000),
+            start: UnixNanos(1_699_999_999_000_000_000),
             end: UnixNanos(1_700_000_002_000_000_000),
             root: Some(RootSpan {
                 span_id: SpanId([1; 8]),

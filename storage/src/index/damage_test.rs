@@ -27,7 +27,6 @@ fn summary(trace: u8, fragment: u64, service: &str) -> TraceSummary {
         fragment: Lsn(fragment),
         bucket: BUCKET,
         start: UnixNanos(1_000 + u64::from(trace)),
-        earliest: UnixNanos(1_000 + u64::from(trace)),
         end: UnixNanos(2_000),
         root: None,
         span_count: 1,
@@ -269,6 +268,25 @@ fn only_the_newest_version_of_a_trace_is_found() {
 }
 
 #[test]
+fn a_version_that_starts_earlier_replaces_the_indexed_one() {
+    let dir = closed_store();
+    let store = open(dir.path());
+    for (sequence, start) in [(3, 500), (4, 20)] {
+        let with_root = TraceSummary {
+            start: UnixNanos(start),
+            ..summary(2, sequence, "cart")
+        };
+        store
+            .add(BUCKET, BLOCK, sequence, &[with_root], &[])
+            .unwrap();
+        assert_eq!(
+            find(&store, BUCKET, "cart").unwrap(),
+            [(1, 1), (2, sequence)]
+        );
+    }
+}
+
+#[test]
 fn merging_small_segments_removes_old_versions() {
     // given: repeated versions of one trace, and new traces
     let dir = tempfile::tempdir().unwrap();
@@ -342,7 +360,6 @@ fn traces_with_equal_starts_are_paged_by_trace_id() {
         .map(|number| TraceSummary {
             trace_id: TraceId((number * 7_919 % 3_001).to_be_bytes()),
             start: UnixNanos(5),
-            earliest: UnixNanos(5),
             ..summary(1, 1, "cart")
         })
         .collect();
@@ -430,25 +447,28 @@ fn a_segment_has_all_terms_although_their_table_overflows() {
     }
 }
 
-/// Spandrel 0.1 has written these files, for three traces of which the last has failed.
+/// Spandrel 0.1 has written these files.
 #[test]
-fn documents_of_0_1_merge_with_new_ones_and_have_no_facts() {
+fn the_index_of_an_earlier_release_is_built_again_without_an_alarm() {
     let dir = tempfile::tempdir().unwrap();
     for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/index/testdata")).unwrap() {
         let file = file.unwrap();
         fs::copy(file.path(), dir.path().join(file.file_name())).unwrap();
     }
     let store = open(dir.path());
-    let (bucket, block, _) = store.buckets()[0];
-    let mut expected = vec![(1, false, 0), (2, false, 0), (3, false, 1)];
-    for trace in (4..).take(MAX_SMALL_SEGMENTS) {
+    assert_eq!(
+        (RealDisk.list(dir.path()).unwrap().len(), store.dropped()),
+        (0, 0)
+    );
+    let (bucket, block, mut expected) = (BUCKET, BLOCK, Vec::new());
+    for trace in (4..).take(MAX_SMALL_SEGMENTS + 1) {
         let new = TraceSummary {
             span_count: 20,
             error_count: trace.into(),
             ..summary(trace, 1, "shop")
         };
         store.add(bucket, block, trace.into(), &[new], &[]).unwrap();
-        expected.push((trace, true, trace.into()));
+        expected.push((trace, trace.into()));
     }
     let (plan, mut found) = (
         SearchPlan::new(&SearchFilter::of(Test::service("shop"))),
@@ -457,12 +477,17 @@ fn documents_of_0_1_merge_with_new_ones_and_have_no_facts() {
     let [merged] = &store.snapshot(bucket, block, &plan).unwrap().parts[..] else {
         panic!("the segments were not merged")
     };
-    let mut note = |one: &IndexedTrace<'_>| {
-        found.push((one.hit.trace_id.0[0], one.has_facts, one.trace.error_count))
-    };
+    let mut note =
+        |one: &IndexedTrace<'_>| found.push((one.hit.trace_id.0[0], one.trace.error_count));
     merged
         .visit(&TenantId::default(), &plan, &mut note)
         .unwrap();
     found.sort_unstable();
     assert_eq!(found, expected);
+}
+
+#[test]
+fn the_second_format_of_manifests_is_read() {
+    let stored = include_bytes!("../../tests/golden/index-manifest-2.bin");
+    assert_eq!(manifest::Manifest::decode(stored).unwrap().encode(), stored);
 }

@@ -34,8 +34,7 @@ fn tenant(number: usize) -> TenantId {
     TENANTS[number % TENANTS.len()].parse().unwrap()
 }
 
-/// A summary of trace `trace`. Its start is derived from the trace, because all versions of a trace have the same
-/// start.
+/// A summary of trace `trace`. Its start is derived from the trace.
 fn summary(tenant: TenantId, trace: u8, fragment: u64) -> TraceSummary {
     let start = UnixNanos(1_000 + u64::from(trace / 3));
     TraceSummary {
@@ -45,7 +44,6 @@ fn summary(tenant: TenantId, trace: u8, fragment: u64) -> TraceSummary {
         fragment: Lsn(fragment),
         bucket: BUCKET,
         start,
-        earliest: start,
         end: start.plus(10),
         root: None,
         span_count: 1,
@@ -460,7 +458,7 @@ proptest! {
             all.sort();
             all.dedup();
             all.truncate(limit);
-            let names = store.names(BUCKET, &tenant, &kind, prefix, limit).unwrap();
+            let (names, _) = store.names(BUCKET, &tenant, &kind, prefix, limit).unwrap();
             let names: Vec<_> = names.into_iter().map(|name| (name.name, name.kind)).collect();
             prop_assert_eq!(names, all);
         }

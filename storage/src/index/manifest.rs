@@ -7,7 +7,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::wire::Wire;
 
 const MAGIC: [u8; 8] = *b"SPDRLIDX";
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+/// The fault of a manifest of version 1, whose segments have the starts that the verdicts knew.
+pub(super) const OUTDATED: &str = "an earlier release has written it";
 
 /// One segment of a bucket's index.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,8 +110,10 @@ impl Manifest {
         if reader.take(MAGIC.len()) != Some(&MAGIC) {
             return Err("not a manifest");
         }
-        if reader.take(1) != Some(&[VERSION]) {
-            return Err("unknown version");
+        match reader.take(1) {
+            Some([VERSION]) => {}
+            Some([1]) => return Err(OUTDATED),
+            _ => return Err("unknown version"),
         }
         read_manifest(&mut reader).ok_or("ends too early")
     }

@@ -14,7 +14,8 @@ use super::terms::{TenantTerms, after_text, push_escaped, split_text};
 
 impl IndexStore {
     /// The first `limit` names with the given prefix, sorted and distinct. An operation is listed once for each of
-    /// its span kinds. Terms have no scope and no type, so these are neither set nor selected.
+    /// its span kinds. Terms have no scope and no type, so these are neither set nor selected. Also returns whether
+    /// names may be missing, because a summary had no room for them.
     ///
     /// # Errors
     /// As [`IndexStore::search`]; the limit is at most [`MAX_INDEX_NAMES`].
@@ -25,7 +26,7 @@ impl IndexStore {
         kind: &NamesKind,
         prefix: &str,
         limit: usize,
-    ) -> Result<Vec<Name>, IndexError> {
+    ) -> Result<(Vec<Name>, bool), IndexError> {
         if limit > MAX_INDEX_NAMES {
             return Err(IndexError::LimitTooLarge {
                 limit,
@@ -34,14 +35,19 @@ impl IndexStore {
         }
         let listing = Listing::new(tenant, kind, prefix);
         let names = self.read(bucket, |manifest| {
-            let mut names = BTreeSet::new();
+            let (mut names, mut is_truncated) = (BTreeSet::new(), false);
             for entry in &manifest.segments {
                 let segment = self.segment(bucket, entry)?;
                 listing.collect(segment.terms(), limit, &mut names)?;
+                is_truncated |= segment
+                    .terms()
+                    .terms()
+                    .get(TenantTerms::of(tenant).truncated())?
+                    .is_some();
             }
-            Ok(names)
+            Ok((Vec::from_iter(names), is_truncated))
         })?;
-        Ok(names.into_iter().flatten().take(limit).collect())
+        Ok(names.unwrap_or_default())
     }
 }
 

@@ -215,9 +215,9 @@ impl<'a> Page<'a> {
             return false;
         }
         let start = segment.start(document);
-        // A trace with late spans before its start ends earlier than this.
+
         let end = start.plus(segment.duration(document));
-        self.query.plan.admits(start, (start, end))
+        self.query.plan.admits((start, end))
     }
 
     /// Keeps the best hits, in order. When the page is full, raises the floor to the worst of them.

@@ -115,8 +115,8 @@ impl IndexStore {
     /// nothing when they are already indexed; starts a new index when the block is another one.
     ///
     /// New segments get terms for those of the `indexed_keys` that nearly all summaries list, whatever the keys were
-    /// when these were made. Only the newest version of a trace is found. Versions are recognised by their equal
-    /// start, which the first verdict fixes.
+    /// when these were made. Only the newest version of a trace is found. Earlier ones must start between its
+    /// start and its end.
     ///
     /// Memory: at most about 200 MiB while a segment is built or merged, whatever the size of the summaries.
     ///
@@ -306,6 +306,9 @@ impl IndexStore {
                     manifests.insert(manifest.bucket, Arc::new(manifest));
                 }
                 Ok(_) => self.report(bucket, "the manifest is of another bucket".to_owned()),
+                Err(super::manifest::OUTDATED) => {
+                    tracing::info!(?path, "the index of an earlier release is built again")
+                }
                 Err(reason) => self.report(bucket, format!("manifest: {reason}")),
             }
         }

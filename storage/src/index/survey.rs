@@ -1,12 +1,11 @@
 //! Lists all traces of a bucket that may match a filter, with the facts that a survey counts.
 //!
-//! Decision, root and size of a trace are terms and not columns, so that segments with them merge with those of Spandrel
-//! 0.1, which has written none. A step turns their posting lists into columns, at a few nanoseconds a document.
+//! Decision, root and size of a trace are terms. A step turns their posting lists into columns,
+//! at a few nanoseconds a document.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_model::policy::fraction;
 use spandrel_model::search::TraceState;
@@ -48,14 +47,14 @@ pub struct IndexedTrace<'a> {
     pub hit: IndexHit,
     /// False if it may match only because its summary is truncated.
     pub has_terms: bool,
-    /// False for a document of Spandrel 0.1, whose decision, root and size are unknown.
-    pub has_facts: bool,
+
     /// Its facts.
     pub trace: SurveyedTrace<&'a str>,
 }
 
 impl IndexStore {
-    /// The documents in the range of a plan. The snapshot is empty if the block has no index.
+    /// The documents in the range of a plan, and if it asks for that, those that may last into it. The
+    /// snapshot is empty if the block has no index.
     ///
     /// # Errors
     /// As [`Self::search`].
@@ -69,12 +68,18 @@ impl IndexStore {
             if manifest.block_id != block_id {
                 return Ok(IndexSnapshot::default());
             }
-            let is_in_range =
-                |one: &&SegmentEntry| one.max_start >= plan.from.0 && one.min_start < plan.to.0;
+            let is_in_range = |one: &&SegmentEntry| {
+                (plan.overlaps || one.max_start >= plan.from.0) && one.min_start < plan.to.0
+            };
             let mut parts = Vec::new();
             for entry in manifest.segments.iter().filter(is_in_range) {
                 let (segment, entry) = (self.segment(bucket, entry)?, Arc::new(entry.clone()));
-                let all = segment.starting_in(plan.from, plan.to.minus(1));
+                let lead = if plan.overlaps {
+                    segment.longest_duration()
+                } else {
+                    0
+                };
+                let all = segment.starting_in(plan.from.minus(lead), plan.to.minus(1));
                 parts.extend(
                     all.clone()
                         .step_by(SURVEYED_DOCUMENTS as usize)
@@ -139,7 +144,7 @@ impl SegmentPart {
         let decisions = self.column(&decisions, usize::MAX, read_decision)?;
         let roots = self.column(&roots, MAX_SURVEYED_ROOTS, read_root)?;
         let sizes = self.column(&sizes, usize::MAX, read_size)?;
-        let errors = self.column(&terms.status(StatusCode::Error), 1, |_| Some(()))?;
+
         let (mut candidates, mut next) = (self.segment.candidates(plan)?, self.documents.start);
         while let Some(candidate) = candidates
             .seek(next)
@@ -154,8 +159,7 @@ impl SegmentPart {
                 (candidate.document - self.documents.start) as usize,
             );
             let (decision, size) = (decisions.get(row), sizes.get(row).copied());
-            let (span_count, error_count) =
-                size.unwrap_or_else(|| (0, errors.get(row).is_some().into()));
+            let (span_count, error_count) = size.unwrap_or_default();
             let (policy, probability) = decision.map_or(("", 1.0), |(policy, probability)| {
                 (policy.as_str(), *probability)
             });
@@ -175,7 +179,7 @@ impl SegmentPart {
             visit(&IndexedTrace {
                 hit,
                 has_terms: candidate.holds_conditions,
-                has_facts: decision.and(size).is_some(),
+
                 trace,
             });
         }

@@ -5,6 +5,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 
@@ -92,16 +94,29 @@ impl IndexStore {
         // The map is ordered by trace id, and a stable sort preserves that among equal starts.
         let mut fresh: Vec<_> = newest.into_values().collect();
         fresh.sort_by_key(|summary| Reverse(summary.start));
-        let mut outdated = BTreeSet::new();
+        let mut by_id: HashMap<TraceId, Vec<&TraceSummary>, FixedState> = HashMap::default();
+        for summary in &fresh {
+            by_id.entry(summary.trace_id).or_default().push(summary);
+        }
+        let (times, mut outdated) = (covered_times(&fresh), BTreeSet::new());
         let bucket = manifest.bucket;
         for entry in &mut manifest.segments {
-            let newest_first = fresh.first().map(|summary| summary.start.0);
-            let oldest_last = fresh.last().map(|summary| summary.start.0);
-            let apart = newest_first.is_none_or(|start| start < entry.min_start)
-                || oldest_last.is_none_or(|start| start > entry.max_start);
-            if !apart {
+            let touching = times
+                .iter()
+                .filter(|(start, end)| start.0 <= entry.max_start && end.0 >= entry.min_start);
+            let touching = Vec::from_iter(touching.copied());
+            if !touching.is_empty() {
                 let segment = self.segment(bucket, entry)?;
-                mark_superseded(&segment, &mut entry.stale, &fresh, &mut outdated)?;
+                let documents = touching
+                    .into_iter()
+                    .flat_map(|(start, end)| segment.starting_in(start, end));
+                for document in documents {
+                    for summary in by_id.get(&segment.trace_id(document)).into_iter().flatten() {
+                        if !supersedes(summary, (&segment, document), &mut entry.stale)? {
+                            outdated.insert((summary.trace_id, &summary.tenant));
+                        }
+                    }
+                }
             }
         }
         fresh.retain(|summary| !outdated.contains(&(summary.trace_id, &summary.tenant)));
@@ -235,38 +250,31 @@ impl Coverage {
     }
 }
 
-/// Finds other versions of the `fresh` traces in a segment. Older ones become stale; a fresh one that is not newer is
-/// added to `outdated`. Both sides are ordered by start, so one pass is enough. Runs of equal starts are compared by
-/// trace id, which avoids quadratic time when there are many.
-fn mark_superseded<'a>(
-    segment: &OpenSegment,
-    stale: &mut Vec<u32>,
-    fresh: &[&'a TraceSummary],
-    outdated: &mut BTreeSet<(TraceId, &'a TenantId)>,
-) -> Result<(), Fault> {
-    let mut document = 0;
-    for run in fresh.chunk_by(|a, b| a.start == b.start) {
-        let start = run.first().map_or(UnixNanos(0), |summary| summary.start);
-        document = segment.first_at_or_before(start, document);
-        while document < segment.documents() && segment.start(document) == start {
-            let trace_id = segment.trace_id(document);
-            let from = run.partition_point(|summary| summary.trace_id < trace_id);
-            let same = run.get(from..).unwrap_or_default().iter();
-            for summary in same.take_while(|summary| summary.trace_id == trace_id) {
-                let tenant = TenantTerms::of(&summary.tenant).document();
-                if !segment.holds(document, tenant)? {
-                    continue;
-                }
-                if let Err(place) = stale.binary_search(&document) {
-                    if segment.fragment(document).age() <= summary.fragment.age() {
-                        stale.insert(place, document);
-                    } else {
-                        outdated.insert((summary.trace_id, &summary.tenant));
-                    }
-                }
-            }
-            document += 1;
+/// The periods in which one of the traces runs, and so an earlier version of it may start. The summaries come newest first.
+fn covered_times(summaries: &[&TraceSummary]) -> Vec<(UnixNanos, UnixNanos)> {
+    let mut times: Vec<(UnixNanos, UnixNanos)> = Vec::new();
+    for summary in summaries.iter().rev() {
+        match times.last_mut().filter(|(_, end)| summary.start <= *end) {
+            Some((_, end)) => *end = summary.end.max(*end),
+            None => times.push((summary.start, summary.end.max(summary.start))),
         }
     }
-    Ok(())
+    times
+}
+
+/// Makes a document with the id of a summary stale, if it is an older version. Returns false if it is a newer one.
+fn supersedes(
+    summary: &TraceSummary,
+    (segment, document): (&OpenSegment, u32),
+    stale: &mut Vec<u32>,
+) -> Result<bool, Fault> {
+    if segment.holds(document, TenantTerms::of(&summary.tenant).document())?
+        && let Err(place) = stale.binary_search(&document)
+    {
+        if segment.fragment(document).age() > summary.fragment.age() {
+            return Ok(false);
+        }
+        stale.insert(place, document);
+    }
+    Ok(true)
 }

@@ -51,7 +51,7 @@ pub fn read_context(stored: &[u8]) -> Option<RawContext<'_>> {
 }
 
 /// The contexts, with each resource only in the first one that has it: a process has one resource and many scopes.
-pub(crate) fn distinct_parts(contexts: &[StoredContext]) -> impl Iterator<Item = RawContext<'_>> {
+pub fn distinct_parts(contexts: &[StoredContext]) -> impl Iterator<Item = RawContext<'_>> {
     let mut seen = HashSet::with_hasher(FixedState::default());
     contexts.iter().filter_map(move |stored| {
         let mut context = read_context(&stored.bytes)?;

@@ -29,11 +29,11 @@ mod page_test;
 #[cfg(test)]
 pub(crate) mod testing;
 
-pub use context::{ContextHash, StoredContext, read_context};
+pub use context::{ContextHash, StoredContext, distinct_parts, read_context};
 pub use error::{CorruptPage, PageError, PageFull};
 pub use field::ValueKind;
 pub use marks::FragmentMark;
-pub use read::names::visit_texts;
+pub use read::names::{visit_operations, visit_texts};
 pub use read::reader::{AttributeColumnView, PageBytes, PagePart, PageReader, Unpacked};
 pub use read::rebuild::RebuiltSpan;
 pub use search::contexts::Contexts;

@@ -95,11 +95,11 @@ pub fn read_all(page: &Bytes) -> Result<usize, PageError> {
     // Each part is read, even if another one is corrupt.
     let ids = reader.span_ids(&every);
     let mut keys = Vec::new();
-    let listed = reader.attribute_keys(true, &mut |_, key| keys.push(key.to_owned()));
+    let listed = reader.attribute_keys(&mut |_, key| keys.push(key.to_owned()));
     let keys = listed.map(|()| keys);
     for key in keys.iter().flatten() {
         let attribute = (spandrel_model::query::Scope::Unscoped, key.as_str());
-        let _ = reader.attribute_texts(attribute, true, &mut |_, _| true);
+        let _ = reader.attribute_texts(attribute, &mut |_, _| true);
     }
     let key = keys.iter().flatten().next().cloned().unwrap_or_default();
     let tag = TagCondition {

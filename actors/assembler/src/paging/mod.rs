@@ -144,7 +144,7 @@ impl ShardState {
         };
         let summary = (!entry.partial).then(|| {
             let name = policy_name(&kept.record);
-            self.summary(entry, fragment, entry.fixed_start(), &kept.record, name)
+            self.summary(entry, fragment, &kept.record, name)
         });
         let taken = KeptTrace {
             tenant: self.tenants[entry.tenant as usize].clone(),

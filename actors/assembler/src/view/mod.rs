@@ -64,8 +64,7 @@ pub struct EntryView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnverifiedTrace {
     pub trace_id: TraceId,
-    /// The earliest start known to the shard.
-    pub start: UnixNanos,
+
     /// The earliest start and the latest end known to the shard.
     pub extent: (UnixNanos, UnixNanos),
     pub state: TraceState,
@@ -83,7 +82,7 @@ impl UnverifiedTrace {
     pub fn place(&self, order: SearchOrder) -> Cursor {
         order.place(
             self.trace_id,
-            self.start,
+            self.extent.0,
             self.extent.1.since(self.extent.0),
         )
     }
@@ -96,6 +95,8 @@ pub struct LiveNames {
     pub operations: BTreeSet<(Arc<str>, Arc<str>, SpanKind)>,
     /// Keys and values that entries list.
     pub attributes: BTreeSet<(Arc<str>, Arc<str>)>,
+    /// An entry had no room for all its names.
+    pub is_truncated: bool,
 }
 
 /// A search plan, translated to the symbol numbers of the shard.
@@ -118,10 +119,6 @@ struct SearchedEntry<'a> {
 }
 
 impl KnownTrace for SearchedEntry<'_> {
-    fn start(&self) -> UnixNanos {
-        self.entry.fixed_start()
-    }
-
     fn extent(&self) -> (UnixNanos, UnixNanos) {
         (self.entry.earliest(), self.entry.end)
     }
@@ -190,10 +187,10 @@ impl ResolvedPlan<'_> {
             resolved: self,
         };
         let has_other_root = || self.plan.root.is_some() && searched.root_answer() == Answer::No;
-        (is_too_long || has_other_root())
+        (is_too_long || !self.plan.admits_start(entry.earliest()) || has_other_root())
             && matches!(entry.phase, Phase::Kept(_))
             && is_whole(entry)
-            && self.plan.admits_start(entry.fixed_start())
+            && touches(self.plan, entry)
     }
 
     /// Whether an entry matches.
@@ -252,7 +249,6 @@ impl ShardState {
         &self,
         entry: &Entry,
         fragment: Lsn,
-        start: UnixNanos,
         record: &VerdictRecord,
         policy: Arc<str>,
     ) -> TraceSummary {
@@ -273,9 +269,8 @@ impl ShardState {
             trace_id: entry.trace_id,
             fragment,
             bucket: record.bucket,
-            start,
-            earliest: entry.start.min(entry.end).min(start),
-            end: entry.end.max(start),
+            start: entry.start.min(entry.end).min(record.start),
+            end: entry.end.max(record.start),
             root: self.root(entry),
             span_count: entry.span_count(),
             error_count: entry.error_count,
@@ -297,12 +292,11 @@ impl ShardState {
     pub fn only_summary(
         &self,
         fragment: Lsn,
-        start: UnixNanos,
         record: &VerdictRecord,
         policy: Arc<str>,
     ) -> Option<TraceSummary> {
         let entry = self.entries().next()?;
-        Some(self.summary(entry, fragment, start, record, policy))
+        Some(self.summary(entry, fragment, record, policy))
     }
 
     fn root(&self, entry: &Entry) -> Option<RootSpan> {
@@ -363,15 +357,14 @@ impl ShardState {
             class_of(class)
                 .is_some_and(|number| matched.get(number as usize).copied().unwrap_or(false))
         };
-        let (start, earliest) = (entry.fixed_start(), entry.earliest());
+        let start = entry.earliest();
         let root = self.root(entry);
         let facts = ResultFacts {
             trace_id: entry.trace_id,
             root: root.as_ref(),
             root_status,
             start,
-            earliest,
-            duration: entry.end.max(earliest).since(earliest),
+            duration: entry.end.max(start).since(start),
             span_count: entry.span_count(),
             error_count: entry.error_count,
             state: state_of(entry),
@@ -402,10 +395,11 @@ impl ShardState {
             .entries()
             .filter(|entry| entry.tenant as usize == number && depth.includes(entry))
         {
-            let start = entry.fixed_start();
+            let start = entry.earliest();
             if start < from || start >= to || entry.dropped_by().is_some() {
                 continue;
             }
+            names.is_truncated |= entry.truncated;
             entry
                 .classes()
                 .iter()
@@ -464,6 +458,11 @@ fn extent_of(entry: &Entry) -> (UnixNanos, UnixNanos) {
     )
 }
 
+/// Whether some version of the trace may start in the range. Blocks may know an earlier start of one that is not whole.
+fn touches(plan: &SearchPlan, entry: &Entry) -> bool {
+    !is_whole(entry) || (entry.earliest() < plan.to && entry.end >= plan.from)
+}
+
 /// The decision that applies to the trace.
 fn sampling_of(entry: &Entry, policy_name: PolicyName<'_>) -> Sampling {
     verdict_of(entry).map_or_else(Sampling::default, |record| Sampling {
@@ -499,7 +498,7 @@ fn is_unconfirmed(entry: &Entry) -> bool {
 fn unverified_trace(entry: &Entry, policy_name: PolicyName<'_>) -> UnverifiedTrace {
     UnverifiedTrace {
         trace_id: entry.trace_id,
-        start: entry.fixed_start(),
+
         extent: extent_of(entry),
         state: state_of(entry),
         sampling: sampling_of(entry, policy_name),

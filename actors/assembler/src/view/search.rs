@@ -8,7 +8,7 @@ use spandrel_model::predicate::Answer;
 use spandrel_model::search::{Cursor, FoundTrace, SearchOrder};
 use spandrel_model::search_plan::SearchPlan;
 
-use super::{Depth, PolicyName, UnverifiedTrace, is_unconfirmed, is_whole, unverified_trace};
+use super::{Depth, PolicyName, UnverifiedTrace, is_whole, unverified_trace};
 use crate::entry::{Entry, Phase};
 use crate::state::ShardState;
 
@@ -58,7 +58,7 @@ impl ShardSearch {
 pub struct MemoryHits {
     /// In the order of the search.
     pub hits: Vec<MemoryHit>,
-    /// In the order of durations: the traces whose place is unknown, because blocks may have further spans of them.
+    /// The traces whose place is unknown, because blocks may have further spans of them.
     pub unplaced: Vec<UnverifiedTrace>,
     /// Traces whose versions in blocks are outdated, and must not become results.
     pub outgrown: Vec<TraceId>,
@@ -101,24 +101,25 @@ impl ShardState {
                 }
                 found.dropped.push(entry.trace_id);
             }
-            let start = entry.fixed_start();
-            if search.order == SearchOrder::Slowest && !is_whole(entry) {
-                if plan.admits_start(start) && search.may_be(entry) {
+            let start = entry.earliest();
+            if !is_whole(entry) {
+                if search.may_be(entry) {
                     found.unplaced.push(unverified_trace(entry, policy_name));
                 }
                 continue;
             }
-            let place =
-                search
-                    .order
-                    .place(entry.trace_id, start, entry.end.since(entry.earliest()));
+            let place = search
+                .order
+                .place(entry.trace_id, start, entry.end.since(start));
             let is_passed = !place.is_after(*cursor);
-            // A shorter version would come again.
-            let was_listed = is_passed
-                && search.order == SearchOrder::Slowest
-                && matches!(entry.phase, Phase::Kept(_))
-                && resolved.judge(entry) != Answer::No;
-            if (was_listed && search.may_be(entry)) || resolved.has_outgrown(entry) {
+            // A version with fewer spans would be listed apart: later among the slowest, earlier among the newest.
+            let has_other_place = match (&entry.phase, search.order) {
+                (Phase::Kept(_), SearchOrder::Slowest) => is_passed,
+                (Phase::Kept(kept), SearchOrder::Newest) => start < kept.record.start,
+                _ => false,
+            };
+            let is_listed = has_other_place && resolved.judge(entry) != Answer::No;
+            if (is_listed && search.may_be(entry)) || resolved.has_outgrown(entry) {
                 found.outgrown.push(entry.trace_id);
             }
             if is_passed || !search.may_be(entry) {
@@ -128,9 +129,7 @@ impl ShardState {
             if answer == Answer::No {
                 continue;
             }
-            // The trace may have earlier spans in a block, which count too.
-            let exact = answer == Answer::Yes && !is_unconfirmed(entry);
-            best.push((place, slot, exact));
+            best.push((place, slot, answer == Answer::Yes));
             if best.len() > limits.all {
                 best.pop();
                 found.more = true;

@@ -62,7 +62,7 @@ impl ShardState {
             Some(entry.tenant as usize) == number
                 && survey.depth.includes(entry)
                 && (survey.include_dropped || entry.dropped_by().is_none())
-                && survey.plan.admits_start(entry.fixed_start())
+                && super::touches(&survey.plan, entry)
         });
         let judged = entries.map(|entry| (entry, resolved.judge(entry)));
         let possible =
@@ -82,13 +82,13 @@ impl ShardState {
         let policy = || Arc::clone(&spans.sampling.policy);
         let late = match &entry.phase {
             Phase::Kept(kept) if kept.stored && !entry.rows.is_empty() => Some(Box::new(
-                self.summary(entry, Lsn(0), spans.start, &kept.record, policy()),
+                self.summary(entry, Lsn(0), &kept.record, policy()),
             )),
             _ => None,
         };
         let trace = SurveyedTrace {
             trace_id: entry.trace_id,
-            start: spans.start,
+            start: spans.extent.0,
             duration: spans.extent.1.since(spans.extent.0),
             span_count: entry.span_count(),
             error_count: entry.error_count,

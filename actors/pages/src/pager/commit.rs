@@ -159,11 +159,10 @@ fn merge_trace_summaries(
         .filter_map(|&number| write.summaries.get(number));
     let mut versions: Vec<TraceSummary> = known.iter().chain(own).cloned().collect();
     versions.sort_by_key(|version| version.fragment.age());
-    let Some(mut whole) = merge_versions(versions, counted) else {
+    let Some(whole) = merge_versions(versions, counted) else {
         return Ok(None);
     };
-    // Search uses the start to find the summary that this one replaces.
-    whole.start = known.as_ref().map_or(whole.start, |known| known.start);
+
     for &number in &trace.numbers {
         if let Some(summary) = write.summaries.get_mut(number) {
             *summary = TraceSummary {
@@ -297,7 +296,6 @@ mod tests {
             fragment: Lsn(fragment),
             bucket: Bucket(u32::try_from(fragment).unwrap()),
             start: UnixNanos(10 + fragment),
-            earliest: UnixNanos(10 + fragment),
             end: UnixNanos(20 + fragment),
             root: None,
             span_count: spans,
@@ -333,10 +331,10 @@ mod tests {
             let versions = versions.map(|(fragment, spans, errors)| version(fragment, spans, errors.min(spans)));
             let versions: Vec<TraceSummary> = versions.collect();
             let whole = merge_versions(versions.clone(), counted).unwrap();
-            prop_assert!(whole.earliest <= whole.start && whole.start <= whole.end);
+            prop_assert!( whole.start <= whole.end);
             prop_assert!(whole.error_count <= whole.span_count);
             for version in versions {
-                prop_assert!(whole.earliest <= version.earliest && version.end <= whole.end);
+                prop_assert!(whole.start <= version.start && version.end <= whole.end);
                 prop_assert!(whole.span_count >= version.span_count);
                 prop_assert!(whole.error_count >= version.error_count);
             }

@@ -161,8 +161,7 @@ fn summarise(
     let state = single_trace_state(shared, &batch, &settings);
     let record = &one.kept.record;
     let name = shared.settings.policy_name(record);
-    let Some(mut summary) = state.only_summary(one.kept.fragment, record.start, record, name)
-    else {
+    let Some(mut summary) = state.only_summary(one.kept.fragment, record, name) else {
         return Ok(None);
     };
     summary.bucket = one.kept.bucket;

@@ -1,86 +1,215 @@
-//! Queries to other nodes.
+//! Asks one node, which may be this one.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use prost::Message;
 use spandrel_link::{LinkClass, LinkError, PeerService};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::search::MissingPart;
+use spandrel_model::settings::VERSION_0_3;
+use spandrel_raft::ClusterState;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::wire::{QueryAnswer, QueryRequest};
+use tokio::sync::watch;
+use tokio::time::Instant;
 
-use super::super::message::{Malformed, malformed};
 use super::Coordinator;
-use super::scatter::answer_ms;
-use crate::message::decode_refusal;
+use super::holders::Reply;
+use crate::coverage::{Part, Times, missing_part};
+use crate::limits::{ANSWER_MARGIN_MS, HOLDERS_RETRY_MS};
+use crate::message::{Malformed, SERIES_LIMIT, decode_refusal};
+use crate::store::{QueryPort, Reading, Share};
+
+/// A kind of query that other nodes answer too.
+#[async_trait]
+pub(crate) trait ClusterQuery: Reading + Send + Sized {
+    /// Has another node read its share.
+    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError>;
+
+    /// The question for a holder that is asked after others have answered, if that can be a cheaper one.
+    fn after(&self, _: &[Reply<Self::Value>]) -> Option<Self> {
+        None
+    }
+}
 
 /// Why a node gave no valid response.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum PeerError {
+pub(crate) enum PeerError {
+    /// This node has failed.
+    #[error(transparent)]
+    Local(#[from] PortError),
     #[error(transparent)]
     Link(#[from] LinkError),
-    #[error("node {} sent an invalid answer: {malformed}", node.0)]
-    Malformed { node: NodeId, malformed: Malformed },
+    #[error("it sent an invalid answer: {0}")]
+    Malformed(#[from] Malformed),
     #[error("node {}: {error}", node.0)]
     Refused { node: NodeId, error: PortError },
-    #[error("node {} runs an older version that does not know the conditions of this search: upgrade it", node.0)]
+    #[error("node {} runs an older version that does not know this query: upgrade it", node.0)]
     TooOld { node: NodeId },
-    #[error("node {} runs an older version that cannot compute these series: upgrade it", node.0)]
-    NoSeries { node: NodeId },
 }
 
-impl PeerError {
-    /// The error of a question. If the question `is_new`, a node that finds it invalid does not know it.
-    pub(super) fn of_question(self, is_new: bool) -> Self {
-        match self {
-            Self::Refused { node, error } if is_new && error.class == ErrorClass::Invalid => {
-                Self::TooOld { node }
-            }
-            other => other,
+/// The error for an answer to another question.
+pub(crate) const WRONG_ANSWER: PeerError = PeerError::Malformed(Malformed { field: "answer" });
+
+/// Another node, with the share that it is asked for.
+pub(crate) struct Peer<'a> {
+    pub(crate) coordinator: &'a Coordinator,
+    pub(crate) node: NodeId,
+    pub(crate) tenant: &'a TenantId,
+    pub(crate) share: Share,
+    pub(crate) deadline: Instant,
+}
+
+impl Peer<'_> {
+    pub(crate) async fn call(
+        &self,
+        class: LinkClass,
+        question: Question,
+    ) -> Result<Answer, PeerError> {
+        let (parts, node) = (&self.coordinator.parts, self.node);
+        let link = parts.link.as_ref().ok_or_else(|| LinkError::Unreachable {
+            to: node,
+            reason: "this node is alone".to_owned(),
+        })?;
+        let request = QueryRequest {
+            timeout_ms: answer_ms(self.deadline),
+            epoch: parts.cluster.borrow().epoch,
+            tenant: self.tenant.as_str().to_owned(),
+            question: Some(question),
+        };
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        let answer = link
+            .call(
+                node,
+                PeerService::Query,
+                class,
+                request.encode_to_vec().into(),
+                left,
+            )
+            .await?;
+        let answer = QueryAnswer::decode(answer).map_err(|_| WRONG_ANSWER)?;
+        self.coordinator
+            .reported
+            .fetch_max(answer.applied_index, Ordering::Relaxed);
+        match answer.answer.ok_or(WRONG_ANSWER)? {
+            Answer::Refused(refusal) => Err(match decode_refusal(&refusal) {
+                // This node has checked the question, so one that finds it invalid does not know it.
+                error if error.class == ErrorClass::Invalid && error.code != SERIES_LIMIT => {
+                    PeerError::TooOld { node }
+                }
+                error => PeerError::Refused { node, error },
+            }),
+            answer => Ok(answer),
         }
+    }
+
+    /// The damage of a node that does not know the true starts of traces.
+    pub(crate) fn doubt_starts(&self, range: Times) -> Option<MissingPart> {
+        let reason = "it runs an older version, which files a trace whose first span came late under a later time: upgrade it";
+        self.coordinator
+            .is_older(self.node)
+            .then(|| missing_part(self.node, range, reason))
     }
 }
 
 impl Coordinator {
-    /// Sends a query to another node.
-    pub(super) async fn call(
+    /// Another node, for a question that is about no share.
+    pub(crate) fn peer<'a>(
+        &'a self,
+        node: NodeId,
+        tenant: &'a TenantId,
+        deadline: Instant,
+    ) -> Peer<'a> {
+        Peer {
+            coordinator: self,
+            node,
+            tenant,
+            share: Share::default(),
+            deadline,
+        }
+    }
+
+    /// Whether another node runs 0.2 or an earlier version.
+    pub(crate) fn is_older(&self, node: NodeId) -> bool {
+        let version = self
+            .parts
+            .link
+            .as_ref()
+            .and_then(|link| Some(link.peers().borrow().get(&node)?.version));
+        node != self.parts.node && matches!(version, Some(1..VERSION_0_3))
+    }
+
+    pub(crate) async fn ask<Q: ClusterQuery>(
         &self,
-        to: NodeId,
-        class: LinkClass,
-        tenant: &TenantId,
-        question: Question,
-        left: Duration,
-    ) -> Result<Answer, PeerError> {
-        let Some(link) = &self.parts.link else {
-            let reason = "this node is alone".to_owned();
-            return Err(LinkError::Unreachable { to, reason }.into());
-        };
-        let request = QueryRequest {
-            timeout_ms: answer_ms(left),
-            epoch: self.parts.cluster.borrow().epoch,
-            tenant: tenant.as_str().to_owned(),
-            question: Some(question),
-        };
-        let request = request.encode_to_vec().into();
-        let answer = link
-            .call(to, PeerService::Query, class, request, left)
-            .await?;
-        let answer = QueryAnswer::decode(answer).ok();
-        if let Some(answer) = &answer {
-            self.cold.note_applied(answer.applied_index);
+        query: &Q,
+        (node, share): (NodeId, Share),
+        deadline: Instant,
+    ) -> Result<Part<Q::Value>, PeerError> {
+        if node != self.parts.node {
+            return query
+                .ask(&Peer {
+                    share,
+                    ..self.peer(node, query.tenant(), deadline)
+                })
+                .await;
         }
-        match answer.and_then(|answer| answer.answer) {
-            Some(Answer::Refused(refusal)) => Err(PeerError::Refused {
-                node: to,
-                error: decode_refusal(&refusal),
-            }),
-            Some(answer) => Ok(answer),
-            None => Err(invalid_answer(to)(malformed("answer")())),
-        }
+        Ok(read_in_sync(
+            self.local(),
+            (node, &self.parts.cluster),
+            (query, share),
+            deadline,
+        )
+        .await?)
     }
 }
 
-pub(super) fn invalid_answer(node: NodeId) -> impl Fn(Malformed) -> PeerError {
-    move |malformed| PeerError::Malformed { node, malformed }
+/// Reads a share of this node early enough for the answer to arrive by the deadline.
+///
+/// A replica that has left its shard meanwhile may have discarded open traces before they were listed.
+pub(crate) async fn read_in_sync<R: Reading>(
+    local: &QueryPort,
+    (node, cluster): (NodeId, &watch::Receiver<Arc<ClusterState>>),
+    (reading, share): (&R, Share),
+    deadline: Instant,
+) -> Result<Part<R::Value>, PortError> {
+    let live = share.part.live.clone();
+    let check = || {
+        let state = cluster.borrow();
+        let behind = live.iter().find(|shard| {
+            state
+                .shard(*shard)
+                .is_none_or(|record| !record.isr.contains(&node))
+        });
+        behind.map_or(Ok(()), |shard| {
+            Err(not_member(&format!(
+                "its replica of shard {} is not in sync",
+                shard.0
+            )))
+        })
+    };
+    check()?;
+    let part = local
+        .read(
+            reading,
+            share,
+            Instant::now() + Duration::from_millis(answer_ms(deadline)),
+        )
+        .await?;
+    check().map(|()| part)
+}
+
+pub(crate) fn not_member(reason: &str) -> PortError {
+    PortError::unavailable("not_member", reason, HOLDERS_RETRY_MS)
+}
+
+/// How many milliseconds a node gets to answer, so that the response is here in time.
+pub(crate) fn answer_ms(deadline: Instant) -> u64 {
+    let left = deadline.saturating_duration_since(Instant::now());
+    let margin = (left / 10).min(Duration::from_millis(ANSWER_MARGIN_MS));
+    u64::try_from(left.saturating_sub(margin).as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,5 @@
 //! Reads a trace from another node, piece by piece.
 
-use std::time::Duration;
-
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use spandrel_link::LinkClass;
@@ -9,26 +7,26 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId, TraceId};
 use spandrel_model::ports::TraceReader;
 use spandrel_runtime::wire::query_answer::Answer;
-use spandrel_runtime::wire::{PullTrace, TracePiece, query_request};
+use spandrel_runtime::wire::query_request::Question;
+use spandrel_runtime::wire::{PullTrace, TracePiece};
 
-use super::super::message::malformed;
-use super::Coordinator;
-use super::peer::{PeerError, invalid_answer};
-use crate::limits::{HOLDERS_RETRY_MS, LOOKUP_TIMEOUT_MS, MAX_PEER_PIECE_BYTES};
-use crate::removals::BLOCK_REMOVED;
+use super::peer::{Peer, PeerError, WRONG_ANSWER};
+use super::{Coordinator, lookup_deadline};
+use crate::limits::{HOLDERS_RETRY_MS, MAX_PEER_PIECE_BYTES};
+use crate::store::BLOCK_REMOVED;
 
 /// Pulls the pieces of a trace from a reader that another node keeps for this one.
-pub(super) struct RemoteReader {
-    pub(super) coordinator: Coordinator,
-    pub(super) node: NodeId,
-    pub(super) tenant: TenantId,
-    pub(super) trace_id: TraceId,
+pub(crate) struct RemoteReader {
+    coordinator: Coordinator,
+    node: NodeId,
+    tenant: TenantId,
+    trace_id: TraceId,
     /// The id of that reader.
-    pub(super) reader: u64,
-    pub(super) pulls: u64,
+    reader: u64,
+    pulls: u64,
     /// The first message, until it is returned.
-    pub(super) first: Option<TracePiece>,
-    pub(super) is_done: bool,
+    first: Option<TracePiece>,
+    is_done: bool,
 }
 
 #[async_trait]
@@ -62,21 +60,33 @@ impl TraceReader for RemoteReader {
 }
 
 impl RemoteReader {
+    pub(crate) fn new(peer: &Peer<'_>, trace_id: TraceId, reader: u64, first: TracePiece) -> Self {
+        Self {
+            coordinator: peer.coordinator.clone(),
+            node: peer.node,
+            tenant: peer.tenant.clone(),
+            trace_id,
+            reader,
+            pulls: 0,
+            first: Some(first),
+            is_done: false,
+        }
+    }
+
     async fn pull(&mut self) -> Result<TracePiece, PortError> {
         self.pulls += 1;
-        let question = query_request::Question::Pull(PullTrace {
+        let question = Question::Pull(PullTrace {
             reader: self.reader,
             trace_id: self.trace_id.0.to_vec().into(),
             number: self.pulls,
         });
-        let left = Duration::from_millis(LOOKUP_TIMEOUT_MS);
-        let answer = self
+        let peer = self
             .coordinator
-            .call(self.node, LinkClass::Bulk, &self.tenant, question, left)
-            .await;
+            .peer(self.node, &self.tenant, lookup_deadline());
+        let answer = peer.call(LinkClass::Bulk, question).await;
         let error = match answer {
             Ok(Answer::Piece(piece)) => return Ok(piece),
-            Ok(_) => invalid_answer(self.node)(malformed("answer")()),
+            Ok(_) => WRONG_ANSWER,
             Err(PeerError::Refused { error, .. }) if error.code == BLOCK_REMOVED => {
                 return Err(error);
             }

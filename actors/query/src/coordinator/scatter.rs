@@ -3,57 +3,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use spandrel_model::ids::{NodeId, ShardId};
-use spandrel_model::search::MissingPart;
 use tokio::time::Instant;
 
-use super::super::missing::missing_parts;
-use super::super::part::NodePart;
-use super::super::plan::{NodeStatus, QueryScope, ScatterPlan};
-use crate::limits::{ANSWER_MARGIN_MS, LATE_ANSWER_MS};
-
-/// A query that several nodes answer, each for its part.
-#[async_trait]
-pub(super) trait Question: Sync {
-    type Answer: Send;
-
-    /// Removes the report of data that the node holds but cannot read from a response. Other holders are queried for
-    /// that data; if there are none, it is missing.
-    fn damage(&self, _answer: &mut Self::Answer) -> Option<MissingPart> {
-        None
-    }
-
-    /// Queries one node, which may be this one, for at most the time `left`.
-    async fn ask(
-        &self,
-        node: NodeId,
-        part: &NodePart,
-        left: Duration,
-    ) -> Result<Self::Answer, String>;
-}
-
-/// A response, with its node and the part that it covers.
-#[derive(Debug)]
-pub(super) struct Reply<A> {
-    pub(super) node: NodeId,
-    pub(super) part: NodePart,
-    pub(super) answer: A,
-}
-
-/// The result of a query to several nodes.
-#[derive(Debug)]
-pub(super) struct Scattered<A> {
-    pub(super) replies: Vec<Reply<A>>,
-    /// The data that no node has answered.
-    pub(super) missing: Vec<MissingPart>,
-}
+use super::Coordinator;
+use super::holders::{Reply, Scattered};
+use super::peer::{ClusterQuery, PeerError};
+use crate::coverage::Part;
+use crate::limits::LATE_ANSWER_MS;
+use crate::plan::{NodePart, NodeStatus, QueryScope, ScatterPlan, missing_parts};
+use crate::store::Share;
 
 enum Event<A> {
-    Answered(NodeId, NodePart, Result<A, String>),
+    Answered(NodeId, NodePart, Box<Result<Part<A>, PeerError>>),
     Late(NodeId),
 }
 
@@ -67,23 +32,25 @@ enum Turn {
     Over,
 }
 
-struct Scatter<'a, Q: Question> {
+struct Scatter<'a, Q: ClusterQuery> {
+    coordinator: &'a Coordinator,
     question: &'a Q,
     deadline: Instant,
     asked: BTreeMap<NodeId, NodePart>,
-    events: FuturesUnordered<BoxFuture<'a, Event<Q::Answer>>>,
-    replies: Vec<Reply<Q::Answer>>,
+    events: FuturesUnordered<BoxFuture<'a, Event<Q::Value>>>,
+    replies: Vec<Reply<Q::Value>>,
 }
 
 /// Queries nodes until all wanted data is answered, no node is left to query, or the time is over. Queries still
 /// running then are cancelled.
-pub(super) async fn scatter<Q: Question>(
+pub(crate) async fn scatter<Q: ClusterQuery>(
     scope: &QueryScope<'_>,
     status: &mut NodeStatus,
     deadline: Instant,
-    question: &Q,
-) -> Scattered<Q::Answer> {
+    (coordinator, question): (&Coordinator, &Q),
+) -> Scattered<Q::Value> {
     let mut scatter = Scatter {
+        coordinator,
         question,
         deadline,
         asked: BTreeMap::new(),
@@ -123,7 +90,9 @@ pub(super) async fn scatter<Q: Question>(
     missing.extend(needed.map(|(_, damage)| damage.clone()));
     Scattered {
         missing,
+        is_unreached: !plan.missing.is_empty(),
         replies: scatter.replies,
+        failure: None,
     }
 }
 
@@ -144,7 +113,7 @@ fn give_up(open: &[(NodeId, NodePart)], status: &mut NodeStatus) {
     }
 }
 
-impl<'a, Q: Question> Scatter<'a, Q> {
+impl<'a, Q: ClusterQuery> Scatter<'a, Q> {
     /// Queries a node for the part that it was not queried for yet.
     fn ask(&mut self, node: NodeId, part: &NodePart) {
         let asked = self.asked.entry(node).or_default();
@@ -153,12 +122,14 @@ impl<'a, Q: Question> Scatter<'a, Q> {
             return;
         }
         asked.add(&part);
-        let question = self.question;
+        let (coordinator, question, deadline) = (self.coordinator, self.question, self.deadline);
         let left = self.deadline.saturating_duration_since(Instant::now());
         let late = (left / 2).min(Duration::from_millis(LATE_ANSWER_MS));
         let ask = async move {
-            let answer = question.ask(node, &part, left).await;
-            Event::Answered(node, part, answer)
+            let answer = coordinator
+                .ask(question, (node, Share::of_part(part.clone())), deadline)
+                .await;
+            Event::Answered(node, part, Box::new(answer))
         };
         self.events.push(ask.boxed());
         let late = tokio::time::sleep(late).map(move |()| Event::Late(node));
@@ -174,10 +145,23 @@ impl<'a, Q: Question> Scatter<'a, Q> {
             Turn::Changed
         };
         match event {
-            Ok(Some(Event::Answered(node, part, Ok(mut answer)))) => {
+            Ok(Some(Event::Answered(node, part, answer))) => {
+                let mut answer = match *answer {
+                    Ok(answer) => answer,
+                    Err(error) => {
+                        tracing::debug!(node = node.0, %error, "a holder did not answer");
+                        status.failed.insert(node, error.to_string());
+                        return failover("failed");
+                    }
+                };
                 status.answered.entry(node).or_default().add(&part);
-                let damage = self.question.damage(&mut answer);
-                self.replies.push(Reply { node, part, answer });
+                let damage = answer.damage.take();
+                self.replies.push(Reply {
+                    node,
+                    part: Some(part),
+                    value: answer.value,
+                    receipt: answer.receipt,
+                });
                 let was_late = status.late.remove(&node);
                 match (damage, was_late) {
                     (Some(damage), _) => {
@@ -188,11 +172,7 @@ impl<'a, Q: Question> Scatter<'a, Q> {
                     (None, false) => Turn::Expected,
                 }
             }
-            Ok(Some(Event::Answered(node, _, Err(reason)))) => {
-                tracing::debug!(node = node.0, reason, "a holder did not answer");
-                status.failed.insert(node, reason);
-                failover("failed")
-            }
+
             Ok(Some(Event::Late(node))) if self.is_open(node, status) => {
                 if status.late.insert(node) {
                     failover("late")
@@ -212,10 +192,4 @@ impl<'a, Q: Question> Scatter<'a, Q> {
             answered.is_none_or(|answered| !asked.without(answered).is_empty())
         })
     }
-}
-
-/// How many milliseconds a node gets to answer, so that the response is here in time.
-pub(crate) fn answer_ms(left: Duration) -> u64 {
-    let margin = (left / 10).min(Duration::from_millis(ANSWER_MARGIN_MS));
-    u64::try_from(left.saturating_sub(margin).as_millis()).unwrap_or(u64::MAX)
 }

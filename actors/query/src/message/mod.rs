@@ -1,74 +1,47 @@
-//! Converts queries and responses between nodes to protobuf and back. Received messages are validated at once, and no
+//! Converts what all messages between nodes share to protobuf and back. Received messages are validated at once, and no
 //! bytes make a decoder panic.
 
-mod details;
-mod names;
-mod predicate;
+mod readers;
 mod refusal;
-mod released;
-mod search;
-mod series;
-mod survey;
-mod trace;
 
-#[cfg(any(test, feature = "testing"))]
-mod message_oracle;
-#[cfg(any(test, feature = "testing"))]
-pub use message_oracle::check_any;
-#[cfg(test)]
-mod message_test;
-#[cfg(test)]
-mod search_test;
-#[cfg(test)]
-mod series_test;
-
-use spandrel_model::ids::{NodeId, ShardId, TraceId, UnixNanos};
-use spandrel_model::search::{Cursor, MissingPart, Receipt};
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{Bucket, NodeId, ShardId, TraceId, UnixNanos};
+use spandrel_model::query::{Spansets, Statement};
+use spandrel_model::search::{Cursor, MissingPart, Receipt, TraceState};
 use spandrel_model::shard_set::ShardSet;
-use spandrel_runtime::wire::{QueryMissing, QueryReceipt, SearchCursor, ShardPart};
+use spandrel_model::traceql::parse_from_peer;
+use spandrel_runtime::wire::{BucketCells, QueryMissing, QueryReceipt, SearchCursor, ShardPart};
 
-use super::part::NodePart;
+use crate::coverage::{Part, Times};
 use crate::limits::{MAX_MISSING_REASON_BYTES, MAX_PEER_MISSING_PARTS};
+use crate::plan::{Cells, NodePart};
 
-pub(super) use names::{decode_names, decode_names_request, encode_names, encode_names_request};
-pub(super) use refusal::{SERIES_LIMIT, decode_refusal, encode_refusal};
-pub(super) use search::{
-    decode_ask, decode_request, decode_search, encode_question, encode_search,
-};
-pub(super) use series::{
-    CellsRequest, OpenedSums, decode_series, decode_series_request, decode_sums, encode_series,
-    encode_series_request, encode_sums,
-};
-pub(super) use survey::{
-    decode_survey, decode_survey_request, encode_survey, encode_survey_request,
-};
-pub(super) use trace::{
-    OpenedPart, OpenedTrace, decode_decision, decode_trace, encode_decision, encode_trace,
-};
+pub(crate) use self::readers::{Chunks, ReaderOwner, Readers};
+pub(crate) use self::refusal::{SERIES_LIMIT, decode_refusal, encode_refusal};
 
 /// A message of another node that is no valid query or response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{field} is missing or out of its range")]
-pub(super) struct Malformed {
-    pub(super) field: &'static str,
+pub(crate) struct Malformed {
+    pub(crate) field: &'static str,
 }
 
-pub(super) fn malformed(field: &'static str) -> impl Fn() -> Malformed {
+pub(crate) fn malformed(field: &'static str) -> impl Fn() -> Malformed {
     move || Malformed { field }
 }
 
-fn encode_shards(set: &ShardSet) -> Vec<u32> {
+pub(crate) fn encode_shards(set: &ShardSet) -> Vec<u32> {
     set.iter().map(|shard| u32::from(shard.0)).collect()
 }
 
 /// `shards` is the number of shards in the cluster; higher shard ids are refused.
-fn decode_shards(numbers: &[u32], shards: u16) -> Option<ShardSet> {
+pub(crate) fn decode_shards(numbers: &[u32], shards: u16) -> Option<ShardSet> {
     let numbers = numbers.iter().map(|number| u16::try_from(*number).ok());
     let shard = |number: Option<u16>| number.filter(|number| *number < shards).map(ShardId);
     numbers.map(shard).collect()
 }
 
-pub(super) fn encode_part(part: &NodePart) -> ShardPart {
+pub(crate) fn encode_part(part: &NodePart) -> ShardPart {
     ShardPart {
         live: encode_shards(&part.live),
         stored: encode_shards(&part.stored.without(&part.live)),
@@ -76,7 +49,7 @@ pub(super) fn encode_part(part: &NodePart) -> ShardPart {
 }
 
 /// `shards` is the number of shards in the cluster.
-pub(super) fn decode_part(part: Option<ShardPart>, shards: u16) -> Result<NodePart, Malformed> {
+pub(crate) fn decode_part(part: Option<ShardPart>, shards: u16) -> Result<NodePart, Malformed> {
     let refused = malformed("part");
     let part = part.ok_or_else(&refused)?;
     let set = |numbers: &[u32]| decode_shards(numbers, shards).ok_or_else(&refused);
@@ -88,7 +61,7 @@ pub(super) fn decode_part(part: Option<ShardPart>, shards: u16) -> Result<NodePa
     Ok(NodePart { live, stored })
 }
 
-pub(super) fn decode_trace_id(bytes: &[u8]) -> Result<TraceId, Malformed> {
+pub(crate) fn decode_trace_id(bytes: &[u8]) -> Result<TraceId, Malformed> {
     let id = bytes.try_into().map_err(|_| malformed("trace_id")())?;
     if id == [0; 16] {
         return Err(malformed("trace_id")());
@@ -96,7 +69,7 @@ pub(super) fn decode_trace_id(bytes: &[u8]) -> Result<TraceId, Malformed> {
     Ok(TraceId(id))
 }
 
-fn encode_cursor(cursor: Cursor) -> SearchCursor {
+pub(crate) fn encode_cursor(cursor: Cursor) -> SearchCursor {
     SearchCursor {
         rank: cursor.rank,
         trace_id: cursor.trace_id.0.to_vec().into(),
@@ -104,7 +77,7 @@ fn encode_cursor(cursor: Cursor) -> SearchCursor {
 }
 
 /// A cursor may lie between traces: its id need not be one of a trace.
-fn decode_cursor(cursor: &SearchCursor) -> Result<Cursor, Malformed> {
+pub(crate) fn decode_cursor(cursor: &SearchCursor) -> Result<Cursor, Malformed> {
     let id = cursor.trace_id.as_ref().try_into();
     Ok(Cursor {
         rank: cursor.rank,
@@ -112,12 +85,12 @@ fn decode_cursor(cursor: &SearchCursor) -> Result<Cursor, Malformed> {
     })
 }
 
-fn encode_missing(parts: &[MissingPart]) -> Vec<QueryMissing> {
+pub(crate) fn encode_missing(parts: &[MissingPart]) -> Vec<QueryMissing> {
     let parts = parts.iter().take(MAX_PEER_MISSING_PARTS);
     parts.map(encode_missing_part).collect()
 }
 
-fn encode_missing_part(part: &MissingPart) -> QueryMissing {
+pub(crate) fn encode_missing_part(part: &MissingPart) -> QueryMissing {
     QueryMissing {
         node: part.node.0,
         shards: part.shards.iter().map(|shard| shard.0.into()).collect(),
@@ -128,31 +101,7 @@ fn encode_missing_part(part: &MissingPart) -> QueryMissing {
     }
 }
 
-/// Puts the data that a node cannot read first, so that the limit of missing parts never removes it. The version before
-/// reads it as an ordinary missing part.
-fn encode_damage(receipt: &mut QueryReceipt, damage: &MissingPart) {
-    let part = QueryMissing {
-        damaged: true,
-        ..encode_missing_part(damage)
-    };
-    receipt.missing.truncate(MAX_PEER_MISSING_PARTS - 1);
-    receipt.missing.insert(0, part);
-}
-
-/// Removes the part that [`encode_damage`] has added.
-fn decode_damage(receipt: Option<&mut QueryReceipt>) -> Result<Option<MissingPart>, Malformed> {
-    let Some(receipt) = receipt else {
-        return Ok(None);
-    };
-    if receipt.missing.len() > MAX_PEER_MISSING_PARTS {
-        return Err(malformed("missing")());
-    }
-    let damage = receipt.missing.iter().position(|part| part.damaged);
-    let damage = damage.map(|at| receipt.missing.remove(at));
-    Ok(decode_missing(damage.into_iter().collect())?.pop())
-}
-
-fn decode_missing(parts: Vec<QueryMissing>) -> Result<Vec<MissingPart>, Malformed> {
+pub(crate) fn decode_missing(parts: Vec<QueryMissing>) -> Result<Vec<MissingPart>, Malformed> {
     if parts.len() > MAX_PEER_MISSING_PARTS {
         return Err(malformed("missing")());
     }
@@ -173,38 +122,103 @@ fn decode_missing(parts: Vec<QueryMissing>) -> Result<Vec<MissingPart>, Malforme
 }
 
 /// The first bytes of a text, up to the end of a character.
-fn cut(text: &str) -> &str {
+pub(crate) fn cut(text: &str) -> &str {
     text.get(..text.floor_char_boundary(MAX_MISSING_REASON_BYTES))
         .unwrap_or(text)
 }
 
-fn encode_receipt(receipt: &Receipt) -> QueryReceipt {
+/// The damage comes first, so that the limit of missing parts never removes it.
+pub(crate) fn encode_receipt<T>(
+    Part {
+        receipt, damage, ..
+    }: &Part<T>,
+) -> QueryReceipt {
+    let damage = damage.iter().map(|part| QueryMissing {
+        damaged: true,
+        ..encode_missing_part(part)
+    });
     QueryReceipt {
         index_watermark: receipt.index_watermark.0,
-        missing: encode_missing(&receipt.missing),
+        missing: damage
+            .chain(encode_missing(&receipt.missing))
+            .take(MAX_PEER_MISSING_PARTS)
+            .collect(),
         inspected_spans: receipt.inspected_spans,
         inspected_bytes: receipt.inspected_bytes,
         dropped_since: receipt.dropped_since.0,
     }
 }
 
-/// The receipt of a response about a time range.
-fn decode_receipt(
+/// A response about a time range, still without its value.
+pub(crate) fn decode_receipt(
     receipt: Option<QueryReceipt>,
-    from: UnixNanos,
-    to: UnixNanos,
-) -> Result<Receipt, Malformed> {
+    (from, to): Times,
+) -> Result<Part<()>, Malformed> {
     let receipt = receipt.ok_or_else(malformed("receipt"))?;
-    let missing = decode_missing(receipt.missing)?;
-    Ok(Receipt {
-        from,
-        to,
+    let damage = receipt.missing.iter().position(|part| part.damaged);
+    let mut missing = decode_missing(receipt.missing)?;
+    let damage = damage.map(|at| missing.remove(at));
+    let receipt = Receipt {
         index_watermark: UnixNanos(receipt.index_watermark),
         missing,
         inspected_spans: receipt.inspected_spans,
         inspected_bytes: receipt.inspected_bytes,
         dropped_since: UnixNanos(receipt.dropped_since),
-        cold: None,
-        store_unchecked: false,
+        ..Receipt::empty(from, to)
+    };
+    Ok(Part {
+        damage,
+        ..Part::of((), receipt)
     })
+}
+
+pub(crate) fn parse_query(text: &str) -> Result<Spansets, Malformed> {
+    match parse_from_peer(text) {
+        Ok(Statement::Search(query)) => Ok(query),
+        Ok(Statement::Metrics(_)) | Err(_) => Err(malformed("query")()),
+    }
+}
+
+pub(crate) fn encode_state(state: TraceState) -> u32 {
+    match state {
+        TraceState::Open => 1,
+        TraceState::Kept => 2,
+        TraceState::Dropped => 3,
+    }
+}
+
+pub(crate) fn decode_state(number: u32) -> Result<TraceState, Malformed> {
+    match number {
+        1 => Ok(TraceState::Open),
+        2 => Ok(TraceState::Kept),
+        3 => Ok(TraceState::Dropped),
+        _ => Err(malformed("state")()),
+    }
+}
+
+pub(crate) fn encode_listed(cells: &Cells) -> Vec<BucketCells> {
+    let listed = cells.listed.iter().map(|(bucket, shards)| BucketCells {
+        bucket: bucket.0,
+        shards: encode_shards(shards),
+    });
+    listed.collect()
+}
+
+pub(crate) fn decode_cells(live: &[u32], buckets: &[BucketCells], shards: u16) -> Option<Cells> {
+    let listed = buckets.iter().map(|listed| {
+        let of_bucket: ShardSet = decode_shards(&listed.shards, shards)?;
+        (!of_bucket.is_empty()).then_some((Bucket(listed.bucket), of_bucket))
+    });
+    let cells = Cells {
+        live: decode_shards(live, shards)?,
+        listed: listed.collect::<Option<_>>()?,
+    };
+    let is_valid = cells.listed.len() == buckets.len() && !cells.part().is_empty();
+    is_valid.then_some(cells)
+}
+
+impl From<Malformed> for PortError {
+    fn from(error: Malformed) -> Self {
+        Self::invalid(error.field, error.to_string())
+    }
 }

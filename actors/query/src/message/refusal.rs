@@ -4,7 +4,7 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_runtime::wire::QueryRefusal;
 
 use super::cut;
-use crate::removals::BLOCK_REMOVED;
+use crate::store::BLOCK_REMOVED;
 
 /// The code of a query whose series pass a limit. Unlike other refusals it is final: no other node is asked.
 pub(crate) const SERIES_LIMIT: &str = "series_limit";

@@ -1,6 +1,9 @@
 //! Plans which node is queried for which data, from the shard map, the holders of older data and the state of the
 //! nodes. Pure.
 
+mod cells;
+mod missing;
+mod part;
 #[cfg(test)]
 pub(crate) mod plan_test;
 
@@ -14,41 +17,70 @@ use spandrel_model::shard_set::ShardSet;
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::HolderKey;
 
-use super::part::NodePart;
+pub(crate) use self::cells::Cells;
+pub(crate) use self::cells::plan::{CellPlan, lacks};
+pub(crate) use self::missing::missing_parts;
+pub(crate) use self::part::NodePart;
 
 /// The data that a query needs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct QueryScope<'a> {
-    pub(super) state: &'a ClusterState,
+pub(crate) struct QueryScope<'a> {
+    pub(crate) state: &'a ClusterState,
     /// This node.
-    pub(super) me: NodeId,
-    pub(super) bucket_nanos: u64,
+    pub(crate) me: NodeId,
+    pub(crate) bucket_nanos: u64,
     /// Only this shard; `None`: all.
-    pub(super) shard: Option<ShardId>,
+    pub(crate) shard: Option<ShardId>,
     /// The range of the traces' start times.
-    pub(super) from: UnixNanos,
+    pub(crate) from: UnixNanos,
     /// Exclusive.
-    pub(super) to: UnixNanos,
+    pub(crate) to: UnixNanos,
     /// The tenant's traces in earlier buckets have expired, though other tenants may keep those buckets.
-    pub(super) hidden_before: Bucket,
-    /// Query all holders that can be reached, not one for each piece of data. Only nodes that were in sync at the time
-    /// have the spans of a dropped trace; nodes that copied the kept data later do not.
-    pub(super) every_holder: bool,
+    pub(crate) hidden_before: Bucket,
+    pub(crate) holders: HolderChoice,
+}
+
+/// The holders that are asked. Only nodes that were in sync at the time have the spans of a dropped trace; nodes that copied
+/// the kept data later do not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum HolderChoice {
+    /// One for each piece of data.
+    One,
+    /// Also all holders of the ended terms from this bucket on.
+    OfDrops(Bucket),
+    /// All that can be reached.
+    All,
+}
+
+pub(crate) fn has_ended(state: &ClusterState, shard: ShardId, term: Term) -> bool {
+    state.shard(shard).is_some_and(|shard| term < shard.term)
+}
+
+/// The ended terms from a bucket on, each with its holders.
+pub(crate) fn ended_terms(
+    state: &ClusterState,
+    first: Bucket,
+) -> impl Iterator<Item = (&HolderKey, &Vec<NodeId>)> {
+    let records = state
+        .holders
+        .range(first..)
+        .flat_map(|(_, records)| records.iter());
+    records.filter(|(key, _)| has_ended(state, key.shard, key.term))
 }
 
 /// The state of the nodes during a query.
 #[derive(Debug, Default)]
-pub(super) struct NodeStatus {
+pub(crate) struct NodeStatus {
     /// The parts that each node has answered.
-    pub(super) answered: BTreeMap<NodeId, NodePart>,
+    pub(crate) answered: BTreeMap<NodeId, NodePart>,
     /// Nodes without a session. They are queried if no better one is left.
-    pub(super) silent: BTreeSet<NodeId>,
+    pub(crate) silent: BTreeSet<NodeId>,
     /// Nodes that have not answered for a while.
-    pub(super) late: BTreeSet<NodeId>,
+    pub(crate) late: BTreeSet<NodeId>,
     /// Nodes that have answered, except for data that they cannot read.
-    pub(super) damaged: BTreeMap<NodeId, MissingPart>,
+    pub(crate) damaged: BTreeMap<NodeId, MissingPart>,
     /// Nodes that have failed, with the reason.
-    pub(super) failed: BTreeMap<NodeId, String>,
+    pub(crate) failed: BTreeMap<NodeId, String>,
 }
 
 /// The part of the data that each node is queried for, and the data that no node can answer.
@@ -56,24 +88,24 @@ pub(super) struct NodeStatus {
 /// Invariant: each piece of data that the query needs is covered by one of its holders in `asks`, or it is in
 /// `missing`, because all of its holders have failed.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct ScatterPlan {
-    pub(super) asks: BTreeMap<NodeId, NodePart>,
+pub(crate) struct ScatterPlan {
+    pub(crate) asks: BTreeMap<NodeId, NodePart>,
     /// By the node that should have answered.
-    pub(super) missing: BTreeMap<NodeId, Missing>,
+    pub(crate) missing: BTreeMap<NodeId, Missing>,
 }
 
 /// The data that one node should have answered.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Missing {
+pub(crate) struct Missing {
     /// Shards whose live traces are missing.
-    pub(super) live: ShardSet,
+    pub(crate) live: ShardSet,
     /// Shards whose stored data is missing, by bucket.
-    pub(super) stored: BTreeMap<Bucket, ShardSet>,
+    pub(crate) stored: BTreeMap<Bucket, ShardSet>,
 }
 
 /// The preference for a node, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+pub(crate) enum Rank {
     /// It has answered already.
     Answered,
     Good,
@@ -87,7 +119,7 @@ pub(super) enum Rank {
 
 impl QueryScope<'_> {
     /// The query needs this bucket and all later ones.
-    pub(super) fn first_bucket(&self) -> Bucket {
+    pub(crate) fn first_bucket(&self) -> Bucket {
         first_bucket(self.from, self.bucket_nanos).max(self.hidden_before)
     }
 }
@@ -99,7 +131,7 @@ impl NodeStatus {
     }
 
     /// The preference for a node as the holder of a shard; `None` if it must not be queried again.
-    pub(super) fn rank(
+    pub(crate) fn rank(
         &self,
         scope: &QueryScope<'_>,
         node: NodeId,
@@ -122,15 +154,13 @@ impl NodeStatus {
 type Open = BTreeSet<(ShardId, Vec<NodeId>)>;
 
 impl ScatterPlan {
-    pub(super) fn new(scope: &QueryScope<'_>, status: &NodeStatus) -> Self {
+    pub(crate) fn new(scope: &QueryScope<'_>, status: &NodeStatus) -> Self {
         let planner = Planner { scope, status };
         let mut plan = Self::default();
         planner.live(&mut plan);
         let open = planner.stored(&mut plan);
         planner.cover(open, &mut plan);
-        if scope.every_holder {
-            planner.add_every_holder(&mut plan);
-        }
+        planner.add_every_holder(&mut plan);
         plan
     }
 
@@ -146,7 +176,7 @@ impl ScatterPlan {
 
 /// The first bucket that may hold traces of the range. All later ones may hold some too, since spans may arrive late.
 /// They arrive at most [`MAX_TIME_AHEAD_NANOS`] early by the clock of the primary, which determines the bucket.
-pub(super) fn first_bucket(from: UnixNanos, bucket_nanos: u64) -> Bucket {
+pub(crate) fn first_bucket(from: UnixNanos, bucket_nanos: u64) -> Bucket {
     Bucket::containing(from.minus(MAX_TIME_AHEAD_NANOS), bucket_nanos)
 }
 
@@ -227,14 +257,24 @@ impl Planner<'_> {
     /// Adds the holders that the plan does not need. If one of them does not answer, no harm is done as long as another
     /// one does.
     fn add_every_holder(&self, plan: &mut ScatterPlan) {
-        for (_, records) in self.scope.state.holders.range(self.scope.first_bucket()..) {
-            for (key, holders) in records.range(self.keys()) {
-                let can_answer = |node: &&NodeId| {
-                    let rank = self.status.rank(self.scope, **node, key.shard);
-                    rank.is_some_and(|rank| rank != Rank::Late)
-                };
-                for node in holders.iter().filter(can_answer) {
-                    plan.ask_stored(*node, key.shard);
+        let (scope, is_all) = (self.scope, self.scope.holders == HolderChoice::All);
+        let first = match scope.holders {
+            HolderChoice::One => return,
+            HolderChoice::OfDrops(first) => first,
+            HolderChoice::All => scope.first_bucket(),
+        };
+        let records = scope
+            .state
+            .holders
+            .range(first..)
+            .flat_map(|(_, records)| records.range(self.keys()));
+        for (key, holders) in
+            records.filter(|(key, _)| is_all || has_ended(scope.state, key.shard, key.term))
+        {
+            for &node in holders {
+                let rank = self.status.rank(scope, node, key.shard);
+                if rank.is_some_and(|rank| rank == Rank::Good || (is_all && rank != Rank::Late)) {
+                    plan.ask_stored(node, key.shard);
                 }
             }
         }

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use NodeState::{Down, Up};
 use proptest::prelude::*;
 use spandrel_model::ids::{Bucket, NodeId, ShardId, Term, UnixNanos};
 use spandrel_model::search::MissingPart;
 use spandrel_raft::ClusterState;
 use spandrel_raft::state::{HolderKey, NodeAddresses, NodeRecord, NodeState, ShardRecord};
 
-use crate::missing::missing_parts;
-use crate::part::NodePart;
-use crate::plan::{NodeStatus, QueryScope, ScatterPlan, first_bucket};
+use super::missing::missing_parts;
+use super::part::NodePart;
+use super::{HolderChoice, NodeStatus, QueryScope, ScatterPlan, first_bucket};
 
 const HOUR: u64 = 3_600 * UnixNanos::PER_SECOND;
 
@@ -71,7 +72,7 @@ pub(crate) fn scope(state: &ClusterState, me: u64) -> QueryScope<'_> {
         from: UnixNanos(0),
         to: UnixNanos(u64::MAX),
         hidden_before: Bucket(0),
-        every_holder: false,
+        holders: HolderChoice::One,
     }
 }
 
@@ -84,8 +85,6 @@ fn asks(plan: &ScatterPlan) -> Vec<(u64, Vec<u16>, Vec<u16>)> {
     };
     plan.asks.iter().map(one).collect()
 }
-
-use NodeState::{Down, Up};
 
 #[test]
 fn primaries_answer_and_a_node_that_is_down_is_queried_last() {
@@ -270,7 +269,7 @@ fn every_holder_is_queried_if_one_is_not_enough() {
     };
     let mut status = NodeStatus::default();
     assert_eq!(asked(&scope, &status), [1]);
-    scope.every_holder = true;
+    scope.holders = HolderChoice::All;
     assert_eq!(asked(&scope, &status), [1, 2, 3]);
     status.late.insert(NodeId(2));
     status.failed.insert(NodeId(3), "it is down".to_owned());

@@ -103,17 +103,9 @@ pub fn single_trace_state(
     state
 }
 
-/// The result for a trace with these spans, without matched spans, state and policy. `start` is its position in the
-/// search order, which late spans do not change.
-pub fn describe(
-    shared: &Shared,
-    tenant: &TenantId,
-    spans: TraceSpans,
-    start: UnixNanos,
-) -> Option<FoundTrace> {
+/// The result for a trace with these spans, without matched spans, state and policy.
+pub fn describe(shared: &Shared, tenant: &TenantId, spans: TraceSpans) -> Option<FoundTrace> {
     let settings = shared.settings.load();
     let batch = spans.scan(tenant, shared.env.now(), &settings)?;
-    single_trace_state(shared, &batch, &settings)
-        .only_found()
-        .map(|found| FoundTrace { start, ..found })
+    single_trace_state(shared, &batch, &settings).only_found()
 }

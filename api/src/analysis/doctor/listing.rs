@@ -77,7 +77,7 @@ impl Listing {
 
 /// A trace that is decided but still runs lacks the spans that have not ended.
 fn is_unfinished(found: &FoundTrace, request: &DoctorRequest) -> bool {
-    let runs = |until: UnixNanos| found.earliest.plus(found.duration) > until;
+    let runs = |until: UnixNanos| found.start.plus(found.duration) > until;
     let finished_by = request.finished_by;
     finished_by.is_some_and(|until| found.state == TraceState::Open || runs(until))
 }

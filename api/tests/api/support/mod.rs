@@ -187,7 +187,6 @@ pub fn found() -> FoundTrace {
         root_operation: "<script>alert(1)</script>".to_owned(),
         root_is_guessed: false,
         start: UnixNanos(1_700_000_000_000_000_000),
-        earliest: UnixNanos(1_700_000_000_000_000_000),
         duration: 12_500_000,
         status: SpanStatus::Error,
         span_count: 12,

@@ -37,7 +37,6 @@ pub fn stored(number: u32, before_ms: u64, duration_ms: u64) -> Stored {
             root_operation: "POST /checkout".to_owned(),
             root_is_guessed: false,
             start,
-            earliest: start,
             duration: duration_ms * 1_000_000,
             status: StatusCode::Unset,
             span_count: 2,
@@ -73,7 +72,7 @@ impl Stored {
             |span: &Predicate| classes.iter().any(|one| span.of_class(one) != Answer::No);
         let mut services = plan.services.iter();
         services.all(|service| found.services.contains(service))
-            && plan.admits(found.start, (found.start, found.start.plus(found.duration)))
+            && plan.admits((found.start, found.start.plus(found.duration)))
             && (request.include_dropped || found.state != TraceState::Dropped)
             && plan.spans.iter().all(has_span)
     }

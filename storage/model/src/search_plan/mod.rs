@@ -49,8 +49,6 @@ pub struct SearchPlan {
 
 /// A trace as far as it is known without its spans.
 pub trait KnownTrace {
-    /// Its place in the order of results.
-    fn start(&self) -> UnixNanos;
     /// The earliest start and the latest end of its spans.
     fn extent(&self) -> (UnixNanos, UnixNanos);
     /// Classes or attributes were left out for lack of room.
@@ -138,10 +136,10 @@ impl SearchPlan {
         (self.overlaps || start >= self.from) && start < self.to
     }
 
-    /// Whether a trace with this place in the order, and with this earliest start and latest end, can match.
+    /// Whether a trace with this start and this end can match.
     #[must_use]
-    pub fn admits(&self, start: UnixNanos, (earliest, end): (UnixNanos, UnixNanos)) -> bool {
-        let duration = end.since(earliest);
+    pub fn admits(&self, (start, end): (UnixNanos, UnixNanos)) -> bool {
+        let duration = end.since(start);
         self.admits_start(start)
             && end.max(start) >= self.from
             && self.min_duration.is_none_or(|least| duration >= least)
@@ -150,7 +148,7 @@ impl SearchPlan {
 
     /// Whether a trace matches. `Yes` also means that the classes tell which of its spans meet the conditions.
     pub fn judge(&self, trace: &impl KnownTrace) -> Answer {
-        if !self.admits(trace.start(), trace.extent()) {
+        if !self.admits(trace.extent()) {
             return Answer::No;
         }
         match self.judge_lists(trace) {

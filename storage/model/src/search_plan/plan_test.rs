@@ -25,7 +25,7 @@ fn start_ranges_exclude_their_end_and_duration_ranges_include_it() {
     });
     let admits = |plan: &SearchPlan, start, duration| {
         let start = UnixNanos(start);
-        plan.admits(start, (start, start.plus(duration)))
+        plan.admits((start, start.plus(duration)))
     };
     let starts = |plan: &SearchPlan| Vec::from_iter((0..30).filter(|at| admits(plan, *at, 11)));
     assert_eq!(starts(&plan), [15, 16, 17]);

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use redb::{ReadTransaction, ReadableDatabase};
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
 
-use super::read::lacking_in;
 use super::schema::{ARCHIVES, IDS, SERIAL, SHARES, Share, damaged, decode_archives, week};
 use super::write::remove_unlisted;
 use super::{Catalogue, Files};
@@ -29,34 +28,9 @@ const BLOCK_ID: u64 = 1;
 /// Archives, each with the numbers of some of its parts.
 type FoundParts = Vec<(Arc<Head>, Vec<usize>)>;
 
-/// The places where a trace may be. A part is named in vain about once in 2^40 / (its traces) lookups.
-#[derive(Debug, Clone, Default)]
-pub struct LocatedTrace {
-    /// The archives, oldest first, each with the parts that have the hash of the id.
-    pub found: FoundParts,
-    /// The archives whose ids the catalogue lacks.
-    pub unknown: Vec<ArchiveId>,
-}
-
 impl Catalogue {
-    /// Finds a trace in the archives of some buckets. It leaves out archives whose shard need not be read.
-    ///
-    /// # Errors
-    /// When the catalogue cannot be read.
-    pub fn locate(
-        &self,
-        (tenant, shard, trace): (&TenantId, ShardId, TraceId),
-        buckets: Range<Bucket>,
-    ) -> Result<LocatedTrace, ArchiveError> {
-        self.reading(|files, transaction| {
-            let mut unknown = lacking_in(transaction, Some(tenant))?;
-            unknown.retain(|id| buckets.contains(&id.bucket));
-            let found = self.find(files, transaction, (tenant, shard, trace), &buckets)?;
-            Ok(LocatedTrace { found, unknown })
-        })
-    }
-
-    /// [`LocatedTrace::found`] for each of many traces, in one transaction.
+    /// The archives of some buckets with each trace, oldest first, without those whose shard need not be read or whose ids
+    /// are [lacking](Self::lacking). A part is named in vain about once in 2^40 / (its traces) lookups.
     ///
     /// # Errors
     /// When the catalogue cannot be read.

@@ -26,8 +26,6 @@ use crate::disk::Disk;
 use crate::reopened::{Reopened, open_database};
 use crate::values::ValueIndex;
 
-pub use directory::LocatedTrace;
-
 const DATABASE: &str = "catalogue.redb";
 const DIRECTORY: &str = "ids";
 

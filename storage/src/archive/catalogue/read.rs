@@ -8,8 +8,10 @@ use spandrel_model::ids::{Bucket, TenantId};
 
 use super::Catalogue;
 use super::schema::{
-    ARCHIVES, COUNTS, HEADS, HOURS, LACKING, damaged, decode_archives, decode_census, decode_hour,
+    ARCHIVES, COUNTS, HEADS, HOURS, LACKING, VOCABULARIES, damaged, decode_archives, decode_census,
+    decode_hour,
 };
+use crate::archive::Vocabulary;
 use crate::archive::error::ArchiveError;
 use crate::archive::head::Head;
 use crate::archive::manifest::{ArchiveEntry, ArchiveId, Manifest};
@@ -96,6 +98,19 @@ impl Catalogue {
         self.reading(|_, transaction| {
             let heads = transaction.open_table(HEADS)?;
             Ok(heads.get((id.bucket.0, id.hash))?.is_some())
+        })
+    }
+
+    /// The vocabulary of an archive; `None` if it has no intact one.
+    ///
+    /// # Errors
+    /// When the catalogue cannot be read.
+    pub fn vocabulary(&self, id: &ArchiveId) -> Result<Option<Vocabulary>, ArchiveError> {
+        self.reading(|_, transaction| {
+            let row = transaction
+                .open_table(VOCABULARIES)?
+                .get((id.bucket.0, id.hash))?;
+            Ok(row.and_then(|row| Vocabulary::decode(row.value()).ok()))
         })
     }
 

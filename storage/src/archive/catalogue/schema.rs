@@ -18,6 +18,9 @@ pub(super) const ARCHIVES: TableDefinition<'_, (&str, u32), &[u8]> =
     TableDefinition::new("archives");
 /// By bucket and hash: the head of an archive. It is written after the groups of its ids.
 pub(super) const HEADS: TableDefinition<'_, (u32, u128), &[u8]> = TableDefinition::new("heads");
+/// By bucket and hash: the vocabulary of an archive, once a list has needed it.
+pub(super) const VOCABULARIES: TableDefinition<'_, (u32, u128), &[u8]> =
+    TableDefinition::new("vocabularies");
 /// By bucket, hash and number: a group of an archive's run of ids.
 pub(super) const IDS: TableDefinition<'_, (u32, u128, u64), &[u8]> = TableDefinition::new("ids");
 /// By tenant, bucket and hash: the archives that a manifest lists and whose heads are missing.
@@ -34,6 +37,7 @@ pub(super) fn create_tables(transaction: &WriteTransaction) -> Result<(), BlockE
     transaction.open_table(HOURS)?;
     transaction.open_table(ARCHIVES)?;
     transaction.open_table(HEADS)?;
+    transaction.open_table(VOCABULARIES)?;
     transaction.open_table(IDS)?;
     transaction.open_table(LACKING)?;
     transaction.open_table(SHARES)?;

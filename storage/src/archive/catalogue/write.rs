@@ -9,10 +9,11 @@ use spandrel_model::ids::Bucket;
 
 use super::read::manifest_in;
 use super::schema::{
-    ARCHIVES, COUNTS, HEADS, HOURS, IDS, LACKING, SERIAL, SHARES, Share, encode_archives,
-    encode_census, encode_hour, week,
+    ARCHIVES, COUNTS, HEADS, HOURS, IDS, LACKING, SERIAL, SHARES, Share, VOCABULARIES,
+    encode_archives, encode_census, encode_hour, week,
 };
 use super::{Catalogue, CatalogueHour};
+use crate::archive::Vocabulary;
 use crate::archive::error::ArchiveError;
 use crate::archive::head::Head;
 use crate::archive::limits::DIRECTORY_STEP_IDS;
@@ -39,6 +40,28 @@ impl Catalogue {
                     ids.insert((bucket.0, hash, group), bytes.as_ref())?;
                 }
                 head_bytes.map_or(Ok(()), |bytes| add_head(transaction, head, bytes))
+            })
+        })
+    }
+
+    /// Stores the vocabularies of those archives that it still has.
+    ///
+    /// # Errors
+    /// When the catalogue cannot be written.
+    pub fn add_vocabularies(
+        &self,
+        archives: &[(ArchiveId, Vocabulary)],
+    ) -> Result<(), ArchiveError> {
+        self.using(|files| {
+            files.write(|transaction| {
+                let heads = transaction.open_table(HEADS)?;
+                let mut table = transaction.open_table(VOCABULARIES)?;
+                for (id, vocabulary) in archives {
+                    if heads.get((id.bucket.0, id.hash))?.is_some() {
+                        table.insert((id.bucket.0, id.hash), vocabulary.encode().as_slice())?;
+                    }
+                }
+                Ok(())
             })
         })
     }
@@ -174,16 +197,18 @@ fn add_hour(
     Ok(())
 }
 
-/// Removes heads and ids. Their shares stay until their week is empty.
+/// Removes heads, vocabularies and ids. Their shares stay until their week is empty.
 pub(super) fn remove_unlisted(
     transaction: &WriteTransaction,
     Bucket(bucket): Bucket,
     listed: &BTreeSet<u128>,
 ) -> Result<(), BlockError> {
-    let mut heads = transaction.open_table(HEADS)?;
-    heads.retain_in((bucket, 0)..=(bucket, u128::MAX), |(_, hash), _| {
-        listed.contains(&hash)
-    })?;
+    for table in [HEADS, VOCABULARIES] {
+        let hashes = (bucket, 0)..=(bucket, u128::MAX);
+        transaction
+            .open_table(table)?
+            .retain_in(hashes, |(_, hash), _| listed.contains(&hash))?;
+    }
     let mut ids = transaction.open_table(IDS)?;
     let groups = (bucket, 0, 0)..=(bucket, u128::MAX, u64::MAX);
     Ok(ids.retain_in(groups, |(_, hash, _), _| listed.contains(&hash))?)

@@ -3,6 +3,8 @@
 //! Fragments of a trace may repeat spans, after a replay or a copy from another node. A span counts in the first
 //! fragment that has it: originals come before the others, and those are ordered by bucket and id.
 
+use std::ops::Deref;
+
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use spandrel_model::ids::{Bucket, Lsn, SpanId};
@@ -11,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::FragmentLocation;
 use super::snapshot::{BlockSnapshot, ListedPage};
+use crate::block::BlockStore;
 use crate::block::error::{BlockError, corrupt, panic_as_damage};
 use crate::page::{FragmentMark, PlacedFragment};
 
@@ -29,7 +32,7 @@ struct Suspect {
     others: Vec<FragmentLocation>,
 }
 
-impl BlockSnapshot {
+impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
     /// How the spans of these fragments of a page count. For originals it reads one locator, because a repair leaves
     /// the damaged page in place until all its traces have a copy.
     ///

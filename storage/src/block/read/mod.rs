@@ -15,26 +15,22 @@ pub(crate) mod snapshot;
 pub(crate) mod stored_page;
 pub(crate) mod usage;
 
-use std::collections::BTreeSet;
-
-use redb::{AccessGuard, ReadableTableMetadata, StorageError};
+use redb::ReadableTableMetadata;
+use redb::{AccessGuard, StorageError};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::otlp::{RawValue, visit_context_scopes};
 use spandrel_model::query::Scope;
+use stored_page::StoredPage;
 
 use super::digests::visit_listed_keys;
 use super::error::{BlockError, KeyOrder, check_place, corrupt, panic_as_damage};
 use super::file::View;
-use super::limits::{LEAF_LOCATORS, MAX_NESTED_PAGES};
+use super::limits::LEAF_LOCATORS;
 use super::schema::{
     CHUNKS, LOCATOR, Located, PAGES, RESOURCES, locator_key, resource_key, split_locator_key,
 };
 use super::store::BlockStore;
-use crate::page::{
-    ContextHash, FragmentHead, PageError, PageReader, PlacedFragment, ValueKind, read_context,
-    visit_texts,
-};
-use stored_page::StoredPage;
+use crate::page::{ContextHash, FragmentHead, PageReader, PlacedFragment, read_context};
 
 /// The location of a fragment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,10 +156,10 @@ impl BlockStore {
     }
 
     /// Visits the attribute keys of a tenant in a block, with their scopes, in any order and possibly repeated. Only pages
-    /// without a digest are read, and corrupt ones are skipped.
+    /// without a digest are read.
     ///
     /// # Errors
-    /// When the block cannot be read.
+    /// When the block or such a page cannot be read. The other pages were visited then.
     pub fn attribute_keys(
         &self,
         bucket: Bucket,
@@ -173,7 +169,7 @@ impl BlockStore {
     ) -> Result<(), BlockError> {
         panic_as_damage(|| {
             let view = self.view(bucket)?;
-            let Some(tenant) = view.tenant(tenant)? else {
+            let Some(number) = view.tenant(tenant)? else {
                 return Ok(());
             };
             let mut add = |scope, key: &str| {
@@ -181,100 +177,54 @@ impl BlockStore {
                     visit(scope, key);
                 }
             };
-            let mut unlisted = page_numbers(&view, tenant)?;
-            visit_listed_keys(&view, tenant, &mut unlisted, &mut add)?;
+            let mut unlisted = page_numbers(&view, number)?;
+            visit_listed_keys(&view, number, &mut unlisted, &mut add)?;
             if unlisted.is_empty() {
                 return Ok(());
             }
-            self.visit_resources(&view, tenant, &mut |scope, key, value| {
+            let mut result = self.visit_resources(bucket, tenant, &mut |scope, key, value| {
                 value.visit_leaves(key, &mut |key, _| add(scope, key));
-            })?;
-            if is_in_pages(wanted) {
-                visit_pages(
-                    &view,
-                    (bucket, tenant),
-                    &unlisted,
-                    &mut |reader, with_nested| {
-                        reader.attribute_keys(with_nested, &mut add).map(|()| true)
-                    },
-                )?;
+            });
+            for page in unlisted {
+                let source = stored_page(&view, number, page)?;
+                let read =
+                    PageReader::open(&source).and_then(|mut page| page.attribute_keys(&mut add));
+                result = result.and(read.map_err(stored_page::page_error(bucket, page)));
+            }
+            result
+        })
+    }
+
+    /// Visits the attributes of a tenant's resources and scopes in a block.
+    ///
+    /// # Errors
+    /// When the block cannot be read.
+    pub fn visit_resources(
+        &self,
+        bucket: Bucket,
+        tenant: &TenantId,
+        visit: &mut dyn FnMut(Scope, &str, RawValue<'_>),
+    ) -> Result<(), BlockError> {
+        panic_as_damage(|| {
+            let view = self.view(bucket)?;
+            let Some(tenant) = view.tenant(tenant)? else {
+                return Ok(());
+            };
+            let first = resource_key(tenant, ContextHash([0; 16]));
+            let last = resource_key(tenant, ContextHash([u8::MAX; 16]));
+            let mut order = KeyOrder::of_table("resource");
+            for row in view.table(RESOURCES)?.range::<&[u8; 18]>(&first..=&last)? {
+                let (key, stored) = row?;
+                let key = *key.value();
+                order.check(key, (first..=last).contains(&key))?;
+                let Some(context) = read_context(stored.value()) else {
+                    continue;
+                };
+                visit_context_scopes(&context, visit);
             }
             Ok(())
         })
     }
-
-    /// Values of a tenant's attribute in a block that begin with `prefix`, as text with their type; newest pages first.
-    /// Returns at least some of them and at most `limit`. Corrupt pages are skipped.
-    ///
-    /// # Errors
-    /// When the block cannot be read.
-    pub fn attribute_values(
-        &self,
-        bucket: Bucket,
-        tenant: &TenantId,
-        (wanted_scope, wanted): (Scope, &str),
-        prefix: &str,
-        limit: usize,
-    ) -> Result<BTreeSet<(String, ValueKind)>, BlockError> {
-        panic_as_damage(|| {
-            let view = self.view(bucket)?;
-            let mut values = BTreeSet::new();
-            let Some(tenant) = view.tenant(tenant)? else {
-                return Ok(values);
-            };
-            let mut add = |kind: ValueKind, text: &str| {
-                if values.len() < limit && text.starts_with(prefix) {
-                    values.insert((text.to_owned(), kind));
-                }
-                values.len() < limit
-            };
-            self.visit_resources(&view, tenant, &mut |scope, key, value| {
-                if wanted_scope.includes(scope) {
-                    visit_texts(wanted, key, value, &mut |kind, text| {
-                        add(kind, text);
-                    });
-                }
-            })?;
-            if is_in_pages(wanted_scope) {
-                let pages = page_numbers(&view, tenant)?;
-                visit_pages(
-                    &view,
-                    (bucket, tenant),
-                    &pages,
-                    &mut |reader, with_nested| {
-                        reader.attribute_texts((wanted_scope, wanted), with_nested, &mut add)
-                    },
-                )?;
-            }
-            Ok(values)
-        })
-    }
-
-    fn visit_resources(
-        &self,
-        view: &View,
-        tenant: u16,
-        visit: &mut dyn FnMut(Scope, &str, RawValue<'_>),
-    ) -> Result<(), BlockError> {
-        let first = resource_key(tenant, ContextHash([0; 16]));
-        let last = resource_key(tenant, ContextHash([u8::MAX; 16]));
-        let mut order = KeyOrder::of_table("resource");
-        for row in view.table(RESOURCES)?.range::<&[u8; 18]>(&first..=&last)? {
-            let (key, stored) = row?;
-            let key = *key.value();
-            order.check(key, (first..=last).contains(&key))?;
-            let Some(context) = read_context(stored.value()) else {
-                continue;
-            };
-            visit_context_scopes(&context, visit);
-        }
-        Ok(())
-    }
-}
-
-/// Whether pages hold attributes of a scope. The others are in the table of resources.
-fn is_in_pages(scope: Scope) -> bool {
-    !matches!(scope, Scope::Resource | Scope::Instrumentation)
 }
 
 pub(crate) fn tenant_of(view: &View, tenant: &TenantId) -> Result<u16, BlockError> {
@@ -311,26 +261,6 @@ fn page_numbers(view: &View, tenant: u16) -> Result<Vec<u64>, BlockError> {
         pages.push(page);
     }
     Ok(pages)
-}
-
-/// Visits some pages of a tenant, newest first, until `visit` returns false. Its flag says whether the page is new enough
-/// to read its nested attributes too. Corrupt pages are skipped.
-fn visit_pages(
-    view: &View,
-    (bucket, tenant): (Bucket, u16),
-    pages: &[u64],
-    visit: &mut dyn FnMut(&mut PageReader<'_>, bool) -> Result<bool, PageError>,
-) -> Result<(), BlockError> {
-    for (&page, newer) in pages.iter().rev().zip(0..) {
-        let source = stored_page(view, tenant, page)?;
-        let with_nested = newer < MAX_NESTED_PAGES;
-        match PageReader::open(&source).and_then(|mut reader| visit(&mut reader, with_nested)) {
-            Ok(true) => {}
-            Ok(false) => break,
-            Err(error) => tracing::error!(bucket = bucket.0, page, %error, "page skipped"),
-        }
-    }
-    Ok(())
 }
 
 pub(crate) fn stored_page(

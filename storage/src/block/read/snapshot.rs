@@ -1,7 +1,7 @@
 //! The blocks of a tenant as they were at one time, for scans that must meet each span once.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::ops::{Deref, RangeInclusive};
 use std::sync::Arc;
 
 use redb::ReadableTable;
@@ -23,8 +23,8 @@ use crate::values::FoundPages;
 
 /// Some blocks, each as it was when it was added: later commits and seals do not show. It keeps a read transaction open
 /// for each.
-pub struct BlockSnapshot {
-    pub(super) store: Arc<BlockStore>,
+pub struct BlockSnapshot<Store = Arc<BlockStore>> {
+    pub(super) store: Store,
     tenant: TenantId,
     blocks: BTreeMap<Bucket, HeldBlock>,
 }
@@ -53,7 +53,7 @@ pub struct ListedPage {
 type ReadFragments<'a, T> =
     &'a dyn Fn(&mut PageReader<'_>, &[PlacedFragment]) -> Result<Vec<T>, PageError>;
 
-impl std::fmt::Debug for BlockSnapshot {
+impl<Store> std::fmt::Debug for BlockSnapshot<Store> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BlockSnapshot")
             .field("buckets", &self.blocks.keys())
@@ -61,10 +61,10 @@ impl std::fmt::Debug for BlockSnapshot {
     }
 }
 
-impl BlockSnapshot {
+impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
     /// A snapshot without blocks.
     #[must_use]
-    pub fn new(store: Arc<BlockStore>, tenant: TenantId) -> Self {
+    pub fn new(store: Store, tenant: TenantId) -> Self {
         Self {
             store,
             tenant,

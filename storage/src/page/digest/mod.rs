@@ -63,7 +63,7 @@ impl Digest {
             })?;
         }
         let mut add = |scope, key: &str, value: RawValue<'_>| digest.add(scope, key, value);
-        reader.visit_messages(Scope::Unscoped, true, &mut add)?;
+        reader.visit_messages(Scope::Unscoped, &mut add)?;
         for context in distinct_parts(&page.contexts) {
             visit_context_scopes(&context, &mut add);
         }

@@ -1,5 +1,6 @@
 //! Reads a page: its columns, the names of its attributes, and its spans byte for byte.
 
+mod encoded;
 pub(crate) mod hashes;
 pub(crate) mod names;
 pub(crate) mod reader;

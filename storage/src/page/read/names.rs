@@ -1,11 +1,17 @@
 //! Lists the attribute keys of a page, and the values of a key.
 
+use foldhash::fast::FixedState;
+use hashbrown::HashSet;
+use spandrel_model::batch::SpanKind;
+use spandrel_model::evaluate::{RowsError, SpanRows};
+use spandrel_model::limits::UNKNOWN_SERVICE;
 use spandrel_model::otlp::{RawValue, visit_span_scopes};
-use spandrel_model::query::Scope;
+use spandrel_model::query::{Field, Scope, Value};
 
 use super::reader::PageReader;
 use crate::page::error::PageError;
-use crate::page::field::{self, Step, ValueKind};
+use crate::page::field;
+use crate::page::field::{Step, ValueKind};
 use crate::page::search::compare::stored_value;
 use crate::page::search::nested::visit_nested;
 use crate::page::search::presence::Presence;
@@ -15,15 +21,11 @@ type Visit<'v> = &'v mut dyn FnMut(Scope, &str, RawValue<'_>);
 
 impl PageReader<'_> {
     /// Calls `visit` with the attribute keys of the spans, in any order and possibly repeated; keys that are not UTF-8
-    /// are omitted. Those of events, links and the entries of maps only if asked for, since their whole columns must be read.
+    /// are omitted.
     ///
     /// # Errors
     /// When the bytes are corrupt or cannot be read.
-    pub fn attribute_keys(
-        &mut self,
-        with_nested: bool,
-        visit: &mut dyn FnMut(Scope, &str),
-    ) -> Result<(), PageError> {
+    pub fn attribute_keys(&mut self, visit: &mut dyn FnMut(Scope, &str)) -> Result<(), PageError> {
         let columns = self.attribute_columns();
         for key in columns.filter_map(|column| std::str::from_utf8(column.key).ok()) {
             visit(Scope::Span, key);
@@ -31,19 +33,19 @@ impl PageReader<'_> {
         let mut add = |scope, key: &str, value: RawValue<'_>| {
             value.visit_leaves(key, &mut |key, _| visit(scope, key));
         };
-        self.visit_columns(&|_, kind| with_nested && kind == ValueKind::Other, &mut add)?;
-        self.visit_messages(Scope::Unscoped, with_nested, &mut add)
+        self.visit_columns(&|_, kind| kind == ValueKind::Other, &mut add)?;
+        self.visit_messages(Scope::Unscoped, &mut add)
     }
 
     /// Calls `visit` with the texts of a key's values in a scope until it returns false. Texts are distinct only where a
-    /// column has a dictionary. Returns true when `visit` never returned false. Reads events, links and maps only if asked for.
+    /// column has a dictionary. Returns true when `visit` never returned false.
     ///
     /// # Errors
     /// When the bytes are corrupt or cannot be read.
     pub fn attribute_texts(
         &mut self,
         (wanted_scope, wanted): (Scope, &str),
-        with_nested: bool,
+
         visit: &mut dyn FnMut(ValueKind, &str) -> bool,
     ) -> Result<bool, PageError> {
         let mut more = true;
@@ -55,12 +57,12 @@ impl PageReader<'_> {
             }
         };
         if wanted_scope.includes(Scope::Span) {
-            let may_be_map = |kind| with_nested && kind == ValueKind::Other;
-            let is_wanted =
-                |key: &str, kind| key == wanted || (may_be_map(kind) && wanted.starts_with(key));
+            let is_wanted = |key: &str, kind| {
+                key == wanted || (kind == ValueKind::Other && wanted.starts_with(key))
+            };
             self.visit_columns(&is_wanted, &mut add)?;
         }
-        self.visit_messages(wanted_scope, with_nested, &mut add)?;
+        self.visit_messages(wanted_scope, &mut add)?;
         Ok(more)
     }
 
@@ -91,11 +93,11 @@ impl PageReader<'_> {
     pub(crate) fn visit_messages(
         &mut self,
         wanted: Scope,
-        with_nested: bool,
+
         visit: Visit<'_>,
     ) -> Result<(), PageError> {
         for (step, scope) in [(field::EVENT, Scope::Event), (field::LINK, Scope::Link)] {
-            if with_nested && wanted.includes(scope) && self.head.place(step).is_some() {
+            if wanted.includes(scope) && self.head.place(step).is_some() {
                 self.visit_entries(step, &mut |message| {
                     visit_nested(step, message, &mut |key, value| visit(scope, key, value));
                 })?;
@@ -128,4 +130,34 @@ pub fn visit_texts(
             });
         }
     });
+}
+
+/// Calls `visit` once with each service, name and kind that some rows have together.
+///
+/// # Errors
+/// When the rows cannot be read.
+pub fn visit_operations(
+    rows: &mut dyn SpanRows,
+    visit: &mut dyn FnMut(&str, &str, SpanKind),
+) -> Result<(), RowsError> {
+    let (services, names, kinds) = (
+        rows.column(&Field::service())?,
+        rows.column(&Field::Name)?,
+        rows.column(&Field::Kind)?,
+    );
+    let all = services
+        .indexes
+        .iter()
+        .zip(&names.indexes)
+        .zip(&kinds.indexes);
+    for ((&service, &name), &kind) in HashSet::<_, FixedState>::from_iter(all) {
+        let service = match services.entry(service) {
+            Value::Text(service) if !service.is_empty() => service,
+            _ => UNKNOWN_SERVICE,
+        };
+        if let (Value::Text(name), Value::Kind(kind)) = (names.entry(name), kinds.entry(kind)) {
+            visit(service, name, *kind);
+        }
+    }
+    Ok(())
 }

@@ -1,0 +1,259 @@
+//! Asks all places that hold the data of a query whose results merge by their ids: the nodes, and then the archives, so that
+//! a trace that moves meanwhile is not missed.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{Bucket, NodeId, ShardId};
+use spandrel_model::search::{ColdReads, MissingPart, Receipt, add_missing};
+use spandrel_model::shard_set::ShardSet;
+use tokio::time::Instant;
+
+use super::Coordinator;
+use super::peer::{ClusterQuery, PeerError};
+use super::scatter::scatter;
+use crate::coverage::{Gap, Part, Times, missing_part};
+use crate::limits::COLD_BESIDE_HOT_MS;
+use crate::plan::{HolderChoice, NodePart, NodeStatus, QueryScope, ended_terms};
+use crate::store::Share;
+
+/// A holder's response.
+#[derive(Debug)]
+pub(crate) struct Reply<A> {
+    pub(crate) node: NodeId,
+    /// The shards that it covers on its node; `None` for the data that all nodes share.
+    pub(crate) part: Option<NodePart>,
+    pub(crate) value: A,
+    pub(crate) receipt: Receipt,
+}
+
+/// The responses of all holders.
+#[derive(Debug)]
+pub(crate) struct Scattered<A> {
+    pub(crate) replies: Vec<Reply<A>>,
+    /// The data that no node has answered, or that none can read.
+    pub(crate) missing: Vec<MissingPart>,
+    /// For some data no node has answered.
+    pub(crate) is_unreached: bool,
+    /// The error of a node that holds everything.
+    pub(crate) failure: Option<PortError>,
+}
+
+impl<A> Scattered<A> {
+    /// The replies, after adding all that they cover and lack to a receipt.
+    pub(crate) fn add_to(self, receipt: &mut Receipt) -> Result<Vec<Reply<A>>, PortError> {
+        add_missing(&mut receipt.missing, self.missing);
+        self.replies
+            .iter()
+            .for_each(|reply| receipt.add(reply.receipt.clone()));
+        self.failure.map_or(Ok(self.replies), Err)
+    }
+}
+
+/// The holders of some data, with what one query has learned about them.
+pub(crate) struct Holders {
+    pub(crate) coordinator: Coordinator,
+    /// Only this shard; `None`: all.
+    shard: Option<ShardId>,
+    range: Times,
+    pub(crate) choice: HolderChoice,
+    /// Nodes that have answered are not asked again.
+    pub(crate) status: NodeStatus,
+    reads: ColdReads,
+}
+
+impl Holders {
+    pub(crate) fn new(coordinator: &Coordinator, shard: Option<ShardId>, range: Times) -> Self {
+        Self {
+            status: coordinator.status(&coordinator.state()),
+            coordinator: coordinator.clone(),
+            shard,
+            range,
+            choice: HolderChoice::One,
+            reads: ColdReads::default(),
+        }
+    }
+
+    /// From now on it also asks the nodes that may have dropped traces of earlier terms.
+    pub(crate) fn include_drops(&mut self) {
+        self.choice = HolderChoice::OfDrops(self.coordinator.local().first_recoverable());
+    }
+
+    pub(crate) async fn ask<Q: ClusterQuery>(
+        &mut self,
+        query: &Q,
+        mut deadline: Instant,
+    ) -> Result<Scattered<Q::Value>, PortError> {
+        let (coordinator, state) = (&self.coordinator, self.coordinator.state());
+        let scope = QueryScope {
+            holders: self.choice,
+            ..coordinator.scope(&state, query.tenant(), self.shard, self.range)
+        };
+        let mut scattered = match coordinator.local_part(&scope)? {
+            Some(part) => self.ask_alone(query, part, deadline).await,
+            None => scatter(&scope, &mut self.status, deadline, (coordinator, query)).await,
+        };
+        self.excuse_earlier_drops(&mut scattered.replies);
+        if self.shard.is_some() {
+            deadline = deadline.max(Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS));
+        }
+        let cheaper = query.after(&scattered.replies);
+        let archived = self.coordinator.read_archives(
+            cheaper.as_ref().unwrap_or(query),
+            (scope.first_bucket(), self.reads),
+            deadline,
+        );
+        if let Some(Part { value, receipt, .. }) = archived.await? {
+            self.reads = self.reads.plus(receipt.cold.unwrap_or_default());
+            // As the first response it wins among equals: a node may have lost a block while it read.
+            scattered.replies.insert(
+                0,
+                Reply {
+                    node: scope.me,
+                    part: None,
+                    value,
+                    receipt,
+                },
+            );
+        }
+        Ok(scattered)
+    }
+
+    /// Asks a holder that has replied a further question about some of its shards.
+    pub(crate) async fn ask_again<Q: ClusterQuery>(
+        &self,
+        query: &Q,
+        (node, part): (NodeId, Option<NodePart>),
+        deadline: Instant,
+    ) -> Result<Option<Part<Q::Value>>, PeerError> {
+        let coordinator = &self.coordinator;
+        Ok(match part.map(Share::of_part) {
+            Some(share) if coordinator.has_no_peers() => {
+                Some(coordinator.local().read(query, share, deadline).await?)
+            }
+            Some(share) => Some(coordinator.ask(query, (node, share), deadline).await?),
+            None => {
+                coordinator
+                    .read_archives(query, (Bucket(0), self.reads), deadline)
+                    .await?
+            }
+        })
+    }
+
+    async fn ask_alone<Q: ClusterQuery>(
+        &mut self,
+        query: &Q,
+        part: NodePart,
+        deadline: Instant,
+    ) -> Scattered<Q::Value> {
+        let node = self.coordinator.parts.node;
+        let mut scattered = Scattered {
+            replies: Vec::new(),
+            missing: Vec::new(),
+            is_unreached: false,
+            failure: None,
+        };
+        match self
+            .coordinator
+            .local()
+            .read(query, Share::of_part(part.clone()), deadline)
+            .await
+        {
+            Ok(Part {
+                value,
+                receipt,
+                damage,
+                ..
+            }) => {
+                self.status.answered.insert(node, part.clone());
+                scattered.missing.extend(damage);
+                scattered.replies.push(Reply {
+                    node,
+                    part: Some(part),
+                    value,
+                    receipt,
+                });
+            }
+            Err(error) => {
+                scattered
+                    .missing
+                    .push(missing_part(node, query.range(), &error));
+                (scattered.is_unreached, scattered.failure) = (true, Some(error));
+            }
+        }
+        scattered
+    }
+
+    /// The holders of a shard's ended terms in the recovery window that have not answered for it.
+    pub(crate) fn unasked(&self, shard: ShardId) -> BTreeSet<NodeId> {
+        let has_answered = |node: &NodeId| {
+            self.status
+                .answered
+                .get(node)
+                .is_some_and(|part| part.stored.contains(shard))
+        };
+        self.former_holders(shard)
+            .into_iter()
+            .filter(|node| !has_answered(node))
+            .collect()
+    }
+
+    fn former_holders(&self, shard: ShardId) -> BTreeSet<NodeId> {
+        let state = self.coordinator.state();
+        let terms = ended_terms(&state, self.coordinator.local().first_recoverable());
+        terms
+            .filter(|(key, _)| key.shard == shard)
+            .flat_map(|(_, holders)| holders)
+            .copied()
+            .collect()
+    }
+
+    /// Whether some node has left the cluster, and has taken its journal with it.
+    pub(crate) fn has_lost_a_member(&self) -> bool {
+        let state = self.coordinator.state();
+        state.next_node > state.nodes.len() as u64 + 1
+    }
+
+    /// A node's lack of earlier drops does not matter if another one has them all, or if every journal was read. Up to 0.2
+    /// a node reads only the drops of the shards whose live traces it is asked for.
+    fn excuse_earlier_drops<A>(&self, replies: &mut [Reply<A>]) {
+        if self.choice == HolderChoice::One {
+            return;
+        }
+        let (reason, mut whole) = (Gap::EarlierDrops.to_string(), ShardSet::default());
+        let is_older = |node| self.coordinator.is_older(node);
+        for (reply, part) in replies
+            .iter()
+            .filter_map(|reply| Some((reply, reply.part.as_ref()?)))
+        {
+            let lacking = reply
+                .receipt
+                .missing
+                .iter()
+                .filter(|one| one.reason == reason)
+                .flat_map(|one| &one.shards);
+            whole.extend(
+                &if is_older(reply.node) {
+                    &part.live
+                } else {
+                    &part.stored
+                }
+                .without(&lacking.copied().collect()),
+            );
+        }
+        let is_all_read = |shard| {
+            self.unasked(shard).is_empty()
+                && !self.former_holders(shard).into_iter().any(is_older)
+                && !self.has_lost_a_member()
+        };
+        for reply in replies {
+            reply.receipt.missing.retain_mut(|part| {
+                part.shards.retain(|shard| {
+                    part.reason != reason || !(whole.contains(*shard) || is_all_read(*shard))
+                });
+                part.reason != reason || !part.shards.is_empty()
+            });
+        }
+    }
+}

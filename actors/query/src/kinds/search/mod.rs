@@ -1,0 +1,343 @@
+//! Searches: rounds of questions to the holders, until the page is full.
+
+pub(crate) mod details;
+pub(crate) mod evaluation;
+pub(crate) mod merge;
+#[cfg(test)]
+pub(crate) mod merge_test;
+pub(crate) mod message;
+pub(crate) mod outdated;
+pub(crate) mod page;
+pub(crate) mod released;
+pub(crate) mod verify;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use spandrel_link::{LinkClass, MAX_LINK_MESSAGE_BYTES};
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::search::{
+    Cursor, FoundTrace, Receipt, SearchAnswer, SearchOrder, SearchRequest, add_missing,
+};
+use spandrel_runtime::limits::PRESSURE_RETRY_MS;
+use spandrel_runtime::wire::query_answer::Answer;
+use tokio::time::Instant;
+
+use self::details::DetailBudget;
+use self::merge::{Found, Version, least_reached, merge_page};
+use self::message::{decode_search, encode_question};
+use self::outdated::remove_outdated;
+use self::page::{FoundPage, Reached, fill_page};
+use self::released::released_slowest;
+use crate::coordinator::{
+    ClusterQuery, Coordinator, Holders, Peer, PeerError, Reply, WRONG_ANSWER,
+};
+use crate::coverage::{Gap, Part, Times, missing_part};
+use crate::limits::{
+    BULK_RESULTS, LOOKUP_TIMEOUT_MS, MAX_ANSWER_DETAIL_BYTES, RESULT_CREDIT_BYTES,
+};
+use crate::store::{Reading, Store};
+
+/// The question of one round.
+#[derive(Clone)]
+pub(crate) struct SearchRound {
+    request: SearchRequest,
+    /// A page ends when its details would have more.
+    detail_bytes: usize,
+    /// The places of the results that other holders have given, and the least one that they have reached.
+    ahead: (BTreeSet<Cursor>, Reached),
+}
+
+impl SearchRound {
+    pub(crate) fn new(request: SearchRequest, detail_bytes: usize) -> Self {
+        Self {
+            request,
+            detail_bytes,
+            ahead: (BTreeSet::new(), Reached::End),
+        }
+    }
+}
+
+#[async_trait]
+impl Reading for SearchRound {
+    type Value = FoundPage;
+
+    fn tenant(&self) -> &TenantId {
+        &self.request.tenant
+    }
+
+    fn range(&self) -> Times {
+        (self.request.filter.from, self.request.filter.to)
+    }
+
+    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
+        fill_page(store, self).await
+    }
+}
+
+#[async_trait]
+impl ClusterQuery for SearchRound {
+    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
+        let request = &self.request;
+        let mut part = match search_peer(peer, request).await {
+            Err(PeerError::TooOld { .. }) if request.order == SearchOrder::Slowest => {
+                released_slowest(peer, request).await?
+            }
+            found => found?,
+        };
+        // An older node goes by a later start than the true one. So it gives too many at the beginning of the range, and misses
+        // some at its end, unless that is the present.
+        part.value
+            .traces
+            .retain(|found| request.filter.overlaps || found.start >= request.filter.from);
+        let present = peer
+            .coordinator
+            .now()
+            .minus(LOOKUP_TIMEOUT_MS * UnixNanos::PER_MILLI);
+        if request.filter.to < present
+            || (request.cursor.is_some() && request.order == SearchOrder::Newest)
+        {
+            part.damage = peer.doubt_starts(self.range()).or(part.damage);
+        }
+        Ok(part)
+    }
+
+    fn after(&self, replies: &[Reply<FoundPage>]) -> Option<Self> {
+        let traces = replies.iter().flat_map(|reply| &reply.value.traces);
+        let places = traces
+            .map(|found| self.request.order.place_of(found))
+            .collect();
+        let reached = least_reached(
+            replies.iter().map(|reply| reply.value.reached),
+            self.request.cursor,
+        );
+        Some(Self {
+            ahead: (places, reached),
+            ..self.clone()
+        })
+    }
+}
+
+pub(crate) async fn search_peer(
+    peer: &Peer<'_>,
+    request: &SearchRequest,
+) -> Result<Part<FoundPage>, PeerError> {
+    let (bytes, class) = match (request.spans_per_set, request.limit) {
+        (1.., _) => (u64::MAX, LinkClass::Bulk),
+        (0, limit @ BULK_RESULTS..) => (RESULT_CREDIT_BYTES * limit as u64, LinkClass::Bulk),
+        (0, limit) => (RESULT_CREDIT_BYTES * limit as u64, LinkClass::Control),
+    };
+    let credit = peer
+        .coordinator
+        .local()
+        .shared
+        .pool
+        .try_take(bytes.min(MAX_LINK_MESSAGE_BYTES as u64));
+    let _credit = credit.ok_or_else(|| {
+        PortError::unavailable(
+            "memory",
+            "the node asked has no memory for answers",
+            PRESSURE_RETRY_MS,
+        )
+    })?;
+    match peer
+        .call(class, encode_question(request, &peer.share.part))
+        .await?
+    {
+        Answer::Search(answer) => Ok(decode_search(answer, &request.filter)?),
+        _ => Err(WRONG_ANSWER),
+    }
+}
+
+impl Coordinator {
+    pub(crate) async fn find(
+        &self,
+        mut request: SearchRequest,
+        deadline: Instant,
+    ) -> Result<SearchAnswer, PortError> {
+        let (local, limit) = (self.local(), request.limit);
+        let mut holders = Holders::new(
+            self,
+            None,
+            (local.first_arrival(&request.filter), request.filter.to),
+        );
+        if request.include_dropped {
+            holders.include_drops();
+        }
+        let mut receipt = Receipt::empty(request.filter.from, request.filter.to);
+        let mut progress = Progress {
+            order: request.order,
+            cursor: request.cursor,
+            ..Progress::default()
+        };
+        let mut details = DetailBudget::new(&local.shared, MAX_ANSWER_DETAIL_BYTES);
+        let stopped = loop {
+            let known = progress.found.len();
+            (request.limit, request.cursor) = (limit - known, progress.cursor);
+            holders.status.answered.clear();
+            let round = SearchRound::new(request.clone(), MAX_ANSWER_DETAIL_BYTES);
+            let mut replies = holders.ask(&round, deadline).await?.add_to(&mut receipt)?;
+            remove_outdated((&holders, &request), (&mut replies, &mut receipt), deadline).await;
+            let is_unfinished = progress.add(replies, request.limit, &|id| {
+                local.shard(&request.tenant, id)
+            });
+            match () {
+                () if !progress.keep_paid(known, &mut details) => break Some(Gap::Details),
+                () if !is_unfinished => break None,
+                () if Instant::now() >= deadline => break Some(Gap::Time),
+                () => {}
+            }
+        };
+        add_missing(
+            &mut receipt.missing,
+            stopped.map(|gap| {
+                missing_part(
+                    self.parts.node,
+                    unread_times(&request, progress.cursor),
+                    gap,
+                )
+            }),
+        );
+        Ok(SearchAnswer {
+            traces: progress.found,
+            next: progress.next,
+            receipt,
+        })
+    }
+}
+
+/// The part of a search's range that comes after `last`. That may be before the range, if traces may overlap it.
+pub(crate) fn unread_times(request: &SearchRequest, last: Option<Cursor>) -> Times {
+    let (filter, latest) = (&request.filter, request.order.latest_start(last));
+    (filter.from, latest.max(filter.from).plus(1).min(filter.to))
+}
+
+/// A running search.
+#[derive(Default)]
+struct Progress {
+    found: Vec<FoundTrace>,
+    seen: BTreeSet<TraceId>,
+    order: SearchOrder,
+    cursor: Option<Cursor>,
+    next: Option<Cursor>,
+}
+
+impl Progress {
+    /// Adds the responses of a round. Returns true if the page is not full and another round may find more.
+    fn add(
+        &mut self,
+        replies: Vec<Reply<FoundPage>>,
+        limit: usize,
+        shard: &dyn Fn(TraceId) -> ShardId,
+    ) -> bool {
+        let mut is_stopped = false;
+        let mut answers = Vec::with_capacity(replies.len());
+        for reply in replies {
+            let FoundPage { traces, reached } = reply.value;
+            // The node has stopped because its time or budget was used up, not because the page was full.
+            let is_short = !reply.receipt.is_complete() && traces.len() < limit;
+            is_stopped |= is_short && reached != Reached::End;
+            let versions = traces.into_iter().map(|found| Version {
+                is_live: reply
+                    .part
+                    .as_ref()
+                    .is_none_or(|part| part.live.contains(shard(found.trace_id))),
+                found,
+            });
+            answers.push(Found {
+                versions: versions.collect(),
+                reached,
+            });
+        }
+        let page = merge_page(answers, (self.order, self.cursor), limit, &self.seen);
+        self.seen
+            .extend(page.traces.iter().map(|found| found.trace_id));
+        let is_full = page.traces.len() >= limit;
+        self.found.extend(page.traces);
+        self.next = None;
+        let Reached::Until(reached) = page.reached else {
+            return false;
+        };
+        let has_moved = reached != self.cursor;
+        self.cursor = reached;
+        // If the page is not full, the next one continues at the cursor, provided that it has moved.
+        self.next = reached.filter(|_| has_moved || is_full);
+        !is_full && !is_stopped && has_moved
+    }
+
+    /// Pays for the details of the results after the first `paid`. Returns false if it has removed some for that.
+    fn keep_paid(&mut self, paid: usize, details: &mut DetailBudget) -> bool {
+        let added = self.found.iter().skip(paid);
+        let kept = paid + added.take_while(|found| details.admits(found)).count();
+        if kept == self.found.len() {
+            return true;
+        }
+        self.found.truncate(kept);
+        self.cursor = self.found.last().map(|last| self.order.place_of(last));
+        self.next = self.cursor;
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::ids::NodeId;
+
+    use super::*;
+
+    fn found(start: u64) -> FoundTrace {
+        merge_test::trace(1, start, 1)
+    }
+
+    fn cursor(start: u64) -> Cursor {
+        Cursor {
+            rank: start,
+            trace_id: TraceId([1; 16]),
+        }
+    }
+
+    fn reply(starts: &[u64], reached: Reached, complete: bool) -> Reply<FoundPage> {
+        let mut receipt = Receipt::default();
+        receipt.add_reasons(NodeId(1), (!complete).then(|| "late".to_owned()));
+        let traces = starts.iter().copied().map(found).collect();
+        Reply {
+            node: NodeId(1),
+            part: None,
+            value: FoundPage { traces, reached },
+            receipt,
+        }
+    }
+
+    fn add(progress: &mut Progress, reply: Reply<FoundPage>) -> bool {
+        progress.add(vec![reply], 5, &|_| ShardId(0))
+    }
+
+    #[test]
+    fn results_that_did_not_fit_a_message_come_in_the_next_round() {
+        let mut progress = Progress::default();
+        let reached = Reached::Until(Some(cursor(9)));
+        assert!(add(&mut progress, reply(&[9], reached, true)));
+        assert_eq!(progress.cursor, Some(cursor(9)));
+        assert!(!add(&mut progress, reply(&[], Reached::End, true)));
+        assert_eq!((progress.found.len(), progress.next), (1, None));
+    }
+
+    #[test]
+    fn a_node_that_ran_out_of_time_is_not_queried_again_but_the_client_may_continue() {
+        let mut progress = Progress::default();
+        let reached = Reached::Until(Some(cursor(9)));
+        assert!(!add(&mut progress, reply(&[9], reached, false)));
+        assert_eq!(progress.next, Some(cursor(9)));
+    }
+
+    #[test]
+    fn a_search_without_progress_ends() {
+        let mut progress = Progress::default();
+        assert!(!add(&mut progress, reply(&[], Reached::Until(None), false)));
+        assert_eq!(progress.next, None);
+        assert!(!add(&mut progress, reply(&[], Reached::Until(None), true)));
+        assert_eq!(progress.next, None);
+    }
+}

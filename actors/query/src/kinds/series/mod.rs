@@ -1,0 +1,182 @@
+//! Time series and cost.
+
+pub(crate) mod message;
+pub(crate) mod peer;
+pub(crate) mod selection;
+pub(crate) mod sums;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use spandrel_model::error::PortError;
+use spandrel_model::evaluate::{Accumulator, SeriesError, check_series, finish};
+use spandrel_model::ids::TenantId;
+use spandrel_model::limits::MAX_EXEMPLARS;
+use spandrel_model::search::add_missing;
+use spandrel_model::series::{CostAnswer, CostBy, CostRequest, SeriesAnswer, SeriesRequest};
+use spandrel_runtime::{Shared, Stage};
+
+use self::selection::{needs_traces, selections};
+use self::sums::{Adder, Sums};
+use crate::coordinator::{Admitted, CellQuery, Coordinator, Counted, Weight};
+use crate::coverage::Times;
+use crate::limits::{MAX_SERIES_FRAME_BYTES, SERIES_ANSWER_FACTOR};
+use crate::store::{Reading, Store};
+
+impl Coordinator {
+    pub(crate) async fn compute(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
+        check_series(&request.query, request.steps)?;
+        let (request, counted, query) = self.count_in_turn(request).await?;
+        let mut answer = self.answer_series(request, counted).await?;
+        query.conclude(&mut answer.receipt, None);
+        Ok(answer)
+    }
+
+    pub(crate) async fn add_up_cost(&self, request: CostRequest) -> Result<CostAnswer, PortError> {
+        if let CostBy::Field(field) = &request.by
+            && field.needs_trace()
+        {
+            let message = format!(
+                "`{field}` depends on the whole trace, and cost is counted span by span: use an attribute, or a field such as `name`"
+            );
+            return Err(PortError::invalid("by", message));
+        }
+        let (_, counted, query) = self.count_in_turn(request.into()).await?;
+        let (mut sums, mut receipt) = (counted.sums, counted.receipt);
+        let (size, is_journal_sampled) = (sums.memory_bytes(), sums.is_journal_sampled);
+        let work = move || {
+            let only = sums.accumulators.pop().ok_or(SeriesError::Mismatch);
+            (only.and_then(Accumulator::into_costs), sums.memory)
+        };
+        let (costs, _memory) = self.local().shared.compute(Stage::Query, size, work).await;
+        query.conclude(&mut receipt, None);
+        Ok(CostAnswer {
+            costs: costs?,
+            is_journal_sampled,
+            receipt,
+        })
+    }
+
+    /// Waits for a turn of the tenant and counts. Returns the request as it was counted, and the turn for the rest of the work.
+    async fn count_in_turn(
+        &self,
+        request: SeriesRequest,
+    ) -> Result<(SeriesRequest, Counted<Sums>, Admitted<'_>), PortError> {
+        let mut turn = self
+            .admit(
+                ("series", Weight::Scan),
+                (&request.tenant, request.range()),
+                request.timeout_ms,
+            )
+            .await?;
+        let exemplars = request.exemplars.min(MAX_EXEMPLARS);
+        let request = SeriesRequest {
+            exemplars: if request.query.exemplars {
+                exemplars
+            } else {
+                0
+            },
+            query: turn.with_hashes(request.query),
+            ..request
+        };
+        let mut counted = self.count(&request, turn.deadline).await?;
+        add_missing(&mut counted.receipt.missing, counted.lacking.drain(..));
+
+        Ok((request, counted, turn))
+    }
+
+    async fn answer_series(
+        &self,
+        request: SeriesRequest,
+        counted: Counted<Sums>,
+    ) -> Result<SeriesAnswer, PortError> {
+        let mut notes = self.notes(&request, &counted);
+        let Counted {
+            mut sums, receipt, ..
+        } = counted;
+        let is_estimate = sums.is_weighted || sums.is_journal_sampled;
+        let size = sums.memory_bytes();
+        sums.memory.resize(SERIES_ANSWER_FACTOR * size)?;
+        let work = move || (finish(&request.query, sums.accumulators), sums.memory);
+        let (finished, _memory) = self.local().shared.compute(Stage::Query, size, work).await;
+        let (series, of_values) = finished?;
+        notes.extend(of_values);
+        Ok(SeriesAnswer {
+            series,
+            is_estimate,
+            notes,
+            receipt,
+        })
+    }
+
+    /// Explains the values, unless they count every span that was sent.
+    fn notes(&self, request: &SeriesRequest, counted: &Counted<Sums>) -> Vec<String> {
+        let (shared, tenant) = (&self.local().shared, &request.tenant);
+        let (settings, limits) = (shared.settings.load(), shared.quotas.last_limits());
+        let policies = settings.current().set();
+        let weighted = "values are extrapolated from sampled traces: a span counts for the inverse of its \
+             probability to be kept; `with(extrapolate=false)` counts each span once";
+        let sampled = format!(
+            "the newest values are estimated from an even sample of about {} MiB of the spans that are not in a block yet",
+            MAX_SERIES_FRAME_BYTES >> 20
+        );
+        let unrepresented = "the sampling policies may drop traces that no sample represents, and those are \
+             not counted; open traces count until they are dropped";
+        let in_parts = "several nodes hold the hours of one shard, so a trace whose late spans reached \
+             only the later node is evaluated in two parts";
+        let needs_traces = request.query.aggregations().into_iter().any(needs_traces);
+        let notes = [
+            (counted.sums.is_weighted, weighted),
+            (counted.sums.is_journal_sampled, &sampled),
+            (
+                !policies.represents_all(tenant, limits.of(tenant).tier()),
+                unrepresented,
+            ),
+            (counted.last_split.is_some() && needs_traces, in_parts),
+        ];
+        let notes = notes.into_iter().filter(|(applies, _)| *applies);
+        notes.map(|(_, note)| note.to_owned()).collect()
+    }
+}
+
+#[async_trait]
+impl Reading for SeriesRequest {
+    type Value = Sums;
+
+    fn tenant(&self) -> &TenantId {
+        &self.tenant
+    }
+
+    fn range(&self) -> Times {
+        let (from, to) = self.steps.covered();
+        (from, to.plus(1))
+    }
+
+    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
+        let (selection, aggregations) = selections(&self.query);
+        let aggregations = Arc::new(aggregations);
+        let (adders, is_sampled) = store
+            .scan(selection, || Adder::new(store, self, &aggregations))
+            .await?;
+        let mut sums = Sums {
+            is_journal_sampled: is_sampled,
+            ..Sums::new(&store.shared, self)?
+        };
+        adders
+            .into_iter()
+            .try_for_each(|adder| sums.merge(adder.sums))?;
+        Ok(sums)
+    }
+}
+
+impl CellQuery for SeriesRequest {
+    const COUNTS_TRACES: bool = false;
+
+    fn no_sums(&self, shared: &Shared) -> Result<Sums, PortError> {
+        Sums::new(shared, self)
+    }
+
+    fn merge(sums: &mut Sums, other: Sums) -> Result<(), PortError> {
+        sums.merge(other)
+    }
+}

@@ -1,0 +1,107 @@
+//! Prepares the conditions that select the spans of each aggregation.
+
+use spandrel_model::evaluate::{Condition, Projection, TraceQuery};
+use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::query::{Aggregation, Field, Function, Join, MetricsQuery, Sides, Spansets};
+use spandrel_model::search::SearchFilter;
+use spandrel_model::search_plan::SearchPlan;
+
+use crate::store::SpanSelection;
+
+/// The aggregations of a query by their positions in it, in the order of the conditions of its scan.
+#[derive(Default)]
+pub(crate) struct Aggregations {
+    /// Those that need one span at a time, so that they run on columns.
+    pub(crate) of_spans: Vec<usize>,
+    /// Those that need whole traces, each with its query and the fields that it reads.
+    pub(crate) of_traces: Vec<(usize, TraceQuery, Vec<Field>)>,
+}
+
+pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) {
+    let (mut of_spans, mut of_traces, mut any, mut all) =
+        (Vec::new(), Vec::new(), Vec::new(), Aggregations::default());
+    for (number, aggregation) in query.aggregations().into_iter().enumerate() {
+        let candidates = candidates(&aggregation.spans);
+        if needs_traces(aggregation) {
+            let plan = SearchPlan::new(&SearchFilter::of(aggregation.spans.clone()));
+            let needed = plan
+                .services
+                .into_iter()
+                .map(|service| Test::Service(service).into())
+                .chain(plan.spans);
+            of_traces.push((
+                Condition::new(&candidates),
+                needed.map(|one| Condition::new(&one)).collect(),
+            ));
+            all.of_traces.push((
+                number,
+                TraceQuery::new(&aggregation.spans),
+                aggregation.fields(),
+            ));
+        } else {
+            of_spans.push(Condition::new(&candidates));
+            all.of_spans.push(number);
+        }
+        any.push(candidates);
+    }
+    let selection = SpanSelection {
+        of_spans,
+        of_traces,
+        any: Predicate::Any(any).normalized(),
+        projection: projection(query),
+        // Open traces have no cost yet, because most of them may be dropped.
+        has_open_traces: (query.aggregations().iter()).all(|it| it.function != Function::Cost),
+        is_weighted: query.extrapolate,
+    };
+    (selection, all)
+}
+
+fn projection(query: &MetricsQuery) -> Option<Projection> {
+    let mut stages = Vec::new();
+    for aggregation in query
+        .aggregations()
+        .into_iter()
+        .filter(|one| needs_traces(one))
+    {
+        // It reports every attribute.
+        if matches!(aggregation.function, Function::Compare(_)) {
+            return None;
+        }
+        stages.extend([
+            aggregation.spans.clone(),
+            Spansets::Select(aggregation.fields()),
+        ]);
+    }
+    Some(Projection::of(&Spansets::Pipeline(stages)))
+}
+
+/// Whether an aggregation depends on other spans of a trace than the one that it counts.
+pub(crate) fn needs_traces(aggregation: &Aggregation) -> bool {
+    !is_filter(&aggregation.spans) || aggregation.fields().iter().any(Field::needs_trace)
+}
+
+/// Whether it selects exactly its [`candidates`].
+fn is_filter(spans: &Spansets) -> bool {
+    match spans {
+        Spansets::Filter(predicate) => !predicate.needs_trace(),
+        Spansets::Join(left, Join::Or, right) => is_filter(left) && is_filter(right),
+        Spansets::Pipeline(stages) => stages.iter().all(is_filter),
+        Spansets::Select(_) | Spansets::Coalesce => true,
+        Spansets::Join(..) | Spansets::Aggregate(..) | Spansets::By(_) => false,
+    }
+}
+
+/// A condition that every selected span meets, and that needs no other span.
+fn candidates(spans: &Spansets) -> Predicate {
+    match spans {
+        Spansets::Filter(predicate) => predicate.relaxed(),
+        Spansets::Join(_, Join::Structure(_, Sides::Right | Sides::Unrelated), right) => {
+            candidates(right)
+        }
+        Spansets::Join(left, _, right) => Predicate::Any(vec![candidates(left), candidates(right)]),
+        Spansets::Pipeline(stages) => Predicate::All(stages.iter().map(candidates).collect()),
+        Spansets::Aggregate(..) | Spansets::By(_) | Spansets::Coalesce | Spansets::Select(_) => {
+            Predicate::default()
+        }
+    }
+}

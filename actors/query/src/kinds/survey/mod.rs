@@ -1,0 +1,166 @@
+//! Surveys count all traces that a search finds.
+//!
+//! If a shard has moved during the range, the sums of its holders may overlap or leave a gap. The results of a search do
+//! not, because they merge by their ids. So the traces are then listed, unless they are many.
+
+pub(crate) mod message;
+mod tally;
+mod unverified;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use spandrel_link::LinkClass;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{Bucket, TenantId};
+use spandrel_model::search::{FoundTrace, SearchRequest, TraceState, add_missing};
+use spandrel_model::survey::{DroppedTraces, Survey, SurveyAnswer, SurveyRequest, SurveyedTrace};
+use spandrel_runtime::Shared;
+use spandrel_runtime::wire::query_answer::Answer;
+use spandrel_runtime::wire::query_request::Question;
+use tokio::time::Instant;
+
+use self::message::{decode_survey, encode_survey_request};
+use self::tally::count_in;
+use super::search::released::read_released;
+use crate::coordinator::{CellQuery, ClusterQuery, Coordinator, Peer, PeerError, WRONG_ANSWER};
+use crate::coverage::{Part, Times};
+use crate::limits::MAX_LISTED_TRACES;
+use crate::plan::Cells;
+use crate::store::{Reading, Store};
+
+impl Coordinator {
+    pub(crate) async fn count_traces(
+        &self,
+        request: &SurveyRequest,
+        deadline: Instant,
+    ) -> Result<SurveyAnswer, PortError> {
+        let counted = self.count(request, deadline).await?;
+        let (mut survey, mut receipt) = (counted.sums, counted.receipt);
+        // A trace with spans in the hours of two nodes may count on both.
+        let is_split = counted.last_split
+            >= Some(Bucket::containing(
+                request.filter.from,
+                self.local().bucket_nanos(),
+            ));
+        survey.is_approximate |= is_split;
+        if (is_split || !counted.lacking.is_empty())
+            && let Some(listed) = self.count_listed(request, &survey, deadline).await
+        {
+            survey = listed;
+        } else {
+            add_missing(&mut receipt.missing, counted.lacking);
+        }
+        Ok(SurveyAnswer { survey, receipt })
+    }
+
+    /// Counts the results of the search; `None` if `summed` says that they are many, or if some were not reached.
+    async fn count_listed(
+        &self,
+        request: &SurveyRequest,
+        summed: &Survey,
+        deadline: Instant,
+    ) -> Option<Survey> {
+        let (mut survey, mut search, mut seen) =
+            (Survey::new(request), request.search(), BTreeSet::new());
+        let traces: f64 = summed.outcomes.iter().map(|outcome| outcome.traces).sum();
+        let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+        while traces <= MAX_LISTED_TRACES && Instant::now() < deadline {
+            let page = self
+                .find(search.clone(), deadline)
+                .await
+                .ok()
+                .filter(|page| page.receipt.is_complete())?;
+            for found in page
+                .traces
+                .iter()
+                .filter(|found| seen.insert(found.trace_id))
+            {
+                let mut trace = SurveyedTrace::from(found);
+                // A verdict does not tell whether its trace has failed.
+                if (found.state, request.dropped) == (TraceState::Dropped, DroppedTraces::ByVerdict)
+                {
+                    trace.error_count = 0;
+                }
+                survey.add(&trace, 1.0);
+            }
+            search.cursor = page.next;
+            if search.cursor.is_none() {
+                return Some(survey);
+            }
+        }
+        None
+    }
+}
+
+#[async_trait]
+impl Reading for SurveyRequest {
+    type Value = Survey;
+
+    fn tenant(&self) -> &TenantId {
+        &self.tenant
+    }
+
+    fn range(&self) -> Times {
+        (self.filter.from, self.filter.to)
+    }
+
+    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
+        count_in(store, self).await
+    }
+}
+
+#[async_trait]
+impl ClusterQuery for SurveyRequest {
+    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
+        let cells = peer.share.cells.clone().unwrap_or_default();
+        let question = Question::Survey(encode_survey_request(
+            self,
+            &cells,
+            peer.share.applied_index,
+        ));
+        let mut part = match peer.call(LinkClass::Bulk, question).await {
+            Ok(Answer::Survey(answer)) => decode_survey(answer, self)?,
+            Err(PeerError::TooOld { .. }) => count_released(peer, self, &cells).await?,
+            other => return other.and(Err(WRONG_ANSWER)),
+        };
+        part.damage = peer.doubt_starts(self.range()).or(part.damage);
+        Ok(part)
+    }
+}
+
+impl CellQuery for SurveyRequest {
+    const COUNTS_TRACES: bool = true;
+
+    fn no_sums(&self, _: &Shared) -> Result<Survey, PortError> {
+        Ok(Survey::new(self))
+    }
+
+    fn merge(sums: &mut Survey, other: Survey) -> Result<(), PortError> {
+        sums.merge(other);
+        Ok(())
+    }
+}
+
+/// Counts the results of a node of version 0.1. They do not tell their bucket, so that of their start stands for it.
+async fn count_released(
+    peer: &Peer<'_>,
+    request: &SurveyRequest,
+    cells: &Cells,
+) -> Result<Part<Survey>, PeerError> {
+    let (mut survey, local) = (Survey::new(request), peer.coordinator.local());
+    let take = |traces: Vec<FoundTrace>, _: &mut SearchRequest| {
+        for found in &traces {
+            let bucket = Bucket::containing(found.start, local.bucket_nanos());
+            if found.state != TraceState::Kept
+                || cells.contains(bucket, local.shard(&request.tenant, found.trace_id))
+            {
+                survey.add(&SurveyedTrace::from(found), 1.0);
+            }
+        }
+    };
+    Ok(read_released(peer, request.search(), take)
+        .await?
+        .with(survey))
+}

@@ -1,0 +1,192 @@
+//! Fetches a trace by its id from all holders of its shard's data, and keeps one by request.
+
+pub(crate) mod earlier_parts;
+pub(crate) mod linked;
+pub(crate) mod merged_reader;
+pub(crate) mod message;
+pub(crate) mod parts;
+pub(crate) mod promote;
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use spandrel_link::LinkClass;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{TenantId, TraceId};
+use spandrel_model::ports::{TraceAnswer, TraceLookup};
+use spandrel_model::search::{MissingPart, Receipt, TraceState};
+use spandrel_model::verdict::CERTAIN;
+use spandrel_runtime::wire::OpenTrace;
+use spandrel_runtime::wire::query_answer::Answer;
+use spandrel_runtime::wire::query_request::Question;
+
+use self::merged_reader::MergedReader;
+use self::message::{OpenedTrace, decode_trace};
+use self::parts::{
+    Answers, merge_absences, merged_head, missing_commit, overrule_outdated_decisions,
+};
+use crate::coordinator::{
+    ClusterQuery, Coordinator, Holders, Peer, PeerError, RemoteReader, WRONG_ANSWER,
+    lookup_deadline,
+};
+use crate::coverage::{ALL_TIMES, Part, Times};
+use crate::message::encode_part;
+use crate::plan::HolderChoice;
+use crate::store::{FoundPart, Reading, Store, TracePart};
+
+/// The question for a trace.
+#[derive(Clone)]
+pub(crate) struct Fetch {
+    pub(crate) tenant: TenantId,
+    pub(crate) trace_id: TraceId,
+}
+
+/// Whether the spans show the probability with which they were sampled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Marks {
+    Shown,
+    /// For a node that stores the spans again. All holders are asked, and each piece of data must be reached.
+    None,
+}
+
+#[async_trait]
+impl Reading for Fetch {
+    type Value = TracePart;
+
+    fn tenant(&self) -> &TenantId {
+        &self.tenant
+    }
+
+    fn range(&self) -> Times {
+        ALL_TIMES
+    }
+
+    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
+        store.look_up(self.trace_id).await
+    }
+}
+
+#[async_trait]
+impl ClusterQuery for Fetch {
+    async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
+        let question = Question::Open(OpenTrace {
+            part: Some(encode_part(&peer.share.part)),
+            trace_id: self.trace_id.0.to_vec().into(),
+        });
+        let Answer::Trace(answer) = peer.call(LinkClass::Bulk, question).await? else {
+            return Err(WRONG_ANSWER);
+        };
+        let found = match decode_trace(answer)? {
+            OpenedTrace::Absent(absence) => return Ok(Part::of(Err(absence), Receipt::default())),
+            OpenedTrace::Found(found) => found,
+        };
+        let damage = found.missing.into_iter().reduce(|all, other| MissingPart {
+            from: all.from.min(other.from),
+            to: all.to.max(other.to),
+            reason: format!("{}; {}", all.reason, other.reason),
+            ..all
+        });
+        let found = FoundPart {
+            head: found.head,
+            has_spans: !found.first.bytes.is_empty() || !found.first.last,
+            reader: Box::new(RemoteReader::new(
+                peer,
+                self.trace_id,
+                found.reader,
+                found.first,
+            )),
+        };
+        Ok(Part {
+            damage,
+            ..Part::of(Ok(found), Receipt::default())
+        })
+    }
+}
+
+impl Coordinator {
+    pub(crate) async fn fetch(
+        &self,
+        tenant: &TenantId,
+        trace_id: TraceId,
+        marks: Marks,
+    ) -> Result<TraceLookup, PortError> {
+        let (deadline, stale_map) = (lookup_deadline(), self.stale_map(ALL_TIMES).await);
+        let (fetch, shard) = (
+            Fetch {
+                tenant: tenant.clone(),
+                trace_id,
+            },
+            self.local().shard(tenant, trace_id),
+        );
+        let (mut holders, mut answers) = (
+            Holders::new(self, Some(shard), ALL_TIMES),
+            Answers::new(self, shard, stale_map),
+        );
+        if marks == Marks::None {
+            holders.choice = HolderChoice::All;
+        }
+        answers.add(holders.ask(&fetch, deadline).await?);
+        if marks == Marks::Shown
+            && !answers.is_kept()
+            && !self.has_no_peers()
+            && !holders.unasked(shard).is_empty()
+        {
+            holders.include_drops();
+            answers.add(holders.ask(&fetch, deadline).await?);
+        }
+        answers
+            .check(&holders, marks)
+            .map_err(|error| error.with_tenant(tenant))?;
+        if answers.parts.is_empty() {
+            return Ok(TraceLookup::Absent(merge_absences(
+                answers.absences,
+                self.local().is_store_unchecked(),
+            )));
+        }
+        let unread_journal = answers.unread_journal(&holders);
+        let Answers {
+            mut parts,
+            absences,
+            mut missing,
+            ..
+        } = answers;
+        overrule_outdated_decisions(&mut parts, absences);
+        let mut head = merged_head(&mut parts);
+        match marks {
+            Marks::Shown => missing.extend(missing_commit(&parts, shard)),
+            Marks::None => head.probability = CERTAIN,
+        }
+        parts.retain(|part| part.found.has_spans);
+        let is_cold = parts.iter().any(|part| part.is_shared);
+        // No holder has counted all spans if some had moved before others arrived.
+        let is_counted = (is_cold && parts.len() > 1)
+            || (head.state == TraceState::Dropped && unread_journal.is_some());
+        let is_simple = self.has_no_peers()
+            && !self.local().can_move()
+            && head.probability == CERTAIN
+            && !is_counted;
+        let reader = if let Some(only) = parts.pop_if(|_| is_simple) {
+            only.found.reader
+        } else {
+            let mut reader = MergedReader::new((fetch, holders), parts, head.probability);
+            if is_counted {
+                let spans = reader.read_ahead().await?;
+                missing.extend(
+                    unread_journal
+                        .filter(|_| head.state == TraceState::Dropped && spans < head.span_count),
+                );
+                head.span_count = head.span_count.max(spans);
+            }
+            Box::new(reader)
+        };
+        Ok(TraceLookup::Found(TraceAnswer {
+            state: head.state,
+            missing,
+            decision: head.decision,
+            span_count: head.span_count,
+            extent: head.extent,
+            reader,
+            is_cold,
+        }))
+    }
+}

@@ -1,0 +1,163 @@
+//! Fetches a trace from the archives. All its parts are read before the answer begins, so that this can name what it lacks.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use foldhash::fast::FixedState;
+use futures_util::future::join;
+use hashbrown::HashSet;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::TraceId;
+use spandrel_model::ports::{TraceExtent, TraceReader};
+use spandrel_model::search::TraceState;
+use spandrel_model::summary::TraceSummary;
+use spandrel_model::verdict::CERTAIN;
+use spandrel_storage::page::EncodedPage;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::parts::fullest;
+use super::parts::{Loaded, Piece, Place};
+use crate::coverage::{Fault, Gap};
+use crate::limits::COLD_REQUESTS_AT_ONCE;
+use crate::paid::Paid;
+use crate::store::Store;
+use crate::store::port::stored_decision;
+use crate::store::task::Task;
+use crate::store::traces::TraceKey;
+use crate::store::traces::first_keep::FirstKeep;
+use crate::store::traces::lookup::{FoundPart, TraceHead};
+use crate::store::traces::pieces::PieceWriter;
+
+/// The memory for the hash of a span in a set that may be half empty.
+const HASH_BYTES: usize = 20;
+
+/// The spans of a trace in the archives, each once.
+struct ArchivedTrace {
+    summaries: Vec<TraceSummary>,
+    seen: HashSet<u64, FixedState>,
+    pieces: PieceWriter,
+    bytes: usize,
+    paid: Paid,
+    has_gaps: bool,
+}
+
+#[async_trait]
+impl TraceReader for ArchivedTrace {
+    async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
+        Ok(self.pieces.rest())
+    }
+}
+
+impl Store {
+    /// A trace that the catalogue lists was kept, so it is found even if none of its spans can be read.
+    pub(crate) async fn fetch_archived(
+        self: &Arc<Self>,
+        trace_id: TraceId,
+    ) -> Result<Option<FoundPart>, Fault> {
+        let key = (self.shard(trace_id), trace_id);
+        let places = self
+            .step(move |store| Ok(store.locate_moved(&[key])?.concat()))
+            .await?;
+        let task = Task::new(
+            self,
+            ArchivedTrace {
+                summaries: Vec::new(),
+                seen: HashSet::default(),
+                pieces: PieceWriter::default(),
+                bytes: 0,
+                paid: Paid::new(&self.shared.pool),
+                has_gaps: false,
+            },
+        );
+        for places in places.chunks(COLD_REQUESTS_AT_ONCE / 2) {
+            let (places, mut pages, mut summaries) =
+                (places.to_vec(), Loaded::default(), Loaded::default());
+            join(
+                pages.load(self, Piece::Page, places.clone()),
+                summaries.load(self, Piece::Summaries, places.clone()),
+            )
+            .await;
+            let add = move |trace: &mut ArchivedTrace, store: &Store| {
+                for place in &places {
+                    let own = summaries.summaries(place).map(|all| {
+                        trace
+                            .summaries
+                            .extend(all.into_iter().filter(|one| one.trace_id == trace_id))
+                    });
+                    if let Err(gap) = pages
+                        .page(place)
+                        .and_then(|page| trace.add_page(page, key))
+                        .and(own)
+                    {
+                        store.note_in(gap, &place.facts().starts(), None);
+                        trace.has_gaps = true;
+                    }
+                }
+                Ok(())
+            };
+            task.step(add).await?;
+        }
+        Ok(task.into_state()?.finish())
+    }
+
+    /// The parts of each trace in moved hours. Notes if the catalogue lacks the ids of an archive.
+    pub(crate) fn locate_moved(&self, traces: &[TraceKey]) -> Result<Vec<Vec<Place>>, Gap> {
+        let archives = self.archives()?;
+        if !archives.lacking()?.is_empty() {
+            self.note(Gap::Lagging);
+        }
+        archives.locate(traces, archives.buckets.clone())
+    }
+}
+
+impl ArchivedTrace {
+    fn add_page(&mut self, page: &EncodedPage, key: TraceKey) -> Result<(), Gap> {
+        let fragments = Vec::from_iter(page.fragments_of(key));
+        let (mut fits, mut last) = (true, None);
+        page.visit(&fragments, None, &mut |_, context, span| {
+            // A piece repeats resource and scope only where they change.
+            let place = Some(context.resource.as_ptr());
+            let is_new = std::mem::replace(&mut last, place) != place;
+            let of_context = usize::from(is_new) * (context.resource.len() + context.scope.len());
+            let bytes = span.len() + of_context + HASH_BYTES;
+            fits = fits && self.paid.covers(self.bytes + bytes);
+            if fits && self.seen.insert(xxh3_64(span)) {
+                self.bytes += bytes;
+                self.pieces.push(context, span);
+            }
+        })
+        .map_err(Gap::unreadable)?;
+        fits.then_some(()).ok_or(Gap::Memory)
+    }
+
+    fn finish(self) -> Option<FoundPart> {
+        let read = u32::try_from(self.seen.len()).unwrap_or(u32::MAX);
+        let fullest = fullest(&self.summaries);
+        let decisions = fullest
+            .into_iter()
+            .chain(&self.summaries)
+            .map(|summary| &summary.decision);
+        let first = FirstKeep::among(decisions.clone().map(|one| (&*one.policy, one.decided_at)));
+        let decision = decisions
+            .min_by_key(|one| first.outranks(&one.policy, one.decided_at))
+            .cloned();
+        let extents = self.summaries.iter().map(|summary| TraceExtent {
+            start: summary.start,
+            end: summary.end,
+        });
+        let head = TraceHead {
+            state: TraceState::Kept,
+            decision: decision.as_ref().map(stored_decision),
+            is_in_doubt: false,
+            span_count: fullest.map_or(read, |summary| summary.span_count.max(read)),
+            extent: extents.reduce(TraceExtent::joined),
+            probability: decision.map_or(CERTAIN, |decision| decision.probability),
+        };
+        (read > 0 || self.has_gaps).then(|| FoundPart {
+            head,
+            has_spans: read > 0,
+            reader: Box::new(self),
+        })
+    }
+}

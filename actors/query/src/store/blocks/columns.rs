@@ -1,0 +1,225 @@
+//! Finds traces by a scan of page columns, for attributes that are not indexed. Pages with the newest spans come first,
+//! and only as many are read as a page of results needs.
+//!
+//! That is too many for a common value. One long trace makes a page look newer than its other traces are, so a scan reads
+//! all pages of as many seconds, and the summary of each match. So at the first page with many matches the index takes
+//! over for some rounds: it names the first traces in the order, and `sift` reads only their pages.
+
+use std::collections::BTreeSet;
+
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{ShardId, TraceId};
+use spandrel_model::predicate::Answer;
+use spandrel_model::search::{Cursor, SearchOrder};
+use spandrel_storage::block::{BlockError, BlockInfo, FoundFragment};
+use tokio::time::Instant;
+
+use super::pages::PageWalk;
+use super::summaries::{Scanned, judge_summary};
+use crate::coverage::Gap;
+use crate::limits::{COMMON_PAGE_TRACES, INDEX_LED_ROUNDS, MAX_STORED_CANDIDATES};
+use crate::store::Store;
+use crate::store::candidates::planned::PlannedSearch;
+use crate::store::candidates::{Batch, Candidate};
+use crate::store::port::block_error;
+use crate::store::traces::TraceKey;
+
+/// The state of the stored candidates of a round.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StoredRound {
+    /// They can be verified.
+    Ready,
+    /// The index names them without knowing the condition on spans, so most of them do not meet it.
+    Unsifted,
+    /// The time ended before the columns were scanned.
+    OutOfTime,
+}
+
+/// A running scan.
+///
+/// Invariant: every matching trace that is not in `candidates` yet starts at or before the latest start in the next
+/// page, since a trace starts no later than its spans.
+pub(crate) struct ColumnScan {
+    pub(crate) pages: PageWalk,
+    /// The last summary that each block had when the scan began. Traces of later ones may be missing.
+    scanned: Scanned,
+    seen: BTreeSet<(ShardId, TraceId)>,
+
+    candidates: Vec<Candidate>,
+    order: SearchOrder,
+    /// The rounds that the index has left; `None` before it takes over.
+    index_rounds: Option<u32>,
+    /// The matches of the page at which it took over. They become candidates if the scan continues.
+    deferred: Vec<FoundFragment>,
+    /// The candidates after this one were discarded. If the search gets so far, it scans all pages again.
+    cut: Option<Cursor>,
+    /// The time has ended a scan for the slowest traces, so its candidates are only those of the newer pages.
+    is_abandoned: bool,
+}
+
+impl ColumnScan {
+    pub(crate) fn new(store: &Store, request: &PlannedSearch, blocks: &[BlockInfo]) -> Self {
+        // A block whose spans all start after the range is not scanned. It may have late spans of traces in the range, so
+        // its summaries give these as candidates.
+        let scanned = blocks
+            .iter()
+            .filter(|block| block.min_start < request.filter.to)
+            .map(|block| (block.bucket, block.last_sequence));
+        Self {
+            scanned: scanned.collect(),
+            pages: PageWalk::new(
+                store,
+                request.plan.span().cloned().unwrap_or_default(),
+                blocks,
+            ),
+            cut: None,
+            is_abandoned: false,
+            seen: BTreeSet::new(),
+            candidates: Vec::new(),
+            order: request.order,
+            index_rounds: None,
+            deferred: Vec::new(),
+        }
+    }
+
+    /// Scans until more than `limit` candidates are ready, the index takes over, or the time ends.
+    pub(crate) fn advance(
+        &mut self,
+        store: &Store,
+        request: &PlannedSearch,
+        (cursor, limit): (Option<Cursor>, usize),
+        deadline: Instant,
+    ) -> Result<StoredRound, PortError> {
+        if let Some(left @ 1..) = &mut self.index_rounds {
+            *left -= 1;
+            return Ok(StoredRound::Unsifted);
+        }
+        if self.cut.take_if(|cut| !cut.is_after(cursor)).is_some() && !self.is_abandoned {
+            self.pages.restart();
+            (self.candidates, self.seen) = Default::default();
+        }
+        let deferred = std::mem::take(&mut self.deferred);
+        self.add(store, request, deferred)?;
+        let mut in_time = true;
+        while in_time && self.ready(cursor) <= limit && self.bound().is_some() {
+            let found = self.pages.next(store);
+            if found.len() >= COMMON_PAGE_TRACES
+                && self.pages.is_within_block()
+                && self.index_rounds.is_none()
+            {
+                (self.index_rounds, self.deferred) = (Some(INDEX_LED_ROUNDS - 1), found);
+                return Ok(StoredRound::Unsifted);
+            }
+            self.add(store, request, found)?;
+            self.keep_first(cursor);
+            in_time = Instant::now() < deadline;
+        }
+        // Any unread page may have the slowest trace, so waiting for all would leave the search without a result.
+        if self.bound() == Some(Cursor::FIRST) {
+            self.pages.skip_rest();
+            self.is_abandoned = true;
+            store.note(Gap::Time);
+        }
+        Ok(if in_time || self.bound().is_none() {
+            StoredRound::Ready
+        } else {
+            StoredRound::OutOfTime
+        })
+    }
+
+    /// The first `limit` candidates that are ready.
+    pub(crate) fn batch(&self, (cursor, limit): (Option<Cursor>, usize)) -> Batch {
+        let bound = self.bound();
+        let rest = self.candidates.iter();
+        let rest = rest.filter(|candidate| is_ready(candidate, cursor, bound));
+        let mut batch = Batch::of(rest.cloned().collect(), limit);
+        batch.bound = batch.bound.or(bound).into_iter().chain(self.cut).min();
+        batch
+    }
+
+    /// Bounds the number of candidates. A trace may then become one twice, which the search notices.
+    fn keep_first(&mut self, cursor: Option<Cursor>) {
+        if self.seen.len() < MAX_STORED_CANDIDATES {
+            return;
+        }
+        self.seen.clear();
+        self.candidates.retain(|one| one.key.is_after(cursor));
+        let first = Batch::of(std::mem::take(&mut self.candidates), MAX_STORED_CANDIDATES);
+        self.cut = self.cut.into_iter().chain(first.bound).min();
+        self.candidates = first.candidates;
+    }
+
+    pub(crate) fn scanned(&self) -> &Scanned {
+        &self.scanned
+    }
+
+    /// Traces that are not found yet come after this key; `None` if all were found.
+    fn bound(&self) -> Option<Cursor> {
+        Some(self.order.before(self.pages.latest_start()?))
+    }
+
+    fn ready(&self, cursor: Option<Cursor>) -> usize {
+        let bound = self.bound();
+        if bound == Some(Cursor::FIRST) {
+            return 0;
+        }
+        let ready = self.candidates.iter();
+        ready
+            .filter(|candidate| is_ready(candidate, cursor, bound))
+            .count()
+    }
+
+    /// Adds the traces that were not found before to the candidates.
+    fn add(
+        &mut self,
+        store: &Store,
+        request: &PlannedSearch,
+        found: Vec<FoundFragment>,
+    ) -> Result<(), PortError> {
+        let mut traces: Vec<_> = found.iter().map(|one| (one.shard, one.trace_id)).collect();
+        traces.retain(|trace| self.seen.insert(*trace));
+
+        let found = candidates_among(store, request, traces)?;
+        let plan = &request.plan;
+        let is_decided = plan.is_whole && plan.services.is_empty();
+        self.candidates
+            .extend(found.into_iter().map(|candidate| Candidate {
+                exact: is_decided,
+                ..candidate
+            }));
+        Ok(())
+    }
+}
+
+/// The candidates among some traces, by their summaries in the blocks.
+pub(crate) fn candidates_among(
+    store: &Store,
+    request: &PlannedSearch,
+    mut traces: Vec<TraceKey>,
+) -> Result<Vec<Candidate>, PortError> {
+    traces.retain(|(shard, _)| store.share.part.stored.contains(*shard));
+    let mut fragments = store.fragments_of_all(&traces, None).map_err(block_error)?;
+    for (found, (shard, id)) in fragments.iter_mut().zip(traces) {
+        // Only this lookup tells a damaged locator from an absent trace. The verification makes it for the others.
+        if found.is_empty() {
+            *found = store.fragments((shard, id)).map_err(block_error)?;
+        }
+    }
+    let mut candidates = Vec::new();
+    for summary in store.shared.storage.blocks.newest_summaries(&fragments) {
+        let summary = match summary {
+            Err(BlockError::Corrupt { .. }) => {
+                store.note(Gap::Damaged);
+                continue;
+            }
+            summary => summary.map_err(block_error)?,
+        };
+        let summary = summary.filter(|one| judge_summary(one, &request.plan) != Answer::No);
+        candidates.extend(summary.map(|summary| Candidate::stored(&summary, request)));
+    }
+    Ok(candidates)
+}
+
+fn is_ready(candidate: &Candidate, cursor: Option<Cursor>, bound: Option<Cursor>) -> bool {
+    candidate.key.is_after(cursor) && bound.is_none_or(|bound| candidate.key < bound)
+}

@@ -1,0 +1,147 @@
+//! The blocks of this node, with the shortcuts that they offer: the search index and the value index.
+
+pub(crate) mod columns;
+pub(crate) mod pages;
+pub(crate) mod sift;
+pub(crate) mod summaries;
+
+use std::sync::Arc;
+
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::predicate::Predicate;
+use spandrel_model::summary::TraceSummary;
+use spandrel_storage::block::{BlockError, BlockInfo, BlockSnapshot, FragmentLocation, ListedPage};
+use spandrel_storage::values::{Lookup, ValueHasher};
+
+use super::Store;
+use super::port::storage_error;
+use super::traces::TraceKey;
+use crate::coverage::{ALL_TIMES, Gap, Starts};
+
+impl Store {
+    /// The blocks that the tenant keeps, the oldest first. Notes those that cannot be opened and may have spans from this
+    /// time on.
+    pub(crate) fn blocks(&self, from: UnixNanos) -> Result<Vec<BlockInfo>, PortError> {
+        let mut blocks = self
+            .shared
+            .storage
+            .blocks
+            .buckets()
+            .map_err(storage_error)?;
+        let (oldest, first) = (
+            self.shared.hidden_before(&self.tenant),
+            self.first_bucket(from),
+        );
+        if blocks
+            .iter()
+            .any(|block| block.unopenable.is_some() && block.bucket >= first)
+        {
+            self.note(Gap::Damaged);
+        }
+        blocks.retain(|block| block.unopenable.is_none() && block.bucket >= oldest);
+        blocks.sort_by_key(|block| block.bucket);
+        Ok(blocks)
+    }
+
+    /// The fragments of a trace, without those in hours that have expired for its tenant.
+    pub(crate) fn fragments(
+        &self,
+        (shard, trace_id): TraceKey,
+    ) -> Result<Vec<FragmentLocation>, BlockError> {
+        let oldest = self.shared.hidden_before(&self.tenant);
+        self.shared
+            .storage
+            .blocks
+            .fragments_since(oldest, &self.tenant, shard, trace_id)
+    }
+
+    /// [`Self::fragments`] for many traces, in all blocks or in those with such starts. It is several times as fast, but
+    /// may not notice a damaged locator.
+    pub(crate) fn fragments_of_all(
+        &self,
+        traces: &[TraceKey],
+        starts: Option<&Starts>,
+    ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
+        let (oldest, any) = (
+            self.shared.hidden_before(&self.tenant),
+            ALL_TIMES.0..=ALL_TIMES.1,
+        );
+        self.shared.storage.blocks.fragments_of_all(
+            oldest,
+            &self.tenant,
+            traces,
+            starts.unwrap_or(&any),
+        )
+    }
+
+    /// The newest summary of each trace; `None` for one that has none that can be read.
+    pub(crate) fn stored_summaries(
+        &self,
+        traces: impl Iterator<Item = TraceId>,
+    ) -> Vec<Option<TraceSummary>> {
+        let traces = Vec::from_iter(traces.map(|id| (self.shard(id), id)));
+        let Ok(fragments) = self.fragments_of_all(&traces, None) else {
+            return vec![None; traces.len()];
+        };
+        let summaries = self
+            .shared
+            .storage
+            .blocks
+            .newest_summaries(&fragments)
+            .into_iter();
+        summaries.map(Result::unwrap_or_default).collect()
+    }
+
+    /// A snapshot without blocks.
+    pub(crate) fn snapshot(&self) -> BlockSnapshot {
+        BlockSnapshot::new(Arc::clone(&self.shared.storage.blocks), self.tenant.clone())
+    }
+
+    /// The hashes by which value indexes find the spans that meet a condition.
+    pub(crate) fn lookup(&self, predicate: &Predicate) -> Lookup {
+        Lookup::of(predicate, &ValueHasher::new(&self.tenant))
+    }
+
+    /// Adds a block to a snapshot, unless it lacks the values of a condition. Returns its pages that may have a span with
+    /// such a start which meets that.
+    pub(crate) fn list_pages(
+        &self,
+        snapshot: &mut BlockSnapshot,
+        block: &BlockInfo,
+        (predicate, starts): (&Predicate, &Starts),
+    ) -> Vec<ListedPage> {
+        // Looked up before the list of pages is read: a seal replaces pages.
+        let (values, lookup) = (&self.shared.storage.values, self.lookup(predicate));
+        let found =
+            (!lookup.is_empty()).then(|| values.pages(block.bucket, block.block_id, &lookup));
+        if found
+            .as_ref()
+            .is_some_and(|found| found.excludes_all(block.last_page))
+        {
+            return Vec::new();
+        }
+        let listed = snapshot.add(block.bucket, starts, predicate, found.as_ref());
+        let mut pages = self.unless_damaged(listed, block).unwrap_or_default();
+        pages.sort_by_key(|page| *page.starts.end());
+        pages
+    }
+
+    /// Notes an error of a block, unless its hour has expired or moved meanwhile.
+    pub(crate) fn unless_damaged<T>(
+        &self,
+        read: Result<T, BlockError>,
+        block: &BlockInfo,
+    ) -> Option<T> {
+        match read {
+            Ok(value) => return Some(value),
+            Err(BlockError::NoBlock { .. }) => {}
+            Err(error) => self.note_in(Gap::damaged(error), &starts_of(block), None),
+        }
+        None
+    }
+}
+
+pub(crate) fn starts_of(block: &BlockInfo) -> Starts {
+    block.min_start..=block.max_start
+}

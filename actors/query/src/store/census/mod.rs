@@ -1,0 +1,185 @@
+//! Lists each trace of some cells that may match a filter, by its entry, its summary or its document in the index.
+//!
+//! Each trace comes once, as its newest version, because of the order of the steps:
+//!
+//! 1. The shards list their entries (`live`). An entry leaves its shard only when its spans are in a block.
+//! 2. The blocks follow from the newest to the oldest, each with its newest summaries first (`stored`).
+//! 3. The verdicts of dropped traces follow from the newest to the oldest (`dropped`).
+//!
+//! A step remembers only the traces that a later one may meet again. If classes cannot decide the condition on spans, a
+//! scan finds the traces that meet it (`matches`). Traces with spans in moved hours are left to `SampledCandidates`.
+
+mod dropped;
+mod live;
+mod matches;
+mod stored;
+
+use std::sync::Arc;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashSet;
+use spandrel_assembler::SurveyedEntry;
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{Bucket, TraceId, UnixNanos};
+use spandrel_model::predicate::Answer;
+use spandrel_model::survey::{DroppedTraces, SurveyedTrace, fingerprint};
+
+use self::matches::Matches;
+use super::Store;
+use super::archives::Archives;
+use super::candidates::Candidate;
+use super::candidates::planned::PlannedSearch;
+use super::task::Task;
+use crate::coverage::{Fault, Gap};
+use crate::limits::RESULT_CREDIT_BYTES;
+
+/// Percent of the time after which a census scans no more spans.
+const MATCH_TIME_PERCENT: u32 = 30;
+/// Percent of the time after which it ends. The rest is for verifying its candidates.
+const LIST_TIME_PERCENT: u32 = 80;
+
+/// Takes the traces of a census.
+pub(crate) trait TraceSink: Send + 'static {
+    fn add_matching(&mut self, trace: &SurveyedTrace<impl AsRef<str>>);
+    /// Takes a trace that only its spans can decide.
+    fn add_undecided(
+        &mut self,
+        trace: &SurveyedTrace<impl AsRef<str>>,
+        candidate: impl FnOnce() -> Candidate,
+    );
+    /// Takes the credit for what it holds, and for so many bytes of the census.
+    fn pay(&mut self, more: usize) -> Result<(), PortError>;
+}
+
+/// Traces by their fingerprints, which take half the memory of their ids.
+#[derive(Default)]
+pub(crate) struct TraceSet(HashSet<u64, FixedState>);
+
+impl TraceSet {
+    /// Returns false if the set has the trace already.
+    pub(crate) fn insert(&mut self, trace_id: TraceId) -> bool {
+        self.0.insert(fingerprint(trace_id))
+    }
+
+    pub(crate) fn contains(&self, trace_id: TraceId) -> bool {
+        !self.0.is_empty() && self.0.contains(&fingerprint(trace_id))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+}
+
+/// A running census.
+pub(crate) struct Count<Sink> {
+    store: Arc<Store>,
+    request: Arc<PlannedSearch>,
+    dropped: DroppedTraces,
+    sink: Sink,
+    /// The traces whose newest version was met, if a later step may meet another one.
+    seen: TraceSet,
+    matches: Matches,
+    /// Entries with late spans, which wait for the scan of the blocks.
+    late: Vec<SurveyedEntry>,
+}
+
+impl Store {
+    /// Gives the sink as many traces as the time allows.
+    pub(crate) async fn census<Sink: TraceSink>(
+        self: &Arc<Self>,
+        request: &Arc<PlannedSearch>,
+        dropped: DroppedTraces,
+        sink: Sink,
+    ) -> Result<Sink, PortError> {
+        if !self.is_local() {
+            return Ok(sink);
+        }
+        self.open_archives(self.first_bucket(request.filter.from))
+            .await;
+        let count = Count {
+            store: Arc::clone(self),
+            request: Arc::clone(request),
+            dropped,
+            sink,
+            seen: TraceSet::default(),
+            matches: Matches::default(),
+            late: Vec::new(),
+        };
+        let task = Task::new(self, count).until(self.after_percent(LIST_TIME_PERCENT));
+        self.tolerate(task.count_all().await, &self.starts)?;
+        Ok(task.into_state()?.sink)
+    }
+}
+
+impl<Sink: TraceSink> Task<Count<Sink>> {
+    async fn count_all(&self) -> Result<(), Fault> {
+        // What the scans do not reach in time stays undecided.
+        let optional = |scanned| match scanned {
+            Err(Fault::Gap(Gap::Time)) => Ok(()),
+            other => other,
+        };
+        // The journal comes before the blocks, so that no span is missed on its way there.
+        let scanning = self.until(self.store.after_percent(MATCH_TIME_PERCENT));
+        optional(scanning.match_journal().await)?;
+        let in_effect = self.count_live().await?;
+        optional(scanning.match_blocks().await)?;
+        self.walk(|count| Ok(count.add_late())).await?;
+        self.count_stored().await?;
+        self.count_dropped(in_effect).await
+    }
+
+    /// Runs steps until one returns false, and pays for what each has added.
+    async fn walk(
+        &self,
+        mut work: impl FnMut(&mut Count<Sink>) -> Result<bool, PortError> + Send + 'static,
+    ) -> Result<(), Fault> {
+        self.repeat(move |count, _| {
+            let goes_on = work(count)?;
+            let sets = count.seen.0.allocation_size() + count.matches.traces.0.allocation_size();
+            count.sink.pay(
+                sets + count.late.len() * usize::try_from(RESULT_CREDIT_BYTES).unwrap_or_default(),
+            )?;
+            Ok(goes_on)
+        })
+        .await
+    }
+}
+
+impl<Sink: TraceSink> Count<Sink> {
+    /// Passes on the newest version of a trace, which lies in `bucket`.
+    fn add<Name: AsRef<str>>(
+        &mut self,
+        (trace, bucket): (&SurveyedTrace<Name>, Bucket),
+        answer: Answer,
+        candidate: impl FnOnce() -> Candidate,
+    ) {
+        match answer {
+            Answer::No => {}
+            _ if !self.request.plan.admits_id(trace.trace_id)
+                || self.is_archived(trace.trace_id, trace.start, bucket) => {}
+            Answer::Yes => self.sink.add_matching(trace),
+            Answer::Perhaps => self.sink.add_undecided(trace, candidate),
+        }
+    }
+
+    /// Whether the archive of a moved hour has spans of the trace.
+    fn is_archived(&self, trace_id: TraceId, start: UnixNanos, bucket: Bucket) -> bool {
+        let store = &self.store;
+        let may_have = |open: &&Archives| {
+            bucket < open.buckets.end || start < open.buckets.end.start(store.port.bucket_nanos())
+        };
+        store
+            .archives
+            .get()
+            .filter(may_have)
+            .is_some_and(|archives| {
+                let located = archives.locate(
+                    &[(store.shard(trace_id), trace_id)],
+                    archives.buckets.clone(),
+                );
+                located
+                    .map_err(|gap| store.note(gap))
+                    .is_ok_and(|parts| !parts.concat().is_empty())
+            })
+    }
+}

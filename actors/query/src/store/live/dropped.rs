@@ -1,0 +1,344 @@
+//! Finds dropped traces by their verdicts in the journal, which a search reads once, newest first. Traces that a shard
+//! holds again because of late spans come from the shard.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use spandrel_assembler::{MemoryHits, Sampling, UnverifiedTrace};
+use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ids::{Lsn, ShardId, TraceId};
+use spandrel_model::search::{Cursor, TraceState};
+use spandrel_model::shard_set::ShardSet;
+use spandrel_model::verdict::{Verdict, VerdictRecord};
+use spandrel_storage::journal::{Frame, FrameId, JournalError, RecordHead};
+use tokio::time::Instant;
+
+use crate::coverage::Gap;
+use crate::limits::{MAX_DROPPED_PLACES, MAX_SEARCH_FRAME_BYTES};
+use crate::plan::ended_terms;
+use crate::store::Store;
+use crate::store::candidates::planned::PlannedSearch;
+use crate::store::candidates::{Batch, Candidate, Origin};
+use crate::store::port::storage_error;
+
+/// The state at the start of a round of the shards whose dropped traces are searched. The journal is read as of that
+/// moment, so that a trace that is decided meanwhile is found in either the shard or the journal.
+#[derive(Debug, Default)]
+pub(crate) struct DroppedView {
+    /// The last record of each shard up to which verdicts are in effect.
+    in_effect: BTreeMap<ShardId, Lsn>,
+    /// Dropped traces that shards hold again.
+    held: BTreeSet<TraceId>,
+}
+
+impl DroppedView {
+    pub(crate) fn add(&mut self, shard: ShardId, found: &mut MemoryHits) {
+        self.in_effect.insert(shard, found.in_effect);
+        self.held.extend(std::mem::take(&mut found.dropped));
+    }
+}
+
+/// A drop, which has its position in the order from the times in its verdict.
+#[derive(Debug, Clone, Copy)]
+struct FoundDrop {
+    shard: ShardId,
+    /// The record with the verdict.
+    lsn: Lsn,
+    /// The last record that the verdict has read.
+    input_lsn: Lsn,
+}
+
+/// A walk over the journal's verdicts.
+///
+/// Invariant: `places` has each drop read so far that meets the conditions on start and duration and comes after the
+/// cursor, except, if `is_cut`, those after the last place.
+#[derive(Debug, Default)]
+pub(crate) struct DroppedScan {
+    places: BTreeMap<Cursor, FoundDrop>,
+    /// Places after the last one were discarded.
+    is_cut: bool,
+    /// The newest frame that was read.
+    newest: Option<FrameId>,
+    has_walked: bool,
+    /// Raw bytes of the frames read.
+    bytes: u64,
+}
+
+/// The input of one round.
+#[derive(Clone, Copy)]
+pub(crate) struct DroppedRound<'a> {
+    pub(crate) store: &'a Store,
+    pub(crate) request: &'a PlannedSearch,
+    pub(crate) view: &'a DroppedView,
+    pub(crate) cursor: Option<Cursor>,
+    pub(crate) limit: usize,
+    /// When the walk ends. Drops found by then are still returned.
+    pub(crate) walk_deadline: Instant,
+    /// When the lookup of places ends.
+    pub(crate) deadline: Instant,
+}
+
+impl DroppedScan {
+    /// The next candidates. Returns false if the time ended before they were found.
+    pub(crate) fn next(&mut self, round: &DroppedRound<'_>) -> Result<(Batch, bool), PortError> {
+        let cursor = round.cursor;
+        self.places.retain(|place, _| place.is_after(cursor));
+        if !self.has_walked || (self.is_cut && self.places.is_empty()) {
+            self.is_cut = false;
+            self.walk_back(round)?;
+        } else {
+            self.walk_newer(round)?;
+        }
+        let mut candidates = Vec::new();
+        let mut in_time = true;
+        let mut stale = Vec::new();
+        let last = self.places.keys().next_back().copied();
+        let mut bound = last.filter(|_| self.is_cut);
+        let mut passed = cursor.unwrap_or(Cursor::FIRST);
+        for (place, found) in &self.places {
+            in_time = Instant::now() < round.deadline;
+            if candidates.len() >= round.limit || !in_time {
+                bound = Some(passed);
+                break;
+            }
+            passed = *place;
+            let is_in_effect = round.view.in_effect.get(&found.shard) >= Some(&found.lsn);
+            if !is_in_effect || round.view.held.contains(&place.trace_id) {
+                continue;
+            }
+            match current_drop(round, *place, found)? {
+                Some(trace) => candidates.push(Candidate {
+                    key: *place,
+                    origin: Origin::Unverified(trace),
+                    exact: false,
+                }),
+                None => stale.push(*place),
+            }
+        }
+        for place in stale {
+            self.places.remove(&place);
+        }
+        Ok((Batch { candidates, bound }, in_time))
+    }
+
+    /// Reads all verdicts, the newest first, until the time or the bytes are used up.
+    fn walk_back(&mut self, round: &DroppedRound<'_>) -> Result<(), PortError> {
+        let mut walk = round.store.shared.storage.journal.walk_drops_back();
+        let mut newest = None;
+        while let Some(frame) = walk.next() {
+            newest = newest.or(walk.position());
+            if self.must_stop(round.store, round.walk_deadline) {
+                break;
+            }
+            self.frame(round, frame)?;
+        }
+        if !self.has_walked {
+            self.newest = newest;
+        }
+        self.has_walked = true;
+        Ok(())
+    }
+
+    /// Reads the verdicts that were added since the last round.
+    fn walk_newer(&mut self, round: &DroppedRound<'_>) -> Result<(), PortError> {
+        let mut walk = round.store.shared.storage.journal.walk_drops(self.newest);
+        while let Some(frame) = walk.next() {
+            if self.must_stop(round.store, round.deadline) {
+                break;
+            }
+            self.newest = walk.position();
+            self.frame(round, frame)?;
+        }
+        Ok(())
+    }
+
+    fn must_stop(&self, store: &Store, deadline: Instant) -> bool {
+        match () {
+            () if self.bytes >= MAX_SEARCH_FRAME_BYTES => {
+                store.note(Gap::JournalBytes(MAX_SEARCH_FRAME_BYTES))
+            }
+            () if Instant::now() >= deadline => store.note(Gap::Time),
+            () => return false,
+        }
+        true
+    }
+
+    fn frame(
+        &mut self,
+        round: &DroppedRound<'_>,
+        frame: Result<(FrameId, Arc<Frame>), JournalError>,
+    ) -> Result<(), PortError> {
+        let in_effect = &round.view.in_effect;
+        let bytes = visit_verdicts(round.store, frame, in_effect, |head, verdict| {
+            let place = FoundDrop {
+                shard: head.shard,
+                lsn: head.lsn,
+                input_lsn: verdict.input_lsn,
+            };
+            self.add(round, verdict, place);
+        })?;
+        self.bytes += bytes as u64;
+        Ok(())
+    }
+
+    fn add(&mut self, round: &DroppedRound<'_>, verdict: &VerdictRecord, place: FoundDrop) {
+        let plan = &round.request.plan;
+        let at = round.request.order.place(
+            verdict.trace_id,
+            verdict.start,
+            verdict.end.since(verdict.start),
+        );
+        if verdict.verdict != Verdict::Drop
+            || verdict.tenant != round.request.tenant
+            || !plan.admits((verdict.start, verdict.end))
+            || !plan.admits_id(verdict.trace_id)
+            || !at.is_after(round.cursor)
+        {
+            return;
+        }
+        let known = self.places.entry(at).or_insert(place);
+        if known.input_lsn < place.input_lsn {
+            *known = place;
+        } else if known.input_lsn == place.input_lsn {
+            // The same verdict, repeated for a joining replica. It is in effect from its first record on.
+            known.lsn = known.lsn.min(place.lsn);
+        }
+        if self.places.len() > MAX_DROPPED_PLACES {
+            self.places.pop_last();
+            self.is_cut = true;
+        }
+    }
+}
+
+/// Visits the verdicts of some shards in a frame, newest first, and returns its raw bytes. A damaged frame is noted.
+pub(crate) fn visit_verdicts(
+    store: &Store,
+    frame: Result<(FrameId, Arc<Frame>), JournalError>,
+    shards: &BTreeMap<ShardId, Lsn>,
+    mut visit: impl FnMut(&RecordHead, &VerdictRecord),
+) -> Result<usize, PortError> {
+    let frame = match frame {
+        Ok((_, frame)) => frame,
+        Err(error) if error.class() == ErrorClass::Corrupt => {
+            store.note(Gap::damaged(error));
+            return Ok(0);
+        }
+        Err(error) => return Err(storage_error(error)),
+    };
+    let journal = &store.shared.storage.journal;
+    for (number, head) in frame.records().iter().enumerate().rev() {
+        if head.kind.is_verdicts()
+            && shards.contains_key(&head.shard)
+            && !journal.is_discarded(head.shard, head.lsn)
+        {
+            let verdicts = frame.verdicts(number).map_err(storage_error)?;
+            verdicts
+                .iter()
+                .rev()
+                .for_each(|verdict| visit(head, verdict));
+        }
+    }
+    Ok(frame.raw_bytes())
+}
+
+/// The trace of a drop, if that is its newest verdict and the journal holds its spans. `None` also if the trace was
+/// kept after all and is in a block.
+fn current_drop(
+    round: &DroppedRound<'_>,
+    place: Cursor,
+    found: &FoundDrop,
+) -> Result<Option<UnverifiedTrace>, PortError> {
+    let (store, tenant) = (round.store, &round.request.tenant);
+    let (shard, trace_id) = (found.shard, place.trace_id);
+    let in_effect = round.view.in_effect.get(&shard).copied();
+    let in_effect = in_effect.unwrap_or_default();
+    let newest = match store
+        .shared
+        .storage
+        .journal
+        .verdict_up_to(shard, tenant, trace_id, in_effect)
+    {
+        Err(error) if error.class() == ErrorClass::Corrupt => {
+            store.note_in(Gap::damaged(error), &store.starts, Some(shard));
+            return Ok(None);
+        }
+        newest => newest.map_err(storage_error)?,
+    };
+    let Some(record) = newest.filter(|newest| newest.input_lsn == found.input_lsn) else {
+        return Ok(None);
+    };
+    let fragments = store.fragments((shard, trace_id));
+    if !fragments.map_err(storage_error)?.is_empty() {
+        return Ok(None);
+    }
+    let absent = Vec::from_iter(
+        record
+            .references
+            .iter()
+            .filter(|lsn| !store.has_record(shard, **lsn)),
+    );
+    let is_whole = absent.is_empty();
+    if !is_whole {
+        // A replica that has joined lacks older records, but may have others that repeat their spans. Or the records were trimmed.
+        let is_shared = absent.iter().all(|lsn| store.is_elsewhere(shard, **lsn));
+        let least = if is_shared { 1 } else { record.span_count };
+        if store.distinct_spans((shard, trace_id), &record.references, record.input_lsn) < least {
+            return Ok(None);
+        }
+    }
+    Ok(Some(UnverifiedTrace {
+        whole: is_whole,
+        ..dropped_trace(store, &record)
+    }))
+}
+
+/// The trace of a drop. The journal may lack some of its records.
+pub(crate) fn dropped_trace(store: &Store, record: &VerdictRecord) -> UnverifiedTrace {
+    UnverifiedTrace {
+        trace_id: record.trace_id,
+
+        extent: (record.start, record.end),
+        state: TraceState::Dropped,
+        sampling: Sampling {
+            policy: store.shared.settings.policy_name(record),
+            probability: record.probability,
+        },
+        references: record.references.to_vec(),
+        whole: false,
+    }
+}
+
+impl Store {
+    /// Notes since when this node knows dropped traces, and the shards of which it may lack some of an earlier term.
+    ///
+    /// A holder beside others may have copied only the kept data. So its journal must have the term's first record, or
+    /// have had the shard since its own beginning.
+    pub(crate) fn note_earlier_drops(&self, shards: &ShardSet) {
+        let (journal, state) = (
+            &self.shared.storage.journal,
+            Arc::clone(&self.port.cluster.borrow()),
+        );
+        let trimmed_before = journal.trimmed_before();
+        self.coverage.lock().dropped_since = trimmed_before;
+        let oldest = journal
+            .slices()
+            .into_iter()
+            .next()
+            .filter(|_| trimmed_before.0 > 0);
+        for (key, holders) in ended_terms(&state, self.port.first_recoverable()) {
+            let first = Lsn::before_term(key.term).next();
+            let was_trimmed = || {
+                oldest
+                    .iter()
+                    .flat_map(|slice| &slice.shards)
+                    .any(|range| range.shard == key.shard && range.last >= first)
+            };
+            let has_records =
+                || holders.len() == 1 || was_trimmed() || self.has_record(key.shard, first);
+            if shards.contains(key.shard) && !(holders.contains(&self.shared.node) && has_records())
+            {
+                self.note_in(Gap::EarlierDrops, &self.starts, Some(key.shard));
+            }
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Reads the spans of some cells in all tiers. Each span comes once, because of the order of the steps:
+//!
+//! 1. The shards list their live traces. An entry leaves its shard only when its spans are in a block.
+//! 2. A snapshot of the blocks is taken, and then the archives are listed. A block goes only when archives cover it. So
+//!    every span is in at least one of the three.
+//! 3. A span of the journal counts unless the snapshot has it (`journal`).
+//! 4. A span of a page counts in the first place that has it (`page`): the journal and the blocks, then the archives,
+//!    newest first. Within an archive originals come first, and the other fragments in the order of their rows.
+//!
+//! A trace that is needed whole counts where it is first met, with the spans of all its places (`counter`). These are
+//! looked for in the blocks and the catalogue as they are, so the read is repeated if a move changes them meanwhile.
+
+mod counter;
+mod frames;
+mod journal;
+mod page;
+mod pages;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+
+use foldhash::fast::FixedState;
+use futures_util::future::try_join_all;
+use hashbrown::HashSet;
+use parking_lot::Mutex;
+use spandrel_model::error::PortError;
+use spandrel_model::evaluate::{Condition, Projection, SpanRows};
+use spandrel_model::ids::{Bucket, ShardId, TraceId};
+use spandrel_model::policy::fraction;
+use spandrel_model::predicate::Predicate;
+use spandrel_runtime::TraceSpans;
+use spandrel_storage::block::{BlockSnapshot, ListedPage};
+
+use self::counter::Counter;
+use self::frames::LiveFrames;
+use self::journal::{JournalScan, LiveSpans};
+use super::Store;
+use super::archives::ListedArchive;
+use super::archives::parts::{ArchiveKey, Place};
+use super::task::Task;
+use super::traces::{Located, TraceKey};
+use crate::coverage::{Fault, Gap, Starts, overlap};
+use crate::limits::{FURTHER_CORES_CREDIT_SHARE, PAGES_PER_CORE, SERIES_TRACE_REACH_NANOS};
+use crate::paid::Paid;
+
+/// The spans that a scan reads.
+pub(crate) struct SpanSelection {
+    /// The conditions for spans that are needed one at a time, so that they come in columns.
+    pub(crate) of_spans: Vec<Condition>,
+    /// For spans that are needed with their trace: a condition that they meet, and others that each some span of it meets.
+    pub(crate) of_traces: Vec<(Condition, Vec<Condition>)>,
+    /// Every selected span meets it.
+    pub(crate) any: Predicate,
+    /// The parts of spans that whole traces need; `None` for all.
+    pub(crate) projection: Option<Projection>,
+    pub(crate) has_open_traces: bool,
+    /// A trace stands for those that its sampler has dropped.
+    pub(crate) is_weighted: bool,
+}
+
+/// Takes the spans of a scan. Each core has its own.
+pub(crate) trait SpanSink: Send + 'static {
+    /// `selected` has the rows that meet each of the conditions on single spans.
+    fn add_spans(
+        &mut self,
+        rows: &mut dyn SpanRows,
+        selected: &[Vec<bool>],
+        weights: Weights<'_>,
+    ) -> Result<(), Fault>;
+    fn add_trace(
+        &mut self,
+        spans: &TraceSpans,
+        trace_id: TraceId,
+        weight: f64,
+    ) -> Result<(), Fault>;
+    fn memory_bytes(&self) -> usize;
+}
+
+/// How some rows count.
+pub(crate) struct Weights<'a> {
+    /// For each row the spans that it stands for by its verdict; 0 if it counts elsewhere.
+    pub(crate) of_rows: Vec<f64>,
+    /// If only a sample of the data is read, the spans that each one stands for.
+    pub(crate) factor: f64,
+    /// The trace of a row.
+    pub(crate) traces: &'a dyn Fn(usize) -> TraceId,
+}
+
+/// The state that the cores of a scan share.
+pub(crate) struct Scan {
+    store: Arc<Store>,
+    selection: SpanSelection,
+    /// The starts of the spans that it may read: the range, and for whole traces some time around it.
+    reach: Starts,
+    snapshot: BlockSnapshot,
+    /// The pages that no core has taken yet. The last one comes first, so that a deadline cuts off the oldest spans.
+    pages: Mutex<Vec<ListedPage>>,
+    /// The archives with spans that the snapshot may lack.
+    archives: BTreeMap<ArchiveKey, ListedArchive>,
+    /// The live traces and the hashes of their spans, if there are such archives.
+    live: OnceLock<LiveSpans>,
+    /// The traces with several places that were counted whole, and the credit for that set.
+    claimed: Mutex<(HashSet<TraceId, FixedState>, Paid)>,
+    memory: Paid,
+}
+
+impl Store {
+    /// Reads as many spans as the time allows. Returns the sinks, and whether a sample stands for the live traces.
+    pub(crate) async fn scan<Sink: SpanSink>(
+        self: &Arc<Self>,
+        selection: SpanSelection,
+        new_sink: impl Fn() -> Result<Sink, PortError>,
+    ) -> Result<(Vec<Sink>, bool), PortError> {
+        let Some((scan, frames)) =
+            self.tolerate(Scan::begin(self, selection).await, &self.starts)?
+        else {
+            return Ok((Vec::new(), false));
+        };
+        let is_sampled = frames.factor().is_some();
+        let first = Task::new(
+            self,
+            JournalScan::run(frames, Counter::new(&scan, new_sink()?)?).await?,
+        );
+        *self.place.lock() = None;
+
+        // One step alone, which shows how much memory a core needs.
+        first.count_blocks(1).await?;
+        let cores = scan.cores(first.state().memory_bytes());
+        let further = (1..cores).map(|_| Ok(Task::new(self, Counter::new(&scan, new_sink()?)?)));
+        let further: Vec<_> = further.collect::<Result<_, PortError>>()?;
+        let mut work = vec![first.count_blocks(usize::MAX)];
+        for task in &further {
+            work.push(task.count_blocks(usize::MAX));
+        }
+        try_join_all(work).await?;
+        for page in scan.pages.lock().drain(..) {
+            self.note_in(Gap::Time, &page.starts, None);
+        }
+        first.count_archives(&scan).await?;
+        let sinks = [first]
+            .into_iter()
+            .chain(further)
+            .map(|task| Ok(task.into_state()?.sink));
+        Ok((sinks.collect::<Result<_, PortError>>()?, is_sampled))
+    }
+}
+
+impl Scan {
+    /// Lists the live traces, the pages and the archives. The tenant's place is kept until the live traces are counted, so
+    /// that few such lists are in memory at once.
+    async fn begin(
+        store: &Arc<Store>,
+        selection: SpanSelection,
+    ) -> Result<(Arc<Self>, LiveFrames), Fault> {
+        let place = store.place(store.deadline).await?;
+        *store.place.lock() = Some(place);
+        let frames = LiveFrames::list(store, &selection).await?;
+        let needs_traces = !selection.of_traces.is_empty();
+        store.is_sensitive.store(needs_traces, Ordering::Relaxed);
+        let around = u64::from(needs_traces) * SERIES_TRACE_REACH_NANOS;
+        let reach = store.starts.start().minus(around)..=store.starts.end().plus(around);
+        let first = store.first_bucket(*reach.start());
+        let task = Task::new(
+            store,
+            Self {
+                store: Arc::clone(store),
+                selection,
+                reach,
+                snapshot: store.snapshot(),
+                pages: Mutex::default(),
+                archives: BTreeMap::new(),
+                live: OnceLock::new(),
+                claimed: Mutex::new((HashSet::default(), Paid::for_scan(&store.shared, 0)?)),
+                memory: Paid::for_scan(&store.shared, 0)?,
+            },
+        );
+        let blocks = task.list_pages().await?;
+        if store.open_archives(first).await.is_some() {
+            let listed = task
+                .step(move |scan, _| Ok(scan.list_archives(&blocks)?))
+                .await;
+            store.tolerate(listed, &store.starts)?;
+        }
+        Ok((Arc::new(task.into_state()?), frames))
+    }
+
+    /// The number of traces that one stands for if it was kept with this probability.
+    fn weight(&self, probability: u64) -> f64 {
+        match probability {
+            _ if !self.selection.is_weighted => 1.0,
+            // No sampler chose it, so it stands for no part of the traffic.
+            0 => 0.0,
+            _ => fraction(probability).recip(),
+        }
+    }
+
+    /// Returns true to the first caller that wants to count a trace whole.
+    fn claim(&self, trace_id: TraceId) -> Result<bool, PortError> {
+        let (traces, memory) = &mut *self.claimed.lock();
+        let is_first = traces.insert(trace_id);
+        memory.resize(traces.allocation_size()).map(|()| is_first)
+    }
+
+    /// The pages of each trace.
+    fn locate(&self, keys: &[TraceKey]) -> Result<Vec<Located>, Gap> {
+        let fragments = self
+            .store
+            .fragments_of_all(keys, Some(&self.reach))
+            .map_err(Gap::damaged)?;
+        let all = keys
+            .iter()
+            .zip(fragments)
+            .zip(self.parts_of(keys, &self.reach)?);
+        let located = Vec::from_iter(all.map(|((key, fragments), parts)| Located {
+            fragments,
+            parts,
+            ..Located::new(*key)
+        }));
+        for trace in located.iter().filter(|trace| !trace.parts.is_empty()) {
+            self.note_divided(trace, &self.store.starts);
+        }
+        Ok(located)
+    }
+
+    /// The parts of the listed archives that may have spans of each trace with such starts.
+    fn parts_of(&self, keys: &[TraceKey], starts: &Starts) -> Result<Vec<Vec<Place>>, Gap> {
+        let mut buckets = self.archives.keys().map(|(bucket, _)| bucket.0);
+        let Some(newest) = buckets.next() else {
+            return Ok(vec![Vec::new(); keys.len()]);
+        };
+        let buckets = buckets.next_back().unwrap_or(newest)..Bucket(newest.0.saturating_add(1));
+        let mut found = self.store.archives()?.locate(keys, buckets)?;
+        for (parts, (shard, _)) in found.iter_mut().zip(keys) {
+            parts.retain(|place| {
+                self.reads(place, *shard) && overlap(&place.facts().span_starts, starts)
+            });
+        }
+        Ok(found)
+    }
+
+    /// Whether the scan reads a shard in a part.
+    fn reads(&self, place: &Place, shard: ShardId) -> bool {
+        self.archives
+            .get(&place.key().0)
+            .is_some_and(|archive| archive.shards.contains(shard))
+    }
+
+    /// Notes a trace that has pages in cells which another node counts.
+    fn note_divided(&self, trace: &Located, starts: &Starts) {
+        let mut buckets = trace
+            .fragments
+            .iter()
+            .map(|one| one.bucket)
+            .chain(trace.parts.iter().map(Place::bucket));
+        if !buckets.all(|bucket| self.store.counts(bucket, trace.shard)) {
+            self.store.note_in(Gap::Divided, starts, Some(trace.shard));
+        }
+    }
+
+    /// The number of cores for the remaining pages, if each needs so much memory.
+    fn cores(&self, bytes: usize) -> usize {
+        let scans = &self.store.shared.scans;
+        let memory = usize::try_from(scans.pool.capacity()).unwrap_or(usize::MAX);
+        let affordable = memory / FURTHER_CORES_CREDIT_SHARE / bytes.max(1);
+        let useful = self.pages.lock().len().div_ceil(PAGES_PER_CORE);
+        useful.min(affordable).min(scans.cores())
+    }
+}

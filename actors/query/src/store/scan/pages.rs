@@ -1,0 +1,167 @@
+//! Lists the pages of a scan in blocks and archives, and brings them to a counter, the newest first.
+
+use spandrel_model::error::PortError;
+use spandrel_model::shard_set::ShardSet;
+use spandrel_storage::block::{BlockInfo, ListedPage, ShardTallies};
+
+use super::counter::Counter;
+use super::{Scan, SpanSink};
+use crate::coverage::{Fault, Gap, overlap};
+use crate::limits::{COLD_REQUESTS_AT_ONCE, MAX_SERIES_BLOCKS};
+use crate::store::Store;
+use crate::store::archives::ListedArchive;
+use crate::store::archives::parts::{Loaded, Piece, Place, archive_key, rounds};
+use crate::store::blocks::starts_of;
+use crate::store::task::Task;
+
+impl Task<Scan> {
+    /// Takes the snapshot, one block a step. Returns the blocks that the scan relies on.
+    pub(crate) async fn list_pages(&self) -> Result<Vec<BlockInfo>, Fault> {
+        let blocks = self
+            .step(|_, store| Ok(store.blocks(*store.starts.start())?))
+            .await?;
+        let (mut listed, mut held): (Vec<_>, Vec<_>) = blocks
+            .into_iter()
+            .partition(|block| overlap(&starts_of(block), &self.store.starts));
+        for block in listed.drain(..listed.len().saturating_sub(MAX_SERIES_BLOCKS)) {
+            self.store.note_in(Gap::Blocks, &starts_of(&block), None);
+        }
+        for block in listed {
+            let add = |scan: &mut Scan, store: &Store| {
+                let pages = store.list_pages(
+                    &mut scan.snapshot,
+                    &block,
+                    (&scan.selection.any, &store.starts),
+                );
+                let is_held =
+                    !pages.is_empty() || store.shared.storage.blocks.has_file(block.bucket);
+                scan.pages.get_mut().extend(pages);
+                scan.memory
+                    .resize(scan.pages.get_mut().capacity() * size_of::<ListedPage>())?;
+                Ok(is_held.then_some(block))
+            };
+            held.extend(self.step(add).await?);
+        }
+        Ok(held)
+    }
+}
+
+impl Scan {
+    /// Lists the archives, without the shards that one of these blocks has whole.
+    pub(crate) fn list_archives(&mut self, blocks: &[BlockInfo]) -> Result<(), Gap> {
+        let (store, archives) = (&self.store, self.store.archives()?);
+        let lacking = archives.lacking()?;
+        for ListedArchive { entry, shards } in archives.list(archives.buckets.clone(), |entry| {
+            overlap(&entry.starts, &self.reach)
+        })? {
+            let held = blocks.iter().find(|block| block.bucket == entry.id.bucket);
+            let held = held
+                .map(|block| counted_spans(store, block))
+                .transpose()?
+                .flatten()
+                .unwrap_or_default();
+            let is_held = |shard| {
+                held.get(&shard)
+                    .is_some_and(|tally| entry.covers(shard, *tally))
+            };
+            let shards: ShardSet = shards
+                .iter()
+                .filter(|shard| store.share.part.stored.contains(*shard) && !is_held(*shard))
+                .collect();
+            match () {
+                () if shards.is_empty() => {}
+                () if lacking.contains(&entry.id) => {
+                    store.note_in(Gap::Lagging, &entry.starts, None)
+                }
+                () => drop(
+                    self.archives
+                        .insert(archive_key(&entry.id), ListedArchive { entry, shards }),
+                ),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The tenant's spans in a block when the mover counted it, if that was before the scan. A block only gains spans.
+fn counted_spans(store: &Store, block: &BlockInfo) -> Result<Option<ShardTallies>, Gap> {
+    let tenant = &store.tenant;
+    let census = store.shared.cold.catalogue.census(block.bucket)?;
+    let census = census.filter(|census| {
+        census.version.block_id == block.block_id
+            && census.version.last_page <= block.last_page
+            && !census.damaged.contains(tenant)
+    });
+    Ok(census.and_then(|mut census| census.tenants.remove(tenant)))
+}
+
+impl<Sink: SpanSink> Task<Counter<Sink>> {
+    /// Counts pages of the snapshot, until none is left, the time is over, or it has made so many steps.
+    pub(crate) async fn count_blocks(&self, steps: usize) -> Result<(), PortError> {
+        for _ in 0..steps {
+            if self.state().scan.pages.lock().is_empty() {
+                break;
+            }
+            match self
+                .step(|counter, _| Ok(counter.count_some_pages()?))
+                .await
+            {
+                Err(Fault::Fatal(error)) => return Err(error),
+                Err(Fault::Gap(_)) => break,
+                Ok(()) if self.state().is_full() => self.count_waiting(&Loaded::default()).await?,
+                Ok(()) => {}
+            }
+        }
+        self.count_waiting(&Loaded::default()).await
+    }
+
+    pub(crate) async fn count_archives(&self, scan: &Scan) -> Result<(), PortError> {
+        let (store, lookup) = (&self.store, self.store.lookup(&scan.selection.any));
+        let mut listed = Vec::from_iter(scan.archives.values().cloned());
+        listed.retain(|one| {
+            overlap(&one.entry.starts, &store.starts)
+                && one
+                    .shards
+                    .iter()
+                    .any(|shard| store.counts(one.entry.id.bucket, shard))
+        });
+        for archives in listed.chunks(COLD_REQUESTS_AT_ONCE) {
+            let mut places = Vec::from_iter(
+                store
+                    .open_readable(archives, &lookup)
+                    .await?
+                    .into_iter()
+                    .flat_map(|one| Place::all_in(one).rev()),
+            );
+            places.retain(|place| overlap(&place.facts().span_starts, &store.starts));
+            for round in rounds(&places) {
+                let mut loaded = Loaded::default();
+                loaded.load(store, Piece::ManyPages, round.clone()).await;
+                for place in &round {
+                    store.tolerate(
+                        self.count_part(place, &mut loaded).await,
+                        &place.facts().span_starts,
+                    )?;
+                }
+                self.count_waiting(&loaded).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn count_part(&self, place: &Place, loaded: &mut Loaded) -> Result<(), Fault> {
+        loop {
+            loaded.check_page(place)?;
+            let (part, pieces) = (place.clone(), loaded.clone());
+            if self
+                .step(move |counter, _| counter.count_part(&part, &pieces))
+                .await?
+            {
+                return Ok(());
+            }
+            loaded
+                .load(&self.store, Piece::Summaries, vec![place.clone()])
+                .await;
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Runs the blocking work of a query in steps. When the query is dropped, its work ends with the running step.
+
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+use spandrel_model::error::PortError;
+use spandrel_runtime::{ScanPermit, Stage};
+use tokio::time::{Instant, timeout_at};
+
+use super::Store;
+use crate::coverage::{Fault, Gap};
+
+/// A state that steps on other threads change, one at a time. It outlasts a step that fails or gets no turn.
+pub(crate) struct Task<State> {
+    pub(crate) store: Arc<Store>,
+    state: Arc<Mutex<State>>,
+    /// No step of a scan begins after it.
+    deadline: Instant,
+}
+
+impl<State: Send + 'static> Task<State> {
+    pub(crate) fn new(store: &Arc<Store>, state: State) -> Self {
+        Self {
+            store: Arc::clone(store),
+            state: Arc::new(Mutex::new(state)),
+            deadline: store.deadline,
+        }
+    }
+
+    /// The same task with an earlier deadline.
+    pub(crate) fn until(&self, deadline: Instant) -> Self {
+        Self {
+            store: Arc::clone(&self.store),
+            state: Arc::clone(&self.state),
+            deadline,
+        }
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
+    }
+
+    pub(crate) fn into_state(self) -> Result<State, PortError> {
+        let state = Arc::into_inner(self.state).map(Mutex::into_inner);
+        state.ok_or_else(|| PortError::internal("a step of the query still runs"))
+    }
+
+    /// Runs a step; for a scan, in its turn.
+    pub(crate) async fn step<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut State, &Store) -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, Fault> {
+        let turn = self.store.turn(self.deadline).await?;
+        let (store, state) = (Arc::clone(&self.store), Arc::clone(&self.state));
+        let work = move || {
+            let _turn = turn;
+            work(&mut state.lock(), &store)
+        };
+        self.store.shared.block(Stage::Query, work).await
+    }
+
+    /// Runs steps until one returns false.
+    pub(crate) async fn repeat(
+        &self,
+        work: impl FnMut(&mut State, &Store) -> Result<bool, Fault> + Send + 'static,
+    ) -> Result<(), Fault> {
+        let mut unfinished = Some(work);
+        while let Some(mut work) = unfinished {
+            unfinished = self
+                .step(move |state, store| Ok(work(state, store)?.then_some(work)))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+impl Store {
+    /// Runs a step without a state.
+    pub(crate) async fn step<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, Fault> + Send + 'static,
+    ) -> Result<T, Fault> {
+        Task::new(self, ()).step(|(), store| work(store)).await
+    }
+
+    /// A place of the tenant among the scans.
+    pub(crate) async fn place(&self, deadline: Instant) -> Result<Arc<ScanPermit>, Gap> {
+        if let Some(kept) = self.place.lock().clone() {
+            return Ok(kept);
+        }
+        let place = timeout_at(deadline, self.shared.scans.place(&self.tenant)).await;
+        place.map(Arc::new).map_err(|_| Gap::Time)
+    }
+
+    async fn turn(&self, deadline: Instant) -> Result<Option<(ScanPermit, Arc<ScanPermit>)>, Gap> {
+        if self.share.cells.is_none() {
+            return Ok(None);
+        }
+        let place = self.place(deadline).await?;
+        let turn = timeout_at(deadline, self.shared.scans.turn(&place)).await;
+        let turn = turn.ok().filter(|_| Instant::now() < deadline);
+        Ok(Some((turn.ok_or(Gap::Time)?, place)))
+    }
+}

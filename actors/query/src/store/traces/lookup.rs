@@ -1,0 +1,358 @@
+//! Looks up a trace by id: in its shard, in blocks and, if it was dropped, in the journal.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use spandrel_assembler::EntryView;
+use spandrel_model::amount::counted;
+use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::ids::{Lsn, TraceId, UnixNanos};
+use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent, TraceReader};
+use spandrel_model::search::TraceState;
+use spandrel_model::summary::{SummaryDecision, TraceSummary};
+use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord, reserved_name};
+use spandrel_runtime::{AssemblerMessage, Stage};
+use spandrel_storage::block::FragmentLocation;
+
+use super::first_keep::{FirstKeep, only_adds_spans};
+use super::reader::LocalReader;
+use super::{Located, TraceKey};
+use crate::coverage::Gap;
+use crate::store::Store;
+use crate::store::port::{block_error, storage_error, stored_decision};
+
+/// Records that are read before a response starts, so that it can say whether it is complete.
+const CHECKED_RECORDS: usize = 64;
+
+/// One holder's part of a trace, or why it has none.
+pub(crate) type TracePart = Result<FoundPart, TraceAbsence>;
+
+/// One holder's part of a trace.
+pub(crate) struct FoundPart {
+    pub(crate) head: TraceHead,
+    /// False if the holder only knows of the trace: its spans have moved, or cannot be read.
+    pub(crate) has_spans: bool,
+    /// Returns spans without the sampling mark.
+    pub(crate) reader: Box<dyn TraceReader>,
+}
+
+/// What one holder knows of a trace beside its spans.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct TraceHead {
+    pub(crate) state: TraceState,
+    /// `None` while the trace is open.
+    pub(crate) decision: Option<DecisionView>,
+    /// It is kept by a verdict that may never have been committed.
+    pub(crate) is_in_doubt: bool,
+    pub(crate) span_count: u32,
+    /// `None` from nodes of version 0.1.
+    pub(crate) extent: Option<TraceExtent>,
+    /// The probability, in units of 2^-32, with which the trace was kept. Spans show it as `ot=th`.
+    pub(crate) probability: u64,
+}
+
+/// The data about a trace in blocks and journal.
+struct Stored {
+    fragments: Vec<FragmentLocation>,
+    summary: Option<TraceSummary>,
+    /// The decision of the oldest fragment.
+    first_keep: Option<SummaryDecision>,
+    verdict: Option<VerdictRecord>,
+}
+
+/// The answer of a holder that would know a trace acknowledged since then.
+pub(crate) fn unknown_since(retained_since: UnixNanos) -> TraceAbsence {
+    TraceAbsence::Unknown {
+        retained_since,
+        store_unchecked: false,
+    }
+}
+
+impl Store {
+    pub(crate) async fn look_up(
+        self: &Arc<Self>,
+        trace_id: TraceId,
+    ) -> Result<TracePart, PortError> {
+        if !self.is_local() {
+            let found = self.tolerate(self.fetch_archived(trace_id).await, &self.starts)?;
+            return Ok(found.flatten().ok_or(unknown_since(UnixNanos(0))));
+        }
+        self.is_sensitive.store(true, Ordering::Relaxed);
+        let (shard, store) = (self.shard(trace_id), Arc::clone(self));
+        // The shard is queried first: an entry that has left it has its fragment in a block by then.
+        let ask = |reply| {
+            AssemblerMessage::View(
+                self.tenant.clone(),
+                trace_id,
+                self.share.part.depth(shard),
+                reply,
+            )
+        };
+        let (view, in_effect) = self.port.ask(shard, ask).await?;
+        let answer = move || {
+            let (key, is_decided) = (
+                (shard, trace_id),
+                view.as_ref().is_some_and(|view| !view.unconfirmed),
+            );
+            store.note_unconfirmed(key, in_effect);
+            store.answer(key, view, stored(&store, key, is_decided, in_effect)?)
+        };
+        self.shared.block(Stage::Query, answer).await
+    }
+
+    /// A follower has every acknowledged span in its journal, but shows it only once the primary has confirmed it.
+    fn note_unconfirmed(&self, key: TraceKey, mut lsn: Lsn) {
+        let primary = self
+            .port
+            .cluster
+            .borrow()
+            .shard(key.0)
+            .map(|record| record.primary);
+        if !self.share.part.live.contains(key.0)
+            || primary.is_none_or(|node| node == self.shared.node)
+        {
+            return;
+        }
+        let mut has_spans = false;
+        for _ in 0..CHECKED_RECORDS {
+            let Ok(Some(next)) = self.shared.storage.journal.locate_from(key.0, lsn.next()) else {
+                return;
+            };
+            lsn = next.0;
+            if self
+                .visit_record(key, lsn, &mut |_, _| has_spans = true)
+                .is_err()
+                || has_spans
+            {
+                break;
+            }
+        }
+        self.note_in(Gap::Unconfirmed, &self.starts, Some(key.0));
+    }
+
+    fn answer(
+        self: &Arc<Self>,
+        key: TraceKey,
+        view: Option<EntryView>,
+        mut stored: Stored,
+    ) -> Result<TracePart, PortError> {
+        let record = view
+            .as_ref()
+            .and_then(|view| view.record.clone())
+            .or(stored.verdict.take());
+        let extent = extent(view.as_ref(), record.as_ref(), stored.summary.as_ref());
+        let (storage, shard) = (&self.shared.storage, key.0);
+        let mut unopenable = storage.blocks.unopenable();
+        unopenable.retain(|bucket| *bucket >= self.shared.hidden_before(&self.tenant));
+        let live = view.as_ref().map(|view| view.state);
+        let dropped = record
+            .as_ref()
+            .filter(|record| record.verdict == Verdict::Drop);
+        let state = match (live, &dropped) {
+            // Even if late spans are decided again because the journal no longer has the keep.
+            _ if !stored.fragments.is_empty() => TraceState::Kept,
+            (Some(TraceState::Open), Some(_)) => TraceState::Dropped,
+            (Some(state), _) => state,
+            (None, Some(_)) => TraceState::Dropped,
+            (None, None) if !unopenable.is_empty() => {
+                let message = format!(
+                    "blocks of {} cannot be opened: run `spandrel node repair`",
+                    counted(unopenable.len(), "bucket", "buckets")
+                );
+                return Err(PortError::new(
+                    ErrorClass::Corrupt,
+                    "block_damaged",
+                    message,
+                ));
+            }
+            (None, None) => return Ok(Err(unknown_since(storage.journal.covered_since()))),
+        };
+        let committed = storage.checkpoints.committed(shard);
+        let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
+        let is_in_doubt = stored.fragments.is_empty() && replayed_keep > Some(committed);
+        let seen = view.as_ref().map(|view| view.span_count);
+        let (records, optional) = journal_records(view, record.as_ref());
+        let kept_before = dropped.is_some() && state == TraceState::Kept;
+        let is_continued = |record: &VerdictRecord| {
+            reserved_name(record.policy).is_some_and(only_adds_spans) && stored.summary.is_some()
+        };
+        let record = record.filter(|record| !kept_before && !is_continued(record));
+        let (decision, probability) = self.shown_decision(state, record.as_ref(), &stored);
+        let mut trace = Located {
+            records,
+            fragments: stored.fragments,
+            ..Located::new(key)
+        };
+        let decided = record.as_ref().map(|record| record.span_count);
+        let expected = match (seen, &record) {
+            (Some(seen), _) => Some((Lsn(u64::MAX), decided.unwrap_or(0).max(seen))),
+            (None, Some(record)) => Some((record.input_lsn, record.span_count)),
+            (None, None) => None,
+        };
+        let is_gone = |lsn: &Lsn| !self.has_record(shard, *lsn);
+        if let Some(drop) = decision
+            .as_ref()
+            .filter(|_| state == TraceState::Dropped && trace.records.iter().all(is_gone))
+        {
+            return Ok(Err(TraceAbsence::Dropped(drop.clone())));
+        }
+        self.remove_unreadable(&mut trace, &optional, expected);
+        for bucket in unopenable.iter().filter(|_| state != TraceState::Dropped) {
+            let hour =
+                bucket.start(storage.bucket_nanos)..=bucket.end(storage.bucket_nanos).minus(1);
+            self.note_in(Gap::Damaged, &hour, Some(shard));
+        }
+        let span_count = stored.summary.map(|summary| summary.span_count).into_iter();
+        let span_count = span_count
+            .chain(record.map(|record| record.span_count))
+            .chain(seen)
+            .max();
+        Ok(Ok(FoundPart {
+            head: TraceHead {
+                state,
+                decision,
+                is_in_doubt,
+                span_count: span_count.unwrap_or_default(),
+                extent,
+                probability,
+            },
+            has_spans: trace.records.len() + trace.pages() > 0,
+            reader: Box::new(LocalReader::new(self, trace)),
+        }))
+    }
+
+    /// The decision that a fetch shows, and the probability with which it marks the spans.
+    fn shown_decision(
+        &self,
+        state: TraceState,
+        record: Option<&VerdictRecord>,
+        stored: &Stored,
+    ) -> (Option<DecisionView>, u64) {
+        let (newest, probability) = match (state, record, &stored.summary) {
+            (TraceState::Dropped, Some(record), _) => (self.port.decision(record), CERTAIN),
+            (TraceState::Kept, Some(record), _) => (self.port.decision(record), record.probability),
+            (TraceState::Kept, None, Some(TraceSummary { decision, .. })) => {
+                (stored_decision(decision), decision.probability)
+            }
+            _ => return (None, CERTAIN),
+        };
+        let first = stored.first_keep.as_ref().filter(|first| {
+            FirstKeep::among([(&*first.policy, first.decided_at)])
+                .outranks(&newest.policy, newest.decided_at)
+        });
+        match first {
+            Some(first) => (Some(stored_decision(first)), first.probability),
+            None => (Some(newest), probability),
+        }
+    }
+
+    /// Removes the records that cannot be read, and notes them unless they are optional. Nothing is missing if the other
+    /// records have all `expected` spans, given as a record number and the count of spans up to it: a replica that has
+    /// joined lacks older records, but has others that repeat their spans (`replication/refill.rs`).
+    fn remove_unreadable(
+        &self,
+        trace: &mut Located,
+        optional: &BTreeSet<Lsn>,
+        expected: Option<(Lsn, u32)>,
+    ) {
+        let (key, checked) = (trace.key(), trace.records.len().min(CHECKED_RECORDS));
+        let gone = trace.records.extract_if(..checked, |lsn| {
+            !matches!(self.visit_record(key, *lsn, &mut |_, _| {}), Ok(true))
+        });
+        let lost = gone
+            .filter(|lsn| !optional.contains(lsn) && !self.is_elsewhere(key.0, *lsn))
+            .count();
+        let is_whole = |(last, spans)| self.distinct_spans(key, &trace.records, last) >= spans;
+        if lost > 0 && !expected.is_some_and(is_whole) {
+            self.note_of(Gap::Damaged, trace);
+        }
+    }
+}
+
+/// The records with spans of a trace, in order, and those among them that may be absent.
+fn journal_records(
+    view: Option<EntryView>,
+    record: Option<&VerdictRecord>,
+) -> (Vec<Lsn>, BTreeSet<Lsn>) {
+    let mut all = BTreeSet::from_iter(view.into_iter().flat_map(|view| view.references));
+    let mut optional = BTreeSet::new();
+    match record {
+        Some(drop) if drop.verdict == Verdict::Drop => all.extend(&drop.references),
+        // This keep replaced a drop. The records of the drop are in a block by now, or missing on nodes that joined
+        // later.
+        Some(keep) if matches!(keep.trigger, Trigger::LateSpan | Trigger::Promoted) => {
+            optional.extend(
+                keep.references
+                    .iter()
+                    .copied()
+                    .filter(|lsn| all.insert(*lsn)),
+            );
+        }
+        _ => {}
+    }
+    (all.into_iter().collect(), optional)
+}
+
+/// The times of a trace. Each source knows those of some of its spans.
+fn extent(
+    view: Option<&EntryView>,
+    record: Option<&VerdictRecord>,
+    summary: Option<&TraceSummary>,
+) -> Option<TraceExtent> {
+    let between = |start, end| TraceExtent { start, end };
+    let known = [
+        view.and_then(|view| view.extent),
+        record.map(|record| between(record.start, record.end)),
+        summary.map(|summary| between(summary.start, summary.end)),
+    ];
+    known.into_iter().flatten().reduce(TraceExtent::joined)
+}
+
+fn stored(
+    store: &Store,
+    (shard, trace_id): TraceKey,
+    decided: bool,
+    in_effect: Lsn,
+) -> Result<Stored, PortError> {
+    let (shared, tenant) = (&store.shared, &store.tenant);
+    let fragments = store.fragments((shard, trace_id)).map_err(block_error)?;
+    let summary = shared
+        .storage
+        .blocks
+        .newest_summary(&fragments)
+        .map_err(block_error)?;
+    let summarised = fragments.iter().filter(|one| one.sequence != 0);
+    let first_keep = match summarised.min_by_key(|one| one.fragment) {
+        Some(oldest) if fragments.len() > 1 => {
+            // If the oldest summary is damaged, the newest one still has a decision.
+            let first = shared
+                .storage
+                .blocks
+                .newest_summary(std::slice::from_ref(oldest));
+            first.ok().flatten().map(|first| first.decision)
+        }
+        _ => summary.as_ref().map(|only| only.decision.clone()),
+    };
+    let asks = !decided
+        && shared
+            .storage
+            .journal
+            .maybe_decided(shard, tenant, trace_id);
+    let verdict = if asks {
+        shared
+            .storage
+            .journal
+            .verdict_up_to(shard, tenant, trace_id, in_effect)
+            .map_err(storage_error)?
+    } else {
+        None
+    };
+
+    Ok(Stored {
+        fragments,
+        summary,
+        first_keep,
+        verdict,
+    })
+}

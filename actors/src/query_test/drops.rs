@@ -1,0 +1,161 @@
+//! Dropped traces stay in the journals of their term, and queries find them there or say that they cannot.
+
+use spandrel_model::ports::TraceLookup;
+use spandrel_model::search::{DROPS_HAVE_EXPIRED, SearchRequest};
+use spandrel_model::settings::{PolicyFile, VERSION_0_2};
+use spandrel_runtime::Clock;
+
+use super::cluster::support::members::{Cluster, address, stop_all};
+use super::cluster::support::{HOUR, TestNode, apply, pass, span};
+use super::cluster::{id, read, tenant};
+use super::survey::check_survey;
+use super::traceql::{pages, search_for};
+use crate::Node;
+use crate::membership::NodeStart;
+
+pub(super) async fn keep_only_errors(node: &TestNode) {
+    let policy = "policies: [{name: errors, type: status_code, status_codes: [ERROR]}]";
+    apply::<PolicyFile>(&node.node, policy).await.unwrap();
+}
+
+pub(super) async fn found_with_two_replicas(cluster: &Cluster) -> TestNode {
+    let mut options = cluster.options(1, NodeStart::Found);
+    options.seed.replication = 2;
+    cluster.test_node(Node::start(options, cluster.environment(1)).await.unwrap())
+}
+
+/// Lets two nodes join, and waits until shards and older data have moved.
+pub(super) async fn grow(cluster: &Cluster, first: TestNode) -> [TestNode; 3] {
+    let nodes = [
+        first,
+        cluster.test_node(cluster.join(2).await),
+        cluster.test_node(cluster.join(3).await),
+    ];
+    pass(90).await;
+    nodes
+}
+
+fn with_dropped() -> SearchRequest {
+    SearchRequest {
+        include_dropped: true,
+        ..search_for("{}", 7)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_joins_every_node_returns_each_dropped_trace_whole() {
+    let cluster = Cluster::new();
+    let first = found_with_two_replicas(&cluster).await;
+    keep_only_errors(&first).await;
+    first
+        .send(
+            &tenant(),
+            &Vec::from_iter((1..=30).map(|trace| span(trace, 1, 0))),
+        )
+        .await;
+    pass(20).await;
+    let nodes = grow(&cluster, first).await;
+    nodes[1]
+        .send(
+            &tenant(),
+            &Vec::from_iter((1..=15).map(|trace| span(trace, 2, 1))),
+        )
+        .await;
+    pass(20).await;
+    let spans_of = |trace: u8| 1 + usize::from(trace <= 15);
+    for node in &nodes {
+        for trace in 1..=30 {
+            let answer = node.find(&tenant(), trace).await.unwrap();
+            assert_eq!(answer.missing, []);
+            assert_eq!(read(answer).await.0.len(), spans_of(trace));
+        }
+        let found = pages(&*node.node.query(), with_dropped()).await.into_iter();
+        let mut found = Vec::from_iter(found.map(|one| one.trace_id));
+        found.sort_unstable();
+        assert_eq!(found, Vec::from_iter((1..=30).map(id)));
+        assert_eq!(check_survey(&*node.node.query(), &with_dropped()).await, 30);
+    }
+
+    // Only the first node has the first spans.
+    cluster.network.cut_off(&address(1));
+    pass(20).await;
+    let port = nodes[2].node.query();
+    assert!(
+        !port
+            .search(with_dropped())
+            .await
+            .unwrap()
+            .receipt
+            .is_complete()
+    );
+    for trace in 1..=30 {
+        match port.trace(&tenant(), id(trace)).await {
+            Ok(TraceLookup::Found(part)) => assert!(!part.is_complete(), "{trace}"),
+            Ok(TraceLookup::Absent(absence)) => panic!("{trace}: {absence:?}"),
+            Err(error) => assert_eq!(error.code, "holders_unreachable"),
+        }
+    }
+    stop_all(nodes.map(|node| node.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_before_the_journal_is_named() {
+    let cluster = Cluster::new();
+    let node = cluster.test_node(cluster.found().await);
+    keep_only_errors(&node).await;
+    for trace in 1..=4 {
+        node.clock.leap(HOUR, &node.node).await;
+        node.send(&tenant(), &[span(trace, 1, 0)]).await;
+        pass(60).await;
+    }
+    let receipt = node
+        .node
+        .query()
+        .search(with_dropped())
+        .await
+        .unwrap()
+        .receipt;
+    let missing = Vec::from_iter(receipt.missing.iter().map(|part| (&*part.reason, part.to)));
+    assert_eq!(missing, [(DROPS_HAVE_EXPIRED, receipt.dropped_since)]);
+    let mut recent = with_dropped();
+    recent.filter.from = receipt.dropped_since;
+    assert_eq!(
+        node.node
+            .query()
+            .search(recent)
+            .await
+            .unwrap()
+            .receipt
+            .missing,
+        []
+    );
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_do_not_know_true_starts_are_passed_over_or_named() {
+    let cluster = Cluster::new();
+    let nodes = grow(&cluster, found_with_two_replicas(&cluster).await).await;
+    let (port, mut past) = (nodes[0].node.query(), search_for("{}", 7));
+    past.filter.to = nodes[0].clock.now().minus(HOUR / 60);
+    for (older, is_needed) in [(2, false), (3, true)] {
+        cluster.network.set_version(&address(older), VERSION_0_2);
+        pass(2).await;
+        assert_eq!(
+            port.search(search_for("{}", 7))
+                .await
+                .unwrap()
+                .receipt
+                .missing,
+            []
+        );
+        let missing = port.search(past.clone()).await.unwrap().receipt.missing;
+        assert_eq!(!missing.is_empty(), is_needed, "{missing:?}");
+        assert!(
+            missing
+                .iter()
+                .all(|part| part.node.0 > 1 && part.reason.contains("older version"))
+        );
+    }
+    stop_all(nodes.map(|node| node.node)).await;
+}
