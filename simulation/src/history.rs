@@ -35,6 +35,8 @@ pub(crate) struct SpanFacts {
     pub(crate) trace: usize,
     pub(crate) service: &'static str,
     pub(crate) operation: String,
+    /// The length of its note, which few spans have in common.
+    pub(crate) note_bytes: Option<usize>,
     pub(crate) call: Option<Call>,
     pub(crate) is_error: bool,
     pub(crate) start: UnixNanos,
@@ -92,6 +94,10 @@ impl History {
 
     pub(crate) fn acknowledge(&mut self, attempt: usize, at: UnixNanos) {
         self.attempts[attempt].acked_at = Some(at);
+    }
+
+    pub(crate) fn facts(&self, span: Fingerprint) -> Option<&SpanFacts> {
+        self.spans.get(&span).map(|(facts, _)| facts)
     }
 
     pub(crate) fn attempts(&self) -> &[Attempt] {

@@ -36,6 +36,14 @@ pub(crate) const LATE_MS: u64 = 1_000;
 pub(crate) const ALWAYS_READ_SPANS: usize = 500;
 /// Results of one page of a search.
 pub(crate) const SEARCH_PAGE: usize = 7;
+/// The same for a narrow range, which has two such pages.
+pub(crate) const NARROW_PAGE: usize = 2;
+/// The same with dropped traces: they are many, and each page reads the journal.
+pub(crate) const WIDE_PAGE: usize = 25;
+/// Names of one list: more than any workload has.
+pub(crate) const LISTED_NAMES: usize = 1_000;
+/// Milliseconds within which all exports of a trace must end for none to count as late: too few for a drop and a move.
+pub(crate) const PROMPT_TRACE_MS: u64 = 1_000;
 /// Pages of one search at most.
 pub(crate) const MAX_SEARCH_PAGES: usize = 1_000;
 /// Milliseconds that a search may take: no work takes virtual time, so it never ends early.

@@ -111,10 +111,7 @@ impl TraceRecord {
 pub(crate) struct ReturnedSpan {
     pub(crate) fingerprint: Fingerprint,
     pub(crate) trace_id: Vec<u8>,
-    pub(crate) service: String,
     pub(crate) name: String,
-    /// The text of its attribute [`NOTE`], which few spans have in common.
-    pub(crate) note: Option<String>,
     /// Its trace state has a sampling threshold.
     pub(crate) has_threshold: bool,
 }
@@ -137,9 +134,7 @@ pub(crate) fn returned_spans(bytes: &[u8]) -> Result<Vec<ReturnedSpan>, prost::D
             let scope = scope.unwrap_or_default();
             returned.extend(spans.into_iter().map(|span| ReturnedSpan {
                 trace_id: span.trace_id.clone(),
-                service: service_of(&resource),
                 name: span.name.clone(),
-                note: note_of(&span),
                 has_threshold: span.trace_state.contains("th:"),
                 fingerprint: fingerprint(&resource, &scope, span),
             }));
@@ -148,11 +143,16 @@ pub(crate) fn returned_spans(bytes: &[u8]) -> Result<Vec<ReturnedSpan>, prost::D
     Ok(returned)
 }
 
-fn note_of(span: &Span) -> Option<String> {
+/// The value of [`NOTE`] with this length.
+pub(crate) fn note(bytes: usize) -> String {
+    "n".repeat(bytes)
+}
+
+pub(crate) fn note_bytes(span: &Span) -> Option<usize> {
     let mut attributes = span.attributes.iter();
     let note = attributes.find(|attribute| attribute.key == NOTE)?;
     match note.value.as_ref()?.value.as_ref()? {
-        Value::StringValue(text) => Some(text.clone()),
+        Value::StringValue(text) => Some(text.len()),
         _ => None,
     }
 }
@@ -178,19 +178,4 @@ pub(crate) fn fingerprint(
 
 fn sort(attributes: &mut [KeyValue]) {
     attributes.sort_by(|a, b| a.key.cmp(&b.key));
-}
-
-fn service_of(resource: &Resource) -> String {
-    use opentelemetry_proto::tonic::common::v1::any_value::Value;
-    let found = resource
-        .attributes
-        .iter()
-        .find(|attribute| attribute.key == "service.name");
-    match found
-        .and_then(|attribute| attribute.value.as_ref())
-        .and_then(|value| value.value.as_ref())
-    {
-        Some(Value::StringValue(name)) => name.clone(),
-        _ => String::new(),
-    }
 }

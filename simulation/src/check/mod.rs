@@ -18,8 +18,10 @@ mod p1_durable;
 mod p1_very_late;
 mod p2_one_decision;
 mod p2_recomputed;
+mod p5_names;
 mod p5_search;
 mod p5_series;
+mod p5_truth;
 mod p6_visible;
 mod p7_retention;
 mod waits;
@@ -275,7 +277,8 @@ async fn check_once(
         all: is_whole,
         window_nanos: window,
         retained_until: retained_until(&world.plan, &before),
-        may_forget_drops: world.scene == Scene::Cluster,
+        may_forget_drops: world.scene == Scene::Cluster
+            && (phase == Phase::Running || world.exemptions().has_lost_node),
     };
     p1_durable::nothing_else(&after, &observed)
         .map_err(|problem| violation("P1", explain(problem)))?;

@@ -146,6 +146,7 @@ mod tests {
             trace: 0,
             service: "pay",
             operation: String::new(),
+            note_bytes: None,
             call: None,
             is_error: false,
             start: UnixNanos(0),

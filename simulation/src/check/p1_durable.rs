@@ -19,7 +19,7 @@ pub(crate) struct Needed {
     pub(crate) window_nanos: u64,
     /// Spans of a kept trace: until then.
     pub(crate) retained_until: UnixNanos,
-    /// Whether shards move. Replicas that join then do not get the spans of dropped traces (docs/concepts/accuracy.md).
+    /// Whether faults strike or a node is gone. Replicas that join do not get the spans of dropped traces (docs/concepts/accuracy.md).
     pub(crate) may_forget_drops: bool,
     /// False when no span is required: the answer says that it is incomplete, or no node holds the data any more.
     pub(crate) all: bool,
@@ -138,9 +138,7 @@ mod tests {
         let span = |number: &u64| ReturnedSpan {
             fingerprint: *number,
             trace_id: vec![1; 16],
-            service: "cart".to_owned(),
             name: "x".to_owned(),
-            note: None,
             has_threshold: false,
         };
         let state = match verdict {

@@ -1,29 +1,36 @@
-//! P5: search returns exactly the kept traces, says that it is complete, and pages without gaps or repeats, also when
-//! the index was deleted before. An incomplete search finds every trace of the shards that it does not report as
-//! missing. A trace with spans in both tiers must be found too, but may be listed for each of its parts. A survey
-//! that calls itself complete and exact counts as many traces.
+//! P5: search returns exactly the traces that the clients' spans demand, with their true figures. It says that it is
+//! complete, and pages without gaps or repeats in both orders, also when the index was deleted before. An incomplete
+//! search finds every trace of the shards that it does not report as missing. A survey that calls itself complete and
+//! exact counts as many traces.
 //!
-//! Not verified: traces whose retention has passed, conditions other than one service or one value, open and dropped
-//! traces in results, and the figures of the receipt. The expected result is what fetches by id return, which P1 checks.
+//! A trace with spans in both tiers, and a dropped trace with late spans in a cluster, must be found by conditions on one
+//! span, but may be listed for each of its parts.
+//!
+//! Not verified: traces whose retention has passed, open traces, conditions on dropped traces, and the figures of the
+//! receipt.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::Query;
 use spandrel_model::predicate::Test;
+use spandrel_model::query::Statement;
 use spandrel_model::search::{
-    FoundTrace, MissingPart, SearchFilter, SearchOrder, SearchRequest, TraceState,
+    DROPS_HAVE_EXPIRED, FoundTrace, MissingPart, SearchFilter, SearchOrder, SearchRequest,
+    TraceState,
 };
 use spandrel_model::survey::SurveyRequest;
+use spandrel_model::traceql;
 
+use super::p5_names::lists_are_whole;
 use super::p5_series::series_are_exact;
-use super::{
-    Phase, Violation, may_be_unreachable, may_have_gaps, observe, retained_until, violation,
-};
-use crate::limits::{MAX_SEARCH_PAGES, SEARCH_PAGE, SEARCH_TIMEOUT_MS};
-use crate::model::NOTE;
+use super::p5_truth::{TrueTrace, Truth, Wanted, expired, in_both_tiers};
+use super::{Phase, Violation, may_be_unreachable, may_have_gaps, violation};
+use crate::limits::{MAX_SEARCH_PAGES, NARROW_PAGE, SEARCH_PAGE, SEARCH_TIMEOUT_MS, WIDE_PAGE};
+use crate::model::{NOTE, note};
 use crate::workload::SERVICES;
 use crate::world::World;
 
@@ -36,105 +43,99 @@ const SEARCHED_NOTES: usize = 4;
 /// Seconds after the last fault within which a node has its catalogue: it tries at least once a minute.
 const CATALOGUE_SECONDS: u32 = 70;
 
-/// The condition of a search.
-#[derive(Debug, Clone)]
-enum Wanted {
-    Everything,
-    Service(&'static str),
-    /// The text of an attribute, given with its key or alone.
-    Note {
-        text: String,
-        has_key: bool,
-    },
-}
+/// Words of the reason that a node gives if dropped traces may have left with a removed node.
+const DROPS_ARE_NOT_COPIED: &str = "dropped traces are not copied";
 
-impl Wanted {
-    fn filter(&self) -> SearchFilter {
-        SearchFilter::of_span(match self {
-            Self::Everything => None,
-            Self::Service(service) => Some(Test::service(*service)),
-            Self::Note { text, has_key } if *has_key => Some(Test::tag(NOTE, text)),
-            Self::Note { text, .. } => Some(Test::Value(text.clone())),
-        })
-    }
+type Question = (Wanted, SearchOrder);
 
-    fn is_met_by(&self, trace: &Kept) -> bool {
-        match self {
-            Self::Everything => true,
-            Self::Service(service) => trace.services.iter().any(|name| name == service),
-            Self::Note { text, .. } => trace.notes.contains(text),
-        }
-    }
-}
-
-impl std::fmt::Display for Wanted {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Everything => f.write_str("everything"),
-            Self::Service(service) => write!(f, "service {service}"),
-            Self::Note { text, has_key } => {
-                write!(f, "a note of {} bytes, key given: {has_key}", text.len())
-            }
-        }
-    }
-}
-
-/// Some of the notes of kept traces, and one that no trace has.
-fn notes(kept: &BTreeMap<TraceId, Kept>) -> impl Iterator<Item = Wanted> {
-    let notes: BTreeSet<&String> = kept.values().flat_map(|trace| &trace.notes).collect();
-    let step = notes.len().div_ceil(SEARCHED_NOTES).max(1);
-    let some: Vec<String> = notes.into_iter().step_by(step).cloned().collect();
-    let some = some.into_iter().chain(["no such note".to_owned()]);
-    some.enumerate().map(|(number, text)| Wanted::Note {
-        text,
-        has_key: number % 2 == 0,
-    })
-}
-
-/// Searches each service of each tenant, some values, and once without a condition. Series are checked on the same
-/// fetches.
+/// Checks the series, searches, surveys and lists of each tenant.
 pub(crate) async fn search_is_exact(
     world: &World,
     query: &Arc<dyn Query>,
 ) -> Result<(), Violation> {
     for tenant in &world.tenants {
-        let (mut kept, unsure) = kept_traces(world, query, tenant).await?;
-        let mut ignored = expired(world, tenant);
-        ignored.extend(unsure);
-        kept.retain(|id, _| !ignored.contains(id));
-        let expected = span_counts(world, tenant, &kept, &ignored);
+        let mut truth = Truth::of(world, query, tenant).await?;
+        let count =
+            |trace: &TrueTrace| usize::from(trace.state == TraceState::Kept) * trace.spans.len();
+        let expected =
+            BTreeMap::from_iter(truth.traces.iter().map(|(id, trace)| (*id, count(trace))));
         series_are_exact(world, query, tenant, (&expected, false)).await?;
-        let linked = kept.iter().filter(|(_, trace)| trace.is_linked);
+        let linked = truth.traces.iter().filter(|(_, trace)| trace.is_linked);
         let weightless = BTreeMap::from_iter(linked.map(|(id, _)| (*id, 0)));
         if !weightless.is_empty() {
             series_are_exact(world, query, tenant, (&weightless, true)).await?;
         }
-        let joined = in_both_tiers(world, tenant);
-        let services = SERVICES.iter().map(|service| Wanted::Service(service));
-        let searches = services.chain([Wanted::Everything]).chain(notes(&kept));
-        for wanted in searches.collect::<Vec<_>>() {
-            let Some(mut answer) = search(world, query, tenant, &wanted).await? else {
+        for question in questions(&truth) {
+            let Some(found) = search(world, query, tenant, &question).await? else {
                 continue;
             };
-            if ignored.is_empty() && joined.is_empty() && !answer.has_gaps {
-                survey_agrees(world, query, (tenant, &wanted), answer.traces.len()).await?;
+            let joined = in_both_tiers(world, tenant);
+            for (id, trace) in &mut truth.traces {
+                trace.may_be_divided |= joined.contains(id);
             }
-            let found = &mut answer.traces;
-            found.retain(|trace| !ignored.contains(&trace.trace_id));
-            let reached = |id: TraceId| answer.reached(world.exemptions().shard(tenant, id));
-            let may_be_part =
-                |id: TraceId| joined.contains(&id) || world.store.has_faults() && !reached(id);
-            compare(
-                tenant,
-                &wanted,
-                &kept,
-                &answer.traces,
-                (&reached, &may_be_part),
-            )?;
+            compare(world, &truth, &question, &found).map_err(|problem| {
+                violation(
+                    "P5",
+                    format!("search for {question:?} of tenant {tenant}: {problem}"),
+                )
+            })?;
+            let is_certain =
+                truth.ignored.is_empty() && joined.is_empty() && found.missing.is_empty();
+            if is_certain
+                && !matches!(
+                    question,
+                    (Wanted::WithDropped, _) | (_, SearchOrder::Slowest)
+                )
+            {
+                survey_agrees(world, query, (tenant, &question), found.traces.len()).await?;
+            }
         }
+        lists_are_whole(world, query, &truth).await?;
     }
     world.note("searched");
     Ok(())
+}
+
+/// The questions follow from the traces, and draw no random numbers.
+fn questions(truth: &Truth) -> Vec<Question> {
+    let spans = truth.kept().flat_map(|trace| &trace.spans);
+    let notes = BTreeSet::from_iter(spans.filter_map(|span| span.note_bytes));
+    let step = notes.len().div_ceil(SEARCHED_NOTES).max(1);
+    let absent = (1..usize::MAX).find(|bytes| !notes.contains(bytes));
+    let notes = notes.into_iter().step_by(step).chain(absent).enumerate();
+    let notes = notes.map(|(number, bytes)| Wanted::Note {
+        bytes,
+        has_key: number % 2 == 0,
+    });
+    let starts = Wanted::Starts(middle(truth.kept().map(TrueTrace::start)));
+    let newest = SERVICES
+        .map(Wanted::Service)
+        .into_iter()
+        .chain(notes)
+        .chain([
+            Wanted::Everything,
+            Wanted::WithDropped,
+            Wanted::DurationNanos(middle(truth.kept().map(TrueTrace::nanos))),
+            starts.clone(),
+        ]);
+    let slowest = [
+        Wanted::Everything,
+        Wanted::SpansAtMost(2),
+        Wanted::BothServices([SERVICES[0], SERVICES[1]]),
+        starts,
+    ];
+    let newest = newest.map(|wanted| (wanted, SearchOrder::Newest));
+    newest
+        .chain(slowest.map(|wanted| (wanted, SearchOrder::Slowest)))
+        .collect()
+}
+
+/// A range with a few values from the middle. Both its ends are values, so an error of a nanosecond shows.
+fn middle(values: impl Iterator<Item = u64>) -> Range<u64> {
+    let values = BTreeSet::from_iter(values);
+    let mut later = values.iter().copied().skip(values.len() / 3);
+    let first = later.next().unwrap_or(1);
+    first..later.take(2 * NARROW_PAGE).max().unwrap_or(first + 1)
 }
 
 /// Waits until the node has downloaded what the faults of the store have kept from it. The checks that follow fail if it
@@ -146,9 +147,14 @@ pub(crate) async fn await_catalogue(world: &World, query: &Arc<dyn Query>) {
     let mut seconds = 0;
     for tenant in &world.tenants {
         while seconds < CATALOGUE_SECONDS
-            && search(world, query, tenant, &Wanted::Everything)
-                .await
-                .is_err()
+            && search(
+                world,
+                query,
+                tenant,
+                &(Wanted::Everything, SearchOrder::Newest),
+            )
+            .await
+            .is_err()
         {
             seconds += 1;
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -156,153 +162,89 @@ pub(crate) async fn await_catalogue(world: &World, query: &Arc<dyn Query>) {
     }
 }
 
-/// The traces whose later spans may have a summary of their own (docs/concepts/accuracy.md): they arrived while the hour of the
-/// earlier ones moved, or in an hour that may not have its archive yet.
-fn in_both_tiers(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
-    let traces = world.traces();
-    let joined = traces.iter().filter(|trace| {
-        let times = trace.first_sent_at.zip(trace.last_sent_at);
-        let hour = |at| Bucket::containing(at, world.plan.bucket_seconds * UnixNanos::PER_SECOND);
-        let acked = trace.spans.values().filter_map(|span| span.acked_at);
-        let hours = acked.chain(trace.first_sent_at).map(hour).collect();
-        trace.tenant == *tenant
-            && times.is_some_and(|(first, last)| {
-                world.store.has_moved_within(first, last)
-                    || world.store.may_have_moved_in_part(first, &hours)
-            })
-    });
-    joined.map(|trace| trace.trace_id).collect()
-}
-
-/// The kept spans of each trace that is not `ignored`.
-fn span_counts(
-    world: &World,
-    tenant: &TenantId,
-    kept: &BTreeMap<TraceId, Kept>,
-    ignored: &BTreeSet<TraceId>,
-) -> BTreeMap<TraceId, usize> {
-    let traces = world.traces();
-    let of_tenant = traces.iter().filter(|trace| trace.tenant == *tenant);
-    let ids = of_tenant.map(|trace| trace.trace_id);
-    let count = |id| (id, kept.get(&id).map_or(0, |trace| trace.span_count));
-    ids.filter(|id| !ignored.contains(id)).map(count).collect()
-}
-
-/// Traces whose retention has passed: they may be gone, some of their fragments before others.
-fn expired(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
-    let (now, traces) = (world.now(), world.traces());
-    let expired = traces
-        .iter()
-        .filter(|trace| trace.tenant == *tenant && retained_until(&world.plan, trace) <= now);
-    expired.map(|trace| trace.trace_id).collect()
-}
-
 /// The combined pages of a search.
 #[derive(Default)]
 struct Found {
     traces: Vec<FoundTrace>,
+    /// The missing parts that may hide kept traces.
     missing: Vec<MissingPart>,
-    /// Some page was incomplete.
-    has_gaps: bool,
+    /// Those that hide only the dropped traces of a removed node.
+    uncopied: Vec<MissingPart>,
+    /// Drops from before this time have expired.
+    dropped_since: UnixNanos,
 }
 
-impl Found {
-    /// Whether the search has reached this shard, as its receipt says.
-    fn reached(&self, shard: ShardId) -> bool {
-        // The receipt does not name a shard for unreadable data.
-        !self.has_gaps
-            || !self.missing.is_empty()
-                && self
-                    .missing
-                    .iter()
-                    .all(|part| !part.shards.is_empty() && !part.shards.contains(&shard))
-    }
-}
-
-/// Services, notes and span count of a kept trace, from a fetch by id.
-struct Kept {
-    services: Vec<String>,
-    notes: BTreeSet<String>,
-    span_count: usize,
-    is_linked: bool,
-}
-
-async fn kept_traces(
-    world: &World,
-    query: &Arc<dyn Query>,
-    tenant: &TenantId,
-) -> Result<(BTreeMap<TraceId, Kept>, Vec<TraceId>), Violation> {
-    let ids: Vec<TraceId> = world
-        .traces()
+/// Whether none of these parts concerns the shard. A part without shards concerns all.
+fn spare(parts: &[MissingPart], shard: ShardId) -> bool {
+    parts
         .iter()
-        .filter(|trace| trace.tenant == *tenant)
-        .map(|trace| trace.trace_id)
-        .collect();
-    let (mut kept, mut unsure) = (BTreeMap::new(), Vec::new());
-    let has_gaps = may_have_gaps(world, Phase::Settled);
-    for id in ids {
-        let observed = match observe(world, query, tenant, id).await {
-            Ok(observed) if observed.complete || !has_gaps => observed,
-            Err(error) if !has_gaps || !may_be_unreachable(world, &error) => {
-                return Err(violation("answer", format!("trace {id}: {error}")));
-            }
-            _ => {
-                unsure.push(id);
-                continue;
-            }
-        };
-        if observed.state == Some(TraceState::Kept) {
-            let mut services: Vec<String> = observed
-                .spans
-                .iter()
-                .map(|span| span.service.clone())
-                .collect();
-            services.sort();
-            services.dedup();
-            let notes = observed.spans.iter();
-            let notes = notes.filter_map(|span| span.note.clone()).collect();
-            let span_count = observed.spans.len();
-            kept.insert(
-                id,
-                Kept {
-                    services,
-                    notes,
-                    span_count,
-                    is_linked: observed.is_linked(),
-                },
-            );
-        }
-    }
-    Ok((kept, unsure))
+        .all(|part| !part.shards.is_empty() && !part.shards.contains(&shard))
 }
 
-fn request(world: &World, tenant: &TenantId, wanted: &Wanted) -> SearchRequest {
-    SearchRequest {
+/// A time after the start of every span.
+pub(super) fn end_of_time(world: &World) -> UnixNanos {
+    world.now().plus(AHEAD_SECONDS * UnixNanos::PER_SECOND)
+}
+
+fn filter(wanted: &Wanted) -> Result<SearchFilter, Violation> {
+    let of_span = |test: Option<Test>| Ok(SearchFilter::of_span(test));
+    let parsed = |text: String| match traceql::parse(&text) {
+        Ok(Statement::Search(query)) => Ok(SearchFilter::of(query)),
+        _ => Err(violation("answer", format!("`{text}` is no search"))),
+    };
+    match wanted {
+        Wanted::Everything | Wanted::WithDropped | Wanted::Starts(_) => of_span(None),
+        Wanted::Service(service) => of_span(Some(Test::service(*service))),
+        Wanted::Note { bytes, has_key } if *has_key => {
+            of_span(Some(Test::tag(NOTE, note(*bytes).as_str())))
+        }
+        Wanted::Note { bytes, .. } => of_span(Some(Test::Value(note(*bytes)))),
+        Wanted::DurationNanos(Range { start, end }) => parsed(format!(
+            "{{ trace:duration >= {start}ns && trace:duration < {end}ns }}"
+        )),
+        Wanted::SpansAtMost(most) => parsed(format!("{{}} | count() <= {most}")),
+        Wanted::BothServices([a, b]) => parsed(format!(
+            "{{ resource.service.name = {a:?} }} && {{ resource.service.name = {b:?} }}"
+        )),
+    }
+}
+
+fn request(
+    world: &World,
+    tenant: &TenantId,
+    (wanted, order): &Question,
+) -> Result<SearchRequest, Violation> {
+    let (from, to, limit) = match wanted {
+        Wanted::Starts(range) => (UnixNanos(range.start), UnixNanos(range.end), NARROW_PAGE),
+        Wanted::WithDropped => (UnixNanos(0), end_of_time(world), WIDE_PAGE),
+        _ => (UnixNanos(0), end_of_time(world), SEARCH_PAGE),
+    };
+    Ok(SearchRequest {
         tenant: tenant.clone(),
         filter: SearchFilter {
-            from: UnixNanos(0),
-            to: world.now().plus(AHEAD_SECONDS * UnixNanos::PER_SECOND),
-            ..wanted.filter()
+            from,
+            to,
+            ..filter(wanted)?
         },
-        limit: SEARCH_PAGE,
-        order: SearchOrder::Newest,
+        limit,
+        order: *order,
         cursor: None,
-        include_dropped: false,
+        include_dropped: matches!(wanted, Wanted::WithDropped),
         spans_per_set: 0,
         timeout_ms: SEARCH_TIMEOUT_MS,
-    }
+    })
 }
 
 /// Compares the count of a survey with the number of traces that the same search has found.
 async fn survey_agrees(
     world: &World,
     query: &Arc<dyn Query>,
-    (tenant, wanted): (&TenantId, &Wanted),
+    (tenant, question): (&TenantId, &Question),
     found: usize,
 ) -> Result<(), Violation> {
-    let what = format!("survey for {wanted} of tenant {tenant}");
+    let what = format!("survey for {question:?} of tenant {tenant}");
     let answer = match query
-        .survey(SurveyRequest::of(&request(world, tenant, wanted)))
+        .survey(SurveyRequest::of(&request(world, tenant, question)?))
         .await
     {
         Ok(answer) => answer,
@@ -329,11 +271,11 @@ async fn search(
     world: &World,
     query: &Arc<dyn Query>,
     tenant: &TenantId,
-    wanted: &Wanted,
+    question: &Question,
 ) -> Result<Option<Found>, Violation> {
     let has_gaps = may_have_gaps(world, Phase::Settled);
-    let what = format!("search for {wanted} of tenant {tenant}");
-    let mut request = request(world, tenant, wanted);
+    let what = format!("search for {question:?} of tenant {tenant}");
+    let mut request = request(world, tenant, question)?;
     let mut found = Found::default();
     for _ in 0..MAX_SEARCH_PAGES {
         let answer = match query.search(request.clone()).await {
@@ -341,14 +283,19 @@ async fn search(
             Err(error) if has_gaps && may_be_unreachable(world, &error) => return Ok(None),
             Err(error) => return Err(violation("answer", format!("{what}: {error}"))),
         };
-        found.has_gaps |= !answer.receipt.is_complete();
-        if !answer.receipt.is_complete() && !has_gaps {
-            return Err(violation(
-                "P5",
-                format!("{what} is not complete: {:?}", answer.receipt.missing),
-            ));
+        for part in answer.receipt.missing {
+            let is_uncopied =
+                part.reason.contains(DROPS_ARE_NOT_COPIED) && world.exemptions().has_lost_node;
+            if request.include_dropped && part.reason == DROPS_HAVE_EXPIRED {
+                found.dropped_since = found.dropped_since.max(part.to);
+            } else if request.include_dropped && is_uncopied {
+                found.uncopied.push(part);
+            } else if has_gaps {
+                found.missing.push(part);
+            } else {
+                return Err(violation("P5", format!("{what} is not complete: {part:?}")));
+            }
         }
-        found.missing.extend(answer.receipt.missing);
         found.traces.extend(answer.traces);
         match answer.next {
             Some(cursor) => request.cursor = Some(cursor),
@@ -359,70 +306,94 @@ async fn search(
 }
 
 fn compare(
-    tenant: &TenantId,
-    wanted: &Wanted,
-    kept: &BTreeMap<TraceId, Kept>,
-    found: &[FoundTrace],
-    (reached, may_be_part): (&dyn Fn(TraceId) -> bool, &dyn Fn(TraceId) -> bool),
-) -> Result<(), Violation> {
-    let wrong = |problem: String| {
-        let problem = format!("search for {wanted} of tenant {tenant}: {problem}");
-        Err(violation("P5", problem))
-    };
-    let unordered = found.windows(2).find_map(|pair| match pair {
-        [a, b] if (b.start, a.trace_id) >= (a.start, b.trace_id) => Some((a, b)),
-        _ => None,
-    });
-    if let Some((a, b)) = unordered {
-        let place = |trace: &FoundTrace| format!("{} at {}", trace.trace_id, trace.start.0);
-        return wrong(format!(
-            "results are out of order or repeated: {}, then {}",
-            place(a),
-            place(b)
-        ));
-    }
-    for trace in found {
-        let id = trace.trace_id;
-        let Some(known) = kept.get(&id) else {
-            return wrong(format!(
-                "{id} is found as {:?} and is not kept",
-                trace.state
-            ));
-        };
-        if !wanted.is_met_by(known) {
-            return wrong(format!("{id} does not meet the condition"));
-        }
-        if trace.state != TraceState::Kept {
-            return wrong(format!("{id} is found as {:?} and is kept", trace.state));
-        }
-        let is_part = trace
-            .services
+    world: &World,
+    truth: &Truth,
+    (wanted, order): &Question,
+    found: &Found,
+) -> Result<(), String> {
+    let listed = Vec::from_iter(
+        found
+            .traces
             .iter()
-            .all(|name| known.services.contains(name))
-            && usize::try_from(trace.span_count).is_ok_and(|count| count <= known.span_count);
-        if is_part && may_be_part(id) {
-            continue;
-        }
-        if trace.services != known.services {
-            return wrong(format!(
-                "{id} has services {:?}, not {:?}",
-                known.services, trace.services
-            ));
-        }
-        if usize::try_from(trace.span_count) != Ok(known.span_count) {
-            return wrong(format!(
-                "{id} has {} spans, not {}",
-                known.span_count, trace.span_count
-            ));
-        }
+            .filter(|one| !truth.ignored.contains(&one.trace_id)),
+    );
+    let place = |trace: &FoundTrace| match order {
+        SearchOrder::Newest => (u64::MAX - trace.start.0, trace.trace_id),
+        SearchOrder::Slowest => (u64::MAX - trace.duration, trace.trace_id),
+    };
+    if let Some(pair) = listed
+        .windows(2)
+        .find(|pair| place(pair[0]) >= place(pair[1]))
+    {
+        return Err(format!("results are out of order or repeated: {pair:?}"));
     }
-    let expected = kept
+    if let Some(one) = listed
         .iter()
-        .filter(|(id, trace)| reached(**id) && wanted.is_met_by(trace));
-    for (id, _) in expected {
-        if !found.iter().any(|trace| trace.trace_id == *id) {
-            return wrong(format!("{id} is kept and not found"));
+        .find(|one| !truth.traces.contains_key(&one.trace_id))
+    {
+        return Err(format!("{} is found and was never sent", one.trace_id));
+    }
+    for (&id, known) in &truth.traces {
+        let shard = world.exemptions().shard(&truth.tenant, id);
+        let is_reached = spare(&found.missing, shard);
+        let may_be_gone = known.state == TraceState::Dropped
+            && matches!(wanted, Wanted::WithDropped)
+            && (!is_reached
+                || !spare(&found.uncopied, shard)
+                || known.arrived_from < found.dropped_since);
+        let may_be_part = known.may_be_divided || world.store.has_faults() && !is_reached;
+        let is_undecidable =
+            may_be_part && known.state == TraceState::Kept && wanted.needs_whole_trace();
+        let is_certain = !may_be_gone && !is_undecidable;
+        let mut versions = listed.iter().filter(|one| one.trace_id == id).peekable();
+        match (versions.peek().is_some(), wanted.is_met_by(known)) {
+            (true, false) if is_certain => return Err(wrongly("is found", id, known)),
+            (false, true) if is_certain && is_reached => {
+                return Err(wrongly("is not found", id, known));
+            }
+            _ => {}
+        }
+        for one in versions {
+            // The keep that has followed a drop may lie in a missing part.
+            let may_lack_keep = !is_reached && matches!(wanted, Wanted::WithDropped);
+            let has_figures =
+                may_be_gone || is_whole(one, known) || may_be_part && is_part(one, known);
+            if !(may_lack_keep || one.state == known.state && has_figures) {
+                return Err(wrongly(&format!("is found as {one:?}"), id, known));
+            }
         }
     }
     Ok(())
+}
+
+fn services(trace: &TrueTrace) -> BTreeSet<&str> {
+    trace.spans.iter().map(|span| span.service).collect()
+}
+
+fn is_whole(found: &FoundTrace, known: &TrueTrace) -> bool {
+    (found.start.0, found.duration) == (known.start(), known.nanos())
+        && usize::try_from(found.span_count) == Ok(known.spans.len())
+        && found.services.iter().eq(services(known))
+}
+
+fn is_part(found: &FoundTrace, known: &TrueTrace) -> bool {
+    let services = services(known);
+    // The parts of a dropped trace may repeat each other's spans.
+    let fits = |count| count <= known.spans.len() || known.state == TraceState::Dropped;
+    found
+        .services
+        .iter()
+        .all(|name| services.contains(name.as_str()))
+        && usize::try_from(found.span_count).is_ok_and(fits)
+}
+
+fn wrongly(problem: &str, id: TraceId, known: &TrueTrace) -> String {
+    format!(
+        "{id} {problem}, but is {:?} with start {}, duration {}, {} spans and services {:?}",
+        known.state,
+        known.start(),
+        known.nanos(),
+        known.spans.len(),
+        services(known)
+    )
 }

@@ -1,8 +1,8 @@
 //! P5 for series: no span counts twice, and every span of a kept trace counts, in the shards that the receipt does not
 //! report as missing. The spans are counted by trace, on columns and on whole traces. Linked traces have the weight 0.
 //!
-//! Not verified: other weights, steps, and the spans of open traces beyond their upper bound. The expected counts are what
-//! fetches by id return, which P1 checks.
+//! Not verified: other weights, steps, and the spans of open traces beyond their upper bound. The expected counts are those
+//! of `p5_truth`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::traceql;
 
+use super::p5_truth::in_both_tiers;
 use super::{
     Observation, Phase, Violation, may_be_unreachable, may_have_gaps, retained_until, violation,
 };
@@ -23,6 +24,9 @@ use crate::world::{Scene, World};
 
 /// Conditions that every span meets: one that runs on columns, and one that needs whole traces.
 const ALL_SPANS: [&str; 2] = ["{}", "{} | count() > 0"];
+
+/// Words of the reason that a cluster gives if different nodes count the tiers of a trace.
+const DIVIDED: &str = "spans in hours that different nodes count";
 
 /// The spans of each trace, by its id as text.
 struct Counts {
@@ -85,9 +89,13 @@ async fn count(
         }
         Err(error) => return Err(violation("answer", format!("{what}: {error}"))),
     };
-    // A cluster may lack a node that holds all terms of an hour, even when no data is lost.
-    let may_lack = world.scene == Scene::Cluster || may_have_gaps(world, phase);
-    if !answer.receipt.is_complete() && !may_lack && phase == Phase::Settled {
+    let is_excused = |part: &MissingPart| {
+        world.scene == Scene::Cluster
+            && part.reason.contains(DIVIDED)
+            && !in_both_tiers(world, tenant).is_empty()
+    };
+    let must_be_complete = phase == Phase::Settled && !may_have_gaps(world, phase);
+    if must_be_complete && !answer.receipt.missing.iter().all(is_excused) {
         let problem = format!("{what} is not complete: {:?}", answer.receipt.missing);
         return Err(violation("P5", problem));
     }

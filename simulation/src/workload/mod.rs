@@ -20,7 +20,7 @@ use spandrel_test_spans::pair;
 
 use crate::history::{Call, History, SpanFacts};
 use crate::limits::{BATCH_MS, EPOCH_SECONDS, MAX_LARGE_REQUEST_SPANS, MAX_REQUEST_SPANS};
-use crate::model::{Fingerprint, NOTE, SpanRecord, TraceRecord, fingerprint};
+use crate::model::{Fingerprint, NOTE, SpanRecord, TraceRecord, fingerprint, note, note_bytes};
 use crate::plan::{Plan, Size};
 use crate::random::{Stream, stream};
 use crate::world::World;
@@ -282,6 +282,7 @@ impl Generator<'_> {
             trace,
             service,
             operation: span.name.clone(),
+            note_bytes: note_bytes(span),
             call: match span.kind() {
                 SpanKind::Server if span.parent_span_id.is_empty() => Some(Call::FromUser),
                 SpanKind::Server => Some(Call::FromOthers),
@@ -323,7 +324,7 @@ impl Generator<'_> {
         ];
         if self.random.random_bool(0.3) {
             let padding = self.random.random_range(1..1_500);
-            attributes.push(pair(NOTE, text("n".repeat(padding))));
+            attributes.push(pair(NOTE, text(note(padding))));
         }
         let events = if fails {
             vec![Event {

@@ -1,0 +1,203 @@
+//! The truth for P5: the traces as the clients have sent them, and a naive evaluation of conditions on them.
+//!
+//! Acknowledged spans count, whatever a node says. A fetch settles only what no client can know: the verdict, which P2
+//! checks, and whether a span is stored whose export failed or whose drop had expired before the keep.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
+use spandrel_model::ports::Query;
+use spandrel_model::search::TraceState;
+
+use super::{
+    Observation, Phase, Violation, may_be_unreachable, may_have_gaps, observe, retained_until,
+    violation,
+};
+use crate::history::SpanFacts;
+use crate::limits::{MAX_CLOCK_ERROR_MS, PROMPT_TRACE_MS};
+use crate::model::TraceRecord;
+use crate::world::{Scene, World};
+
+/// The traces of a tenant.
+pub(super) struct Truth {
+    pub(super) tenant: TenantId,
+    /// All that are not ignored, also those without a stored span.
+    pub(super) traces: BTreeMap<TraceId, TrueTrace>,
+    /// Their retention has passed, or faults hide their verdict.
+    pub(super) ignored: BTreeSet<TraceId>,
+}
+
+pub(super) struct TrueTrace {
+    pub(super) spans: Vec<SpanFacts>,
+    pub(super) state: TraceState,
+    pub(super) is_linked: bool,
+    /// Perhaps no single place has all its spans, so that each part is judged alone.
+    pub(super) may_be_divided: bool,
+    /// No span has arrived before this time, by the clock of any node.
+    pub(super) arrived_from: UnixNanos,
+}
+
+/// The condition of a search.
+#[derive(Debug, Clone)]
+pub(super) enum Wanted {
+    Everything,
+    /// Dropped traces too.
+    WithDropped,
+    Service(&'static str),
+    /// The text of an attribute, given with its key or alone.
+    Note {
+        bytes: usize,
+        has_key: bool,
+    },
+    Starts(Range<u64>),
+    DurationNanos(Range<u64>),
+    SpansAtMost(usize),
+    BothServices([&'static str; 2]),
+}
+
+impl Wanted {
+    pub(super) fn is_met_by(&self, trace: &TrueTrace) -> bool {
+        let has = |service: &&str| trace.spans.iter().any(|span| span.service == *service);
+        match self {
+            Self::WithDropped => !trace.spans.is_empty(),
+            _ if trace.state != TraceState::Kept => false,
+            Self::Everything => true,
+            Self::Service(service) => has(service),
+            Self::Note { bytes, .. } => trace
+                .spans
+                .iter()
+                .any(|span| span.note_bytes == Some(*bytes)),
+            Self::Starts(range) => range.contains(&trace.start()),
+            Self::DurationNanos(range) => range.contains(&trace.nanos()),
+            Self::SpansAtMost(most) => trace.spans.len() <= *most,
+            Self::BothServices(services) => services.iter().all(has),
+        }
+    }
+
+    /// Whether the parts of a trace may give another answer than the whole.
+    pub(super) fn needs_whole_trace(&self) -> bool {
+        matches!(
+            self,
+            Self::Starts(_) | Self::DurationNanos(_) | Self::SpansAtMost(_) | Self::BothServices(_)
+        )
+    }
+}
+
+impl Truth {
+    pub(super) async fn of(
+        world: &World,
+        query: &Arc<dyn Query>,
+        tenant: &TenantId,
+    ) -> Result<Self, Violation> {
+        let records = Vec::from_iter(
+            world
+                .traces()
+                .iter()
+                .filter(|one| one.tenant == *tenant)
+                .cloned(),
+        );
+        let (mut traces, mut ignored) = (BTreeMap::new(), BTreeSet::new());
+        let has_gaps = may_have_gaps(world, Phase::Settled);
+        for record in records {
+            let id = record.trace_id;
+            match observe(world, query, tenant, id).await {
+                Ok(observed) if observed.complete || !has_gaps => {
+                    traces.insert(id, TrueTrace::of(world, &record, &observed));
+                }
+                Err(error) if !has_gaps || !may_be_unreachable(world, &error) => {
+                    return Err(violation("answer", format!("trace {id}: {error}")));
+                }
+                _ => {
+                    ignored.insert(id);
+                }
+            }
+        }
+        ignored.extend(expired(world, tenant));
+        traces.retain(|id, _| !ignored.contains(id));
+        Ok(Self {
+            tenant: tenant.clone(),
+            traces,
+            ignored,
+        })
+    }
+
+    pub(super) fn kept(&self) -> impl Iterator<Item = &TrueTrace> {
+        self.traces
+            .values()
+            .filter(|trace| trace.state == TraceState::Kept)
+    }
+}
+
+impl TrueTrace {
+    fn of(world: &World, record: &TraceRecord, observed: &Observation) -> Self {
+        let is_kept = observed.state == Some(TraceState::Kept);
+        let window = world.plan.window_seconds * UnixNanos::PER_SECOND;
+        let keep = observed.decision.as_ref().filter(|_| is_kept);
+        let since = keep.map_or(UnixNanos(0), |keep| keep.decided_at.minus(window));
+        let mut spans = BTreeSet::from_iter(observed.spans.iter().map(|span| span.fingerprint));
+        if world.exemptions().is_held(&record.tenant, record.trace_id) {
+            spans.extend(record.acked_after(since));
+        }
+        let first = record.first_sent_at.unwrap_or_default();
+        let has_late_spans =
+            record.last_sent_at > Some(first.plus(PROMPT_TRACE_MS * UnixNanos::PER_MILLI));
+        let clock_error_ms = u64::from(world.exemptions().clocks_differ) * MAX_CLOCK_ERROR_MS;
+        let history = world.history();
+        Self {
+            spans: spans
+                .into_iter()
+                .filter_map(|span| history.facts(span).cloned())
+                .collect(),
+            state: if is_kept {
+                TraceState::Kept
+            } else {
+                TraceState::Dropped
+            },
+            is_linked: is_kept && observed.is_linked(),
+            may_be_divided: !is_kept && has_late_spans && world.scene == Scene::Cluster,
+            arrived_from: first.minus(clock_error_ms * UnixNanos::PER_MILLI),
+        }
+    }
+
+    pub(super) fn start(&self) -> u64 {
+        self.spans
+            .iter()
+            .map(|span| span.start.0)
+            .min()
+            .unwrap_or(0)
+    }
+
+    pub(super) fn nanos(&self) -> u64 {
+        let ends = self.spans.iter().map(|span| span.start.0 + span.nanos);
+        ends.max().unwrap_or(0) - self.start()
+    }
+}
+
+/// The traces whose later spans may have a summary of their own (docs/concepts/accuracy.md): they arrived while the hour of the
+/// earlier ones moved, or in an hour that may not have its archive yet.
+pub(super) fn in_both_tiers(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
+    let traces = world.traces();
+    let joined = traces.iter().filter(|trace| {
+        let times = trace.first_sent_at.zip(trace.last_sent_at);
+        let hour = |at| Bucket::containing(at, world.plan.bucket_seconds * UnixNanos::PER_SECOND);
+        let acked = trace.spans.values().filter_map(|span| span.acked_at);
+        let hours = acked.chain(trace.first_sent_at).map(hour).collect();
+        trace.tenant == *tenant
+            && times.is_some_and(|(first, last)| {
+                world.store.has_moved_within(first, last)
+                    || world.store.may_have_moved_in_part(first, &hours)
+            })
+    });
+    joined.map(|trace| trace.trace_id).collect()
+}
+
+/// Traces whose retention has passed: they may be gone, some of their fragments before others.
+pub(super) fn expired(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
+    let (now, traces) = (world.now(), world.traces());
+    let expired = traces
+        .iter()
+        .filter(|trace| trace.tenant == *tenant && retained_until(&world.plan, trace) <= now);
+    expired.map(|trace| trace.trace_id).collect()
+}
