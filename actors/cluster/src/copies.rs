@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use smallvec::SmallVec;
 use spandrel_model::ids::{Bucket, NodeId};
 use spandrel_raft::ClusterState;
-use spandrel_raft::limits::MAX_HOLDER_CHANGES;
+use spandrel_raft::limits::{MAX_COPIES, MAX_HOLDER_CHANGES};
 use spandrel_raft::state::{HolderKey, NodeState};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -17,6 +17,9 @@ pub struct CopyJob {
     /// At most [`MAX_HOLDER_CHANGES`], so that one command can add this node as their holder.
     pub keys: BTreeSet<HolderKey>,
 }
+
+/// The holders of one term of a shard in a bucket.
+type Piece<'a> = (Bucket, HolderKey, &'a [NodeId]);
 
 /// The inputs of the plan.
 #[derive(Clone, Copy)]
@@ -69,7 +72,7 @@ impl<'a> Spread<'a> {
 impl CopyPlanner<'_> {
     /// Data with too few holders, or with holders in too few zones; newest bucket first. Lost data is left out, because
     /// nobody can copy it.
-    fn under_replicated(&self) -> impl Iterator<Item = (Bucket, HolderKey, &[NodeId])> {
+    fn under_replicated(&self) -> impl Iterator<Item = Piece<'_>> {
         let wanted = wanted_holders(self.state, self.lost);
         let zones: BTreeSet<&str> = self.takers().map(|node| self.state.zone(node)).collect();
         let buckets = self.state.holders.range(self.oldest..).rev();
@@ -139,18 +142,94 @@ impl CopyPlanner<'_> {
         me: NodeId,
         avoided: &dyn Fn(Bucket, NodeId) -> bool,
     ) -> Option<CopyJob> {
+        let mine = self.under_replicated().filter(|&(bucket, key, holders)| {
+            self.has_ended(key) && self.should_copy(me, bucket, key, holders)
+        });
+        self.first_job(mine, avoided)
+    }
+
+    /// The next data that node `me` needs to hold a whole cell, because one node must count all terms of a cell. Nodes
+    /// of 0.2 (`is_older`) never make such copies, so none is expected of them.
+    pub fn next_cell_job(
+        &self,
+        me: NodeId,
+        avoided: &dyn Fn(Bucket, NodeId) -> bool,
+        is_older: &dyn Fn(NodeId) -> bool,
+    ) -> Option<CopyJob> {
+        let mine = self
+            .split_cells()
+            .filter(|cell| self.cell_takers(cell, is_older).contains(&me));
+        self.first_job(
+            mine.flatten()
+                .filter(|(.., holders)| !holders.contains(&me)),
+            avoided,
+        )
+    }
+
+    /// The cells whose terms have different holders, without lost terms; newest bucket first.
+    fn split_cells(&self) -> impl Iterator<Item = Vec<Piece<'_>>> {
+        let buckets = self.state.holders.range(self.oldest..).rev();
+        buckets.flat_map(|(bucket, records)| {
+            let pieces = records
+                .iter()
+                .map(|(key, holders)| (*bucket, *key, holders.as_slice()));
+            let pieces: Vec<_> = pieces
+                .filter(|(.., holders)| !is_lost(self.state, holders))
+                .collect();
+            let cells = pieces.chunk_by(|(_, one, _), (_, next, _)| one.shard == next.shard);
+            let split = cells.filter(|cell| {
+                cell.windows(2)
+                    .any(|pair| matches!(pair, [(.., one), (.., next)] if one != next))
+            });
+            split.map(<[_]>::to_vec).collect::<Vec<_>>()
+        })
+    }
+
+    /// The nodes that should copy the rest of a cell: those that lack the fewest terms. A running term cannot be
+    /// copied, so only its holders qualify.
+    fn cell_takers(&self, cell: &[Piece<'_>], is_older: &dyn Fn(NodeId) -> bool) -> Vec<NodeId> {
+        let lacked = |node: NodeId| {
+            cell.iter()
+                .filter(move |(.., holders)| !holders.contains(&node))
+        };
+        let whole = self.state.nodes.keys().filter(|node| {
+            is_staying(self.state, self.lost, **node) && lacked(**node).next().is_none()
+        });
+        let needed = wanted_holders(self.state, self.lost).saturating_sub(whole.count());
+        let can_copy =
+            |(_, key, holders): &Piece<'_>| self.has_ended(*key) && holders.len() < MAX_COPIES;
+        let ranks = self.takers().filter_map(|node| {
+            let (bucket, key, _) = lacked(node).next()?;
+            (needed > 0 && lacked(node).all(can_copy) && !is_older(node))
+                .then(|| (lacked(node).count(), spread_hash(*bucket, *key, node), node))
+        });
+        let ranks: BTreeSet<_> = ranks.collect();
+        ranks
+            .into_iter()
+            .take(needed)
+            .map(|(.., node)| node)
+            .collect()
+    }
+
+    fn has_ended(&self, key: HolderKey) -> bool {
+        self.state
+            .shard(key.shard)
+            .is_some_and(|shard| key.term < shard.term)
+    }
+
+    /// The first of these pieces that a holder can give, with the others that it has of the same bucket.
+    fn first_job<'p>(
+        &self,
+        pieces: impl Iterator<Item = Piece<'p>>,
+        avoided: &dyn Fn(Bucket, NodeId) -> bool,
+    ) -> Option<CopyJob> {
         let mut job: Option<CopyJob> = None;
-        for (bucket, key, holders) in self.under_replicated() {
+        for (bucket, key, holders) in pieces {
             if job
                 .as_ref()
                 .is_some_and(|job| job.bucket != bucket || job.keys.len() >= MAX_HOLDER_CHANGES)
             {
                 break;
-            }
-            let shard = self.state.shard(key.shard);
-            let is_over = shard.is_some_and(|shard| key.term < shard.term);
-            if !is_over || !self.should_copy(me, bucket, key, holders) {
-                continue;
             }
             match &mut job {
                 Some(job) if holders.contains(&job.from) => {
@@ -199,6 +278,19 @@ pub fn lacking(state: &ClusterState, lost: &BTreeSet<NodeId>) -> usize {
         oldest: Bucket::default(),
     };
     planner.under_replicated().count()
+}
+
+/// How many cells some node has yet to complete by [`CopyPlanner::next_cell_job`].
+pub fn lacking_cells(state: &ClusterState, is_older: &dyn Fn(NodeId) -> bool) -> usize {
+    let planner = CopyPlanner {
+        state,
+        lost: &BTreeSet::new(),
+        oldest: Bucket::default(),
+    };
+    let cells = planner.split_cells();
+    cells
+        .filter(|cell| !planner.cell_takers(cell, is_older).is_empty())
+        .count()
 }
 
 /// How many buckets from `oldest` on lack copies, or would if the nodes that are down never came back.
@@ -401,6 +493,31 @@ mod tests {
     }
 
     proptest! {
+        /// Each term had enough copies, but no node had the whole hour of a join, so its series stayed too low.
+        #[test]
+        fn cells_get_whole_holders_and_never_wait_for_an_older_node(
+            ended in proptest::collection::vec(any_holders(), 1..=4), is_running: bool, older in 0..=4u64,
+        ) {
+            let mut state = state(&UP, &[]);
+            let ended = (1..).zip(&ended).map(|(term, held)| (key(0, term), ids(held)));
+            let running = is_running.then(|| (key(0, 5), ids(&[1, 2])));
+            state.holders.insert(NOW, Arc::new(ended.chain(running).collect()));
+            let (lost, is_older) = (BTreeSet::new(), |node| node == NodeId(older));
+            for me in (1..=4).cycle().take(64) {
+                if lacking(&state, &lost) + lacking_cells(&state, &is_older) == 0 { break; }
+                let planner = CopyPlanner { state: &state, lost: &lost, oldest: NOW };
+                let of_cell = planner.next_cell_job(NodeId(me), &|_, _| false, &is_older).filter(|_| me != older);
+                for key in job(&state, me).or(of_cell).into_iter().flat_map(|job| job.keys) {
+                    prop_assert!(key.term < Term(5));
+                    Arc::make_mut(state.holders.get_mut(&NOW).unwrap()).get_mut(&key).unwrap().push(NodeId(me));
+                }
+            }
+            prop_assert_eq!(lacking(&state, &lost) + lacking_cells(&state, &is_older), 0);
+            let whole = (1..=4).filter(|node| state.holders[&NOW].values().all(|it| it.contains(&NodeId(*node))));
+            let least = if is_running && [1, 2].contains(&older) { 1 } else { 2 };
+            prop_assert!(whole.count() >= least);
+        }
+
         #[test]
         fn copying_ends_with_enough_copies_and_no_more(
             held in proptest::collection::vec(any_holders(), 1..=4), draining in 0..=4usize, copies in 1..=4u8,

@@ -6,6 +6,7 @@ use spandrel_model::amount::counted;
 use spandrel_model::cluster::{ClusterView, NewJoinToken};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, NodeId, UnixNanos};
+use spandrel_model::settings::VERSION_0_3;
 use spandrel_raft::state::{JoinToken, NodeState};
 use spandrel_raft::{ClusterState, Command, Conflict, ProposeError};
 use spandrel_runtime::Env;
@@ -50,6 +51,7 @@ impl Member {
             leader,
             silent_for: silent_for.collect(),
             versions,
+            is_older: &|node| self.link.is_older(node, VERSION_0_3),
         })
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use spandrel_cluster::copies::{count_lost, count_needed_from, lacking};
+use spandrel_cluster::copies::{count_lost, count_needed_from, lacking, lacking_cells};
 use spandrel_cluster::critical_zones;
 use spandrel_model::cluster::{ClusterView, NodeRole, NodeUse, NodeView, ShardLack};
 use spandrel_model::ids::{NodeId, ShardId};
@@ -26,6 +26,8 @@ pub(super) struct LocalView<'a> {
     pub(super) silent_for: BTreeMap<NodeId, Duration>,
     /// The versions of the nodes that have just answered.
     pub(super) versions: BTreeMap<NodeId, String>,
+    /// Whether a node runs a release that does not copy whole cells.
+    pub(super) is_older: &'a dyn Fn(NodeId) -> bool,
 }
 
 /// Builds the table.
@@ -49,7 +51,9 @@ pub(super) fn cluster_view(local: &LocalView<'_>) -> ClusterView {
         effective_replication: effective_replication(state),
         nodes,
         lacking: lacking_shards(state, is_live).collect(),
-        lacking_copies: count(0..lacking(state, &BTreeSet::new())),
+        lacking_copies: count(
+            0..lacking(state, &BTreeSet::new()) + lacking_cells(state, local.is_older),
+        ),
         lost_pieces: count(0..count_lost(state)),
         critical_zones: critical_zones(state, &local.members.voters),
     }
@@ -190,6 +194,7 @@ mod tests {
             leader: Some(NodeId(1)),
             silent_for: [(NodeId(2), Duration::from_millis(90))].into(),
             versions: [(NodeId(1), "1.0".to_owned())].into(),
+            is_older: &|_| false,
         };
 
         let view = cluster_view(&local);

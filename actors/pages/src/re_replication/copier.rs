@@ -10,6 +10,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_cluster::copies::{CopyJob, CopyPlanner, down};
 use spandrel_link::Link;
 use spandrel_model::ids::{Bucket, NodeId};
+use spandrel_model::settings::VERSION_0_3;
 use spandrel_raft::state::HolderChange;
 use spandrel_raft::{ClusterState, Command, Conflict, ProposeError, Settings};
 use spandrel_runtime::Shared;
@@ -203,7 +204,10 @@ impl CopierState {
             oldest: Bucket(self.oldest(state).0.saturating_add(1)),
         };
         let has_refused = |bucket, node| self.refused_until.contains_key(&(bucket, node));
-        let job = planner.next_job(self.arguments.shared.node, &has_refused)?;
+        let is_older = |node| self.arguments.link.is_older(node, VERSION_0_3);
+        let me = self.arguments.shared.node;
+        let job = planner.next_job(me, &has_refused);
+        let job = job.or_else(|| planner.next_cell_job(me, &has_refused, &is_older))?;
         let (bucket, from, records) = (job.bucket.0, job.from.0, job.keys.len());
         tracing::debug!(bucket, from, records, "copying stored data to this node");
         Some(ActiveCopy {

@@ -6,13 +6,10 @@ use std::sync::Arc;
 use spandrel_model::ids::{Bucket, NodeId, ShardId};
 
 use super::too_many;
-use crate::limits::{MAX_HOLDER_CHANGES, MAX_HOLDERS, MAX_REPLICATION};
+use crate::limits::{MAX_COPIES, MAX_HOLDER_CHANGES, MAX_HOLDERS, MAX_REPLICATION};
 use crate::state::{
     Applied, ClusterState, Conflict, HolderChange, HolderKey, ShardChange, ShardRecord,
 };
-
-/// Most holders of one (shard, bucket, term): the replicas and as many copies under way.
-const MAX_COPIES: usize = 2 * MAX_REPLICATION as usize;
 
 impl ClusterState {
     pub(super) fn start_shards(&mut self, records: &[ShardRecord]) -> Result<Applied, Conflict> {
