@@ -220,6 +220,25 @@ async fn clean_restarts_and_their_handovers_lose_nothing() {
     stop_all(nodes.into_iter().map(|node| node.node)).await;
 }
 
+/// A crash lost the count of a span that had started 20 minutes before, and that minute was called complete.
+#[tokio::test(start_paused = true)]
+async fn the_receipt_tells_of_unsaved_counts_and_of_long_spans_in_a_crash() {
+    let (cluster, tenant) = (cluster(), TenantId::default());
+    let [first, second, third] = three(&cluster).await;
+    let early = request(&first, &tenant);
+    cluster.clock.jump(HOUR / 3);
+    let sent_at = cluster.clock.now();
+    assert!(statistics(&first, &tenant).await.receipt.index_watermark < sent_at);
+    send(&first, 1..=60).await;
+    pass(SHARED_S).await;
+    assert!(statistics(&first, &tenant).await.receipt.index_watermark >= sent_at);
+
+    crash(&cluster, 3, third).await;
+    pass(SILENT_S).await;
+    assert_eq!(nodes_of(&ask(&first, early).await.receipt.missing), [3]);
+    stop_all([first.node, second.node]).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_crash_is_named_from_the_last_save_to_the_next_start() {
     let (cluster, tenant) = (cluster(), TenantId::default());

@@ -160,8 +160,9 @@ pub const MAX_COUNTS_MEMORY_BYTES: u64 = 16 << 20;
 pub const COUNTS_CREDIT_SHARE: u64 = 8;
 /// Milliseconds without a copy of a node's counts after which receipts name it: three rounds.
 pub const COUNTS_SILENT_MS: u64 = 15_000;
-/// Milliseconds after a range in which lost counts may belong to it: spans arrive after they have ended.
-pub const COUNTS_GAP_REACH_MS: u64 = 300_000;
+/// Milliseconds after a range in which lost counts may belong to it: a span counts in the minute of its start, up to
+/// an hour before it arrives.
+pub const COUNTS_GAP_REACH_MS: u64 = 3_600_000;
 
 /// Most links, and most seeds, that wait for the linker's next round: enough for 260,000 a second, in 3 MiB.
 pub const MAX_FLOW_INBOX: usize = 65_536;

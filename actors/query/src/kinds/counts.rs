@@ -183,6 +183,7 @@ impl Coordinator {
                 from,
                 to,
                 missing,
+                index_watermark: shared.counts.saved_until(&state, self.now()),
                 ..Receipt::default()
             },
             shared,

@@ -3,7 +3,6 @@
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::search::{MissingPart, add_missing};
 use spandrel_raft::ClusterState;
-use spandrel_raft::state::NodeState;
 use spandrel_storage::counts::{Gap, GapCause, Origin, Overview};
 
 use super::Counts;
@@ -47,6 +46,13 @@ fn latest(overview: &Overview, node: NodeId) -> Option<&Origin> {
     origins_of(overview, node).max_by_key(|origin| origin.began)
 }
 
+/// The instant after which a member may have counts that the store lacks; `None` if it has stopped cleanly.
+fn unsaved_since(overview: &Overview, state: &ClusterState, node: NodeId) -> Option<UnixNanos> {
+    let origin = latest(overview, node);
+    let has_stopped = state.is_down(node) && origin.is_some_and(|it| it.is_closed);
+    (!has_stopped).then(|| origin.map_or(UnixNanos(0), |origin| origin.saved_at))
+}
+
 impl Counts {
     /// The gaps of former members that did not stop cleanly, unless an origin has noted them. They end now.
     pub fn removals(&self, state: &ClusterState, now: UnixNanos) -> Vec<Gap> {
@@ -70,8 +76,18 @@ impl Counts {
         gone.map(gap).collect()
     }
 
+    /// The instant up to which this store has the counts of all members, apart from their gaps.
+    pub fn saved_until(&self, state: &ClusterState, now: UnixNanos) -> UnixNanos {
+        let overview = self.store.overview();
+        let saved = state
+            .nodes
+            .keys()
+            .filter_map(|node| unsaved_since(&overview, state, *node));
+        saved.fold(now, UnixNanos::min)
+    }
+
     /// The periods in which nodes received spans that may be missing in a range. A span is received after it has started,
-    /// so periods soon after the range count too.
+    /// so periods in the hour after the range count too.
     pub fn missing(
         &self,
         (state, me): (&ClusterState, NodeId),
@@ -100,17 +116,11 @@ impl Counts {
                 BEFORE_COUNTING,
             )
         });
-        let silent = state
-            .nodes
-            .iter()
-            .filter(|(node, _)| !self.is_current(**node));
-        let silent = silent.filter_map(|(node, record)| {
-            let origin = latest(&overview, *node);
-            let has_stopped =
-                record.state == NodeState::Down && origin.is_some_and(|it| it.is_closed);
-            let since = origin.map_or(UnixNanos(0), |origin| origin.saved_at);
+        let silent = state.nodes.keys().filter(|node| !self.is_current(**node));
+        let silent = silent.filter_map(|node| {
+            let since = unsaved_since(&overview, state, *node)?;
             let reason = if *node == me { NOT_SAVED } else { NOT_COPIED };
-            (!has_stopped).then(|| part(*node, since.min(now), now, reason))
+            Some(part(*node, since.min(now), now, reason))
         });
         let reach = to.plus(COUNTS_GAP_REACH_MS * UnixNanos::PER_MILLI);
         let parts = gaps.chain(beginnings).chain(silent);
