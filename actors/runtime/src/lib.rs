@@ -42,6 +42,7 @@ pub use messages::shard_commit::{RecordSpans, ReplicaRecord, ShardCommit};
 pub use messages::wire;
 pub use quotas::Quotas;
 pub use settings::derived::Derived;
+pub use settings::history;
 pub use settings::in_force::{SettingsInForce, compile};
 pub use settings::required_version::{RequiredVersion, required_version};
 pub use settings::rules_in_force::RulesInForce;

@@ -10,6 +10,7 @@ use spandrel_raft::limits::MAX_AUDIT_TEXT_BYTES;
 use spandrel_raft::state::AttributesChange;
 use spandrel_raft::state::tenancy::{Action, AuditNote, Change, ClusterSecret};
 use spandrel_raft::{Applied, ClusterState, Command, Conflict, ProposeError};
+use spandrel_runtime::history::SHORTENED;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::{Env, RequiredVersion, required_version};
 
@@ -229,12 +230,11 @@ pub(super) fn unavailable(reason: &dyn std::fmt::Display) -> PortError {
 }
 
 fn shorten(text: &str) -> String {
-    const MARK: &str = "...";
     if text.len() <= MAX_AUDIT_TEXT_BYTES {
         return text.to_owned();
     }
-    let end = text.floor_char_boundary(MAX_AUDIT_TEXT_BYTES - MARK.len());
-    format!("{}{MARK}", &text[..end])
+    let end = text.floor_char_boundary(MAX_AUDIT_TEXT_BYTES - SHORTENED.len());
+    format!("{}{SHORTENED}", &text[..end])
 }
 
 #[cfg(test)]

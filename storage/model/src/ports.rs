@@ -289,7 +289,7 @@ pub trait Query: Send + Sync {
     /// other node and reads no disk.
     fn knows_key(&self, tenant: &TenantId, key: &str) -> bool;
 
-    /// The limits in force that can cut a trace of the tenant.
+    /// The limits that may have cut a stored trace of the tenant.
     fn size_limits(&self, tenant: &TenantId) -> Vec<Limit>;
 
     /// Keeps a trace that is open or was dropped. Returns the decision that then holds.

@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use spandrel_assembler::CompiledSettings;
+use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::policy::{Limiters, PolicyError, PolicySet};
 use spandrel_model::settings::{IndexedKeys, Kind};
 use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{NO_POLICY, VerdictRecord, reserved_name};
 use spandrel_raft::ClusterState;
+
+use super::history::policy_versions;
 
 /// Compiles the settings of a state. `earlier` are the policy sets that entries may still refer to.
 pub fn compile(
@@ -66,6 +69,22 @@ impl SettingsInForce {
         }
         self.limiters.lock().adopt(settings.current().set());
         *current = settings;
+    }
+
+    /// Whether samples represent all traces of a tenant since an instant. A policy set that is no longer held may have
+    /// dropped any.
+    pub fn represents_all(
+        &self,
+        state: &ClusterState,
+        tenant: &TenantId,
+        tier: &str,
+        since: UnixNanos,
+    ) -> bool {
+        let settings = self.load();
+        policy_versions(state, since).all(|version| {
+            let set = settings.policy(version).set();
+            set.version() == version && set.represents_all(tenant, tier)
+        })
     }
 
     /// The policy that would have kept a trace but for its rate limit, or the name of the budget that dropped it. Empty

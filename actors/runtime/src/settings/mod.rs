@@ -2,6 +2,7 @@
 //! version.
 
 pub(crate) mod derived;
+pub mod history;
 pub(crate) mod in_force;
 pub(crate) mod required_version;
 pub(crate) mod rules_in_force;

@@ -9,12 +9,14 @@ use spandrel_model::otlp::{Edited, Filters, IndexRules, RuleEngine, RulesFile, T
 use spandrel_model::settings::{IndexedKeys, Kind, StoredSettings};
 use spandrel_raft::ClusterState;
 
+use super::history::removed_rules;
 use crate::Derived;
 use crate::limits::PRESSURE_RETRY_MS;
 
 #[derive(Default)]
 pub struct RulesInForce {
     compiled: Derived<Arc<Compiled>>,
+    searched: Derived<RulesFile>,
 }
 
 #[derive(Default)]
@@ -37,6 +39,15 @@ impl RulesInForce {
             Arc::new(Compiled::new(state, yaml))
         });
         Arc::clone(&compiled)
+    }
+
+    /// The rules that may have hashed a stored value: earlier ones, and those in force.
+    fn searched(&self, state: &ClusterState) -> Arc<RulesFile> {
+        self.searched.get(state, |state| {
+            let mut rules = removed_rules(state);
+            rules.extend_from_slice(&self.compiled(state).engine.file().rules);
+            RulesFile { rules }
+        })
     }
 
     /// The request as the rules for a tenant leave it; `None` if none of them can change it.
@@ -84,8 +95,7 @@ impl RulesInForce {
         tenant: &TenantId,
         query: Query,
     ) -> Query {
-        let compiled = self.compiled(state);
-        let file = compiled.engine.file();
+        let file = self.searched(state);
         if file.rules.is_empty() {
             return query;
         }
@@ -100,10 +110,9 @@ impl RulesInForce {
         tenant: &TenantId,
         query: &Query,
     ) -> bool {
-        let compiled = self.compiled(state);
+        let file = self.searched(state);
         let with = |secret: u8| {
             let key = TenantKey::new(&[secret; 32], tenant);
-            let file = compiled.engine.file();
             file.with_hashes(query.clone(), tenant, &key)
         };
         with(0) != with(1)
@@ -117,11 +126,7 @@ impl RulesInForce {
         text: &str,
     ) -> BTreeSet<String> {
         let key = TenantKey::new(&state.tenancy.secret.0, tenant);
-        let compiled = self.compiled(state);
-        compiled
-            .engine
-            .file()
-            .stored_forms(None, text, tenant, &key)
+        self.searched(state).stored_forms(None, text, tenant, &key)
     }
 }
 

@@ -112,8 +112,7 @@ impl Coordinator {
     /// Explains the values, unless they count every span that was sent.
     fn notes(&self, request: &SeriesRequest, counted: &Counted<Sums>) -> Vec<String> {
         let (shared, tenant) = (&self.local().shared, &request.tenant);
-        let (settings, limits) = (shared.settings.load(), shared.quotas.last_limits());
-        let policies = settings.current().set();
+        let (limits, (from, _)) = (shared.quotas.last_limits(), request.steps.covered());
         let weighted = "values are extrapolated from sampled traces: a span counts for the inverse of its \
              probability to be kept; `with(extrapolate=false)` counts each span once";
         let sampled = format!(
@@ -129,7 +128,12 @@ impl Coordinator {
             (counted.sums.is_weighted, weighted),
             (counted.sums.is_journal_sampled, &sampled),
             (
-                !policies.represents_all(tenant, limits.of(tenant).tier()),
+                !shared.settings.represents_all(
+                    &self.state(),
+                    tenant,
+                    limits.of(tenant).tier(),
+                    from,
+                ),
                 unrepresented,
             ),
             (counted.last_split.is_some() && needs_traces, in_parts),
