@@ -69,10 +69,11 @@ impl CutResults {
                 spans_per_set: 0,
                 timeout_ms: budget.left_ms(),
             };
-            let Ok(answer) = in_time(search.timeout_ms, query.search(search)).await else {
+            let Ok(mut answer) = in_time(search.timeout_ms, query.search(search)).await else {
                 results.is_incomplete = true;
                 continue;
             };
+            answer.receipt.accept_expired_drops();
             results.is_incomplete |= !answer.receipt.is_complete() || answer.next.is_some();
             for trace in answer.traces {
                 results

@@ -94,7 +94,9 @@ impl<'a> Probe<'a> {
             return None;
         }
         let search = timeout_at(self.budget.deadline(), self.query.search(request));
-        search.await.ok()?.ok()
+        let mut answer = search.await.ok()?.ok()?;
+        answer.receipt.accept_expired_drops();
+        Some(answer)
     }
 
     /// Whether a trace matches; `None` if the search has failed or has not seen everything.

@@ -77,7 +77,9 @@ impl ResultPage {
         if request.cursor.is_some() || count >= request.limit {
             return;
         }
-        let is_complete = self.receipt.is_complete() && self.next_cursor.is_none();
+        let mut existing = self.receipt.clone();
+        existing.accept_expired_drops();
+        let is_complete = existing.is_complete() && self.next_cursor.is_none();
         let has_archives = self.receipt.cold.is_some();
         let found = match selection {
             None | Some(Selection::All) if has_archives => Found::InArchives { count },

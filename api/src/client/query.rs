@@ -8,6 +8,7 @@ use prost::Message;
 use spandrel_model::batch::StatusCode;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::search::DROPS_HAVE_EXPIRED;
 
 use super::transport::Transport;
 use super::{Client, ClientError, NamesParameters, SearchOptions, SearchParameters};
@@ -55,16 +56,20 @@ impl TraceReply {
 }
 
 /// Whether a page of the newest traces lacks nothing that its next pages do not cover. A search that ends at its deadline
-/// or at the bound of the cold tier names the older times as missing, and its cursor leads there.
+/// or at the bound of the cold tier names the older times as missing, and its cursor leads there. Dropped traces that
+/// have expired do not count, because no request can return them.
 #[must_use]
 pub fn is_complete_up_to_cursor(page: &SearchResponse) -> bool {
     let receipt = &page.receipt;
-    let cursor = page.next_cursor.as_deref().map(PageCursor::decode);
-    let Some(Ok(cursor)) = cursor.filter(|_| !receipt.missing.is_empty()) else {
+    if receipt.missing.is_empty() {
         return receipt.complete;
-    };
-    let end = UnixNanos(cursor.after.rank).max(cursor.from).plus(1);
-    receipt.missing.iter().all(|part| part.to.0 <= end)
+    }
+    let cursor = page.next_cursor.as_deref().map(PageCursor::decode);
+    let end = cursor
+        .and_then(Result::ok)
+        .map(|cursor| UnixNanos(cursor.after.rank).max(cursor.from).plus(1));
+    let mut parts = receipt.missing.iter();
+    parts.all(|part| part.reason == DROPS_HAVE_EXPIRED || Some(part.to.0) <= end)
 }
 
 /// The level of conditions that a node must understand to answer the search.
@@ -411,7 +416,7 @@ mod tests {
                 shards: Vec::new(),
                 from: Instant(UnixNanos(10)),
                 to: Instant(UnixNanos(*end)),
-                reason: String::new(),
+                reason: if *end == 99 { DROPS_HAVE_EXPIRED } else { "" }.to_owned(),
             });
             let mut receipt: crate::dto::Receipt = proto::Receipt::default().into();
             (receipt.complete, receipt.missing) = (ends.is_empty(), missing.collect());
@@ -425,6 +430,7 @@ mod tests {
             })
         };
         assert!(covers(&[], false) && covers(&[], true) && covers(&[51, 20], true));
+        assert!(covers(&[99], false) && covers(&[99, 51], true) && !covers(&[99, 51], false));
         assert!(!covers(&[51], false) && !covers(&[51, 52], true));
     }
 

@@ -94,17 +94,8 @@ async fn list<E>(question: Question<E>, kind: NamesKind) -> Result<(Vec<Name>, L
     };
     let request = input.into_request(source.tenant, kind, now())?;
     let answer = names(source.query.as_ref(), request).await?;
-    let mut lacks = Lacks::from_iter(unread(&answer.receipt));
+    let lacks = Lacks::from_iter(unread(&answer.receipt));
     lacks.refuse_if(answer.names.is_empty(), "name")?;
-    if answer.names.len() >= MAX_NAMES_LIMIT {
-        lacks.add(None, format!("only {MAX_NAMES_LIMIT} names are listed"));
-    }
-    if answer.receipt.cold.is_some() {
-        lacks.add(
-            None,
-            "names that occur only in the cold tier are not listed".to_owned(),
-        );
-    }
     Ok((answer.names, lacks))
 }
 

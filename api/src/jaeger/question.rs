@@ -1,5 +1,6 @@
 //! The parts that all requests to the query API share: their tenant, their parameters, and the search for traces.
 
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
@@ -67,6 +68,8 @@ impl Source {
         let budget = budget.share(JAEGER_FINDING_PERCENT);
         let mut receipt = Receipt::empty(search.filter.from, search.filter.to);
         let (mut traces, mut cursor) = (Vec::new(), None);
+        // A trace that gains an earlier span moves to a later page.
+        let mut seen = BTreeSet::new();
         loop {
             let request = SearchRequest {
                 tenant: self.tenant.clone(),
@@ -79,7 +82,11 @@ impl Source {
                 timeout_ms: budget.left_ms(),
             };
             let page = in_time(request.timeout_ms, self.query.search(request)).await?;
-            traces.extend(page.traces);
+            traces.extend(
+                page.traces
+                    .into_iter()
+                    .filter(|one| seen.insert(one.trace_id)),
+            );
             receipt.add(page.receipt);
             if page.next.is_none() || traces.len() >= search.limit {
                 break;

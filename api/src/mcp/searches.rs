@@ -249,16 +249,10 @@ pub(super) async fn names(
     let mut input = NamesInput::from_parameters(&mut parameters)?;
     parameters.finish()?;
     input.limit.get_or_insert(DEFAULT_MCP_NAMES);
-    let mut request = input.into_request(tenant, kind.clone(), now())?;
-    // One more shows whether the list is whole.
-    let limit = request.limit;
-    request.limit += 1;
+    let request = input.into_request(tenant, kind.clone(), now())?;
     let found = search::names(mcp.query(), request).await?;
     let mut answer = Answer::new(Receipt::from(found.receipt));
-    if found.names.len() > limit {
-        answer.leave_out("There are more names than `limit`: raise it, or give a `prefix`.");
-    }
-    let rows = found.names.into_iter().take(limit).map(|name| match kind {
+    let rows = found.names.into_iter().map(|name| match kind {
         NamesKind::Operations { .. } => value_of(dto::Operation::from(name)),
         NamesKind::Tags => value_of(dto::Tag::from(name)),
         NamesKind::TagValues { .. } => value_of(dto::TagValue::from(name)),

@@ -57,7 +57,6 @@ impl Listing {
         };
         let answer = names(self.source.query.as_ref(), request).await?;
         self.coverage.add(answer.receipt);
-        self.coverage.has_more |= answer.names.len() >= limit;
         Ok(answer.names)
     }
 

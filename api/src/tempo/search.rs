@@ -1,6 +1,9 @@
 //! Searches page by page, up to the limit of the request.
 
+use std::collections::BTreeSet;
+
 use spandrel_model::error::PortError;
+use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_RESULT_SPANS;
 use spandrel_model::query::{Spansets, Statement};
 use spandrel_model::search::{FoundSpanset, FoundTrace, SearchFilter, SearchOrder, SearchRequest};
@@ -58,7 +61,8 @@ pub(super) struct Search {
     shown: Shown,
     coverage: Coverage,
     limit: usize,
-    found: usize,
+    /// The traces so far. One that gains an earlier span comes again on a later page.
+    found: BTreeSet<TraceId>,
 }
 
 impl Search {
@@ -85,7 +89,7 @@ impl Search {
                 DEFAULT_SEARCH_LIMIT,
                 MAX_TEMPO_TRACES,
             )?,
-            found: 0,
+            found: BTreeSet::new(),
         })
     }
 
@@ -94,13 +98,16 @@ impl Search {
         let Some(mut request) = self.next.take() else {
             return Ok(None);
         };
-        request.limit = self.limit.saturating_sub(self.found).min(TEMPO_PAGE_TRACES);
+        request.limit = self
+            .limit
+            .saturating_sub(self.found.len())
+            .min(TEMPO_PAGE_TRACES);
         request.timeout_ms = self.source.budget.left_ms();
         let answer = self.source.query.search(request.clone());
-        let answer = in_time(request.timeout_ms, answer).await?;
-        self.found += answer.traces.len();
+        let mut answer = in_time(request.timeout_ms, answer).await?;
+        answer.traces.retain(|one| self.found.insert(one.trace_id));
         self.coverage.add(answer.receipt);
-        if answer.next.is_some() && self.found < self.limit {
+        if answer.next.is_some() && self.found.len() < self.limit {
             if self.source.budget.is_over() || answer.next == request.cursor {
                 self.coverage.run_out();
             } else {
@@ -110,14 +117,14 @@ impl Search {
         }
         self.coverage.has_more = self.next.is_some();
         self.coverage
-            .check(self.next.is_none() && self.found == 0)?;
+            .check(self.next.is_none() && self.found.is_empty())?;
         Ok(Some(SearchResponse {
             traces: answer
                 .traces
                 .into_iter()
                 .map(|one| self.trace(one))
                 .collect(),
-            metrics: Some(self.coverage.search_metrics(self.found)),
+            metrics: Some(self.coverage.search_metrics(self.found.len())),
         }))
     }
 

@@ -7,6 +7,12 @@ use crate::ids::{NodeId, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use crate::predicate::{Predicate, Test};
 use crate::query::{Field, Scope, Spansets, Value};
 
+/// The reason of the [`MissingPart`] of a list that its limit has cut.
+pub const LIST_IS_CUT: &str = "there are more names than the limit: raise it, or give a prefix";
+/// The reason of the [`MissingPart`] before [`Receipt::dropped_since`]. Clients compare this text.
+pub const DROPS_HAVE_EXPIRED: &str =
+    "dropped traces of this time are older than the recovery window, and are no longer known";
+
 /// A condition on one attribute, compared by the value's text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TagCondition {
@@ -348,6 +354,12 @@ impl Receipt {
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty()
+    }
+
+    /// Removes the parts with [`DROPS_HAVE_EXPIRED`], for a caller that asks only about the traces that still exist.
+    pub fn accept_expired_drops(&mut self) {
+        self.missing
+            .retain(|part| part.reason != DROPS_HAVE_EXPIRED);
     }
 
     /// Adds the receipt of another answer: its counters, its missing parts, and its watermark if that is older.

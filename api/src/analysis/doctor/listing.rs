@@ -50,7 +50,8 @@ impl Listing {
                 timeout_ms: budget.left_ms(),
                 ..request.search.clone()
             };
-            let answer = in_time(page.timeout_ms, query.search(page)).await?;
+            let mut answer = in_time(page.timeout_ms, query.search(page)).await?;
+            answer.receipt.accept_expired_drops();
             listing.receipt.add(up_to_cursor(&answer));
             for found in &answer.traces {
                 if listing.traces.len() == request.limit {

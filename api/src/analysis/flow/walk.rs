@@ -200,7 +200,11 @@ impl<'a> Walk<'a> {
             timeout_ms: self.budget.half().left_ms(),
         };
         match self.in_time(self.query.search(request)).await {
-            Ok(answer) => {
+            Ok(mut answer) => {
+                // The time before the targets is only a margin.
+                if answer.receipt.dropped_since <= start {
+                    answer.receipt.accept_expired_drops();
+                }
                 self.walked.is_cut |= answer.next.is_some() && answer.traces.len() < limit;
                 self.walked.receipt.add(answer.receipt);
                 let found = answer.traces.into_iter().rev();

@@ -68,8 +68,7 @@ pub(super) enum Found {
     Traces { count: usize, is_complete: bool },
     /// Only a selection of the traces, which says nothing about the conditions.
     Selected,
-    /// This many traces, in a range with archives. Lists of names lack those of archives, and each probe would repeat the
-    /// requests to the cold store.
+    /// This many traces, in a range with archives. Each probe would repeat the requests to the cold store.
     InArchives { count: usize },
 }
 
@@ -180,7 +179,7 @@ async fn other_text(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
     similar.or_else(|| parts::hint(query))
 }
 
-/// Says since when dropped traces are known. The receipt is complete all the same, because it covers existing data.
+/// Says since when dropped traces are known.
 pub(super) fn deleted_drops(request: &SearchRequest, receipt: &Receipt) -> Option<String> {
     let since = receipt.dropped_since;
     let is_asked_for = request.include_dropped && request.filter.from < since;

@@ -152,7 +152,7 @@ async fn of_key(probe: Probe<'_>, query: &Statement, test: &Test, word: &str) ->
     let noun = format!("`{}` with the value", shown(&key));
     let kind = NamesKind::ScopedValues { scope, key };
     let values = probe.names(kind, "", MAX_HINTED_VALUES).await?;
-    if values.names.len() == MAX_HINTED_VALUES || similar(word, &values).is_empty() {
+    if !values.receipt.is_complete() || similar(word, &values).is_empty() {
         return None;
     }
     unknown(query, test, (&noun, word), &values, |value| match test {

@@ -43,9 +43,7 @@ pub(super) fn absence(noun: &str, wanted: &str, known: &NamesAnswer) -> Option<S
     let shown = shown(wanted);
     match similar(wanted, known).as_slice() {
         [] => {
-            let is_known_to_miss =
-                known.receipt.is_complete() && known.names.len() < MAX_NAMES_LIMIT;
-            let is_sure = is_known_to_miss && !known.names.is_empty();
+            let is_sure = known.receipt.is_complete() && !known.names.is_empty();
             is_sure.then(|| format!("no {noun} `{shown}` in this time"))
         }
         near => Some(format!(

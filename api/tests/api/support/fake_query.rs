@@ -109,7 +109,15 @@ impl Query for Fake {
             return Err(PortError::unavailable("pressure", "no credit is left", 1));
         }
         if let Some(shop) = &self.shop {
-            return Ok(shop.names(&request));
+            let limit = request.limit;
+            let mut all = shop.names(&NamesRequest {
+                limit: usize::MAX,
+                ..request
+            });
+            let cut = (all.names.len() > limit).then(|| LIST_IS_CUT.to_owned());
+            all.receipt.add_reasons(spandrel_model::ids::NodeId(1), cut);
+            all.names.truncate(limit);
+            return Ok(all);
         }
         let details = match &request.kind {
             NamesKind::Services => (None, None, None),

@@ -4,6 +4,8 @@ import { counted, dayOf, timeOfDay, ZONE } from "./format.js";
 
 const STORE_UNCHECKED =
   "This node has not reached its cold store yet. If it runs from a backup, later hours may be missing.";
+const DROPS_HAVE_EXPIRED =
+  "dropped traces of this time are older than the recovery window, and are no longer known";
 
 /**
  * @param {import("./types.js").Receipt} receipt
@@ -14,6 +16,9 @@ export function missing(receipt) {
   const today = dayOf(Date.now());
   // A reason is given once, however many nodes and hours it applies to.
   const reasons = receipt.missing.map((part) => part.reason);
+  if (reasons.length > 0 && reasons.every((reason) => reason === DROPS_HAVE_EXPIRED)) {
+    return "Dropped traces older than the recovery window are no longer known.";
+  }
   const distinct = receipt.missing.filter((_, at) => reasons.indexOf(reasons[at] ?? "") === at);
   const parts = distinct.slice(0, 3).map((part) => {
     const [from, to] = [part.from, part.to].map((at) => {

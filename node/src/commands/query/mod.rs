@@ -257,14 +257,7 @@ async fn tags(key: Option<&str>, args: &NamesArgs) -> anyhow::Result<()> {
 }
 
 fn show(head: &[&str], rows: &[Vec<String>], receipt: &Receipt) -> anyhow::Result<()> {
-    // A list reads no archives, and has `cold` only to say that some are in its range.
-    let mut receipt = receipt.clone();
-    let moved = receipt.cold.take().map(|_| "the hours that have moved to the cold tier are not listed; searches still find their traces\n");
-    let (rows, receipt) = (table(head, rows), receipt_line(&receipt));
-    Ok(print(&format!(
-        "{rows}{receipt}{}",
-        moved.unwrap_or_default()
-    ))?)
+    Ok(print(&(table(head, rows) + &receipt_line(receipt)))?)
 }
 
 pub(super) fn parameters(args: &SearchArgs) -> anyhow::Result<SearchParameters> {
