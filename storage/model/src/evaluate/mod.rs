@@ -41,4 +41,5 @@ pub use trace::{Spanset, TraceQuery, add_trace_columns};
 
 pub(crate) use batch::BatchRows;
 pub(crate) use expression::computed;
+pub(crate) use prepare::longer_keys;
 pub(crate) use text::is_other_text_of_double;

@@ -236,7 +236,7 @@ fn of_tag(tag: &TagCondition) -> Target {
 
 /// The other readings of a condition. Keys may contain the separators themselves (`guid:x-request-id`), so what users
 /// type does not reveal where the key ends. It is split after the shortest key, without recording the separator.
-pub(super) fn longer_keys(tag: &TagCondition) -> impl Iterator<Item = (String, &str)> {
+pub(crate) fn longer_keys(tag: &TagCondition) -> impl Iterator<Item = (String, &str)> {
     let ends = tag.value.match_indices(KEY_SEPARATORS);
     let ends = ends
         .take(MAX_LONGER_KEYS)

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::hash::HashKind;
 use super::{Edit, KeyAction, Rule, RulesFile, TenantKey};
+use crate::evaluate::longer_keys;
 use crate::ids::TenantId;
 use crate::otlp::number::{ENTRIES, TEXT};
 use crate::otlp::wire::put_bytes_field;
@@ -70,8 +71,15 @@ impl RulesFile {
         };
         match test {
             Test::Tag(tag) => {
-                let other = |form| Test::tag(&tag.key, form);
-                forms(Some(&tag.key), &tag.value, &other).map(Predicate::Any)
+                let mut tests = vec![Predicate::Test(test.clone())];
+                for (name, text) in longer_keys(tag).chain([(tag.key.clone(), &*tag.value)]) {
+                    // The key stays split as it was typed, which is the form that the indexes expect.
+                    let rest = tag.value.strip_suffix(text).unwrap_or_default();
+                    for form in self.stored_forms(Some(&name), text, tenant, key) {
+                        tests.push(Test::tag(&tag.key, format!("{rest}{form}")).into());
+                    }
+                }
+                (tests.len() > 1).then_some(Predicate::Any(tests))
             }
             Test::Value(text) => forms(None, text, &Test::Value).map(Predicate::Any),
             Test::Field(
@@ -246,5 +254,23 @@ mod tests {
                 with(&either, &format!(r#"{b} && .mail != "{hash}""#))
             );
         }
+    }
+
+    /// Envoy's `guid:x-request-id:7` is split after `guid`, for which no rule exists.
+    #[test]
+    fn a_key_with_a_colon_is_searched_with_its_hash() {
+        let file = RulesFile::parse("- {key: 'guid:id', do: keyed_hash}").unwrap();
+        let tenant = TenantId::default();
+        let key = TenantKey::new(&[7; 32], &tenant);
+        let hash = file
+            .stored_forms(Some("guid:id"), "7", &tenant, &key)
+            .pop_first()
+            .unwrap();
+        let [clear, hashed] = ["7", &hash].map(|value| Test::tag("guid", format!("id:{value}")));
+        let found = file.expand(&clear, &tenant, &key);
+        assert_eq!(
+            found,
+            Some(Predicate::Any(vec![clear.into(), hashed.into()]))
+        );
     }
 }
