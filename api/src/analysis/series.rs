@@ -33,6 +33,7 @@ impl ExplainedSeries {
         mut input: SeriesInput,
     ) -> Result<Self, PortError> {
         resolve_series(query, &tenant, &mut input).await?;
+        let range = input.range;
         let request = input.into_request(tenant, now())?;
         let budget = Budget::new(request.timeout_ms);
         let mut answer = in_time(request.timeout_ms, query.series(request.clone())).await?;
@@ -44,6 +45,7 @@ impl ExplainedSeries {
             .sentences
             .extend(counted::note(&request.query).filter(|_| is_sampled));
         hints.extend(hints::for_series(query, &request, &answer, budget).await);
+        hints.sentences.extend(range.hint());
         Ok(Self {
             answer,
             step: request.steps.step,

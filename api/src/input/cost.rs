@@ -10,12 +10,12 @@ use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, at_most, timeout_ms};
 use crate::limits::{DEFAULT_LISTED_COSTS, MAX_LISTED_COSTS};
 
-/// Checks the parameters of `GET /v1/cost`. Returns the request and the most rows to list.
+/// Checks the parameters of `GET /v1/cost`. Returns the request, the most rows to list, and a hint about the range.
 pub(crate) fn cost_request(
     tenant: TenantId,
     mut parameters: Parameters,
     now: UnixNanos,
-) -> Result<(CostRequest, usize), PortError> {
+) -> Result<(CostRequest, usize, Option<String>), PortError> {
     let by = match parameters.one("by")?.as_deref() {
         None => CostBy::Field(Field::service()),
         Some("key") => CostBy::Key,
@@ -27,7 +27,8 @@ pub(crate) fn cost_request(
             PortError::invalid("by", message)
         })?),
     };
-    let (from, to) = RangeInput::from_parameters(&mut parameters)?.until(now)?;
+    let range = RangeInput::from_parameters(&mut parameters)?;
+    let (from, to) = range.until(now)?;
     let limit = parameters
         .number("limit")?
         .unwrap_or(DEFAULT_LISTED_COSTS as u64);
@@ -39,5 +40,9 @@ pub(crate) fn cost_request(
         timeout_ms: timeout_ms(parameters.number("timeoutMs")?)?,
     };
     parameters.finish()?;
-    Ok((request, at_most("limit", limit, MAX_LISTED_COSTS)?))
+    Ok((
+        request,
+        at_most("limit", limit, MAX_LISTED_COSTS)?,
+        range.hint(),
+    ))
 }

@@ -28,6 +28,8 @@ pub(crate) struct DoctorInput {
 pub(crate) struct DoctorRequest {
     /// The search for them, with the time limit of the whole examination.
     pub(crate) search: SearchRequest,
+    /// The range as it was given.
+    pub(crate) range: RangeInput,
     /// Most traces.
     pub(crate) limit: usize,
     /// Traces that are open or end after this instant are skipped. `None` if all programs have sent everything.
@@ -81,6 +83,7 @@ impl DoctorInput {
                 spans_per_set: 0,
                 timeout_ms: timeout_ms(self.timeout_ms)?,
             },
+            range: self.range,
             limit: limit(self.limit, DEFAULT_DOCTOR_TRACES, MAX_DOCTOR_TRACES)?,
             finished_by: settled_at.map(|settled_at| settled_at.max(to)),
         })

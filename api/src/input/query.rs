@@ -49,6 +49,12 @@ impl RangeInput {
         })
     }
 
+    /// Says that a parameter has no effect.
+    pub(crate) fn hint(self) -> Option<String> {
+        let has_both = self.last.is_some() && self.from.is_some();
+        has_both.then(|| "`last` is ignored, because `from` is given".to_owned())
+    }
+
     /// The start and the exclusive end. Without an end, the range ends now.
     pub(crate) fn until(self, now: UnixNanos) -> Result<(UnixNanos, UnixNanos), PortError> {
         let to = self.to.unwrap_or(now.plus(1));

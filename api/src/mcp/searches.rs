@@ -59,9 +59,11 @@ pub(super) async fn search(
     input.limit.get_or_insert(DEFAULT_MCP_TRACES);
     let shown_spans = u64::from(input.conditions.has_query);
     input.spans_per_set.get_or_insert(shown_spans);
+    let range = input.range;
     let request = input.into_newest_request(tenant, now())?;
     let budget = Budget::new(request.timeout_ms);
     let mut page = ResultPage::search(mcp.query(), &request, budget).await?;
+    page.hints.sentences.extend(range.hint());
     page.add_hints(mcp.query(), &request, None, budget).await;
     let found = |(trace, cut_by)| FoundTrace {
         cut_by,

@@ -26,6 +26,7 @@ pub(super) async fn search(
     let wants_failures = parameters.flag("failures")?.unwrap_or(false);
     let shares = parameters.flag("shared")?.unwrap_or(false);
     let input = search_input(&native, &tenant, parameters).await?;
+    let range = input.range;
     let (cursor, order, without_hints) = (input.page_cursor()?, input.order, input.without_hints);
     if selection.is_some() && order == SearchOrder::Slowest {
         let message = "`order=slowest` and `selected` exclude each other";
@@ -48,6 +49,7 @@ pub(super) async fn search(
             selected(&surveyor, selection, cursor, budget).await?
         }
     };
+    page.hints.sentences.extend(range.hint());
     if !without_hints {
         page.add_hints(query, &request, selection, budget).await;
     }

@@ -335,3 +335,15 @@ async fn a_link_with_a_trace_id_of_eight_bytes_is_followed() {
     let answer = flow(&serve(web).await, 2, "").await;
     assert_eq!(shape(&answer), (vec![(1, -1), (2, 0)], false));
 }
+
+/// The flow of a cold trace searched one day, and called itself complete.
+#[tokio::test]
+async fn the_flow_of_a_cold_trace_names_the_time_that_it_has_not_searched() {
+    let mut web = graph(&[(1, &[]), (2, &[])]);
+    web.cold = vec![id(2)];
+    let node = serve(web).await;
+    for number in [1, 2] {
+        let answer = node.get(&format!("/v1/traces/{}/flow", id(number))).await;
+        assert_eq!(answer.text().contains("followed for a day"), number == 2);
+    }
+}

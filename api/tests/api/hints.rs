@@ -231,3 +231,20 @@ async fn series_that_miss_spans_get_hints() {
         "no attribute `itms`; did you mean items?"
     );
 }
+
+#[tokio::test]
+async fn a_last_beside_from_is_said_to_be_ignored() {
+    let node = shop().await;
+    for (route, more) in [
+        (SEARCH, ("q", "{}")),
+        (SERIES, ("q", "{} | rate()")),
+        ("/v1/cost", ("limit", "1")),
+        ("/v1/doctor", ("service", "none")),
+    ] {
+        for other in ["from", "to"] {
+            let answer = ask(&node, route, &[more, ("last", "5m"), (other, "1h ago")]).await;
+            let is_told = answer["hints"].to_string().contains("`last` is ignored");
+            assert_eq!(is_told, other == "from", "{route}");
+        }
+    }
+}

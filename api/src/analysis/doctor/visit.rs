@@ -55,6 +55,7 @@ pub(crate) async fn diagnose(
     let mut receipt = listing.receipt;
     let mut hints = reading.hints();
     hints.extend(outcome.hints);
+    hints.extend(request.range.hint());
     if !listing.is_limited {
         hints.extend(deleted_drops(&request.search, &receipt));
     }

@@ -9,7 +9,7 @@ use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::ports::{Admin, Query, TraceLookup};
 use spandrel_model::predicate::Predicate;
-use spandrel_model::search::{Receipt, SearchFilter, SearchOrder, SearchRequest};
+use spandrel_model::search::{MissingPart, Receipt, SearchFilter, SearchOrder, SearchRequest};
 use tokio::time::timeout_at;
 
 use super::digest::{Allowance, Digest, Digester};
@@ -20,6 +20,8 @@ use crate::input::conditions::links_to;
 use crate::input::flow::FlowRequest;
 use crate::input::time::now;
 use crate::limits::{COLD_FLOW_NANOS, FLOW_LOOKBACK_NANOS, TRACES_READ_AT_ONCE};
+
+const LATER_LINKS: &str = "links to a trace of the cold tier are followed for a day: search for later ones with `linkedTo`";
 
 /// A trace of the flow.
 pub(super) struct Member {
@@ -138,6 +140,15 @@ impl<'a> Walk<'a> {
             self.walked.is_cut |= new.len() > room;
             new.truncate(room);
             self.fetch(new).await;
+        }
+        if self.walked.receipt.to < now() {
+            self.walked.receipt.missing.push(MissingPart {
+                node: admin.status().await.node,
+                shards: Vec::new(),
+                from: self.walked.receipt.to,
+                to: now(),
+                reason: LATER_LINKS.to_owned(),
+            });
         }
         self.walked.receipt = up_to_now(self.walked.receipt);
         if !self.failures.is_empty() {

@@ -16,7 +16,7 @@ pub(in crate::native) async fn cost(
     State(native): State<Native>,
     Question(tenant, parameters): Question,
 ) -> Result<Response, ApiError> {
-    let (request, limit) = cost_request(tenant, parameters, now())?;
+    let (request, limit, hint) = cost_request(tenant, parameters, now())?;
     let report = CostReport::compute(native.ports.query.as_ref(), &request, limit).await?;
     let rows = report.rows.into_iter().map(|(value, amount)| CostRow {
         value: json(QueryValue::from(value)),
@@ -28,7 +28,7 @@ pub(in crate::native) async fn cost(
         other: report.other,
         total: report.total,
         drop_rule: report.drop_rule,
-        hints: report.hints,
+        hints: report.hints.into_iter().chain(hint).collect(),
         receipt: report.receipt.into(),
     }))
 }
