@@ -11,7 +11,7 @@ use super::hints::{self, Hints};
 use super::services::counted;
 use super::words::resolve_series;
 use crate::input::series::SeriesInput;
-use crate::input::time::now;
+use crate::input::time::{Instant, now};
 
 /// Series with their explanation.
 pub(crate) struct ExplainedSeries {
@@ -19,6 +19,7 @@ pub(crate) struct ExplainedSeries {
     pub(crate) answer: SeriesAnswer,
     /// Nanoseconds between two samples.
     pub(crate) step: u64,
+    pub(crate) running_from: Option<Instant>,
     pub(crate) unit: &'static str,
     /// All conditions as TraceQL.
     pub(crate) query: String,
@@ -35,6 +36,7 @@ impl ExplainedSeries {
         resolve_series(query, &tenant, &mut input).await?;
         let range = input.range;
         let request = input.into_request(tenant, now())?;
+        let running_from = request.steps.running_from(now()).map(Instant);
         let budget = Budget::new(request.timeout_ms);
         let mut answer = in_time(request.timeout_ms, query.series(request.clone())).await?;
         let mut hints = Hints::default();
@@ -49,6 +51,7 @@ impl ExplainedSeries {
         Ok(Self {
             answer,
             step: request.steps.step,
+            running_from,
             unit: request.query.unit().as_str(),
             query: Statement::Metrics(request.query).to_string(),
             hints,

@@ -1,10 +1,11 @@
 //! Queries for time series, and the reading of typed text.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use spandrel_model::ids::UnixNanos;
 
 use super::{Client, ClientError, SearchOptions, SearchParameters, SeriesParameters};
 use crate::dto::{Reading, SeriesResponse};
-use crate::input::time::{format_instant, nanos_to_ms};
+use crate::input::time::{Instant, format_instant, nanos_to_ms};
 use crate::wire::proto::{self, query_series_response};
 use crate::wire::query::converted;
 
@@ -50,6 +51,7 @@ impl Client {
             Ok(SeriesResponse {
                 series,
                 step_ms: nanos_to_ms(end.step_nanos),
+                running_from: end.running_from_unix_nano.map(UnixNanos).map(Instant),
                 unit: end.unit,
                 is_estimate: end.is_estimate,
                 query: end.query,

@@ -1,8 +1,11 @@
 //! Service statistics and the map, which count all spans before sampling.
 
+use spandrel_model::ids::UnixNanos;
+
 use super::{Client, ClientError, MapParameters, StatisticsParameters};
 use crate::dto::{MapResponse, StatisticsResponse};
 use crate::input::services::kind_word;
+use crate::input::time::Instant;
 use crate::wire::proto::{self, get_statistics_response::Part};
 
 impl Client {
@@ -31,6 +34,7 @@ impl Client {
             Ok(StatisticsResponse {
                 series,
                 step_ms: end.step_ms,
+                running_from: end.running_from_unix_nano.map(UnixNanos).map(Instant),
                 is_cut: end.is_cut,
                 receipt: end.receipt.unwrap_or_default().into(),
             })

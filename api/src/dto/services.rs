@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Receipt;
+use crate::input::time::Instant;
 
 /// `GET /v1/services/statistics`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -17,6 +18,9 @@ pub struct StatisticsResponse {
     /// day ago. The first step begins at `receipt.from`, and the last may be shorter or still running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step_ms: Option<u64>,
+    /// The start of the first step that has not ended, and whose counts are still too low.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub running_from: Option<Instant>,
     /// There were more series than the answer has.
     pub is_cut: bool,
     /// The range that was read, and the periods that may lack counts.

@@ -168,6 +168,7 @@ impl Queries {
         let found = ExplainedSeries::compute(self.ports.query.as_ref(), tenant, input).await?;
         let end = proto::SeriesEnd {
             step_nanos: found.step,
+            running_from_unix_nano: found.running_from.map(|from| from.0.0),
             unit: found.unit.to_owned(),
             is_estimate: found.answer.is_estimate,
             query: found.query,

@@ -34,6 +34,7 @@ impl Queries {
         let response = offloaded(|| Ok(statistics_response(found))).await?;
         let end = proto::StatisticsEnd {
             step_ms: response.step_ms,
+            running_from_unix_nano: response.running_from.map(|from| from.0.0),
             is_cut: response.is_cut,
             receipt,
         };

@@ -72,9 +72,9 @@ impl Lacks {
 }
 
 /// An answer of v1.
-pub(super) fn envelope(data: &[impl Serialize], lacks: &Lacks) -> Response {
+pub(super) fn envelope(data: &[impl Serialize], lacks: &Lacks) -> Json<Value> {
     let body = json!({"data": data, "total": data.len(), "limit": 0, "offset": 0, "errors": lacks.errors()});
-    Json(body).into_response()
+    Json(body)
 }
 
 /// An answer of v3 with a list in one field.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::UnixNanos;
@@ -33,7 +33,12 @@ pub(super) async fn dependencies(question: Question<V1Error>) -> Result<Response
     let lacks = Lacks::from_iter(lacks(&map));
     let data = between_names(map.edges);
     lacks.refuse_if(data.is_empty(), "dependency")?;
-    Ok(envelope(&data, &lacks))
+    // Grafana discards the whole graph if `errors` has an entry.
+    let mut body = envelope(&data, &Lacks::default());
+    if let Some((fields, warnings)) = body.as_object_mut().zip(lacks.warnings()) {
+        fields.insert("warnings".to_owned(), warnings);
+    }
+    Ok(body.into_response())
 }
 
 fn input(mut parameters: Parameters) -> Result<MapInput, PortError> {

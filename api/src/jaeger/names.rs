@@ -1,7 +1,7 @@
 //! Lists services and operations. Jaeger's routes have no range, so all stored hours count.
 
 use axum::extract::Path;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::error::PortError;
@@ -27,7 +27,7 @@ struct Operation {
 
 pub(super) async fn services_v1(question: Question<V1Error>) -> Result<Response, V1Error> {
     let (services, lacks) = list(question, NamesKind::Services).await?;
-    Ok(envelope(&distinct(services), &lacks))
+    Ok(envelope(&distinct(services), &lacks).into_response())
 }
 
 pub(super) async fn services_v3(question: Question<V3Error>) -> Result<Response, V3Error> {
@@ -40,12 +40,12 @@ pub(super) async fn operation_names(
     question: Question<V1Error>,
 ) -> Result<Response, V1Error> {
     let (operations, lacks) = list(question, NamesKind::Operations { service }).await?;
-    Ok(envelope(&distinct(operations), &lacks))
+    Ok(envelope(&distinct(operations), &lacks).into_response())
 }
 
 pub(super) async fn operations_v1(question: Question<V1Error>) -> Result<Response, V1Error> {
     let (operations, lacks) = operations(question).await?;
-    Ok(envelope(&operations, &lacks))
+    Ok(envelope(&operations, &lacks).into_response())
 }
 
 pub(super) async fn operations_v3(question: Question<V3Error>) -> Result<Response, V3Error> {

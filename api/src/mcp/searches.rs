@@ -218,6 +218,12 @@ fn series_answer(found: ExplainedSeries) -> Answer {
         "hints": found.hints.sentences,
         "suggestions": found.hints.suggestions,
     }));
+    if let Some(from) = found.running_from {
+        let from = format_second(from.0);
+        answer.leave_out(&format!(
+            "The step after {from} is still running, so its counts and rates are too low."
+        ));
+    }
     let rows = series.into_iter().map(|(_, series)| {
         let series = dto::Series::from(series);
         let samples = series.samples.iter().map(|one| (one.time.0, one.value));

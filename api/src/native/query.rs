@@ -75,6 +75,7 @@ pub(super) async fn series(
     Ok(json_response(&SeriesResponse {
         series: converted(series.answer.series),
         step_ms: nanos_to_ms(series.step),
+        running_from: series.running_from,
         unit: series.unit.to_owned(),
         is_estimate: series.answer.is_estimate,
         query: series.query,

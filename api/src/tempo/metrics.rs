@@ -3,7 +3,7 @@
 use spandrel_model::error::PortError;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::limits::MAX_EXEMPLARS;
-use spandrel_model::query::{MetricsQuery, Statement, Value};
+use spandrel_model::query::{MetricsQuery, Statement, Unit, Value};
 use spandrel_model::series::{self, Series, SeriesAnswer, SeriesRequest, Steps};
 
 use super::attributes::{attribute, attributes};
@@ -11,7 +11,8 @@ use super::coverage::Coverage;
 use super::question::{Range, Source, count, statement};
 use crate::analysis::budget::in_time;
 use crate::analysis::services::counted;
-use crate::limits::DEFAULT_TEMPO_EXEMPLARS;
+use crate::input::time::now;
+use crate::limits::{DEFAULT_RETRY_MS, DEFAULT_TEMPO_EXEMPLARS};
 use crate::wire::proto::tempo::{
     Exemplar, InstantSeries, PartialStatus, QueryInstantResponse, QueryRangeResponse, Sample,
     SearchMetrics, TimeSeries,
@@ -105,9 +106,30 @@ async fn explained(
     exemplars: usize,
 ) -> Result<(Vec<Series>, End), PortError> {
     let exact = counted::note(&query);
+    let (unit, running_from) = (query.unit(), steps.running_from(now()));
     let mut answer = compute(source, query, steps, exemplars).await?;
     answer.notes.extend(exact);
+    if let Some(from) = running_from {
+        mark_running(&mut answer, unit, from);
+    }
     split(answer)
+}
+
+/// Grafana would draw the rate of a step that has not ended as a drop. Counts stay, because panels add them up, and so
+/// do the very first spans, which have nothing to drop from.
+fn mark_running(answer: &mut SeriesAnswer, unit: Unit, from: UnixNanos) {
+    let mut samples = answer.series.iter().flat_map(|series| &series.samples);
+    if !samples.any(|(time, value)| *time <= from && *value != 0.0) {
+        return;
+    }
+    answer
+        .notes
+        .push("the newest step is still running".to_owned());
+    if unit == Unit::PerSecond {
+        for series in &mut answer.series {
+            series.samples.retain(|(time, _)| *time <= from);
+        }
+    }
 }
 
 /// The fields of a response after its series.
@@ -117,13 +139,16 @@ struct End {
     message: String,
 }
 
-fn split(answer: SeriesAnswer) -> Result<(Vec<Series>, End), PortError> {
+fn split(mut answer: SeriesAnswer) -> Result<(Vec<Series>, End), PortError> {
     let mut coverage = Coverage::new();
     coverage.add(answer.receipt);
     // Counts are 0 where nothing was read, too.
     let mut samples = answer.series.iter().flat_map(|series| &series.samples);
     coverage.check(samples.all(|(_, value)| *value == 0.0))?;
     let lack = coverage.lack();
+    if let Some(lack) = &lack {
+        mark_partial(&mut answer.series, lack)?;
+    }
     let status = match lack {
         Some(_) => PartialStatus::Partial,
         None => PartialStatus::Complete,
@@ -142,6 +167,26 @@ fn split(answer: SeriesAnswer) -> Result<(Vec<Series>, End), PortError> {
         message: sentences.join("; "),
     };
     Ok((answer.series, end))
+}
+
+/// Grafana reads neither `status` nor `message`, but its legends show labels. Heat maps and comparisons have no such
+/// legend, and give a meaning to each label, so they are refused.
+fn mark_partial(series: &mut [Series], lack: &str) -> Result<(), PortError> {
+    for Series { labels, .. } in series {
+        if labels
+            .iter()
+            .any(|(name, _)| name == "__bucket" || name == "__meta_type")
+        {
+            let message = format!("{lack}: try again, or shorten the range");
+            return Err(PortError::unavailable(
+                "incomplete",
+                message,
+                DEFAULT_RETRY_MS,
+            ));
+        }
+        labels.push(("partial".to_owned(), "some data was not read".into()));
+    }
+    Ok(())
 }
 
 fn time_series(series: &Series) -> TimeSeries {
@@ -219,5 +264,28 @@ mod tests {
         );
         let refused = split(answer(0.0, Some("it is down"))).err().unwrap();
         assert_eq!(refused.class, ErrorClass::Unavailable);
+    }
+
+    #[test]
+    fn partial_series_have_a_label_and_partial_histograms_are_refused() {
+        let labels = |missing| split(answer(3.0, missing)).unwrap().0[0].labels.len();
+        assert_eq!((labels(None), labels(Some("it is down"))), (0, 1));
+        let mut histogram = answer(3.0, Some("it is down"));
+        histogram.series[0].labels = vec![("__bucket".to_owned(), "1".into())];
+        assert!(split(histogram).is_err());
+    }
+
+    #[test]
+    fn a_running_step_has_no_rate_unless_it_has_the_first_spans() {
+        for (before, unit, left) in [
+            (3.0, Unit::PerSecond, 1),
+            (0.0, Unit::PerSecond, 2),
+            (3.0, Unit::Seconds, 2),
+        ] {
+            let mut answer = answer(before, None);
+            answer.series[0].samples.push((UnixNanos(18), 1.0));
+            mark_running(&mut answer, unit, UnixNanos(9));
+            assert_eq!(answer.series[0].samples.len(), left);
+        }
     }
 }

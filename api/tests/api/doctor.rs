@@ -147,3 +147,16 @@ async fn wrong_parameters_are_refused_with_advice() {
         assert!(answer.text().contains(advice), "{}", answer.text());
     }
 }
+
+#[tokio::test]
+async fn expired_drops_are_a_hint_and_no_failure() {
+    let node = Node::start(Fake {
+        stock: Some(Stock::new(vec![stored(1, 1, 1)])),
+        dropped_since: spandrel_model::ids::UnixNanos(END),
+        ..Fake::default()
+    })
+    .await;
+    let answer = ask(&node, "limit=9").await;
+    assert_eq!(coverage(&answer), json!([1, false, true]));
+    assert!(answer["hints"].to_string().contains("known since"));
+}

@@ -248,3 +248,12 @@ async fn a_last_beside_from_is_said_to_be_ignored() {
         }
     }
 }
+
+#[tokio::test]
+async fn series_name_a_step_that_is_still_running() {
+    let node = shop().await;
+    for (end, is_running) in [(("last", "2h"), true), (("to", "48h ago"), false)] {
+        let answer = ask(&node, SERIES, &[("q", "{} | rate()"), ("step", "24h"), end]).await;
+        assert_eq!(answer["runningFrom"].is_string(), is_running);
+    }
+}

@@ -306,7 +306,13 @@ async fn jaeger_is_told_of_missing_counts() {
             (answer.status.as_u16(), body["data"].is_array()),
             (status, has_data)
         );
-        let message = body["errors"][0]["msg"].as_str().unwrap();
+        assert_eq!(body["errors"].is_null(), has_data);
+        let place = if has_data {
+            "/warnings/0"
+        } else {
+            "/errors/0/msg"
+        };
+        let message = body.pointer(place).unwrap().as_str().unwrap();
         assert!(message.ends_with("(node 7: down)"), "{message}");
     }
 }

@@ -2,8 +2,6 @@
 
 use spandrel_model::search::NamesAnswer;
 
-use crate::limits::MAX_NAMES_LIMIT;
-
 /// Most names to suggest for one that does not exist.
 const MAX_SUGGESTIONS: usize = 3;
 /// Least similarity of a suggested name, 0 to 1. Names that share only an ending (`order-service`, `payment-service`)

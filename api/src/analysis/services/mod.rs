@@ -7,14 +7,14 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
 use spandrel_model::ports::Query;
 use spandrel_model::services::{
-    CallCounts, MapAnswer, MapEdge, MapNode, NodeType, StatisticsAnswer, StatisticsSeries,
+    CallCounts, MapAnswer, MapEdge, MapNode, Minute, NodeType, StatisticsAnswer, StatisticsSeries,
     StepValues,
 };
 
 use super::budget::in_time;
 use crate::dto;
 use crate::input::services::{MapInput, StatisticsInput};
-use crate::input::time::now;
+use crate::input::time::{Instant, now};
 
 const MS_PER_MINUTE: u64 = 60_000;
 
@@ -41,10 +41,16 @@ pub(crate) async fn map(
 /// The body of statistics.
 pub(crate) fn statistics_response(answer: StatisticsAnswer) -> dto::StatisticsResponse {
     let step = answer.step_minutes;
+    let (from, now) = (answer.receipt.from, now());
+    let running_from = step.filter(|_| now < answer.receipt.to).map(|minutes| {
+        let step = u64::from(minutes.max(1)) * Minute::NANOS;
+        Instant(from.plus(now.since(from) / step * step))
+    });
     let all = answer.series.into_iter();
     dto::StatisticsResponse {
         series: all.map(|one| series(one, step.is_some())).collect(),
         step_ms: step.map(|minutes| u64::from(minutes) * MS_PER_MINUTE),
+        running_from,
         is_cut: answer.is_cut,
         receipt: answer.receipt.into(),
     }

@@ -1,5 +1,7 @@
 //! The query port of the fake node.
 
+use spandrel_model::search::{DROPS_HAVE_EXPIRED, LIST_IS_CUT};
+
 use super::*;
 
 #[async_trait]
@@ -60,7 +62,14 @@ impl Query for Fake {
         *self.search.lock() = Some(request.clone());
         self.search_reply.lock().clone()?;
         if let Some(stock) = &self.stock {
-            return Ok(stock.search(request));
+            let has_expired = request.include_dropped && request.filter.from < self.dropped_since;
+            let mut answer = stock.search(request);
+            answer.receipt.dropped_since = self.dropped_since;
+            let reason = has_expired.then(|| DROPS_HAVE_EXPIRED.to_owned());
+            answer
+                .receipt
+                .add_reasons(spandrel_model::ids::NodeId(1), reason);
+            return Ok(answer);
         }
         if let Some(shop) = &self.shop {
             return Ok(shop.search(&request));

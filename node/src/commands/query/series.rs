@@ -56,6 +56,7 @@ fn render(found: &SeriesResponse) -> String {
         first,
         step,
         steps: ((last - first) / step).saturating_add(1),
+        running_from: found.running_from.map_or(u64::MAX, |from| from.0.0),
         is_seconds: found.unit == "seconds",
         is_histogram: names.contains(BUCKET),
         names,
@@ -89,6 +90,8 @@ struct Layout<'a> {
     first: u64,
     step: u64,
     steps: u64,
+    /// Later samples are of steps that have not ended.
+    running_from: u64,
     is_seconds: bool,
     /// Then the unit is that of the buckets.
     is_histogram: bool,
@@ -124,19 +127,17 @@ impl Layout<'_> {
         };
         let mut row: Vec<String> = self.names.iter().map(label).collect();
         let values = series.samples.iter().map(|sample| sample.value);
-        let most = values.clone().reduce(f64::max);
+        let most = values.reduce(f64::max);
         if self.steps == 1 {
             row.push(self.value(most));
         } else {
-            let count = f64::from(u32::try_from(series.samples.len()).unwrap_or(u32::MAX));
+            let samples = self.ended(&series.samples);
+            let values = samples.iter().map(|sample| sample.value);
+            let count = f64::from(u32::try_from(samples.len()).unwrap_or(u32::MAX));
             let mean = most.map(|_| values.clone().sum::<f64>() / count);
             let least = values.reduce(f64::min);
             row.extend([least, mean, most].map(|value| self.value(value)));
-            row.push(self.course(
-                &series.samples,
-                least.unwrap_or(0.0).min(0.0),
-                most.unwrap_or(0.0),
-            ));
+            row.push(self.course(samples, least.unwrap_or(0.0).min(0.0), most.unwrap_or(0.0)));
         }
         let example = series
             .exemplars
@@ -144,6 +145,13 @@ impl Layout<'_> {
             .max_by(|one, other| one.value.total_cmp(&other.value));
         row.push(example.map(|one| one.trace_id.clone()).unwrap_or_default());
         row
+    }
+
+    /// The samples without the running step, which would look like a drop, unless only that step has spans.
+    fn ended<'s>(&self, samples: &'s [Sample]) -> &'s [Sample] {
+        let ended = &samples[..samples.partition_point(|one| one.time.0.0 <= self.running_from)];
+        let has_spans = ended.iter().any(|sample| sample.value != 0.0);
+        if has_spans { ended } else { samples }
     }
 
     fn value(&self, value: Option<f64>) -> String {
@@ -216,7 +224,7 @@ mod tests {
         });
         let found = json!({
             "series": series.collect::<Vec<_>>(), "stepMs": 1000.0, "unit": unit, "isEstimate": false,
-            "query": "", "hints": [], "receipt": receipt,
+            "runningFrom": "3000000000", "query": "", "hints": [], "receipt": receipt,
         });
         let text = render(&serde_json::from_value(found).unwrap());
         text.lines().map(str::to_owned).collect()
@@ -245,5 +253,11 @@ mod tests {
         let lines = rendered("seconds", &[(json!({"__bucket": 0.5}), &[(1, 4.0)])]);
         assert_eq!(lines[1], "500 ms    4");
         assert_eq!(rendered("", &[])[0], "no series");
+    }
+
+    #[test]
+    fn a_running_step_lowers_nothing() {
+        let lines = rendered("", &[(json!({}), &[(2, 8.0), (3, 8.0), (4, 1.0)])]);
+        assert_eq!(lines[1], "8    8    8    ██");
     }
 }

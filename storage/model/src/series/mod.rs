@@ -112,6 +112,14 @@ impl Steps {
         (from, self.time(self.count.saturating_sub(1)))
     }
 
+    /// The start of the first step that has not ended, if there is one.
+    #[must_use]
+    pub fn running_from(&self, now: UnixNanos) -> Option<UnixNanos> {
+        let mut ends = (0..self.count).map(|index| self.time(index));
+        // A range without an end includes the present nanosecond.
+        Some(ends.find(|end| *end > now.plus(1))?.minus(self.step))
+    }
+
     /// The index of the sample that counts a span with this start.
     #[must_use]
     pub fn index_of(&self, start: UnixNanos) -> Option<usize> {

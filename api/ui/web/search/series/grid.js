@@ -19,7 +19,7 @@ import { valueText } from "../../lib/format.js";
  * @property {Float64Array} values by step; NaN where there is no sample. A histogram has the sums of its buckets.
  * @property {Map<number, Float64Array>} buckets the counts of a histogram, by upper bound
  * @property {Series["exemplars"]} exemplars
- * @property {number} mean of its samples
+ * @property {number} mean of its samples, without a running step unless only that has spans
  * @property {number} max
  */
 
@@ -70,9 +70,12 @@ export function linesOf(series, steps) {
       if (counts) counts[step] = value;
     }
   }
+  const running = (Date.now() - steps.first) / steps.stepMs;
   for (const line of lines.values()) {
     const present = line.values.filter((value) => !Number.isNaN(value));
-    line.mean = present.reduce((sum, value) => sum + value, 0) / present.length;
+    const ended = line.values.filter((value, step) => step < running && !Number.isNaN(value));
+    const averaged = ended.some((value) => value !== 0) ? ended : present;
+    line.mean = averaged.reduce((sum, value) => sum + value, 0) / averaged.length;
     line.max = present.reduce((most, value) => Math.max(most, value), present[0] ?? Number.NaN);
   }
   return [...lines.values()].sort((a, b) => (b.mean || 0) - (a.mean || 0));
