@@ -53,6 +53,17 @@ pub struct RowKey<'a> {
 }
 
 impl<'a> RowKey<'a> {
+    /// The name under which a service counts. One that is itself called [`OTHER`] stays apart from the overflow.
+    #[inline]
+    #[must_use]
+    pub fn service(name: &[u8]) -> &[u8] {
+        if name == OTHER.as_bytes() {
+            b"\"(other)\""
+        } else {
+            name
+        }
+    }
+
     /// The key of a span, with the names of its service, operation and version. An entry span is a server, a consumer or
     /// a root, but no poll.
     #[inline]
@@ -62,7 +73,7 @@ impl<'a> RowKey<'a> {
         let is_entry = (serves || span.parent_span_id.is_zero()) && !span.target.is_poll;
         let entry = if is_entry { ENTRY } else { 0 };
         Self {
-            names,
+            names: [Self::service(names[0]), names[1], names[2]],
             flags: span.kind as u8 | (span.status as u8) << STATUS_SHIFT | entry,
         }
     }
@@ -71,7 +82,7 @@ impl<'a> RowKey<'a> {
     #[must_use]
     pub fn of_edge(service: &'a [u8], kind: EdgeKind, other: &'a [u8]) -> Self {
         Self {
-            names: [service, other, b""],
+            names: [Self::service(service), other, b""],
             flags: kind as u8,
         }
     }
@@ -136,5 +147,17 @@ impl EdgeKind {
             Self::ToExternal,
         ];
         all.into_iter().find(|kind| *kind as u8 == number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_with_the_name_of_the_overflow_is_quoted() {
+        let name = |service| RowKey::of_edge(service, EdgeKind::FromUser, b"").names[0];
+        assert_eq!(name(OTHER.as_bytes()), br#""(other)""#);
+        assert_eq!(name(b"shop"), b"shop");
     }
 }
