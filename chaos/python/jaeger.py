@@ -176,12 +176,15 @@ def comparable_dependencies(body: Json) -> Json:
     """Joins the edges into and out of the queue, if their counts agree."""
     into, out = ([edge for edge in body["data"] if edge[end] == QUEUE] for end in ("child", "parent"))
     joined = [{**a, "child": b["child"]} for a, b in zip(into, out, strict=True) if a["callCount"] == b["callCount"]]
-    return {**body, "total": 0, "data": [edge for edge in body["data"] if edge not in into + out] + joined}
+    return {**body, "data": [edge for edge in body["data"] if edge not in into + out] + joined}
 
 
 def comparable_answer(backend: Backend, path: str) -> Json:
     status, body = backend.get(path)
     if path.startswith("dependencies"):
+        if backend.api.endswith("/jaeger/api"):
+            # Jaeger's total is 0, and ours must be the number of edges.
+            body["total"] -= len(body["data"])
         body = comparable_dependencies(body)
     data = [comparable_trace(one) if isinstance(one, dict) and "spans" in one else one for one in body["data"] or []]
     errors = [{**error, "msg": None} for error in body["errors"] or []]
