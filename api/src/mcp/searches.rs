@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use spandrel_model::amount::format_period;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::query::Statement;
-use spandrel_model::search::NamesKind;
+use spandrel_model::search::{LIST_IS_CUT, NamesKind};
 use spandrel_model::series::Series;
 
 use super::Mcp;
@@ -220,7 +220,7 @@ fn series_answer(found: ExplainedSeries) -> Answer {
     }));
     if let Some(from) = found.running_from {
         let from = format_second(from.0);
-        answer.leave_out(&format!(
+        answer.leave_out(format!(
             "The step after {from} is still running, so its counts and rates are too low."
         ));
     }
@@ -259,7 +259,12 @@ pub(super) async fn names(
     input.limit.get_or_insert(DEFAULT_MCP_NAMES);
     let request = input.into_request(tenant, kind.clone(), now())?;
     let found = search::names(mcp.query(), request).await?;
+    let mut missing = found.receipt.missing.iter();
+    let is_cut = missing.any(|part| part.reason == LIST_IS_CUT);
     let mut answer = Answer::new(Receipt::from(found.receipt));
+    if is_cut {
+        answer.leave_out("There are more names than `limit`: raise it, or give a `prefix`.");
+    }
     let rows = found.names.into_iter().map(|name| match kind {
         NamesKind::Operations { .. } => value_of(dto::Operation::from(name)),
         NamesKind::Tags => value_of(dto::Tag::from(name)),

@@ -138,12 +138,9 @@ async fn queries_give_spans_series_and_names() {
     assert_eq!(found["times"].as_array().unwrap().len(), 2);
     for (limit, names) in [(1, json!(["gateway"])), (2, json!(["gateway", "payment"]))] {
         let arguments = json!({"of": "services", "limit": limit});
-        let (found, _) = call(&node, "list_names", arguments).await;
+        let (found, left_out) = call(&node, "list_names", arguments).await;
         assert_eq!(found["names"], names);
-        assert_eq!(
-            found["receipt"].to_string().contains("more names"),
-            limit == 1
-        );
+        assert_eq!(left_out.contains("more names"), limit == 1);
     }
 }
 
