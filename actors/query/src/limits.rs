@@ -181,7 +181,7 @@ pub const MAX_COLD_FAILURES: u64 = 16;
 /// Milliseconds that a query waits for the newest settings and for the manifests that they name. Both arrive within a
 /// round trip unless the node is cut off.
 pub const COLD_CATCH_UP_MS: u64 = 2_000;
-/// Milliseconds that a fetch has for the archives if the nodes have used up its time.
+/// Milliseconds that a query has for the other parts of the traces that it has found, if its time is used up.
 pub const COLD_BESIDE_HOT_MS: u64 = 1_000;
 /// Most bytes of the pages or summaries that share a request. A scan then meets the bound of bytes before that of requests.
 pub const MAX_JOINED_BYTES: u64 = spandrel_runtime::limits::MAX_CACHED_REQUEST_BYTES;

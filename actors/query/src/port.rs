@@ -127,12 +127,7 @@ impl Query for Coordinator {
 
     fn size_limits(&self, tenant: &TenantId) -> Vec<Limit> {
         let state = self.parts.cluster.borrow().clone();
-        let limits = self.parts.local.shared.quotas.limits(&state);
-        let is_set = |limit: &Limit| limits.of(tenant).value(*limit).is_some();
-        [Limit::TraceBytes, Limit::TraceSpans]
-            .into_iter()
-            .filter(is_set)
-            .collect()
+        spandrel_runtime::history::size_limits(&self.parts.local.shared, &state, tenant)
     }
 
     async fn promote(

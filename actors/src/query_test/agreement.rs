@@ -74,7 +74,7 @@ impl Sent {
                 self.numbers.of(&[0, 2, 5, 7]) * SECOND;
             spans[0].scope_spans[0].spans[0]
                 .attributes
-                .push(text("job", &format!("job-{}", trace / 2)));
+                .push(text("job", format!("job-{}", trace / 2)));
             send(node, &tenant(), spans.clone()).await;
             self.held.push((trace, root));
             self.traces.insert(trace, spans);
@@ -166,7 +166,7 @@ impl Sent {
         let found = pages(port, request.clone()).await.into_iter();
         let found = Vec::from_iter(found.map(|one| {
             (
-                one.trace_id.0[0],
+                one.trace_id.0[15],
                 one.start.0,
                 one.duration,
                 one.span_count as usize,

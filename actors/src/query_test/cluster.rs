@@ -92,7 +92,13 @@ impl Link for MemoryLink {
         };
         match fault {
             Some(Fault::Dead) => return Err(unreachable()),
-            Some(Fault::Mute) => tokio::time::sleep(deadline).await,
+            Some(Fault::Mute) => {
+                tokio::time::sleep(deadline).await;
+                return Err(LinkError::NoAnswer {
+                    to,
+                    reason: "it did not answer in time".to_owned(),
+                });
+            }
             Some(Fault::Slow(time)) => tokio::time::sleep(time.min(deadline)).await,
             Some(Fault::Released) => request = as_released(request),
             Some(Fault::DeadAfter(_)) | None => {}

@@ -166,7 +166,11 @@ async fn answers(
 async fn compare_tiers(nodes: &[&TestNode]) {
     let mut numbers = Numbers(46);
     let first = fill(nodes, &mut numbers).await;
-    let request = |_| random_request(&mut numbers, first);
+    // All traces are kept, and the recovery window ends between the answers.
+    let request = |_| SearchRequest {
+        include_dropped: false,
+        ..random_request(&mut numbers, first)
+    };
     let mut requests = Vec::from_iter((0..QUERIES).map(request));
     requests.extend([search_for("{}", 7), search_for("{}", 100)]);
     requests[QUERIES].tenant = "other".parse().unwrap();

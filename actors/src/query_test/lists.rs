@@ -48,7 +48,7 @@ async fn names_that_no_summary_or_vocabulary_has_room_for_are_listed() {
     turn_on(&node.node).await;
     let spans = (1..=2_100).map(|number| Span {
         name: number.to_string(),
-        attributes: vec![text("http.route", &number.to_string())],
+        attributes: vec![text("http.route", number.to_string())],
         ..raw(1, number)
     });
     send(
@@ -99,7 +99,7 @@ async fn the_attributes_of_events_are_listed_from_all_pages_with_their_scope() {
     let node = cluster.test_node(cluster.found().await);
     for trace in 1..=20 {
         let event = Event {
-            attributes: vec![text("attempt", &trace.to_string())],
+            attributes: vec![text("attempt", trace.to_string())],
             ..Event::default()
         };
         send(
@@ -129,7 +129,7 @@ async fn a_list_says_that_it_has_not_read_the_whole_journal() {
     let node = cluster.test_node(cluster.found().await);
     super::drops::keep_only_errors(&node).await;
     for trace in 1..=24 {
-        let attributes = vec![text("body", &"x".repeat(2_000))];
+        let attributes = vec![text("body", "x".repeat(2_000))];
         let spans = (1..=500).map(|number| Span {
             attributes: attributes.clone(),
             ..raw(trace, number)

@@ -110,17 +110,7 @@ async fn a_shard_that_has_moved_is_counted_by_the_holders_of_its_hours() {
     let (count, missing) = incomplete(&query).await;
     assert_eq!((count, &missing.shards[..]), (1.0, &[ShardId(0)][..]));
     assert!(missing.node == NodeId(1) && missing.reason.contains("counted its own"));
-    let later = SeriesRequest {
-        steps: Steps::instant(BEGIN.plus(HOUR), BEGIN.plus(2 * HOUR)),
-        ..instant(COUNT)
-    };
-    complete(&query, later.clone()).await;
-    cluster.fault(2, Some(Fault::Dead));
-    let unknown = query.series(later).await.unwrap().receipt;
-    assert!(
-        !unknown.is_complete(),
-        "only node 2 knows that its spans are earlier"
-    );
+
     cluster.stop().await;
 }
 

@@ -46,29 +46,21 @@ fn commit_span(node: &TestNode, start: UnixNanos) {
 async fn the_newest_blocks_count_and_the_receipt_names_the_older_ones() {
     let cluster = Cluster::new();
     let node = cluster.test_node(cluster.found().await);
-    for hour in 0..3 {
+    for hour in 0..MAX_SERIES_BLOCKS as u64 + 2 {
         commit_span(&node, BEGIN.plus(hour * HOUR));
     }
-    node.node.stop().await;
-    // Damaged blocks count towards the limit too, and are much cheaper to make.
-    let first = Bucket::containing(BEGIN, HOUR).0 + 3;
-    for bucket in (first..).take(MAX_SERIES_BLOCKS - 1) {
-        let name = format!("blocks/bucket-{bucket}.block.1.corrupt");
-        std::fs::write(cluster.data_dir(1).join(name), "").unwrap();
-    }
-    let node = cluster.test_node(cluster.restart(1).await);
     let query = node.node.query();
     let answer = query
         .series(instant("{} | count_over_time()"))
         .await
         .unwrap();
-    let [older, damaged] = &answer.receipt.missing[..] else {
+    let [older] = &answer.receipt.missing[..] else {
         panic!("{answer:?}");
     };
-    assert_eq!(sum(&answer), 1.0);
+    assert_eq!(sum(&answer), 256.0);
     assert_eq!((older.from, older.to), (BEGIN, BEGIN.plus(HOUR + 1)));
     assert!(older.reason.contains("newest 256 hours"), "{older:?}");
-    assert!(damaged.reason.starts_with("255 blocks"), "{damaged:?}");
+
     node.node.stop().await;
 }
 

@@ -368,6 +368,6 @@ async fn a_scan_for_the_slowest_passes_its_bound_of_candidates_and_names_unread_
     assert!(
         hurried.receipt.missing[0]
             .reason
-            .starts_with("older pages may have slower traces")
+            .starts_with("not inspected in time")
     );
 }

@@ -436,6 +436,6 @@ async fn large_traces_and_details_are_paid_for_or_named_in_the_receipt() {
     let answer = alone.search(request).await.unwrap();
     assert!(answer.traces.is_empty());
     let reason = &answer.receipt.missing[0].reason;
-    assert!(reason.contains("the spans of 12 traces"), "{reason}");
+    assert!(reason.contains("no memory to read the spans"), "{reason}");
     cluster.stop().await;
 }

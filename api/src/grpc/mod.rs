@@ -136,7 +136,10 @@ impl Queries {
         let search = input.into_newest_request(tenant, now())?;
         let budget = Budget::new(search.timeout_ms);
         let mut page = ResultPage::search(query, &search, budget).await?;
-        if !without_hints {
+        if without_hints {
+            // The `export` of 0.2 fails on any missing part. The page's own hint still names the expired drops.
+            page.receipt.accept_expired_drops();
+        } else {
             page.add_hints(query, &search, None, budget).await;
         }
         let end = proto::SearchEnd {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use rand::RngExt;
-use spandrel_cluster::copies::lacking;
+use spandrel_cluster::copies::{lacking, lacking_cells};
 use spandrel_storage::disk::Disk;
 
 use super::driver::{Broken, Driver, RESTART_MS};
@@ -48,7 +48,8 @@ impl Driver {
     }
 
     fn uncopied(&self) -> Option<String> {
-        let pieces = lacking(&*self.fleet.newest()?, &BTreeSet::new());
+        let state = self.fleet.newest()?;
+        let pieces = lacking(&state, &BTreeSet::new()) + lacking_cells(&state, &|_| false);
         (pieces > 0).then(|| format!("{pieces} pieces of older data lack a copy"))
     }
 }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rand::Rng;
+use spandrel_cluster::copies::lacking_cells;
 use spandrel_model::ids::UnixNanos;
+use spandrel_raft::ClusterState;
 use spandrel_storage::disk::DiskImage;
 
 use super::TICK_MS;
@@ -397,6 +399,11 @@ impl Driver {
             if self.now_ms() > until {
                 return Err(self.fail("liveness", "a linker does not come to rest".to_owned()));
             }
+            self.pass(100)?;
+        }
+        // If a cell that a query needs stays without a whole copy, P5 fails.
+        let is_copying = |state: Arc<ClusterState>| lacking_cells(&state, &|_| false) > 0;
+        while self.now_ms() < until && self.fleet.newest().is_some_and(is_copying) {
             self.pass(100)?;
         }
         Ok(())

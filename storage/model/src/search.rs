@@ -284,12 +284,6 @@ pub struct MissingPart {
     pub reason: String,
 }
 
-/// Cut.
-pub const LIST_IS_CUT: &str = "there are more names than the limit: raise it, or give a prefix";
-/// Expired.
-pub const DROPS_HAVE_EXPIRED: &str =
-    "dropped traces of this time are older than the recovery window, and are no longer known";
-
 /// The part of an answer that says what the answer covers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Receipt {

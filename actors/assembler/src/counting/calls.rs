@@ -259,7 +259,7 @@ impl<'a> Settling<'a, '_> {
                 Some(class) => {
                     let shape = (class.kind, class.status);
                     let has_failed = shape == (SpanKind::Client, StatusCode::Error);
-                    (class.service.as_bytes(), has_failed)
+                    (RowKey::service(class.service.as_bytes()), has_failed)
                 }
                 None => (OTHER.as_bytes(), false),
             });

@@ -24,6 +24,7 @@ mod traces;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
@@ -177,7 +178,13 @@ impl Store {
 
     /// The instant at which so much of its time is used.
     pub(crate) fn after_percent(&self, percent: u32) -> Instant {
-        self.began + self.deadline.saturating_duration_since(self.began) * percent / 100
+        let ms = self
+            .deadline
+            .saturating_duration_since(self.began)
+            .as_millis()
+            * u128::from(percent)
+            / 100;
+        self.began + Duration::from_millis(u64::try_from(ms).unwrap_or_default())
     }
 
     /// Fails once the time is over.

@@ -6,6 +6,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use spandrel_model::ids::{ShardId, TraceId, UnixNanos};
@@ -20,7 +21,7 @@ use super::SearchRound;
 use super::page::{FoundPage, Reached};
 use crate::coordinator::{Holders, PeerError, Reply};
 use crate::coverage::Part;
-use crate::limits::COMPARED_TRACES;
+use crate::limits::{COLD_BESIDE_HOT_MS, COMPARED_TRACES};
 use crate::plan::NodePart;
 
 const NOT_COMPARED: &str = "its traces were not compared with those of other nodes, so a result may be only a part of its trace";
@@ -64,7 +65,7 @@ pub(crate) async fn remove_outdated(
         request,
         plan: SearchPlan::new(&request.filter),
         results,
-        deadline,
+        deadline: deadline.max(Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS)),
     };
     let mut questions = Vec::new();
     for reply in &*replies {

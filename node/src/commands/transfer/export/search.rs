@@ -12,7 +12,6 @@ use spandrel_api::dto::{FoundTrace, MissingPart, SearchResponse};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::search::DROPS_HAVE_EXPIRED;
 
 use super::{ExportArgs, Output};
 use crate::commands::query::{condition_options, condition_parameters, with_place};
@@ -56,12 +55,7 @@ pub(super) async fn export(
         }
         drop(fetches);
         if page.next_cursor.is_none() {
-            if page
-                .receipt
-                .missing
-                .iter()
-                .any(|part| part.reason == DROPS_HAVE_EXPIRED)
-            {
+            if args.include_dropped {
                 output.line.clear();
                 remark("note", &page.hints);
             }
