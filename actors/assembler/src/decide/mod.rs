@@ -4,7 +4,7 @@
 mod sampling_test;
 
 use smallvec::SmallVec;
-use spandrel_model::ids::{Lsn, TenantId, TraceId};
+use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId};
 use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
 use spandrel_model::policy::{Decision, LeafBits, PolicySet, SamplingKey, TraceFacts, Upstream};
 use spandrel_model::tenancy::Limit;
@@ -94,6 +94,11 @@ impl ShardState {
             references.sort_unstable();
             references.dedup();
             bucket = earlier.bucket;
+            if decision.verdict == Verdict::Keep {
+                // A term has recorded holders only from the bucket before its beginning on.
+                let nanos = self.options.bucket_nanos;
+                bucket = bucket.max(Bucket::containing(step.now.minus(nanos), nanos));
+            }
         }
         VerdictRecord {
             tenant: facts.tenant.clone(),

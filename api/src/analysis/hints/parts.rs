@@ -1,7 +1,6 @@
 //! Hints about values and patterns that must match a whole text. They ask nothing, because the search for a part
 //! reads all spans, and a search for an id that no trace has must stay fast.
 
-use spandrel_model::added_keys::is_standard;
 use spandrel_model::predicate::{Check, Test};
 use spandrel_model::query::{Pattern, Statement};
 
@@ -24,13 +23,6 @@ pub(super) fn hint(query: &Statement) -> Option<Hint> {
                 "a pattern",
                 Test::Field(field.clone(), Check::Matches(loose(pattern)?)),
             ),
-Test::Tag(tag) if is_standard(&tag.key) && !tag.value.starts_with('~') => {
-let key = &tag.key;
-let sentence = format!(
-                    "`{key}=value` looks only at spans and resources; `{key}=~pattern` also looks at events, links and scopes"
-);
-return Some(Hint::new(sentence, None));
-}
             // `key=~(` is valid, because it can be meant literally.
             Test::Tag(tag) => {
                 let fault = Pattern::new(tag.value.strip_prefix('~')?).err()?;
@@ -57,16 +49,4 @@ fn loose(pattern: &Pattern) -> Option<Pattern> {
         return None;
     }
     Pattern::new(&format!("{ANYTHING}({source}){ANYTHING}")).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_standard_key_is_said_to_skip_events() {
-        let of = |key| hint(&Statement::Search(Test::tag(key, "/pay").into()));
-        assert!(of("http.route").unwrap().sentence.contains("events"));
-        assert_eq!(of("url.path"), None);
-    }
 }
