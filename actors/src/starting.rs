@@ -1,7 +1,6 @@
 //! Starts the actors of a node.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
@@ -95,10 +94,11 @@ pub(crate) async fn start_actors(
     let (shared, recovered, recovery) = (replayed.shared, replayed.shards, replayed.recovery);
     let cell = || supervisor.get_cell();
     if recovery.lost_frames > 0 || recovery.lost_slices > 0 {
+        let noting = Arc::clone(&shared);
         shared
-            .storage
-            .has_lost_records
-            .store(true, Ordering::Relaxed);
+            .env
+            .block(move || noting.storage.lose_records(noting.env.now()))
+            .await;
         shared.storage.checkpoints.lose_records();
     }
     let counts = CountsNode::start(Arc::clone(&shared), member.clone(), beginning).await;

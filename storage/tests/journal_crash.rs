@@ -7,7 +7,7 @@ use crate::support::workload::{
 };
 use crate::support::{NOW, Numbers, all, batch, dropped, tenant};
 use smallvec::smallvec;
-use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
 use spandrel_storage::disk::{Disk, SimulatedDisk};
 use spandrel_storage::journal::{FrameBuilder, FrameId, JournalError};
@@ -36,6 +36,17 @@ fn crash_run(seed: u64) {
 #[test]
 fn acknowledged_records_survive_200_runs_with_power_losses() {
     (0..200).for_each(crash_run);
+}
+
+#[test]
+fn a_loss_of_records_is_known_after_a_power_loss() {
+    let disk = SimulatedDisk::new(5);
+    for end in [10, 7] {
+        open(&disk).unwrap().note_loss(Bucket(end)).unwrap();
+        disk.power_loss();
+    }
+    let journal = open(&disk).unwrap();
+    assert!(journal.has_lost_records(Bucket(9)) && !journal.has_lost_records(Bucket(10)));
 }
 
 #[test]

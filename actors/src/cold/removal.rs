@@ -125,7 +125,7 @@ impl ColdNode {
     /// holders where there are some.
     fn own_records(&self, state: &ClusterState, bucket: Bucket) -> Vec<HolderChange> {
         let me = self.shared.node;
-        let has_lost = self.shared.storage.has_lost_records.load(Ordering::Relaxed);
+        let has_lost = self.shared.storage.journal.has_lost_records(bucket);
         let records = state.holders.get(&bucket).into_iter();
         let records = records.flat_map(|records| records.iter());
         let own = records.filter(|(_, holders)| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 
 use parking_lot::{Mutex, RwLock};
 use spandrel_model::ids::{Lsn, ShardId, UnixNanos};
@@ -44,6 +44,8 @@ pub struct Journal {
     /// Discarded records, by shard.
     pub(crate) discarded: RwLock<DiscardedRecords>,
     pub(crate) opened_at: UnixNanos,
+    /// The first bucket that no loss of records has touched.
+    pub(crate) lost_before: AtomicU32,
     /// When the newest frame that this process has trimmed was committed; 0 before the first.
     pub(crate) trimmed_until: AtomicU64,
 }

@@ -2,10 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use spandrel_model::ids::UnixNanos;
+use spandrel_model::ids::{Bucket, UnixNanos};
 
 use super::journal::Journal;
 use super::record::{FrameId, LsnRange};
+
+/// The name of an empty file, up to the number of a bucket.
+pub(super) const LOSS_NOTE: &str = "lost-before-";
 
 /// The row of a frame in the directory of its slice.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +64,24 @@ impl Journal {
     #[must_use]
     pub fn opened_at(&self) -> UnixNanos {
         self.opened_at
+    }
+
+    /// Remembers, also beyond a restart, that the blocks before `end` may lack spans of lost records.
+    ///
+    /// # Errors
+    /// When the note cannot be written. It then holds for this process only.
+    pub fn note_loss(&self, end: Bucket) -> std::io::Result<()> {
+        if self.lost_before.fetch_max(end.0, Ordering::Relaxed) >= end.0 {
+            return Ok(());
+        }
+        self.disk
+            .write_atomically(&self.dir.join(format!("{LOSS_NOTE}{}", end.0)), &[])
+    }
+
+    /// Whether other nodes may have spans of this bucket that this one has lost.
+    #[must_use]
+    pub fn has_lost_records(&self, bucket: Bucket) -> bool {
+        bucket.0 < self.lost_before.load(Ordering::Relaxed)
     }
 
     /// An instant after which no committed frame was trimmed. Unlike [`Self::covered_since`], it includes a quiet time

@@ -2,7 +2,6 @@
 //! fragments are compared with the stored ones.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
@@ -175,10 +174,7 @@ fn read_frame(
     match journal.read(id, buffer) {
         Ok(frame) => Ok(Some(frame)),
         Err(error) if error.class() == ErrorClass::Corrupt => {
-            shared
-                .storage
-                .has_lost_records
-                .store(true, Ordering::Relaxed);
+            shared.storage.lose_records(shared.env.now());
             Ok(None)
         }
         Err(error) => Err(error.into()),

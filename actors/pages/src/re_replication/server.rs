@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -188,7 +187,7 @@ impl CopyServer {
         keys: &[HolderKey],
         applied: u64,
     ) -> Result<(), String> {
-        let has_lost_records = self.shared.storage.has_lost_records.load(Ordering::Relaxed);
+        let has_lost_records = self.shared.storage.journal.has_lost_records(bucket);
         let mut cluster = self.cluster.clone();
         let state = cluster
             .wait_for(|state| state.applied_index >= applied)

@@ -11,7 +11,6 @@ pub(crate) mod stored_traces;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use parking_lot::{Mutex, MutexGuard};
 use spandrel_assembler::EarlierVerdict;
@@ -62,8 +61,7 @@ pub struct Storage {
     pub recent: RecentSummaries,
     /// The start of each shard's replay.
     pub checkpoints: Checkpoints,
-    /// The journal has lost records: other nodes may have spans that this one lacks.
-    pub has_lost_records: AtomicBool,
+
     /// Locked from writing a block until its summaries are visible.
     pub block_writes: Mutex<()>,
     pub removals: Removals,
@@ -88,7 +86,7 @@ impl Storage {
             index: Arc::new(index),
             values: Arc::new(values),
             recent: RecentSummaries::default(),
-            has_lost_records: AtomicBool::new(false),
+
             block_writes: Mutex::new(()),
         }
     }
@@ -96,6 +94,14 @@ impl Storage {
     /// Size of both indexes in bytes.
     pub fn index_bytes(&self) -> u64 {
         self.index.bytes() + self.values.bytes()
+    }
+
+    /// Notes that the journal has lost records. A late keep may still need them in the next hour.
+    pub fn lose_records(&self, now: UnixNanos) {
+        let end = Bucket::containing(now.plus(2 * self.bucket_nanos), self.bucket_nanos);
+        if let Err(error) = self.journal.note_loss(end) {
+            tracing::warn!(%error, "the loss of records cannot be noted on disk");
+        }
     }
 
     /// The entries of each tenant in the value index of a block.

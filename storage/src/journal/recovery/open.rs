@@ -21,6 +21,7 @@ use crate::journal::options::JournalOptions;
 use crate::journal::record::{FrameId, RecordKind};
 use crate::journal::slice::Slice;
 use crate::journal::store::{StoreError, panic_as_damage};
+use crate::journal::timeline::LOSS_NOTE;
 
 const PREFIX: &str = "slice-";
 const SUFFIX: &str = ".redb";
@@ -86,6 +87,7 @@ impl Journal {
             discarded: RwLock::new(checkpoints.discarded()?),
             checkpoints,
             opened_at: now,
+            lost_before: files.lost_before.into(),
             trimmed_until: 0.into(),
         };
         journal.create_spare(now)?;
@@ -99,6 +101,7 @@ struct Files {
     slices: BTreeMap<u64, PathBuf>,
     /// Ids of slices whose damaged file was set aside at an earlier start.
     set_aside: BTreeSet<u64>,
+    lost_before: u32,
 }
 
 impl Files {
@@ -112,6 +115,10 @@ impl Files {
         {
             let name = path.file_name().and_then(|name| name.to_str());
             let name = name.unwrap_or_default();
+            let noted = name
+                .strip_prefix(LOSS_NOTE)
+                .and_then(|end| end.parse().ok());
+            files.lost_before = files.lost_before.max(noted.unwrap_or(0));
             match path.extension().and_then(|suffix| suffix.to_str()) {
                 Some("tmp" | repair::BUILDING) => disk
                     .remove(&path)
