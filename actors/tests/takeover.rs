@@ -228,9 +228,11 @@ async fn archives_without_a_manifest_are_found_and_damaged_ones_are_named() {
     let warnings = new.node.cold().status().await.warnings;
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].contains(&head(1)) && warnings[0].contains("incomplete"));
-    assert!(warnings[1].contains(&head(2)) && warnings[1].contains("left out"));
+    assert!(warnings[1].contains(&head(2)) && warnings[1].contains("incomplete"));
     assert_eq!(found(&new, 1..=1).await, [1]);
     assert!(new.node.query().trace(&shop(), trace_id(2)).await.is_err());
+    let listed: Vec<_> = manifests(&new.node, &store).into_values().collect();
+    assert_eq!(listed[2].of(&shop())[0].id, hours[2].of(&shop())[0].id);
     new.node.stop().await;
 }
 

@@ -7,12 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
-use spandrel_model::ids::{Bucket, TenantId};
+use spandrel_model::ids::{Bucket, ShardId, TenantId, UnixNanos};
+use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_runtime::{ListedObject, Store, StoreError};
 use spandrel_storage::archive::limits::MAX_DOCUMENT_BYTES;
 use spandrel_storage::archive::{
     ArchiveEntry, ArchiveError, ArchiveId, Head, Manifest, names, shards_to_read,
 };
+use spandrel_storage::block::Tally;
 
 use super::coverage::missing_object;
 use super::error::ColdError;
@@ -181,12 +183,12 @@ impl<'a> Day<'a> {
             let checks = heads
                 .iter()
                 .map(|(id, bytes)| self.check((id, *bytes), named.get(id).copied()));
-            for outcome in try_join_all(checks.collect::<Vec<_>>()).await? {
-                match outcome {
-                    Ok(archive) => found.extend(archive),
-                    Err(fault) => faults.push(fault),
-                }
-            }
+            found.extend(
+                try_join_all(checks.collect::<Vec<_>>())
+                    .await?
+                    .into_iter()
+                    .flatten(),
+            );
         }
         // Such an archive was never in force, or was replaced. It must not hide the spans of one that is whole.
         let is_stray = |one: &mut Found| one.broken.is_some() && !one.is_named;
@@ -203,7 +205,7 @@ impl<'a> Day<'a> {
         &self,
         (id, bytes): (&ArchiveId, u64),
         named: Option<&ArchiveEntry>,
-    ) -> Result<Result<Option<Found>, Fault>, ColdError> {
+    ) -> Result<Option<Found>, ColdError> {
         let name = names::head(id);
         let decode = |bytes: &[u8]| match Head::decode(bytes)? {
             head if head.entry.id == *id => Ok(head),
@@ -216,15 +218,34 @@ impl<'a> Day<'a> {
                 (head.entry.clone(), missing_object(&head, listed))
             }
             (_, Some(entry)) => (entry.clone(), Some(name)),
-            (Read::Damaged, None) => return Ok(Err(left_out(id, &name))),
+            (Read::Damaged, None) => (unknown_entry(id, bytes), Some(name)),
             // It has just expired.
-            (Read::Absent, None) => return Ok(Ok(None)),
+            (Read::Absent, None) => return Ok(None),
         };
-        Ok(Ok(Some(Found {
+        Ok(Some(Found {
             entry,
             is_named: named.is_some(),
             broken,
-        })))
+        }))
+    }
+}
+
+/// Stands for an archive of which nothing is known, so that every query that may need it names it.
+fn unknown_entry(id: &ArchiveId, head_bytes: u64) -> ArchiveEntry {
+    let (hashes, end) = (
+        (id.hash >> 64) as u64,
+        id.bucket
+            .end(3_600 * UnixNanos::PER_SECOND)
+            .plus(MAX_TIME_AHEAD_NANOS),
+    );
+    ArchiveEntry {
+        id: id.clone(),
+        source: hashes,
+        head_bytes,
+        bytes: head_bytes,
+        starts: UnixNanos(0)..=end,
+        latest_end: end,
+        tallies: [(ShardId(0), Tally { spans: 0, hashes })].into(),
     }
 }
 
@@ -232,7 +253,7 @@ fn left_out(id: &ArchiveId, object: &str) -> Fault {
     Fault {
         tenant: Some(id.tenant.clone()),
         text: format!(
-            "`{object}` is missing or damaged, and no manifest names its archive: it is left out, and queries lack its traces unless another archive has them"
+            "`{object}` is missing or damaged, and the manifest of its hour does not name it: it is left out"
         ),
     }
 }
