@@ -156,7 +156,6 @@ impl Attribute {
     fn meets(self, tag: &TagCondition) -> bool {
         let is_whole_list = tag.value == format!("[{}]", self.value);
         self.key == tag.key
-            && (self.key != STANDARD || matches!(self.place, Place::Span | Place::Resource))
             && match self.form {
                 Form::Long => tag.value == long(self.value),
                 Form::LongerKey => tag.value == format!("more:{}", self.value),

@@ -168,7 +168,7 @@ pub struct Context {
     pub service: Slice,
     /// Text of the resource's `service.version`, not checked for UTF-8; empty when absent.
     pub version: Slice,
-    /// The attributes of interest of the resource, and those of the scope that have added keys.
+    /// The attributes of interest of the resource, and those of the scope that have listed keys.
     pub attributes: Run,
 }
 
@@ -217,7 +217,7 @@ pub struct SpanHeader {
     pub flags: u32,
     /// XXH3-64 of the bytes of `span`, seed 0. Together with the ids it is the key that identifies duplicates.
     pub hash: u64,
-    /// The span's attributes of interest, and those of its events and links that have added keys.
+    /// The span's attributes of interest, and those of its events and links that have listed keys.
     pub attributes: Run,
     /// The other end of its call.
     pub target: Target,

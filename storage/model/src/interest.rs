@@ -6,12 +6,13 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::added_keys::AddedKeys;
+use crate::added_keys::{AddedKeys, STANDARD_KEYS};
 
 /// An immutable, numbered set of attribute keys.
 ///
 /// The standard keys come first, in their order. An added key has two more numbers beside its own, which policies do not
-/// know: one for its values on events, links and scopes, and one that says that a value was left out. A key that
+/// know: one for its values on events, links and scopes, and one that says that a value was left out. A standard
+/// key has only the former. A key that
 /// is reported whole has a further number for that.
 #[derive(Debug, Clone, Default)]
 pub struct Interests {
@@ -21,7 +22,7 @@ pub struct Interests {
     numbers: HashMap<Box<[u8]>, u16, FixedState>,
     sieve: KeySieve,
     added: AddedKeys,
-    /// The further numbers of each added key, by its own.
+    /// The further numbers of each listed key, by its own.
     further: HashMap<u16, FurtherNumbers, FixedState>,
     /// The numbers under which attributes are reported whole.
     whole: HashMap<Box<[u8]>, u16, FixedState>,
@@ -63,13 +64,13 @@ pub enum Listing {
     LeftOut,
 }
 
-/// The numbers that an added key has beside its own.
+/// The numbers that a listed key has beside its own.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FurtherNumbers {
     /// For its values on events, links and scopes.
     pub(crate) nested: u16,
-    /// For [`Listing::LeftOut`].
-    pub(crate) left_out: u16,
+    /// For [`Listing::LeftOut`], if it is an added key.
+    pub(crate) left_out: Option<u16>,
 }
 
 impl Interests {
@@ -90,7 +91,7 @@ impl Interests {
         interests.with_fingerprint()
     }
 
-    /// Adds keys that are reported wherever a search finds them.
+    /// Adds keys that are reported wherever a search finds them, as the standard keys then are too.
     #[must_use]
     pub fn with_added(mut self, added: AddedKeys) -> Self {
         self.added = added.clone();
@@ -98,7 +99,7 @@ impl Interests {
             let own = self.add(key);
             let nested = self.push(key, Some(Listing::Added));
             let left_out = self.push(key, Some(Listing::LeftOut));
-            let (Some(own), Some(nested), Some(left_out)) = (own, nested, left_out) else {
+            let (Some(own), Some(nested), Some(_)) = (own, nested, left_out) else {
                 self.added.remove(key);
                 continue;
             };
@@ -107,6 +108,19 @@ impl Interests {
             }
             self.further
                 .insert(own, FurtherNumbers { nested, left_out });
+        }
+        for key in STANDARD_KEYS {
+            if let Some(own) = self.number(key)
+                && let Some(nested) = self.push(&Arc::from(key), Some(Listing::Standard))
+            {
+                self.further.insert(
+                    own,
+                    FurtherNumbers {
+                        nested,
+                        left_out: None,
+                    },
+                );
+            }
         }
         self.with_fingerprint()
     }
@@ -206,7 +220,7 @@ impl Interests {
         &self.added
     }
 
-    /// The further numbers of the key with this number, if it is an added one.
+    /// The further numbers of the key with this number, if it is a listed one.
     pub(crate) fn further(&self, number: u16) -> Option<FurtherNumbers> {
         self.further.get(&number).copied()
     }
@@ -218,7 +232,7 @@ impl Interests {
             rest.is_some_and(|rest| rest.starts_with(b"."))
         };
         let within = self.added.iter().filter(is_within);
-        within.filter_map(|key| Some(self.further(self.number(key)?)?.left_out))
+        within.filter_map(|key| self.further(self.number(key)?)?.left_out)
     }
 
     /// A hash of the keys and their order. Nodes with the same fingerprint give each key the same number.

@@ -221,10 +221,7 @@ fn anywhere(fields: &[Field], wanted: Wanted) -> Target {
 
 fn of_tag(tag: &TagCondition) -> Target {
     let text = |text: &str| Wanted::Text(WholeText::new(text));
-    if is_standard(&tag.key) {
-        // Summaries and the index list no other values of these keys, and every path must find the same spans.
-        return keyed(&[Scope::Span, Scope::Resource], &tag.key, text(&tag.value));
-    }
+
     let mut target = keyed(&SCOPES, &tag.key, text(&tag.value));
     let longer = longer_keys(tag).map(|(key, value)| (key, text(value)));
     target.longer_keys = longer.collect();

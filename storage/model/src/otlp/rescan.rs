@@ -58,14 +58,13 @@ pub fn rescan(
             }
         }
         previous = Some(*context);
-        if !interests.added().is_empty() {
-            let mut of_scope = Vec::new();
-            let message = message_at(&buffer, context.scope, "InstrumentationScope")?;
-            walker
-                .scope(message, &mut of_scope)
-                .map_err(InvalidRequest::within("InstrumentationScope"))?;
-            context.attributes = joined(&mut attributes, context.attributes, &of_scope);
-        }
+
+        let mut of_scope = Vec::new();
+        let message = message_at(&buffer, context.scope, "InstrumentationScope")?;
+        walker
+            .scope(message, &mut of_scope)
+            .map_err(InvalidRequest::within("InstrumentationScope"))?;
+        context.attributes = joined(&mut attributes, context.attributes, &of_scope);
     }
     let mut headers = Vec::with_capacity(spans.size_hint().0);
     for (context, slice) in spans {

@@ -209,7 +209,7 @@ impl Walker<'_> {
         Ok(walked)
     }
 
-    /// Walks an `InstrumentationScope` and appends its attributes with added keys to `attributes`.
+    /// Walks an `InstrumentationScope` and appends its attributes with listed keys to `attributes`.
     ///
     /// # Errors
     /// When the structure is malformed, as for a resource.
@@ -275,7 +275,7 @@ impl Walker<'_> {
         match found.value {
             Value::Array(_) => {
                 let further = self.interests.further(key);
-                let left_out = further.map(|numbers| numbers.left_out);
+                let left_out = further.and_then(|numbers| numbers.left_out);
                 Ok(self.report_list(key, left_out, found.message, attributes)?)
             }
             value => {
@@ -298,7 +298,7 @@ impl Walker<'_> {
         }
     }
 
-    /// Walks an attribute of an event, a link or a scope, and appends it if its key is an added one. Returns true when
+    /// Walks an attribute of an event, a link or a scope, and appends it if its key is a listed one. Returns true when
     /// it may need a rewrite.
     #[inline(always)]
     fn nested_attribute(
@@ -307,7 +307,8 @@ impl Walker<'_> {
         attributes: &mut Vec<Attribute>,
     ) -> Result<bool, WireFault> {
         let found = self.attribute(message)?;
-        if !self.interests.added().is_empty() {
+        self.report_maps(&found, attributes);
+        if self.interests.may_have(found.key.rest()) {
             self.report_nested(&found, attributes)?;
         }
         Ok(found.rewrite)
@@ -319,14 +320,13 @@ impl Walker<'_> {
         found: &Found<'_>,
         attributes: &mut Vec<Attribute>,
     ) -> Result<(), WireFault> {
-        self.report_maps(found, attributes);
         let own = self.interests.number_of_bytes(found.key.rest());
         let Some(further) = own.and_then(|own| self.interests.further(own)) else {
             return Ok(());
         };
         let key = further.nested;
         if matches!(found.value, Value::Array(_)) {
-            return self.report_list(key, Some(further.left_out), found.message, attributes);
+            return self.report_list(key, further.left_out, found.message, attributes);
         }
         let value = self.scalar(found.value).ok().flatten();
         attributes.extend(value.map(|value| Attribute { key, value }));

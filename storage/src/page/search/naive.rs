@@ -431,11 +431,7 @@ impl Row {
             Test::Duration { min, max } => *min <= self.duration() && self.duration() <= *max,
             Test::IsRoot => self.span.parent_span_id.iter().all(|byte| *byte == 0),
             Test::Tag(tag) if is_standard(&tag.key) => {
-                [Scope::Span, Scope::Resource].iter().any(|scope| {
-                    self.any(*scope, |one| {
-                        one.has_key(&tag.key) && one.has_text(&tag.value)
-                    })
-                })
+                anywhere(&|one| one.has_key(&tag.key) && one.has_text(&tag.value))
             }
             Test::Tag(tag) => anywhere(&|entry| {
                 let whole = format!("{}:{}", tag.key, tag.value);
