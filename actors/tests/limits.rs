@@ -259,6 +259,35 @@ async fn a_tenant_learns_why_its_traces_are_dropped() {
     node.node.stop().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn losses_name_the_last_start_and_count_exports_that_fail_while_nodes_are_down() {
+    let cluster = Cluster::new();
+    let ([first, second, third], tenant) = (cluster.three().await, TenantId::default());
+    third.stop().await;
+    let before = cluster.clock.now();
+    let (first, third) = (cluster.test_node(first), cluster.restart(3).await);
+    pass(30).await;
+    let since = first
+        .node
+        .tenants()
+        .tenant(&tenant)
+        .await
+        .unwrap()
+        .counted_since
+        .unwrap();
+    assert!(before <= since && since < cluster.clock.now());
+
+    move_shards(&first.node, 2, &[2, 3]).await;
+    cluster.network.cut_off(&address(1));
+    first.try_send(&tenant, &ten_spans(1)).await.unwrap_err();
+    let losses = first.node.tenants().tenant(&tenant).await.unwrap().losses;
+    assert_eq!(
+        Vec::from_iter(losses.iter().map(|loss| (&*loss.kind, loss.spans))),
+        [("failed", 10)]
+    );
+    stop_all([first.node, second, third]).await;
+}
+
 /// The retentions were checked after the tenants were created, and not at all in a dry run.
 #[tokio::test(start_paused = true)]
 async fn a_file_with_a_fault_changes_nothing() {

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use spandrel_model::cold::Cold;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::limits::MAX_TENANTS;
 use spandrel_model::settings::{ClusterSetting, Difference, Kind, StoredSettings, Update};
 use spandrel_model::tenancy::{
@@ -50,19 +50,22 @@ impl TenantsPort {
         created.try_collect::<()>().await
     }
 
-    /// The use of a tenant in the whole cluster, and the nodes that did not answer.
-    async fn use_of(&self, tenant: &TenantId) -> (UseView, Vec<NodeId>) {
+    /// The use of a tenant in the whole cluster, the nodes that did not answer, and the latest start of the others.
+    async fn use_of(&self, tenant: &TenantId) -> (UseView, Vec<NodeId>, Option<UnixNanos>) {
         let request = Request::Use(wire::UseRequest {
             tenant: tenant.to_string(),
         });
         let (answers, silent) = self.peers.ask_all(&request).await;
         let own = self.shared.quotas.describe(tenant, self.shared.env.now());
         let others = answers.into_iter().filter_map(|answer| match answer {
-            Answer::Use(answer) => Some(use_from_wire(answer)),
+            Answer::Use(answer) => Some((answer.started_at, use_from_wire(answer))),
             _ => None,
         });
-        let mut sum = own;
-        for other in others {
+        let (mut sum, mut since) = (own, Some(self.shared.storage.journal.opened_at()));
+        for (started_at, other) in others {
+            since = since
+                .zip(started_at)
+                .map(|(one, other)| one.max(UnixNanos(other)));
             sum.spans_per_second += other.spans_per_second;
             sum.bytes_per_second += other.bytes_per_second;
             sum.losses.extend(other.losses);
@@ -72,7 +75,7 @@ impl TenantsPort {
         }
         sum.stored_bytes /= copies(&self.state());
         sum.stored_bytes += self.shared.quotas.archived.sum(tenant);
-        (sum, silent)
+        (sum, silent, since)
     }
 
     /// Stores limits, also empty ones: a document remembers the earlier limits, which deletions respect for an hour.
@@ -202,7 +205,7 @@ fn check_tier(own: &OwnLimits, state: &ClusterState, file: &LimitsFile) -> Resul
 impl Tenants for TenantsPort {
     async fn tenant(&self, tenant: &TenantId) -> Result<TenantView, PortError> {
         self.state().check_tenant(tenant)?;
-        let (used, silent) = self.use_of(tenant).await;
+        let (used, silent, counted_since) = self.use_of(tenant).await;
         let state = self.state();
         let limits = self.shared.quotas.limits(&state);
         let limits = limits.of(tenant);
@@ -234,6 +237,7 @@ impl Tenants for TenantsPort {
             tier: own.tier.unwrap_or_else(|| DEFAULT_TIER.to_owned()),
             limits: views.into(),
             losses: sum_losses(used.losses),
+            counted_since,
             silent,
         })
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use prost::Message;
 use spandrel_link::{Caller, IncomingCall, PeerHandler};
-use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_runtime::quotas::{Loss, LossReason, UseView};
 use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
@@ -49,7 +49,11 @@ impl TenantsServer {
                     request.tenant.parse().map_err(|error| format!("{error}"))?;
                 let quotas = &self.shared.quotas;
                 let is_unused = quotas.is_unused(&self.shared.storage, &tenant);
-                Answer::Use(use_to_wire(quotas.describe(&tenant, now), is_unused))
+                Answer::Use(use_to_wire(
+                    quotas.describe(&tenant, now),
+                    is_unused,
+                    self.shared.storage.journal.opened_at(),
+                ))
             }
             Some(Request::Stored(request)) => {
                 let state = self.shares.state();
@@ -74,7 +78,7 @@ impl TenantsServer {
     }
 }
 
-fn use_to_wire(view: UseView, is_unused: bool) -> wire::TenantUse {
+fn use_to_wire(view: UseView, is_unused: bool, started_at: UnixNanos) -> wire::TenantUse {
     let losses = view.losses.into_iter().map(|loss| wire::Loss {
         kind: loss.reason.kind().to_owned(),
         cause: loss.reason.cause().to_owned(),
@@ -82,6 +86,7 @@ fn use_to_wire(view: UseView, is_unused: bool) -> wire::TenantUse {
         spans: loss.spans,
     });
     wire::TenantUse {
+        started_at: Some(started_at.0),
         spans_per_second: view.spans_per_second,
         bytes_per_second: view.bytes_per_second,
         losses: losses.collect(),

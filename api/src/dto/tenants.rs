@@ -23,6 +23,8 @@ pub struct TenantResponse {
     pub limits: Vec<LimitRow>,
     /// Its lost spans of the last 24 hours, the most first.
     pub losses: Vec<LossRow>,
+    /// The latest start of a node, which has forgotten its earlier losses. Unknown with a node of 0.2.
+    pub counted_since: Option<Instant>,
     /// Nodes that did not answer: the numbers lack theirs.
     pub silent_nodes: Vec<String>,
 }
@@ -343,6 +345,7 @@ impl From<TenantView> for TenantResponse {
             tier: view.tier,
             limits: view.limits.into_iter().map(limit).collect(),
             losses: view.losses.into_iter().map(loss).collect(),
+            counted_since: view.counted_since.map(Instant),
             silent_nodes: silent.map(|node| node.0.to_string()).collect(),
         }
         .with_advice()
@@ -381,7 +384,8 @@ fn advice(loss: &LossRow, tenant: &str) -> String {
         ("policy", name) => {
             format!("the sampling policy `{name}` drops them, or has reached its rate limit")
         }
-        ("full", "disk_reserve") => {
+        ("failed", _) => "each attempt counts, and clients try again; `spandrel node status` shows nodes that are down".to_owned(),
+("full", "disk_reserve") => {
             "clients try again; an administrator can free disk space or add nodes".to_owned()
         }
         ("full", "low_priority") => {

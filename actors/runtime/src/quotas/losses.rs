@@ -17,6 +17,8 @@ pub enum LossReason {
     Limit(String),
     /// The node was full. The client tries again.
     Full(String),
+    /// Other nodes were down or too slow. The client tries again.
+    Failed(String),
     /// The span was invalid.
     Rejected(String),
     /// The sampling policy dropped the trace: one that drops such traces, one whose rate limit was reached, or none that
@@ -28,12 +30,13 @@ pub enum LossReason {
 pub const NO_POLICY_KEEPS: &str = "none";
 
 impl LossReason {
-    /// The kind: `limit`, `full`, `rejected` or `policy`.
+    /// The kind: `limit`, `full`, `failed`, `rejected` or `policy`.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Limit(_) => "limit",
             Self::Full(_) => "full",
+            Self::Failed(_) => "failed",
             Self::Rejected(_) => "rejected",
             Self::Policy(_) => "policy",
         }
@@ -45,6 +48,7 @@ impl LossReason {
         match self {
             Self::Limit(cause)
             | Self::Full(cause)
+            | Self::Failed(cause)
             | Self::Rejected(cause)
             | Self::Policy(cause) => cause,
         }
@@ -56,6 +60,7 @@ impl LossReason {
         match kind {
             "limit" => Some(Self::Limit(cause)),
             "full" => Some(Self::Full(cause)),
+            "failed" => Some(Self::Failed(cause)),
             "rejected" => Some(Self::Rejected(cause)),
             "policy" => Some(Self::Policy(cause)),
             _ => None,

@@ -34,6 +34,7 @@ pub(super) struct TenantMetrics {
     pub(super) accepted: Counter,
     limit: Counter,
     full: Counter,
+    failed: Counter,
     rejected: Counter,
     sampled: Counter,
     pub(super) errors_stored: Counter,
@@ -49,6 +50,7 @@ impl TenantMetrics {
             accepted: counter("accepted"),
             limit: counter("limit"),
             full: counter("full"),
+            failed: counter("failed"),
             rejected: counter("rejected"),
             sampled: counter("sampled"),
             errors_stored: errors("stored"),
@@ -60,6 +62,7 @@ impl TenantMetrics {
         match reason {
             LossReason::Limit(_) => &self.limit,
             LossReason::Full(_) => &self.full,
+            LossReason::Failed(_) => &self.failed,
             LossReason::Rejected(_) => &self.rejected,
             LossReason::Policy(_) => &self.sampled,
         }

@@ -220,7 +220,16 @@ impl IngestPort {
         let tenant = &batch.tenant;
         let refusal = |error: PortError| match error.code {
             MEMORY | DISK_RESERVE => self.refusal(error.code, tenant),
-            _ => error.with_tenant(tenant),
+            code => {
+                let (reason, services) = (
+                    LossReason::Failed(code.to_owned()),
+                    batch.count_by_service(|_| true),
+                );
+                self.shared
+                    .quotas
+                    .lost(tenant, &reason, services, self.shared.env.now());
+                error.with_tenant(tenant)
+            }
         };
         // Placeholders come first. If they fail, no span of the client is stored, and its retry tries them again. A client
         // that is told of a rejection does not retry, so the trace must show by then that it is cut.

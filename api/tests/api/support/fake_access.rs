@@ -196,6 +196,7 @@ impl Tenants for FakeAccess {
                 spans: 2,
                 services: vec![("cart".to_owned(), 2)],
             }],
+            counted_since: None,
             silent: vec![NodeId(3)],
         })
     }

@@ -41,6 +41,7 @@ const NAMED_SERVICES = 5;
 const KINDS = {
   limit: "over the limit",
   full: "refused by a full node:",
+  failed: "not acknowledged:",
   rejected: "rejected:",
   policy: "dropped by the policy",
 };

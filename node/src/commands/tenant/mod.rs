@@ -12,6 +12,7 @@ use serde_json::json;
 use spandrel_api::dto::{
     AppliedLimits, ApplyLimitsRequest, LossRow, SetLimitsRequest, TenantResponse,
 };
+use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::TenantId;
 
@@ -339,7 +340,15 @@ fn render_losses(tenant: &TenantResponse) -> String {
             loss.advice
         )
     });
-    lines.collect::<String>() + &silent(tenant)
+    let last = tenant
+        .counted_since
+        .map(|at| format!(", the last one since {}", format_second(at.0)));
+    format!(
+        "{}each node counts since it started{}\n{}",
+        lines.collect::<String>(),
+        last.unwrap_or_default(),
+        silent(tenant)
+    )
 }
 
 /// Most services that a line names.
@@ -407,6 +416,7 @@ mod tests {
                     .into(),
                 advice: "spandrel tenant set shop spans_per_second=...".to_owned(),
             }],
+            counted_since: None,
             silent_nodes: vec!["2".to_owned()],
         };
         let shown = render(&tenant);

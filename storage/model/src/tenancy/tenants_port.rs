@@ -71,6 +71,8 @@ pub struct TenantView {
     pub limits: Vec<LimitView>,
     /// Its lost spans, the most first.
     pub losses: Vec<LossView>,
+    /// The latest start of a node, which has forgotten its earlier losses. Unknown with a node of 0.2.
+    pub counted_since: Option<UnixNanos>,
     /// Nodes that did not answer: the numbers lack theirs.
     pub silent: Vec<NodeId>,
 }
