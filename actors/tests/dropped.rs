@@ -6,7 +6,7 @@ use std::time::Duration;
 use spandrel_actors::Node;
 use spandrel_actors::membership::NodeStart;
 use spandrel_model::batch::StatusCode;
-use spandrel_model::ids::{NodeId, ShardId, TenantId, UnixNanos};
+use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::predicate::Test;
 use spandrel_model::query::Spansets;
 use spandrel_model::search::{FoundTrace, Receipt, SearchFilter, SearchRequest, TraceState};
@@ -225,8 +225,12 @@ async fn trimmed_verdicts_are_not_found() {
     clock.jump(3 * crate::support::HOUR);
     node.send(&tenant(), &[span(2, 1, 0)]).await;
     pass(30).await;
-    let left = found(&node, &SearchFilter::default()).await;
+    let (left, receipt) = pages(&node, &SearchFilter::default(), 1_000).await;
     assert_eq!(numbers(&left), [2]);
+    assert_eq!(
+        receipt.missing[0].reason,
+        spandrel_model::search::DROPS_HAVE_EXPIRED
+    );
     node.node.stop().await;
 }
 
@@ -246,7 +250,9 @@ async fn a_search_without_time_reports_unread_verdicts() {
     assert!(!answer.receipt.is_complete());
     let reasons = answer.receipt.missing.iter().map(|part| &*part.reason);
     assert!(
-        reasons.clone().any(|reason| reason.contains("verdicts")),
+        reasons
+            .clone()
+            .any(|reason| reason.contains("not inspected in time")),
         "{:?}",
         reasons.collect::<Vec<_>>()
     );
@@ -264,7 +270,7 @@ async fn until(node: &TestNode, condition: impl Fn(&ClusterState) -> bool) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_that_joined_later_report_missing_drops() {
+async fn drops_are_found_after_a_replica_has_joined() {
     // given: a node that dropped traces while it was alone
     let mut cluster = Cluster::new();
     cluster.replication = 2;
@@ -288,29 +294,18 @@ async fn replicas_that_joined_later_report_missing_drops() {
     second.send(&tenant(), &new).await;
     pass(12).await;
 
-    // then: the old drops of the shards that the second node leads are missing, and the result says so
-    let state = second.node.cluster();
+    // then: both nodes find the old drops and the new ones
     for node in [&first, &second] {
-        let (all, receipt) = pages(node, &SearchFilter::default(), 1_000).await;
-        let states = states(&all);
-        assert!((11..=18).all(|trace| states.get(&trace) == Some(&(TraceState::Dropped, 1))));
-        assert!(!receipt.is_complete());
-        let [missing] = receipt.missing.as_slice() else {
-            panic!("{:?}", receipt.missing);
-        };
-        assert_eq!(missing.node, NodeId(2));
-        assert!(missing.reason.contains("dropped"), "{}", missing.reason);
-        let asked: Vec<_> = (0u16..)
-            .map(ShardId)
-            .zip(&state.shard_map)
-            .filter(|(_, shard)| shard.primary == NodeId(2))
-            .map(|(shard, _)| shard)
-            .collect();
-        assert_eq!(missing.shards, asked);
-        let paged = pages(node, &SearchFilter::default(), 3).await.0;
-        assert_eq!(paged, all);
+        let all = found(node, &SearchFilter::default()).await;
+        assert_eq!(
+            states(&all),
+            (1..=8)
+                .chain(11..=18)
+                .map(|trace| (trace, (TraceState::Dropped, 1)))
+                .collect()
+        );
     }
-    // and: once they are older than the recovery window, results are complete
+    // and: once they are older than the recovery window, a newer range is still complete
     cluster.clock.jump(3 * crate::support::HOUR);
     pass(30).await;
     let newest: Vec<Sent> = (21..=28).map(|n| span(n, 1, 0)).collect();

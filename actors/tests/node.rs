@@ -365,7 +365,7 @@ async fn live_traces_are_searched_by_their_spans() {
     let missing = &answer.receipt.missing;
     assert!(!answer.receipt.is_complete());
     assert_eq!(missing.len(), 1);
-    assert_eq!(missing[0].reason, "not inspected within 0 ms");
+    assert!(missing[0].reason.starts_with("not inspected in time"));
     assert!(missing[0].to > found[0].start);
     node.node.stop().await;
 }
@@ -472,10 +472,9 @@ async fn names_do_not_need_the_index() {
     node.node.stop().await;
 }
 
-/// A late span that starts before its trace must not change the position of the trace in search results: the trace
-/// would be missed, found twice, or out of order.
+/// The trace belongs to the range of its earliest span, and no longer to that of its first stored one.
 #[tokio::test(start_paused = true)]
-async fn an_early_late_span_does_not_move_its_trace() {
+async fn an_early_late_span_moves_its_trace() {
     let dir = tempfile::tempdir().unwrap();
     let clock = TestClock::new();
     let node = start(dir.path(), &clock, KEEP_ALL_POLICY).await;
@@ -501,10 +500,21 @@ async fn an_early_late_span_does_not_move_its_trace() {
         assert_eq!(ids, [trace_id(2), trace_id(1)], "{what}");
         let mut request = node.request(&tenant(), with_service("late"));
         request.filter.from = began;
+        assert_eq!(
+            node.node
+                .query()
+                .search(request.clone())
+                .await
+                .unwrap()
+                .traces,
+            [],
+            "{what}"
+        );
+        (request.filter.from, request.filter.to) = (began.minus(2 * HOUR), began);
         let found = node.node.query().search(request).await.unwrap().traces;
         assert_eq!(found.len(), 1, "{what}");
         assert_eq!(found[0].span_count, 2, "{what}");
-        assert_eq!(found[0].start, began.plus(1_000_000), "{what}");
+        assert!(found[0].start < began.minus(HOUR / 2), "{what}");
         assert!(
             found[0].duration > HOUR / 2,
             "{what}: {}",

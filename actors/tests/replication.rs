@@ -145,7 +145,7 @@ async fn until_all_vote(nodes: &[TestNode]) {
 async fn until_spans(node: &TestNode, trace: u8, wanted: &BTreeSet<SpanId>) {
     let tenant = TenantId::default();
     let watching = async {
-        while node.spans_alone(&tenant, trace).await != *wanted {
+        while node.try_spans_alone(&tenant, trace).await.as_ref() != Some(wanted) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -169,7 +169,7 @@ async fn holders(nodes: &[&TestNode], trace: u8, wanted: &BTreeSet<SpanId>) -> u
     let tenant = TenantId::default();
     let mut holders = 0;
     for node in nodes {
-        holders += usize::from(node.spans_alone(&tenant, trace).await == *wanted);
+        holders += usize::from(node.try_spans_alone(&tenant, trace).await.as_ref() == Some(wanted));
     }
     holders
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::support::counts::Counts;
 use crate::support::members::{
-    Cluster, PATIENCE_S, address, join_at, same_state, set_shards, state_of_node, stop_all, until,
-    voters,
+    Cluster, PATIENCE_S, address, join_at, move_shards, same_state, set_shards, state_of_node,
+    stop_all, until, voters,
 };
 use crate::support::{pass, span};
 use spandrel_actors::membership::NodeStart;
@@ -398,4 +398,24 @@ async fn a_discarded_replica_gets_a_resync_even_after_a_restart() {
         assert_eq!((now.0 - before.0, now.1 - before.1), (0, shards));
     }
     stop_all([first, second, third]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_names_spans_that_a_lost_primary_has_not_confirmed() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    move_shards(&nodes[0].node, 2, &[1, 2, 3]).await;
+    nodes[1].send(&tenant, &[span(1, 1, 0)]).await;
+    pass(1).await;
+    nodes[1].send(&tenant, &[span(1, 2, 1)]).await;
+    cluster.network.cut_off(&address(2));
+    let answer = nodes[0].find(&tenant, 1).await.unwrap();
+    assert_eq!(
+        answer.is_complete(),
+        answer.span_count == 2,
+        "{:?}",
+        answer.missing
+    );
+    drop(answer);
+    stop_all(nodes.map(|node| node.node)).await;
 }

@@ -102,10 +102,9 @@ fn a_trace_that_may_have_been_decided_is_found_with_all_its_spans() {
     shard.commit();
     shard.send(1, &[span(2, 1)]);
     assert!(shard.state.is_unconfirmed(&tenant(), trace(1)));
-    let hits = hits(&shard);
-    let [MemoryHit::Unverified(found)] = hits.as_slice() else {
-        panic!("{hits:?}");
-    };
+    assert_eq!(hits(&shard), []);
+    let search = search_of(&any_trace(), HitLimits { all: 1, meeting: 1 });
+    let found = &shard.state.search(&search, &|_| "".into()).unplaced[0];
     assert!(!found.whole, "its other spans may be in a block");
 }
 

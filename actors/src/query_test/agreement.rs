@@ -239,7 +239,8 @@ impl Sent {
                 NamesKind::Tags,
                 attributes
                     .map(|one| one.key.clone())
-                    .chain(["service.name".into()])
+                    // The events have no time, so ingest marks their spans.
+                    .chain(["service.name".into(), "spandrel.changed".into()])
                     .collect(),
             ),
             (

@@ -270,6 +270,12 @@ impl TestCluster {
         });
     }
 
+    pub(super) fn set_version(&self, node: u64, version: u16) {
+        self.peers.send_modify(|peers| {
+            Arc::make_mut(peers).get_mut(&NodeId(node)).unwrap().version = version
+        });
+    }
+
     pub(super) fn fault(&self, node: u64, fault: Option<Fault>) {
         let mut faults = self.network.faults.lock();
         match fault {

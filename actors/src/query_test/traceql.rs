@@ -332,7 +332,7 @@ async fn a_standard_key_on_an_event_gives_the_same_answer_everywhere() {
     send(&cluster, 1, &[of_service("shop", [span])]).await;
     for _ in 0..2 {
         for beside in ["true", r#"any.shop.note="plain""#, "duration < 1s"] {
-            for (scope, count) in [("any", 0), ("span", 0), ("event", 1)] {
+            for (scope, count) in [("any", 1), ("span", 0), ("event", 1)] {
                 let text = format!(r#"{{{scope}.http.route="/e" && {beside}}}"#);
                 let found = ids(&cluster.query(1), search_for(&text, 5)).await;
                 assert_eq!(found.len(), count, "{text}");
@@ -389,6 +389,36 @@ async fn a_released_node_answers_what_its_questions_can_say() {
         for missing in &answer.receipt.missing {
             assert_eq!(missing.node, NodeId(3));
             assert!(missing.reason.contains("upgrade it"), "{}", missing.reason);
+        }
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_node_that_may_miss_traces_is_replaced_or_named() {
+    for (shards, has_other_holder) in [(ALONE, false), (TWICE, true)] {
+        let cluster = TestCluster::start(KEEP_ALL_POLICY, shards).await;
+        send_traces(&cluster).await;
+        let (present, mut past) = (search_for("{}", 100), search_for("{}", 100));
+        past.filter.to = now(&cluster).plus(100 * UnixNanos::PER_SECOND);
+        pass(120).await;
+        for (version, request, may_miss) in [
+            (4, &present, true),
+            (5, &present, false),
+            (5, &past, true),
+            (6, &past, false),
+        ] {
+            cluster.set_version(3, version);
+            let answer = cluster.query(1).search(request.clone()).await.unwrap();
+            let named = Vec::from_iter(answer.receipt.missing.iter().map(|part| part.node.0));
+            assert_eq!(
+                (answer.traces.len(), named),
+                (
+                    60,
+                    Vec::from_iter((may_miss && !has_other_holder).then_some(3))
+                ),
+                "{version}"
+            );
         }
         cluster.stop().await;
     }

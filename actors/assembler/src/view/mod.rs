@@ -64,7 +64,6 @@ pub struct EntryView {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnverifiedTrace {
     pub trace_id: TraceId,
-
     /// The earliest start and the latest end known to the shard.
     pub extent: (UnixNanos, UnixNanos),
     pub state: TraceState,
@@ -498,7 +497,6 @@ fn is_unconfirmed(entry: &Entry) -> bool {
 fn unverified_trace(entry: &Entry, policy_name: PolicyName<'_>) -> UnverifiedTrace {
     UnverifiedTrace {
         trace_id: entry.trace_id,
-
         extent: extent_of(entry),
         state: state_of(entry),
         sampling: sampling_of(entry, policy_name),

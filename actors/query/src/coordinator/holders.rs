@@ -7,6 +7,7 @@ use std::time::Duration;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, NodeId, ShardId};
 use spandrel_model::search::{ColdReads, MissingPart, Receipt, add_missing};
+use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::shard_set::ShardSet;
 use tokio::time::Instant;
 
@@ -222,7 +223,7 @@ impl Holders {
             return;
         }
         let (reason, mut whole) = (Gap::EarlierDrops.to_string(), ShardSet::default());
-        let is_older = |node| self.coordinator.is_older(node);
+        let is_older = |node| self.coordinator.is_older(node, VERSION_0_3);
         for (reply, part) in replies
             .iter()
             .filter_map(|reply| Some((reply, reply.part.as_ref()?)))

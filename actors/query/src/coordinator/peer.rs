@@ -112,7 +112,7 @@ impl Peer<'_> {
     pub(crate) fn doubt_starts(&self, range: Times) -> Option<MissingPart> {
         let reason = "it runs an older version, which files a trace whose first span came late under a later time: upgrade it";
         self.coordinator
-            .is_older(self.node)
+            .is_older(self.node, VERSION_0_3)
             .then(|| missing_part(self.node, range, reason))
     }
 }
@@ -134,14 +134,14 @@ impl Coordinator {
         }
     }
 
-    /// Whether another node runs 0.2 or an earlier version.
-    pub(crate) fn is_older(&self, node: NodeId) -> bool {
+    /// Whether another node is known to speak only earlier versions of the links.
+    pub(crate) fn is_older(&self, node: NodeId, than: u16) -> bool {
         let version = self
             .parts
             .link
             .as_ref()
             .and_then(|link| Some(link.peers().borrow().get(&node)?.version));
-        node != self.parts.node && matches!(version, Some(1..VERSION_0_3))
+        node != self.parts.node && version.is_some_and(|version| (1..than).contains(&version))
     }
 
     pub(crate) async fn ask<Q: ClusterQuery>(

@@ -7,7 +7,7 @@ mod refusal;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, NodeId, ShardId, TraceId, UnixNanos};
 use spandrel_model::query::{Spansets, Statement};
-use spandrel_model::search::{Cursor, MissingPart, Receipt, TraceState};
+use spandrel_model::search::{ColdReads, Cursor, MissingPart, Receipt, TraceState};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::traceql::parse_from_peer;
 use spandrel_runtime::wire::{BucketCells, QueryMissing, QueryReceipt, SearchCursor, ShardPart};
@@ -220,5 +220,21 @@ pub(crate) fn decode_cells(live: &[u32], buckets: &[BucketCells], shards: u16) -
 impl From<Malformed> for PortError {
     fn from(error: Malformed) -> Self {
         Self::invalid(error.field, error.to_string())
+    }
+}
+
+pub(crate) fn encode_reads(reads: ColdReads) -> wire::SeriesColdReads {
+    wire::SeriesColdReads {
+        archives: reads.archives,
+        requests: reads.requests,
+        bytes: reads.bytes,
+    }
+}
+
+pub(crate) fn decode_reads(reads: wire::SeriesColdReads) -> ColdReads {
+    ColdReads {
+        archives: reads.archives,
+        requests: reads.requests,
+        bytes: reads.bytes,
     }
 }

@@ -21,6 +21,7 @@ use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::{
     Cursor, FoundTrace, Receipt, SearchAnswer, SearchOrder, SearchRequest, add_missing,
 };
+use spandrel_model::settings::VERSION_0_2;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::wire::query_answer::Answer;
 use tokio::time::Instant;
@@ -100,6 +101,10 @@ impl ClusterQuery for SearchRound {
             || (request.cursor.is_some() && request.order == SearchOrder::Newest)
         {
             part.damage = peer.doubt_starts(self.range()).or(part.damage);
+        }
+        if peer.coordinator.is_older(peer.node, VERSION_0_2) {
+            let reason = "it runs version 0.1, which finds no values inside maps or status messages: upgrade it";
+            part.damage = Some(missing_part(peer.node, self.range(), reason));
         }
         Ok(part)
     }

@@ -77,7 +77,7 @@ pub(crate) async fn remove_outdated(
             reply.node,
             answers.is_none().then(|| NOT_COMPARED.to_owned()),
         );
-        for answer in answers.into_iter().flatten() {
+        for (answer, ruled_out) in answers.into_iter().flatten() {
             receipt.cold = receipt
                 .cold
                 .map(|reads| reads.plus(answer.receipt.cold.unwrap_or_default()));
@@ -88,7 +88,7 @@ pub(crate) async fn remove_outdated(
                 .filter(|one| one.state == TraceState::Kept)
             {
                 let known = newest.entry(version.trace_id).or_default();
-                *known = lookup.rank(version).max(*known);
+                *known = (lookup.rank(version), ruled_out.contains(&version.trace_id)).max(*known);
             }
         }
     }
@@ -96,7 +96,7 @@ pub(crate) async fn remove_outdated(
         reply
             .value
             .traces
-            .retain(|found| newest.get(&found.trace_id) <= Some(&lookup.rank(found)));
+            .retain(|found| newest.get(&found.trace_id) <= Some(&(lookup.rank(found), false)));
     }
 }
 
@@ -113,7 +113,11 @@ impl VersionLookup<'_> {
     }
 
     /// A holder's versions of the traces that only others have returned from its shards; `None` if it fails to give them.
-    async fn versions_on(&self, reply: &Reply<FoundPage>) -> Option<Vec<Part<FoundPage>>> {
+    /// They come with those among them that are known not to match.
+    async fn versions_on(
+        &self,
+        reply: &Reply<FoundPage>,
+    ) -> Option<Vec<(Part<FoundPage>, BTreeSet<TraceId>)>> {
         let own = BTreeSet::from_iter(reply.value.traces.iter().map(|found| found.trace_id));
         let mut others = Vec::from_iter(self.results.clone());
         others.retain(|(id, shard)| {
@@ -138,23 +142,51 @@ impl VersionLookup<'_> {
             {
                 // A node of version 0.1 cannot search by id.
                 Err(PeerError::TooOld { .. }) | Ok(None) => break,
-                Ok(Some(found)) if found.value.reached == Reached::End => versions.push(found),
+                Ok(Some(found)) if found.value.reached == Reached::End => {
+                    let ruled_out = self.ruled_out(reply, &found.value.traces).await?;
+                    versions.push((found, ruled_out));
+                }
                 _ => return None,
             }
         }
         Some(versions)
     }
 
+    /// The archived versions that do not match. A node may have a summary of all their spans, and only the late spans.
+    async fn ruled_out(
+        &self,
+        reply: &Reply<FoundPage>,
+        versions: &[FoundTrace],
+    ) -> Option<BTreeSet<TraceId>> {
+        let mut ids = BTreeSet::from_iter(versions.iter().map(|one| one.trace_id));
+        if reply.part.is_some() || self.plan.is_whole || ids.is_empty() {
+            return Some(BTreeSet::new());
+        }
+        let mut request = self.search_for(ids.iter().copied());
+        request.filter.query = self
+            .request
+            .filter
+            .query
+            .clone()
+            .in_traces_with([with_ids(ids.iter().copied())]);
+        let found = self
+            .holders
+            .ask_again(
+                &SearchRound::new(request, 0),
+                (reply.node, None),
+                self.deadline,
+            )
+            .await
+            .ok()??;
+        for matching in &found.value.traces {
+            ids.remove(&matching.trace_id);
+        }
+        found.receipt.is_complete().then_some(ids)
+    }
+
     /// The search for these traces. A version that lacks the spans which the query needs is another part, not a later
     /// one, so it is left out.
     fn search_for(&self, traces: impl Iterator<Item = TraceId>) -> SearchRequest {
-        let has_id = |id: TraceId| {
-            Test::Field(
-                Field::TraceId,
-                Check::Compare(Comparison::Equal, Value::Text(id.to_string())),
-            )
-            .into()
-        };
         let services = self
             .plan
             .services
@@ -177,8 +209,18 @@ impl VersionLookup<'_> {
             ..self.request.clone()
         };
         request.filter.overlaps = true;
-        request.filter.query =
-            Spansets::from(Predicate::Any(traces.map(has_id).collect())).in_traces_with(needed);
+        request.filter.query = with_ids(traces).in_traces_with(needed);
         request
     }
+}
+
+fn with_ids(traces: impl Iterator<Item = TraceId>) -> Spansets {
+    let has_id = |id: TraceId| {
+        Test::Field(
+            Field::TraceId,
+            Check::Compare(Comparison::Equal, Value::Text(id.to_string())),
+        )
+        .into()
+    };
+    Predicate::Any(traces.map(has_id).collect()).into()
 }

@@ -6,7 +6,7 @@ use spandrel_model::evaluate::Accumulator;
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_ACCUMULATOR_ENCODING_BYTES, MAX_EXEMPLARS};
 use spandrel_model::query::Statement;
-use spandrel_model::search::ColdReads;
+
 use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::traceql::parse_from_peer;
 use spandrel_runtime::wire;
@@ -14,8 +14,8 @@ use spandrel_runtime::wire::{SeriesQuestion, SeriesSums, TracePiece};
 
 use crate::coverage::Part;
 use crate::message::{
-    Malformed, decode_cells, decode_receipt, decode_trace_id, encode_listed, encode_receipt,
-    encode_shards, malformed,
+    Malformed, decode_cells, decode_reads, decode_receipt, decode_trace_id, encode_listed,
+    encode_reads, encode_receipt, encode_shards, malformed,
 };
 use crate::plan::Cells;
 use crate::store::Reading;
@@ -114,11 +114,7 @@ pub(crate) fn encode_series(part: Part<OpenedSums>) -> wire::SeriesAnswer {
         bytes: opened.bytes as u64,
         first: Some(opened.first),
         reader: opened.reader,
-        cold: part.receipt.cold.map(|reads| wire::SeriesColdReads {
-            archives: reads.archives,
-            requests: reads.requests,
-            bytes: reads.bytes,
-        }),
+        cold: part.receipt.cold.map(encode_reads),
         cold_edition: part.edition,
     }
 }
@@ -132,11 +128,7 @@ pub(crate) fn decode_series(
     let bytes = usize::try_from(answer.bytes).ok();
     let mut part = decode_receipt(answer.receipt, request.range())?;
     part.edition = answer.cold_edition;
-    part.receipt.cold = answer.cold.map(|reads| ColdReads {
-        archives: reads.archives,
-        requests: reads.requests,
-        bytes: reads.bytes,
-    });
+    part.receipt.cold = answer.cold.map(decode_reads);
     Ok(part.with(OpenedSums {
         is_weighted: answer.is_weighted,
         is_journal_sampled: answer.is_journal_sampled,
