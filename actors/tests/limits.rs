@@ -10,6 +10,7 @@ use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::Test;
 use spandrel_model::search::SearchFilter;
 use spandrel_model::tenancy::{Author, Consent, Limit, LimitsFile, Tenants};
+use spandrel_runtime::Clock;
 use tokio::time::timeout;
 
 use crate::support::members::{Cluster, address, move_shards, stop_all, until};

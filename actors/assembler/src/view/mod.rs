@@ -94,8 +94,8 @@ pub struct LiveNames {
     pub operations: BTreeSet<(Arc<str>, Arc<str>, SpanKind)>,
     /// Keys and values that entries list.
     pub attributes: BTreeSet<(Arc<str>, Arc<str>)>,
-    /// An entry had no room for all its names.
-    pub is_truncated: bool,
+    /// The traces whose entries lack some names, with their records.
+    pub unlisted: Vec<(TraceId, Vec<Lsn>)>,
 }
 
 /// A search plan, translated to the symbol numbers of the shard.
@@ -398,7 +398,14 @@ impl ShardState {
             if start < from || start >= to || entry.dropped_by().is_some() {
                 continue;
             }
-            names.is_truncated |= entry.truncated;
+            // The earlier spans of a late keep are in no block yet.
+            if entry.truncated
+                || (entry.partial && matches!(&entry.phase, Phase::Kept(kept) if !kept.stored))
+            {
+                names
+                    .unlisted
+                    .push((entry.trace_id, entry.references.to_vec()));
+            }
             entry
                 .classes()
                 .iter()

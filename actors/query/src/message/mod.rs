@@ -10,7 +10,9 @@ use spandrel_model::query::{Spansets, Statement};
 use spandrel_model::search::{ColdReads, Cursor, MissingPart, Receipt, TraceState};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::traceql::parse_from_peer;
-use spandrel_runtime::wire::{BucketCells, QueryMissing, QueryReceipt, SearchCursor, ShardPart};
+use spandrel_runtime::wire::{
+    BucketCells, QueryMissing, QueryReceipt, SearchCursor, SeriesColdReads, ShardPart,
+};
 
 use crate::coverage::{Part, Times};
 use crate::limits::{MAX_MISSING_REASON_BYTES, MAX_PEER_MISSING_PARTS};
@@ -223,15 +225,15 @@ impl From<Malformed> for PortError {
     }
 }
 
-pub(crate) fn encode_reads(reads: ColdReads) -> wire::SeriesColdReads {
-    wire::SeriesColdReads {
+pub(crate) fn encode_reads(reads: ColdReads) -> SeriesColdReads {
+    SeriesColdReads {
         archives: reads.archives,
         requests: reads.requests,
         bytes: reads.bytes,
     }
 }
 
-pub(crate) fn decode_reads(reads: wire::SeriesColdReads) -> ColdReads {
+pub(crate) fn decode_reads(reads: SeriesColdReads) -> ColdReads {
     ColdReads {
         archives: reads.archives,
         requests: reads.requests,

@@ -10,7 +10,7 @@ use super::{
     Setting,
 };
 use crate::error::PortError;
-use crate::ids::{NodeId, TenantId};
+use crate::ids::{NodeId, TenantId, UnixNanos};
 
 /// How far a change of limits may go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,12 +9,13 @@ use spandrel_assembler::LiveNames;
 use spandrel_model::added_keys::is_standard;
 use spandrel_model::error::PortError;
 use spandrel_model::evaluate::{MessageRows, RowsError};
-use spandrel_model::ids::{Bucket, UnixNanos};
+use spandrel_model::ids::{Bucket, ShardId, UnixNanos};
 use spandrel_model::otlp::{RawValue, span_start, visit_context_scopes, visit_span_scopes};
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::query::Scope;
 use spandrel_model::search::NamesKind;
 use spandrel_runtime::AssemblerMessage;
+use spandrel_runtime::TraceSpans;
 use spandrel_storage::block::BlockInfo;
 use spandrel_storage::index::IndexError;
 use spandrel_storage::journal::{Frame, JournalError};
@@ -52,13 +53,14 @@ impl<Sink: NameSink> Task<Names<Sink>> {
                     .iter()
                     .for_each(|(key, value)| names.attribute(key, value));
             }
-            let lacks = |live: &LiveNames| {
-                live.is_truncated
-                    || (request.kind.attribute().is_some() && !live.operations.is_empty())
+            let is_idle = live
+                .iter()
+                .all(|(_, live)| live.operations.is_empty() && live.unlisted.is_empty());
+            let read = match request.kind.attribute() {
+                Some(_) if !is_idle => names.journal(store),
+                _ => names.unlisted(store, &live),
             };
-            if live.iter().any(|(_, live)| lacks(live)) {
-                store.tolerate(names.journal(store), &store.starts)?;
-            }
+            store.tolerate(read, &store.starts)?;
             names.stored(store)
         })
         .await
@@ -85,6 +87,27 @@ impl<Sink: NameSink> Names<Sink> {
                 // Trimmed meanwhile: its traces are in blocks.
                 Err(JournalError::Gone { .. }) => {}
                 Err(error) => store.note(Gap::damaged(error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the operations that entries lack.
+    fn unlisted(&mut self, store: &Store, live: &[(ShardId, LiveNames)]) -> Result<(), Fault> {
+        for (shard, live) in live {
+            for (trace_id, records) in &live.unlisted {
+                for lsn in records {
+                    if Instant::now() >= store.after_percent(SCAN_TIME_PERCENT) {
+                        return Err(Gap::Time.into());
+                    }
+                    let mut spans = TraceSpans::default();
+                    store
+                        .visit_record((*shard, *trace_id), *lsn, &mut |context, span| {
+                            spans.push(context, span)
+                        })
+                        .map_err(Gap::damaged)?;
+                    self.operations(&mut spans.rows())?;
+                }
             }
         }
         Ok(())
