@@ -309,6 +309,9 @@ impl Sent {
         self.end_wave(node).await;
         settle(nodes).await;
         self.check(asked, "in two hours").await;
+        // A follower must not store its last spans after it has archived the hour.
+        pass(120).await;
+        settle(nodes).await;
         next_hour(node).await;
         next_hour(node).await;
         for (older_than, blocks) in [(2 * 3_600, 1), (0, 0)] {

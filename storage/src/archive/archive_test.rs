@@ -221,6 +221,7 @@ fn every_changed_byte_is_noticed() {
     hot.store(5, "a", 0..20);
     let head = hot.archive(5, "a", &mut objects);
     let mut requests = vec![head.id_groups(0, u64::MAX).unwrap().unwrap().request];
+    requests.push(head.vocabulary_request().unwrap());
     for part in 0..head.parts.len() {
         requests.push(head.page_request(part..=part, 0).unwrap());
         requests.push(head.summaries_request(part..=part, 0).unwrap());

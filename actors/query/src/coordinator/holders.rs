@@ -16,7 +16,7 @@ use super::peer::{ClusterQuery, PeerError};
 use super::scatter::scatter;
 use crate::coverage::{Gap, Part, Times, missing_part};
 use crate::limits::COLD_BESIDE_HOT_MS;
-use crate::plan::{HolderChoice, NodePart, NodeStatus, QueryScope, ended_terms};
+use crate::plan::{HolderChoice, NodePart, NodeStatus, QueryScope};
 use crate::store::Share;
 
 /// A holder's response.
@@ -78,7 +78,7 @@ impl Holders {
 
     /// From now on it also asks the nodes that may have dropped traces of earlier terms.
     pub(crate) fn include_drops(&mut self) {
-        self.choice = HolderChoice::OfDrops(self.coordinator.local().first_recoverable());
+        self.choice = HolderChoice::OfDrops(self.coordinator.local().window());
     }
 
     pub(crate) async fn ask<Q: ClusterQuery>(
@@ -186,7 +186,7 @@ impl Holders {
         scattered
     }
 
-    /// The holders of a shard's ended terms in the recovery window that have not answered for it.
+    /// The nodes that may have dropped traces of a shard's ended terms, and have not answered for it.
     pub(crate) fn unasked(&self, shard: ShardId) -> BTreeSet<NodeId> {
         let has_answered = |node: &NodeId| {
             self.status
@@ -200,13 +200,19 @@ impl Holders {
             .collect()
     }
 
-    fn former_holders(&self, shard: ShardId) -> BTreeSet<NodeId> {
+    fn former_holders(&self, shard: ShardId) -> Vec<NodeId> {
         let state = self.coordinator.state();
-        let terms = ended_terms(&state, self.coordinator.local().first_recoverable());
-        terms
-            .filter(|(key, _)| key.shard == shard)
-            .flat_map(|(_, holders)| holders)
+        let is_scattered = self
+            .coordinator
+            .local()
+            .window()
+            .scattered(&state)
+            .contains(shard);
+        state
+            .nodes
+            .keys()
             .copied()
+            .filter(|_| is_scattered)
             .collect()
     }
 

@@ -49,7 +49,9 @@ pub(crate) use self::names::NameSink;
 pub(crate) use self::scan::{SpanSelection, SpanSink, Weights};
 pub(crate) use self::task::Task;
 pub(crate) use self::traces::first_keep::FirstKeep;
-pub(crate) use self::traces::lookup::{FoundPart, TraceHead, TracePart, unknown_since};
+pub(crate) use self::traces::lookup::{
+    FoundPart, ONLY_IN_BLOCKS, TraceHead, TracePart, unknown_since,
+};
 pub(crate) use self::traces::pieces::PieceWriter;
 pub(crate) use self::traces::reader::BLOCK_REMOVED;
 pub(crate) use self::traces::summaries::Described;

@@ -22,6 +22,7 @@ use super::archives::{Archives, edition};
 use super::{Reading, Share, Store};
 use crate::coverage::{Gap, Part, Times};
 use crate::limits::{QUERY_CREDIT_BYTES, READ_ATTEMPTS};
+use crate::plan::Window;
 
 /// Answers queries from the data of one node. Cheap to clone.
 #[derive(Clone)]
@@ -111,12 +112,15 @@ impl QueryPort {
         self.shared.storage.router.shards()
     }
 
-    /// The first bucket of the recovery window.
-    pub(crate) fn first_recoverable(&self) -> Bucket {
-        Bucket::containing(
+    pub(crate) fn window(&self) -> Window {
+        let first = Bucket::containing(
             self.shared.env.now().minus(self.recovery_window_nanos),
             self.bucket_nanos(),
-        )
+        );
+        Window {
+            first,
+            has_moved: first < self.cold_settings().moved_before(),
+        }
     }
 
     pub(crate) fn bucket_nanos(&self) -> u64 {

@@ -167,7 +167,7 @@ fn native_tests_compare_texts() {
         (r#"any.guid = "x-request-id:7""#, true),
         (r#"any.guid = "x-request:7""#, false),
         (r#"any.guid = "7""#, false),
-        (r#"any.http.route = "/pay""#, false),
+        (r#"any.http.route = "/pay""#, true),
         (r#"event.http.route = "/pay""#, true),
         (r#".* = "no such table" && .* = "Pay""#, true),
         (

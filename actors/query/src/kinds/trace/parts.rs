@@ -13,7 +13,7 @@ use super::Marks;
 use crate::coordinator::{Coordinator, Holders, Reply, Scattered};
 use crate::coverage::{ALL_TIMES, missing_part};
 use crate::limits::HOLDERS_RETRY_MS;
-use crate::store::{FirstKeep, FoundPart, TraceHead, TracePart};
+use crate::store::{FirstKeep, FoundPart, ONLY_IN_BLOCKS, TraceHead, TracePart};
 
 /// One holder's part of a trace.
 pub(crate) struct HolderPart {
@@ -114,7 +114,18 @@ impl Answers {
         let removed = holders
             .has_lost_a_member()
             .then_some(holders.coordinator.parts.node);
-        let node = holders.unasked(self.shard).first().copied().or(removed)?;
+        let may_have = |node: &NodeId| {
+            !holders
+                .status
+                .failed
+                .get(node)
+                .is_some_and(|error| error.contains(ONLY_IN_BLOCKS))
+        };
+        let node = holders
+            .unasked(self.shard)
+            .into_iter()
+            .find(may_have)
+            .or(removed)?;
         Some(missing_in(
             self.shard,
             node,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::coverage::Gap;
 use crate::limits::{MAX_DROPPED_PLACES, MAX_SEARCH_FRAME_BYTES};
-use crate::plan::ended_terms;
+
 use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate, Origin};
@@ -319,13 +319,13 @@ impl Store {
             Arc::clone(&self.port.cluster.borrow()),
         );
         let trimmed_before = journal.trimmed_before();
-        self.coverage.lock().dropped_since = trimmed_before;
+        self.coverage.lock().dropped_since = trimmed_before.min(journal.complete_since());
         let oldest = journal
             .slices()
             .into_iter()
             .next()
             .filter(|_| trimmed_before.0 > 0);
-        for (key, holders) in ended_terms(&state, self.port.first_recoverable()) {
+        for (key, holders) in self.port.window().ended_terms(&state) {
             let first = Lsn::before_term(key.term).next();
             let was_trimmed = || {
                 oldest

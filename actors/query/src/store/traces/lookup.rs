@@ -69,6 +69,9 @@ pub(crate) fn unknown_since(retained_since: UnixNanos) -> TraceAbsence {
     }
 }
 
+/// The end of the error of a node whose journal does not know a trace, and whose blocks may.
+pub(crate) const ONLY_IN_BLOCKS: &str = "cannot be opened: run `spandrel node repair`";
+
 impl Store {
     pub(crate) async fn look_up(
         self: &Arc<Self>,
@@ -157,7 +160,7 @@ impl Store {
             (None, Some(_)) => TraceState::Dropped,
             (None, None) if !unopenable.is_empty() => {
                 let message = format!(
-                    "blocks of {} cannot be opened: run `spandrel node repair`",
+                    "blocks of {} {ONLY_IN_BLOCKS}",
                     counted(unopenable.len(), "bucket", "buckets")
                 );
                 return Err(PortError::new(
