@@ -309,12 +309,12 @@ impl Sent {
         self.end_wave(node).await;
         settle(nodes).await;
         self.check(asked, "in two hours").await;
-        // A follower must not store its last spans after it has archived the hour.
-        pass(120).await;
-        settle(nodes).await;
-        next_hour(node).await;
-        next_hour(node).await;
-        for (older_than, blocks) in [(2 * 3_600, 1), (0, 0)] {
+        // A follower may store its last spans after it has archived the hour, and then archives it again.
+        for _ in 0..4 {
+            next_hour(node).await;
+            settle(nodes).await;
+        }
+        for (older_than, blocks) in [(4 * 3_600, 1), (0, 0)] {
             node.node
                 .cold()
                 .start_move(&Author::default(), older_than)

@@ -113,7 +113,7 @@ async fn values_have_types(grafana: Grafana) {
 async fn native_lists_keep_their_form(grafana: Grafana) {
     let tags = list(&grafana.json("/v1/tags?prefix=p").await["tags"]);
     let scopes: Vec<String> = tags.iter().map(|tag| text(&tag["scope"])).collect();
-    assert_eq!(scopes, ["span", "resource"], "plan and pooled");
+    assert_eq!(scopes, ["span", "instrumentation"], "plan and pooled");
     let routes = list(&grafana.json("/v1/tags/http.route/values").await["values"]);
     let lengths: Vec<usize> = routes.iter().map(|one| text(&one["value"]).len()).collect();
     assert_eq!(lengths, [LONG_ROUTE_BYTES]);

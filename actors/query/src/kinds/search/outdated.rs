@@ -71,14 +71,7 @@ pub(crate) async fn remove_outdated(
     for reply in &*replies {
         questions.push(lookup.versions_on(reply));
     }
-    let archived = replies
-        .iter()
-        .filter(|reply| reply.part.is_none())
-        .flat_map(|reply| &reply.value.traces);
-    let (archived, mut newest) = (
-        BTreeSet::from_iter(archived.map(|one| one.trace_id)),
-        BTreeMap::new(),
-    );
+    let mut newest = BTreeMap::new();
     for (reply, answers) in replies.iter().zip(join_all(questions).await) {
         receipt.add_reasons(
             reply.node,
@@ -94,15 +87,6 @@ pub(crate) async fn remove_outdated(
                 .iter()
                 .filter(|one| one.state == TraceState::Kept)
             {
-                // The node may have judged its late spans alone, which says nothing against the archived ones.
-                if !lookup.plan.is_whole
-                    && archived.contains(&version.trace_id)
-                    && lookup
-                        .plan
-                        .admits((version.start, version.start.plus(version.duration)))
-                {
-                    continue;
-                }
                 let known = newest.entry(version.trace_id).or_default();
                 *known = (lookup.rank(version), ruled_out.contains(&version.trace_id)).max(*known);
             }

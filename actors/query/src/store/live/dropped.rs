@@ -319,7 +319,13 @@ impl Store {
             Arc::clone(&self.port.cluster.borrow()),
         );
         let trimmed_before = journal.trimmed_before();
-        self.coverage.lock().dropped_since = trimmed_before.min(journal.complete_since());
+        let mut since = trimmed_before.min(journal.complete_since());
+        // Former replicas are not asked for the drops before the window.
+        let asked_from = self.port.window().first.start(self.port.bucket_nanos());
+        if state.nodes.len() > 1 && journal.covered_since() < asked_from {
+            since = since.max(asked_from);
+        }
+        self.coverage.lock().dropped_since = since;
         let oldest = journal
             .slices()
             .into_iter()
