@@ -114,7 +114,8 @@ test("traces of yesterday are found by their time, and show their day", () =>
   stage.withPage(async (page) => {
     const { traceId, spans } = checkout({ agoMs: DAY_MS });
     await stage.send(spans);
-    const second = (ms) => new Date(ms).toISOString().slice(0, 19);
+    // The field shortens a time at a whole minute, and Playwright then calls the longer text malformed.
+    const second = (ms) => new Date(ms).toISOString().slice(0, 19).replace(/:00$/, "");
     const day = second(spans[0].startMs).slice(5, 10);
     await page.goto("/");
     await page.getByLabel("Time range").selectOption("other times…");
