@@ -137,7 +137,8 @@ export class Chart {
     context.fillStyle = style.getPropertyValue("--line");
     for (const { height } of figure.ticks)
       context.fillRect(0, Math.round((1 - height) * this.height), width, 1);
-    figure.paint(context, width, this.height, this.steps.count);
+    const ended = Math.round((this.openFrom() - this.from) / this.steps.stepMs);
+    figure.paint(context, width, this.height, this.steps.count, ended);
     context.globalAlpha = 1;
     this.paintExemplars(context, figure);
     this.drawTimes(width);

@@ -19,7 +19,7 @@ import { amount, valueTicks } from "./scale.js";
  * @property {{ height: number, text: string }[]} ticks
  * @property {(value: number) => number} heightOf a value of the axis
  * @property {(column: number, step: number) => number} placeOf the height of a sample
- * @property {(context: CanvasRenderingContext2D, width: number, height: number, steps: number) => void} paint
+ * @property {(context: CanvasRenderingContext2D, width: number, height: number, steps: number, ended: number) => void} paint
  */
 
 /** More colours than these cannot be told apart. Further lines are grey. */
@@ -52,7 +52,7 @@ export function lineFigure(columns, unit) {
     ...{ columns, unit, heightOf },
     ticks: ticks.map((value) => ({ height: heightOf(value), text: amount(value, unit, true) })),
     placeOf: (column, step) => heightOf(columns[column].values[step]),
-    paint(context, width, height, steps) {
+    paint(context, width, height, steps, ended) {
       const style = getComputedStyle(context.canvas);
       for (const { values, colour } of columns.toReversed()) {
         const isGrey = colour === "--bar";
@@ -61,26 +61,28 @@ export function lineFigure(columns, unit) {
         context.globalAlpha = isGrey && columns.length > 3 * COLOURS ? 0.4 : 1;
         // Lines of at most one pixel of the screen are drawn many times faster.
         context.lineWidth = isGrey ? 1 / devicePixelRatio : 1.5;
-        trace(context, values, width / steps, (value) => (1 - heightOf(value)) * height);
+        trace(context, values, width / steps, ended, (value) => (1 - heightOf(value)) * height);
       }
     },
   };
 }
 
 /**
- * Draws a line that is broken where samples are missing. A sample between two gaps is a dot.
+ * Draws a line that is broken where samples are missing, and before a running step, to which it would seem to drop. A
+ * sample between two gaps is a dot.
  * @param {CanvasRenderingContext2D} context
  * @param {Float64Array} values
  * @param {number} stepWidth
+ * @param {number} ended the number of steps that are over
  * @param {(value: number) => number} yOf
  */
-function trace(context, values, stepWidth, yOf) {
+function trace(context, values, stepWidth, ended, yOf) {
   context.beginPath();
   values.forEach((value, step) => {
     if (Number.isNaN(value)) return;
     const [x, y] = [(step + 0.5) * stepWidth, yOf(value)];
-    if (Number.isFinite(values[step - 1])) context.lineTo(x, y);
-    else if (Number.isFinite(values[step + 1])) context.moveTo(x, y);
+    if (step !== ended && Number.isFinite(values[step - 1])) context.lineTo(x, y);
+    else if (step + 1 !== ended && Number.isFinite(values[step + 1])) context.moveTo(x, y);
     else context.fillRect(x - 2.5, Math.max(y - 2.5, 0), 5, 5);
   });
   context.stroke();
