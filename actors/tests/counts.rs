@@ -239,6 +239,27 @@ async fn the_receipt_tells_of_unsaved_counts_and_of_long_spans_in_a_crash() {
     stop_all([first.node, second.node]).await;
 }
 
+/// For 15 s after a crash, statistics lacked the node's last spans and called themselves complete.
+#[tokio::test(start_paused = true)]
+async fn a_crash_is_named_at_once_and_beyond_a_quick_restart() {
+    let (cluster, tenant) = (cluster(), TenantId::default());
+    let [first, second, third] = three(&cluster).await;
+    pass(SHARED_S).await;
+    send(&first, 1..=60).await;
+    crash(&cluster, 3, third).await;
+    let is_named = async || {
+        for _ in 0..4 {
+            pass(1).await;
+            let missing = statistics(&first, &tenant).await.receipt.missing;
+            assert_eq!(nodes_of(&missing), [3]);
+        }
+    };
+    is_named().await;
+    let third = cluster.test_node(cluster.restart(3).await);
+    is_named().await;
+    stop_all([first.node, second.node, third.node]).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_crash_is_named_from_the_last_save_to_the_next_start() {
     let (cluster, tenant) = (cluster(), TenantId::default());

@@ -110,14 +110,18 @@ impl Coordinator {
 
     /// The state of the nodes at the beginning of a query.
     fn status(&self, state: &ClusterState) -> NodeStatus {
-        let mut status = NodeStatus::default();
-        if let Some(link) = &self.parts.link {
-            let peers = Arc::clone(&link.peers().borrow());
-            let is_silent = |node: &NodeId| peers.get(node).is_none_or(|peer| !peer.connected);
-            let silent = state.nodes.keys().copied().filter(is_silent);
-            status.silent = silent.filter(|node| *node != self.parts.node).collect();
+        let others = state.nodes.keys().filter(|node| **node != self.parts.node);
+        let silent = others.filter(|node| self.boot_of(**node).is_none());
+        NodeStatus {
+            silent: silent.copied().collect(),
+            ..NodeStatus::default()
         }
-        status
+    }
+
+    /// The number of another node's start; `None` unless it has a session with this one.
+    pub(crate) fn boot_of(&self, node: NodeId) -> Option<u64> {
+        let peer = *self.parts.link.as_ref()?.peers().borrow().get(&node)?;
+        peer.connected.then_some(peer.boot)
     }
 
     /// The part to query on this node, if that is the only one and holds everything.

@@ -168,6 +168,7 @@ impl Coordinator {
         let missing = if visible_from < to {
             shared.counts.missing(
                 (&state, shared.node),
+                &|node| self.boot_of(node),
                 (from.max(visible_from), to),
                 self.now(),
             )

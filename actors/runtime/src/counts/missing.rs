@@ -87,10 +87,11 @@ impl Counts {
     }
 
     /// The periods in which nodes received spans that may be missing in a range. A span is received after it has started,
-    /// so periods in the hour after the range count too.
+    /// so periods in the hour after the range count too. `boot_of` tells which start of another node has a session now.
     pub fn missing(
         &self,
         (state, me): (&ClusterState, NodeId),
+        boot_of: &dyn Fn(NodeId) -> Option<u64>,
         (from, to): (UnixNanos, UnixNanos),
         now: UnixNanos,
     ) -> Vec<MissingPart> {
@@ -116,7 +117,13 @@ impl Counts {
                 BEFORE_COUNTING,
             )
         });
-        let silent = state.nodes.keys().filter(|node| !self.is_current(**node));
+        // The process that saved last may have crashed, and then its last counts will never come.
+        let is_interrupted = |node: NodeId| {
+            let is_gone = |it: &Origin| !it.is_closed && boot_of(node) != Some(it.boot);
+            node != me && latest(&overview, node).is_some_and(is_gone)
+        };
+        let silent = state.nodes.keys();
+        let silent = silent.filter(|node| !self.is_current(**node) || is_interrupted(**node));
         let silent = silent.filter_map(|node| {
             let since = unsaved_since(&overview, state, *node)?;
             let reason = if *node == me { NOT_SAVED } else { NOT_COPIED };
