@@ -63,7 +63,11 @@ fn condition(key: &str, value: &str) -> Result<String, PortError> {
         ("service.name", _) => of_field(Field::service())?,
         ("root.name", _) => of_field(Field::RootName)?,
         ("root.service.name", _) => of_field(Field::RootService)?,
-        _ => Test::Pattern(Some(key.to_owned()), containing(value)?),
+        // A pattern cannot find a hashed value, but the whole text does.
+        _ => {
+            let part = Test::Pattern(Some(key.to_owned()), containing(value)?);
+            return Ok(Predicate::Any(vec![part.into(), Test::tag(key, value).into()]).to_string());
+        }
     };
     Ok(Predicate::from(test).to_string())
 }
@@ -86,6 +90,9 @@ fn containing(part: &str) -> Result<Pattern, PortError> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use spandrel_model::ids::TenantId;
+    use spandrel_model::otlp::{RulesFile, TenantKey};
+    use spandrel_model::query::Statement;
 
     use super::*;
 
@@ -100,6 +107,20 @@ mod tests {
         for wrong in ["a", "a b=c", "=b", "a=\"b", "a=b c"] {
             assert!(parse_pairs(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_whole_value_also_finds_its_hash() {
+        let rules = RulesFile::parse("- {key: 'guid:id', do: keyed_hash}").unwrap();
+        let tenant = TenantId::default();
+        let key = TenantKey::new(&[7; 32], &tenant);
+        let hashes = rules.stored_forms(Some("guid:id"), "ann", &tenant, &key);
+        let text = to_traceql(&[("guid:id".into(), "ann".into())]).unwrap();
+        let Ok(Statement::Search(query)) = spandrel_model::traceql::parse(&text) else {
+            panic!("{text}");
+        };
+        let expanded = rules.with_hashes(query, &tenant, &key).to_string();
+        assert!(expanded.contains(hashes.first().unwrap()), "{expanded}");
     }
 
     proptest! {
