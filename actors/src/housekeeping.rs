@@ -265,7 +265,7 @@ fn clean(shared: &Shared, options: &NodeOptions, trims: bool) {
     if !trims {
         return;
     }
-    let window = options.recovery_window_seconds * UnixNanos::PER_SECOND;
+    let window = shared.storage.recovery_window_nanos;
     let (journal, most) = (&shared.storage.journal, options.journal_max_bytes);
     let trimmed = shared
         .storage

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use ractor::ActorRef;
 use spandrel_link::Link;
 use spandrel_model::cold::Cold;
-use spandrel_model::ids::{Bucket, UnixNanos};
+use spandrel_model::ids::Bucket;
 use spandrel_model::policy::PolicySet;
 use spandrel_model::policy::dry_run::DryRuns;
 use spandrel_model::ports::{Admin, Ingest, Query};
@@ -302,7 +302,6 @@ impl Node {
             cluster: self.member.settings.watch(),
             shared: Arc::clone(&self.shared),
             shards: Arc::clone(self.shards.assemblers()),
-            recovery_window_nanos: self.options.recovery_window_seconds * UnixNanos::PER_SECOND,
         }
     }
 

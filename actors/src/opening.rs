@@ -5,7 +5,7 @@ use std::sync::Arc;
 use metrics::counter;
 use spandrel_assembler::CompiledSettings;
 use spandrel_model::credit::CreditPool;
-use spandrel_model::ids::NodeId;
+use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_raft::ClusterState;
 use spandrel_runtime::{Env, Shared, Storage};
 use spandrel_storage::block::{BlockOptions, BlockStore};
@@ -105,7 +105,17 @@ pub(crate) async fn open_storage(
         Ok::<_, StartError>((journal, damage, blocks, index, values))
     });
     let (journal, damage, blocks, index, values) = opened.await?;
-    let storage = Storage::new(router, options.bucket_nanos, journal, blocks, index, values);
+    let window = options
+        .recovery_window_seconds
+        .saturating_mul(UnixNanos::PER_SECOND);
+    let storage = Storage::new(
+        router,
+        (options.bucket_nanos, window),
+        journal,
+        blocks,
+        index,
+        values,
+    );
     let pool = CreditPool::new(options.credit_bytes);
     let shared = Shared::new(
         env.clone(),

@@ -176,7 +176,7 @@ pub(crate) async fn start_actors(
     shards.start_clock();
     disk_hang::start_watching(&shared, &member.link);
     let node = Node {
-        dry_runs: crate::dry_run::start(&shared, &member, options.recovery_window_seconds),
+        dry_runs: crate::dry_run::start(&shared, &member),
         callers,
         clock,
         cold,

@@ -103,8 +103,8 @@ impl ShardState {
         may_lack
     }
 
-    /// Whether replicas that joined since `earlier` may lack the spans that it kept. If so, notes the trace for the
-    /// next primary. `late` is the record of the first late span, or `None` for the last applied record.
+    /// Whether replicas may lack the keep `earlier` or its spans, because they have joined since or have deleted it. If so,
+    /// notes the trace for the next primary. `late` is the record of the first late span, or `None` for the last applied record.
     pub(super) fn note_earlier_keep(
         &mut self,
         late: Option<Lsn>,
@@ -112,7 +112,8 @@ impl ShardState {
         now: UnixNanos,
     ) -> bool {
         let is_older = earlier.record.input_lsn.term() < self.applied.term();
-        let may_lack = earlier.record.verdict == Verdict::Keep && (!earlier.is_here || is_older);
+        let may_lack = earlier.record.verdict == Verdict::Keep
+            && (!earlier.is_here || is_older || earlier.is_fading);
         if may_lack {
             let at = late.unwrap_or(self.applied);
             self.late_keeps.add(&earlier.record, at, now);

@@ -253,6 +253,7 @@ impl TestShard {
             let found = self.journaled.verdicts.get(&trace_id).cloned();
             let found = found.map(|record| EarlierVerdict {
                 is_here: true,
+                is_fading: false,
                 record,
             });
             self.step(|state, step, effects| {

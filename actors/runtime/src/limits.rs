@@ -154,6 +154,9 @@ pub const REMEMBERED_REMOVALS: usize = 16_384;
 /// Moved hours whose bytes by tenant are counted in one round of the sweeper: a week of manifests, each read from the
 /// catalogue.
 pub const ARCHIVED_HOURS_COUNTED_AT_ONCE: usize = 168;
+/// Percent of the time that a journal covers in which the other replicas are taken to have its records too. The rest allows
+/// for their clocks, and for slices that end elsewhere.
+pub const SHARED_JOURNAL_PERCENT: u64 = 90;
 /// Most bytes of the table of counts and of the totals for Prometheus, half for each: some ten thousand series.
 pub const MAX_COUNTS_MEMORY_BYTES: u64 = 16 << 20;
 /// On a small node they take at most one in this many bytes of credit.

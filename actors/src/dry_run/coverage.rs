@@ -7,15 +7,10 @@ use crate::limits::DRY_RUN_SAMPLED_BLOCKS;
 
 /// The instant since which the journal has all spans of a tenant in these shards. The recovery window bounds it even if
 /// older slices are left, because their age depends on the traffic of other tenants.
-pub(super) fn complete_since(
-    shared: &Shared,
-    tenant: &TenantId,
-    shards: &[ShardId],
-    recovery_window_nanos: u64,
-) -> UnixNanos {
+pub(super) fn complete_since(shared: &Shared, tenant: &TenantId, shards: &[ShardId]) -> UnixNanos {
     let storage = &shared.storage;
     let of_node = [
-        shared.env.now().minus(recovery_window_nanos),
+        shared.env.now().minus(storage.recovery_window_nanos),
         storage.journal.complete_since(),
         shared.hidden_before(tenant).start(storage.bucket_nanos),
     ];

@@ -27,13 +27,9 @@ pub(crate) use parts::Peers;
 pub(crate) use server::DryRunServer;
 
 /// Lets a node take part in the dry runs of others.
-pub(crate) fn start(
-    shared: &Arc<Shared>,
-    member: &Member,
-    recovery_window_seconds: u64,
-) -> DryRunServer {
+pub(crate) fn start(shared: &Arc<Shared>, member: &Member) -> DryRunServer {
     let cluster = member.settings.watch();
-    let server = DryRunServer::new(Arc::clone(shared), cluster, recovery_window_seconds);
+    let server = DryRunServer::new(Arc::clone(shared), cluster);
     let handler = Arc::new(server.clone());
     member.router.set(PeerService::DryRuns, handler);
     server

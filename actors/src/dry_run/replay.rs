@@ -69,17 +69,13 @@ pub(super) struct Replayed {
 
 impl Replay {
     /// Compiles the file and finds the first frame. Blocks.
-    pub(super) fn open(
-        shared: Arc<Shared>,
-        task: Task,
-        recovery_window_nanos: u64,
-    ) -> Result<Self, Failure> {
+    pub(super) fn open(shared: Arc<Shared>, task: Task) -> Result<Self, Failure> {
         let tried = PolicySet::parse(&task.yaml, 0).map_err(Failure::other)?;
         let fixed_bytes = tried.memory_bytes();
         let mut credit = shared.scans.pool.try_take(0).ok_or(Failure::Pressure)?;
         grow(&shared, &mut credit, fixed_bytes)?;
         let warm = task.from.minus(DRY_RUN_WARM_UP_MS * UnixNanos::PER_MILLI);
-        let since = complete_since(&shared, &task.tenant, &task.shards, recovery_window_nanos);
+        let since = complete_since(&shared, &task.tenant, &task.shards);
         let start = warm.max(since).min(task.from);
         let frames = shared.storage.journal.frames_since(start);
         let run = DryRun::new(DryRunOptions {

@@ -32,7 +32,6 @@ pub(crate) struct DryRunServer(Arc<Server>);
 struct Server {
     shared: Arc<Shared>,
     cluster: watch::Receiver<Arc<ClusterState>>,
-    recovery_window_nanos: u64,
     /// Held during a replay, but not while its result waits: two runs could wait for each other on two nodes otherwise.
     turn: Semaphore,
     runs: Mutex<BTreeMap<u64, Arc<Run>>>,
@@ -48,15 +47,10 @@ struct Run {
 }
 
 impl DryRunServer {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        cluster: watch::Receiver<Arc<ClusterState>>,
-        recovery_window_seconds: u64,
-    ) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, cluster: watch::Receiver<Arc<ClusterState>>) -> Self {
         Self(Arc::new(Server {
             shared,
             cluster,
-            recovery_window_nanos: recovery_window_seconds.saturating_mul(UnixNanos::PER_SECOND),
             turn: Semaphore::new(1),
             runs: Mutex::default(),
         }))
@@ -116,8 +110,8 @@ impl Server {
 
     async fn plan(&self, plan: &wire::DryRunPlan) -> Result<Reply, Failure> {
         let (tenant, shards) = self.check(&plan.tenant, &plan.shards)?;
-        let (shared, window) = (Arc::clone(&self.shared), self.recovery_window_nanos);
-        let since = move || complete_since(&shared, &tenant, &shards, window);
+        let shared = Arc::clone(&self.shared);
+        let since = move || complete_since(&shared, &tenant, &shards);
         Ok(Reply::Since(
             self.shared.block(Stage::DryRun, since).await.0,
         ))
@@ -194,8 +188,8 @@ impl Server {
 
     async fn replay(&self, run: &Run, task: Task) -> Result<Reply, Failure> {
         let _turn = self.turn.acquire().await;
-        let (shared, window) = (Arc::clone(&self.shared), self.recovery_window_nanos);
-        let open = move || Replay::open(shared, task, window);
+        let shared = Arc::clone(&self.shared);
+        let open = move || Replay::open(shared, task);
         let mut replay = self.in_turn(run, open).await??;
         loop {
             let step = move || replay.step().map(|has_ended| (replay, has_ended));

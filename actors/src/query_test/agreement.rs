@@ -303,18 +303,18 @@ impl Sent {
     async fn check_hours(&mut self, nodes: &[&TestNode]) {
         let (node, asked) = (nodes[0], nodes[nodes.len() - 1]);
         next_hour(node).await;
-        // The roots arrive in the next hour, and within the recovery window.
-        node.clock.jump(1_800 * SECOND);
         self.begin_wave(node).await;
         settle(nodes).await;
-        node.clock.jump(1_800 * SECOND);
-        pass(30).await;
+        next_hour(node).await;
         self.end_wave(node).await;
         settle(nodes).await;
         self.check(asked, "in two hours").await;
-        next_hour(node).await;
-        next_hour(node).await;
-        for (older_than, blocks) in [(2 * 3_600, 1), (0, 0)] {
+        // A follower may store its last spans after it has archived the hour, and then archives it again.
+        for _ in 0..4 {
+            next_hour(node).await;
+            settle(nodes).await;
+        }
+        for (older_than, blocks) in [(4 * 3_600, 1), (0, 0)] {
             node.node
                 .cold()
                 .start_move(&Author::default(), older_than)

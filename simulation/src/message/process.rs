@@ -55,6 +55,7 @@ pub(crate) fn earlier(log: &ShardLog, trace_id: TraceId) -> Option<EarlierVerdic
     let stored = log.blocks.contains_key(&trace_id);
     Some(EarlierVerdict {
         is_here: record.verdict == Verdict::Drop || stored,
+        is_fading: false,
         record,
     })
 }

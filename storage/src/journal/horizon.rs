@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
+use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
 
 use super::error::{Corruption, JournalError};
@@ -87,10 +87,25 @@ impl VerdictReader<'_> {
         trace: TraceId,
         last: Lsn,
     ) -> Result<Option<VerdictRecord>, JournalError> {
+        let found = self.with_time(shard, tenant, trace, last)?;
+        Ok(found.map(|(verdict, _)| verdict))
+    }
+
+    /// The same verdict, with the first commit of the newest slice that has or repeats it.
+    ///
+    /// # Errors
+    /// As [`Journal::verdict`].
+    pub fn with_time(
+        &mut self,
+        shard: ShardId,
+        tenant: &TenantId,
+        trace: TraceId,
+        last: Lsn,
+    ) -> Result<Option<(VerdictRecord, UnixNanos)>, JournalError> {
         let journal = self.journal;
         // The journal may contain a repeated verdict after newer ones, so the newest is the one with the highest
         // `input_lsn`.
-        let mut newest: Option<VerdictRecord> = None;
+        let mut newest: Option<(VerdictRecord, UnixNanos)> = None;
         for slice in journal.held_slices().iter().rev() {
             let hash = slice.hash(shard, tenant, trace);
             let positions = slice.verdict_positions(shard, hash);
@@ -115,13 +130,14 @@ impl VerdictReader<'_> {
                         lost: Vec::new(),
                         reason: error.to_string(),
                     })?;
-                let known = newest.as_ref().map(|newest| newest.input_lsn);
+                let known = newest.as_ref().map(|(newest, _)| newest.input_lsn);
                 let found = verdicts.get(index).filter(|verdict| {
                     verdict.tenant == *tenant
                         && verdict.trace_id == trace
                         && known < Some(verdict.input_lsn)
                 });
-                newest = found.cloned().or(newest);
+                let dated = |it: &VerdictRecord| (it.clone(), slice.state.read().first_commit);
+                newest = found.map(dated).or(newest);
             }
         }
         Ok(newest)

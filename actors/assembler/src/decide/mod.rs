@@ -431,6 +431,7 @@ impl ShardState {
         let repeated = repeated.map(|record| EarlierVerdict {
             record,
             is_here: true,
+            is_fading: false,
         });
         let phase = match repeated.or(found) {
             None => Phase::Open,

@@ -211,6 +211,7 @@ impl VerdictHistory for Traces {
         PriorVerdict::Decided(Box::new(EarlierVerdict {
             record,
             is_here: true,
+            is_fading: false,
         }))
     }
 }

@@ -26,6 +26,8 @@ pub struct EarlierVerdict {
     /// False for a kept trace that is in no block of this node, because it was kept before the node joined the shard or
     /// because a block is damaged.
     pub is_here: bool,
+    /// It is so old that other replicas may have deleted it from their journals.
+    pub is_fading: bool,
 }
 
 /// Knows which traces were decided before, from memory alone.

@@ -30,7 +30,6 @@ pub struct QueryPort {
     pub cluster: watch::Receiver<Arc<ClusterState>>,
     pub shared: Arc<Shared>,
     pub shards: Arc<[ActorRef<AssemblerMessage>]>,
-    pub recovery_window_nanos: u64,
 }
 
 impl QueryPort {
@@ -114,7 +113,10 @@ impl QueryPort {
 
     pub(crate) fn window(&self) -> Window {
         let first = Bucket::containing(
-            self.shared.env.now().minus(self.recovery_window_nanos),
+            self.shared
+                .env
+                .now()
+                .minus(self.shared.storage.recovery_window_nanos),
             self.bucket_nanos(),
         );
         Window {
@@ -131,8 +133,8 @@ impl QueryPort {
     /// ends in the range is stored in the bucket of its arrival, unless the trace was not kept yet: then it goes with the
     /// first span, which may have waited for a decision and through the recovery window.
     pub(crate) fn first_arrival(&self, filter: &SearchFilter) -> UnixNanos {
-        let wait =
-            (MAX_DECISION_MS * UnixNanos::PER_MILLI).saturating_add(self.recovery_window_nanos);
+        let wait = (MAX_DECISION_MS * UnixNanos::PER_MILLI)
+            .saturating_add(self.shared.storage.recovery_window_nanos);
         filter.from.minus(if filter.overlaps { wait } else { 0 })
     }
 
@@ -172,7 +174,9 @@ impl QueryPort {
     }
 
     pub(crate) fn decision(&self, record: &VerdictRecord) -> DecisionView {
-        let until = record.decided_at.plus(self.recovery_window_nanos);
+        let until = record
+            .decided_at
+            .plus(self.shared.storage.recovery_window_nanos);
         DecisionView {
             verdict: record.verdict,
             policy: self.shared.settings.policy_name(record).to_string(),

@@ -23,6 +23,7 @@ use spandrel_storage::index::IndexStore;
 use spandrel_storage::journal::{Journal, VerdictReader};
 use spandrel_storage::values::ValueIndex;
 
+use crate::limits::SHARED_JOURNAL_PERCENT;
 use checkpoints::Checkpoints;
 use recent_summaries::RecentSummaries;
 use removals::Removals;
@@ -53,6 +54,8 @@ pub fn ignore_damage<T: Default>(
 pub struct Storage {
     pub router: ShardRouter,
     pub bucket_nanos: u64,
+    /// The journal keeps records at least this long, unless it grows too large.
+    pub recovery_window_nanos: u64,
     pub journal: Arc<Journal>,
     pub blocks: Arc<BlockStore>,
     pub index: Arc<IndexStore>,
@@ -70,7 +73,7 @@ pub struct Storage {
 impl Storage {
     pub fn new(
         router: ShardRouter,
-        bucket_nanos: u64,
+        (bucket_nanos, recovery_window_nanos): (u64, u64),
         journal: Journal,
         blocks: BlockStore,
         index: IndexStore,
@@ -81,6 +84,7 @@ impl Storage {
             removals: Removals::default(),
             router,
             bucket_nanos,
+            recovery_window_nanos,
             journal: Arc::new(journal),
             blocks: Arc::new(blocks),
             index: Arc::new(index),
@@ -188,23 +192,35 @@ impl Storage {
     pub fn earlier_decision(
         &self,
         verdicts: &mut VerdictReader<'_>,
-        shard: ShardId,
-        tenant: &TenantId,
-        trace_id: TraceId,
+        (shard, tenant, trace_id): (ShardId, &TenantId, TraceId),
+        now: UnixNanos,
     ) -> Result<Option<EarlierVerdict>, Unreadable> {
-        let found = verdicts.up_to(shard, tenant, trace_id, Lsn(u64::MAX));
+        let found = verdicts.with_time(shard, tenant, trace_id, Lsn(u64::MAX));
         let found = found.map_err(|error| Unreadable {
             is_damage: error.class() == ErrorClass::Corrupt,
             reason: error.to_string(),
         });
-        let Some(record) = found? else {
+        let Some((record, written_at)) = found? else {
             return Ok(None);
         };
         let is_here = match record.verdict {
             Verdict::Drop => true,
             Verdict::Keep => self.is_stored(shard, tenant, trace_id)?,
         };
-        Ok(Some(EarlierVerdict { record, is_here }))
+        let is_fading = self.may_be_trimmed_elsewhere(written_at.max(record.decided_at), now);
+        Ok(Some(EarlierVerdict {
+            record,
+            is_here,
+            is_fading,
+        }))
+    }
+
+    /// Whether another replica may have deleted a record of this time. Each trims its own journal, by the window or by size.
+    fn may_be_trimmed_elsewhere(&self, written_at: UnixNanos, now: UnixNanos) -> bool {
+        let kept = now
+            .since(self.journal.trimmed_before())
+            .min(self.recovery_window_nanos);
+        now.since(written_at) >= kept / 100 * SHARED_JOURNAL_PERCENT
     }
 
     /// Whether the blocks hold spans of a trace. Damaged ones do not count; the trace stays kept.

@@ -113,7 +113,8 @@ fn read(shared: &Shared, shard: ShardId, batch: Vec<Trace>, logs: bool) -> Looke
     let (storage, mut results) = (&shared.storage, LookedUp::default());
     let mut verdicts = storage.journal.verdict_reader();
     for (tenant, trace_id) in batch {
-        match storage.earlier_decision(&mut verdicts, shard, &tenant, trace_id) {
+        match storage.earlier_decision(&mut verdicts, (shard, &tenant, trace_id), shared.env.now())
+        {
             Ok(found) => results.answers.push((tenant, trace_id, found)),
             Err(error) if error.is_damage => {
                 tracing::error!(%error, trace = %trace_id, "verdict damaged, deciding the trace again");

@@ -81,9 +81,8 @@ impl VerdictHistory for ReplayDecided<'_> {
         }
         match self.shared.storage.earlier_decision(
             &mut journal.verdict_reader(),
-            shard,
-            tenant,
-            trace_id,
+            (shard, tenant, trace_id),
+            self.shared.env.now(),
         ) {
             Ok(Some(earlier)) => PriorVerdict::Decided(Box::new(earlier)),
             // The actor asks again until the verdict can be read.
