@@ -111,8 +111,8 @@ pub struct TraceSummary {
     pub attributes: Vec<AttributeText>,
     /// The further keys of which `attributes` has all values.
     pub added_keys: AddedKeys,
-    /// True when classes or values of standard keys were left out for lack of room: a search must verify the trace on
-    /// its spans.
+    /// True when classes or values of standard keys were left out for lack of room, or because the earlier spans had
+    /// moved to the cold tier: a search must verify the trace on its spans.
     pub truncated: bool,
     /// The verdict that kept the trace.
     pub decision: SummaryDecision,

@@ -59,7 +59,7 @@ pub struct Part {
     pub latest_end: UnixNanos,
     /// The longest duration in its summaries, in nanoseconds.
     pub longest_nanos: u64,
-    /// One of its summaries counts an error.
+    /// One of its summaries counts an error, or is truncated and so cannot rule one out.
     pub has_errors: bool,
 }
 

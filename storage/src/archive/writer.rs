@@ -207,7 +207,7 @@ impl ArchiveWriter {
         for summary in &summaries {
             part.latest_end = UnixNanos::max(part.latest_end, summary.end);
             part.longest_nanos = part.longest_nanos.max(summary.duration_nanos());
-            part.has_errors |= summary.error_count > 0;
+            part.has_errors |= summary.error_count > 0 || summary.truncated;
         }
         let write = BlockWrite {
             bucket: block.bucket(),

@@ -269,7 +269,7 @@ impl ShardState {
             fragment,
             bucket: record.bucket,
             start: entry.start.min(entry.end).min(record.start),
-            end: entry.end.max(record.start),
+            end: entry.end.max(record.end).max(record.start),
             root: self.root(entry),
             span_count: entry.span_count(),
             error_count: entry.error_count,

@@ -2,7 +2,8 @@
 //!
 //! Invariant: among the summaries of a trace in this node's blocks, the one of the newest fragment covers all
 //! fragments. Search reads only that one. The merge here is needed because a replica that joined may write late spans
-//! of a trace before it gets a copy of the earlier ones, and a copy may contain either of them.
+//! of a trace before it gets a copy of the earlier ones, and a copy may contain either of them. If the earlier ones have
+//! moved to the cold tier, the summary is marked as truncated, so that it rules the trace out of no search.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,6 +94,16 @@ fn merge_summaries(
     from: &SpansFrom,
 ) -> Result<BTreeMap<Bucket, Vec<TraceSummary>>, WriteError> {
     let split_traces = split_traces(shared, write, from)?;
+    if let SpansFrom::Journal { late } = from
+        && !shared.cold.catalogue.hours().is_empty()
+    {
+        let with_earlier = split_traces.iter().filter(|one| !one.others.is_empty());
+        let with_earlier = BTreeSet::from_iter(with_earlier.map(|one| one.trace));
+        for summary in &mut write.summaries {
+            summary.truncated |=
+                late.contains(&summary.trace_id) && !with_earlier.contains(&summary.trace_id);
+        }
+    }
     let counts = count_spans(shared, write, &split_traces)?;
     let mut replaced: BTreeMap<Bucket, Vec<TraceSummary>> = BTreeMap::new();
     for (trace, counted) in split_traces.iter().zip(counts) {

@@ -9,7 +9,7 @@ use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::SpanId;
 use spandrel_model::predicate::{Answer, Predicate, Test};
-use spandrel_model::search::{Cursor, FoundTrace, TraceState};
+use spandrel_model::search::{Cursor, FoundTrace, SearchOrder, TraceState};
 use spandrel_model::summary::TraceSummary;
 
 use super::evaluation::{Facts, Pending};
@@ -176,13 +176,15 @@ impl Verification {
     /// Gives the verdicts on the group. Returns false if the results needed no more before the last candidate.
     fn judge(&mut self, store: &Store, results: &mut impl Results) -> Result<bool, Gap> {
         let (request, loaded) = (&*self.request, std::mem::take(&mut self.loaded));
-        let mut checked = VecDeque::from_iter(
-            self.group
-                .drain(..)
-                .map(|one| (one.candidate.key, one.check(request, &loaded))),
-        );
+        let mut checked = VecDeque::from_iter(self.group.drain(..).map(|one| {
+            (
+                one.candidate.key,
+                one.is_first_nomination(request),
+                one.check(request, &loaded),
+            )
+        }));
         let mut reader = WholeReader::new(&store.shared, request.query());
-        while let Some((place, pending)) = checked.pop_front() {
+        while let Some((place, is_first, pending)) = checked.pop_front() {
             store.check_time()?;
             let found = pending.and_then(|pending| {
                 if !pending.needs_spans(request) {
@@ -190,7 +192,7 @@ impl Verification {
                 }
                 let later = checked
                     .iter()
-                    .flat_map(|(_, one)| one)
+                    .flat_map(|(.., one)| one)
                     .filter(|one| one.needs_spans(request));
                 let read = reader.next(
                     store,
@@ -199,9 +201,16 @@ impl Verification {
                 );
                 pending.evaluate(store, request, read)
             });
-            // A trace that has grown since may have been on an earlier page.
-            let found =
-                found.filter(|found| request.order.place_of(found).is_after(request.cursor));
+            let found = found.and_then(|mut found| match () {
+                () if request.order.place_of(&found).is_after(request.cursor) => Some(found),
+                // Its parts last longer together than any summary says, so no earlier page was led to it.
+                () if is_first => {
+                    found.duration = place.rank;
+                    Some(found)
+                }
+                // A trace that has grown since may have been on an earlier page.
+                () => None,
+            });
             if !results.add(place, found) && checked.len() + self.later.len() > 0 {
                 return Ok(false);
             }
@@ -211,6 +220,12 @@ impl Verification {
 }
 
 impl Prepared {
+    /// Whether none of its summaries comes earlier among the slowest than this candidate.
+    fn is_first_nomination(&self, request: &PlannedSearch) -> bool {
+        let longest = self.summary.as_ref().map(|one| one.longest_nanos);
+        request.order == SearchOrder::Slowest && longest == Some(self.candidate.key.rank)
+    }
+
     /// Whether its summary is not enough for its result.
     fn needs_pages(&self, request: &PlannedSearch) -> bool {
         let is_read =

@@ -72,7 +72,8 @@ impl Unscanned {
 /// The verdict of a summary.
 struct Judged {
     place: Cursor,
-    span_count: u32,
+    /// `None` if the trace may have more spans than its summary knows of.
+    span_count: Option<u32>,
     /// It is a candidate if this part has a matching span of it.
     if_here: bool,
     /// It is one if another part may have such a span.
@@ -219,7 +220,8 @@ impl PartFilter {
                 });
             }
             part.judged.retain(|key, one| {
-                one.span_count > page.fragments_of(*key).iter().map(|one| one.rows).sum()
+                let here = page.fragments_of(*key).iter().map(|one| one.rows).sum();
+                one.span_count.is_none_or(|spans| spans > here)
             });
         }
         part.judged.retain(|_, one| one.if_elsewhere);
@@ -273,7 +275,7 @@ impl PartFilter {
                 place: request
                     .order
                     .place(summary.trace_id, summary.start, duration),
-                span_count: summary.span_count,
+                span_count: (!summary.truncated).then_some(summary.span_count),
                 if_here: answer != Answer::No || (is_wanted && by_value),
                 if_elsewhere: answer != Answer::No && (crosses || part.lead == Lead::Summaries),
             };

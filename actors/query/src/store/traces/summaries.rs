@@ -24,11 +24,14 @@ pub(crate) struct Described {
     pub(crate) summary: Arc<TraceSummary>,
     /// False if another summary has something that this one lacks, because spans came after earlier ones had moved.
     covers_others: bool,
+    /// The longest duration by which any of its summaries can nominate it.
+    pub(crate) longest_nanos: u64,
 }
 
 impl From<Arc<TraceSummary>> for Described {
     fn from(summary: Arc<TraceSummary>) -> Self {
         Self {
+            longest_nanos: summary.duration_nanos(),
             summary,
             covers_others: true,
         }
@@ -46,6 +49,7 @@ impl Described {
         };
         Some(Self {
             covers_others: summaries.iter().all(covers),
+            longest_nanos: summaries.iter().map(TraceSummary::duration_nanos).max()?,
             summary: Arc::new(whole.clone()),
         })
     }
