@@ -12,6 +12,7 @@ use opentelemetry_proto::tonic::trace::v1::ResourceSpans;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{SpanId, TenantId, UnixNanos};
 use spandrel_model::ports::{Query, TraceLookup};
+use spandrel_model::search::SearchOrder::{Newest, Slowest};
 use spandrel_model::search::{FoundTrace, NamesKind, NamesRequest, SearchRequest, TraceState};
 use spandrel_model::settings::Retention;
 use spandrel_model::tenancy::Author;
@@ -433,6 +434,95 @@ async fn a_late_span_joins_a_moved_trace() {
     .await;
     let whole = whole.iter().map(|one| (one.trace_id, one.span_count));
     assert_eq!(BTreeSet::from_iter(whole), [(id(1), 3), (id(2), 3)].into());
+    node.node.stop().await;
+}
+
+/// A node had only the late spans of a moved trace. Its version removed what the archives had found, or the archived part
+/// was listed although the whole trace does not match.
+#[tokio::test(start_paused = true)]
+async fn a_trace_in_both_tiers_is_judged_by_all_its_spans() {
+    let (_cluster, node, _) = one_node().await;
+    keep_and_move(&node, 1..4).await;
+    let late = [3, 4, 5].map(|id| span(2, id, 9));
+    node.send(&tenant(), &late).await;
+    let port = uncached(&node);
+    for state in ["in memory", "in a block"] {
+        pass(5).await;
+        for (query, expected) in [
+            ("{}", &[(1, 2), (2, 5), (3, 2)][..]),
+            ("{} > {}", &[(1, 2), (2, 5), (3, 2)]),
+            ("{} | count() = 2", &[(1, 2), (3, 2)]),
+            ("{} | count() = 3", &[]),
+        ] {
+            for (order, limit) in [(Newest, 9), (Newest, 1), (Slowest, 9), (Slowest, 1)] {
+                let request = SearchRequest {
+                    order,
+                    ..search_for(query, limit)
+                };
+                let found = pages(&*port, request).await.into_iter();
+                let mut found = Vec::from_iter(found.map(|one| (one.trace_id, one.span_count)));
+                found.sort_unstable();
+                let expected = expected.iter().map(|(trace, spans)| (id(*trace), *spans));
+                let when = format!("{state}: {query}, {limit} of the {order:?}");
+                if order == Slowest && limit == 1 {
+                    // No holder knows the whole duration, so the trace may belong on an earlier page.
+                    assert!(
+                        found.iter().map(|one| one.0).eq(expected.map(|one| one.0)),
+                        "{when}"
+                    );
+                } else {
+                    assert_eq!(found, Vec::from_iter(expected), "{when}");
+                }
+            }
+        }
+        settle(&[&node]).await;
+    }
+    node.node.stop().await;
+}
+
+/// The summary of a late root knew nothing of the failed child that had moved, and ruled the trace out at its true start.
+#[tokio::test(start_paused = true)]
+async fn a_trace_in_two_archives_is_found_by_its_true_start() {
+    let (_cluster, node, _) = one_node().await;
+    let child = |trace| Sent {
+        error: true,
+        name: "step",
+        ..span(trace, 2, 1)
+    };
+    node.send(&tenant(), &[1, 2, 3].map(child)).await;
+    settle(&[&node]).await;
+    move_now(&node.node).await;
+    let before = node.clock.now().minus(300_000 * MILLI);
+    let root = |trace| Sent {
+        before_ms: 600_000 + 1_000 * u64::from(trace),
+        ..span(trace, 1, 0)
+    };
+    node.send(&tenant(), &[1, 2, 3].map(root)).await;
+    settle(&[&node]).await;
+    move_now(&node.node).await;
+    let port = uncached(&node);
+    for query in [
+        "{}",
+        "{ status = error }",
+        r#"{ name = "step" } && { name = "GET /" }"#,
+    ] {
+        for (order, limit) in [(Newest, 9), (Newest, 1), (Slowest, 9), (Slowest, 1)] {
+            let mut request = SearchRequest {
+                order,
+                ..search_for(query, limit)
+            };
+            request.filter.to = before;
+            let found = pages(&*port, request.clone()).await.into_iter();
+            let mut found = Vec::from_iter(found.map(|one| (one.trace_id, one.span_count)));
+            found.sort_unstable();
+            assert_eq!(
+                found,
+                [1, 2, 3].map(|trace| (id(trace), 2)),
+                "{query}, {limit} of the {order:?}"
+            );
+            check_survey(&*port, &request).await;
+        }
+    }
     node.node.stop().await;
 }
 

@@ -70,9 +70,22 @@ async fn after_joins_every_node_returns_each_dropped_trace_whole() {
             assert_eq!(read(answer).await.0.len(), spans_of(trace));
         }
         let found = pages(&*node.node.query(), with_dropped()).await.into_iter();
+        let mut found = Vec::from_iter(found.map(|one| (one.trace_id, one.span_count as usize)));
+        found.sort_unstable();
+        assert!(
+            found
+                .into_iter()
+                .eq((1..=30).map(|trace| (id(trace), spans_of(trace))))
+        );
+        // The journal of one replica may have a single span of a larger trace.
+        let single = SearchRequest {
+            include_dropped: true,
+            ..search_for("{} | count() = 1", 7)
+        };
+        let found = pages(&*node.node.query(), single).await.into_iter();
         let mut found = Vec::from_iter(found.map(|one| one.trace_id));
         found.sort_unstable();
-        assert_eq!(found, Vec::from_iter((1..=30).map(id)));
+        assert_eq!(found, Vec::from_iter((16..=30).map(id)));
         assert_eq!(check_survey(&*node.node.query(), &with_dropped()).await, 30);
     }
 

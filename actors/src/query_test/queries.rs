@@ -306,7 +306,7 @@ async fn parts_of_a_trace_are_merged_without_repeated_spans() {
         let found = search(&query, everything(10)).await;
         assert!(found.receipt.is_complete());
         assert_eq!(found.traces.len(), 1, "one trace, though of two nodes");
-        assert_eq!(found.traces[0].span_count, 3, "the version with most spans");
+        assert_eq!(found.traces[0].span_count, 4, "the spans of both parts");
     }
     // The holder of the old part is dead: the remaining spans are returned, marked as incomplete.
     cluster.fault(2, Some(Fault::Dead));

@@ -4,7 +4,7 @@
 //! exact counts as many traces.
 //!
 //! A trace with spans in both tiers, and a dropped trace with late spans in a cluster, must be found by conditions on one
-//! span among the newest, but may be listed for each of its parts.
+//! span, but may be listed for each of its parts.
 //!
 //! Not verified: traces whose retention has passed, open traces, conditions on dropped traces, and the figures of the
 //! receipt.
@@ -342,9 +342,8 @@ fn compare(
                 || !spare(&found.uncopied, shard)
                 || known.arrived_from < found.dropped_since);
         let may_be_part = known.may_be_divided || world.store.has_faults() && !is_reached;
-        let is_undecidable = may_be_part
-            && known.state == TraceState::Kept
-            && (wanted.needs_whole_trace() || *order == SearchOrder::Slowest);
+        let is_undecidable =
+            may_be_part && known.state == TraceState::Kept && wanted.needs_whole_trace();
         let is_certain = !may_be_gone && !is_undecidable;
         let mut versions = listed.iter().filter(|one| one.trace_id == id).peekable();
         match (versions.peek().is_some(), wanted.is_met_by(known)) {

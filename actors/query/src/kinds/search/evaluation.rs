@@ -34,9 +34,19 @@ pub(crate) enum Facts {
 }
 
 /// The spans that a query has left of a trace.
-struct Left {
+pub(crate) struct Left {
     matched: Vec<SpanId>,
     details: Option<SpanDetails>,
+}
+
+impl Left {
+    pub(crate) fn added_to(self, found: FoundTrace) -> FoundTrace {
+        FoundTrace {
+            matched_spans: self.matched,
+            details: self.details,
+            ..found
+        }
+    }
 }
 
 impl Pending {
@@ -71,22 +81,25 @@ impl Pending {
         {
             facts = Facts::Known(facts.complete(store, request, spans.clone())?);
         }
-        let left = left_of(request, &spans, &facts).unwrap_or_else(|error| {
+        let left = left_of(request, &spans, facts.known()).unwrap_or_else(|error| {
             store.note_of(Gap::damaged(error), &located);
             None
         });
         let Some(left) = left else {
             return facts.certain();
         };
-        Some(FoundTrace {
-            matched_spans: left.matched,
-            details: left.details,
-            ..facts.complete(store, request, spans)?
-        })
+        Some(left.added_to(facts.complete(store, request, spans)?))
     }
 }
 
 impl Facts {
+    fn known(&self) -> Option<&FoundTrace> {
+        match self {
+            Self::Matching(found) | Self::Known(found) => Some(found),
+            Self::Unknown(..) => None,
+        }
+    }
+
     /// The result, if the trace is known to match.
     pub(crate) fn certain(self) -> Option<FoundTrace> {
         match self {
@@ -124,13 +137,13 @@ impl Facts {
 }
 
 /// `None` if the query leaves no set.
-fn left_of(
+pub(crate) fn left_of(
     request: &PlannedSearch,
     spans: &TraceSpans,
-    facts: &Facts,
+    known: Option<&FoundTrace>,
 ) -> Result<Option<Left>, RowsError> {
     let (query, plan, mut rows) = (request.query(), &request.plan, spans.rows());
-    if let Facts::Matching(found) | Facts::Known(found) = facts {
+    if let Some(found) = known {
         let values = [
             Value::Duration(i64::try_from(found.duration).unwrap_or(i64::MAX)),
             Value::from(found.root_operation.as_str()),

@@ -48,11 +48,6 @@ pub(crate) fn merge_page(
 ) -> FoundPage {
     let bound = least_reached(answers.iter().map(|answer| answer.reached), cursor);
     let place = |found: &FoundTrace| order.place_of(found);
-    let is_reached = |found: &FoundTrace| match bound {
-        Reached::End => true,
-        Reached::Until(None) => false,
-        Reached::Until(Some(bound)) => place(found) <= bound,
-    };
 
     let mut versions: BTreeMap<TraceId, Version> = BTreeMap::new();
     for version in answers.into_iter().flat_map(|answer| answer.versions) {
@@ -71,7 +66,7 @@ pub(crate) fn merge_page(
     let mut traces: Vec<FoundTrace> = versions
         .into_values()
         .map(|version| version.found)
-        .filter(|found| is_reached(found) && place(found).is_after(cursor))
+        .filter(|found| bound.covers(place(found)) && place(found).is_after(cursor))
         .filter(|found| !seen.contains(&found.trace_id))
         .collect();
     traces.sort_unstable_by_key(place);

@@ -1,12 +1,13 @@
 //! Searches: rounds of questions to the holders, until the page is full.
 
 pub(crate) mod details;
+pub(crate) mod divided;
 pub(crate) mod evaluation;
+pub(crate) mod fetched;
 pub(crate) mod merge;
 #[cfg(test)]
 pub(crate) mod merge_test;
 pub(crate) mod message;
-pub(crate) mod outdated;
 pub(crate) mod page;
 pub(crate) mod released;
 pub(crate) mod verify;
@@ -27,9 +28,9 @@ use spandrel_runtime::wire::query_answer::Answer;
 use tokio::time::Instant;
 
 use self::details::DetailBudget;
+use self::divided::{Comparing, WholeResults};
 use self::merge::{Found, Version, least_reached, merge_page};
 use self::message::{decode_search, encode_question};
-use self::outdated::remove_outdated;
 use self::page::{FoundPage, Reached, fill_page};
 use self::released::released_slowest;
 use crate::coordinator::{
@@ -178,13 +179,20 @@ impl Coordinator {
             ..Progress::default()
         };
         let mut details = DetailBudget::new(&local.shared, MAX_ANSWER_DETAIL_BYTES);
+        let (first, mut whole) = (request.cursor, WholeResults::default());
         let stopped = loop {
             let known = progress.found.len();
             (request.limit, request.cursor) = (limit - known, progress.cursor);
             holders.status.answered.clear();
             let round = SearchRound::new(request.clone(), MAX_ANSWER_DETAIL_BYTES);
             let mut replies = holders.ask(&round, deadline).await?.add_to(&mut receipt)?;
-            remove_outdated((&holders, &request), (&mut replies, &mut receipt), deadline).await;
+            let comparing = Comparing {
+                holders: &holders,
+                request: &request,
+                receipt: &mut receipt,
+                deadline,
+            };
+            whole.judge(comparing, &mut replies, &mut details).await;
             let is_unfinished = progress.add(replies, request.limit, &|id| {
                 local.shard(&request.tenant, id)
             });
@@ -205,6 +213,7 @@ impl Coordinator {
                 )
             }),
         );
+        whole.replace_parts(&mut progress.found, request.order, (first, progress.next));
         Ok(SearchAnswer {
             traces: progress.found,
             next: progress.next,

@@ -30,6 +30,15 @@ pub(crate) enum Reached {
     Until(Option<Cursor>),
 }
 
+impl Reached {
+    pub(crate) fn covers(self, place: Cursor) -> bool {
+        match self {
+            Self::End => true,
+            Self::Until(end) => Some(place) <= end,
+        }
+    }
+}
+
 /// A page that is being filled.
 struct Page {
     request: Arc<PlannedSearch>,

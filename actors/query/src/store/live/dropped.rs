@@ -83,7 +83,9 @@ impl DroppedScan {
     pub(crate) fn next(&mut self, round: &DroppedRound<'_>) -> Result<(Batch, bool), PortError> {
         let cursor = round.cursor;
         self.places.retain(|place, _| place.is_after(cursor));
-        if !self.has_walked || (self.is_cut && self.places.is_empty()) {
+        if let Some(ids) = &round.request.plan.ids {
+            self.look_up(round, ids)?;
+        } else if !self.has_walked || (self.is_cut && self.places.is_empty()) {
             self.is_cut = false;
             self.walk_back(round)?;
         } else {
@@ -119,6 +121,30 @@ impl DroppedScan {
             self.places.remove(&place);
         }
         Ok((Batch { candidates, bound }, in_time))
+    }
+
+    /// Reads the verdicts of the only traces that can match, which takes no walk.
+    fn look_up(
+        &mut self,
+        round: &DroppedRound<'_>,
+        ids: &BTreeSet<TraceId>,
+    ) -> Result<(), PortError> {
+        for &trace_id in ids {
+            let shard = round.store.shard(trace_id);
+            if let Some(verdict) = verdict_in_effect(round, shard, trace_id)? {
+                let (lsn, input_lsn) = (Lsn(0), verdict.input_lsn);
+                self.add(
+                    round,
+                    &verdict,
+                    FoundDrop {
+                        shard,
+                        lsn,
+                        input_lsn,
+                    },
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Reads all verdicts, the newest first, until the time or the bytes are used up.
@@ -191,7 +217,6 @@ impl DroppedScan {
         if verdict.verdict != Verdict::Drop
             || verdict.tenant != round.request.tenant
             || !plan.admits((verdict.start, verdict.end))
-            || !plan.admits_id(verdict.trace_id)
             || !at.is_after(round.cursor)
         {
             return;
@@ -241,6 +266,26 @@ pub(crate) fn visit_verdicts(
     Ok(frame.raw_bytes())
 }
 
+/// The newest verdict about a trace of a searched shard. A damaged one is noted.
+fn verdict_in_effect(
+    round: &DroppedRound<'_>,
+    shard: ShardId,
+    trace_id: TraceId,
+) -> Result<Option<VerdictRecord>, PortError> {
+    let Some(in_effect) = round.view.in_effect.get(&shard) else {
+        return Ok(None);
+    };
+    let (store, tenant) = (round.store, &round.request.tenant);
+    let journal = &store.shared.storage.journal;
+    match journal.verdict_up_to(shard, tenant, trace_id, *in_effect) {
+        Err(error) if error.class() == ErrorClass::Corrupt => {
+            store.note_in(Gap::damaged(error), &store.starts, Some(shard));
+            Ok(None)
+        }
+        newest => newest.map_err(storage_error),
+    }
+}
+
 /// The trace of a drop, if that is its newest verdict and the journal holds its spans. `None` also if the trace was
 /// kept after all and is in a block.
 fn current_drop(
@@ -248,22 +293,8 @@ fn current_drop(
     place: Cursor,
     found: &FoundDrop,
 ) -> Result<Option<UnverifiedTrace>, PortError> {
-    let (store, tenant) = (round.store, &round.request.tenant);
-    let (shard, trace_id) = (found.shard, place.trace_id);
-    let in_effect = round.view.in_effect.get(&shard).copied();
-    let in_effect = in_effect.unwrap_or_default();
-    let newest = match store
-        .shared
-        .storage
-        .journal
-        .verdict_up_to(shard, tenant, trace_id, in_effect)
-    {
-        Err(error) if error.class() == ErrorClass::Corrupt => {
-            store.note_in(Gap::damaged(error), &store.starts, Some(shard));
-            return Ok(None);
-        }
-        newest => newest.map_err(storage_error)?,
-    };
+    let (store, shard, trace_id) = (round.store, found.shard, place.trace_id);
+    let newest = verdict_in_effect(round, shard, trace_id)?;
     let Some(record) = newest.filter(|newest| newest.input_lsn == found.input_lsn) else {
         return Ok(None);
     };
