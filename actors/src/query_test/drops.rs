@@ -1,12 +1,13 @@
 //! Dropped traces stay in the journals of their term, and queries find them there or say that they cannot.
 
+use spandrel_model::ids::UnixNanos;
 use spandrel_model::ports::TraceLookup;
 use spandrel_model::search::{DROPS_HAVE_EXPIRED, SearchRequest};
 use spandrel_model::settings::{PolicyFile, VERSION_0_2};
 use spandrel_runtime::Clock;
 
 use super::cluster::support::members::{Cluster, address, stop_all};
-use super::cluster::support::{HOUR, TestNode, apply, pass, span};
+use super::cluster::support::{HOUR, Sent, TestNode, apply, pass, span};
 use super::cluster::{id, read, tenant};
 use super::survey::check_survey;
 use super::traceql::{pages, search_for};
@@ -47,6 +48,7 @@ async fn after_joins_every_node_returns_each_dropped_trace_whole() {
     let cluster = Cluster::new();
     let first = found_with_two_replicas(&cluster).await;
     keep_only_errors(&first).await;
+    let began = first.clock.now();
     first
         .send(
             &tenant(),
@@ -55,12 +57,13 @@ async fn after_joins_every_node_returns_each_dropped_trace_whole() {
         .await;
     pass(20).await;
     let nodes = grow(&cluster, first).await;
-    nodes[1]
-        .send(
-            &tenant(),
-            &Vec::from_iter((1..=15).map(|trace| span(trace, 2, 1))),
-        )
-        .await;
+    // Some late spans have the times of their roots, so that both parts have equal figures.
+    let ago_ms = nodes[1].clock.now().since(began) / UnixNanos::PER_MILLI + 1;
+    let late = (1..=15).map(|trace| Sent {
+        before_ms: if trace <= 8 { ago_ms } else { 0 },
+        ..span(trace, 2, 1)
+    });
+    nodes[1].send(&tenant(), &Vec::from_iter(late)).await;
     pass(20).await;
     let spans_of = |trace: u8| 1 + usize::from(trace <= 15);
     for node in &nodes {

@@ -1,5 +1,6 @@
 //! Searches: rounds of questions to the holders, until the page is full.
 
+pub(crate) mod comparing;
 pub(crate) mod details;
 pub(crate) mod divided;
 pub(crate) mod evaluation;
@@ -27,8 +28,9 @@ use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::wire::query_answer::Answer;
 use tokio::time::Instant;
 
+use self::comparing::Comparing;
 use self::details::DetailBudget;
-use self::divided::{Comparing, WholeResults};
+use self::divided::WholeResults;
 use self::merge::{Found, Version, least_reached, merge_page};
 use self::message::{decode_search, encode_question};
 use self::page::{FoundPage, Reached, fill_page};
