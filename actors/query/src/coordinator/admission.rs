@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::otlp::Filters;
 use spandrel_model::search::{DROPS_HAVE_EXPIRED, MissingPart, Receipt, add_missing};
 use spandrel_model::settings::{ClusterSetting, ColdOrigin};
@@ -146,9 +147,11 @@ impl Admitted<'_> {
         let oldest = shared
             .hidden_before(tenant)
             .start(shared.storage.bucket_nanos);
+        // A span may arrive before it starts.
+        let since = from.max(oldest).minus(MAX_TIME_AHEAD_NANOS);
         if let Some(founded) = ColdOrigin::in_force(&*state)
             && from.max(oldest) < founded.at
-            && shared.rules.needs_secret(&state, tenant, &query)
+            && shared.rules.needs_secret(&state, (tenant, since), &query)
         {
             let reason = "the cluster was founded from a cold store, and the values under `keyed_hash` from before were \
                           hashed with another secret: their clear text does not find them";
@@ -158,7 +161,7 @@ impl Admitted<'_> {
                 reason,
             ));
         }
-        shared.rules.with_hashes(&state, tenant, query)
+        shared.rules.with_hashes(&state, (tenant, since), query)
     }
 
     /// Completes the receipt of an answer that depends on the traces from `needed` on.

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
-use spandrel_model::ids::TenantId;
+use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::otlp::{Edited, Filters, IndexRules, RuleEngine, RulesFile, TenantKey};
 use spandrel_model::settings::{IndexedKeys, Kind, StoredSettings};
 use spandrel_raft::ClusterState;
 
-use super::history::removed_rules;
+use super::history::{forgotten_rules, removed_rules};
 use crate::Derived;
 use crate::limits::PRESSURE_RETRY_MS;
 
@@ -41,8 +41,11 @@ impl RulesInForce {
         Arc::clone(&compiled)
     }
 
-    /// The rules that may have hashed a stored value: earlier ones, and those in force.
-    fn searched(&self, state: &ClusterState) -> Arc<RulesFile> {
+    /// The rules that may have hashed a value since an instant: earlier ones, and those in force.
+    fn searched(&self, state: &ClusterState, since: UnixNanos) -> Arc<RulesFile> {
+        if let Some(any) = forgotten_rules(state, since) {
+            return Arc::new(any);
+        }
         self.searched.get(state, |state| {
             let mut rules = removed_rules(state);
             rules.extend_from_slice(&self.compiled(state).engine.file().rules);
@@ -88,14 +91,14 @@ impl RulesInForce {
         )
     }
 
-    /// A query that finds values also where rules have stored their hash.
+    /// A query that finds values also where rules have stored their hash since an instant.
     pub fn with_hashes<Query: Filters>(
         &self,
         state: &ClusterState,
-        tenant: &TenantId,
+        (tenant, since): (&TenantId, UnixNanos),
         query: Query,
     ) -> Query {
-        let file = self.searched(state);
+        let file = self.searched(state, since);
         if file.rules.is_empty() {
             return query;
         }
@@ -107,10 +110,10 @@ impl RulesInForce {
     pub fn needs_secret<Query: Filters + Clone + PartialEq>(
         &self,
         state: &ClusterState,
-        tenant: &TenantId,
+        (tenant, since): (&TenantId, UnixNanos),
         query: &Query,
     ) -> bool {
-        let file = self.searched(state);
+        let file = self.searched(state, since);
         let with = |secret: u8| {
             let key = TenantKey::new(&[secret; 32], tenant);
             file.with_hashes(query.clone(), tenant, &key)
@@ -126,7 +129,8 @@ impl RulesInForce {
         text: &str,
     ) -> BTreeSet<String> {
         let key = TenantKey::new(&state.tenancy.secret.0, tenant);
-        self.searched(state).stored_forms(None, text, tenant, &key)
+        self.searched(state, UnixNanos(0))
+            .stored_forms(None, text, tenant, &key)
     }
 }
 
