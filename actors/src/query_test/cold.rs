@@ -39,7 +39,7 @@ const SETTLED_S: u64 = 30;
 
 /// A store that counts and delays the reads of ranges, which are all that queries send.
 #[derive(Clone, Default)]
-struct Watched {
+pub(super) struct Watched {
     store: Arc<MemoryStore>,
     reads: Arc<AtomicU64>,
     delay_ms: Arc<AtomicU64>,
@@ -87,7 +87,7 @@ impl ColdStore for Watched {
     }
 }
 
-async fn one_node() -> (Cluster, TestNode, Watched) {
+pub(super) async fn one_node() -> (Cluster, TestNode, Watched) {
     let (cluster, store) = (Cluster::new(), Watched::default());
     let env = Env {
         stores: Arc::new(store.clone()),
@@ -441,7 +441,7 @@ async fn a_late_span_joins_a_moved_trace() {
 /// was listed although the whole trace does not match.
 #[tokio::test(start_paused = true)]
 async fn a_trace_in_both_tiers_is_judged_by_all_its_spans() {
-    let (_cluster, node, _) = one_node().await;
+    let (_cluster, node, store) = one_node().await;
     keep_and_move(&node, 1..4).await;
     let late = [3, 4, 5].map(|id| span(2, id, 9));
     node.send(&tenant(), &late).await;
@@ -477,6 +477,11 @@ async fn a_trace_in_both_tiers_is_judged_by_all_its_spans() {
         }
         settle(&[&node]).await;
     }
+
+    // Summaries decide this search, so only the fetch of the divided trace reads a page.
+    store.reads();
+    let found = uncached(&node).search(search_for("{}", 9)).await.unwrap();
+    assert_eq!(found.receipt.cold.unwrap().requests, store.reads());
     node.node.stop().await;
 }
 

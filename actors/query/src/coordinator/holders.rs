@@ -61,7 +61,8 @@ pub(crate) struct Holders {
     pub(crate) choice: HolderChoice,
     /// Nodes that have answered are not asked again.
     pub(crate) status: NodeStatus,
-    reads: ColdReads,
+    /// Its use of the cold store so far.
+    pub(crate) reads: ColdReads,
 }
 
 impl Holders {

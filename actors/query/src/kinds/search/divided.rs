@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use spandrel_model::ids::TraceId;
-use spandrel_model::search::{Cursor, FoundTrace, SearchOrder, TraceState};
+use spandrel_model::search::{ColdReads, Cursor, FoundTrace, SearchOrder, TraceState};
 use tokio::time::{Instant, timeout_at};
 
 use super::comparing::Comparing;
@@ -52,13 +52,25 @@ impl WholeResults {
         let (coordinator, deadline) = (&round.holders.coordinator, round.deadline);
         let search = Arc::new(PlannedSearch::new(round.request.clone()));
         let fetches = divided.iter().map(|trace| {
-            let judged = judge_fetched(coordinator, &search, trace.trace_id, trace.spans);
-            let judged = timeout_at(deadline, judged);
-            async move { (trace, judged.await.unwrap_or(Err(Gap::Time.into()))) }
+            let (search, mut reads) = (&search, ColdReads::default());
+            async move {
+                let judged =
+                    judge_fetched(coordinator, search, trace.trace_id, trace.spans, &mut reads);
+                let judged = timeout_at(deadline, judged).await;
+                (trace, judged.unwrap_or(Err(Gap::Time.into())), reads)
+            }
         });
         let mut fetches = stream::iter(Vec::from_iter(fetches)).buffered(DIVIDED_FETCHES_AT_ONCE);
         let (order, mut places) = (search.order, BTreeMap::new());
-        while let Some((trace, judged)) = fetches.next().await {
+        while let Some((trace, judged, reads)) = fetches.next().await {
+            if reads.requests > 0 {
+                // The search has counted these archives.
+                let reads = ColdReads {
+                    archives: 0,
+                    ..reads
+                };
+                round.receipt.cold = Some(round.receipt.cold.unwrap_or_default().plus(reads));
+            }
             let place = match judged {
                 Ok(None) => None,
                 Ok(Some(whole)) => {

@@ -6,16 +6,16 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
-use spandrel_model::search::{FoundTrace, TraceState};
+use spandrel_model::search::{ColdReads, FoundTrace, TraceState};
 use spandrel_runtime::{Stage, TraceSpans, describe};
 
 use super::evaluation::left_of;
 use crate::coordinator::Coordinator;
 use crate::coverage::{Fault, Gap};
 use crate::kinds::trace::Marks;
-use crate::limits::{EVALUATION_BYTES_PER_BYTE, EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES};
+use crate::limits::{EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES};
 use crate::paid::Paid;
-use crate::store::PlannedSearch;
+use crate::store::{PlannedSearch, WholeTrace};
 
 /// The result for a whole trace, or `None` if it does not match. Some holder knows of `known_spans` spans.
 pub(crate) async fn judge_fetched(
@@ -23,9 +23,10 @@ pub(crate) async fn judge_fetched(
     search: &Arc<PlannedSearch>,
     trace_id: TraceId,
     known_spans: u32,
+    reads: &mut ColdReads,
 ) -> Result<Option<FoundTrace>, Fault> {
     let shared = Arc::clone(&coordinator.local().shared);
-    let fetched = coordinator.fetch(&search.tenant, trace_id, Marks::Shown);
+    let fetched = coordinator.fetch_counting(&search.tenant, trace_id, Marks::Shown, reads);
     let TraceLookup::Found(mut answer) = fetched.await? else {
         return Ok(None);
     };
@@ -69,14 +70,14 @@ async fn read_spans(
     trace_id: TraceId,
 ) -> Result<TraceSpans, Fault> {
     let span_bytes = EVALUATION_BYTES_PER_SPAN + search.query().bytes_per_span();
-    let mut spans = TraceSpans::default();
+    let mut whole = WholeTrace::default();
     while let Some(piece) = answer.reader.next().await? {
-        visit_spans(&piece, &mut |context, span| spans.push(context, span))
+        visit_spans(&piece, &mut |context, span| whole.push(context, span))
             .map_err(|error| PortError::internal(error.to_string()))?;
-        let bytes = spans.bytes() * EVALUATION_BYTES_PER_BYTE + spans.len() * span_bytes;
+        let bytes = whole.memory_bytes(span_bytes);
         if bytes > MAX_EVALUATION_BYTES || !paid.covers(bytes) {
             return Err(Gap::TooLarge(trace_id).into());
         }
     }
-    Ok(spans)
+    Ok(whole.spans)
 }

@@ -14,7 +14,7 @@ use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
-use spandrel_model::search::{MissingPart, Receipt, TraceState};
+use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::wire::OpenTrace;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -110,6 +110,18 @@ impl Coordinator {
         trace_id: TraceId,
         marks: Marks,
     ) -> Result<TraceLookup, PortError> {
+        self.fetch_counting(tenant, trace_id, marks, &mut ColdReads::default())
+            .await
+    }
+
+    /// The same, and sets `reads` to its use of the cold store.
+    pub(crate) async fn fetch_counting(
+        &self,
+        tenant: &TenantId,
+        trace_id: TraceId,
+        marks: Marks,
+        reads: &mut ColdReads,
+    ) -> Result<TraceLookup, PortError> {
         let (deadline, stale_map) = (lookup_deadline(), self.stale_map(ALL_TIMES).await);
         let (fetch, shard) = (
             Fetch {
@@ -134,6 +146,7 @@ impl Coordinator {
             holders.include_drops();
             answers.add(holders.ask(&fetch, deadline).await?);
         }
+        *reads = holders.reads;
         answers
             .check(&holders, marks)
             .map_err(|error| error.with_tenant(tenant))?;
