@@ -14,7 +14,7 @@ use super::cluster::{tenant, uncached};
 use super::cold::{send, settle};
 use super::series::raw;
 
-async fn list(port: &dyn Query, kind: NamesKind, limit: usize) -> NamesAnswer {
+pub(super) async fn list(port: &dyn Query, kind: NamesKind, limit: usize) -> NamesAnswer {
     let request = NamesRequest {
         tenant: tenant(),
         kind,

@@ -175,6 +175,16 @@ impl Predicate {
         }
     }
 
+    /// All its tests.
+    #[must_use]
+    pub fn tests(&self) -> Vec<&Test> {
+        match self {
+            Self::All(parts) | Self::Any(parts) => parts.iter().flat_map(Self::tests).collect(),
+            Self::Not(part) => part.tests(),
+            Self::Test(test) => vec![test],
+        }
+    }
+
     /// The tests that every matching span passes.
     #[must_use]
     pub fn required(&self) -> Vec<&Test> {

@@ -7,9 +7,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use prost::Message;
 use spandrel_link::{LinkClass, LinkError, PeerService};
+use spandrel_model::added_keys::is_standard;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::search::MissingPart;
+use spandrel_model::predicate::Test;
 use spandrel_model::settings::VERSION_0_3;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -108,12 +109,31 @@ impl Peer<'_> {
         }
     }
 
-    /// The damage of a node that does not know the true starts of traces.
-    pub(crate) fn doubt_starts(&self, range: Times) -> Option<MissingPart> {
-        let reason = "it runs an older version, which files a trace whose first span came late under a later time: upgrade it";
-        self.coordinator
-            .is_older(self.node, VERSION_0_3)
-            .then(|| missing_part(self.node, range, reason))
+    /// Counts the answer of an older node as damaged, so that another holder is asked or the receipt names it.
+    pub(crate) fn doubt<T>(&self, part: &mut Part<T>, fault: OlderFault, range: Times) {
+        if self.coordinator.is_older(self.node, VERSION_0_3) {
+            let reason = format!("it runs an older version, which {fault}: upgrade it");
+            part.damage = Some(missing_part(self.node, range, reason));
+        }
+    }
+}
+
+/// A way in which the answers of 0.2 and 0.1 can be wrong without saying so.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+pub(crate) enum OlderFault {
+    #[error("files a trace whose first span came late under a later time")]
+    Starts,
+    #[error("does not look for this key on events, links and scopes")]
+    Scopes,
+    #[error("leaves names of large traces and of events out of its lists")]
+    Names,
+}
+
+impl OlderFault {
+    /// The fault that concerns a query with these tests, whatever its range.
+    pub(crate) fn of_tests(tests: &[&Test]) -> Option<Self> {
+        let is_missed = |test: &&Test| matches!(test, Test::Tag(tag) if is_standard(&tag.key));
+        tests.iter().any(is_missed).then_some(Self::Scopes)
     }
 }
 

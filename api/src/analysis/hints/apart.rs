@@ -5,7 +5,7 @@ use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
 use spandrel_model::query::{Join, Spansets, Statement};
 
 use super::Hint;
-use super::tree::{attribute, tests};
+use super::tree::attribute;
 use crate::analysis::probe::Probe;
 use crate::limits::{MAX_SPANS_APART, MAX_TRACES_APART};
 
@@ -104,7 +104,7 @@ fn bound_together(one: &Predicate, other: &Predicate) -> bool {
             Test::Tag(_) | Test::Field(_, Check::Compare(Comparison::Equal, _))
         )
     };
-    let (one, other) = (tests(one), tests(other));
+    let (one, other) = (one.tests(), other.tests());
     match (one.last(), other.last()) {
         (Some(Test::Duration { .. }), Some(Test::Duration { .. })) => true,
         (Some(one), Some(other)) if !(is_equality(one) && is_equality(other)) => {

@@ -3,20 +3,23 @@
 use std::collections::BTreeSet;
 
 use spandrel_model::added_keys::KEY_SEPARATORS;
-use spandrel_model::predicate::{Check, Test};
+use spandrel_model::predicate::{Check, Predicate, Test};
 use spandrel_model::query::{Field, Function, Scope, Statement};
 use spandrel_model::search::{NamesAnswer, NamesKind};
 
 use super::Hint;
 use super::similar::{absence, shown, similar};
-use super::tree::{attribute, blamed, filters, of_attribute, rewritten, tests};
+use super::tree::{attribute, blamed, filters, of_attribute, rewritten};
 use crate::analysis::probe::Probe;
 use crate::limits::{MAX_HINT_PROBES, MAX_NAMES_LIMIT};
 
 /// A hint about the first attribute of a query that no span has.
 pub(super) async fn hint(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
     let (filters, measured) = (filters(query), measured_attributes(query));
-    let tested = filters.iter().flat_map(tests).filter_map(attribute);
+    let tested = filters
+        .iter()
+        .flat_map(Predicate::tests)
+        .filter_map(attribute);
     let wanted: BTreeSet<(Scope, &str)> = tested.chain(measured.iter().copied()).collect();
     if are_present(probe, &wanted).await {
         return None;

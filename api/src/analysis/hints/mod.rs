@@ -6,7 +6,6 @@
 mod apart;
 mod keys;
 mod names;
-mod nested;
 mod parts;
 pub(crate) mod policy;
 mod similar;
@@ -118,9 +117,6 @@ pub(super) async fn for_search(
     let mut hints = types::for_query(probe.half(), &statement).await;
     if is_complete {
         hints.extend(apart::hint(probe, search, count, request.limit).await);
-    }
-    if count == 0 && hints.is_empty() {
-        hints.extend(nested::hint(probe.half(), &statement).await);
     }
     if count == 0 && hints.is_empty() {
         hints.extend(other_text(probe, &statement).await);

@@ -6,7 +6,7 @@ use spandrel_model::search::{NamesAnswer, NamesKind};
 
 use super::Hint;
 use super::similar::{absence, has, shown, similar};
-use super::tree::{attribute, blamed, filters, replaced, tests};
+use super::tree::{attribute, blamed, filters, replaced};
 use crate::analysis::probe::Probe;
 use crate::analysis::search::run_out;
 use crate::limits::{MAX_HINT_PROBES, MAX_HINTED_SERVICES, MAX_HINTED_VALUES, MAX_NAMES_LIMIT};
@@ -15,7 +15,7 @@ use crate::limits::{MAX_HINT_PROBES, MAX_HINTED_SERVICES, MAX_HINTED_VALUES, MAX
 pub(super) async fn service_or_operation(probe: Probe<'_>, query: &Statement) -> Option<Hint> {
     let filters = filters(query);
     let is_service = |test: &Test| matches!(test, Test::Service(_));
-    if !filters.iter().flat_map(tests).any(is_service) {
+    if !filters.iter().flat_map(Predicate::tests).any(is_service) {
         return operation_of_any_service(probe, query, &filters).await;
     }
     let services = probe

@@ -1,19 +1,19 @@
 //! Hints about values and patterns that must match a whole text. They ask nothing, because the search for a part
 //! reads all spans, and a search for an id that no trace has must stay fast.
 
-use spandrel_model::predicate::{Check, Test};
+use spandrel_model::predicate::{Check, Predicate, Test};
 use spandrel_model::query::{Pattern, Statement};
 
 use super::Hint;
 use super::similar::shown;
-use super::tree::{filters, replaced, tests};
+use super::tree::{filters, replaced};
 
 const ANYTHING: &str = ".*";
 
 /// A hint about the first test of a query without results that may have been meant to match a part.
 pub(super) fn hint(query: &Statement) -> Option<Hint> {
     let filters = filters(query);
-    filters.iter().flat_map(tests).find_map(|test| {
+    filters.iter().flat_map(Predicate::tests).find_map(|test| {
         let (rule, instead) = match test {
             Test::Value(text) => ("a value", Test::Contains(text.clone())),
             Test::Pattern(key, pattern) => {

@@ -70,15 +70,6 @@ fn visit_in(query: &mut Spansets, visit: &mut dyn FnMut(&mut Predicate)) {
     }
 }
 
-/// All tests of a condition.
-pub(super) fn tests(predicate: &Predicate) -> Vec<&Test> {
-    match predicate {
-        Predicate::All(parts) | Predicate::Any(parts) => parts.iter().flat_map(tests).collect(),
-        Predicate::Not(part) => tests(part),
-        Predicate::Test(test) => vec![test],
-    }
-}
-
 /// The first test that explains why no span meets one of the filters, given the tests that no span passes. Of
 /// alternatives that all fail it is the last one, because the literal reading of a `tag` comes first.
 pub(super) fn blamed<'p>(

@@ -5,7 +5,7 @@ use spandrel_model::predicate::{Check, Comparison, Number, NumberCondition, Pred
 use spandrel_model::query::{Field, Pattern, Statement, Value};
 
 use super::Hint;
-use super::tree::{attribute, filters, replaced, tests};
+use super::tree::{attribute, filters, replaced};
 use crate::analysis::probe::Probe;
 use crate::limits::MAX_HINT_PROBES;
 
@@ -28,7 +28,10 @@ struct Mistyped<'t> {
 /// A sentence for each test of these conditions whose attribute is stored with another type, with what works in a policy.
 /// A policy meets future spans, so any stored value of that type counts.
 pub(super) async fn for_conditions(probe: Probe<'_>, conditions: &[Predicate]) -> Vec<String> {
-    let mistyped = conditions.iter().flat_map(tests).filter_map(Mistyped::of);
+    let mistyped = conditions
+        .iter()
+        .flat_map(Predicate::tests)
+        .filter_map(Mistyped::of);
     let mut mistyped: Vec<Mistyped<'_>> = mistyped.take(MAX_HINT_PROBES).collect();
     let mut sentences = Vec::new();
     while let Some(one) = mistyped.pop() {
@@ -56,14 +59,14 @@ pub(super) async fn for_conditions(probe: Probe<'_>, conditions: &[Predicate]) -
 pub(super) async fn for_query(probe: Probe<'_>, query: &Statement) -> Vec<Hint> {
     let filters = filters(query);
     let mistyped = filters.iter().flat_map(|filter| {
-        let mistyped = tests(filter).into_iter().filter_map(Mistyped::of);
+        let mistyped = filter.tests().into_iter().filter_map(Mistyped::of);
         mistyped.map(move |one| (filter, one))
     });
     let mistyped: Vec<(&Predicate, Mistyped<'_>)> = mistyped.take(MAX_HINT_PROBES).collect();
     for (filter, one) in &mistyped {
         // The native tests and those of the class keep the probe as narrow as the search.
         let is_safe =
-            |part: &&Predicate| tests(part).iter().all(|test| Mistyped::of(test).is_none());
+            |part: &&Predicate| part.tests().iter().all(|test| Mistyped::of(test).is_none());
         let others = filter.conjuncts().into_iter().filter(is_safe);
         let missed = Predicate::all_of(others.chain([&one.is_missed]));
         if probe.finds(missed.into()).await == Some(true) {

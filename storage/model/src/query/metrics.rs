@@ -2,7 +2,7 @@
 
 use super::{Arithmetic, Field, Spansets, Statistic};
 use crate::ids::UnixNanos;
-use crate::predicate::{Comparison, Number, Predicate};
+use crate::predicate::{Comparison, Number, Predicate, Test};
 
 /// A query for time series, with its hints.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -119,6 +119,19 @@ impl MetricsQuery {
             }
         }
         found
+    }
+
+    /// The tests by which it selects spans.
+    #[must_use]
+    pub fn tests(&self) -> Vec<&Test> {
+        let mut tests = Vec::new();
+        for aggregation in self.aggregations() {
+            tests.extend(aggregation.spans.tests());
+            if let Function::Compare(selection) = &aggregation.function {
+                tests.extend(selection.predicate.tests());
+            }
+        }
+        tests
     }
 
     /// The unit of its values, or of the label `__bucket` for a histogram. A factor leaves none, because it usually

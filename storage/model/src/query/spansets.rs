@@ -1,7 +1,7 @@
 //! Queries on the spans of one trace.
 
 use super::{Expression, Field, Value};
-use crate::predicate::{Comparison, Predicate};
+use crate::predicate::{Comparison, Predicate, Test};
 
 /// A step that turns sets of spans into other sets. A search begins with one set of all spans of a trace, and the trace
 /// matches if a set is left.
@@ -96,6 +96,17 @@ impl From<Predicate> for Spansets {
 }
 
 impl Spansets {
+    /// The tests of all its filters.
+    #[must_use]
+    pub fn tests(&self) -> Vec<&Test> {
+        match self {
+            Self::Filter(predicate) => predicate.tests(),
+            Self::Join(left, _, right) => [left.tests(), right.tests()].concat(),
+            Self::Pipeline(stages) => stages.iter().flat_map(Self::tests).collect(),
+            Self::Aggregate(..) | Self::By(_) | Self::Coalesce | Self::Select(_) => Vec::new(),
+        }
+    }
+
     /// Calls `visit` with each field that it reads or selects.
     pub fn visit_fields(&self, visit: &mut dyn FnMut(&Field)) {
         match self {

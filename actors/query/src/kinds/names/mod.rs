@@ -16,7 +16,9 @@ use tokio::time::Instant;
 
 use self::message::{decode_names, encode_names_request};
 use self::set::{NameSet, merge_names};
-use crate::coordinator::{ClusterQuery, Coordinator, Holders, Peer, PeerError, WRONG_ANSWER};
+use crate::coordinator::{
+    ClusterQuery, Coordinator, Holders, OlderFault, Peer, PeerError, WRONG_ANSWER,
+};
 use crate::coverage::{Part, Times};
 use crate::limits::{BULK_RESULTS, MAX_PEER_NAMES};
 use crate::store::{Reading, Store};
@@ -81,15 +83,12 @@ impl ClusterQuery for NamesRequest {
             BULK_RESULTS.. => LinkClass::Bulk,
             _ => LinkClass::Control,
         };
-        match peer
-            .call(
-                class,
-                Question::Names(encode_names_request(self, &peer.share.part)),
-            )
-            .await?
-        {
-            Answer::Names(answer) => Ok(decode_names(answer, self)?),
-            _ => Err(WRONG_ANSWER),
-        }
+        let question = Question::Names(encode_names_request(self, &peer.share.part));
+        let Answer::Names(answer) = peer.call(class, question).await? else {
+            return Err(WRONG_ANSWER);
+        };
+        let mut part = decode_names(answer, self)?;
+        peer.doubt(&mut part, OlderFault::Names, self.range());
+        Ok(part)
     }
 }

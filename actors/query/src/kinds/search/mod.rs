@@ -36,7 +36,7 @@ use self::message::{decode_search, encode_question};
 use self::page::{FoundPage, Reached, fill_page};
 use self::released::released_slowest;
 use crate::coordinator::{
-    ClusterQuery, Coordinator, Holders, Peer, PeerError, Reply, WRONG_ANSWER,
+    ClusterQuery, Coordinator, Holders, OlderFault, Peer, PeerError, Reply, WRONG_ANSWER,
 };
 use crate::coverage::{Gap, Part, Times, missing_part};
 use crate::limits::{
@@ -91,6 +91,9 @@ impl ClusterQuery for SearchRound {
             }
             found => found?,
         };
+        if let Some(fault) = OlderFault::of_tests(&request.filter.query.tests()) {
+            peer.doubt(&mut part, fault, self.range());
+        }
         // An older node goes by a later start than the true one. So it gives too many at the beginning of the range, and misses
         // some at its end, unless that is the present.
         part.value
@@ -103,7 +106,7 @@ impl ClusterQuery for SearchRound {
         if request.filter.to < present
             || (request.cursor.is_some() && request.order == SearchOrder::Newest)
         {
-            part.damage = peer.doubt_starts(self.range()).or(part.damage);
+            peer.doubt(&mut part, OlderFault::Starts, self.range());
         }
         if peer.coordinator.is_older(peer.node, VERSION_0_2) {
             let reason = "it runs version 0.1, which finds no values inside maps or status messages: upgrade it";

@@ -6,7 +6,6 @@ use spandrel_model::evaluate::Accumulator;
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_ACCUMULATOR_ENCODING_BYTES, MAX_EXEMPLARS};
 use spandrel_model::query::Statement;
-
 use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::traceql::parse_from_peer;
 use spandrel_runtime::wire;

@@ -81,7 +81,6 @@ impl Coordinator {
         };
         let mut counted = self.count(&request, turn.deadline).await?;
         add_missing(&mut counted.receipt.missing, counted.lacking.drain(..));
-
         Ok((request, counted, turn))
     }
 

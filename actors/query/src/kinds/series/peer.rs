@@ -18,11 +18,12 @@ use super::message::{
     CellsRequest, OpenedSums, decode_series, decode_sums, encode_series_request, encode_sums,
 };
 use super::sums::Sums;
-use crate::coordinator::{ClusterQuery, Peer, PeerError, RemoteReader, WRONG_ANSWER};
+use crate::coordinator::{ClusterQuery, OlderFault, Peer, PeerError, RemoteReader, WRONG_ANSWER};
 use crate::coverage::Part;
 use crate::limits::TRACE_PIECE_BYTES;
 use crate::message::{Chunks, malformed};
 use crate::paid::Paid;
+use crate::store::Reading;
 
 #[async_trait]
 impl ClusterQuery for SeriesRequest {
@@ -45,7 +46,10 @@ impl ClusterQuery for SeriesRequest {
         else {
             return Err(WRONG_ANSWER);
         };
-        let (opened, part) = decode_series(answer, self)?.replace(());
+        let (opened, mut part) = decode_series(answer, self)?.replace(());
+        if let Some(fault) = OlderFault::of_tests(&self.query.tests()) {
+            peer.doubt(&mut part, fault, self.range());
+        }
         let memory = Paid::for_scan(shared, opened.bytes)?;
         let pulled = timeout_at(
             peer.deadline,

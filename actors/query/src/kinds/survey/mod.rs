@@ -24,7 +24,9 @@ use tokio::time::Instant;
 use self::message::{decode_survey, encode_survey_request};
 use self::tally::count_in;
 use super::search::released::read_released;
-use crate::coordinator::{CellQuery, ClusterQuery, Coordinator, Peer, PeerError, WRONG_ANSWER};
+use crate::coordinator::{
+    CellQuery, ClusterQuery, Coordinator, OlderFault, Peer, PeerError, WRONG_ANSWER,
+};
 use crate::coverage::{Part, Times};
 use crate::limits::MAX_LISTED_TRACES;
 use crate::plan::Cells;
@@ -125,7 +127,7 @@ impl ClusterQuery for SurveyRequest {
             Err(PeerError::TooOld { .. }) => count_released(peer, self, &cells).await?,
             other => return other.and(Err(WRONG_ANSWER)),
         };
-        part.damage = peer.doubt_starts(self.range()).or(part.damage);
+        peer.doubt(&mut part, OlderFault::Starts, self.range());
         Ok(part)
     }
 }
