@@ -73,6 +73,7 @@ fn summary(number: u64) -> TraceSummary {
             attribute("user.tier", format!("tier-{}", random(37, 5))),
         ],
         added_keys: keys().into_iter().collect(),
+        omits_nested: false,
         truncated: false,
         decision: SummaryDecision::default(),
     }

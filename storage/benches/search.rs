@@ -75,6 +75,7 @@ fn summary(trace: &Trace, random: &mut Random) -> TraceSummary {
         classes,
         attributes,
         added_keys: AddedKeys::default(),
+        omits_nested: false,
         truncated: false,
         decision: SummaryDecision {
             policy: Arc::from("keep-all"),

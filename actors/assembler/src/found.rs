@@ -44,9 +44,7 @@ pub struct ResultFacts<'a> {
     pub trace_id: TraceId,
     pub root: Option<&'a RootSpan>,
     pub root_status: StatusCode,
-
     pub start: UnixNanos,
-
     /// In nanoseconds.
     pub duration: u64,
     pub span_count: u32,
@@ -71,7 +69,6 @@ impl ResultFacts<'_> {
             root_operation: text(|root| &root.operation),
             root_is_guessed: self.root.is_some_and(|root| !root.parentless),
             start: self.start,
-
             duration: self.duration,
             status: match self.error_count {
                 0 => self.root_status,

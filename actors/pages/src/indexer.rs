@@ -169,7 +169,11 @@ fn index_step(shared: &Shared, bucket: Bucket, block_id: u64, done: u64) -> Resu
     };
     let settings = shared.settings.load();
     let keys = settings.indexed_keys();
-    let summaries: Vec<_> = summaries.into_iter().map(|(_, summary)| summary).collect();
+    let mut summaries: Vec<_> = summaries.into_iter().map(|(_, summary)| summary).collect();
+    shared
+        .storage
+        .blocks
+        .rule_out_nested_keys(bucket, &mut summaries);
     shared
         .storage
         .index

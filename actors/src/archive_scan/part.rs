@@ -141,7 +141,6 @@ impl ReadPart {
 /// The facts of each trace in a page: those of its newest summary. A trace without one starts with its earliest span.
 fn kept_traces(
     page: &EncodedPage,
-
     mut summaries: Vec<TraceSummary>,
 ) -> Result<BTreeMap<TraceId, Kept>, PageError> {
     summaries.sort_by_key(|summary| summary.fragment.age());

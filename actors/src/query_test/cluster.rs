@@ -16,6 +16,7 @@ use spandrel_link::{
 use spandrel_model::ids::{Bucket, NodeId, ShardId, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::ports::{Query, TraceAnswer, TraceLookup};
 use spandrel_model::search::{SearchAnswer, SearchFilter, SearchOrder, SearchRequest};
+use spandrel_model::summary::TraceSummary;
 use spandrel_pages::{SpansFrom, commit_pages};
 use spandrel_query::{Coordinator, CoordinatorParts, QueryServer};
 use spandrel_raft::ClusterState;
@@ -384,6 +385,11 @@ pub(super) fn uncached(node: &TestNode) -> Arc<dyn Query> {
 
 /// Copies the blocks of one node to another.
 pub(super) fn copy_blocks(from: &TestNode, to: &TestNode) {
+    copy_blocks_with(from, to, |_| {});
+}
+
+/// The same, with a change of each summary.
+pub(super) fn copy_blocks_with(from: &TestNode, to: &TestNode, change: impl Fn(&mut TraceSummary)) {
     let (from, to) = (&from.node.shared, &to.node.shared);
     for block in from.storage.blocks.buckets().unwrap() {
         let mut after = Some(PagePlace::default());
@@ -393,7 +399,8 @@ pub(super) fn copy_blocks(from: &TestNode, to: &TestNode) {
                 .blocks
                 .export(block.bucket, &|_| true, to.node, place);
             let part = part.unwrap();
-            if let Some(write) = part.write {
+            if let Some(mut write) = part.write {
+                write.summaries.iter_mut().for_each(&change);
                 let unreadable = BTreeSet::new();
                 commit_pages(to, write, &SpansFrom::Node { unreadable }).unwrap();
             }

@@ -129,7 +129,6 @@ pub(crate) fn unread(receipt: &Receipt) -> Option<String> {
     reasons.sort();
     reasons.dedup();
     reasons.truncate(MAX_NAMED_REASONS);
-
     Some(format!("some data was not read ({})", reasons.join("; ")))
 }
 

@@ -5,8 +5,8 @@
 //! that it lists all values of the key. The setting in force says what is listed from now on, and which path a search
 //! tries. It never says what older data contains, so it does not matter when a node learns of a change.
 //!
-//! - The [`STANDARD_KEYS`] are listed for every trace under every setting. Data of 0.2 lists only their values on
-//!   spans and resources. Removing one from the setting only keeps it out of new segments.
+//! - The [`STANDARD_KEYS`] are listed for every trace under every setting, except by the summaries of 0.2, which are
+//!   read with `omits_nested`. Removing one from the setting only keeps it out of new segments.
 //! - Any other key is listed for a trace only if it is among its [`AddedKeys`]. Then the list has every value that a
 //!   search finds without the index, those of events, links and scopes too.
 

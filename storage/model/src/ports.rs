@@ -180,7 +180,6 @@ impl TraceExtent {
 pub struct TraceAnswer {
     /// Open, kept or dropped.
     pub state: TraceState,
-
     /// The parts that could not be read.
     pub missing: Vec<MissingPart>,
     /// The decision; `None` while the trace is open.

@@ -111,6 +111,9 @@ pub struct TraceSummary {
     pub attributes: Vec<AttributeText>,
     /// The further keys of which `attributes` has all values.
     pub added_keys: AddedKeys,
+    /// True when the standard keys are listed only for spans and resources, as 0.2 did, and not for events, links and
+    /// scopes.
+    pub omits_nested: bool,
     /// True when classes or values of standard keys were left out for lack of room, or because the earlier spans had
     /// moved to the cold tier: a search must verify the trace on its spans.
     pub truncated: bool,
@@ -164,14 +167,18 @@ impl TraceSummary {
         self.truncated |= standard > MAX_SUMMARY_ATTRIBUTES;
     }
 
+    /// Whether it has all values of a key, unless it is truncated.
+    #[must_use]
+    pub fn lists(&self, key: &str) -> bool {
+        self.added_keys.lists(key) && !(self.omits_nested && is_standard(key))
+    }
+
     /// Whether the summary lists the values of the condition's key, and the wanted one is not among them. The trace may
     /// still have it if the summary is truncated.
     #[must_use]
     pub fn lacks(&self, tag: &TagCondition) -> bool {
         let is_wanted = |text: &AttributeText| *text.key == *tag.key && *text.value == *tag.value;
-        self.added_keys.lists(&tag.key)
-            && is_decided_by_list(tag)
-            && !self.attributes.iter().any(is_wanted)
+        self.lists(&tag.key) && is_decided_by_list(tag) && !self.attributes.iter().any(is_wanted)
     }
 
     /// Combines two summaries of one trace; the fragment and bucket are those of `later`. The decision does not
@@ -197,6 +204,7 @@ impl TraceSummary {
             classes: self.classes,
             attributes: self.attributes,
             added_keys: self.added_keys,
+            omits_nested: self.omits_nested || later.omits_nested,
             truncated: self.truncated || later.truncated,
             decision: self.decision,
             ..later
@@ -227,7 +235,6 @@ mod tests {
             fragment: Lsn(1),
             bucket: Bucket(0),
             start: UnixNanos(earliest),
-
             end: UnixNanos(100),
             root: root.map(|(service, parentless)| RootSpan {
                 span_id: SpanId([1; 8]),
@@ -240,6 +247,7 @@ mod tests {
             classes: Vec::new(),
             attributes: Vec::new(),
             added_keys: AddedKeys::default(),
+            omits_nested: false,
             truncated: false,
             decision: SummaryDecision::default(),
         }

@@ -111,6 +111,7 @@ pub(crate) fn summary(number: u64, bucket: u32, tenant: &TenantId) -> TraceSumma
         }],
         attributes: Vec::new(),
         added_keys: AddedKeys::default(),
+        omits_nested: false,
         truncated: false,
         decision: SummaryDecision::default(),
     }

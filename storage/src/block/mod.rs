@@ -19,6 +19,7 @@ mod filter;
 pub mod limits;
 mod losses;
 mod markers;
+mod nested_keys;
 mod open_files;
 mod read;
 mod schema;

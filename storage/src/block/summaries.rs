@@ -27,6 +27,8 @@ const TRUNCATED: u8 = 2;
 const PARENTLESS_ROOT: u8 = 4;
 /// Set when the summary ends with the number of its set of added keys.
 const HAS_ADDED_KEYS: u8 = 8;
+/// Set when the standard keys are listed for events, links and scopes too. 0.2 does not write this flag, and ignores it.
+const LISTS_NESTED: u8 = 16;
 
 /// Numbers values in the order of their first occurrence.
 struct Dictionary<T> {
@@ -75,7 +77,8 @@ pub(crate) fn encode(tenant: &TenantId, summaries: &[&TraceSummary]) -> std::io:
             Some(root) => HAS_ROOT | (u8::from(root.parentless) * PARENTLESS_ROOT),
         };
         let added = u8::from(!summary.added_keys.is_empty()) * HAS_ADDED_KEYS;
-        body.push(root | added | (u8::from(summary.truncated) * TRUNCATED));
+        let nested = u8::from(!summary.omits_nested) * LISTS_NESTED;
+        body.push(root | added | nested | (u8::from(summary.truncated) * TRUNCATED));
         if let Some(root) = &summary.root {
             body.extend_from_slice(&root.span_id.0);
             put_varint(&mut body, texts.number(&root.service));
@@ -392,6 +395,7 @@ impl Dictionaries {
                 0 => AddedKeys::default(),
                 _ => entry(&self.key_sets, wire)?,
             },
+            omits_nested: flags & LISTS_NESTED == 0,
             truncated: flags & TRUNCATED != 0,
             decision,
         })
@@ -453,6 +457,7 @@ mod tests {
                     classes: classes.into_iter().collect(),
                     attributes: attributes.into_iter().collect(),
                     added_keys: keys.into_iter().collect(),
+                    omits_nested: counts.0 % 2 == 0,
                     truncated: ids.5,
                     decision: SummaryDecision {
                         policy: Arc::from("errors"),
@@ -494,6 +499,7 @@ mod tests {
                 value: Arc::from("/cart"),
             }],
             added_keys: AddedKeys::default(),
+            omits_nested: true,
             truncated: true,
             decision: SummaryDecision {
                 policy: Arc::from("errors"),
@@ -529,6 +535,17 @@ mod tests {
         assert_eq!(version(&summaries), VERSION_2);
 
         let stored = include_bytes!("../../tests/golden/summaries-2.bin");
+        let batch = Batch::open(stored, Bucket(3)).unwrap();
+        let read: Option<Vec<_>> = (0..batch.len()).map(|at| batch.summary(at)).collect();
+        assert_eq!(read, Some(summaries));
+    }
+
+    #[test]
+    fn a_summary_that_lists_nested_values_keeps_the_version_that_releases_read() {
+        let mut summaries = two();
+        summaries[1].omits_nested = false;
+        let stored = include_bytes!("../../tests/golden/summaries-1-nested.bin");
+        assert_eq!(stored[0], VERSION_1);
         let batch = Batch::open(stored, Bucket(3)).unwrap();
         let read: Option<Vec<_>> = (0..batch.len()).map(|at| batch.summary(at)).collect();
         assert_eq!(read, Some(summaries));

@@ -39,6 +39,7 @@ fn summary(trace: u8, fragment: u64, service: &str) -> TraceSummary {
         }],
         attributes: Vec::new(),
         added_keys: AddedKeys::default(),
+        omits_nested: false,
         truncated: false,
         decision: SummaryDecision::default(),
     }

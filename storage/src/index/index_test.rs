@@ -51,6 +51,7 @@ fn summary(tenant: TenantId, trace: u8, fragment: u64) -> TraceSummary {
         classes: Vec::new(),
         attributes: Vec::new(),
         added_keys: AddedKeys::default(),
+        omits_nested: false,
         truncated: false,
         decision: SummaryDecision::default(),
     }

@@ -215,7 +215,6 @@ impl<'a> Page<'a> {
             return false;
         }
         let start = segment.start(document);
-
         let end = start.plus(segment.duration(document));
         self.query.plan.admits((start, end))
     }

@@ -47,7 +47,6 @@ pub struct IndexedTrace<'a> {
     pub hit: IndexHit,
     /// False if it may match only because its summary is truncated.
     pub has_terms: bool,
-
     /// Its facts.
     pub trace: SurveyedTrace<&'a str>,
 }
@@ -179,7 +178,6 @@ impl SegmentPart {
             visit(&IndexedTrace {
                 hit,
                 has_terms: candidate.holds_conditions,
-
                 trace,
             });
         }

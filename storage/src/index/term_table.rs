@@ -62,11 +62,7 @@ impl<'a> TermTable<'a> {
                 terms.choose(place);
             }
         }
-        for key in self
-            .keys
-            .iter()
-            .filter(|key| !summary.added_keys.lists(key))
-        {
+        for key in self.keys.iter().filter(|key| !summary.lists(key)) {
             terms.add(&maker.unlisted(key));
         }
         if summary.truncated || terms.lacks_long_term {

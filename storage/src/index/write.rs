@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use spandrel_model::added_keys::is_standard;
 use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 
@@ -208,15 +209,16 @@ impl IndexStore {
     }
 }
 
-/// The wanted keys whose values nearly all summaries list, sorted.
+/// The wanted keys whose values nearly all summaries list, sorted. Searches trust the terms of a standard key, so all
+/// must list that.
 fn segment_keys(wanted: &[String], summaries: &[&TraceSummary]) -> Vec<String> {
     let most = FEW_UNLISTED.max(summaries.len() * MAX_UNLISTED_PERCENT / 100);
     let mut keys = wanted.to_vec();
     keys.sort_unstable();
     keys.dedup();
     keys.retain(|key| {
-        let unlisted = summaries.iter().filter(|one| !one.added_keys.lists(key));
-        unlisted.count() <= most
+        let unlisted = summaries.iter().filter(|one| !one.lists(key));
+        unlisted.count() <= if is_standard(key) { 0 } else { most }
     });
     keys
 }

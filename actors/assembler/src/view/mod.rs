@@ -276,6 +276,7 @@ impl ShardState {
             classes,
             attributes,
             added_keys: entry.added_keys.clone(),
+            omits_nested: false,
             truncated: entry.truncated,
             decision: SummaryDecision {
                 policy,

@@ -97,12 +97,7 @@ fn merge_summaries(
     if let SpansFrom::Journal { late } = from
         && !shared.cold.catalogue.hours().is_empty()
     {
-        let with_earlier = split_traces.iter().filter(|one| !one.others.is_empty());
-        let with_earlier = BTreeSet::from_iter(with_earlier.map(|one| one.trace));
-        for summary in &mut write.summaries {
-            summary.truncated |=
-                late.contains(&summary.trace_id) && !with_earlier.contains(&summary.trace_id);
-        }
+        mark_continued(&mut write.summaries, late, &split_traces);
     }
     let counts = count_spans(shared, write, &split_traces)?;
     let mut replaced: BTreeMap<Bucket, Vec<TraceSummary>> = BTreeMap::new();
@@ -113,6 +108,16 @@ fn merge_summaries(
         }
     }
     Ok(replaced)
+}
+
+/// Marks the summaries of late spans whose earlier ones are in no block, because those may have moved.
+fn mark_continued(summaries: &mut [TraceSummary], late: &BTreeSet<TraceId>, split: &[SplitTrace]) {
+    let with_earlier = split.iter().filter(|one| !one.others.is_empty());
+    let with_earlier = BTreeSet::from_iter(with_earlier.map(|one| one.trace));
+    for summary in summaries {
+        summary.truncated |=
+            late.contains(&summary.trace_id) && !with_earlier.contains(&summary.trace_id);
+    }
 }
 
 fn split_traces(
@@ -314,6 +319,7 @@ mod tests {
             classes: Vec::new(),
             attributes: Vec::new(),
             added_keys: AddedKeys::default(),
+            omits_nested: false,
             truncated: false,
             decision: SummaryDecision::default(),
         }

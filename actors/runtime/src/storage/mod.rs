@@ -64,7 +64,6 @@ pub struct Storage {
     pub recent: RecentSummaries,
     /// The start of each shard's replay.
     pub checkpoints: Checkpoints,
-
     /// Locked from writing a block until its summaries are visible.
     pub block_writes: Mutex<()>,
     pub removals: Removals,
@@ -90,7 +89,6 @@ impl Storage {
             index: Arc::new(index),
             values: Arc::new(values),
             recent: RecentSummaries::default(),
-
             block_writes: Mutex::new(()),
         }
     }

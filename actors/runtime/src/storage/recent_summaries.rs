@@ -148,6 +148,7 @@ mod tests {
             classes: Vec::new(),
             attributes: Vec::new(),
             added_keys: AddedKeys::default(),
+            omits_nested: false,
             truncated: false,
             decision: SummaryDecision {
                 decided_at: UnixNanos(decided_at),

@@ -221,7 +221,6 @@ fn anywhere(fields: &[Field], wanted: Wanted) -> Target {
 
 fn of_tag(tag: &TagCondition) -> Target {
     let text = |text: &str| Wanted::Text(WholeText::new(text));
-
     let mut target = keyed(&SCOPES, &tag.key, text(&tag.value));
     let longer = longer_keys(tag).map(|(key, value)| (key, text(value)));
     target.longer_keys = longer.collect();

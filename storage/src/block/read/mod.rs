@@ -253,7 +253,7 @@ pub(crate) fn current_location(
 type Chunks = redb::ReadOnlyTable<(u16, u64, u32), &'static [u8]>;
 
 /// The pages of a tenant, ascending.
-fn page_numbers(view: &View, tenant: u16) -> Result<Vec<u64>, BlockError> {
+pub(super) fn page_numbers(view: &View, tenant: u16) -> Result<Vec<u64>, BlockError> {
     let (mut pages, mut order) = (Vec::new(), KeyOrder::of_table("list of pages"));
     for row in view.table(PAGES)?.range((tenant, 0)..=(tenant, u64::MAX))? {
         let (owner, page) = row?.0.value();

@@ -45,7 +45,6 @@ impl PageReader<'_> {
     pub fn attribute_texts(
         &mut self,
         (wanted_scope, wanted): (Scope, &str),
-
         visit: &mut dyn FnMut(ValueKind, &str) -> bool,
     ) -> Result<bool, PageError> {
         let mut more = true;
@@ -93,7 +92,6 @@ impl PageReader<'_> {
     pub(crate) fn visit_messages(
         &mut self,
         wanted: Scope,
-
         visit: Visit<'_>,
     ) -> Result<(), PageError> {
         for (step, scope) in [(field::EVENT, Scope::Event), (field::LINK, Scope::Link)] {

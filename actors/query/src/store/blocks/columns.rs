@@ -44,7 +44,6 @@ pub(crate) struct ColumnScan {
     /// The last summary that each block had when the scan began. Traces of later ones may be missing.
     scanned: Scanned,
     seen: BTreeSet<(ShardId, TraceId)>,
-
     candidates: Vec<Candidate>,
     order: SearchOrder,
     /// The rounds that the index has left; `None` before it takes over.

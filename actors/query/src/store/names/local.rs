@@ -195,7 +195,8 @@ impl<Sink: NameSink> Names<Sink> {
                     .attributes
                     .iter()
                     .for_each(|text| self.attribute(&text.key, &text.value));
-                truncated.extend(summary.truncated.then_some(summary.bucket));
+                let omits = matches!(&self.request.kind, NamesKind::TagValues { key } if !summary.lists(key));
+                truncated.extend((summary.truncated || omits).then_some(summary.bucket));
             }
         });
     }
