@@ -207,19 +207,17 @@ impl Predicate {
 
     /// Calls `visit` with each field that it names. Tests that look in all scopes at once name none.
     pub fn visit_fields(&self, visit: &mut dyn FnMut(&Field)) {
-        match self {
-            Self::All(parts) | Self::Any(parts) => {
-                parts.iter().for_each(|part| part.visit_fields(visit));
+        for test in self.tests() {
+            match test {
+                Test::Service(_) => visit(&Field::service()),
+                Test::Operation(_) => visit(&Field::Name),
+                Test::Status(_) => visit(&Field::Status),
+                Test::Kind(_) => visit(&Field::Kind),
+                Test::Duration { .. } => visit(&Field::Duration),
+                Test::Field(field, _) => visit(field),
+                Test::Computed(expression) => expression.visit_fields(visit),
+                _ => {}
             }
-            Self::Not(part) => part.visit_fields(visit),
-            Self::Test(Test::Service(_)) => visit(&Field::service()),
-            Self::Test(Test::Operation(_)) => visit(&Field::Name),
-            Self::Test(Test::Status(_)) => visit(&Field::Status),
-            Self::Test(Test::Kind(_)) => visit(&Field::Kind),
-            Self::Test(Test::Duration { .. }) => visit(&Field::Duration),
-            Self::Test(Test::Field(field, _)) => visit(field),
-            Self::Test(Test::Computed(expression)) => expression.visit_fields(visit),
-            Self::Test(_) => {}
         }
     }
 

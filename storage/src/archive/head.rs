@@ -168,12 +168,6 @@ impl Part {
         self.page.bytes
     }
 
-    /// The size of its summaries in bytes.
-    #[must_use]
-    pub fn summary_bytes(&self) -> u64 {
-        self.summaries.bytes
-    }
-
     fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, self.page_number);
         self.page.encode(out);

@@ -242,17 +242,6 @@ fn committed_traces_are_found_after_reopening() {
     assert_eq!(fetch(&store, "b", 55), spans(55));
     assert!(fetch(&store, "a", 1_000).is_empty());
     assert!(fetch(&store, "c", 1).is_empty());
-    let key = |number: u64| (ShardId(number as u16 % 8), trace(number), Lsn(number + 1));
-    let (shard, id, fragment) = key(7);
-    for (bucket, name, expected) in [
-        (5, "a", true),
-        (5, "b", false),
-        (6, "a", false),
-        (9, "a", false),
-    ] {
-        let found = store.has_fragment(Bucket(bucket), &tenant(name), shard, id, fragment);
-        assert_eq!(found.unwrap(), expected);
-    }
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Walks and rewrites the conditions of a query. The parser bounds the depth of each recursion here.
 
+use spandrel_model::otlp::Filters;
 use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::query::{Field, Scope, Spansets, Statement};
+use spandrel_model::query::{Field, Scope, Statement};
 
 use crate::input::conditions::visit_spans;
 
@@ -47,26 +48,10 @@ fn rewrite(predicate: &mut Predicate, instead: &dyn Fn(&Test) -> Option<Predicat
 
 fn visit_filters(query: &mut Statement, visit: &mut dyn FnMut(&mut Predicate)) {
     match query {
-        Statement::Search(search) => visit_in(search, visit),
+        Statement::Search(search) => search.visit_filters(visit),
         Statement::Metrics(query) => {
-            visit_spans(&mut query.metrics, &mut |spans| visit_in(spans, visit))
+            visit_spans(&mut query.metrics, &mut |spans| spans.visit_filters(visit))
         }
-    }
-}
-
-fn visit_in(query: &mut Spansets, visit: &mut dyn FnMut(&mut Predicate)) {
-    match query {
-        Spansets::Filter(predicate) => visit(predicate),
-        Spansets::Join(left, _, right) => {
-            visit_in(left, visit);
-            visit_in(right, visit);
-        }
-        Spansets::Pipeline(stages) => {
-            for stage in stages {
-                visit_in(stage, visit);
-            }
-        }
-        Spansets::Aggregate(..) | Spansets::By(_) | Spansets::Coalesce | Spansets::Select(_) => {}
     }
 }
 

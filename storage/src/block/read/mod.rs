@@ -89,32 +89,6 @@ impl FragmentLocation {
 }
 
 impl BlockStore {
-    /// True when the block of a bucket has the fragment; false also when there is no such block.
-    ///
-    /// # Errors
-    /// When the block cannot be read.
-    pub fn has_fragment(
-        &self,
-        bucket: Bucket,
-        tenant: &TenantId,
-        shard: ShardId,
-        trace: TraceId,
-        fragment: Lsn,
-    ) -> Result<bool, BlockError> {
-        panic_as_damage(|| {
-            let view = match self.view(bucket) {
-                Err(BlockError::NoBlock { .. }) => return Ok(false),
-                other => other?,
-            };
-            let Some(tenant) = view.tenant(tenant)? else {
-                return Ok(false);
-            };
-            let locator = view.table(LOCATOR)?;
-            let key = locator_key(tenant, shard, trace, fragment);
-            Ok(locator.get(&key)?.is_some())
-        })
-    }
-
     /// The fragments of a trace in all readable blocks, newest bucket first, in order within each bucket. Filters
     /// rule out most blocks before their locators are read.
     ///
