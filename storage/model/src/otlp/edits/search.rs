@@ -84,8 +84,15 @@ impl RulesFile {
             Test::Value(text) => forms(None, text, &Test::Value).map(Predicate::Any),
             Test::Field(
                 field @ Field::Attribute(_, attribute),
-                Check::Compare(comparison, Value::Text(text)),
+                Check::Compare(comparison, value),
             ) => {
+                let text = match (value, comparison) {
+                    (Value::Text(text), _) => text.clone(),
+                    (Value::Int(int), Comparison::Equal) => int.to_string(),
+                    (Value::Float(double), Comparison::Equal) => double.to_string(),
+                    (Value::Bool(holds), Comparison::Equal) => holds.to_string(),
+                    _ => return None,
+                };
                 let join = match comparison {
                     Comparison::Equal => Predicate::Any,
                     Comparison::NotEqual => Predicate::All,
@@ -93,7 +100,7 @@ impl RulesFile {
                 };
                 let check = |form| Check::Compare(*comparison, Value::Text(form));
                 let other = |form| Test::Field(field.clone(), check(form));
-                forms(Some(attribute), text, &other).map(join)
+                forms(Some(attribute), &text, &other).map(join)
             }
             _ => None,
         }
@@ -224,6 +231,21 @@ mod tests {
         assert_eq!(forms(&team), [1, 1, 3]);
         let none = RulesFile::default().with_hashes(query(), &shop, &key);
         assert_eq!(none, query());
+    }
+
+    #[test]
+    fn a_typed_value_finds_the_hash_of_its_text() {
+        let file = RulesFile::parse("- {key: id, do: keyed_hash}").unwrap();
+        let tenant = TenantId::default();
+        let key = TenantKey::new(&[7; 32], &tenant);
+        for value in ["42", "1.5", "true"] {
+            let Ok(Statement::Search(query)) = parse(&format!("{{ span.id = {value} }}")) else {
+                panic!("{value}");
+            };
+            let hashes = file.stored_forms(Some("id"), value, &tenant, &key);
+            let expanded = file.with_hashes(query, &tenant, &key).to_string();
+            assert!(expanded.contains(hashes.first().unwrap()), "{expanded}");
+        }
     }
 
     #[test]
