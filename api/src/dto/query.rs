@@ -63,7 +63,7 @@ pub struct SeriesResponse {
     pub series: Vec<Series>,
     /// Milliseconds between two samples.
     pub step_ms: f64,
-    /// The start of the first step that has not ended, and whose counts are still too low.
+    /// The start of the first step that is still running or has just ended, and whose counts are too low.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_from: Option<Instant>,
     /// `seconds`, `perSecond` or empty: the unit of the values, or for a histogram that of the label `__bucket`.

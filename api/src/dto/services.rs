@@ -18,7 +18,7 @@ pub struct StatisticsResponse {
     /// day ago. The first step begins at `receipt.from`, and the last may be shorter or still running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step_ms: Option<u64>,
-    /// The start of the first step that has not ended, and whose counts are still too low.
+    /// The start of the first step that is still running or has just ended, and whose counts are too low.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_from: Option<Instant>,
     /// There were more series than the answer has.

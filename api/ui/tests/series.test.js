@@ -127,3 +127,24 @@ test("an estimate and an incomplete answer say so", () =>
     await page.goto(withQuery("{} | rate()", RANGE));
     await page.getByText(/are estimates.*Incomplete\. node 2.*did not answer/).waitFor();
   }));
+
+test("no line leads to the steps that are still running", () =>
+  stage.withPage(async (page) => {
+    await page.route(/\/v1\/query\/series/, async (route) => {
+      const runningFrom = new Date(START_MS + 2 * MINUTE_MS).toISOString();
+      await route.fulfill({ json: { ...(await (await route.fetch()).json()), runningFrom } });
+    });
+    await page.addInitScript(() => {
+      const { prototype } = CanvasRenderingContext2D;
+      const { lineTo } = prototype;
+      prototype.lineTo = function (x, y) {
+        globalThis.lineEnd = x / this.canvas.clientWidth;
+        lineTo.call(this, x, y);
+      };
+    });
+    await page.goto(withQuery("{} | rate() with(exemplars=false)", RANGE));
+    await page.getByText("Spans of the shaded time are still arriving.").waitFor();
+    const end = await page.waitForFunction(() => globalThis.lineEnd);
+    // The middle of the third of five steps.
+    assert.equal(Math.round((await end.jsonValue()) * 10), 5);
+  }));

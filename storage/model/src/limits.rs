@@ -21,6 +21,8 @@ pub const MAX_INDEX_KEYS: u64 = 10_000;
 pub const MAX_MASK_BYTES: usize = 1 << 20;
 /// A span time further ahead of the node's clock than this is invalid (24 h in nanoseconds).
 pub const MAX_TIME_AHEAD_NANOS: u64 = 24 * 3_600 * 1_000_000_000;
+/// Nanoseconds for which a step still gains spans after its end: SDKs export every 5 s, and a Collector may batch again.
+pub const EXPORT_DELAY_NANOS: u64 = 10 * 1_000_000_000;
 /// A span time before 2000-01-01T00:00:00Z is invalid (nanoseconds since 1970): no tracing system is that old.
 pub const MIN_TIME_NANOS: u64 = 946_684_800 * 1_000_000_000;
 /// A span time after 2200-01-01T00:00:00Z is invalid (nanoseconds since 1970). The value is less than a thousand

@@ -5,6 +5,7 @@ mod layout;
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TenantId;
+use spandrel_model::limits::EXPORT_DELAY_NANOS;
 use spandrel_model::ports::Query;
 use spandrel_model::services::{
     CallCounts, MapAnswer, MapEdge, MapNode, Minute, NodeType, StatisticsAnswer, StatisticsSeries,
@@ -41,10 +42,10 @@ pub(crate) async fn map(
 /// The body of statistics.
 pub(crate) fn statistics_response(answer: StatisticsAnswer) -> dto::StatisticsResponse {
     let step = answer.step_minutes;
-    let (from, now) = (answer.receipt.from, now());
-    let running_from = step.filter(|_| now < answer.receipt.to).map(|minutes| {
+    let (from, arrived) = (answer.receipt.from, now().minus(EXPORT_DELAY_NANOS));
+    let running_from = step.filter(|_| arrived < answer.receipt.to).map(|minutes| {
         let step = u64::from(minutes.max(1)) * Minute::NANOS;
-        Instant(from.plus(now.since(from) / step * step))
+        Instant(from.plus(arrived.since(from) / step * step))
     });
     let all = answer.series.into_iter();
     dto::StatisticsResponse {

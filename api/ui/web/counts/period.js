@@ -54,7 +54,8 @@ export class Period {
   /** @returns {import("../search/series/grid.js").Steps} */
   steps() {
     const { from, to, stepMs } = this;
-    return { first: from + stepMs, stepMs, count: Math.ceil((to - from) / stepMs) };
+    const ended = Math.floor((this.now - DELAY_MS - from) / stepMs);
+    return { first: from + stepMs, stepMs, ended, count: Math.ceil((to - from) / stepMs) };
   }
 
   /**

@@ -224,6 +224,7 @@
  * @typedef {object} SeriesAnswer
  * @property {Series[]} series
  * @property {number} stepMs
+ * @property {string} [runningFrom]
  * @property {"seconds" | "perSecond" | ""} unit
  * @property {boolean} isEstimate
  * @property {string[]} [hints]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::amount::format_period;
 use crate::error::PortError;
 use crate::ids::{SpanId, TenantId, TraceId, UnixNanos};
-use crate::limits::{DEFAULT_STEPS, MAX_STEPS};
+use crate::limits::{DEFAULT_STEPS, EXPORT_DELAY_NANOS, MAX_STEPS};
 use crate::query::{MetricsQuery, Value};
 use crate::search::Receipt;
 
@@ -112,12 +112,16 @@ impl Steps {
         (from, self.time(self.count.saturating_sub(1)))
     }
 
-    /// The start of the first step that has not ended, if there is one.
+    /// The start of the first step that has not ended, or whose last spans may be on their way.
     #[must_use]
     pub fn running_from(&self, now: UnixNanos) -> Option<UnixNanos> {
         let mut ends = (0..self.count).map(|index| self.time(index));
-        // A range without an end includes the present nanosecond.
-        Some(ends.find(|end| *end > now.plus(1))?.minus(self.step))
+        let arrived = match self.count {
+            // A single value cannot seem to drop. A range without an end includes the present nanosecond.
+            1 => now.plus(1),
+            _ => now.minus(EXPORT_DELAY_NANOS),
+        };
+        Some(ends.find(|end| *end > arrived)?.minus(self.step))
     }
 
     /// The index of the sample that counts a span with this start.
@@ -176,6 +180,16 @@ mod tests {
     fn range(from: u64, to: u64, step: Option<u64>) -> Result<(u64, u64, usize), PortError> {
         let steps = Steps::range(UnixNanos(from), UnixNanos(to), step)?;
         Ok((steps.first.0, steps.step, steps.count))
+    }
+
+    /// With exports every 5 s, a chart in steps of a second fell to 0 before the present.
+    #[test]
+    fn a_step_runs_until_its_spans_can_have_arrived() {
+        let at = |seconds| UnixNanos(seconds * SECOND);
+        let steps = Steps::range(at(0), at(60), Some(SECOND)).unwrap();
+        assert_eq!(steps.running_from(at(60)), Some(at(50)));
+        assert_eq!(steps.running_from(at(70)), None);
+        assert_eq!(Steps::instant(at(1), at(60)).running_from(at(60)), None);
     }
 
     #[test]

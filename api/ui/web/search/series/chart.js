@@ -137,8 +137,7 @@ export class Chart {
     context.fillStyle = style.getPropertyValue("--line");
     for (const { height } of figure.ticks)
       context.fillRect(0, Math.round((1 - height) * this.height), width, 1);
-    const ended = Math.round((this.openFrom() - this.from) / this.steps.stepMs);
-    figure.paint(context, width, this.height, this.steps.count, ended);
+    figure.paint(context, width, this.height, this.steps.count, this.steps.ended);
     context.globalAlpha = 1;
     this.paintExemplars(context, figure);
     this.drawTimes(width);
@@ -146,8 +145,7 @@ export class Chart {
 
   /** The start of the first step that is not over, whose counts are still too low. */
   openFrom() {
-    const { stepMs } = this.steps;
-    return this.from + Math.floor((Date.now() - this.from) / stepMs) * stepMs;
+    return this.from + this.steps.ended * this.steps.stepMs;
   }
 
   /**

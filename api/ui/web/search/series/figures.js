@@ -68,8 +68,8 @@ export function lineFigure(columns, unit) {
 }
 
 /**
- * Draws a line that is broken where samples are missing, and before a running step, to which it would seem to drop. A
- * sample between two gaps is a dot.
+ * Draws a line that is broken where samples are missing, and ends before the running steps, to which it would seem to
+ * drop. Their samples are dots, as is one between two gaps.
  * @param {CanvasRenderingContext2D} context
  * @param {Float64Array} values
  * @param {number} stepWidth
@@ -81,8 +81,8 @@ function trace(context, values, stepWidth, ended, yOf) {
   values.forEach((value, step) => {
     if (Number.isNaN(value)) return;
     const [x, y] = [(step + 0.5) * stepWidth, yOf(value)];
-    if (step !== ended && Number.isFinite(values[step - 1])) context.lineTo(x, y);
-    else if (step + 1 !== ended && Number.isFinite(values[step + 1])) context.moveTo(x, y);
+    if (step < ended && Number.isFinite(values[step - 1])) context.lineTo(x, y);
+    else if (step + 1 < ended && Number.isFinite(values[step + 1])) context.moveTo(x, y);
     else context.fillRect(x - 2.5, Math.max(y - 2.5, 0), 5, 5);
   });
   context.stroke();

@@ -11,6 +11,7 @@ import { valueText } from "../../lib/format.js";
  * @property {number} first the time of the first sample, in milliseconds
  * @property {number} stepMs
  * @property {number} count
+ * @property {number} ended the number of steps whose spans have all arrived
  */
 
 /**
@@ -30,7 +31,7 @@ const BUCKET = "__bucket";
  * @param {SeriesAnswer} answer with at least one sample
  * @returns {Steps}
  */
-export function stepsOf({ series, stepMs, receipt }) {
+export function stepsOf({ series, stepMs, runningFrom, receipt }) {
   let [first, last] = [Infinity, -Infinity];
   for (const { samples } of series) {
     if (samples.length === 0) continue;
@@ -39,7 +40,9 @@ export function stepsOf({ series, stepMs, receipt }) {
   }
   first -= Math.max(0, Math.floor((first - Date.parse(receipt.from)) / stepMs) - 1) * stepMs;
   last += Math.max(0, Math.floor((Date.parse(receipt.to) - last) / stepMs)) * stepMs;
-  return { first, stepMs, count: Math.round((last - first) / stepMs) + 1 };
+  const upTo = (/** @type {number} */ time) => Math.round((time - first) / stepMs) + 1;
+  const ended = upTo(runningFrom ? Date.parse(runningFrom) : last);
+  return { first, stepMs, count: upTo(last), ended };
 }
 
 /**
@@ -70,10 +73,9 @@ export function linesOf(series, steps) {
       if (counts) counts[step] = value;
     }
   }
-  const running = (Date.now() - steps.first) / steps.stepMs;
   for (const line of lines.values()) {
     const present = line.values.filter((value) => !Number.isNaN(value));
-    const ended = line.values.filter((value, step) => step < running && !Number.isNaN(value));
+    const ended = line.values.filter((value, step) => step < steps.ended && !Number.isNaN(value));
     const averaged = ended.some((value) => value !== 0) ? ended : present;
     line.mean = averaged.reduce((sum, value) => sum + value, 0) / averaged.length;
     line.max = present.reduce((most, value) => Math.max(most, value), present[0] ?? Number.NaN);

@@ -179,7 +179,7 @@ class View {
       this.isHistogram &&
         drawn.length > 1 &&
         `This is the sum of ${count(drawn.length)} histograms.`,
-      this.chart.openFrom() < this.chart.to && "The shaded time is not over yet.",
+      this.chart.openFrom() < this.chart.to && "Spans of the shaded time are still arriving.",
       `Times are ${ZONE}; drag to zoom.`,
       exemplars.length > 0 && "A ◇ opens a trace.",
       this.lines.length > 1 && "Click on names to show only those.",
