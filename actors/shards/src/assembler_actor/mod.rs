@@ -206,7 +206,10 @@ impl AssemblerState {
                 self.become_role(role, &Step { decides, ..step });
             }
             AssemblerMessage::Reset(counted, reply) => {
-                self.state.commit_up_to(counted);
+                // After a restart only the checkpoint tells which replayed keeps this node is still a holder of.
+                let saved = self.shared.storage.checkpoints.committed(self.shard);
+                self.state
+                    .commit_up_to(counted.max(saved.min(self.state.applied())));
                 self.empty_waiters.push(reply);
                 self.discard_traces(self.state.committed());
             }
