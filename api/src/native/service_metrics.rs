@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::iter::once;
-use std::ops::RangeInclusive;
+
 use std::sync::Arc;
 
 use spandrel_model::services::{CallCounts, MapEdge, NodeType, ServiceTotals, SpanTotal};
 
-/// The ends of the buckets, as powers of two milliseconds: from 0.002 to 16.384 seconds.
-const BUCKET_EXPONENTS: RangeInclusive<u8> = 1..=14;
+/// The ends of the buckets, as powers of two milliseconds: from 0.002 seconds to 37 hours. Each is a series in Prometheus,
+/// so they are further apart after 9 minutes.
+const BUCKET_EXPONENTS: [u8; 23] = [
+    1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 21, 23, 25, 27,
+];
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
 /// A metric, and the function that writes the lines of one series from the metric's name and the labels.

@@ -15,6 +15,10 @@ use crate::wire::{Wire, put_bytes};
 /// The first bytes of the record: its type, and the version of its format.
 const TAG: [u8; 2] = [b'S', 1];
 
+/// The last bucket of durations that 0.2 knows, which has all longer ones there. The counts from this bucket on follow
+/// the tally a second time, each apart, where 0.2 does not read.
+const LAST_RELEASED: u8 = 127;
+
 /// The name of a sheet within its tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SheetId {
@@ -100,9 +104,18 @@ fn put_tally(out: &mut Vec<u8>, tally: &CallCounts) {
     out.clear();
     put_varint(out, tally.errors());
     put_varint_wide(out, tally.nanos());
-    out.push(first);
-    put_varint(out, counts.len() as u64);
-    counts.iter().for_each(|count| put_varint(out, *count));
+    let (short, long) =
+        counts.split_at(counts.len().min(LAST_RELEASED.saturating_sub(first).into()));
+    let longer = (!long.is_empty()).then(|| {
+        long.iter()
+            .fold(0, |sum: u64, count| sum.saturating_add(*count))
+    });
+    out.push(first.min(LAST_RELEASED));
+    put_varint(out, short.len() as u64 + u64::from(longer.is_some()));
+    let empty = std::iter::repeat_n(&0, first.saturating_sub(LAST_RELEASED).into());
+    for count in short.iter().chain(&longer).chain(empty).chain(long) {
+        put_varint(out, *count);
+    }
 }
 
 /// A record whose name is intact.
@@ -193,6 +206,90 @@ impl StoredCallCounts<'_> {
         let sums = (reader.fitting_varint()?, reader.varint_wide()?);
         let (first, len) = (reader.byte()?, reader.count(1)?);
         room.restore(sums, first, (0..len).map(|_| reader.fitting_varint()))?;
+        if usize::from(first) + len == usize::from(LAST_RELEASED) + 1 {
+            let mut counts = room.window().1.to_vec();
+            let longer = counts.pop()?;
+            if reader.is_empty() {
+                let bucket = mean_bucket(room.nanos(), first, &counts, longer);
+                counts.resize(usize::from(bucket - first), 0);
+                counts.push(longer);
+            }
+            while !reader.is_empty() && counts.len() < CallCounts::BUCKETS {
+                counts.push(reader.fitting_varint()?);
+            }
+            let (calls, empty) = (room.calls(), counts.iter().position(|count| *count > 0)?);
+            let first = first.checked_add(empty.try_into().ok()?)?;
+            room.restore(sums, first, counts.into_iter().skip(empty).map(Some))?;
+            (room.calls() == calls).then_some(())?;
+        }
         Some(room)
+    }
+}
+
+/// The bucket for the `longer` spans that 0.2 has counted in its last one: that of their mean, which the sum of all
+/// durations tells.
+#[allow(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss
+)] // an estimate; the cast saturates
+fn mean_bucket(nanos: u128, first: u8, shorter: &[u64], longer: u64) -> u8 {
+    let buckets = (first..).zip(shorter);
+    let known: f64 = buckets
+        .map(|(at, count)| CallCounts::middle_ms(at) * 1e6 * *count as f64)
+        .sum();
+    CallCounts::bucket_of(((nanos as f64 - known) / longer as f64) as u64).max(LAST_RELEASED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000_000_000;
+
+    fn tally_of(durations: &[u64]) -> CallCounts {
+        let mut tally = CallCounts::default();
+        durations
+            .iter()
+            .for_each(|nanos| tally.record(*nanos, false));
+        tally
+    }
+
+    fn stored(tally: &CallCounts) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        put_tally(&mut bytes, tally);
+        bytes
+    }
+
+    #[test]
+    fn long_durations_are_stored_apart() {
+        for durations in [
+            &[HOUR / 2, 3 * HOUR, 20 * HOUR][..],
+            &[3 * HOUR],
+            &[HOUR / 12 * 11],
+            &[5, u64::MAX],
+        ] {
+            let (tally, mut room) = (tally_of(durations), CallCounts::default());
+            assert_eq!(
+                StoredCallCounts(&stored(&tally)).read(&mut room),
+                Some(&tally)
+            );
+        }
+    }
+
+    #[test]
+    fn long_durations_follow_the_tally_of_0_2_which_is_read_by_its_mean() {
+        let tally = tally_of(&[3 * HOUR; 2]);
+        let mut released = vec![0];
+        put_varint_wide(&mut released, tally.nanos());
+        released.extend([127, 1, 2]);
+        assert_eq!(
+            stored(&tally),
+            [&released[..], &[0, 0, 0, 0, 0, 0, 0, 2]].concat()
+        );
+        assert_eq!(
+            StoredCallCounts(&released).read(&mut CallCounts::default()),
+            Some(&tally)
+        );
     }
 }

@@ -4,6 +4,8 @@ use super::rows::Cell;
 
 /// The exponent of the first bucket's end, in quarters: bucket `n` ends at 1 ms × 2^((n + FIRST) / 4).
 const FIRST: i32 = -40;
+/// The last bucket, which begins after 37 hours.
+const LAST: u8 = 149;
 const NANOS_PER_MILLI: f64 = 1e6;
 /// The mantissas of 1, 2^(1/4), 2^(2/4) and 2^(3/4).
 const QUARTERS: [u64; 4] = [
@@ -16,7 +18,7 @@ const MANTISSA_BITS: u32 = 52;
 const EXPONENT_BIAS: i32 = 1_023;
 
 /// Calls, errors, the sum of durations, and a histogram of them. The buckets end at 1 ms × 2^(k/4) for k from -40 to
-/// 87, and include their end. The first bucket also has all shorter durations, and the last all longer ones.
+/// 109, and include their end. The first bucket also has all shorter durations, and the last all longer ones.
 ///
 /// Invariants: `counts` are the buckets from `first` on, and add up to `calls`; the first and the last are occupied.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -31,7 +33,19 @@ pub struct CallCounts {
 #[allow(clippy::cast_precision_loss)] // durations and ranks for people
 impl CallCounts {
     /// The number of buckets.
-    pub const BUCKETS: usize = 128;
+    pub const BUCKETS: usize = LAST as usize + 1;
+
+    /// The bucket of a duration in nanoseconds.
+    #[must_use]
+    pub fn bucket_of(nanos: u64) -> u8 {
+        bucket_of(nanos)
+    }
+
+    /// The geometric middle of a bucket in milliseconds.
+    #[must_use]
+    pub fn middle_ms(bucket: u8) -> f64 {
+        ((f64::from(bucket) + f64::from(FIRST) - 0.5) / 4.0).exp2()
+    }
 
     /// Counts one span.
     #[inline]
@@ -147,7 +161,7 @@ impl CallCounts {
             below += u128::from(*count);
             below >= rank
         })?;
-        Some(((f64::from(bucket) + f64::from(FIRST) - 0.5) / 4.0).exp2())
+        Some(Self::middle_ms(bucket))
     }
 
     /// The occupied buckets in order: the end in milliseconds, and the number of spans.
@@ -157,7 +171,7 @@ impl CallCounts {
             .map(move |(bucket, count)| (end(bucket), count))
     }
 
-    /// The exact number of spans that took at most 2^`exponent` milliseconds, for exponents up to 21.
+    /// The exact number of spans that took at most 2^`exponent` milliseconds, for exponents up to 27.
     #[must_use]
     pub fn calls_up_to(&self, exponent: u8) -> u64 {
         let last = 4 * i32::from(exponent) - FIRST;
@@ -186,7 +200,7 @@ fn bucket_of(nanos: u64) -> u8 {
     let mantissa = bits & ((1 << MANTISSA_BITS) - 1);
     let quarters = QUARTERS.map(|quarter| i32::from(mantissa > quarter));
     let bucket = 4 * exponent + quarters[0] + quarters[1] + quarters[2] + quarters[3] - FIRST;
-    u8::try_from(bucket.clamp(0, 127)).unwrap_or(0)
+    u8::try_from(bucket.clamp(0, LAST.into())).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -205,7 +219,7 @@ mod tests {
     }
 
     fn duration() -> impl Strategy<Value = u64> {
-        (10..41_u32, 0..1_024_u64).prop_map(|(bits, part)| (1 << bits) + (part << (bits - 10)))
+        (10..46_u32, 0..1_024_u64).prop_map(|(bits, part)| (1 << bits) + (part << (bits - 10)))
     }
 
     #[test]
@@ -213,7 +227,7 @@ mod tests {
         let tally = tally_of(&[0, 2_000_000, 2_000_001, u64::MAX]);
         assert_eq!((tally.calls_up_to(0), tally.calls_up_to(1)), (1, 2));
         let ends: Vec<f64> = tally.histogram().map(|(end, _)| end).collect();
-        let expected = [-40.0, 4.0, 5.0, 87.0].map(|k: f64| (k / 4.0).exp2());
+        let expected = [-40.0, 4.0, 5.0, 109.0].map(|k: f64| (k / 4.0).exp2());
         assert_eq!(ends, expected);
     }
 
