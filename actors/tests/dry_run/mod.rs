@@ -244,7 +244,13 @@ async fn promoted_and_linked_traces_are_counted_apart() {
     assert_eq!((sums.traces, sums.promoted, sums.linked), (3, 1, 1));
     assert_eq!(
         (sums.current.traces, sums.tried.traces, sums.lost.traces),
-        (1, 1, 0)
+        (2, 2, 0)
+    );
+    let sums = try_file(&node, &file(&[ERRORS])).await.sums;
+    assert_eq!(
+        (sums.tried.traces, sums.lost.traces),
+        (1, 1),
+        "without flows"
     );
     node.node.stop().await;
 }

@@ -43,7 +43,7 @@ pub struct DryRunResponse {
     pub lost_operations: Vec<LostOperation>,
     /// Traces that a user has promoted. They are in no other figure.
     pub promoted_traces: u64,
-    /// Traces that were kept because they are linked to a failed one. They count as dropped in `current`.
+    /// Traces that were kept because they are linked to a failed one. A file without `flows` loses them.
     pub linked_traces: u64,
     /// Traces that the policy in force or the file has not decided yet. They are in no other figure.
     pub undecided_traces: u64,

@@ -220,7 +220,12 @@ impl DryRun {
         let options = &self.rules.options;
         let longest = options.in_force.decision_max_age_ms() * UnixNanos::PER_MILLI;
         let decided_before = self.now.minus(longest + 2 * options.ticks.0);
-        Comparison::new(traces, self.operations, decided_before)
+        Comparison::new(
+            traces,
+            self.operations,
+            decided_before,
+            options.tried.flows().is_some(),
+        )
     }
 }
 

@@ -97,9 +97,11 @@ impl ScratchShard {
                 known.unwrap_or_else(|| self.traces.insert(id, batch.received_at))
             });
             let late = place.filter(|place| self.traces.list[*place].has_left);
-            let mut has_new = late.is_some_and(|place| self.add_late(place, batch, rows));
-            // Repeated spans open no entry for a trace that was decided.
-            if !(record.is_repeated && late.is_some()) {
+            let new = late.map(|place| self.add_late(place, batch, rows));
+            let mut has_new = new.as_ref().is_some_and(|new| !new.is_empty());
+            let rows = new.as_deref().unwrap_or(rows);
+            // Spans that a client or a resync repeats open no entry for a trace that was decided.
+            if late.is_none() || (has_new && !record.is_repeated) {
                 let step = rules.step(&self.traces, now);
                 let (state, effects) = (&mut self.state, &mut self.effects);
                 let applied = state.apply_as(Arrival::Tried, lsn, batch, rows, &step, effects);
@@ -112,11 +114,13 @@ impl ScratchShard {
         self.commit(rules, operations, now);
     }
 
-    /// Counts spans of a trace whose first entry has left. Returns whether any is new.
-    fn add_late(&mut self, place: usize, batch: &SpanBatch, rows: &[u32]) -> bool {
-        let spans = rows.iter().filter_map(|row| batch.spans.get(*row as usize));
-        let new = spans.filter(|span| self.traces.add_late_span(place, span.hash, span.span.len));
-        new.count() > 0
+    /// Counts spans of a trace whose first entry has left. Returns the new ones.
+    fn add_late(&mut self, place: usize, batch: &SpanBatch, rows: &[u32]) -> Vec<u32> {
+        let is_new = |row: &u32| {
+            let span = batch.spans.get(*row as usize);
+            span.is_some_and(|span| self.traces.add_late_span(place, span.hash, span.span.len))
+        };
+        rows.iter().copied().filter(is_new).collect()
     }
 
     /// Decides the traces that are due, and removes the kept ones that a page would take. Returns the number of slots.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::limits::MAX_POLICIES;
 use spandrel_model::policy::dry_run::{DryRunSums, Volume};
-use spandrel_model::verdict::Verdict;
+use spandrel_model::verdict::{NO_POLICY, Verdict};
 
 use super::operations::Operations;
 use super::traces::{Recorded, Trace, Traces};
@@ -23,6 +23,8 @@ pub struct Comparison {
     operations: Operations,
     /// The policy in force has decided every trace that arrived before this instant.
     decided_before: UnixNanos,
+    /// The tried file keeps linked traces.
+    has_flows: bool,
     /// For the last window, by the place of the operation.
     counts: Vec<OperationCounts>,
 }
@@ -32,11 +34,13 @@ impl Comparison {
         shards: Vec<Traces>,
         operations: Operations,
         decided_before: UnixNanos,
+        has_flows: bool,
     ) -> Self {
         Self {
             shards,
             operations,
             decided_before,
+            has_flows,
             counts: Vec::new(),
         }
     }
@@ -60,7 +64,13 @@ impl Comparison {
                 (Recorded::Promoted, _) => sums.promoted += 1,
                 (Recorded::Nothing, _) | (_, None) => sums.undecided += 1,
                 (recorded, Some(tried)) => {
-                    let kept = (recorded == Recorded::Kept, tried == Verdict::Keep);
+                    let is_linked = recorded == Recorded::Linked;
+                    // A drop that names a policy is a veto.
+                    let stays_linked = is_linked && self.has_flows && trace.policy == NO_POLICY;
+                    let kept = (
+                        is_linked || recorded == Recorded::Kept,
+                        stays_linked || tried == Verdict::Keep,
+                    );
                     count(&mut sums, trace, kept);
                     if let Some(counts) = of_sets.get_mut(trace.operations.0 as usize) {
                         counts.current += u64::from(kept.0);

@@ -141,10 +141,16 @@ impl Trial {
     }
 
     fn trace_notes(&self, sums: &DryRunSums) -> Vec<String> {
-        let linked = if self.has_flows {
-            "kept as linked to a failed one, and counted as dropped: links are not replayed"
-        } else {
-            "kept as linked to a failed one, and counted as dropped; this file keeps no linked traces"
+        let linked = match (self.has_flows, sums.lost_errors.traces) {
+            (false, _) => {
+                "kept as linked to a failed one; this file has no `flows`, and keeps no traces for that reason"
+            }
+            (true, 0) => {
+                "kept as linked to a failed one, and taken to be kept again: links are not replayed"
+            }
+            (true, _) => {
+                "kept as linked to a failed one, and taken to be kept again, although those of the lost failures would be lost too: links are not replayed"
+            }
         };
         let counts = [
             (

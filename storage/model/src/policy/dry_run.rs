@@ -95,7 +95,7 @@ pub struct DryRunSums {
     pub lost_errors: Changed,
     /// Traces that users have promoted; they are not compared.
     pub promoted: u64,
-    /// Traces that were dropped, and then kept because they are linked to a failed one.
+    /// Traces that were dropped, and then kept because they are linked to a failed one. They count as kept.
     pub linked: u64,
     /// Traces that lack one of the two verdicts; they are not compared.
     pub undecided: u64,
