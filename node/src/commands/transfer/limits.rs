@@ -42,3 +42,7 @@ pub(super) const LIMIT_PATIENCE: Duration = Duration::from_secs(600);
 pub(super) const IMPORT_PATIENCE: Duration = Duration::from_secs(30);
 /// The time after which the user is told why a call is still repeated.
 pub(super) const SILENT_RETRIES: Duration = Duration::from_secs(10);
+/// Nanoseconds by which the times of one span may differ between two files: Jaeger and Grafana round them to microseconds.
+pub(super) const ROUNDED_NANOS: u64 = 1_000;
+/// Spans that an import remembers, in about 70 MB. Beyond them it fetches a trace again if more of its spans follow.
+pub(super) const REMEMBERED_SPANS: usize = 1_000_000;

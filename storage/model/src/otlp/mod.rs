@@ -11,6 +11,7 @@
 
 mod cut;
 mod edits;
+mod imported;
 pub(crate) mod parts;
 mod placeholder;
 mod report;
@@ -33,6 +34,7 @@ pub use edits::{
     AttributeAction, AttributeRule, Edit, EditError, Edited, Filters, IndexRule, IndexRules,
     InvalidRules, KeyAction, Mask, Rule, RuleEngine, RulesFile, TenantKey,
 };
+pub use imported::{is_imported, marked_as_imported};
 pub use parts::{
     RawSpan, bare_links, link_target, link_targets, linked_span, linked_traces, links_of,
     service_of,

@@ -8,33 +8,65 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use spandrel_api::client::Client;
 use spandrel_model::ids::TraceId;
-use spandrel_model::otlp::{RawSpan, TracesDataWriter, visit_spans};
+use spandrel_model::otlp::{
+    RawContext, RawSpan, TracesDataWriter, marked_as_imported, service_of, visit_spans,
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::commands::transfer::limits::PROMOTIONS_AT_ONCE;
+use crate::commands::transfer::limits::{PROMOTIONS_AT_ONCE, REMEMBERED_SPANS, ROUNDED_NANOS};
 use crate::commands::transfer::retry::Retries;
 use crate::commands::transfer::trace_id;
 
-/// The trace, id, start and end of a span. Some tracers give both sides of a call the same id.
-type SpanKey = (TraceId, [u8; 8], u64, u64);
-
-fn key(span: &[u8]) -> Option<SpanKey> {
-    let span = RawSpan::read(span);
-    let id = span.span_id.try_into().ok()?;
-    Some((trace_id(span.trace_id)?, id, span.start, span.end))
+/// A span as far as every format keeps it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct SpanKey {
+    trace: TraceId,
+    /// A hash of its id, kind, service and name. Some tracers give both sides of a call the same id.
+    names: u64,
+    start: u64,
+    end: u64,
 }
 
-/// The spans that the cluster had before the import reached their traces.
+impl SpanKey {
+    fn of(context: &RawContext<'_>, span: &[u8]) -> Option<Self> {
+        let span = RawSpan::read(span);
+        let names = [
+            span.span_id,
+            service_of(context.resource).as_bytes(),
+            span.name,
+        ];
+        Some(Self {
+            trace: trace_id(span.trace_id)?,
+            names: names
+                .iter()
+                .fold(span.kind as u64, |seed, name| xxh3_64_with_seed(name, seed)),
+            start: span.start,
+            end: span.end,
+        })
+    }
+}
+
+/// The spans that the cluster has of the latest traces of an import, including those that the import has sent.
 #[derive(Default)]
-pub(super) struct KnownSpans(BTreeSet<SpanKey>);
+pub(super) struct KnownSpans {
+    traces: BTreeSet<TraceId>,
+    spans: BTreeSet<SpanKey>,
+}
 
 impl KnownSpans {
-    /// Fetches some traces. Those that a limit has cut are passed over, because their placeholders look like spans.
+    /// Fetches the traces that it does not know. Those that a limit has cut are passed over, because their placeholders
+    /// look like spans.
     pub(super) async fn look_up(
         &mut self,
         client: &Client,
         retries: &Retries,
-        traces: BTreeSet<TraceId>,
+        mut traces: BTreeSet<TraceId>,
     ) -> anyhow::Result<()> {
+        if self.spans.len() > REMEMBERED_SPANS {
+            self.traces.retain(|id| traces.contains(id));
+            self.spans.retain(|key| traces.contains(&key.trace));
+        }
+        traces.retain(|id| self.traces.insert(*id));
         let fetches = stream::iter(traces).map(async |id| {
             let text = id.to_string();
             (id, retries.call(async || client.trace(&text).await).await)
@@ -43,7 +75,9 @@ impl KnownSpans {
         while let Some((id, fetched)) = fetches.next().await {
             match fetched {
                 Ok(trace) if trace.head.cut_by.is_empty() => {
-                    visit_spans(&trace.traces_data, &mut |_, span| self.0.extend(key(span)))?;
+                    visit_spans(&trace.traces_data, &mut |context, span| {
+                        self.spans.extend(SpanKey::of(context, span))
+                    })?;
                 }
                 Err(error) if error.is_retryable() || error.refusal().is_none() => {
                     return Err(error).with_context(|| {
@@ -56,28 +90,97 @@ impl KnownSpans {
         Ok(())
     }
 
-    /// A request without the known spans, and the trace of each of these.
+    /// Whether it knows a span with these names, whose times differ only by rounding. Jaeger rounds the duration and not the end.
+    fn has(&self, key: SpanKey) -> bool {
+        let first = SpanKey {
+            start: key.start.saturating_sub(ROUNDED_NANOS),
+            end: 0,
+            ..key
+        };
+        let last = SpanKey {
+            start: key.start.saturating_add(ROUNDED_NANOS),
+            end: u64::MAX,
+            ..key
+        };
+        let nanos = |it: &SpanKey| it.end.saturating_sub(it.start);
+        let differences = |known: &SpanKey| {
+            known
+                .end
+                .abs_diff(key.end)
+                .min(nanos(known).abs_diff(nanos(&key)))
+        };
+        self.spans
+            .range(first..=last)
+            .any(|known| differences(known) <= ROUNDED_NANOS)
+    }
+
+    /// A request with the new spans, marked as imported, and the trace of each known one.
     pub(super) fn remove_from(
-        &self,
-        request: Bytes,
+        &mut self,
+        request: &[u8],
     ) -> anyhow::Result<(Bytes, Vec<Option<TraceId>>)> {
-        if self.0.is_empty() {
-            return Ok((request, Vec::new()));
-        }
         let (mut new, mut known) = (TracesDataWriter::new(), Vec::new());
-        visit_spans(&request, &mut |context, span| match key(span)
-            .filter(|key| self.0.contains(key))
-        {
-            Some((trace, ..)) => known.push(Some(trace)),
-            None => new.push(context, span),
-        })?;
-        Ok((
-            if known.is_empty() {
-                request
-            } else {
-                new.finish()
+        visit_spans(
+            request,
+            &mut |context, span| match SpanKey::of(context, span) {
+                Some(key) if self.has(key) => known.push(Some(key.trace)),
+                key => {
+                    self.spans.extend(key);
+                    let resource = &marked_as_imported(context.resource);
+                    new.push(
+                        &RawContext {
+                            resource,
+                            ..*context
+                        },
+                        span,
+                    );
+                }
             },
-            known,
-        ))
+        )?;
+        Ok((new.finish(), known))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use opentelemetry_proto::tonic::trace::v1::Span;
+    use spandrel_test_spans::{encoded, of_service};
+
+    use super::*;
+
+    #[test]
+    fn a_span_is_known_despite_rounded_times_but_not_with_another_name_or_kind() {
+        let mut known = KnownSpans::default();
+        let mut is_known = |service, name: &str, kind, (start, end)| {
+            let span = Span {
+                trace_id: vec![1; 16],
+                span_id: vec![2; 8],
+                name: name.to_owned(),
+                kind,
+                start_time_unix_nano: start,
+                end_time_unix_nano: end,
+                ..Span::default()
+            };
+            let (new, removed) = known
+                .remove_from(&encoded([of_service(service, [span])]))
+                .unwrap();
+            assert_ne!(new.is_empty(), removed.is_empty());
+            visit_spans(&new, &mut |context, _| {
+                assert!(spandrel_model::otlp::is_imported(context.resource))
+            })
+            .unwrap();
+            new.is_empty()
+        };
+        assert!(!is_known("shop", "GET", 2, (5_900, 9_800)));
+        assert!(
+            is_known("shop", "GET", 2, (5_000, 8_000)),
+            "as Jaeger rounds it"
+        );
+        assert!(is_known("shop", "GET", 2, (6_000, 10_000)));
+        assert!(!is_known("shop", "GET", 2, (5_900, 10_900)));
+        assert!(!is_known("shop", "GET", 2, (4_000, 9_800)));
+        assert!(!is_known("pay", "GET", 2, (5_900, 9_800)));
+        assert!(!is_known("shop", "PUT", 2, (5_900, 9_800)));
+        assert!(!is_known("shop", "GET", 3, (5_900, 9_800)));
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct Report {
     unpromoted_traces: u64,
     /// Traces that a policy had kept with a probability below 1.
     pub(super) sampled_traces: u64,
-    /// Traces that had been kept for their links, which gives them no weight.
+    /// Traces without a weight: they had been kept for their links, or sampled ones stand for them.
     pub(super) linked_traces: u64,
     /// Spans that were not sent, because the cluster had them.
     pub(super) known_spans: u64,
@@ -107,7 +107,7 @@ impl Report {
         if self.linked_traces > 0 {
             let traces = counted(self.linked_traces, "trace", "traces");
             warn(&[format!(
-                "the policy `linked` had already kept {traces}, and series do not count such traces"
+                "{traces} had been kept as `linked` or dropped by a sampler, and series do not count such traces"
             )]);
         }
     }

@@ -64,16 +64,11 @@ impl Sender {
 
     /// Sends a request, in smaller ones if the node demands that.
     pub(super) async fn send(&mut self, request: Bytes, report: &mut Report) -> anyhow::Result<()> {
-        let is_new = |id: &TraceId| !self.waiting.contains_key(id) && !self.promoted.contains(id);
-        let new = trace_ids(&request)?
-            .into_iter()
-            .flatten()
-            .filter(is_new)
-            .collect();
+        let traces = trace_ids(&request)?.into_iter().flatten().collect();
         self.known
-            .look_up(&self.queries, &self.retries, new)
+            .look_up(&self.queries, &self.retries, traces)
             .await?;
-        let (request, known) = self.known.remove_from(request)?;
+        let (request, known) = self.known.remove_from(&request)?;
         if !known.is_empty() {
             // They are promoted all the same, because their trace may be open or dropped.
             self.note_sent(&known, 0);
