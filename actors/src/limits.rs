@@ -137,6 +137,8 @@ pub const MOVE_ATTEMPTS: usize = 3;
 pub const DOWNLOADS_AT_ONCE: usize = 8;
 /// Bytes of an archive's ids that one request downloads: 250,000 traces.
 pub const DOWNLOAD_ID_BYTES: u64 = 1 << 20;
+/// Milliseconds of a round after which no further archive of 0.2 is examined for continued traces. New manifests wait for it.
+pub const LISTING_MS: u64 = 1_000;
 /// Milliseconds that the status waits for the cold store.
 pub const COLD_PROBE_MS: u64 = 5_000;
 /// Milliseconds that a node waits for another one to answer about the cold tier.
@@ -183,6 +185,9 @@ pub const COUNTS_CHECK_MS: u64 = 1_000;
 pub const COUNTS_CALL_MS: u64 = 2_000;
 /// Milliseconds for which a flush or a stop waits for the assemblers, and a stop for the last save.
 pub const COUNTS_BARRIER_MS: u64 = 5_000;
+/// Milliseconds by which the gap of a crash begins before the last save. A span may wait so long for its commit, or for
+/// the earlier spans of its trace, before it is counted.
+pub const COUNTING_DELAY_MS: u64 = 15_000;
 /// Bytes of records in one message: half of what the links carry.
 pub const COUNTS_PART_BYTES: usize = 512 << 10;
 /// Such messages from one member before the next member gets a turn.

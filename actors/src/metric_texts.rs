@@ -444,6 +444,14 @@ fn describe_flows() {
         "Failed traces whose neighbours the linker looks for"
     );
     describe_counter!(
+        "spandrel_histories_unread_total",
+        "Traces with late spans whose earlier spans could not be read"
+    );
+    describe_counter!(
+        "spandrel_old_spans_total",
+        "Imported and old spans that the service metrics leave out, by tenant and by what has counted them"
+    );
+    describe_counter!(
         "spandrel_propagation_checked_total",
         "Spans whose context propagation was checked, by tenant and check"
     );

@@ -17,6 +17,7 @@ mod flows;
 mod full_disk;
 mod hung_disk;
 mod inventory;
+mod late;
 mod limits;
 mod membership;
 mod mover;

@@ -28,7 +28,7 @@ const SHARED_S: u64 = 11;
 /// Seconds after which a member counts as silent.
 const SILENT_S: u64 = 21;
 /// The time at which the tests' clock begins, a whole hour.
-const BEGIN: UnixNanos = UnixNanos(1_800_000_000 * UnixNanos::PER_SECOND);
+pub(crate) const BEGIN: UnixNanos = UnixNanos(1_800_000_000 * UnixNanos::PER_SECOND);
 
 /// Traces of a span of `shop` and one of `pay`, which fails in every tenth.
 fn traces(numbers: RangeInclusive<u8>) -> Vec<Sent> {
@@ -46,7 +46,7 @@ async fn send(node: &TestNode, numbers: RangeInclusive<u8>) {
 }
 
 /// A request for everything since the test began.
-fn request(node: &TestNode, tenant: &TenantId) -> StatisticsRequest {
+pub(crate) fn request(node: &TestNode, tenant: &TenantId) -> StatisticsRequest {
     StatisticsRequest {
         tenant: tenant.clone(),
         from: BEGIN,

@@ -83,7 +83,7 @@ async fn linked(node: &TestNode, numbers: Range<u32>) -> Vec<u32> {
     linked
 }
 
-/// The value of a query for series over the last hour; 0 if it has none.
+/// The value of a query for series over the last day; 0 if it has none.
 pub(crate) async fn value(node: &TestNode, text: &str) -> f64 {
     let Ok(Statement::Metrics(query)) = traceql::parse(text) else {
         panic!("{text}");
@@ -92,7 +92,7 @@ pub(crate) async fn value(node: &TestNode, text: &str) -> f64 {
     let request = SeriesRequest {
         tenant: TenantId::default(),
         query,
-        steps: Steps::instant(now.minus(3_600 * UnixNanos::PER_SECOND), now),
+        steps: Steps::instant(now.minus(86_400 * UnixNanos::PER_SECOND), now),
         exemplars: 0,
         timeout_ms: 10_000,
     };
@@ -316,7 +316,7 @@ async fn rates_agree_with_the_exact_counts_although_linked_traces_are_kept() {
             for stage in ["", "| count() > 0"] {
                 let text = format!("{{ resource.service.name = \"{service}\" }} {stage} | rate()");
                 let rate = value(&nodes[2], &text).await;
-                assert!((rate * 3_600.0 - spans).abs() < 1e-3, "{text}: {rate}");
+                assert!((rate * 86_400.0 - spans).abs() < 1e-3, "{text}: {rate}");
             }
         }
         for node in &nodes {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use spandrel_model::batch::{AttributeValue, Run, Slice, SpanBatch, SpanKind, StatusCode};
 use spandrel_model::ids::Lsn;
 use spandrel_model::interest::Listing;
@@ -35,9 +36,20 @@ impl ShardState {
     ) -> Applied {
         let settings = step.settings;
         let mut applied = Applied::default();
+        // A span has ended before it is sent. So only one that ended before all known verdicts can repeat a forgotten one.
+        let may_be_older = arrival == Arrival::Own && {
+            let known_since = step.decided.known_since(batch.received_at);
+            let mut spans = rows.iter().filter_map(|row| batch.spans.get(*row as usize));
+            spans.any(|span| span.end < known_since)
+        };
+        if may_be_older || matches!(arrival, Arrival::Other | Arrival::Repeated) {
+            self.mark_continued(slot);
+        }
         let Some(mut entry) = self.slots[slot as usize].take() else {
             return applied;
         };
+        let is_passed_on = entry.calls.is_continued;
+        let mut passed_on: SmallVec<[u32; 16]> = SmallVec::new();
         let (before, spans_before, bytes_before) =
             (entry.memory_bytes(), entry.span_count(), entry.bytes);
         let policy = settings.policy(entry.policy_version);
@@ -71,15 +83,15 @@ impl ShardState {
                     applied.conflicts += 1;
                 }
             }
-            match arrival {
-                Arrival::Own => self.counting.new_spans.push(NewSpan {
+            if arrival == Arrival::Own {
+                self.counting.new_spans.push(NewSpan {
                     slot,
                     row_of_entry: entry.span_count() - 1,
                     row_of_batch: row,
-                }),
-                Arrival::Other | Arrival::Repeated => entry.calls.lacks_children = true,
-                Arrival::Tried => {}
+                    is_passed_on,
+                });
             }
+            passed_on.extend(is_passed_on.then_some(row));
             entry.add_reference(lsn);
             entry.start = entry.start.min(span.start);
             entry.end = entry.end.max(span.end);
@@ -118,11 +130,11 @@ impl ShardState {
         }
         if applied.spans > 0 {
             entry.last_at = entry.last_at.max(step.now);
-            entry.calls.is_idle = false;
             if is_observed {
                 entry.bits |= policy.observe_filters(batch, rows, entry.bits);
             }
         }
+        self.pass_on(&entry, (lsn, arrival), batch, &passed_on, may_be_older);
         match &mut entry.phase {
             Phase::Kept(kept) => {
                 kept.ready &= applied.spans == 0;

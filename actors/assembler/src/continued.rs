@@ -1,11 +1,12 @@
-//! Spans that may continue a kept trace which the journal has forgotten. They look like a new trace, so the policy may
-//! drop them. The caller holds such a drop back, looks for an earlier part in blocks and archives, and reports the result.
+//! Spans that may continue a kept trace which the journal has forgotten look like a new trace. Before the policy can drop
+//! them, the caller looks for an earlier part in blocks and archives.
 
-use spandrel_model::ids::UnixNanos;
-use spandrel_model::verdict::{
-    CONTINUED_POLICY, Trigger, UNCHECKED_POLICY, Verdict, VerdictRecord,
-};
+use smallvec::SmallVec;
+use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
+use spandrel_model::policy::Decision;
+use spandrel_model::verdict::{CONTINUED_POLICY, Trigger, Verdict};
 
+use super::entry::Phase;
 use super::state::{Effects, ShardState, Step};
 
 /// The result of the search for stored spans of a trace.
@@ -22,72 +23,146 @@ pub enum EarlierPart {
     Unknown,
 }
 
+/// The progress of that search for an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Check {
+    Unasked,
+    /// With the decision that waits for the answer.
+    Asked(Option<Trigger>),
+    Answered,
+    /// The policy had kept the spans on their own before it found the earlier ones.
+    Found,
+    Failed,
+}
+
 impl ShardState {
-    /// Whether this is a drop of spans that seem to continue something: they lack a root, or start before the verdicts that
-    /// this replica knows. `known_since` gives that time for the moment at which the first span was received.
-    pub fn may_continue(
-        &self,
-        record: &VerdictRecord,
-        known_since: impl Fn(UnixNanos) -> UnixNanos,
-    ) -> bool {
-        record.verdict == Verdict::Drop
-            && (self.entry(&record.tenant, record.trace_id)).is_some_and(|entry| {
-                !entry.has_root || record.start < known_since(entry.received_at)
-            })
+    /// Takes the traces to look for. [`Self::checked`] takes the results.
+    pub fn take_unchecked(&mut self) -> Vec<(TenantId, TraceId)> {
+        std::mem::take(&mut self.unchecked)
     }
 
-    /// Submits a drop that was held back, or a keep in its place. Nothing happens unless the entry still waits for it.
-    pub fn settle_drop(
+    /// Whether an entry needs no search, or has had it. Otherwise it asks for one, after which the decision `due` is made.
+    /// Spans seem to continue something if they lack a root, or start before the verdicts that this replica knows.
+    pub(crate) fn is_checked(&mut self, slot: u32, due: Option<Trigger>, step: &Step<'_>) -> bool {
+        let Some(entry) = self.slots[slot as usize]
+            .as_mut()
+            .filter(|_| self.reopened.is_on)
+        else {
+            return true;
+        };
+        if entry.has_root && entry.start >= step.decided.known_since(entry.received_at) {
+            return true;
+        }
+        entry.check = match (entry.check, &entry.phase) {
+            (Check::Answered | Check::Found | Check::Failed, _) => return true,
+            (_, Phase::Kept(_)) if entry.partial => return true,
+            (_, Phase::Deciding(_) | Phase::Unconfirmed(_)) => return false,
+            (Check::Asked(earlier), _) => Check::Asked(earlier.or(due)),
+            (Check::Unasked, _) => {
+                self.unchecked
+                    .push((self.tenants[entry.tenant as usize].clone(), entry.trace_id));
+                Check::Asked(due)
+            }
+        };
+        false
+    }
+
+    /// Takes the result of a search, and makes the decision that has waited for it.
+    pub fn checked(
         &mut self,
-        mut record: VerdictRecord,
+        tenant: &TenantId,
+        trace_id: TraceId,
         earlier: EarlierPart,
         step: &Step<'_>,
         effects: &mut Effects,
     ) {
-        let Some(slot) = self.waiting_for(&record) else {
+        let slot = self.find(tenant, trace_id);
+        let Some((slot, entry)) =
+            slot.and_then(|slot| Some((slot, self.slots[slot as usize].as_mut()?)))
+        else {
             return;
         };
-        match earlier {
-            EarlierPart::Kept {
-                decided_at,
-                probability,
-                start,
-            } => {
-                (record.policy, record.probability) = (CONTINUED_POLICY, probability);
-                (record.trigger, record.decided_at) = (Trigger::LateSpan, decided_at);
-                record.start = record.start.min(start);
+        let Check::Asked(due) = std::mem::replace(&mut entry.check, Check::Unasked) else {
+            return;
+        };
+        let (is_open, waited) = (
+            entry.phase == Phase::Open,
+            step.waited(entry.policy_version, entry.opened_at, entry.last_at),
+        );
+        let decides = step.decides && matches!(entry.phase, Phase::Open | Phase::LateDropped(_));
+        entry.check = match (earlier, &entry.phase) {
+            // A holder that is silent now may answer before the decision is due.
+            (EarlierPart::Unknown, Phase::Open) if !step.decides || due.is_none() => return,
+            (EarlierPart::Unknown, _) => Check::Failed,
+            // The search finds this very keep if a replica has stored it meanwhile.
+            (EarlierPart::Kept { decided_at, .. }, Phase::Kept(kept))
+                if decided_at >= kept.record.decided_at =>
+            {
+                Check::Answered
             }
-            // The trigger `LateSpan` means that the journal has an earlier drop, which has passed this check.
-            EarlierPart::Unknown if record.trigger != Trigger::LateSpan => {
-                (record.policy, record.probability) = (UNCHECKED_POLICY, 0);
+            (EarlierPart::Kept { .. }, Phase::Kept(_)) => {
+                entry.partial = true;
+                Check::Found
             }
-            EarlierPart::Unknown | EarlierPart::None => return effects.verdicts.push(record),
+            // The next primary, or the next decision, asks again.
+            (EarlierPart::Kept { .. }, _) if !decides => {
+                entry.partial |= is_open;
+                Check::Unasked
+            }
+            _ => Check::Answered,
+        };
+        match (earlier, due) {
+            _ if !decides => {}
+            (
+                EarlierPart::Kept {
+                    decided_at,
+                    probability,
+                    start,
+                },
+                _,
+            ) => {
+                let decision = Decision {
+                    verdict: Verdict::Keep,
+                    policy: CONTINUED_POLICY,
+                    probability,
+                    limiters: SmallVec::new(),
+                };
+                if let Some(mut record) = self.imposed(slot, decision, Trigger::LateSpan, step) {
+                    (record.decided_at, record.start) = (decided_at, record.start.min(start));
+                    self.submit_late_keep(slot, record, step, effects);
+                }
+            }
+            (_, Some(trigger)) if is_open => self.decide(slot, trigger, step, effects),
+            (_, Some(_)) => self.extend_drop(slot, step, effects),
+            (_, None) => {}
         }
-        record.verdict = Verdict::Keep;
-        self.submit_late_keep(slot, record, step, effects);
+        self.settle_if_due(slot, waited, step);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::test_shard::{ERRORS_ONLY, TestShard, span};
+    use spandrel_model::verdict::{NO_POLICY, UNCHECKED_POLICY};
 
-    /// A shard with one healthy span, and its drop.
-    fn dropping(parent: u64) -> (TestShard, VerdictRecord) {
+    use super::*;
+    use crate::test_shard::{ERRORS_ONLY, SECOND, TestShard, span, trace};
+
+    /// A shard with one healthy span, which starts a second after the shard's clock, and whose decision is due.
+    fn waiting(parent: u64, known_after_seconds: u64) -> TestShard {
         let mut shard = TestShard::new(ERRORS_ONLY);
+        shard.state.reopen_traces();
+        shard.journaled.known_since = shard.now.plus(known_after_seconds * SECOND);
         shard.send(1, &[span(2, parent)]);
         shard.wait(600);
-        let drop = shard.effects.verdicts.pop().unwrap();
-        (shard, drop)
+        shard
     }
 
     #[test]
     fn only_spans_without_a_root_or_with_an_old_start_are_looked_up() {
-        for (parent, known_after, expected) in [(0, 0, false), (0, 1, true), (1, 0, true)] {
-            let (shard, drop) = dropping(parent);
-            let known_since = |_| drop.start.plus(known_after);
-            assert_eq!(shard.state.may_continue(&drop, known_since), expected);
+        for (parent, known_after, is_asked) in [(0, 1, false), (0, 2, true), (1, 1, true)] {
+            let mut shard = waiting(parent, known_after);
+            assert_eq!(shard.state.take_unchecked().len(), usize::from(is_asked));
+            assert_eq!(shard.effects.verdicts.is_empty(), is_asked);
         }
     }
 
@@ -99,27 +174,42 @@ mod tests {
             start: UnixNanos(3),
         };
         for (earlier, expected) in [
-            (EarlierPart::None, None),
-            (kept, Some((CONTINUED_POLICY, 5))),
-            (EarlierPart::Unknown, Some((UNCHECKED_POLICY, 0))),
+            (EarlierPart::None, (Verdict::Drop, NO_POLICY, 0)),
+            (kept, (Verdict::Keep, CONTINUED_POLICY, 5)),
+            (EarlierPart::Unknown, (Verdict::Keep, UNCHECKED_POLICY, 0)),
         ] {
-            let (mut shard, drop) = dropping(1);
-            shard.step(|state, step, effects| state.settle_drop(drop, earlier, step, effects));
-            let keep = shard
-                .commit()
-                .pop()
-                .filter(|one| one.verdict == Verdict::Keep);
-            assert_eq!(keep.map(|one| (one.policy, one.probability)), expected);
-            assert_eq!(shard.state.traces(), usize::from(expected.is_some()));
+            let mut shard = waiting(1, 0);
+            shard.step(|state, step, effects| {
+                state.checked(&TenantId::default(), trace(1), earlier, step, effects)
+            });
+            let record = shard.commit().pop().unwrap();
+            assert_eq!(
+                (record.verdict, record.policy, record.probability),
+                expected
+            );
+            assert_eq!(
+                shard.state.traces(),
+                usize::from(record.verdict == Verdict::Keep)
+            );
         }
     }
 
     #[test]
     fn a_former_primary_submits_nothing() {
-        let (mut shard, drop) = dropping(1);
-        shard.state.stop_deciding();
-        shard
-            .step(|state, step, effects| state.settle_drop(drop, EarlierPart::None, step, effects));
+        let mut shard = waiting(1, 0);
+        shard.step(|state, step, effects| {
+            let follower = Step {
+                decides: false,
+                ..*step
+            };
+            state.checked(
+                &TenantId::default(),
+                trace(1),
+                EarlierPart::None,
+                &follower,
+                effects,
+            );
+        });
         assert_eq!(shard.effects.verdicts, []);
     }
 }

@@ -8,6 +8,7 @@ use spandrel_model::limits::MAX_SUMMARY_CLASSES;
 use spandrel_model::policy::{LeafBits, Upstream, ValueKeys};
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 
+use super::continued::Check;
 use super::counting::Calls;
 use super::flows::FlowFacts;
 
@@ -89,7 +90,7 @@ pub(crate) struct Deciding {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Kept {
-    /// The durable verdict.
+    /// The durable verdict, with the policy and the probability that later spans have led to.
     pub(crate) record: VerdictRecord,
     /// Lsn of the record that contains the verdict, or a lower bound if the verdict was looked up in the journal.
     pub(crate) at: Lsn,
@@ -145,6 +146,8 @@ pub(crate) struct Entry {
     pub(crate) has_root: bool,
     /// The facts cover only some of the spans: earlier ones were part of a previous decision.
     pub(crate) partial: bool,
+    /// The search for an earlier part that the journal has forgotten.
+    pub(crate) check: Check,
     /// A resync has repeated all of its spans for a joining replica; none arrived otherwise.
     pub(crate) repeated_only: bool,
     /// Some classes or values of standard keys did not fit.
@@ -196,6 +199,7 @@ impl Entry {
             root_start: UnixNanos(u64::MAX),
             has_root: false,
             partial: false,
+            check: Check::Unasked,
             repeated_only: false,
             truncated: false,
             flow: FlowFacts::default(),
@@ -216,6 +220,14 @@ impl Entry {
             Phase::LateDropped(record) => Some(record),
             Phase::Deciding(deciding) => deciding.earlier.as_ref(),
             _ => None,
+        }
+    }
+
+    /// The durable verdict on the trace.
+    pub(crate) fn verdict(&self) -> Option<&VerdictRecord> {
+        match &self.phase {
+            Phase::Kept(kept) => Some(&kept.record),
+            _ => self.dropped_by(),
         }
     }
 

@@ -92,7 +92,7 @@ fn links_to_other_traces_are_reported_once_by_the_process_that_numbered_them() {
 }
 
 #[test]
-fn a_linked_keep_waits_for_the_own_decision_and_is_no_seed() {
+fn a_linked_keep_waits_for_the_own_decision_and_is_no_seed_until_it_fails() {
     let mut shard = shard();
     shard.send(1, &[linking(&[9], span(1, 0))]);
     assert_eq!(
@@ -123,9 +123,12 @@ fn a_linked_keep_waits_for_the_own_decision_and_is_no_seed() {
         )
     );
     assert_eq!(shard.state.backlog().0.bytes, ASSUMED_SPAN_BYTES);
-    shard.send(1, &[linking(&[8], error_span(2, 1))]);
+    shard.send(1, &[linking(&[8], span(3, 1))]);
     decide(&mut shard);
     assert_eq!(seeds(&mut shard), []);
+    shard.send(1, &[linking(&[8], error_span(2, 1))]);
+    decide(&mut shard);
+    assert_eq!(seeds(&mut shard), [(1, true)]);
     assert_eq!(
         keep(&mut shard, 1, None),
         Linking::Answered(LinkedKeep::AlreadyKept)

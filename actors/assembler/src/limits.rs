@@ -29,3 +29,10 @@ pub const SHARED_TEXTS: usize = 4_096;
 pub const MAX_SHARED_TEXT_BYTES: usize = 128;
 /// A shard frees its empty slots when it has so many times the slots that it uses: rarely, since that moves the entries.
 pub(crate) const SLOT_SURPLUS: usize = 4;
+/// Milliseconds for each of its spans for which the history of a trace stays after its last span. Reading it again takes
+/// time for each span, so a trace that keeps getting spans is read only a few times.
+pub(crate) const HISTORY_MS_PER_SPAN: u64 = 250;
+/// The most milliseconds for which it stays.
+pub(crate) const MAX_HISTORY_MS: u64 = 600_000;
+/// Services that a history tells apart as callers. Each span compares their names.
+pub(crate) const MAX_HISTORY_SERVICES: usize = 256;

@@ -151,6 +151,7 @@ impl ShardState {
     /// other nodes rely on this node as a holder, so the traces stay until they are in a block ([`Self::mark_kept_ready`]).
     /// The shard has moved to other nodes, or this replica starts again; later records have higher lsns than `applied`.
     pub fn discard(&mut self, kept_up_to: Lsn, applied: Lsn) {
+        self.settle_all();
         for slot in 0..self.slots.len() {
             let phase = self.slots[slot].as_ref().map(|entry| &entry.phase);
             let stays = matches!(phase, Some(Phase::Kept(kept)) if kept.at <= kept_up_to);

@@ -85,9 +85,14 @@ pub(crate) const EVERYTHING: PagingScope = PagingScope { all: true, ..READY };
 #[derive(Default)]
 pub(crate) struct JournaledVerdicts {
     pub(crate) verdicts: BTreeMap<TraceId, VerdictRecord>,
+    pub(crate) known_since: UnixNanos,
 }
 
 impl VerdictHistory for JournaledVerdicts {
+    fn known_since(&self, _: UnixNanos) -> UnixNanos {
+        self.known_since
+    }
+
     fn prior(&self, _: ShardId, _: &TenantId, trace_id: TraceId, _: Lsn) -> PriorVerdict {
         if self.verdicts.contains_key(&trace_id) {
             PriorVerdict::Ask

@@ -122,6 +122,12 @@ impl Pages {
         ]
     }
 
+    /// Begins to merge the summaries in the blocks of older versions. To be called once the catalogue is open.
+    pub fn merge_released(&self) {
+        let shared = &self.parts.shared;
+        shared.spawn_job("pages", crate::pager::merge_released(Arc::clone(shared)));
+    }
+
     /// Writes all kept traces to blocks and adds them to the indexes.
     pub fn flush(&self) -> BoxFuture<'static, Result<(), FlushError>> {
         let (pager, indexers) = (self.pager.clone(), self.indexers.clone());

@@ -3,20 +3,23 @@
 use async_trait::async_trait;
 use spandrel_assembler::EarlierPart;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, Query, TraceLookup};
-use spandrel_model::search::{NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest};
+use spandrel_model::search::{
+    ColdReads, NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest,
+};
 use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesRequest};
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
 };
+use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::survey::{SurveyAnswer, SurveyRequest};
 use spandrel_model::tenancy::Limit;
 use spandrel_runtime::StoredTraces;
 
 use crate::coordinator::{Coordinator, Weight};
-use crate::kinds::trace::Marks;
 use crate::kinds::trace::earlier_parts::StoredAmong;
+use crate::kinds::trace::{Fetch, Marks};
 use crate::limits::{LOOKUP_TIMEOUT_MS, QUERY_QUEUE_MS};
 use crate::store::Reading;
 
@@ -151,12 +154,37 @@ impl StoredTraces for Coordinator {
         self.has_no_peers()
     }
 
+    fn moved_before(&self) -> Bucket {
+        self.local().cold_settings().moved_before()
+    }
+
     async fn fetch_stored(
         &self,
         tenant: &TenantId,
         trace_id: TraceId,
+        before: Option<Lsn>,
     ) -> Result<TraceLookup, PortError> {
-        self.fetch(tenant, trace_id, Marks::None).await
+        if before.is_some()
+            && self
+                .state()
+                .nodes
+                .keys()
+                .any(|node| self.is_older(*node, VERSION_0_3))
+        {
+            return Err(PortError::internal(
+                "a node of 0.2 cannot tell earlier spans from later ones",
+            ));
+        }
+        self.fetch_counting(
+            Fetch {
+                tenant: tenant.clone(),
+                trace_id,
+                before,
+            },
+            Marks::None,
+            &mut ColdReads::default(),
+        )
+        .await
     }
 
     async fn earlier_parts(

@@ -36,7 +36,7 @@ pub use env::memory_store::{MemoryStore, MemoryStores};
 pub use env::{BlockingMode, Clock, Env};
 pub use flow_inbox::FlowInbox;
 pub use messages::assembler_message::{
-    AssemblerMessage, CheckedDrop, Generation, LookedUp, ShardRole,
+    AssemblerMessage, CheckedDrop, Generation, Histories, LookedUp, ShardRole,
 };
 pub use messages::shard_commit::{RecordSpans, ReplicaRecord, ShardCommit};
 pub use messages::wire;
@@ -61,4 +61,4 @@ pub use storage::facts::{TraceSpans, describe, single_trace_state};
 pub use storage::recent_summaries::RecentSummaries;
 pub use storage::removals::RemovalMark;
 pub use storage::stored_traces::StoredTraces;
-pub use storage::{Storage, Unreadable, ignore_damage};
+pub use storage::{KnownVerdicts, Storage, Unreadable, ignore_damage};

@@ -1,13 +1,17 @@
 //! Tells an assembler which traces may have an earlier verdict in the journal.
 
 use spandrel_assembler::{PriorVerdict, VerdictHistory};
-use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
-use spandrel_runtime::Shared;
+use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_runtime::{KnownVerdicts, Shared};
 
 /// Finds earlier verdicts by the journal's filters, for live traffic.
-pub(crate) struct JournalDecided<'a>(pub(crate) &'a Shared);
+pub(crate) struct JournalDecided<'a>(pub(crate) &'a Shared, pub(crate) KnownVerdicts);
 
 impl VerdictHistory for JournalDecided<'_> {
+    fn known_since(&self, received: UnixNanos) -> UnixNanos {
+        self.1.since(received)
+    }
+
     fn prior(&self, shard: ShardId, tenant: &TenantId, trace_id: TraceId, _: Lsn) -> PriorVerdict {
         if self
             .0

@@ -146,9 +146,6 @@ pub const INTAKE_CREDIT_WAIT_MS: u64 = 100;
 /// Newest bytes of the journal whose verdicts are repeated for a joining replica: about 170,000 verdicts of all shards.
 /// In a cluster with little load that is the whole recovery window.
 pub const REPEATED_JOURNAL_BYTES: u64 = 256 << 20;
-/// Verdicts of this many last milliseconds are repeated in any case: nearly all late spans arrive within them. An hour
-/// with 12,500 verdicts a second would be 45 million.
-pub const REPEATED_VERDICTS_MS: u64 = 120_000;
 /// Traces of one shard that wait for a recall of their earlier spans: some 300 KB of memory.
 pub const MAX_RECALLS: usize = 1_024;
 /// Traces whose earlier verdicts are looked up in one piece of blocking work: some milliseconds.
@@ -159,7 +156,27 @@ pub const LOOKUP_THREADS: usize = 4;
 pub const UNREADABLE_PAUSE_MS: u64 = 1_000;
 /// Attempts to find out whether spans continue a stored trace, before they are kept unchecked: enough for a node that is busy
 /// or restarts at once.
-pub const HELD_DROP_TRIES: u32 = 4;
+pub const CHECK_TRIES: u32 = 4;
+/// Attempts to read the earlier spans of a reopened trace, before its late spans count as new. They must end well within
+/// the time by which the gap of a crash begins early.
+pub const HISTORY_TRIES: u32 = 3;
+/// Milliseconds in which an attempt must have fetched the spans that other nodes and archives have.
+pub const HISTORY_FETCH_MS: u64 = 3_000;
+/// Such fetches that a shard runs at once. All shards together must leave turns to users.
+pub const HISTORY_FETCHES_AT_ONCE: usize = 2;
+/// Reopened traces that a shard has read at a time: about a second of them at full load.
+pub const HISTORY_TRACES: usize = 1_024;
+/// Milliseconds for which requests for histories gather, at least and at most. Traces that are read together share frames
+/// and pages.
+pub const HISTORY_PAUSE_MS: (u64, u64) = (20, 1_000);
+/// Within these bounds they gather so many times as long as the last read took, which limits its part of a core.
+pub const HISTORY_PAUSE_FACTOR: u32 = 4;
+/// Bytes of stored spans that are scanned at a time for histories.
+pub const HISTORY_SCAN_BYTES: usize = 256 << 10;
+/// Bytes of histories that a read may hold without credit, so that a node under pressure still knows repeated spans.
+pub const HISTORY_FREE_BYTES: u64 = 2 << 20;
+/// References from which a drop is checked for those that the journal has trimmed.
+pub const MANY_REFERENCES: usize = 256;
 /// Attempts to recall the earlier spans of a trace: holders may be down.
 pub const RECALL_TRIES: u32 = 10;
 /// Milliseconds after a failed one.

@@ -1,6 +1,7 @@
 //! Keeps the catalogue current: downloads the manifests that the settings name, and the heads and ids of their archives.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use spandrel_model::ids::Bucket;
@@ -181,6 +182,9 @@ impl ColdNode {
         if head.entry != *entry {
             return Err(StoreError::WrongBytes(names::head(&entry.id)).into());
         }
+        if head.continued_request().is_some() {
+            self.download_list(store, &head).await?;
+        }
         let mut next = head.id_groups(0, DOWNLOAD_ID_BYTES)?;
         while let Some(groups) = next {
             let pieces = store.read(&groups.request).await?;
@@ -191,6 +195,8 @@ impl ColdNode {
             })
             .await?;
         }
+        self.has_lists
+            .fetch_and(head.vocabulary_request().is_some(), Ordering::Relaxed);
         Ok(())
     }
 

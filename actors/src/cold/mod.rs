@@ -10,7 +10,7 @@
 //! | `mover`, `turns`, `coverage` | counts blocks, and decides what to archive and what to remove |
 //! | `upload`, `manifests` | writes archives, and puts a manifest in force by compare-and-set |
 //! | `removal` | removes blocks and their records of holders |
-//! | `download`, `restore` | keeps the catalogue current, and copies archives to the disk |
+//! | `download`, `continued`, `restore` | keeps the catalogue current, and copies archives to the disk |
 //! | `leader`, `expiry` | raises `moved_before`, and deletes expired archives |
 //! | `saved`, `founding` | writes the settings to the store, and founds a cluster from them |
 //! | `adoption`, `inventory`, `rehearsal` | takes a store over, or follows it without writing |
@@ -21,6 +21,7 @@
 //! holds a lock that ingest needs while it waits for the store.
 
 mod adoption;
+mod continued;
 mod coverage;
 mod download;
 mod error;
@@ -47,6 +48,7 @@ mod work;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -96,6 +98,8 @@ pub(crate) struct ColdNode {
     mover: mover::Mover,
     /// Held while the catalogue is changed.
     downloading: tokio::sync::Mutex<()>,
+    /// The catalogue has the lists of continued traces of all its archives.
+    has_lists: AtomicBool,
     /// Held while the store is adopted.
     adopting: tokio::sync::Mutex<()>,
     restoring: tokio::sync::Mutex<restore::Restored>,
@@ -127,6 +131,7 @@ impl ColdNode {
             options,
             mover: mover::Mover::default(),
             downloading: tokio::sync::Mutex::default(),
+            has_lists: AtomicBool::new(false),
             adopting: tokio::sync::Mutex::default(),
             restoring: tokio::sync::Mutex::default(),
             leading: Mutex::default(),
@@ -144,6 +149,7 @@ impl ColdNode {
             // The command that names a store looks at it first.
             node.shared.cold.findings.end_look(true);
         }
+        node.pages.merge_released();
         for activity in [
             Activity::Archiving,
             Activity::Downloading,
@@ -194,7 +200,10 @@ impl ColdNode {
     fn round(self: &Arc<Self>, activity: Activity) -> BoxFuture<'_, Result<(), ColdError>> {
         match activity {
             Activity::Archiving => Box::pin(self.archive_due_blocks()),
-            Activity::Downloading => Box::pin(self.download()),
+            Activity::Downloading => Box::pin(async {
+                self.download().await?;
+                self.add_lists().await
+            }),
             Activity::Leading => Box::pin(self.lead()),
             Activity::Restoring => Box::pin(self.restore(None)),
             Activity::Verifying => Box::pin(self.verify_due_hours()),

@@ -6,13 +6,15 @@ use std::time::Duration;
 use metrics::{counter, gauge};
 use spandrel_link::PeerService;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
-use spandrel_model::services::{Propagation, PropagationCheck};
+use spandrel_model::services::{Counted, Minute, Propagation, PropagationCheck, Subject};
 use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::counts::{CountsError, Gap, GapCause, NewOrigin, Origin, Save};
 use tokio::time::Instant;
 
 use super::CountsNode;
-use crate::limits::{CLOCK_RECORD_NANOS, COUNTS_CHECK_MS, COUNTS_IDLE_SAVE_MS, COUNTS_SAVE_MS};
+use crate::limits::{
+    CLOCK_RECORD_NANOS, COUNTING_DELAY_MS, COUNTS_CHECK_MS, COUNTS_IDLE_SAVE_MS, COUNTS_SAVE_MS,
+};
 
 /// The state between two saves.
 #[derive(Clone, Copy)]
@@ -156,6 +158,7 @@ fn open(shared: &Shared, state: &mut SaverState) -> Result<(), CountsError> {
                 // The process before has ended soon after its last record of the time, whatever year the clock shows now.
                 let recorded = from.max(shared.env.expiry_time());
                 let to = to.min(recorded.plus(2 * CLOCK_RECORD_NANOS));
+                let from = from.minus(COUNTING_DELAY_MS * UnixNanos::PER_MILLI);
                 counts
                     .losses
                     .note(gap(shared.node, from, to, GapCause::Crashed));
@@ -180,13 +183,25 @@ fn save(
     open(shared, state)?;
     let (counts, at) = (&shared.counts, shared.env.now());
     let since = std::mem::replace(&mut state.taken_at, at);
-    let (propagation, taken) = {
+    let (propagation, mut taken) = {
         let mut table = counts.table.lock();
         let results = table.propagation();
         let results = results.map(|(tenant, results)| (tenant.clone(), *results));
         (results.collect::<Vec<_>>(), table.take())
     };
     report_propagation(&propagation);
+    let hidden = |tenant: &TenantId| {
+        shared
+            .hidden_before(tenant)
+            .start(shared.storage.bucket_nanos)
+    };
+    for (tenant, sheets) in &mut taken {
+        leave_out_old(
+            tenant,
+            sheets,
+            Minute::containing(hidden(tenant)).max(Minute(1)),
+        );
+    }
     let gaps = counts.losses.unsaved();
     // An idle node writes now and then, so that the gap after a crash begins late.
     let idle = Duration::from_millis(COUNTS_IDLE_SAVE_MS);
@@ -210,11 +225,6 @@ fn save(
         counts.losses.note_saved(&gaps);
         state.written_at = Some(began);
     }
-    let hidden = |tenant: &TenantId| {
-        shared
-            .hidden_before(tenant)
-            .start(shared.storage.bucket_nanos)
-    };
     let mut totals = counts.totals.lock();
     for (tenant, sheets) in &taken {
         sheets
@@ -223,6 +233,28 @@ fn save(
     }
     totals.expire(at, hidden);
     Ok(())
+}
+
+/// Removes the counts from before the retention, and reports the spans that statistics or Prometheus do not get.
+fn leave_out_old(tenant: &TenantId, sheets: &mut Vec<Counted>, kept_from: Minute) {
+    let is_kept = |counted: &Counted| counted.at.is_current || counted.at.minute >= kept_from;
+    for counted in sheets
+        .iter()
+        .filter(|it| it.subject == Subject::Spans && !it.at.is_current)
+    {
+        let counted_in = if is_kept(counted) {
+            "statistics"
+        } else {
+            "nothing"
+        };
+        let labels = [
+            ("tenant", tenant.to_string()),
+            ("counted_in", counted_in.to_owned()),
+        ];
+        let spans = counted.rows.rows().iter().map(|row| row.value.calls());
+        counter!("spandrel_old_spans_total", &labels).increment(spans.sum());
+    }
+    sheets.retain(is_kept);
 }
 
 fn report_propagation(propagation: &[(TenantId, Propagation)]) {

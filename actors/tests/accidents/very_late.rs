@@ -2,7 +2,7 @@
 //! was dropped as a new trace, and lost after the recovery window.
 
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::search::SearchFilter;
+use spandrel_model::search::{SearchFilter, SearchOrder};
 use spandrel_model::settings::{ClusterSetting, OwnRevisions, PolicyFile};
 use spandrel_model::verdict::UNCHECKED;
 use spandrel_storage::archive::names;
@@ -188,6 +188,21 @@ async fn a_new_primary_asks_the_holder_of_the_first_spans() {
         .search(&TenantId::default(), SearchFilter::default())
         .await;
     assert_eq!(found.len(), WORKFLOWS.len());
+    // No node has both spans of some traces, and then no archive has.
+    for has_moved in [false, true] {
+        if has_moved {
+            turn_on(&nodes[0].node).await;
+            move_now(&nodes[0].node).await;
+        }
+        for order in [SearchOrder::Newest, SearchOrder::Slowest] {
+            let found = crate::late::found(&nodes[1], "{} | count() > 1", order).await;
+            assert_eq!(
+                Vec::from_iter(found.iter().map(|trace| trace.1)),
+                vec![2; WORKFLOWS.len()],
+                "moved: {has_moved}"
+            );
+        }
+    }
     stop_all(nodes.map(|one| one.node)).await;
 }
 

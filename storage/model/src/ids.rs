@@ -238,16 +238,21 @@ impl Lsn {
         self.0 & Self::COPIED != 0
     }
 
+    /// The id that a fragment had on the node that wrote it.
+    #[must_use]
+    pub fn original(self) -> Self {
+        let marks = Self::COPIED | (Self::SOURCES << Self::COPYABLE_BITS);
+        if self.is_copied() {
+            Self(self.0 & !marks)
+        } else {
+            self
+        }
+    }
+
     /// Orders the fragments of one trace by age, written here or copied: the greater value is the newer fragment.
     #[must_use]
     pub fn age(self) -> (u64, u64) {
-        let marks = Self::COPIED | (Self::SOURCES << Self::COPYABLE_BITS);
-        let plain = if self.is_copied() {
-            self.0 & !marks
-        } else {
-            self.0
-        };
-        (plain, self.0)
+        (self.original().0, self.0)
     }
 
     /// At least how many records lie between `earlier` and this one: the number of records in earlier terms is

@@ -144,6 +144,19 @@ pub struct DecisionView {
     pub recoverable_until: Option<UnixNanos>,
 }
 
+impl DecisionView {
+    /// Takes the policy and the probability of another keep of the trace, if that probability is greater.
+    pub fn raise_to(&mut self, other: &Self) {
+        if other.probability > self.probability {
+            *self = Self {
+                trigger: self.trigger,
+                decided_at: self.decided_at,
+                ..other.clone()
+            };
+        }
+    }
+}
+
 /// Reads the spans of a trace piece by piece.
 #[async_trait]
 pub trait TraceReader: Send {

@@ -63,6 +63,19 @@ pub struct SummaryDecision {
     pub decided_at: UnixNanos,
 }
 
+impl SummaryDecision {
+    /// Takes the policy and the probability of another keep of the trace, if that probability is greater.
+    pub fn raise_to(&mut self, other: &Self) {
+        if other.probability > self.probability {
+            *self = Self {
+                trigger: self.trigger,
+                decided_at: self.decided_at,
+                ..other.clone()
+            };
+        }
+    }
+}
+
 impl Default for SummaryDecision {
     /// A keep with certainty, by the first version of the policy set.
     fn default() -> Self {
@@ -181,10 +194,11 @@ impl TraceSummary {
         self.lists(&tag.key) && is_decided_by_list(tag) && !self.attributes.iter().any(is_wanted)
     }
 
-    /// Combines two summaries of one trace; the fragment and bucket are those of `later`. The decision does not
-    /// change. Spans that both summaries cover count twice.
+    /// Combines two summaries of one trace; the fragment and bucket are those of `later`. The decision stays,
+    /// with the greater probability. Spans that both summaries cover count twice.
     #[must_use]
-    pub fn merged(self, later: Self) -> Self {
+    pub fn merged(mut self, later: Self) -> Self {
+        self.decision.raise_to(&later.decision);
         // A span without a parent always replaces a stand-in; between equals the earlier span wins.
         let rank = |summary: &Self| {
             let root = summary.root.as_ref()?;
@@ -214,6 +228,12 @@ impl TraceSummary {
         merged.added_keys.intersect(&later.added_keys);
         merged.tidy();
         merged
+    }
+
+    /// Whether it covers a span without a parent.
+    #[must_use]
+    pub fn has_root(&self) -> bool {
+        self.root.as_ref().is_some_and(|root| root.parentless)
     }
 
     /// The trace's duration in nanoseconds.

@@ -362,6 +362,13 @@ impl Head {
         self.request(offset, bytes.filter(|bytes| *bytes > 0)?, Check::Own)
     }
 
+    /// The request for the list of the traces that it continues; `None` if it has none.
+    #[must_use]
+    pub fn continued_request(&self) -> Option<Request> {
+        let bytes = self.parts.first()?.page.offset;
+        self.request(0, bytes, Check::Own).filter(|_| bytes > 0)
+    }
+
     /// The requests for the groups of the value run that a lookup needs, by the numbers of the groups.
     ///
     /// # Errors

@@ -14,6 +14,7 @@
 
 mod catalogue;
 mod codec;
+mod continued;
 mod error;
 mod head;
 pub mod limits;
@@ -32,6 +33,7 @@ mod archive_test;
 mod catalogue_test;
 
 pub use catalogue::{Catalogue, CatalogueHour};
+pub use continued::decode_continued;
 pub use error::ArchiveError;
 pub use head::{BodyObject, Head, IdGroups, Part};
 pub use manifest::{ArchiveEntry, ArchiveId, Manifest, shards_to_read};

@@ -11,9 +11,9 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use super::error::ArchiveError;
 use super::head::{Head, HeadFields, Part, Piece, PlacedRun};
 use super::limits::{SMALL_ARCHIVE_PARTS, SMALL_TENANT_FACTOR};
-use super::names;
 use super::part::encode_page;
 use super::vocabulary::Vocabulary;
+use super::{continued, names};
 use crate::block::{BlockWrite, FrozenBlock, ShardTallies};
 use crate::page::PageReader;
 use crate::values::{HeldRuns, IdRunBuilder, RunCopy, ValueHasher};
@@ -94,7 +94,7 @@ impl ArchiveWriter {
         object_bytes: usize,
     ) -> Result<Self, ArchiveError> {
         let pages = source.block.pages_of(&tenant)?.pages.keys();
-        Ok(Self {
+        let mut writer = Self {
             section: Section::Pages(pages.copied().collect()),
             shards: tallies.keys().copied().collect(),
             source,
@@ -108,7 +108,15 @@ impl ArchiveWriter {
             vocabulary: Vocabulary::default(),
             values: None,
             head: None,
-        })
+        };
+        let traces = writer
+            .source
+            .block
+            .continued(&writer.tenant, &writer.shards)?;
+        if !traces.is_empty() {
+            writer.put(&continued::encode(&traces));
+        }
+        Ok(writer)
     }
 
     /// The next object; the head is the last one.

@@ -32,7 +32,7 @@ pub(crate) struct BlockFile {
 
 /// A consistent view of a block file.
 pub(crate) struct View {
-    transaction: ReadTransaction,
+    pub(super) transaction: ReadTransaction,
     // Dropped last: otherwise the file could be opened a second time while it is still being read.
     _database: Arc<Opened>,
 }

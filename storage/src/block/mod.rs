@@ -11,6 +11,7 @@
 //! nothing checks the neighbours of the key (`error`, `misdirected_test`). A misplaced page above the leaves is found
 //! only when nodes compare their blocks.
 
+mod continued;
 mod copies;
 mod digests;
 mod error;
@@ -38,6 +39,7 @@ mod losses_test;
 #[cfg(test)]
 mod misdirected_test;
 
+pub use continued::ContinuedTrace;
 pub use copies::export::{BlockExport, PagePlace, Wanted};
 pub use copies::frozen::{BlockVersion, Census, CensusTaker, FrozenBlock, ShardTallies};
 pub use copies::inventory::{Inventory, Slice, Tally};

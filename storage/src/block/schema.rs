@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::page::ContextHash;
 use crate::wire::Wire;
 
-/// One row: [`Meta`].
+/// [`Meta`], and a row that says whether the list of continued traces is whole.
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// Name of a tenant to its number in this block.
 pub(crate) const TENANTS: TableDefinition<'_, &str, u16> = TableDefinition::new("tenants");
@@ -32,7 +32,7 @@ pub(crate) const SUMMARIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::n
 /// Number of a row to its part of the filter; written when the block is sealed.
 pub(crate) const FILTER: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("filter");
 
-/// The key of the one row of [`META`].
+/// The key of the row of [`META`] with the counters.
 pub(crate) const META_KEY: &str = "block";
 
 const VERSION: u8 = 1;

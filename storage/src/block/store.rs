@@ -234,7 +234,7 @@ impl BlockStore {
     }
 
     /// The file of a bucket, open for writing; a file that turns out to be damaged is replaced.
-    fn writable(&self, bucket: Bucket) -> Result<Arc<BlockFile>, BlockError> {
+    pub(super) fn writable(&self, bucket: Bucket) -> Result<Arc<BlockFile>, BlockError> {
         let file = self.file_or_create(bucket)?;
         match self.open.get(bucket, &file.path, Purpose::Write) {
             Err(error) if error.is_damage() => {

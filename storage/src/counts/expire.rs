@@ -5,7 +5,7 @@ use std::ops::Bound;
 use redb::{ReadOnlyTable, ReadableTable};
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::services::Minute;
-use spandrel_model::services::limits::{MAX_LATE_MINUTES, MINUTE_HOURS};
+use spandrel_model::services::limits::MINUTE_HOURS;
 
 use super::schema::{SHEETS, SheetKey, key_of};
 use super::sheet::SheetId;
@@ -55,8 +55,8 @@ impl CountStore {
         }
         // Two hours more than queries read: their clock may differ.
         let by_age = hour.minus((MINUTE_HOURS + 2) * Minute::PER_HOUR);
-        // The hours from here on may still change.
-        let settled = hour.minus(MAX_LATE_MINUTES);
+        // The hours from here on get most of the new counts.
+        let settled = hour.minus(Minute::PER_HOUR);
         let mut cutoffs = Cutoffs {
             minutes: by_age.max(overview.minutes_from.min(settled)),
             all: overview.hours_from.min(settled),

@@ -27,6 +27,8 @@ pub enum GapCause {
     OldVersion = 3,
     /// The node was removed without a clean stop.
     Removed = 4,
+    /// The node has counted late spans without the earlier ones of their traces. 0.2 reads it as `Disk`.
+    Unread = 5,
 }
 
 /// A period in which a node received spans whose counts may be lost.
@@ -114,10 +116,21 @@ impl Origin {
             put_varint(&mut out, number);
         }
         for gap in &self.gaps {
-            out.push(gap.cause as u8);
+            out.push(if gap.cause == GapCause::Unread {
+                GapCause::Disk
+            } else {
+                gap.cause
+            } as u8);
             for number in [gap.node.0, gap.from.0, gap.to.0] {
                 put_varint(&mut out, number);
             }
+        }
+        // The places of the gaps whose cause 0.2 does not know follow where it does not read.
+        for (place, _) in (0..)
+            .zip(&self.gaps)
+            .filter(|(_, gap)| gap.cause == GapCause::Unread)
+        {
+            put_varint(&mut out, place);
         }
         out.extend_from_slice(&xxh3_64(&out).to_le_bytes());
         out
@@ -136,6 +149,12 @@ impl Origin {
         let (began, saved_at) = (reader.fitting_varint()?, reader.fitting_varint()?);
         let boot = reader.fitting_varint()?;
         let gaps = (0..reader.count(MIN_GAP_BYTES)?).map(|_| read_gap(&mut reader));
+        let mut gaps: Vec<Gap> = gaps.collect::<Option<_>>()?;
+        while !reader.is_empty() {
+            let place = usize::try_from(reader.fitting_varint()?).ok()?;
+            gaps.get_mut(place)?.cause = GapCause::Unread;
+        }
+
         Some(Self {
             node,
             began: UnixNanos(began),
@@ -143,7 +162,7 @@ impl Origin {
             saved_at: UnixNanos(saved_at),
             is_closed: flags & 2 != 0,
             boot,
-            gaps: gaps.collect::<Option<_>>()?,
+            gaps,
         })
     }
 }
@@ -162,4 +181,37 @@ fn read_gap(reader: &mut Wire<'_>) -> Option<Gap> {
         from: UnixNanos(reader.fitting_varint()?),
         to: UnixNanos(reader.fitting_varint()?),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unread_history_is_a_gap_of_the_disk_for_0_2() {
+        let with = |cause| {
+            let gap = |cause| Gap {
+                node: NodeId(1),
+                from: UnixNanos(2),
+                to: UnixNanos(3),
+                cause,
+            };
+            let gaps = vec![gap(GapCause::Crashed), gap(cause)];
+            Origin {
+                node: NodeId(1),
+                began: UnixNanos(1),
+                has_past: false,
+                saved_at: UnixNanos(4),
+                is_closed: false,
+                boot: 1,
+                gaps,
+            }
+        };
+        let [new, released] = [GapCause::Unread, GapCause::Disk].map(|cause| with(cause).encode());
+        assert_eq!(
+            new[..new.len() - 8],
+            [&released[..released.len() - 8], &[1]].concat()
+        );
+        assert_eq!(Origin::decode(&new), Some(with(GapCause::Unread)));
+    }
 }

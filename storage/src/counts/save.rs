@@ -75,7 +75,7 @@ impl Saving<'_, '_> {
         let mut sums: BTreeMap<SheetId, Vec<&Rows<CallCounts>>> = BTreeMap::new();
         for counted in sheets {
             let id = SheetId {
-                minute: counted.minute,
+                minute: counted.at.minute,
                 is_hour: false,
                 subject: counted.subject,
                 origin: self.writer.overview.own,

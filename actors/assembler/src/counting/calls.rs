@@ -3,6 +3,9 @@
 //! A server's caller is the service of its parent. A client calls an external peer only if no span answers it, and a
 //! consumer counts only if no consumer below it does. Spans arrive in any order, so these wait in their entry until the
 //! trace has ended. A verdict would be too early, because an error keeps a trace before its other spans arrive.
+//!
+//! This is the way of an entry whose spans this process has all counted, and which it has not settled before: nearly
+//! every one. The others go by their history (`reopened`).
 
 use std::cell::LazyCell;
 use std::hash::Hasher;
@@ -12,13 +15,13 @@ use smallvec::SmallVec;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::services::limits::MAX_COUNTED_NAME_BYTES;
 use spandrel_model::services::{
-    EdgeKind, Minute, OTHER, PropagationCheck, RowKey, Subject, TenantCounter,
+    CountedAt, EdgeKind, OTHER, PropagationCheck, RowKey, Subject, TenantCounter,
 };
 use spandrel_model::summary::SpanClass;
 
-use super::departed::PeerCall;
-use crate::entry::{Entry, Phase};
-use crate::state::{ShardState, Waited};
+use crate::entry::Entry;
+use crate::reopened::OpenCall;
+use crate::state::{ShardState, Step, Waited};
 use crate::symbols::{Symbol, Symbols};
 
 /// Calls that are allocated at once while an entry is small. Most traces need no second allocation.
@@ -78,7 +81,7 @@ pub(crate) struct Call {
     pub(crate) nanos: u64,
     /// Its row in the entry.
     pub(crate) row: u32,
-    pub(crate) minute: Minute,
+    pub(crate) at: CountedAt,
     /// Its service, if its row has no class.
     pub(crate) service: u32,
     /// Its queue or peer.
@@ -103,12 +106,20 @@ impl Call {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Calls {
     list: Vec<Call>,
-    /// A tick has found the entry idle, and no span has come since.
-    pub(crate) is_idle: bool,
-    /// The entry was settled because of its age.
-    was_old: bool,
-    /// The trace has spans that the list lacks: they were counted elsewhere, or settled before their parents came.
-    pub(crate) lacks_children: bool,
+    /// The trace has spans that the list lacks: they came before the entry, were counted elsewhere, or are settled. The list
+    /// stays empty from then on.
+    pub(crate) is_continued: bool,
+}
+
+/// What is known about further spans of a trace that is settled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// None are expected.
+    Ended,
+    /// This process would not see them.
+    Forced,
+    /// They may come, so calls that lack their other end go on waiting.
+    Open,
 }
 
 impl Calls {
@@ -134,37 +145,53 @@ impl Calls {
 }
 
 impl ShardState {
-    /// Settles an entry that is idle and has a root, or that has become old.
-    pub(crate) fn settle_if_due(&mut self, slot: u32, Waited { is_idle, is_old }: Waited) {
+    /// Settles an entry that is idle and has a root, or that is old.
+    pub(crate) fn settle_if_due(
+        &mut self,
+        slot: u32,
+        Waited { is_idle, is_old }: Waited,
+        step: &Step<'_>,
+    ) {
         // Most entries are neither, and a tick must not load their calls into the cache.
-        let entry = self.slots[slot as usize].as_mut();
-        let Some(entry) = entry.filter(|_| is_idle || is_old) else {
+        let entry = self.slots[slot as usize].as_ref();
+        let is_due = |entry: &&Entry| {
+            (is_old || (is_idle && entry.has_root)) && !entry.calls.list.is_empty()
+        };
+        let Some(is_partial) = entry.filter(is_due).map(|entry| entry.partial) else {
             return;
         };
-        let becomes_old = is_old && !entry.calls.was_old;
-        entry.calls.is_idle = is_idle || becomes_old;
-        entry.calls.was_old |= is_old;
-        if (is_idle && entry.has_root) || becomes_old {
-            self.settle(slot);
+        if !is_idle || is_partial {
+            self.settle(slot, Ending::Open);
+        } else if self.is_checked(slot, None, step) {
+            self.settle(slot, Ending::Ended);
         }
     }
 
-    /// Settles all entries, because the node stops.
+    /// Makes the further spans of an entry go by the history of its trace.
+    pub(crate) fn mark_continued(&mut self, slot: u32) {
+        self.settle(slot, Ending::Open);
+        if let Some(entry) = self.slots[slot as usize].as_mut() {
+            entry.calls.is_continued = true;
+        }
+    }
+
+    /// Counts all calls that wait, because the node stops or has lost the shard.
     pub fn settle_all(&mut self) {
         for slot in (0..).take(self.slots.len()) {
-            self.settle(slot);
+            self.settle(slot, Ending::Forced);
         }
+        self.close_histories();
     }
 
-    /// Counts the edges of an entry's calls, and empties the list. External peers count only if the entry has waited for
-    /// children and would have them all. Those of a trace that is written to its page early go on waiting.
-    pub(crate) fn settle(&mut self, slot: u32) {
+    /// Counts the edges of an entry's calls, and empties the list.
+    pub(crate) fn settle(&mut self, slot: u32, ending: Ending) {
         let entry = self.slots[slot as usize].as_mut();
         let Some(entry) = entry.filter(|entry| !entry.calls.list.is_empty()) else {
             return;
         };
         self.entry_bytes -= entry.calls.memory_bytes();
         let mut calls = std::mem::take(&mut entry.calls.list);
+        entry.calls.is_continued = true;
         calls.sort_unstable_by_key(Call::key);
         if let Some(table) = &self.counting.table {
             let mut table = table.lock();
@@ -173,13 +200,15 @@ impl ShardState {
                 classes: &self.classes,
                 names: &self.counting.names,
                 counter: table.of(&self.tenants[entry.tenant as usize]),
-                waiting: Vec::new(),
             };
             settling.count_callers(&mut calls);
-            let has_orphans = settling.count_rest(&calls);
-            settling.check_propagation(&calls);
-            self.counting.departed.add(entry, settling.waiting);
-            entry.calls.lacks_children |= has_orphans;
+            let open = settling.count_rest(&calls, ending);
+            if ending == Ending::Ended && entry.has_root {
+                settling.check_propagation(&calls);
+            }
+            if !open.is_empty() {
+                self.reopened.add_calls(entry, open, self.applied.next());
+            }
         }
         let names = calls.iter().flat_map(|call| [call.service, call.target]);
         for name in names.filter(|name| *name != Call::NO_NAME) {
@@ -194,8 +223,6 @@ struct Settling<'a, 't> {
     classes: &'a Symbols<SpanClass>,
     names: &'a Symbols<Name>,
     counter: TenantCounter<'t>,
-    /// Calls of peers that may still answer.
-    waiting: Vec<PeerCall>,
 }
 
 impl<'a> Settling<'a, '_> {
@@ -216,15 +243,10 @@ impl<'a> Settling<'a, '_> {
         }
     }
 
-    /// Whether the entry has had all spans of its trace so far.
-    fn is_whole(&self) -> bool {
-        !self.entry.calls.lacks_children && !self.entry.partial
-    }
-
     fn count(&mut self, call: &Call, kind: EdgeKind, other: &[u8], has_failed: bool) {
         let service = self.service(call);
         let (sheet, key) = (
-            (Subject::Edges, call.minute),
+            (Subject::Edges, call.at),
             RowKey::of_edge(service, kind, other),
         );
         let is_error = call.is_error || has_failed;
@@ -290,11 +312,9 @@ impl<'a> Settling<'a, '_> {
         }
     }
 
-    /// Counts consumers, external peers, and servers without a parent. Returns whether there were such servers.
-    fn count_rest(&mut self, calls: &[Call]) -> bool {
-        let (entry, is_whole) = (self.entry, self.is_whole());
-        let is_paged = matches!(&entry.phase, Phase::Kept(kept) if kept.paging);
-        let mut has_orphans = false;
+    /// Counts consumers, external peers, and servers without a parent, or returns them if further spans may change them.
+    fn count_rest(&mut self, calls: &[Call], ending: Ending) -> Vec<OpenCall> {
+        let (entry, mut open) = (self.entry, Vec::new());
         // Zipkin's libraries give a server span the id of its client span, instead of making it the child.
         let id_of = |call: &Call| u64::from_ne_bytes(entry.rows[call.row as usize].span_id);
         let server_ids = LazyCell::new(|| {
@@ -309,34 +329,40 @@ impl<'a> Settling<'a, '_> {
                 SpanKind::Server if !call.has_caller => EdgeKind::FromUnknown,
                 SpanKind::Consumer if lacks(SpanKind::Consumer) => EdgeKind::FromQueue,
                 SpanKind::Client
-                    if is_whole
-                        && lacks(SpanKind::Server)
+                    if lacks(SpanKind::Server)
                         && lacks(SpanKind::Client)
                         && server_ids.binary_search(&id_of(call)).is_err() =>
                 {
-                    if !entry.calls.is_idle {
-                        let names = [self.service(call), self.name(call.target)];
-                        self.waiting
-                            .extend(is_paged.then(|| PeerCall::new(call, names)));
-                        continue;
-                    }
                     EdgeKind::ToExternal
                 }
                 _ => continue,
             };
-            has_orphans |= kind == EdgeKind::FromUnknown;
-            self.count(call, kind, self.name(call.target), false);
+            if ending != Ending::Open {
+                self.count(call, kind, self.name(call.target), false);
+                continue;
+            }
+            open.push(OpenCall {
+                id: entry.rows[call.row as usize].span_id,
+                parent: call.parent,
+                kind: call.kind,
+                names: [self.service(call), self.name(call.target)]
+                    .map(|name| Name::cut(name).into()),
+                at: call.at,
+                nanos: call.nanos,
+                is_error: call.is_error,
+                since: entry.last_at,
+            });
         }
-        has_orphans
+        open
     }
 
     /// Checks the servers and the root of a trace that has ended. An unfinished one would look broken.
     fn check_propagation(&mut self, calls: &[Call]) {
         let entry = self.entry;
-        if !(self.is_whole() && entry.calls.is_idle && entry.has_root) {
-            return;
-        }
-        for call in calls.iter().filter(|call| call.has_edge) {
+        for call in calls
+            .iter()
+            .filter(|call| call.has_edge && call.at.is_current)
+        {
             let (check, is_sound) = match call.kind {
                 SpanKind::Server => (PropagationCheck::OrphanSpan, call.has_caller),
                 SpanKind::Consumer if call.row == entry.root_row => {

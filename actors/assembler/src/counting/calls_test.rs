@@ -6,13 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use parking_lot::Mutex;
+use spandrel_model::batch::SpanBatch;
 use spandrel_model::batch::SpanKind::{self, Client, Consumer, Internal, Producer, Server};
+use spandrel_model::ids::Lsn;
 use spandrel_model::otlp::{CUT_KEY, scan_request};
 use spandrel_model::services::{CountTable, PropagationCheck, Totals};
 use spandrel_model::splitmix;
 use spandrel_test_spans::{encoded, of_service, text};
 
 use crate::test_shard::{ERRORS_ONLY, EVERYTHING, TestShard};
+use crate::{EarlierPart, History, Reach};
 
 /// Longer than the default `idle`, and shorter than `max_age`.
 const IDLE_SECONDS: u64 = 15;
@@ -51,6 +54,11 @@ struct CountingShard {
     shard: TestShard,
     table: Arc<Mutex<CountTable>>,
     totals: Totals,
+    journal: Vec<(Lsn, SpanBatch)>,
+    /// The spans that were read for histories.
+    read_spans: usize,
+    /// The histories lack all spans.
+    is_unreadable: bool,
 }
 
 impl CountingShard {
@@ -63,6 +71,9 @@ impl CountingShard {
             shard,
             table,
             totals,
+            journal: Vec::new(),
+            read_spans: 0,
+            is_unreadable: false,
         }
     }
 
@@ -100,19 +111,69 @@ impl CountingShard {
                 state.apply(lsn, &batch, &rows, step, effects)
             }
         });
-        shard.confirm();
-        shard.commit();
+        self.journal.push((lsn, batch));
+        self.answer();
     }
 
     fn wait(&mut self, seconds: u64) {
         self.shard.wait(seconds);
-        self.shard.commit();
+        self.answer();
+    }
+
+    /// Does what the actor would.
+    fn answer(&mut self) {
+        let shard = &mut self.shard;
+        shard.confirm();
+        for (tenant, id) in shard.state.take_unchecked() {
+            shard.step(|state, step, effects| {
+                state.checked(&tenant, id, EarlierPart::None, step, effects)
+            });
+        }
+        for request in shard.state.take_reopened() {
+            let mut history = History::default();
+            history.is_cut = self.is_unreadable;
+            let is_reached =
+                |lsn: &Lsn| request.reach != Reach::Entry || request.references.contains(lsn);
+            for (_, batch) in self
+                .journal
+                .iter()
+                .filter(|(lsn, _)| *lsn < request.before && is_reached(lsn) && !self.is_unreadable)
+            {
+                history.read(
+                    batch,
+                    &Vec::from_iter((0..).take(batch.spans.len())),
+                    &shard.settings,
+                    request.policy_version,
+                );
+                self.read_spans += batch.spans.len();
+            }
+            shard.step(|state, step, effects| state.resume(&request, history, step, effects));
+        }
+        shard.commit();
+    }
+
+    /// Takes the kept trace out of memory, as its page does.
+    fn flush(&mut self) {
+        let (state, now) = (&mut self.shard.state, self.shard.now);
+        let kept = state.collect_kept(now, EVERYTHING, &|_| "".into());
+        state.paged(&Vec::from_iter(kept.iter().map(|one| one.paged())));
+    }
+
+    /// The calls of each edge.
+    fn calls(&mut self) -> Vec<String> {
+        self.sums()
+            .1
+            .into_iter()
+            .map(|(name, (calls, ..))| format!("{name}: {calls}"))
+            .collect()
     }
 
     /// The spans and the edges so far.
     fn sums(&mut self) -> (Sums, Sums) {
         for (tenant, sheets) in self.table.lock().take() {
-            for counted in sheets {
+            for mut counted in sheets {
+                // Totals would leave out the spans that come over ten minutes late.
+                counted.at.is_current = true;
                 self.totals.add(&tenant, &counted, self.shard.now);
             }
         }
@@ -214,37 +275,63 @@ fn spans_in_any_order_and_with_repeats_count_as_a_naive_evaluation_does() {
         for at in 1..arrivals.len() {
             arrivals.swap(at, random(at as u64 + 1));
         }
-        let mut shard = CountingShard::new();
+        let (mut shard, is_late) = (CountingShard::new(), seed % 3 == 0);
         for record in arrivals.chunks(arrivals.len().div_ceil(1 + random(4))) {
             shard.apply(record, true);
-            shard.wait(1);
+            shard.wait(if is_late {
+                [1, IDLE_SECONDS, 600][random(3)]
+            } else {
+                1
+            });
+            if random(3) == 0 {
+                shard.flush();
+            }
         }
-        shard.wait(IDLE_SECONDS);
-        assert_eq!(shard.sums(), naive(&trace), "seed {seed}");
-        assert_eq!(shard.shard.state.counting.names.bytes(), 0, "seed {seed}");
+        for seconds in [IDLE_SECONDS, 600] {
+            shard.wait(seconds);
+            shard.flush();
+            shard.apply(&arrivals[random(arrivals.len() as u64)..], true);
+        }
+        shard.wait(3_600);
+        let ((spans, edges), expected) = (shard.sums(), naive(&trace));
+        assert_eq!(spans, expected.0, "seed {seed}");
+        // A call that is counted before its other end comes keeps the names that it had then.
+        assert!(
+            is_late || edges == expected.1,
+            "seed {seed}: {edges:?} {expected:?}"
+        );
+        shard.flush();
+        shard.wait(3_600);
+        assert_eq!(
+            shard.shard.state.counting.memory_bytes() + shard.shard.state.reopened.memory_bytes(),
+            0,
+            "seed {seed}"
+        );
     }
 }
 
 #[test]
-fn a_new_primary_knows_earlier_parents_but_counts_no_external_peer() {
+fn a_new_primary_counts_its_own_spans_with_the_earlier_ones() {
     let mut shard = CountingShard::new();
     shard.apply(
         &[sent(2, 1, "shop", Client), sent(5, 4, "mail", Server)],
         false,
     );
+    shard.wait(1);
     let own = [
         sent(1, 0, "shop", Internal),
-        sent(3, 2, "pay", Server),
         sent(4, 1, "shop", Client),
+        sent(6, 1, "shop", Client),
+        sent(7, 1, "pay", Server),
     ];
     shard.apply(&own, true);
     shard.wait(IDLE_SECONDS);
-    assert_eq!(shard.edges(), ["shop > pay"]);
-    assert_eq!(shard.sums().0.values().map(|it| it.0).sum::<u64>(), 3);
+    assert_eq!(shard.calls(), ["shop > pay: 1", "shop > psp: 1"]);
+    assert_eq!(shard.sums().0.values().map(|it| it.0).sum::<u64>(), 4);
 }
 
 #[test]
-fn a_stop_counts_servers_and_leaves_out_peers_that_may_still_answer() {
+fn a_stop_counts_the_calls_that_wait() {
     let mut shard = CountingShard::new();
     shard.apply(
         &[sent(3, 2, "pay", Server), sent(4, 3, "pay", Client)],
@@ -253,7 +340,74 @@ fn a_stop_counts_servers_and_leaves_out_peers_that_may_still_answer() {
     shard.wait(1);
     assert_eq!(shard.edges(), [""; 0]);
     shard.shard.step(|state, _, _| state.settle_all());
-    assert_eq!(shard.edges(), ["unknown > pay"]);
+    assert_eq!(shard.edges(), ["pay > psp", "unknown > pay"]);
+}
+
+#[test]
+fn late_spans_count_each_call_once() {
+    for is_error in [false, true] {
+        let mut shard = CountingShard::new();
+        let root = Sent {
+            is_error,
+            ..sent(1, 0, "shop", Internal)
+        };
+        let late = [
+            sent(3, 2, "pay", Server),
+            sent(4, 1, "job", Client),
+            sent(5, 1, "mail", Server),
+        ];
+        for spans in [&[root, sent(2, 1, "shop", Client)][..], &late, &late] {
+            shard.apply(spans, true);
+            shard.wait(IDLE_SECONDS);
+            shard.flush();
+        }
+        assert_eq!(
+            shard.calls(),
+            ["job > psp: 1", "shop > mail: 1", "shop > psp: 1"],
+            "{is_error}"
+        );
+    }
+}
+
+#[test]
+fn an_endless_trace_is_read_only_a_few_times() {
+    let mut shard = CountingShard::new();
+    shard.apply(
+        &[Sent {
+            is_error: true,
+            ..sent(1, 0, "shop", Internal)
+        }],
+        true,
+    );
+    for id in 2..=2_000 {
+        shard.wait(IDLE_SECONDS);
+        shard.flush();
+        shard.wait(1);
+        shard.apply(&[sent(id, 1, "job", Client)], true);
+    }
+    shard.wait(IDLE_SECONDS);
+    assert_eq!(shard.calls(), ["job > psp: 1999"]);
+    // Reading it for each span would take two million.
+    assert!(shard.read_spans < 4_000, "{}", shard.read_spans);
+}
+
+#[test]
+fn spans_that_count_without_their_history_are_reported() {
+    for is_unreadable in [false, true] {
+        let mut shard = CountingShard {
+            is_unreadable,
+            ..CountingShard::new()
+        };
+        for _ in 0..2 {
+            shard.apply(&[sent(1, 0, "shop", Internal)], true);
+            shard.wait(IDLE_SECONDS);
+        }
+        assert_eq!(shard.sums().0["shop"].0, 1 + u64::from(is_unreadable));
+        assert_eq!(
+            shard.shard.state.take_doubted(),
+            is_unreadable.then(|| shard.shard.base())
+        );
+    }
 }
 
 #[test]
@@ -303,22 +457,20 @@ fn a_placeholder_is_not_counted() {
 }
 
 #[test]
-fn a_flush_loses_no_external_peer_unless_the_trace_goes_on() {
-    for (goes_on, edges) in [(false, "shop > psp"), (true, "unknown > psp")] {
+fn a_flush_changes_no_edge() {
+    for (goes_on, edges) in [(false, "shop > psp"), (true, "shop > pay")] {
         let mut shard = CountingShard::new();
         let failed = Sent {
             is_error: true,
             ..sent(2, 1, "shop", Client)
         };
         shard.apply(&[sent(1, 0, "shop", Internal), failed], true);
-        let (state, now) = (&mut shard.shard.state, shard.shard.now);
-        let kept = state.collect_kept(now, EVERYTHING, &|_| "".into());
-        state.paged(&[kept[0].paged()]);
-        assert_eq!(state.traces(), 0);
+        shard.flush();
+        assert_eq!(shard.shard.state.traces(), 0);
         shard.wait(1);
         assert_eq!(shard.edges(), [""; 0]);
         if goes_on {
-            shard.apply(&[sent(3, 2, "psp", Server)], true);
+            shard.apply(&[sent(3, 2, "pay", Server)], true);
         }
         shard.wait(3_600);
         assert_eq!(shard.edges(), [edges]);

@@ -3,26 +3,22 @@
 mod calls;
 #[cfg(test)]
 mod calls_test;
-mod departed;
+mod named;
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use spandrel_model::batch::{SpanBatch, SpanHeader, SpanKind, StatusCode};
+use spandrel_model::batch::{SpanBatch, SpanKind};
 use spandrel_model::ids::Lsn;
-use spandrel_model::limits::UNKNOWN_SERVICE;
-use spandrel_model::services::{
-    CountTable, EdgeKind, Minute, PropagationCheck, RowKey, Subject, TargetKind, TenantCounter,
-    UNNAMED,
-};
+use spandrel_model::services::CountTable;
 
 use super::entry::{Entry, NO_CLASS};
 use super::state::{Applied, Effects, ShardState, Step};
 use super::symbols::Symbols;
-use calls::{Call, Name};
-use departed::Departed;
+use calls::Call;
 
-pub(crate) use calls::Calls;
+pub(crate) use calls::{Calls, Ending, Name};
+pub(crate) use named::{HeldSpan, Named, Role};
 
 /// The way in which a record of spans has come to this replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +39,8 @@ pub(crate) struct NewSpan {
     pub(crate) slot: u32,
     pub(crate) row_of_entry: u32,
     pub(crate) row_of_batch: u32,
+    /// The history of its trace counts it.
+    pub(crate) is_passed_on: bool,
 }
 
 /// The part of a shard's state that counts.
@@ -53,7 +51,6 @@ pub(crate) struct Counting {
     pub(crate) names: Symbols<Name>,
     /// Empty between two records.
     pub(crate) new_spans: Vec<NewSpan>,
-    pub(crate) departed: Departed,
     /// Room for the name of a database.
     database: Vec<u8>,
 }
@@ -64,30 +61,21 @@ impl Counting {
             table: None,
             names: Symbols::new(seed),
             new_spans: Vec::new(),
-            departed: Departed::default(),
             database: Vec::new(),
         }
     }
 
     /// Its memory in bytes, without the calls in entries.
     pub(crate) fn memory_bytes(&self) -> u64 {
-        self.names.bytes() + self.departed.memory_bytes()
+        self.names.bytes()
     }
 }
 
-/// A span with the names that are counted.
-struct Named<'a> {
-    span: &'a SpanHeader,
-    service: &'a [u8],
-    /// The queue, the database or the peer.
-    target: &'a [u8],
-    minute: Minute,
-}
-
 impl ShardState {
-    /// Sets the table that own records count into.
+    /// Sets the table that own records count into. Late spans then count by [`Self::reopen_traces`].
     pub fn count_into(&mut self, table: Arc<Mutex<CountTable>>) {
         self.counting.table = Some(table);
+        self.reopen_traces();
     }
 
     /// Applies a record that this process has numbered, and counts its new spans.
@@ -117,24 +105,14 @@ impl ShardState {
         else {
             return self.counting.new_spans.clear();
         };
-        let received = Minute::containing(batch.received_at);
         let mut table = table.lock();
         let mut counter = table.of(&batch.tenant);
-        for new in new_spans.drain(..) {
-            let span = &batch.spans[new.row_of_batch as usize];
-            let Some(context) = batch.contexts.get(span.context as usize) else {
+        for new in new_spans.drain(..).filter(|new| !new.is_passed_on) {
+            let Some(named) = Named::of(batch, &batch.spans[new.row_of_batch as usize], database)
+            else {
                 continue;
             };
-            let named = Named {
-                span,
-                service: batch.service(context),
-                target: target_name(batch, span, database),
-                minute: Minute::of_span(span.start, received),
-            };
-            if !span.target.is_placeholder {
-                let operation = batch.bytes(span.name);
-                named.count(&mut counter, operation, batch.bytes(context.version));
-            }
+            named.count(&mut counter);
             if let Some(entry) = self.slots[new.slot as usize].as_mut() {
                 self.entry_bytes += named.list(entry, new.row_of_entry, names);
             }
@@ -143,37 +121,10 @@ impl ShardState {
 }
 
 impl Named<'_> {
-    /// Counts the span, and its edge if no other span can change that.
-    fn count(&self, counter: &mut TenantCounter<'_>, operation: &[u8], version: &[u8]) {
-        let span = self.span;
-        let (nanos, is_error) = (span.end.since(span.start), span.status == StatusCode::Error);
-        let key = RowKey::of_span([self.service, operation, version], span);
-        counter.count((Subject::Spans, self.minute), key, nanos, is_error);
-        let is_unnamed = self.service.starts_with(UNKNOWN_SERVICE.as_bytes());
-        counter.check(PropagationCheck::UnknownService, is_unnamed);
-        let edge = match (span.kind, span.target.kind) {
-            (SpanKind::Producer, _) => EdgeKind::ToQueue,
-            (SpanKind::Client, TargetKind::Database) => EdgeKind::ToDatabase,
-            (SpanKind::Server, _) if span.parent_span_id.is_zero() => EdgeKind::FromUser,
-            _ => return,
-        };
-        let key = RowKey::of_edge(self.service, edge, self.target);
-        counter.count((Subject::Edges, self.minute), key, nanos, is_error);
-    }
-
     /// Lists the span in its entry if settling needs it: for its own edge, as a child that takes its parent's edge, or
     /// as a parent whose row has no class. Returns the growth of the entry in bytes.
     fn list(&self, entry: &mut Entry, row: u32, names: &mut Symbols<Name>) -> u64 {
-        let span = self.span;
-        let has_parent = !span.parent_span_id.is_zero();
-        let (has_edge, is_child) = match span.kind {
-            SpanKind::Server => (has_parent, has_parent),
-            SpanKind::Client if span.target.kind == TargetKind::Database => (false, false),
-            SpanKind::Client => (span.target.kind == TargetKind::Peer, has_parent),
-            SpanKind::Consumer => (!span.target.is_poll, has_parent),
-            _ => (false, false),
-        };
-        let has_edge = has_edge && !span.target.is_placeholder;
+        let (span, Role { has_edge, is_child }) = (self.span, self.role());
         let has_class = entry.rows[row as usize].class != NO_CLASS;
         let parent = span.parent_span_id.0;
         if !has_edge && has_class && (!is_child || entry.calls.ends_with(parent, span.kind)) {
@@ -190,29 +141,13 @@ impl Named<'_> {
             parent: if is_child { parent } else { [0; 8] },
             nanos: span.end.since(span.start),
             row,
-            minute: self.minute,
+            at: self.at,
             service: symbol(self.service, !has_class),
             target: symbol(self.target, has_edge && span.kind != SpanKind::Server),
             kind: span.kind,
             has_edge,
-            is_error: span.status == StatusCode::Error,
+            is_error: self.is_error(),
             has_caller: false,
         })
-    }
-}
-
-/// The name of the other end of a span's call.
-fn target_name<'a>(batch: &'a SpanBatch, span: &SpanHeader, room: &'a mut Vec<u8>) -> &'a [u8] {
-    let name = batch.bytes(span.target.name);
-    match span.kind {
-        SpanKind::Producer | SpanKind::Consumer if name.is_empty() => UNNAMED.as_bytes(),
-        _ if span.target.namespace.is_empty() => name,
-        _ => {
-            room.clear();
-            room.extend_from_slice(Name::cut(name));
-            room.push(b'/');
-            room.extend_from_slice(Name::cut(batch.bytes(span.target.namespace)));
-            room
-        }
     }
 }

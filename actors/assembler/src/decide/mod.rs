@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod sampling_test;
+mod weights;
 
 use smallvec::SmallVec;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId};
@@ -9,9 +10,10 @@ use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
 use spandrel_model::policy::{Decision, LeafBits, PolicySet, SamplingKey, TraceFacts, Upstream};
 use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{
-    CERTAIN, CONTINUED_POLICY, PROMOTED_POLICY, Trigger, Verdict, VerdictRecord,
+    CERTAIN, CONTINUED_POLICY, PROMOTED_POLICY, Trigger, UNCHECKED_POLICY, Verdict, VerdictRecord,
 };
 
+use super::continued::Check;
 use super::entry::{Deciding, Entry, Kept, Phase};
 use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step, Waited};
 use crate::limits::ASSUMED_SPAN_BYTES;
@@ -44,8 +46,8 @@ impl ShardState {
         }
     }
 
-    /// The facts that a policy decides on: those of the entry and, for an entry with only late spans, those in the
-    /// record of the drop. They include the tier of the tenant, but not the keys, which only limiters need.
+    /// The facts that a policy decides on: those of the entry and, for an entry with only late spans, those of its history
+    /// and its verdict. They include the tier of the tenant, but not the keys, which only limiters need.
     pub(super) fn facts<'a>(&'a self, entry: &Entry, step: &Step<'_>) -> TraceFacts<'a> {
         let tenant = &self.tenants[entry.tenant as usize];
         let mut facts = TraceFacts {
@@ -62,14 +64,19 @@ impl ShardState {
             keys: &[],
             budget: budget(tenant, step),
         };
-        if let (Phase::LateDropped(record), true) = (&entry.phase, entry.partial) {
+        if let Some(record) = entry.verdict().filter(|_| entry.partial) {
             if record.policy_version == entry.policy_version {
                 facts.bits |= record.votes;
             }
             let recorded = Upstream::recorded(&record.limiters);
             facts.upstream = Upstream::of_trace(facts.upstream, recorded);
             facts.end = facts.end.max(record.end);
-            facts.span_count = facts.span_count.saturating_add(record.span_count);
+            facts.span_count = match record.verdict {
+                Verdict::Drop => facts.span_count.saturating_add(record.span_count),
+                // It may have been early, so the entry may have its spans too.
+                Verdict::Keep => facts.span_count.max(record.span_count),
+            };
+            self.reopened.complete(entry, &mut facts);
         }
         let set = step.settings.policy(entry.policy_version).set();
         if !set.tiers().is_empty() {
@@ -128,6 +135,9 @@ impl ShardState {
         step: &Step<'_>,
         effects: &mut Effects,
     ) {
+        if trigger != Trigger::EarlyKeep && !self.is_checked(slot, Some(trigger), step) {
+            return;
+        }
         let Some(entry) = self.slots[slot as usize].as_ref() else {
             return;
         };
@@ -156,8 +166,33 @@ impl ShardState {
             let mut limiters = locked.unwrap_or_else(|| step.limiters.lock());
             policy.decide(&facts, &mut limiters, step.now)
         };
-        let record = self.record(entry, &facts, decision, trigger, step);
+        let mut record = self.record(entry, &facts, decision, trigger, step);
+        if record.verdict == Verdict::Drop && entry.check == Check::Failed {
+            (record.verdict, record.policy, record.probability) =
+                (Verdict::Keep, UNCHECKED_POLICY, 0);
+            return self.submit_late_keep(slot, record, step, effects);
+        }
         self.submit(slot, record, effects);
+    }
+
+    /// The record of a decision that the policy has not made.
+    pub(super) fn imposed(
+        &self,
+        slot: u32,
+        decision: Decision,
+        trigger: Trigger,
+        step: &Step<'_>,
+    ) -> Option<VerdictRecord> {
+        let entry = self.slots[slot as usize].as_ref()?;
+        let mut record = self.record(entry, &self.facts(entry, step), decision, trigger, step);
+        // Late spans are weighed with the readings of the drop.
+        if let Some(drop) = entry
+            .dropped_by()
+            .filter(|drop| drop.policy_version == record.policy_version)
+        {
+            record.limiters.clone_from(&drop.limiters);
+        }
+        Some(record)
     }
 
     /// Keeps an open or dropped trace on request, without asking the policy.
@@ -168,18 +203,15 @@ impl ShardState {
         step: &Step<'_>,
         effects: &mut Effects,
     ) {
-        let Some(entry) = self.slots[slot as usize].as_ref() else {
-            return;
-        };
         let decision = Decision {
             verdict: Verdict::Keep,
             policy,
             probability,
             limiters: SmallVec::new(),
         };
-        let facts = self.facts(entry, step);
-        let record = self.record(entry, &facts, decision, Trigger::Promoted, step);
-        self.submit_late_keep(slot, record, step, effects);
+        if let Some(record) = self.imposed(slot, decision, Trigger::Promoted, step) {
+            self.submit_late_keep(slot, record, step, effects);
+        }
     }
 
     /// Submits a keep that the tenant's budget has had no say in, and charges the budget for it.
@@ -220,15 +252,14 @@ impl ShardState {
     }
 
     /// Decides without waiting for the next tick if the trace is at its limits, if no later span can change a keep, or
-    /// if a late span turns a drop into a keep.
+    /// if a late span turns a drop into a keep or raises the probability of one.
     pub(crate) fn decide_at_once(&mut self, slot: u32, step: &Step<'_>, effects: &mut Effects) {
         let Some(entry) = self.slots[slot as usize].as_ref() else {
             return;
         };
-        if !step.decides {
-            return;
-        }
         match entry.phase {
+            Phase::Kept(_) => self.reweigh(slot, step),
+            _ if !step.decides => {}
             Phase::Open => {
                 if entry.span_count() >= MAX_TRACE_SPANS || entry.bytes >= MAX_TRACE_BYTES {
                     self.decide(slot, Trigger::Cap, step, effects);
@@ -248,6 +279,7 @@ impl ShardState {
     /// Keeps a dropped trace if the policy keeps it because of its late spans.
     fn reconsider_drop(&mut self, slot: u32, step: &Step<'_>, effects: &mut Effects) {
         if step.decides
+            && self.has_whole_facts(slot)
             && let Some(record) = self.redecide(slot, step)
             && record.verdict == Verdict::Keep
         {
@@ -257,8 +289,11 @@ impl ShardState {
 
     /// Writes a new drop for a trace with late spans. It refers to the records of all its spans, so that a fetch finds
     /// the late ones too.
-    fn extend_drop(&mut self, slot: u32, step: &Step<'_>, effects: &mut Effects) {
-        if let Some(record) = self.redecide(slot, step) {
+    pub(super) fn extend_drop(&mut self, slot: u32, step: &Step<'_>, effects: &mut Effects) {
+        if self.has_whole_facts(slot)
+            && self.is_checked(slot, Some(Trigger::LateSpan), step)
+            && let Some(record) = self.redecide(slot, step)
+        {
             self.submit(slot, record, effects);
         }
     }
@@ -298,7 +333,7 @@ impl ShardState {
                 .expire(step.now, self.first_reference());
         }
         self.late_keeps.expire(step.now);
-        self.count_departed(step);
+        self.age_histories(step);
         self.release_slots();
         self.offers_seeds = step.decides && step.settings.current().set().flows().is_some();
         for number in 0..self.slots.len() {
@@ -310,7 +345,8 @@ impl ShardState {
             let slot = u32::try_from(number).unwrap_or(u32::MAX);
             match &entry.phase {
                 Phase::Kept(kept) if kept.ready || is_idle || is_old => {
-                    if !kept.ready {
+                    // An early keep was made without a lookup, and its page must know of earlier spans.
+                    if !kept.ready && (step.pressure > 1 || self.is_checked(slot, None, step)) {
                         self.mark_ready(slot);
                     }
                     self.offer_seed(slot);
@@ -323,7 +359,11 @@ impl ShardState {
                 Phase::LateDropped(_) if is_idle || is_old => self.extend_drop(slot, step, effects),
                 _ => {}
             }
-            self.settle_if_due(slot, waited);
+            if is_idle && step.decides {
+                // Until the answer, searches would take late spans for a trace of their own.
+                self.is_checked(slot, None, step);
+            }
+            self.settle_if_due(slot, waited, step);
         }
     }
 
@@ -364,6 +404,7 @@ impl ShardState {
             let record = record.clone();
             match record.verdict {
                 Verdict::Keep => {
+                    let is_reweighed = has_later_spans || record.policy == CONTINUED_POLICY;
                     let waits = matches!(record.trigger, Trigger::EarlyKeep | Trigger::Cap)
                         || has_later_spans;
                     // During a replay, the records of a trace that was dropped first may be before the checkpoint.
@@ -386,6 +427,9 @@ impl ShardState {
                             build_locally: false,
                         })),
                     );
+                    if is_reweighed {
+                        self.reweigh(slot, step);
+                    }
                 }
                 Verdict::Drop if has_later_spans => {
                     self.set_phase(slot, Phase::LateDropped(Box::new(record)));
@@ -481,7 +525,10 @@ impl ShardState {
             _ if !step.decides => Promotion::Busy,
             Phase::Deciding(_) | Phase::Unconfirmed(_) => Promotion::Busy,
             Phase::Open | Phase::LateDropped(_) => {
-                self.keep_on_request(slot, (PROMOTED_POLICY, CERTAIN), step, effects);
+                // If a sampler has dropped it, the traces that the sampler has kept stand for it already.
+                let is_represented = entry.dropped_by().is_some_and(|drop| drop.probability > 0);
+                let probability = if is_represented { 0 } else { CERTAIN };
+                self.keep_on_request(slot, (PROMOTED_POLICY, probability), step, effects);
                 Promotion::Decided
             }
         }
@@ -514,16 +561,17 @@ impl ShardState {
         let (trace_id, version, bucket) = (record.trace_id, record.policy_version, record.bucket);
         let phase = Phase::LateDropped(Box::new(record));
         let mut entry = Entry::new(trace_id, number, version, phase, step.now, bucket);
-        entry.partial = true;
+        (entry.partial, entry.calls.is_continued) = (true, true);
+        self.reopened.note_entry((number, trace_id), true);
         self.insert(&tenant, entry)
     }
 }
 
-/// Bits that contain the conditions of `set` on the tenant's tier. A dropped trace keeps the tier in its verdict, like
+/// Bits that contain the conditions of `set` on the tenant's tier. A decided trace keeps the tier in its verdict, like
 /// the levels of the limiters, so that only its spans can change the decision. Those bits mean nothing to another set.
 fn tier_bits(set: &PolicySet, tenant: &TenantId, entry: &Entry, step: &Step<'_>) -> LeafBits {
-    match &entry.phase {
-        Phase::LateDropped(record) if record.policy_version == set.version() => record.votes,
+    match entry.verdict() {
+        Some(record) if record.policy_version == set.version() => record.votes,
         _ => set.tiers().of(step.limits.of(tenant).tier()),
     }
 }

@@ -11,6 +11,7 @@ use spandrel_model::verdict::VerdictRecord;
 
 use super::entry::{Entry, Kept, Phase};
 use super::state::ShardState;
+use crate::continued::Check;
 use crate::limits::ASSUMED_SPAN_BYTES;
 
 pub(crate) use marks::PagingMarks;
@@ -33,6 +34,8 @@ pub struct KeptTrace {
     pub summary: Option<TraceSummary>,
     /// Earlier spans of the trace are in a block.
     pub stored: bool,
+    /// The same, or a lookup has found spans of an earlier keep.
+    pub has_earlier: bool,
 }
 
 /// A trace with a durable fragment in a block.
@@ -160,6 +163,7 @@ impl ShardState {
             record: kept.record.clone(),
             summary,
             stored: kept.stored,
+            has_earlier: kept.stored || entry.check == Check::Found,
         };
         if let Some(Phase::Kept(kept)) = self.slots[slot as usize]
             .as_mut()

@@ -11,13 +11,14 @@ use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, Term, TraceId};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::summary::{AttributeText, SpanClass};
-use spandrel_model::verdict::{Verdict, VerdictRecord};
+use spandrel_model::verdict::Verdict;
 
-use super::counting::{Arrival, Counting};
+use super::counting::{Arrival, Counting, Ending};
 use super::entry::{Entry, EntrySize, Phase};
 use super::flows::FlowNews;
 use super::late_keeps::LateKeeps;
 use super::paging::PagingMarks;
+use super::reopened::Reopened;
 use super::repeated_late_spans::RepeatedLateSpans;
 use super::symbols::Symbols;
 use crate::limits::SLOT_SURPLUS;
@@ -77,6 +78,9 @@ pub struct ShardState {
     pub(crate) classes: Symbols<SpanClass>,
     pub(crate) attributes: Symbols<AttributeText>,
     pub(crate) counting: Counting,
+    pub(crate) reopened: Reopened,
+    /// The traces to look for in blocks and archives.
+    pub(crate) unchecked: Vec<(TenantId, TraceId)>,
     pub(crate) flow_news: FlowNews,
     /// At the last tick, this node was the primary and its policy kept linked traces.
     pub(crate) offers_seeds: bool,
@@ -107,6 +111,8 @@ impl ShardState {
             classes: Symbols::new(seed),
             attributes: Symbols::new(seed.rotate_left(17)),
             counting: Counting::new(seed.rotate_left(34)),
+            reopened: Reopened::new(seed.rotate_left(51)),
+            unchecked: Vec::new(),
             flow_news: FlowNews::default(),
             offers_seeds: false,
             tenants: Vec::new(),
@@ -163,23 +169,17 @@ impl ShardState {
 
     /// After a replay, leaves only the verdicts that the journal does not contain: their entries still wait for them.
     pub fn retain_unjournaled(&self, effects: &mut Effects) {
-        effects
-            .verdicts
-            .retain(|record| self.waiting_for(record).is_some());
+        effects.verdicts.retain(|record| {
+            let entry = self.entry(&record.tenant, record.trace_id);
+            matches!(entry.map(|entry| &entry.phase), Some(Phase::Deciding(own)) if own.record == *record)
+        });
     }
 
-    /// The slot of the entry that waits until this verdict is durable.
-    pub(crate) fn waiting_for(&self, record: &VerdictRecord) -> Option<u32> {
-        let slot = self.find(&record.tenant, record.trace_id)?;
-        let phase = &self.slots[slot as usize].as_ref()?.phase;
-        matches!(phase, Phase::Deciding(own) if own.record == *record).then_some(slot)
-    }
-
-    /// Memory of the entries and symbols in bytes.
+    /// Memory of the entries, symbols and histories in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let symbols = self.classes.bytes() + self.attributes.bytes() + self.counting.memory_bytes();
-        self.entry_bytes + symbols
+        self.entry_bytes + symbols + self.reopened.memory_bytes()
     }
 
     /// Number of entries that are not kept.
@@ -280,10 +280,14 @@ impl ShardState {
 
     /// Removes an entry, counts its last edges and releases its symbols.
     pub(crate) fn remove(&mut self, slot: u32) {
-        self.settle(slot);
+        self.settle(slot, Ending::Open);
         let Some(entry) = self.slots[slot as usize].take() else {
             return;
         };
+        if entry.calls.is_continued {
+            self.reopened
+                .note_entry((entry.tenant, entry.trace_id), false);
+        }
         let hash = self.hash(&self.tenants[entry.tenant as usize], entry.trace_id);
         if let Ok(found) = self.table.find_entry(hash, |&other| other == slot) {
             found.remove();
@@ -486,7 +490,6 @@ impl ShardState {
     ) -> u32 {
         let bucket = Bucket::containing(batch.received_at, self.options.bucket_nanos);
         let version = step.settings.current().set().version();
-        self.counting.departed.forget(tenant_number, trace_id);
         let phase = match prior {
             PriorVerdict::None => Phase::Open,
             PriorVerdict::Ask => {
@@ -503,6 +506,8 @@ impl ShardState {
         let mut entry = Entry::new(trace_id, tenant_number, version, phase, step.now, bucket);
         entry.received_at = batch.received_at;
         entry.partial = partial;
+        entry.calls.is_continued =
+            self.reopened.note_entry((tenant_number, trace_id), true) || entry.phase != Phase::Open;
         self.kept += usize::from(kept);
         self.insert(&batch.tenant, entry)
     }

@@ -35,6 +35,11 @@ pub trait VerdictHistory {
     /// Looks up the trace of a span in record `lsn`.
     fn prior(&self, shard: ShardId, tenant: &TenantId, trace_id: TraceId, lsn: Lsn)
     -> PriorVerdict;
+
+    /// The time since which it knew all verdicts at the moment at which a span was received.
+    fn known_since(&self, _received: UnixNanos) -> UnixNanos {
+        UnixNanos(0)
+    }
 }
 
 /// Inputs of a step from outside the state.

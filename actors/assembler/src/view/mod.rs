@@ -214,12 +214,7 @@ impl ShardState {
         // committed here, and then only this entry knows the records that the drop includes.
         let is_visible = |entry: &&Entry| depth.includes(entry) || entry.dropped_by().is_some();
         let entry = entry.filter(is_visible)?;
-        let record = match &entry.phase {
-            Phase::Kept(kept) => Some(kept.record.clone()),
-            Phase::LateDropped(record) => Some((**record).clone()),
-            Phase::Deciding(deciding) => deciding.earlier.clone(),
-            Phase::Open | Phase::Unconfirmed(_) => None,
-        };
+        let record = entry.verdict().cloned();
         Some(EntryView {
             state: state_of(entry),
             record,
@@ -448,17 +443,9 @@ fn state_of(entry: &Entry) -> TraceState {
     }
 }
 
-/// The durable verdict on the trace.
-fn verdict_of(entry: &Entry) -> Option<&VerdictRecord> {
-    match &entry.phase {
-        Phase::Kept(kept) => Some(&kept.record),
-        _ => entry.dropped_by(),
-    }
-}
-
 /// The earliest start and the latest end among the spans of the entry and those of its verdict.
 fn extent_of(entry: &Entry) -> (UnixNanos, UnixNanos) {
-    let earlier = verdict_of(entry).filter(|_| !is_whole(entry));
+    let earlier = entry.verdict().filter(|_| !is_whole(entry));
     (
         entry.earliest(),
         earlier.map_or(entry.end, |record| record.end.max(entry.end)),
@@ -472,14 +459,16 @@ fn touches(plan: &SearchPlan, entry: &Entry) -> bool {
 
 /// The decision that applies to the trace.
 fn sampling_of(entry: &Entry, policy_name: PolicyName<'_>) -> Sampling {
-    verdict_of(entry).map_or_else(Sampling::default, |record| Sampling {
-        policy: policy_name(record),
-        probability: record.probability,
-    })
+    entry
+        .verdict()
+        .map_or_else(Sampling::default, |record| Sampling {
+            policy: policy_name(record),
+            probability: record.probability,
+        })
 }
 
 /// Lsns of the records that contain its spans, including those in an earlier drop, sorted.
-fn references_of(entry: &Entry) -> Vec<Lsn> {
+pub(crate) fn references_of(entry: &Entry) -> Vec<Lsn> {
     let mut references: Vec<Lsn> = entry.references.to_vec();
     match &entry.phase {
         Phase::Deciding(deciding) => {

@@ -45,7 +45,7 @@ pub struct SurveyedEntry {
     pub bucket: Bucket,
     /// The way to its spans.
     pub spans: UnverifiedTrace,
-    /// The summary of its spans, if all others of the trace are in blocks.
+    /// The summary of its spans with the counts of the whole trace, if all other spans are in blocks and these are known.
     pub late: Option<Box<TraceSummary>>,
 }
 
@@ -81,9 +81,13 @@ impl ShardState {
         let spans = unverified_trace(entry, policy_name);
         let policy = || Arc::clone(&spans.sampling.policy);
         let late = match &entry.phase {
-            Phase::Kept(kept) if kept.stored && !entry.rows.is_empty() => Some(Box::new(
-                self.summary(entry, Lsn(0), &kept.record, policy()),
-            )),
+            Phase::Kept(kept) if kept.stored && !entry.rows.is_empty() => {
+                self.reopened.history(entry).map(|history| {
+                    let mut summary = self.summary(entry, Lsn(0), &kept.record, policy());
+                    (summary.span_count, summary.error_count) = history.counts();
+                    Box::new(summary)
+                })
+            }
             _ => None,
         };
         let trace = SurveyedTrace {

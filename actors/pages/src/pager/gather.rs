@@ -7,9 +7,10 @@ use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 use smallvec::SmallVec;
 use spandrel_assembler::{CompiledSettings, KeptTrace, ShippedTrace};
-use spandrel_model::batch::{SpanBatch, SpanHeader};
+use spandrel_model::batch::SpanBatch;
 use spandrel_model::error::ErrorClass;
-use spandrel_model::ids::{Lsn, ShardId, SpanId, TraceId};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, SpanId, TraceId, UnixNanos};
+use spandrel_model::otlp::RawSpan;
 use spandrel_runtime::{Shared, SpanArena, SpanList, TraceSpans, ignore_damage};
 use spandrel_storage::block::FragmentLocation;
 use spandrel_storage::journal::Frame;
@@ -31,6 +32,8 @@ pub(super) struct TraceWithSpans {
     /// Sum of the hashes of `spans`, modulo 2^64.
     pub(super) hash_sum: u64,
     pub(super) spans: SpanList,
+    /// It may have spans in blocks, and none of those is among `spans`.
+    pub(super) is_compared: bool,
 }
 
 impl TraceWithSpans {
@@ -95,6 +98,7 @@ pub(super) fn gather(
             hashes: Hashes::default(),
             hash_sum: 0,
             spans: SpanList::with_capacity(counted as usize),
+            is_compared: false,
         });
     }
     let (mut frames, records) = (0u32, wanted.len());
@@ -201,11 +205,33 @@ fn remove_stored_spans(
     arena: &SpanArena,
     gathered: &mut [TraceWithSpans],
 ) -> Result<(), WriteError> {
-    let mut late = Vec::new();
-    for one in gathered.iter_mut().filter(|one| one.kept.stored) {
-        let (tenant, trace) = (&one.kept.tenant, one.kept.trace_id);
-        let fragments = shared.storage.blocks.fragments(tenant, one.shard, trace);
-        late.push((one, ignore_damage(trace, fragments)?));
+    let (mut late, known) = (Vec::new(), shared.storage.known_verdicts());
+    for one in gathered.iter_mut() {
+        let kept = &one.kept;
+        one.is_compared = kept.has_earlier
+            || kept
+                .summary
+                .as_ref()
+                .is_none_or(|summary| known.may_continue(summary));
+        // Equal spans start at the same time. So a long trace is compared only with its latest hours.
+        let starts = arena
+            .iter(&one.spans)
+            .filter(|_| one.is_compared)
+            .map(|(_, span)| UnixNanos(RawSpan::read(span).start));
+        let Some((first, last)) = starts
+            .map(|at| (at, at))
+            .reduce(|all, one| (all.0.min(one.0), all.1.max(one.1)))
+        else {
+            continue;
+        };
+        let key = [(one.shard, kept.trace_id)];
+        let found =
+            shared
+                .storage
+                .blocks
+                .fragments_of_all(Bucket(0), &kept.tenant, &key, &(first..=last));
+        let fragments = ignore_damage(kept.trace_id, found)?.concat();
+        late.extend((!fragments.is_empty()).then_some((one, fragments)));
     }
     let located = |late: &[(&mut TraceWithSpans, Vec<FragmentLocation>)]| {
         let fragments = late.iter().enumerate();
@@ -221,14 +247,14 @@ fn remove_stored_spans(
     for (&at, ids) in owners.iter().zip(ids) {
         stored[at].extend(ids);
     }
-    let (mut stored, settings) = (stored.into_iter(), shared.settings.load());
+    let mut stored = stored.into_iter();
     late.retain(|(one, _)| {
         let stored = stored.next().unwrap_or_default();
-        let is_stored = |span: &SpanHeader| stored.contains(&span.span_id);
-        // If the spans cannot be scanned, all stored spans are compared.
-        scan(arena, one, &settings).is_none_or(|own| own.spans.iter().any(is_stored))
+        let mut ids = arena
+            .iter(&one.spans)
+            .filter_map(|(_, span)| RawSpan::read(span).span_id.try_into().ok());
+        ids.any(|id| stored.contains(&SpanId(id)))
     });
-
     let (owners, fragments) = located(&late);
     let mut hashes: Vec<HashSet<u64, FixedState>> = vec![HashSet::default(); late.len()];
     shared
@@ -241,13 +267,16 @@ fn remove_stored_spans(
         })?;
     for ((one, _), hashes) in late.into_iter().zip(hashes) {
         let TraceWithSpans {
-            spans, hash_sum, ..
+            spans,
+            hash_sum,
+            kept,
+            ..
         } = one;
         arena.retain(spans, |span| {
             let hash = xxh3_64(span);
             let is_new = !hashes.contains(&hash);
             if !is_new {
-                *hash_sum = hash_sum.wrapping_sub(hash);
+                (*hash_sum, kept.summary) = (hash_sum.wrapping_sub(hash), None);
             }
             is_new
         });

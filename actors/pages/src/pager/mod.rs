@@ -26,6 +26,7 @@ use tokio::sync::{oneshot, watch};
 
 pub use self::commit::{SpansFrom, commit_pages};
 pub(crate) use self::receive::PageReceiver;
+pub(crate) use self::released::merge_released;
 #[cfg(any(test, feature = "testing"))]
 pub use self::shipment_oracle::check_any;
 pub(crate) use self::shipper::{Shipper, ShipperArguments, ShipperMessage};
@@ -35,7 +36,9 @@ use crate::limits::{PAGE_MAX_RECORDS, PAGING_SHARE_256, SHIPMENT_GRACE_MS};
 
 mod commit;
 mod gather;
+mod merge;
 mod receive;
+mod released;
 mod shipment;
 #[cfg(any(test, feature = "testing"))]
 mod shipment_oracle;

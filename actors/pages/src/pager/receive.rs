@@ -5,7 +5,7 @@
 //! covers the spans that the primary read; the columns of the page are not read again. This node always uses its own
 //! summaries and index.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -174,7 +174,7 @@ impl Receiver {
         }
         let shared = Arc::clone(&self.shared);
         let from = SpansFrom::Journal {
-            late: BTreeSet::new(),
+            late: BTreeMap::new(),
         };
         let commit = move || commit_pages(&shared, write, &from);
         let committed = self.shared.block(Stage::Page, commit).await;

@@ -1,6 +1,6 @@
 //! Writes the pages of a paging job.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use spandrel_assembler::{KeptTrace, ShippedTrace};
@@ -95,7 +95,7 @@ fn write_group(
     let mut described: BTreeMap<(ShardId, TraceId), ShippedTrace> = BTreeMap::new();
     let mut pages: Vec<EncodedPage> = Vec::new();
     let mut summaries: Vec<TraceSummary> = Vec::with_capacity(group.len());
-    let mut late = BTreeSet::new();
+    let mut late = BTreeMap::new();
     for (one, _) in group {
         if one.spans.is_empty() {
             continue;
@@ -118,8 +118,8 @@ fn write_group(
             described.insert((one.shard, one.kept.trace_id), one.shipped());
         }
         summaries.extend(summarise(shared, arena, one)?);
-        if one.kept.stored {
-            late.insert(one.kept.trace_id);
+        if one.is_compared {
+            late.insert(one.kept.trace_id, one.kept.has_earlier);
         }
         if builder.span_count() as usize >= PAGE_SPANS {
             pages.extend(builder.finish_counted(&tenant, cardinality)?);

@@ -17,7 +17,7 @@ use prost::Message;
 use spandrel_link::limits::MAX_ANSWER_BYTES;
 use spandrel_link::{Caller, IncomingCall, PeerHandler, PeerService};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{NodeId, TenantId, TraceId};
+use spandrel_model::ids::{Lsn, NodeId, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::SearchRequest;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -31,6 +31,7 @@ use crate::coordinator::{not_member, read_in_sync};
 use crate::coverage::Part;
 use crate::kinds::names::message::{decode_names_request, encode_names};
 use crate::kinds::search::SearchRound;
+use crate::kinds::search::continued::{Continuing, encode_continued};
 use crate::kinds::search::message::{decode_ask, decode_request, encode_search};
 use crate::kinds::series::message::{CellsRequest, decode_series_request, encode_series};
 use crate::kinds::survey::message::{decode_survey_request, encode_survey};
@@ -256,6 +257,21 @@ impl QueryServer {
                     lacks_blocks: stored.damage.is_some() || !stored.receipt.is_complete(),
                 })
             }
+            Question::Continued(asked) => {
+                let (from, part) = (UnixNanos(asked.from), decode_part(asked.part, shards)?);
+                let found = self
+                    .read(
+                        sender,
+                        &Continuing {
+                            tenant: &tenant,
+                            from,
+                            among_nodes: asked.among_nodes,
+                        },
+                        Share::of_part(part),
+                    )
+                    .await?;
+                Answer::Continued(encode_continued(&found))
+            }
             Question::Promote(question) => {
                 let trace_id = decode_trace_id(&question.trace_id)?;
                 let primary = self
@@ -335,7 +351,15 @@ impl QueryServer {
             damage,
             ..
         } = self
-            .read(sender, &Fetch { tenant, trace_id }, Share::of_part(part))
+            .read(
+                sender,
+                &Fetch {
+                    tenant,
+                    trace_id,
+                    before: question.before.map(Lsn),
+                },
+                Share::of_part(part),
+            )
             .await?;
         let found = match value {
             Ok(found) => found,

@@ -15,6 +15,7 @@ mod archives;
 mod blocks;
 mod candidates;
 mod census;
+mod continued;
 mod live;
 mod names;
 mod port;
@@ -45,6 +46,7 @@ pub(crate) use self::candidates::archived::SampledCandidates;
 pub(crate) use self::candidates::planned::PlannedSearch;
 pub(crate) use self::candidates::{Candidate, Candidates, Origin};
 pub(crate) use self::census::TraceSink;
+pub(crate) use self::continued::LatestStarts;
 pub(crate) use self::names::NameSink;
 pub(crate) use self::scan::{SpanSelection, SpanSink, Weights};
 pub(crate) use self::task::Task;
@@ -199,7 +201,7 @@ impl Store {
     }
 
     /// Whether it reads the memory and the disk of this node.
-    fn is_local(&self) -> bool {
+    pub(crate) fn is_local(&self) -> bool {
         !self.share.part.is_empty()
     }
 

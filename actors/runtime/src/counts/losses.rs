@@ -45,6 +45,17 @@ impl Losses {
         gap.add_to(&mut self.0.gaps.lock());
     }
 
+    /// Notes that spans from a time on were counted although they may repeat others.
+    pub fn note_unread(&self, from: UnixNanos) {
+        let to = self.0.clock.now().max(from);
+        self.note(Gap {
+            node: self.0.node,
+            from,
+            to,
+            cause: GapCause::Unread,
+        });
+    }
+
     /// The gaps that are not saved yet.
     pub fn unsaved(&self) -> Vec<Gap> {
         self.0.gaps.lock().clone()

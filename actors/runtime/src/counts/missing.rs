@@ -22,6 +22,9 @@ fn reason(cause: GapCause) -> &'static str {
         GapCause::Disk => "the node could not write its counts, or they were damaged",
         GapCause::OldVersion => "the node ran version 0.1, which does not count",
         GapCause::Removed => "the node was removed before its last counts were copied",
+        GapCause::Unread => {
+            "the earlier spans of some traces could not be read, so repeated spans may count twice"
+        }
     }
 }
 

@@ -1,9 +1,9 @@
 //! Messages to a shard's assembler actor.
 
 use spandrel_assembler::{
-    Behind, Depth, Differs, EarlierPart, EarlierVerdict, EntryView, KeptTrace, Linking, LiveNames,
-    LiveTrace, MemoryHits, PagedTrace, PagingScope, Promotion, Recall, ResyncTrace, ShardSearch,
-    ShardSurvey, ShippedTrace, SurveyedEntries,
+    Behind, Depth, Differs, EarlierPart, EarlierVerdict, EntryView, History, KeptTrace, Linking,
+    LiveNames, LiveTrace, MemoryHits, PagedTrace, PagingScope, Promotion, Recall, Reopen,
+    ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
 };
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
@@ -60,8 +60,10 @@ pub enum AssemblerMessage {
     CommittedUpTo(Lsn),
     /// A batch of lookups in the journal has ended.
     LookedUp(Box<LookedUp>),
-    /// A batch of drops that were held back was looked up in blocks and archives.
-    DropsChecked(Vec<(VerdictRecord, EarlierPart)>),
+    /// A batch of traces that may continue stored ones was looked up in blocks and archives.
+    Checked(Vec<(TenantId, TraceId, EarlierPart)>),
+    /// The earlier spans of some reopened traces were read.
+    Reopened(Box<Histories>),
     Tick,
     /// The new role of this node, and its generation.
     Role(ShardRole, Generation),
@@ -148,4 +150,12 @@ pub struct LookedUp {
     pub answers: Vec<(TenantId, TraceId, Option<EarlierVerdict>)>,
     /// Traces whose verdict could not be read from the disk.
     pub unreadable: Vec<(TenantId, TraceId)>,
+}
+
+/// The answers to some requests for histories.
+#[derive(Debug)]
+pub struct Histories {
+    pub read: Vec<(Reopen, History)>,
+    /// The shard may begin its next batch.
+    pub ends_batch: bool,
 }

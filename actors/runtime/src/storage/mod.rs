@@ -17,13 +17,14 @@ use spandrel_assembler::EarlierVerdict;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
+use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::Verdict;
 use spandrel_storage::block::{BlockError, BlockInfo, BlockStore, BlockVersion};
 use spandrel_storage::index::IndexStore;
 use spandrel_storage::journal::{Journal, VerdictReader};
 use spandrel_storage::values::ValueIndex;
 
-use crate::limits::SHARED_JOURNAL_PERCENT;
+use crate::limits::{REPEATED_VERDICTS_MS, SHARED_JOURNAL_PERCENT};
 use checkpoints::Checkpoints;
 use recent_summaries::RecentSummaries;
 use removals::Removals;
@@ -48,6 +49,27 @@ pub fn ignore_damage<T: Default>(
             Ok(T::default())
         }
         read => read,
+    }
+}
+
+/// The time since which a replica knows all verdicts.
+#[derive(Debug, Clone, Copy)]
+pub struct KnownVerdicts {
+    covered_since: UnixNanos,
+}
+
+impl KnownVerdicts {
+    /// That time, at a moment. A replica that has joined may know only the verdicts that were repeated for it.
+    #[must_use]
+    pub fn since(self, at: UnixNanos) -> UnixNanos {
+        at.minus(REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI)
+            .max(self.covered_since)
+    }
+
+    /// Whether the spans of a summary may have been taken for a new trace although they continue a stored one.
+    #[must_use]
+    pub fn may_continue(self, summary: &TraceSummary) -> bool {
+        !summary.has_root() || summary.start < self.since(summary.decision.decided_at)
     }
 }
 
@@ -90,6 +112,12 @@ impl Storage {
             values: Arc::new(values),
             recent: RecentSummaries::default(),
             block_writes: Mutex::new(()),
+        }
+    }
+
+    pub fn known_verdicts(&self) -> KnownVerdicts {
+        KnownVerdicts {
+            covered_since: self.journal.covered_since(),
         }
     }
 

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use spandrel_assembler::EarlierPart;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{ShardId, TenantId, TraceId};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::ports::TraceLookup;
 
 #[async_trait]
@@ -11,7 +11,11 @@ pub trait StoredTraces: Send + Sync {
     /// Whether no other node holds any data.
     fn is_alone(&self) -> bool;
 
-    /// Fetches a trace with its stored spans from every node that may have some.
+    /// The hours before this one are read from archives.
+    fn moved_before(&self) -> Bucket;
+
+    /// Fetches a trace with its stored spans from every node that may have some; with `before`, only those that came before
+    /// that record. A node of 0.2 cannot tell them apart, so that fails while the cluster has one.
     ///
     /// # Errors
     /// When one of these nodes cannot be reached. Data that a node cannot read is listed as missing in the result.
@@ -19,6 +23,7 @@ pub trait StoredTraces: Send + Sync {
         &self,
         tenant: &TenantId,
         trace_id: TraceId,
+        before: Option<Lsn>,
     ) -> Result<TraceLookup, PortError>;
 
     /// Looks for each of these traces of a shard in the blocks of all holders and in the archives.

@@ -1,11 +1,12 @@
 //! Performs what the state asks for: verdicts to the writer, lookups in the journal.
 
 use ractor::ActorRef;
+use spandrel_model::ids::Lsn;
 use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole};
 
 use super::AssemblerState;
-use crate::limits::{RECORD_VERDICTS, UNPAGED_PER_WAITING_KEEP};
+use crate::limits::{MANY_REFERENCES, RECORD_VERDICTS, UNPAGED_PER_WAITING_KEEP};
 use crate::writer::WriterMessage;
 
 impl AssemblerState {
@@ -19,7 +20,8 @@ impl AssemblerState {
         };
         self.recall(&writer, myself);
         self.look_up(myself);
-        self.check_drops(myself);
+        self.check_traces(myself);
+        self.read_histories(myself);
     }
 
     /// Sends the verdicts of a shard that is led here to the writer.
@@ -29,8 +31,12 @@ impl AssemblerState {
             return;
         };
         let mut verdicts = std::mem::take(&mut self.effects.verdicts);
-        self.held_drops
-            .exchange(&mut verdicts, &self.state, &self.shared);
+        for record in verdicts
+            .iter_mut()
+            .filter(|it| it.verdict == Verdict::Drop && it.references.len() > MANY_REFERENCES)
+        {
+            self.forget_trimmed(record);
+        }
         let checkpoints = &self.shared.storage.checkpoints;
         // A keep that replaces a drop needs records that the journal could trim at any moment.
         let needs_again = |record: &VerdictRecord| {
@@ -47,6 +53,23 @@ impl AssemblerState {
             // The cast fails if the node is stopping: the replay then decides again.
             let _ = writer.cast(WriterMessage::Verdicts(self.shard, self.generation, record));
         }
+    }
+
+    /// Removes the records of this term that the journal has trimmed from a drop, or each drop of an endless trace would be
+    /// longer than the one before. The first one stays, and shows that spans are gone.
+    fn forget_trimmed(&self, drop: &mut VerdictRecord) {
+        let slices = self.shared.storage.journal.slices();
+        let mut ranges = slices.iter().flat_map(|slice| &slice.shards);
+        let Some(first) = ranges
+            .find(|range| range.shard == self.shard)
+            .map(|range| range.first)
+        else {
+            return;
+        };
+        let is_trimmed = |lsn: &Lsn| *lsn < first && lsn.term() == drop.input_lsn.term();
+        let oldest = drop.references.iter().copied().find(is_trimmed);
+        drop.references
+            .retain(|lsn| !is_trimmed(lsn) || Some(*lsn) == oldest);
     }
 
     /// Whether verdicts can wait for the next tick. Early keeps can: the verdicts of one tick share a record, which

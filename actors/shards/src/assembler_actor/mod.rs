@@ -1,8 +1,9 @@
 //! The actor around a shard's assembler: it passes messages to the pure state and performs the effects.
 
+mod checks;
 mod dropped;
 mod effects;
-mod held_drops;
+mod histories;
 mod lookups;
 mod recalls;
 
@@ -21,15 +22,16 @@ use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::tenancy::TenantLimits;
 use spandrel_model::verdict::VerdictRecord;
 use spandrel_runtime::{
-    AssemblerMessage, Generation, OwnRecord, RecordSpans, ReplicaRecord, ShardCommit, ShardRole,
-    Shared, Stage, StoredTraces,
+    AssemblerMessage, Generation, KnownVerdicts, OwnRecord, RecordSpans, ReplicaRecord,
+    ShardCommit, ShardRole, Shared, Stage, StoredTraces,
 };
 use tokio::sync::oneshot;
 
 use crate::journal_decided::JournalDecided;
 use crate::limits::{ASSEMBLER_TICK_MS, CHECKED_PER_MESSAGE, LOST_SHARD_MS, MESSAGES_PER_TIMING};
 use crate::writer::WriterMessage;
-use held_drops::HeldDrops;
+use checks::Checks;
+use histories::{LocalReader, Reopenings};
 use lookups::{LookupThreads, Lookups};
 
 pub(crate) struct Assembler;
@@ -42,6 +44,7 @@ pub(crate) struct Connections {
     /// Fetches spans that other nodes hold.
     pub(crate) cluster: OnceLock<Arc<dyn StoredTraces>>,
     lookup_threads: LookupThreads,
+    histories: LocalReader,
 }
 
 pub(crate) struct AssemblerArguments {
@@ -79,7 +82,10 @@ pub(crate) struct AssemblerState {
     /// A recall is running.
     recalling: bool,
     lookups: Lookups,
-    held_drops: HeldDrops,
+    checks: Checks,
+    reopenings: Reopenings,
+    /// As of the last tick.
+    known_verdicts: KnownVerdicts,
     /// The number of pages so far.
     pages: u64,
     /// The number of messages so far.
@@ -119,6 +125,7 @@ impl Actor for Assembler {
         let table = Arc::clone(&arguments.shared.counts.table);
         arguments.state.count_into(table);
         Ok(AssemblerState {
+            known_verdicts: arguments.shared.storage.known_verdicts(),
             shared: arguments.shared,
             shard: arguments.shard,
             state: arguments.state,
@@ -135,7 +142,8 @@ impl Actor for Assembler {
             recalls: VecDeque::new(),
             recalling: false,
             lookups: Lookups::default(),
-            held_drops: HeldDrops::default(),
+            checks: Checks::default(),
+            reopenings: Reopenings::default(),
             pages: 0,
             handled: u64::from(arguments.shard.0),
             unchecked: 0,
@@ -156,7 +164,7 @@ impl Actor for Assembler {
             let sends = matches!(
                 message,
                 AssemblerMessage::Tick
-                    | AssemblerMessage::DropsChecked(..)
+                    | AssemblerMessage::Checked(..)
                     | AssemblerMessage::Promote(..)
                     | AssemblerMessage::KeepLinked(..)
             );
@@ -180,7 +188,7 @@ impl Actor for Assembler {
 impl AssemblerState {
     fn handle(&mut self, message: AssemblerMessage) {
         let shared = Arc::clone(&self.shared);
-        let decided = JournalDecided(&shared);
+        let decided = JournalDecided(&shared, self.known_verdicts);
         let settings = shared.settings.load();
         let limits = shared.quotas.last_limits();
         let step = step(&shared, &settings, &limits, &decided, self.role);
@@ -198,7 +206,8 @@ impl AssemblerState {
             }
             AssemblerMessage::CommittedUpTo(lsn) => self.state.commit_up_to(lsn),
             AssemblerMessage::LookedUp(results) => self.looked_up(*results, &step),
-            AssemblerMessage::DropsChecked(checked) => self.drops_checked(checked, &step),
+            AssemblerMessage::Checked(checked) => self.checked(checked, &step),
+            AssemblerMessage::Reopened(histories) => self.reopened(*histories, &step),
             AssemblerMessage::Tick => self.tick(&step),
             AssemblerMessage::Role(role, generation) => {
                 self.generation = generation;
@@ -296,12 +305,7 @@ impl AssemblerState {
                 let linking = state.keep_linked(&tenant, trace_id, checked, &step, effects);
                 let _ = reply.send((linking, self.pages));
             }
-            AssemblerMessage::Counted { settles, reply } => {
-                if settles {
-                    self.state.settle_all();
-                }
-                let _ = reply.send(());
-            }
+            AssemblerMessage::Counted { settles, reply } => self.await_counts(settles, reply),
             AssemblerMessage::DecideEarly(bytes) => {
                 self.state.free_memory(bytes, &step, &mut self.effects);
             }
@@ -336,7 +340,6 @@ impl AssemblerState {
         if role != ShardRole::Primary {
             self.state.stop_deciding();
             self.effects.verdicts.clear();
-            self.held_drops.clear();
         }
         if role == ShardRole::Primary && self.role != role {
             self.state.begin_deciding(step, &mut self.effects);
@@ -484,6 +487,7 @@ impl AssemblerState {
     }
 
     fn tick(&mut self, step: &Step<'_>) {
+        self.known_verdicts = self.shared.storage.known_verdicts();
         self.state.tick(step, &mut self.effects);
         self.state.limit_open_traces(step, &mut self.effects);
         self.page_after_loss(step.now);

@@ -102,7 +102,9 @@ fn empty_states(shared: &Shared) -> Vec<ShardState> {
             router: shared.storage.router,
             bucket_nanos: shared.storage.bucket_nanos,
         };
-        ShardState::new(options, shared.storage.checkpoints.mark(shard))
+        let mut state = ShardState::new(options, shared.storage.checkpoints.mark(shard));
+        state.reopen_traces();
+        state
     });
     states.collect()
 }

@@ -42,7 +42,9 @@ async fn try_recall(
     recall: &Recall,
     is_last: bool,
 ) -> Result<(), ReplicationError> {
-    let found = cluster.fetch_stored(&recall.tenant, recall.trace_id).await;
+    let found = cluster
+        .fetch_stored(&recall.tenant, recall.trace_id, None)
+        .await;
     let TraceLookup::Found(mut answer) = found? else {
         return Ok(());
     };

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
+use spandrel_runtime::limits::REPEATED_VERDICTS_MS;
 use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::journal::{Frame, FrameId, Journal, SliceInfo};
 use tokio::sync::oneshot;
 
-use crate::limits::{REPEATED_JOURNAL_BYTES, REPEATED_VERDICTS_MS};
+use crate::limits::REPEATED_JOURNAL_BYTES;
 
 /// A trace id with its tenant.
 pub(super) type TraceKey = (TenantId, TraceId);

@@ -4,8 +4,11 @@ use super::RowBounds;
 
 /// Bytes at which a name is cut. Longer ones are generated, and no table can show them.
 pub const MAX_COUNTED_NAME_BYTES: usize = 256;
-/// Minutes before its receipt in which a span can count. Earlier sheets need not be written again.
-pub const MAX_LATE_MINUTES: u32 = 60;
+/// Days before its receipt in which a span can count. Each hour is a sheet that a save must write.
+pub const MAX_COUNTED_DAYS: u32 = 400;
+/// Minutes after its end until which a span moves the counters for Prometheus. These have no time of their own, so an
+/// older span would look like traffic of the present.
+pub const CURRENT_MINUTES: u32 = 10;
 /// The rows of a tenant in one minute on one node. A service with more operations has ids in its span names.
 pub const MINUTE_BOUNDS: RowBounds = RowBounds {
     operations: 500,

@@ -26,7 +26,7 @@ pub use call_counts::CallCounts;
 pub use keys::{EdgeKind, OTHER, RowKey, Subject, UNNAMED};
 pub use map::EdgeSums;
 pub use propagation::{Propagation, PropagationCheck};
-pub use range::{CountRange, Minute};
+pub use range::{CountRange, CountedAt, Minute};
 pub use rows::{Cell, Detail, Row, RowBounds, Rows};
 pub use statistics::StatisticsSums;
 pub use table::{CountTable, Counted, TenantCounter};

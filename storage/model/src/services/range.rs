@@ -1,6 +1,6 @@
 //! Minutes, and the range of them that a query reads.
 
-use super::limits::MAX_LATE_MINUTES;
+use super::limits::{CURRENT_MINUTES, MAX_COUNTED_DAYS, MINUTE_HOURS};
 use crate::ids::UnixNanos;
 
 /// A minute since the Unix epoch. An hour is known by its first minute.
@@ -25,13 +25,6 @@ impl Minute {
     #[must_use]
     pub fn not_before(at: UnixNanos) -> Self {
         Self::containing(at).plus(u32::from(!at.0.is_multiple_of(Self::NANOS)))
-    }
-
-    /// The minute in which a span counts: that of its start, but not after its receipt and at most an hour before.
-    #[inline]
-    #[must_use]
-    pub fn of_span(start: UnixNanos, received: Self) -> Self {
-        Self::containing(start).clamp(received.minus(MAX_LATE_MINUTES), received)
     }
 
     /// Its first instant.
@@ -62,6 +55,49 @@ impl Minute {
     #[must_use]
     pub fn minus(self, minutes: u32) -> Self {
         Self(self.0.saturating_sub(minutes))
+    }
+}
+
+/// The time at which a span counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CountedAt {
+    /// The minute of its sheet.
+    pub minute: Minute,
+    /// It is traffic of the present, and so moves the counters for Prometheus.
+    pub is_current: bool,
+}
+
+impl CountedAt {
+    /// A span counts in the minute of its start, but at most a minute before its end, so that a long job shows when it
+    /// ends. It counts no later than its receipt. One that is too old gets the first minute, which no retention reaches.
+    #[inline]
+    #[must_use]
+    pub fn of_span(
+        (start, end): (UnixNanos, UnixNanos),
+        received: Minute,
+        is_imported: bool,
+    ) -> Self {
+        let own = Minute::containing(start.max(end.minus(Minute::NANOS))).min(received);
+        let age = received.0 - own.0;
+        let minute = match age / Minute::PER_HOUR {
+            hours if hours <= MINUTE_HOURS => own,
+            // Only hours can be read there.
+            hours if hours <= 24 * MAX_COUNTED_DAYS => own.hour(),
+            _ => Minute(0),
+        };
+        Self {
+            minute,
+            is_current: !is_imported && age <= CURRENT_MINUTES,
+        }
+    }
+}
+
+impl From<Minute> for CountedAt {
+    fn from(minute: Minute) -> Self {
+        Self {
+            minute,
+            is_current: true,
+        }
     }
 }
 
@@ -153,8 +189,19 @@ mod tests {
     }
 
     #[test]
-    fn a_span_counts_between_its_receipt_and_an_hour_before() {
-        let of = |start: u32| Minute::of_span(Minute(start).start().plus(5), Minute(100)).0;
-        assert_eq!([of(0), of(99), of(200)], [40, 99, 100]);
+    fn a_span_counts_at_its_own_time_and_only_a_recent_one_is_current() {
+        const NOW: u32 = 1_200_000;
+        let of = |start: u32, minutes: u32, is_imported| {
+            let times = [start, start + minutes].map(|at| Minute(at).start().plus(5));
+            let at = CountedAt::of_span(times.into(), Minute(NOW), is_imported);
+            (at.minute.0, at.is_current)
+        };
+        assert_eq!(of(NOW - 1, 0, false), (NOW - 1, true));
+        assert_eq!(of(NOW - 1, 0, true), (NOW - 1, false));
+        assert_eq!(of(NOW + 9, 0, false), (NOW, true));
+        assert_eq!(of(NOW - 20, 20, false), (NOW - 1, true));
+        assert_eq!(of(NOW - 181, 0, false), (NOW - 181, false));
+        assert_eq!(of(NOW - 6_001, 0, false), (NOW - 6_060, false));
+        assert_eq!(of(7, 0, false), (0, false));
     }
 }

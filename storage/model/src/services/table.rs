@@ -6,7 +6,7 @@ use super::call_counts::CallCounts;
 use super::keys::{RowKey, Subject};
 use super::limits::MINUTE_BOUNDS;
 use super::propagation::{Propagation, PropagationCheck};
-use super::range::Minute;
+use super::range::CountedAt;
 use super::rows::{Detail, Rows};
 use crate::ids::TenantId;
 
@@ -15,14 +15,15 @@ use crate::ids::TenantId;
 pub struct Counted {
     /// The things that were counted.
     pub subject: Subject,
-    /// The minute in which they count.
-    pub minute: Minute,
+    /// The time at which they count.
+    pub at: CountedAt,
     /// The counts.
     pub rows: Rows<CallCounts>,
 }
 
 #[derive(Debug, Default)]
 struct TenantCounts {
+    /// Sorted by subject and time.
     sheets: Vec<Counted>,
     bytes: usize,
     propagation: Propagation,
@@ -136,19 +137,20 @@ impl TenantCounter<'_> {
     }
 
     /// Counts a span or an edge with its duration.
-    pub fn count(&mut self, sheet: (Subject, Minute), key: RowKey<'_>, nanos: u64, is_error: bool) {
-        let sheets = &mut self.counts.sheets;
-        let mut known = sheets.iter();
-        let place = known.position(|known| (known.subject, known.minute) == sheet);
-        let mut grown = 0;
-        let place = place.unwrap_or_else(|| {
+    pub fn count(
+        &mut self,
+        (subject, at): (Subject, impl Into<CountedAt>),
+        key: RowKey<'_>,
+        nanos: u64,
+        is_error: bool,
+    ) {
+        let (sheets, at, mut grown) = (&mut self.counts.sheets, at.into(), 0);
+        let place = sheets.binary_search_by_key(&(subject, at), |known| (known.subject, known.at));
+        let place = place.unwrap_or_else(|place| {
             grown = 2 * size_of::<Counted>();
-            sheets.push(Counted {
-                subject: sheet.0,
-                minute: sheet.1,
-                rows: Rows::new(MINUTE_BOUNDS, self.seed),
-            });
-            sheets.len() - 1
+            let rows = Rows::new(MINUTE_BOUNDS, self.seed);
+            sheets.insert(place, Counted { subject, at, rows });
+            place
         });
         let detail = self.budget.detail(self.counts.bytes, self.tenants);
         let record = |tally: &mut CallCounts| tally.record(nanos, is_error);
@@ -161,6 +163,7 @@ impl TenantCounter<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::services::Minute;
     use crate::services::OTHER;
 
     const BUDGET: usize = 1 << 20;

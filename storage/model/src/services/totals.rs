@@ -51,8 +51,11 @@ impl Totals {
         }
     }
 
-    /// Adds counts that were saved.
+    /// Adds counts that were saved, if they are current.
     pub fn add(&mut self, tenant: &TenantId, counted: &Counted, now: UnixNanos) {
+        if !counted.at.is_current {
+            return;
+        }
         let (seed, tenants) = (self.seed, self.tenants.len().max(1));
         let empty = || std::array::from_fn(|_| Rows::new(MINUTE_BOUNDS, seed));
         let totals = self.tenants.entry(tenant.clone()).or_insert_with(empty);

@@ -3,6 +3,7 @@
 //!
 //! Everything in it is derived. A damaged catalogue is deleted, knows no hour then, and is downloaded again.
 
+mod continued;
 mod directory;
 mod read;
 mod schema;

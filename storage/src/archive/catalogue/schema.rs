@@ -21,6 +21,11 @@ pub(super) const HEADS: TableDefinition<'_, (u32, u128), &[u8]> = TableDefinitio
 /// By bucket and hash: the vocabulary of an archive, once a list has needed it.
 pub(super) const VOCABULARIES: TableDefinition<'_, (u32, u128), &[u8]> =
     TableDefinition::new("vocabularies");
+/// By tenant, bucket and hash: the earliest start of the traces that an archive continues, whether one is divided, and
+/// their list. An archive of 0.2 has a row once it is examined, and another one only if it continues traces.
+pub(super) const CONTINUED: TableDefinition<'_, (&str, u32, u128), ContinuedRow> =
+    TableDefinition::new("continued");
+type ContinuedRow = (u64, bool, &'static [u8]);
 /// By bucket, hash and number: a group of an archive's run of ids.
 pub(super) const IDS: TableDefinition<'_, (u32, u128, u64), &[u8]> = TableDefinition::new("ids");
 /// By tenant, bucket and hash: the archives that a manifest lists and whose heads are missing.
@@ -38,6 +43,7 @@ pub(super) fn create_tables(transaction: &WriteTransaction) -> Result<(), BlockE
     transaction.open_table(ARCHIVES)?;
     transaction.open_table(HEADS)?;
     transaction.open_table(VOCABULARIES)?;
+    transaction.open_table(CONTINUED)?;
     transaction.open_table(IDS)?;
     transaction.open_table(LACKING)?;
     transaction.open_table(SHARES)?;

@@ -9,7 +9,7 @@ use spandrel_model::ids::Bucket;
 
 use super::read::manifest_in;
 use super::schema::{
-    ARCHIVES, COUNTS, HEADS, HOURS, IDS, LACKING, SERIAL, SHARES, Share, VOCABULARIES,
+    ARCHIVES, CONTINUED, COUNTS, HEADS, HOURS, IDS, LACKING, SERIAL, SHARES, Share, VOCABULARIES,
     encode_archives, encode_census, encode_hour, week,
 };
 use super::{Catalogue, CatalogueHour};
@@ -197,7 +197,7 @@ fn add_hour(
     Ok(())
 }
 
-/// Removes heads, vocabularies and ids. Their shares stay until their week is empty.
+/// Removes heads, vocabularies, lists and ids. Their shares stay until their week is empty.
 pub(super) fn remove_unlisted(
     transaction: &WriteTransaction,
     Bucket(bucket): Bucket,
@@ -209,6 +209,9 @@ pub(super) fn remove_unlisted(
             .open_table(table)?
             .retain_in(hashes, |(_, hash), _| listed.contains(&hash))?;
     }
+    transaction
+        .open_table(CONTINUED)?
+        .retain(|(_, of, hash), _| of != bucket || listed.contains(&hash))?;
     let mut ids = transaction.open_table(IDS)?;
     let groups = (bucket, 0, 0)..=(bucket, u128::MAX, u64::MAX);
     Ok(ids.retain_in(groups, |(_, hash, _), _| listed.contains(&hash))?)

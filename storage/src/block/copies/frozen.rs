@@ -10,6 +10,7 @@ use spandrel_model::summary::TraceSummary;
 
 use super::export::{PagePlace, page_of};
 use super::inventory::{Inventory, Tally, count_pages};
+use crate::block::continued::{ContinuedTrace, continued_in};
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
 use crate::block::open_files::Purpose;
@@ -172,6 +173,24 @@ impl FrozenBlock {
             tenants: std::mem::take(&mut taker.tenants),
             damaged: damaged.map(|(tenant, _)| tenant.clone()).collect(),
         }))
+    }
+
+    /// The traces of some shards that an archive must list. A damaged list must not keep the spans from the store.
+    pub(crate) fn continued(
+        &self,
+        tenant: &TenantId,
+        shards: &ShardSet,
+    ) -> Result<Vec<ContinuedTrace>, BlockError> {
+        let is_wanted = |trace: &ContinuedTrace| {
+            shards.contains(trace.shard) && (trace.is_divided || trace.is_reweighed)
+        };
+        match panic_as_damage(|| continued_in(&self.view, tenant, &is_wanted)) {
+            Err(error) if error.is_damage() => {
+                tracing::error!(bucket = self.bucket.0, %error, "an archive lacks its list of continued traces");
+                Ok(Vec::new())
+            }
+            listed => listed,
+        }
     }
 
     pub(crate) fn pages_of(&self, tenant: &TenantId) -> Result<&TenantPages, BlockError> {

@@ -8,6 +8,7 @@ use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 
 use super::marks::Marks;
+use crate::block::continued::note_listed;
 use crate::block::digests::put_digest;
 use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::{CHUNK_BYTES, MAX_BLOCK_TENANTS, SUMMARY_BATCH};
@@ -50,6 +51,7 @@ pub(crate) fn initialise(database: &redb::Database, meta: &Meta) -> Result<(), B
         transaction.open_table(FILTER)?;
     }
     put_meta(&transaction, meta)?;
+    note_listed(&transaction)?;
     Ok(transaction.commit()?)
 }
 

@@ -7,6 +7,7 @@ use redb::{Database, ReadableTable, ReadableTableMetadata, TableDefinition, Writ
 use spandrel_model::ids::{Bucket, TenantId};
 
 use super::commit;
+use crate::block::continued::CONTINUED;
 use crate::block::digests::until_damage;
 use crate::block::error::{BlockError, corrupt, panic_as_damage};
 use crate::block::file::{BlockFile, View};
@@ -111,6 +112,7 @@ fn copy_without(
         split_locator_key(key).is_none_or(|(tenant, ..)| stays(tenant))
     })?;
     copy(view, &transaction, SUMMARIES, |_| true)?;
+    until_damage(|| copy(view, &transaction, CONTINUED, |_| true))?;
     copy(view, &transaction, FILTER, |_| true)?;
     Ok(transaction.commit()?)
 }

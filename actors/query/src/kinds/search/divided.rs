@@ -8,24 +8,18 @@
 //! same version. Any other place might fall on a page for which no holder nominates the trace.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
 use spandrel_model::ids::TraceId;
-use spandrel_model::search::{ColdReads, Cursor, FoundTrace, SearchOrder, TraceState};
-use tokio::time::{Instant, timeout_at};
+use spandrel_model::search::{Cursor, FoundTrace, SearchOrder, TraceState};
+use tokio::time::Instant;
 
 use super::comparing::Comparing;
 use super::details::DetailBudget;
-use super::fetched::judge_fetched;
+use super::fetched::judge_all;
 use super::page::FoundPage;
 use crate::coordinator::Reply;
-use crate::coverage::Gap;
-use crate::limits::{COLD_BESIDE_HOT_MS, DIVIDED_FETCHES_AT_ONCE};
-use crate::store::PlannedSearch;
-
-const NOT_FETCHED: &str = "some traces have spans in several places that were not read together, so they may be missing or have the figures of one part";
+use crate::limits::COLD_BESIDE_HOT_MS;
 
 /// The results of a search that were judged by all their spans.
 #[derive(Default)]
@@ -45,54 +39,47 @@ impl WholeResults {
         }
         let least = Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS);
         round.deadline = round.deadline.max(least);
-        let divided = round.divided(replies).await;
-        if divided.is_empty() {
-            return;
-        }
-        let (coordinator, deadline) = (&round.holders.coordinator, round.deadline);
-        let search = Arc::new(PlannedSearch::new(round.request.clone()));
-        let fetches = divided.iter().map(|trace| {
-            let (search, mut reads) = (&search, ColdReads::default());
-            async move {
-                let judged =
-                    judge_fetched(coordinator, search, trace.trace_id, trace.spans, &mut reads);
-                let judged = timeout_at(deadline, judged).await;
-                (trace, judged.unwrap_or(Err(Gap::Time.into())), reads)
-            }
-        });
-        let mut fetches = stream::iter(Vec::from_iter(fetches)).buffered(DIVIDED_FETCHES_AT_ONCE);
-        let (order, mut places) = (search.order, BTreeMap::new());
-        while let Some((trace, judged, reads)) = fetches.next().await {
-            if reads.requests > 0 {
-                // The search has counted these archives.
-                let reads = ColdReads {
-                    archives: 0,
-                    ..reads
-                };
-                round.receipt.cold = Some(round.receipt.cold.unwrap_or_default().plus(reads));
-            }
-            let place = match judged {
-                Ok(None) => None,
-                Ok(Some(whole)) => {
-                    let place = listed_place(order, &trace.matching, &whole);
-                    self.0
-                        .extend(details.admits(&whole).then_some((trace.trace_id, whole)));
-                    place
-                }
-                Err(error) => {
-                    tracing::debug!(trace = %trace.trace_id, %error, "a divided trace was not fetched");
-                    round
-                        .receipt
-                        .add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]);
-                    let fullest = trace
-                        .matching
-                        .iter()
-                        .find(|one| one.span_count == trace.spans);
-                    fullest.map(|one| order.place_of(one))
-                }
-            };
-            places.insert(trace.trace_id, place);
-        }
+        let divided = BTreeMap::from_iter(
+            round
+                .divided(replies)
+                .await
+                .into_iter()
+                .map(|trace| (trace.trace_id, trace)),
+        );
+        let order = round.request.order;
+        // One that cannot be fetched is listed only if its fullest version matches.
+        let mut places = BTreeMap::from_iter(divided.iter().map(|(id, trace)| {
+            let fullest = trace
+                .matching
+                .iter()
+                .find(|one| one.span_count == trace.spans);
+            (*id, fullest.map(|one| order.place_of(one)))
+        }));
+        let take = |id, whole: Option<FoundTrace>| {
+            places.insert(
+                id,
+                whole
+                    .as_ref()
+                    .and_then(|whole| listed_place(order, &divided[&id].matching, whole)),
+            );
+            self.0.extend(
+                whole
+                    .filter(|whole| details.admits(whole))
+                    .map(|whole| (id, whole)),
+            );
+        };
+        let wanted = divided
+            .values()
+            .map(|trace| (trace.trace_id, trace.spans))
+            .collect();
+        judge_all(
+            (&round.holders.coordinator, round.request),
+            wanted,
+            round.receipt,
+            round.deadline,
+            take,
+        )
+        .await;
         for reply in replies {
             reply.value.traces.retain(|found| {
                 let place = places.get(&found.trace_id);

@@ -1,24 +1,84 @@
 //! Evaluates a search on the spans that a fetch returns.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
-use spandrel_model::search::{ColdReads, FoundTrace, TraceState};
+use spandrel_model::search::{ColdReads, FoundTrace, Receipt, SearchRequest, TraceState};
 use spandrel_runtime::{Stage, TraceSpans, describe};
+use tokio::time::{Instant, timeout_at};
 
 use super::evaluation::left_of;
 use crate::coordinator::Coordinator;
 use crate::coverage::{Fault, Gap};
-use crate::kinds::trace::Marks;
-use crate::limits::{EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES};
+use crate::kinds::trace::{Fetch, Marks};
+use crate::limits::{
+    COLD_BESIDE_HOT_MS, DIVIDED_FETCHES_AT_ONCE, EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES,
+};
 use crate::paid::Paid;
 use crate::store::{PlannedSearch, WholeTrace};
 
-/// The result for a whole trace, or `None` if it does not match. Some holder knows of `known_spans` spans.
-pub(crate) async fn judge_fetched(
+pub(crate) const NOT_FETCHED: &str = "some traces have spans in several places that were not read together, so they may be missing or have the figures of one part";
+
+/// Fetches traces, each with the number of spans that some holder knows of. `take` gets the result of each, or `None` if it
+/// does not match. The receipt says if some cannot be read.
+pub(crate) async fn judge_all(
+    (coordinator, request): (&Coordinator, &SearchRequest),
+    traces: Vec<(TraceId, u32)>,
+    receipt: &mut Receipt,
+    deadline: Instant,
+    mut take: impl FnMut(TraceId, Option<FoundTrace>),
+) {
+    if traces.is_empty() {
+        return;
+    }
+    let deadline = deadline.max(Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS));
+    let search = Arc::new(PlannedSearch::new(request.clone()));
+    let fetches = traces.into_iter().map(|(trace_id, spans)| {
+        let (search, mut reads) = (&search, ColdReads::default());
+        async move {
+            if Instant::now() >= deadline {
+                return (trace_id, Err(Gap::Time.into()), reads);
+            }
+            let judged = timeout_at(
+                deadline,
+                Box::pin(judge_fetched(
+                    coordinator,
+                    search,
+                    trace_id,
+                    spans,
+                    &mut reads,
+                )),
+            )
+            .await;
+            (trace_id, judged.unwrap_or(Err(Gap::Time.into())), reads)
+        }
+    });
+    let mut fetches = stream::iter(Vec::from_iter(fetches)).buffered(DIVIDED_FETCHES_AT_ONCE);
+    while let Some((trace_id, judged, reads)) = fetches.next().await {
+        if reads.requests > 0 {
+            // The search has counted these archives.
+            let reads = ColdReads {
+                archives: 0,
+                ..reads
+            };
+            receipt.cold = Some(receipt.cold.unwrap_or_default().plus(reads));
+        }
+        match judged {
+            Ok(found) => take(trace_id, found),
+            Err(error) => {
+                tracing::debug!(trace = %trace_id, %error, "a divided trace was not fetched");
+                receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]);
+            }
+        }
+    }
+}
+
+async fn judge_fetched(
     coordinator: &Coordinator,
     search: &Arc<PlannedSearch>,
     trace_id: TraceId,
@@ -26,7 +86,8 @@ pub(crate) async fn judge_fetched(
     reads: &mut ColdReads,
 ) -> Result<Option<FoundTrace>, Fault> {
     let shared = Arc::clone(&coordinator.local().shared);
-    let fetched = coordinator.fetch_counting(&search.tenant, trace_id, Marks::Shown, reads);
+    let fetched =
+        coordinator.fetch_counting(Fetch::whole(&search.tenant, trace_id), Marks::Shown, reads);
     let TraceLookup::Found(mut answer) = fetched.await? else {
         return Ok(None);
     };

@@ -1,6 +1,7 @@
 //! Searches: rounds of questions to the holders, until the page is full.
 
 pub(crate) mod comparing;
+pub(crate) mod continued;
 pub(crate) mod details;
 pub(crate) mod divided;
 pub(crate) mod evaluation;
@@ -29,6 +30,7 @@ use spandrel_runtime::wire::query_answer::Answer;
 use tokio::time::Instant;
 
 use self::comparing::Comparing;
+use self::continued::ContinuedTraces;
 use self::details::DetailBudget;
 use self::divided::WholeResults;
 use self::merge::{Found, Version, least_reached, merge_page};
@@ -185,12 +187,16 @@ impl Coordinator {
         };
         let mut details = DetailBudget::new(&local.shared, MAX_ANSWER_DETAIL_BYTES);
         let (first, mut whole) = (request.cursor, WholeResults::default());
+        let mut continued = ContinuedTraces::ask(self, &request, deadline).await;
         let stopped = loop {
             let known = progress.found.len();
             (request.limit, request.cursor) = (limit - known, progress.cursor);
             holders.status.answered.clear();
             let round = SearchRound::new(request.clone(), MAX_ANSWER_DETAIL_BYTES);
             let mut replies = holders.ask(&round, deadline).await?.add_to(&mut receipt)?;
+            let fetched = continued
+                .replace_in(&mut replies, (self, &request), &mut receipt, deadline)
+                .await;
             let comparing = Comparing {
                 holders: &holders,
                 request: &request,
@@ -198,6 +204,7 @@ impl Coordinator {
                 deadline,
             };
             whole.judge(comparing, &mut replies, &mut details).await;
+            replies.extend(fetched);
             let is_unfinished = progress.add(replies, request.limit, &|id| {
                 local.shard(&request.tenant, id)
             });
@@ -218,6 +225,7 @@ impl Coordinator {
                 )
             }),
         );
+        continued.conclude(self, &mut receipt);
         whole.replace_parts(&mut progress.found, request.order, (first, progress.next));
         Ok(SearchAnswer {
             traces: progress.found,

@@ -13,8 +13,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Bucket, TenantId};
-use spandrel_model::search::{FoundTrace, SearchRequest, TraceState, add_missing};
+use spandrel_model::ids::{Bucket, TenantId, TraceId};
+use spandrel_model::search::{
+    ColdReads, FoundTrace, Receipt, SearchRequest, TraceState, add_missing,
+};
 use spandrel_model::survey::{DroppedTraces, Survey, SurveyAnswer, SurveyRequest, SurveyedTrace};
 use spandrel_runtime::Shared;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -23,6 +25,7 @@ use tokio::time::Instant;
 
 use self::message::{decode_survey, encode_survey_request};
 use self::tally::count_in;
+use super::search::continued::ContinuedTraces;
 use super::search::released::read_released;
 use crate::coordinator::{
     CellQuery, ClusterQuery, Coordinator, OlderFault, Peer, PeerError, WRONG_ANSWER,
@@ -38,8 +41,36 @@ impl Coordinator {
         request: &SurveyRequest,
         deadline: Instant,
     ) -> Result<SurveyAnswer, PortError> {
-        let counted = self.count(request, deadline).await?;
+        let (search, mut fetched) = (
+            request.search(),
+            Receipt::empty(request.filter.from, request.filter.to),
+        );
+        let mut continued = ContinuedTraces::ask(self, &search, deadline).await;
+        let half = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+        continued
+            .judge((self, &search), |_, _| true, &mut fetched, half)
+            .await;
+        let counted = self
+            .count(
+                &Counting {
+                    request,
+                    judged: &continued.judged,
+                },
+                deadline,
+            )
+            .await?;
         let (mut survey, mut receipt) = (counted.sums, counted.receipt);
+        continued
+            .matching
+            .iter()
+            .for_each(|found| survey.add(&SurveyedTrace::from(found), 1.0));
+        add_missing(&mut receipt.missing, fetched.missing);
+        receipt.cold = receipt
+            .cold
+            .into_iter()
+            .chain(fetched.cold)
+            .reduce(ColdReads::plus);
+        continued.conclude(self, &mut receipt);
         // A trace with spans in the hours of two nodes may count on both.
         let is_split = counted.last_split
             >= Some(Bucket::containing(
@@ -109,22 +140,46 @@ impl Reading for SurveyRequest {
     }
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        count_in(store, self).await
+        count_in(store, self, &BTreeSet::new()).await
+    }
+}
+
+/// A survey on its coordinator.
+struct Counting<'a> {
+    request: &'a SurveyRequest,
+    /// The traces with spans in both tiers that were fetched. Nodes leave them out by themselves.
+    judged: &'a BTreeSet<TraceId>,
+}
+
+#[async_trait]
+impl Reading for Counting<'_> {
+    type Value = Survey;
+
+    fn tenant(&self) -> &TenantId {
+        self.request.tenant()
+    }
+
+    fn range(&self) -> Times {
+        self.request.range()
+    }
+
+    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
+        count_in(store, self.request, self.judged).await
     }
 }
 
 #[async_trait]
-impl ClusterQuery for SurveyRequest {
+impl ClusterQuery for Counting<'_> {
     async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
         let cells = peer.share.cells.clone().unwrap_or_default();
         let question = Question::Survey(encode_survey_request(
-            self,
+            self.request,
             &cells,
             peer.share.applied_index,
         ));
         let mut part = match peer.call(LinkClass::Bulk, question).await {
-            Ok(Answer::Survey(answer)) => decode_survey(answer, self)?,
-            Err(PeerError::TooOld { .. }) => count_released(peer, self, &cells).await?,
+            Ok(Answer::Survey(answer)) => decode_survey(answer, self.request)?,
+            Err(PeerError::TooOld { .. }) => count_released(peer, self.request, &cells).await?,
             other => return other.and(Err(WRONG_ANSWER)),
         };
         peer.doubt(&mut part, OlderFault::Starts, self.range());
@@ -132,11 +187,11 @@ impl ClusterQuery for SurveyRequest {
     }
 }
 
-impl CellQuery for SurveyRequest {
+impl CellQuery for Counting<'_> {
     const COUNTS_TRACES: bool = true;
 
     fn no_sums(&self, _: &Shared) -> Result<Survey, PortError> {
-        Ok(Survey::new(self))
+        Ok(Survey::new(self.request))
     }
 
     fn merge(sums: &mut Survey, other: Survey) -> Result<(), PortError> {

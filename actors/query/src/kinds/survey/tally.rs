@@ -1,9 +1,11 @@
 //! A survey of one store. What its census cannot decide is verified like the candidates of a search; a sample of it, if it
 //! is much.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
+use spandrel_model::ids::TraceId;
 use spandrel_model::search::{Cursor, FoundTrace};
 use spandrel_model::survey::{Survey, SurveyRequest, SurveyedTrace};
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
@@ -26,9 +28,11 @@ struct Tally {
     memory: Paid,
 }
 
+/// The archives leave out the traces that the coordinator has `judged`.
 pub(crate) async fn count_in(
     store: &Arc<Store>,
     asked: &SurveyRequest,
+    judged: &BTreeSet<TraceId>,
 ) -> Result<Survey, PortError> {
     let request = Arc::new(PlannedSearch::for_survey(asked));
     let memory = Paid::for_scan(&store.shared, SURVEY_CREDIT_BYTES).map_err(|_| no_memory())?;
@@ -54,7 +58,7 @@ pub(crate) async fn count_in(
             store.note(Gap::Time);
         }
     }
-    store.tolerate(verify_sample(&task, &request).await, &store.starts)?;
+    store.tolerate(verify_sample(&task, &request, judged).await, &store.starts)?;
     Ok(task.into_state()?.survey)
 }
 
@@ -85,11 +89,16 @@ async fn verify_side(
 }
 
 /// Counts the traces that no census lists.
-async fn verify_sample(task: &Task<Tally>, request: &Arc<PlannedSearch>) -> Result<(), Fault> {
+async fn verify_sample(
+    task: &Task<Tally>,
+    request: &Arc<PlannedSearch>,
+    judged: &BTreeSet<TraceId>,
+) -> Result<(), Fault> {
     let Some(mut sample) = SampledCandidates::new(&task.store, request).await? else {
         return Ok(());
     };
-    while let Some((group, weight)) = sample.next().await? {
+    while let Some((mut group, weight)) = sample.next().await? {
+        group.retain(|one| !judged.contains(&one.key.trace_id));
         verify(task, request, group).await?;
         let Tally {
             survey, matching, ..

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{TenantId, TraceId};
+use spandrel_model::ids::{Lsn, TenantId, TraceId};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
 use spandrel_model::verdict::CERTAIN;
@@ -39,6 +39,18 @@ use crate::store::{FoundPart, Reading, Store, TracePart};
 pub(crate) struct Fetch {
     pub(crate) tenant: TenantId,
     pub(crate) trace_id: TraceId,
+    /// Only the spans that came before this record.
+    pub(crate) before: Option<Lsn>,
+}
+
+impl Fetch {
+    pub(crate) fn whole(tenant: &TenantId, trace_id: TraceId) -> Self {
+        Self {
+            tenant: tenant.clone(),
+            trace_id,
+            before: None,
+        }
+    }
 }
 
 /// Whether the spans show the probability with which they were sampled.
@@ -62,7 +74,7 @@ impl Reading for Fetch {
     }
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        store.look_up(self.trace_id).await
+        store.look_up(self.trace_id, self.before).await
     }
 }
 
@@ -72,6 +84,7 @@ impl ClusterQuery for Fetch {
         let question = Question::Open(OpenTrace {
             part: Some(encode_part(&peer.share.part)),
             trace_id: self.trace_id.0.to_vec().into(),
+            before: self.before.map(|lsn| lsn.0),
         });
         let Answer::Trace(answer) = peer.call(LinkClass::Bulk, question).await? else {
             return Err(WRONG_ANSWER);
@@ -110,26 +123,23 @@ impl Coordinator {
         trace_id: TraceId,
         marks: Marks,
     ) -> Result<TraceLookup, PortError> {
-        self.fetch_counting(tenant, trace_id, marks, &mut ColdReads::default())
-            .await
+        self.fetch_counting(
+            Fetch::whole(tenant, trace_id),
+            marks,
+            &mut ColdReads::default(),
+        )
+        .await
     }
 
     /// The same, and sets `reads` to its use of the cold store.
     pub(crate) async fn fetch_counting(
         &self,
-        tenant: &TenantId,
-        trace_id: TraceId,
+        fetch: Fetch,
         marks: Marks,
         reads: &mut ColdReads,
     ) -> Result<TraceLookup, PortError> {
         let (deadline, stale_map) = (lookup_deadline(), self.stale_map(ALL_TIMES).await);
-        let (fetch, shard) = (
-            Fetch {
-                tenant: tenant.clone(),
-                trace_id,
-            },
-            self.local().shard(tenant, trace_id),
-        );
+        let shard = self.local().shard(&fetch.tenant, fetch.trace_id);
         let (mut holders, mut answers) = (
             Holders::new(self, Some(shard), ALL_TIMES),
             Answers::new(self, shard, stale_map),
@@ -149,7 +159,7 @@ impl Coordinator {
         *reads = holders.reads;
         answers
             .check(&holders, marks)
-            .map_err(|error| error.with_tenant(tenant))?;
+            .map_err(|error| error.with_tenant(&fetch.tenant))?;
         if answers.parts.is_empty() {
             return Ok(TraceLookup::Absent(merge_absences(
                 answers.absences,

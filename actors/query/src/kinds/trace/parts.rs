@@ -271,9 +271,18 @@ pub(crate) fn merged_head(parts: &mut [HolderPart]) -> TraceHead {
                 .as_ref()
                 .map(|one| (!first.outranks(&one.policy, one.decided_at), one.decided_at))
         });
+    let mut decision = newest.and_then(|head| head.decision.clone());
+    let mut probability = newest.map_or(CERTAIN, |head| head.probability);
+    // A holder with later spans may know of a greater probability.
+    for head in heads().filter(|head| head.state == TraceState::Kept && !head.is_in_doubt) {
+        if let Some((decision, other)) = decision.as_mut().zip(head.decision.as_ref()) {
+            decision.raise_to(other);
+            probability = probability.max(head.probability);
+        }
+    }
     TraceHead {
         state,
-        decision: newest.and_then(|head| head.decision.clone()),
+        decision,
         is_in_doubt: false,
         span_count: heads()
             .map(|head| head.span_count)
@@ -283,7 +292,7 @@ pub(crate) fn merged_head(parts: &mut [HolderPart]) -> TraceHead {
             .map(|head| head.extent)
             .reduce(|all, one| Some(all?.joined(one?)))
             .flatten(),
-        probability: newest.map_or(CERTAIN, |head| head.probability),
+        probability,
     }
 }
 

@@ -8,7 +8,7 @@ use foldhash::fast::FixedState;
 use futures_util::future::join;
 use hashbrown::HashSet;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::TraceId;
+use spandrel_model::ids::{Lsn, TraceId};
 use spandrel_model::ports::{TraceExtent, TraceReader};
 use spandrel_model::search::TraceState;
 use spandrel_model::summary::TraceSummary;
@@ -54,6 +54,7 @@ impl Store {
     pub(crate) async fn fetch_archived(
         self: &Arc<Self>,
         trace_id: TraceId,
+        before: Option<Lsn>,
     ) -> Result<Option<FoundPart>, Fault> {
         let key = (self.shard(trace_id), trace_id);
         let places = self
@@ -87,7 +88,7 @@ impl Store {
                     });
                     if let Err(gap) = pages
                         .page(place)
-                        .and_then(|page| trace.add_page(page, key))
+                        .and_then(|page| trace.add_page(page, key, before))
                         .and(own)
                     {
                         store.note_in(gap, &place.facts().starts(), None);
@@ -112,8 +113,14 @@ impl Store {
 }
 
 impl ArchivedTrace {
-    fn add_page(&mut self, page: &EncodedPage, key: TraceKey) -> Result<(), Gap> {
-        let fragments = Vec::from_iter(page.fragments_of(key));
+    fn add_page(
+        &mut self,
+        page: &EncodedPage,
+        key: TraceKey,
+        before: Option<Lsn>,
+    ) -> Result<(), Gap> {
+        let mut fragments = Vec::from_iter(page.fragments_of(key));
+        fragments.retain(|one| before.is_none_or(|before| one.head.fragment.original() < before));
         let (mut fits, mut last) = (true, None);
         page.visit(&fragments, None, &mut |_, context, span| {
             // A piece repeats resource and scope only where they change.
@@ -139,9 +146,13 @@ impl ArchivedTrace {
             .chain(&self.summaries)
             .map(|summary| &summary.decision);
         let first = FirstKeep::among(decisions.clone().map(|one| (&*one.policy, one.decided_at)));
-        let decision = decisions
+        let mut decision = decisions
+            .clone()
             .min_by_key(|one| first.outranks(&one.policy, one.decided_at))
             .cloned();
+        if let Some(decision) = &mut decision {
+            decisions.for_each(|other| decision.raise_to(other));
+        }
         let extents = self.summaries.iter().map(|summary| TraceExtent {
             start: summary.start,
             end: summary.end,

@@ -70,6 +70,23 @@ impl ArchivedCandidates {
                     ..Cursor::FIRST
                 }));
             search.unlisted.end = search.unlisted.start;
+        } else {
+            // No summary describes these, so none may nominate them.
+            let divided = store
+                .step(|store| Ok(store.continued_in_archives(UnixNanos(0))?))
+                .await;
+            let (plan, divided) = (
+                &request.plan,
+                store.tolerate(divided, &store.starts)?.unwrap_or_default(),
+            );
+            let possible = divided
+                .iter()
+                .filter(|trace| plan.overlaps || trace.start >= plan.from);
+            search.ready.extend(possible.map(|trace| {
+                request
+                    .order
+                    .place(trace.trace_id, trace.start.min(plan.to.minus(1)), u64::MAX)
+            }));
         }
         Ok(search)
     }

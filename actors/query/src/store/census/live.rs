@@ -60,6 +60,9 @@ impl<Sink: TraceSink> Count<Sink> {
     fn add_entry(&mut self, shard: ShardId, entry: SurveyedEntry) {
         let trace_id = entry.trace.trace_id;
         self.seen.insert(trace_id);
+        if !entry.spans.whole {
+            self.continued.insert(trace_id);
+        }
         let is_foreign =
             entry.trace.state == TraceState::Kept && !self.store.counts(entry.bucket, shard);
         if is_foreign || entry.trace.start < self.request.plan.from {
@@ -102,9 +105,9 @@ impl<Sink: TraceSink> Count<Sink> {
             let is_scanned = self.matches.covers_journal
                 && self.matches.covers_stored(stored.start, stored.end)
                 && stored.end < self.request.plan.to;
-            // The entry may repeat stored spans, so its own count only once they are in a block.
             let whole = TraceSummary {
-                span_count: stored.span_count.max(late.span_count),
+                span_count: late.span_count,
+                error_count: late.error_count,
                 ..stored.merged(*late)
             };
             let answer = self.judge(&whole, is_scanned);

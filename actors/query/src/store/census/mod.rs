@@ -78,6 +78,8 @@ pub(crate) struct Count<Sink> {
     sink: Sink,
     /// The traces whose newest version was met, if a later step may meet another one.
     seen: TraceSet,
+    /// The traces that may have spans in archives whatever their start.
+    continued: TraceSet,
     matches: Matches,
     /// Entries with late spans, which wait for the scan of the blocks.
     late: Vec<SurveyedEntry>,
@@ -102,6 +104,7 @@ impl Store {
             dropped,
             sink,
             seen: TraceSet::default(),
+            continued: TraceSet::default(),
             matches: Matches::default(),
             late: Vec::new(),
         };
@@ -124,6 +127,17 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
         let in_effect = self.count_live().await?;
         optional(scanning.match_blocks().await)?;
         self.walk(|count| Ok(count.add_late())).await?;
+        if self.store.archives.get().is_some() {
+            let divided = self
+                .store
+                .step(|store| Ok(store.continued_in_blocks(|_| true, |trace| trace.is_divided)?))
+                .await?;
+            let count = &mut *self.state();
+            count
+                .continued
+                .0
+                .extend(divided.iter().map(|trace| fingerprint(trace.trace_id)));
+        }
         self.count_stored().await?;
         self.count_dropped(in_effect).await
     }
@@ -166,7 +180,9 @@ impl<Sink: TraceSink> Count<Sink> {
     fn is_archived(&self, trace_id: TraceId, start: UnixNanos, bucket: Bucket) -> bool {
         let store = &self.store;
         let may_have = |open: &&Archives| {
-            bucket < open.buckets.end || start < open.buckets.end.start(store.port.bucket_nanos())
+            bucket < open.buckets.end
+                || start < open.buckets.end.start(store.port.bucket_nanos())
+                || self.continued.contains(trace_id)
         };
         store
             .archives

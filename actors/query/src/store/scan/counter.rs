@@ -167,7 +167,7 @@ impl<Sink: SpanSink> Counter<Sink> {
             self.sink.add_trace(
                 &whole.spans,
                 one.located.trace_id,
-                scan.weight(one.probability),
+                scan.weight(one.located.trace_id, one.probability),
             )?;
         }
         Ok(())
@@ -269,7 +269,7 @@ impl<Sink: SpanSink> Counter<Sink> {
         let traces = |row: usize| owners.get(row).map_or(TraceId([0; 16]), |owner| owner.0);
         let of_rows = owners
             .iter()
-            .map(|owner| self.scan.weight(owner.1))
+            .map(|owner| self.scan.weight(owner.0, owner.1))
             .collect();
         self.sink.add_spans(
             rows,

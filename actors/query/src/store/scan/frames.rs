@@ -50,6 +50,8 @@ pub(crate) type WantedFrame = (FrameId, Vec<(ShardId, Lsn)>);
 /// The live traces and frames of the shards so far.
 pub(crate) struct LiveFrames {
     pub(crate) traces: HashMap<TraceId, Listed, FixedState>,
+    /// The kept traces that may have stored spans, each with its probability.
+    pub(crate) continuing: Vec<(TraceId, u64)>,
     /// The frames to read, by rank.
     pub(crate) chosen: BTreeMap<u64, WantedFrame>,
 
@@ -79,6 +81,7 @@ impl LiveFrames {
             store,
             Self {
                 traces: HashMap::default(),
+                continuing: Vec::new(),
                 chosen: BTreeMap::new(),
                 all: BTreeSet::new(),
                 ruled_out: None,
@@ -133,6 +136,11 @@ impl LiveFrames {
         lists: Vec<(ShardId, Vec<LiveTrace>)>,
     ) -> Result<(), PortError> {
         for (shard, mut traces) in lists {
+            let continuing = traces
+                .iter()
+                .filter(|trace| trace.is_kept && trace.span_count == 0);
+            self.continuing
+                .extend(continuing.map(|trace| (trace.trace_id, trace.probability)));
             traces.retain(|trace| {
                 let is_own = store.counts(trace.bucket, shard);
                 // The node that counts the cell may not have the trace, or may have these spans in another cell.

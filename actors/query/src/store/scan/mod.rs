@@ -22,15 +22,16 @@ use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::FixedState;
 use futures_util::future::try_join_all;
-use hashbrown::HashSet;
+use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use spandrel_model::error::PortError;
 use spandrel_model::evaluate::{Condition, Projection, SpanRows};
 use spandrel_model::ids::{Bucket, ShardId, TraceId};
 use spandrel_model::policy::fraction;
 use spandrel_model::predicate::Predicate;
+use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::TraceSpans;
-use spandrel_storage::block::{BlockSnapshot, ListedPage};
+use spandrel_storage::block::{BlockInfo, BlockSnapshot, ListedPage};
 
 use self::counter::Counter;
 use self::frames::LiveFrames;
@@ -98,6 +99,8 @@ pub(crate) struct Scan {
     pages: Mutex<Vec<ListedPage>>,
     /// The archives with spans that the snapshot may lack.
     archives: BTreeMap<ArchiveKey, ListedArchive>,
+    /// The traces whose probability may be above that in the marks of some of their fragments.
+    reweighed: HashMap<TraceId, u64, FixedState>,
     /// The live traces and the hashes of their spans, if there are such archives.
     live: OnceLock<LiveSpans>,
     /// The traces with several places that were counted whole, and the credit for that set.
@@ -155,7 +158,7 @@ impl Scan {
     ) -> Result<(Arc<Self>, LiveFrames), Fault> {
         let place = store.place(store.deadline).await?;
         *store.place.lock() = Some(place);
-        let frames = LiveFrames::list(store, &selection).await?;
+        let mut frames = LiveFrames::list(store, &selection).await?;
         let needs_traces = !selection.of_traces.is_empty();
         store.is_sensitive.store(needs_traces, Ordering::Relaxed);
         let around = u64::from(needs_traces) * SERIES_TRACE_REACH_NANOS;
@@ -170,6 +173,7 @@ impl Scan {
                 snapshot: store.snapshot(),
                 pages: Mutex::default(),
                 archives: BTreeMap::new(),
+                reweighed: HashMap::default(),
                 live: OnceLock::new(),
                 claimed: Mutex::new((HashSet::default(), Paid::for_scan(&store.shared, 0)?)),
                 memory: Paid::for_scan(&store.shared, 0)?,
@@ -182,11 +186,43 @@ impl Scan {
                 .await;
             store.tolerate(listed, &store.starts)?;
         }
+        if task.state().selection.is_weighted {
+            let live = std::mem::take(&mut frames.continuing);
+            let listed = task.step(move |scan, _| scan.list_reweighed(live)).await;
+            store.tolerate(listed, &store.starts)?;
+        }
         Ok((Arc::new(task.into_state()?), frames))
     }
 
+    /// Adds the lists of blocks and archives to the probabilities of live traces.
+    fn list_reweighed(&mut self, live: Vec<(TraceId, u64)>) -> Result<(), Fault> {
+        let (store, end) = (&self.store, self.store.starts.end().plus(1));
+        // The block of a divided trace may not know its start.
+        let is_read = |block: &BlockInfo| block.min_start < end || store.archives.get().is_some();
+        let mut listed = store.continued_in_blocks(is_read, |trace| {
+            trace.is_divided || (trace.is_reweighed && trace.start < end)
+        })?;
+        listed.extend(store.continued_in_archives(end)?);
+        for (trace_id, probability) in listed
+            .iter()
+            .map(|trace| (trace.trace_id, trace.probability))
+            .chain(live)
+        {
+            let known = self.reweighed.entry(trace_id).or_default();
+            *known = probability.max(*known);
+        }
+        let pages = self.pages.get_mut().capacity() * size_of::<ListedPage>();
+        Ok(self
+            .memory
+            .resize(pages + self.reweighed.allocation_size())?)
+    }
+
     /// The number of traces that one stands for if it was kept with this probability.
-    fn weight(&self, probability: u64) -> f64 {
+    fn weight(&self, trace_id: TraceId, probability: u64) -> f64 {
+        let raised = (probability < CERTAIN)
+            .then(|| self.reweighed.get(&trace_id))
+            .flatten();
+        let probability = raised.map_or(probability, |raised| probability.max(*raised));
         match probability {
             _ if !self.selection.is_weighted => 1.0,
             // No sampler chose it, so it stands for no part of the traffic.

@@ -215,7 +215,7 @@ impl<Sink: SpanSink> Counter<Sink> {
             of_rows
                 .get_mut(rows_of(fragment))
                 .unwrap_or_default()
-                .fill(self.scan.weight(probability));
+                .fill(self.scan.weight(fragment.head.trace_id, probability));
         }
         for row in counting.repeated {
             if let Some(weight) = of_rows.get_mut(row as usize) {

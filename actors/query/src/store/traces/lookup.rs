@@ -73,12 +73,14 @@ pub(crate) fn unknown_since(retained_since: UnixNanos) -> TraceAbsence {
 pub(crate) const ONLY_IN_BLOCKS: &str = "cannot be opened: run `spandrel node repair`";
 
 impl Store {
+    /// With `before`, its reader returns only the spans that came before that record.
     pub(crate) async fn look_up(
         self: &Arc<Self>,
         trace_id: TraceId,
+        before: Option<Lsn>,
     ) -> Result<TracePart, PortError> {
         if !self.is_local() {
-            let found = self.tolerate(self.fetch_archived(trace_id).await, &self.starts)?;
+            let found = self.tolerate(self.fetch_archived(trace_id, before).await, &self.starts)?;
             return Ok(found.flatten().ok_or(unknown_since(UnixNanos(0))));
         }
         self.is_sensitive.store(true, Ordering::Relaxed);
@@ -99,7 +101,11 @@ impl Store {
                 view.as_ref().is_some_and(|view| !view.unconfirmed),
             );
             store.note_unconfirmed(key, in_effect);
-            store.answer(key, view, stored(&store, key, is_decided, in_effect)?)
+            store.answer(
+                (key, before),
+                view,
+                stored(&store, key, is_decided, in_effect)?,
+            )
         };
         self.shared.block(Stage::Query, answer).await
     }
@@ -136,7 +142,7 @@ impl Store {
 
     fn answer(
         self: &Arc<Self>,
-        key: TraceKey,
+        (key, before): (TraceKey, Option<Lsn>),
         view: Option<EntryView>,
         mut stored: Stored,
     ) -> Result<TracePart, PortError> {
@@ -201,6 +207,12 @@ impl Store {
             return Ok(Err(TraceAbsence::Dropped(drop.clone())));
         }
         self.remove_unreadable(&mut trace, &optional, expected);
+        if let Some(before) = before {
+            trace.records.retain(|lsn| *lsn < before);
+            trace
+                .fragments
+                .retain(|one| one.fragment.original() < before);
+        }
         for bucket in unopenable.iter().filter(|_| state != TraceState::Dropped) {
             let hour =
                 bucket.start(storage.bucket_nanos)..=bucket.end(storage.bucket_nanos).minus(1);
@@ -244,10 +256,23 @@ impl Store {
             FirstKeep::among([(&*first.policy, first.decided_at)])
                 .outranks(&newest.policy, newest.decided_at)
         });
-        match first {
-            Some(first) => (Some(stored_decision(first)), first.probability),
-            None => (Some(newest), probability),
+        let (mut shown, mut probability) = first.map_or((newest.clone(), probability), |first| {
+            (stored_decision(first), first.probability)
+        });
+        if state == TraceState::Kept {
+            // Late spans may have raised the probability, which the journal does not record.
+            let summary = stored.summary.as_ref().map(|summary| &summary.decision);
+            let keeps = record
+                .map(|record| (newest, record.probability))
+                .into_iter();
+            for (other, of_other) in
+                keeps.chain(summary.map(|one| (stored_decision(one), one.probability)))
+            {
+                shown.raise_to(&other);
+                probability = probability.max(of_other);
+            }
         }
+        (Some(shown), probability)
     }
 
     /// Removes the records that cannot be read, and notes them unless they are optional. Nothing is missing if the other

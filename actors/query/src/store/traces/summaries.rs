@@ -47,10 +47,14 @@ impl Described {
                 && other.end <= whole.end
                 && (whole.truncated || other.classes.iter().all(has))
         };
+        let mut summary = whole.clone();
+        summaries
+            .iter()
+            .for_each(|other| summary.decision.raise_to(&other.decision));
         Some(Self {
             covers_others: summaries.iter().all(covers),
             longest_nanos: summaries.iter().map(TraceSummary::duration_nanos).max()?,
-            summary: Arc::new(whole.clone()),
+            summary: Arc::new(summary),
         })
     }
 

@@ -72,19 +72,19 @@ impl PolicySet {
         self.evaluate(facts, level).decision
     }
 
-    /// Decides a dropped trace again, with the facts that its late spans have changed. The readings of the drop still
+    /// Decides a trace again, with the facts that its late spans have changed. The readings of the earlier verdict still
     /// hold, so that the trace gets no second chance. Only the budget gives way: to a greater probability, or to
     /// another policy for a trace with an error.
     #[must_use]
-    pub fn reconsider(&self, facts: &TraceFacts<'_>, drop: &VerdictRecord) -> Decision {
-        let is_same_set = drop.policy_version == self.version();
-        let mut readings = drop.limiters.clone();
+    pub fn reconsider(&self, facts: &TraceFacts<'_>, earlier: &VerdictRecord) -> Decision {
+        let is_same_set = earlier.policy_version == self.version();
+        let mut readings = earlier.limiters.clone();
         readings.retain(|reading| is_same_set || reading.limiter == BUDGET_READING);
-        if is_same_set && drop.is_over_budget() {
+        if is_same_set && recorded(&readings, BUDGET_READING) < CERTAIN {
             let mut others = readings.clone();
             others.retain(|reading| reading.limiter != BUDGET_READING);
             let unlimited = self.recompute(facts, &others);
-            let before = self.recompute(&drop.facts(), &others);
+            let before = self.recompute(&earlier.facts(), &others);
             let has_failed = facts.error && unlimited.policy != before.policy;
             if has_failed || unlimited.probability > before.probability {
                 return unlimited;

@@ -1,0 +1,181 @@
+//! One reopened trace: its history, and the spans and calls that wait.
+
+use spandrel_model::ids::{Lsn, UnixNanos};
+use spandrel_model::policy::{LeafBits, TraceFacts};
+use spandrel_model::services::TenantCounter;
+
+use super::history::{History, OpenCall};
+use crate::counting::{HeldSpan, Named};
+use crate::entry::Entry;
+use crate::limits::{HISTORY_MS_PER_SPAN, MAX_HISTORY_MS};
+use crate::state::Step;
+
+/// How much of the history is there.
+#[derive(Debug)]
+pub(super) enum Stage {
+    /// Nothing, because no span has needed it yet. Only calls wait.
+    Unread,
+    /// The records before this one are being read. The spans of later ones wait, each with whether this process counts it.
+    Reading(Lsn, Vec<(HeldSpan, bool)>),
+    Read,
+}
+
+#[derive(Debug)]
+pub(super) struct ReopenedTrace {
+    pub(super) stage: Stage,
+    pub(super) history: History,
+    pub(super) calls: Vec<OpenCall>,
+    /// The shard has an entry of the trace.
+    pub(super) has_entry: bool,
+    /// The replica may have missed records since, so the trace goes as soon as its spans are counted.
+    pub(super) is_outdated: bool,
+    /// The earliest time at which it has counted a span although its history is cut, until that is reported.
+    pub(super) doubted_from: Option<UnixNanos>,
+    /// The policy of its latest entry, and the conditions of it that the spans meet.
+    policy_version: u32,
+    bits: LeafBits,
+    has_root: bool,
+    opened_at: UnixNanos,
+    last_at: UnixNanos,
+    /// The bytes of the names in the spans and calls that wait.
+    text_bytes: usize,
+}
+
+impl ReopenedTrace {
+    pub(super) fn new(entry: &Entry) -> Self {
+        Self {
+            stage: Stage::Unread,
+            history: History::default(),
+            calls: Vec::new(),
+            has_entry: true,
+            is_outdated: false,
+            doubted_from: None,
+            policy_version: entry.policy_version,
+            bits: 0,
+            has_root: false,
+            opened_at: entry.opened_at,
+            last_at: entry.last_at,
+            text_bytes: 0,
+        }
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let held = match &self.stage {
+            Stage::Reading(_, held) => held.capacity() * size_of::<(HeldSpan, bool)>(),
+            Stage::Unread | Stage::Read => 0,
+        };
+        let calls = self.calls.capacity() * size_of::<OpenCall>();
+        (size_of::<Self>() + held + calls + self.text_bytes + self.history.memory_bytes()) as u64
+    }
+
+    /// Takes over the facts of its entry, which may leave before it.
+    pub(super) fn follow(&mut self, entry: &Entry) {
+        if std::mem::replace(&mut self.policy_version, entry.policy_version) != entry.policy_version
+        {
+            self.bits = 0;
+        }
+        self.bits |= entry.bits;
+        self.has_root |= entry.has_root;
+        (self.last_at, self.has_entry) = (self.last_at.max(entry.last_at), true);
+    }
+
+    pub(super) fn add_calls(&mut self, calls: impl IntoIterator<Item = OpenCall>) {
+        for call in calls {
+            self.text_bytes += call.text_bytes();
+            self.calls.push(call);
+        }
+    }
+
+    /// Adds a span that is new to the entry. It has a counter if this process has numbered it.
+    pub(super) fn add(&mut self, named: &Named<'_>, counter: Option<&mut TenantCounter<'_>>) {
+        let is_own = counter.is_some();
+        if let Stage::Reading(_, held) = &mut self.stage {
+            let span = named.held();
+            self.text_bytes += span.text_bytes();
+            held.push((span, is_own));
+        } else if self.history.insert(named) {
+            if let Some(counter) = counter {
+                named.count(counter);
+                let doubted = Some(named.span.start.max(named.at.minute.start()))
+                    .filter(|_| self.history.is_cut);
+                self.doubted_from = self.doubted_from.into_iter().chain(doubted).min();
+            }
+            if self.history.relate(named, is_own) {
+                self.add_calls([OpenCall::of(named, self.last_at)]);
+            }
+        }
+    }
+
+    /// Whether this process has nothing of it to count.
+    pub(super) fn is_counted(&self) -> bool {
+        let has_own = matches!(&self.stage, Stage::Reading(_, held) if held.iter().any(|(_, is_own)| *is_own));
+        self.calls.is_empty() && !has_own
+    }
+
+    /// Takes the history, which was read for this version of the policy, and adds the spans that have waited.
+    pub(super) fn resume(
+        &mut self,
+        history: History,
+        policy_version: u32,
+        counter: &mut TenantCounter<'_>,
+    ) {
+        let Stage::Reading(_, held) = std::mem::replace(&mut self.stage, Stage::Read) else {
+            return;
+        };
+        self.bits |= if policy_version == self.policy_version {
+            history.bits
+        } else {
+            0
+        };
+        self.has_root |= history.has_root;
+        self.history = history;
+        self.calls.iter().for_each(|call| self.history.resume(call));
+        for (span, is_own) in held {
+            self.text_bytes -= span.text_bytes();
+            self.add(&span.named(), is_own.then_some(&mut *counter));
+        }
+    }
+
+    /// Makes the facts of its entry those of the whole trace.
+    pub(super) fn complete(&self, entry: &Entry, facts: &mut TraceFacts<'_>) {
+        facts.bits |= if entry.policy_version == self.policy_version {
+            self.bits
+        } else {
+            0
+        };
+        self.history.complete(facts);
+    }
+
+    /// Counts the calls whose other ends have come, and those that have waited long enough. Without a step, all have.
+    pub(super) fn settle(&mut self, step: Option<&Step<'_>>, counter: &mut TenantCounter<'_>) {
+        let version = self.policy_version;
+        // A node that is short of memory waits for no call.
+        let step = step.filter(|step| {
+            let waited = step.waited(version, self.opened_at, self.last_at);
+            step.pressure < 2 && !(waited.is_idle && (self.has_root || waited.is_old))
+        });
+        self.calls.retain(|call| {
+            let is_due =
+                step.is_none_or(|step| step.waited(version, call.since, call.since).is_old);
+            let is_settled = self.history.settle(call, is_due, counter);
+            self.text_bytes -= usize::from(is_settled) * call.text_bytes();
+            !is_settled
+        });
+        if self.calls.is_empty() {
+            self.calls = Vec::new();
+        }
+    }
+
+    /// Whether it is still needed, or worth its memory.
+    pub(super) fn stays(&self, step: &Step<'_>) -> bool {
+        let ms = (u64::from(self.history.counts().0) * HISTORY_MS_PER_SPAN).min(MAX_HISTORY_MS);
+        let is_recent = step.now.0.abs_diff(self.last_at.0) < ms * UnixNanos::PER_MILLI;
+        match self.stage {
+            Stage::Reading(..) => true,
+            Stage::Unread => !self.calls.is_empty(),
+            Stage::Read => {
+                !self.calls.is_empty() || self.has_entry || (is_recent && step.pressure == 0)
+            }
+        }
+    }
+}

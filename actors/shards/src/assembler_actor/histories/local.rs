@@ -1,0 +1,299 @@
+//! Reads histories from the journal and the blocks. All shards share each read, because frames and pages hold spans of all.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use spandrel_assembler::{CompiledSettings, Reach};
+use spandrel_model::batch::SpanBatch;
+use spandrel_model::credit::Credit;
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::verdict::Verdict;
+use spandrel_runtime::{Shared, Stage, StoredTraces, TraceSpans};
+use spandrel_storage::block::BlockError;
+use spandrel_storage::journal::JournalError;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::{Lack, Reading};
+use crate::limits::{
+    HISTORY_FREE_BYTES, HISTORY_PAUSE_FACTOR, HISTORY_PAUSE_MS, HISTORY_SCAN_BYTES,
+};
+
+/// Histories with the credit for them.
+type Answer = (Vec<Reading>, Arc<Option<Credit>>);
+
+/// The shards that wait for a read.
+#[derive(Default)]
+pub(crate) struct LocalReader {
+    asked: Mutex<Vec<(Vec<Reading>, oneshot::Sender<Answer>)>>,
+    /// Locked during a read, which serves all shards that wait when it starts. Holds the time that the last one took.
+    turn: tokio::sync::Mutex<Duration>,
+}
+
+impl LocalReader {
+    /// Reads for all waiting shards, or waits for another call that does.
+    pub(super) async fn read(
+        &self,
+        shared: &Arc<Shared>,
+        cluster: &dyn StoredTraces,
+        wanted: Vec<Reading>,
+    ) -> Answer {
+        let (reply, mut answer) = oneshot::channel();
+        self.asked.lock().push((wanted, reply));
+        let mut took = tokio::select! {
+            biased;
+            served = &mut answer => return served.unwrap_or_default(),
+            turn = self.turn.lock() => turn,
+        };
+        let [least, most] = <[u64; 2]>::from(HISTORY_PAUSE_MS).map(Duration::from_millis);
+        tokio::time::sleep((*took * HISTORY_PAUSE_FACTOR).clamp(least, most)).await;
+        let (asked, began) = (std::mem::take(&mut *self.asked.lock()), Instant::now());
+        let (node, has_peers, moved_before) = (
+            Arc::clone(shared),
+            !cluster.is_alone(),
+            cluster.moved_before(),
+        );
+        let read = move || {
+            let (mut lists, replies): (Vec<_>, Vec<_>) = asked.into_iter().unzip();
+            let credit =
+                Arc::new(Read::new(&node, lists.iter_mut().flatten(), has_peers).run(moved_before));
+            for (list, reply) in lists.into_iter().zip(replies) {
+                let _ = reply.send((list, Arc::clone(&credit)));
+            }
+        };
+        shared.block(Stage::Frame, read).await;
+        *took = began.elapsed();
+        answer.await.unwrap_or_default()
+    }
+}
+
+/// One read.
+struct Read<'a> {
+    shared: &'a Shared,
+    settings: Arc<CompiledSettings>,
+    has_peers: bool,
+    traces: BTreeMap<TenantId, BTreeMap<TraceId, &'a mut Reading>>,
+    /// The memory of the histories, and the credit for it.
+    bytes: u64,
+    credit: Option<Credit>,
+}
+
+impl<'a> Read<'a> {
+    fn new(
+        shared: &'a Shared,
+        wanted: impl Iterator<Item = &'a mut Reading>,
+        has_peers: bool,
+    ) -> Self {
+        let mut traces: BTreeMap<TenantId, BTreeMap<_, _>> = BTreeMap::new();
+        for one in wanted {
+            traces
+                .entry(one.request.tenant.clone())
+                .or_default()
+                .insert(one.request.trace_id, one);
+        }
+        Self {
+            shared,
+            settings: shared.settings.load(),
+            has_peers,
+            traces,
+            bytes: 0,
+            credit: shared.pool.try_take(0),
+        }
+    }
+
+    /// What cannot be read here is fetched, which also tries this node again.
+    fn run(mut self, moved_before: Bucket) -> Option<Credit> {
+        let mut records = self.list_records();
+        while let Some(&(shard, lsn)) = records.first() {
+            if let Err(error) = self.read_frame((shard, lsn), &mut records) {
+                tracing::debug!(%error, "earlier spans cannot be read from the journal");
+                let all = self.traces.values_mut().flat_map(BTreeMap::values_mut);
+                all.filter(|one| one.shard == shard && one.request.references.contains(&lsn))
+                    .for_each(|one| one.lack = Lack::Spans);
+            }
+            records.remove(&(shard, lsn));
+        }
+        for tenant in Vec::from_iter(self.traces.keys().cloned()) {
+            let wanted = self
+                .of(&tenant)
+                .filter(|one| one.request.reach != Reach::Entry);
+            let keys = Vec::from_iter(wanted.map(|one| (one.shard, one.request.trace_id)));
+            let is_read = self.read_blocks(&tenant, &keys).is_ok();
+            let moved = (moved_before > Bucket(0)).then(|| {
+                self.shared
+                    .cold
+                    .catalogue
+                    .locate_all(&tenant, &keys, Bucket(0)..moved_before)
+            });
+            for (at, (_, trace_id)) in keys.iter().enumerate() {
+                let may_have_moved = moved
+                    .as_ref()
+                    .is_some_and(|found| !found.as_ref().is_ok_and(|parts| parts[at].is_empty()));
+                if let Some(one) = self
+                    .find(&tenant, *trace_id)
+                    .filter(|_| may_have_moved || !is_read)
+                {
+                    one.lack = Lack::Spans;
+                }
+            }
+            let has_peers = self.has_peers;
+            for one in self
+                .of(&tenant)
+                .filter(|one| has_peers && one.history.counts().0 < one.expected)
+            {
+                one.lack = Lack::Spans;
+            }
+        }
+        self.credit
+    }
+
+    fn of(&mut self, tenant: &TenantId) -> impl Iterator<Item = &mut &'a mut Reading> {
+        self.traces
+            .get_mut(tenant)
+            .into_iter()
+            .flat_map(BTreeMap::values_mut)
+    }
+
+    fn find(&mut self, tenant: &TenantId, trace_id: TraceId) -> Option<&mut &'a mut Reading> {
+        self.traces.get_mut(tenant)?.get_mut(&trace_id)
+    }
+
+    /// Adds the records of each trace's drop to its references, and returns all of these.
+    fn list_records(&mut self) -> BTreeSet<(ShardId, Lsn)> {
+        let (journal, mut records) = (&self.shared.storage.journal, BTreeSet::new());
+        let mut verdicts = journal.verdict_reader();
+        for one in self.traces.values_mut().flat_map(BTreeMap::values_mut) {
+            let request = &mut one.request;
+            let (tenant, id, last) = (
+                &request.tenant,
+                request.trace_id,
+                Lsn(request.before.0.saturating_sub(1)),
+            );
+            let is_asked =
+                request.reach != Reach::Entry && journal.maybe_decided(one.shard, tenant, id);
+            let found = if is_asked {
+                verdicts.with_time(one.shard, tenant, id, last)
+            } else {
+                Ok(None)
+            };
+            match found {
+                Ok(Some((verdict, _))) => {
+                    one.expected = verdict.span_count;
+                    if verdict.verdict == Verdict::Drop {
+                        request.references.extend(verdict.references);
+                    } else if self.has_peers && verdict.input_lsn.term() < request.before.term() {
+                        // A keep does not count the spans that came after it, and this replica may have missed some.
+                        one.lack = Lack::Spans;
+                    }
+                }
+                Ok(None) if self.has_peers && request.reach == Reach::Cluster => {
+                    one.lack = Lack::Trace
+                }
+                Ok(None) => {}
+                Err(_) => one.lack = Lack::Spans,
+            }
+            records.extend(request.references.iter().map(|lsn| (one.shard, *lsn)));
+        }
+        records
+    }
+
+    /// Reads the wanted records in the frame of one, and removes them.
+    fn read_frame(
+        &mut self,
+        (shard, lsn): (ShardId, Lsn),
+        wanted: &mut BTreeSet<(ShardId, Lsn)>,
+    ) -> Result<(), JournalError> {
+        let journal = &self.shared.storage.journal;
+        let Some(id) = journal.locate(shard, lsn)? else {
+            return Ok(());
+        };
+        let frame = journal.frame(id)?;
+        for (number, head) in frame.records().iter().enumerate() {
+            let is_wanted = wanted.remove(&(head.shard, head.lsn));
+            let Some(traces) = frame
+                .tenant(number)
+                .filter(|_| is_wanted)
+                .and_then(|tenant| self.traces.get(tenant))
+            else {
+                continue;
+            };
+            // A record that one trace refers to may have late spans of another one.
+            let mut is_earlier = |id| {
+                traces
+                    .get(&id)
+                    .is_some_and(|one| head.lsn < one.request.before)
+            };
+            let batch =
+                frame.batch_of(number, self.settings.rules().interests(), &mut is_earlier)?;
+            self.add(&batch);
+        }
+        Ok(())
+    }
+
+    fn read_blocks(
+        &mut self,
+        tenant: &TenantId,
+        keys: &[(ShardId, TraceId)],
+    ) -> Result<(), BlockError> {
+        let (shared, any_time) = (self.shared, UnixNanos(0)..=UnixNanos(u64::MAX));
+        let blocks = &shared.storage.blocks;
+        let mut fragments = blocks.fragments_of_all(Bucket(0), tenant, keys, &any_time)?;
+        for (fragments, (_, id)) in fragments.iter_mut().zip(keys) {
+            let before = self.find(tenant, *id).map(|one| one.request.before);
+            // A flush may have stored the late spans meanwhile.
+            fragments.retain(|one| Some(one.fragment.original()) < before);
+        }
+        for (summary, (_, id)) in blocks.newest_summaries(&fragments).into_iter().zip(keys) {
+            if let (Ok(Some(summary)), Some(one)) = (summary, self.find(tenant, *id)) {
+                one.expected = one.expected.max(summary.span_count);
+            }
+        }
+        let mut spans = TraceSpans::default();
+        let mut scan = |spans: TraceSpans| {
+            let batch = spans.scan(tenant, shared.env.now(), &self.settings);
+            batch.iter().for_each(|batch| self.add(batch));
+        };
+        let visited = blocks.visit_all(&fragments.concat(), &mut |_, context, _, span| {
+            spans.push(context, span);
+            if spans.bytes() >= HISTORY_SCAN_BYTES {
+                scan(std::mem::take(&mut spans));
+            }
+        });
+        scan(spans);
+        visited
+    }
+
+    /// Adds spans to the histories of their traces, as far as there is credit.
+    fn add(&mut self, batch: &SpanBatch) {
+        let (mut first, traces) = (0, self.traces.get_mut(&batch.tenant));
+        let Some(traces) = traces else { return };
+        for spans in batch
+            .spans
+            .chunk_by(|one, next| one.trace_id == next.trace_id)
+        {
+            let rows = Vec::from_iter((first..).take(spans.len()));
+            first += u32::try_from(spans.len()).unwrap_or_default();
+            let Some(one) = traces.get_mut(&spans[0].trace_id) else {
+                continue;
+            };
+            let unpaid = self
+                .bytes
+                .saturating_sub(HISTORY_FREE_BYTES + self.credit.as_ref().map_or(0, Credit::bytes));
+            if unpaid > 0
+                && !self
+                    .credit
+                    .as_mut()
+                    .is_some_and(|credit| credit.try_grow(unpaid))
+            {
+                one.lack = Lack::Spans;
+                continue;
+            }
+            let before = one.history.memory_bytes();
+            one.history
+                .read(batch, &rows, &self.settings, one.request.policy_version);
+            self.bytes += one.history.memory_bytes().saturating_sub(before) as u64;
+        }
+    }
+}

@@ -1,0 +1,246 @@
+//! Reads the earlier spans of reopened traces: from this node's disk, and from the cluster if that lacks some.
+
+mod local;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use ractor::ActorRef;
+use spandrel_assembler::{EarlierPart, History, Reopen, Step};
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{Lsn, ShardId};
+use spandrel_model::otlp::scan_request;
+use spandrel_model::ports::TraceLookup;
+use spandrel_runtime::{AssemblerMessage, Histories, Shared, StoredTraces};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::checks::earlier_parts;
+use super::{AssemblerState, Connections};
+use crate::limits::{
+    HISTORY_FETCH_MS, HISTORY_FETCHES_AT_ONCE, HISTORY_TRACES, HISTORY_TRIES, UNREADABLE_PAUSE_MS,
+};
+pub(super) use local::LocalReader;
+
+/// What a history may still lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Lack {
+    Nothing,
+    /// This node knows nothing of the trace, but others may have stored it.
+    Trace,
+    /// Other nodes or archives may have further spans.
+    Spans,
+}
+
+/// A history that is being read.
+struct Reading {
+    shard: ShardId,
+    request: Reopen,
+    history: History,
+    /// The most spans that a verdict or a summary counts.
+    expected: u32,
+    lack: Lack,
+}
+
+/// The reopened traces of one shard that wait for their turn.
+#[derive(Default)]
+pub(super) struct Reopenings {
+    waiting: VecDeque<Reopen>,
+    is_running: bool,
+    /// Callers that wait until the records up to one are counted, each with whether all calls are to be settled then.
+    barriers: Vec<(Lsn, bool, oneshot::Sender<()>)>,
+}
+
+impl AssemblerState {
+    /// Begins the next batch.
+    pub(super) fn read_histories(&mut self, myself: &ActorRef<AssemblerMessage>) {
+        self.note_doubted();
+        let reopenings = &mut self.reopenings;
+
+        let Some(cluster) = self
+            .connections
+            .cluster
+            .get()
+            .filter(|_| !reopenings.is_running)
+        else {
+            return;
+        };
+        reopenings.waiting.extend(self.state.take_reopened());
+        if reopenings.waiting.is_empty() {
+            return reopenings.waiting.shrink_to_fit();
+        }
+        let batch = reopenings
+            .waiting
+            .drain(..reopenings.waiting.len().min(HISTORY_TRACES));
+        let batch = batch.map(|request| Reading {
+            shard: self.shard,
+            request,
+            history: History::default(),
+            expected: 0,
+            lack: Lack::Nothing,
+        });
+        let job = Job {
+            shared: Arc::clone(&self.shared),
+            connections: Arc::clone(&self.connections),
+            cluster: Arc::clone(cluster),
+            assembler: myself.clone(),
+            shard: self.shard,
+        };
+        reopenings.is_running = true;
+        self.shared.spawn_job("assembler", job.run(batch.collect()));
+    }
+
+    pub(super) fn reopened(&mut self, histories: Histories, step: &Step<'_>) {
+        self.reopenings.is_running &= !histories.ends_batch;
+        for (request, history) in histories.read {
+            self.state
+                .resume(&request, history, step, &mut self.effects);
+        }
+        self.note_doubted();
+        self.pass_barriers();
+    }
+
+    fn note_doubted(&mut self) {
+        if let Some(from) = self.state.take_doubted() {
+            self.shared.counts.losses.note_unread(from);
+        }
+    }
+
+    /// Replies once all records so far are counted.
+    pub(super) fn await_counts(&mut self, settles: bool, reply: oneshot::Sender<()>) {
+        self.reopenings
+            .barriers
+            .push((self.state.applied(), settles, reply));
+        self.pass_barriers();
+    }
+
+    fn pass_barriers(&mut self) {
+        for (lsn, settles, reply) in std::mem::take(&mut self.reopenings.barriers) {
+            if self.state.waits_to_count(lsn) {
+                self.reopenings.barriers.push((lsn, settles, reply));
+                continue;
+            }
+            if settles {
+                self.state.settle_all();
+            }
+            let _ = reply.send(());
+        }
+    }
+}
+
+struct Job {
+    shared: Arc<Shared>,
+    connections: Arc<Connections>,
+    cluster: Arc<dyn StoredTraces>,
+    assembler: ActorRef<AssemblerMessage>,
+    shard: ShardId,
+}
+
+impl Job {
+    /// Answers each request as early as it can. After the last attempt a history has the spans that could be read.
+    async fn run(self, mut open: Vec<Reading>) {
+        open.sort_by(|one, other| one.request.tenant.cmp(&other.request.tenant));
+        let (mut open, _credit) = self
+            .connections
+            .histories
+            .read(&self.shared, &*self.cluster, open)
+            .await;
+        for attempt in 1..=HISTORY_TRIES {
+            if open.iter().any(|one| one.lack != Lack::Nothing) {
+                self.answer(&mut open, false);
+                self.ask_cluster(&mut open).await;
+            }
+            for one in open
+                .iter_mut()
+                .filter(|one| attempt == HISTORY_TRIES && one.lack != Lack::Nothing)
+            {
+                tracing::debug!(trace = %one.request.trace_id, "earlier spans of a trace cannot be read");
+                metrics::counter!("spandrel_histories_unread_total").increment(1);
+                (one.lack, one.history.is_cut) = (Lack::Nothing, true);
+            }
+            self.answer(&mut open, attempt == 1);
+            if open.is_empty() {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(UNREADABLE_PAUSE_MS)).await;
+        }
+    }
+
+    /// Sends the histories that lack nothing.
+    fn answer(&self, open: &mut Vec<Reading>, ends_batch: bool) {
+        let read = open
+            .extract_if(.., |one| one.lack == Lack::Nothing)
+            .map(|mut one| {
+                one.history.expect(one.expected);
+                (one.request, one.history)
+            });
+        let histories = Histories {
+            read: read.collect(),
+            ends_batch,
+        };
+        let _ = self
+            .assembler
+            .cast(AssemblerMessage::Reopened(Box::new(histories)));
+    }
+
+    async fn ask_cluster(&self, open: &mut [Reading]) {
+        let unknown = Vec::from_iter(open.iter_mut().filter(|one| one.lack == Lack::Trace));
+        let traces = Vec::from_iter(
+            unknown
+                .iter()
+                .map(|one| (one.request.tenant.clone(), one.request.trace_id)),
+        );
+        let parts = earlier_parts(&*self.cluster, self.shard, &traces).await;
+        for (one, part) in unknown.into_iter().zip(parts) {
+            one.lack = match part {
+                EarlierPart::None => Lack::Nothing,
+                EarlierPart::Kept { .. } => Lack::Spans,
+                EarlierPart::Unknown => Lack::Trace,
+            };
+        }
+        let deadline = Instant::now() + Duration::from_millis(HISTORY_FETCH_MS);
+        let fetches = Vec::from_iter(
+            open.iter_mut()
+                .filter(|one| one.lack == Lack::Spans)
+                .map(|one| self.fetch(one)),
+        );
+        let _ = timeout_at(
+            deadline,
+            stream::iter(fetches)
+                .buffer_unordered(HISTORY_FETCHES_AT_ONCE)
+                .count(),
+        )
+        .await;
+    }
+
+    async fn fetch(&self, one: &mut Reading) -> Result<(), PortError> {
+        let (request, settings) = (&one.request, self.shared.settings.load());
+        let found =
+            self.cluster
+                .fetch_stored(&request.tenant, request.trace_id, Some(request.before));
+        if let TraceLookup::Found(mut answer) = found.await? {
+            while let Some(piece) = answer.reader.next().await? {
+                // A piece is an encoded `TracesData`, which has the same encoding as an export request.
+                let scanned = scan_request(
+                    piece,
+                    request.tenant.clone(),
+                    self.shared.env.now(),
+                    settings.rules(),
+                );
+                let batch = scanned
+                    .map_err(|error| PortError::internal(error.to_string()))?
+                    .batch;
+                let rows = Vec::from_iter((0..).take(batch.spans.len()));
+                one.history
+                    .read(&batch, &rows, &settings, request.policy_version);
+            }
+            if !answer.is_complete() && one.history.counts().0 < one.expected.max(1) {
+                return Ok(());
+            }
+        }
+        one.lack = Lack::Nothing;
+        Ok(())
+    }
+}

@@ -1,0 +1,298 @@
+//! Answers do not depend on when or how often a span arrives.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::query::Statement;
+use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
+use spandrel_model::settings::PolicyFile;
+use spandrel_model::survey::SurveyRequest;
+use spandrel_model::{splitmix, traceql};
+use spandrel_runtime::Clock;
+
+use crate::counts::{BEGIN, cluster, statistics, sums};
+use crate::flows::value;
+use crate::support::cold::{move_now, turn_on};
+use crate::support::{HOUR, Sent, TestNode, apply, pass, span, trace_id};
+
+const SERVICES: [&str; 3] = ["mail", "pay", "shop"];
+const TRACES: u8 = 12;
+
+/// Whether a query must find a trace with these spans.
+type Matches<'a> = &'a dyn Fn(&[&Sent]) -> bool;
+
+/// Sends spans with the same bytes each time: they start in the first second of the test.
+async fn send(node: &TestNode, spans: &[Sent]) {
+    let before_ms = node.clock.now().since(BEGIN) / UnixNanos::PER_MILLI;
+    let spans = spans.iter().map(|sent| Sent {
+        before_ms,
+        ..sent.clone()
+    });
+    node.send(&TenantId::default(), &Vec::from_iter(spans))
+        .await;
+}
+
+/// The numbers of the traces that a query finds, in their order, with their spans, errors and milliseconds. Checks that a
+/// count of them agrees.
+pub(crate) async fn found(
+    node: &TestNode,
+    text: &str,
+    order: SearchOrder,
+) -> Vec<(u8, u32, u32, u64)> {
+    let Ok(Statement::Search(query)) = traceql::parse(text) else {
+        panic!("{text}");
+    };
+    let mut request = SearchRequest {
+        order,
+        limit: 5,
+        ..node.request(&TenantId::default(), SearchFilter::of(query))
+    };
+    let counted = node
+        .node
+        .query()
+        .survey(SurveyRequest::of(&request))
+        .await
+        .unwrap();
+    let mut traces = Vec::new();
+    loop {
+        let answer = node.node.query().search(request.clone()).await.unwrap();
+        assert!(answer.receipt.is_complete(), "{text}: {:?}", answer.receipt);
+        traces.extend(answer.traces.iter().map(|it| {
+            (
+                it.trace_id.0[1],
+                it.span_count,
+                it.error_count,
+                it.duration / UnixNanos::PER_MILLI,
+            )
+        }));
+        request.cursor = answer.next;
+        if request.cursor.is_none() {
+            break;
+        }
+    }
+    let count: f64 = counted
+        .survey
+        .durations
+        .buckets()
+        .map(|bucket| bucket.stored)
+        .sum();
+    assert!(
+        counted.receipt.is_complete(),
+        "{text}: {:?}",
+        counted.receipt
+    );
+    assert_eq!(count.to_string(), traces.len().to_string(), "{text}");
+    traces
+}
+
+/// Compares all answers with the spans that were sent.
+async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
+    let tenant = TenantId::default();
+    let mut traces: BTreeMap<u8, Vec<&Sent>> = BTreeMap::new();
+    sent.iter()
+        .for_each(|span| traces.entry(span.trace).or_default().push(span));
+    let count = |spans: &[&Sent], is: &dyn Fn(&Sent) -> bool| {
+        u32::try_from(spans.iter().filter(|it| is(it)).count()).unwrap()
+    };
+    let has = |spans: &[&Sent], service| count(spans, &|it| it.service == service) > 0;
+    let questions: [(&str, Matches<'_>); 4] = [
+        ("{}", &|_| true),
+        ("{ status = error }", &|spans| {
+            count(spans, &|it| it.error) > 0
+        }),
+        (
+            "{ resource.service.name = `pay` } && { resource.service.name = `mail` }",
+            &|spans| has(spans, "pay") && has(spans, "mail"),
+        ),
+        ("{} | count() < 4", &|spans| spans.len() < 4),
+    ];
+    for (text, matches) in questions {
+        // The span `n` starts after `n` milliseconds, and takes 5.
+        let described = |(trace, spans): (&u8, &Vec<&Sent>)| {
+            (
+                *trace,
+                count(spans, &|_| true),
+                count(spans, &|it| it.error),
+                spans.len() as u64 + 4,
+            )
+        };
+        let mut expected = Vec::from_iter(
+            traces
+                .iter()
+                .filter(|(_, spans)| matches(spans))
+                .map(described),
+        );
+        assert_eq!(
+            found(node, text, SearchOrder::Newest).await,
+            expected,
+            "{what}: {text}"
+        );
+        expected.sort_by_key(|trace| std::cmp::Reverse(trace.3));
+        assert_eq!(
+            found(node, text, SearchOrder::Slowest).await,
+            expected,
+            "{what}: the slowest of {text}"
+        );
+    }
+    for (trace, spans) in &traces {
+        let ids = BTreeSet::from_iter(node.spans(&tenant, *trace).await.iter().map(|id| id.0[0]));
+        assert_eq!(
+            ids,
+            spans.iter().map(|span| span.id).collect(),
+            "{what}: {}",
+            trace_id(*trace)
+        );
+    }
+    let all = Vec::from_iter(sent);
+    let of = |service| {
+        (
+            service,
+            count(&all, &|it| it.service == service).into(),
+            count(&all, &|it| it.service == service && it.error).into(),
+        )
+    };
+    let answer = statistics(node, &tenant).await;
+    let mut counted = sums(&answer);
+    counted.sort_unstable();
+    assert_eq!(counted, SERVICES.map(of), "{what}");
+    assert!(answer.receipt.is_complete(), "{what}: {:?}", answer.receipt);
+    assert_eq!(
+        value(node, "{} | count_over_time()").await.to_string(),
+        sent.len().to_string(),
+        "{what}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_order_batching_and_repetition_gives_the_same_answers() {
+    for seed in 0..8 {
+        let mut state = seed;
+        let mut random =
+            |bound: usize| usize::try_from(splitmix::next(&mut state) % bound as u64).unwrap();
+        let mut sent = Vec::new();
+        for trace in 1..=TRACES {
+            for id in (1..=6).take(1 + random(6)) {
+                sent.push(Sent {
+                    service: SERVICES[random(3)],
+                    error: random(6) == 0,
+                    ..span(trace, id, id / 2)
+                });
+            }
+        }
+        let mut arrivals = sent.clone();
+        arrivals.extend(sent.iter().filter(|_| random(2) == 0).cloned());
+        for at in 1..arrivals.len() {
+            arrivals.swap(at, random(at + 1));
+        }
+        let cluster = cluster();
+        let mut node = cluster.test_node(cluster.found().await);
+        turn_on(&node.node).await;
+        let mut between = Vec::new();
+        for batch in arrivals.chunks(arrivals.len().div_ceil(3 + random(3))) {
+            send(&node, batch).await;
+            pass([0, 1, 15][random(3)]).await;
+            between.push(["nothing", "flush", "restart", "move", "three hours"][random(5)]);
+            match between[between.len() - 1] {
+                "flush" => node.flush().await,
+                "restart" => {
+                    node.node.stop().await;
+                    node = cluster.test_node(cluster.restart(1).await);
+                }
+                "move" => drop(move_now(&node.node).await),
+                "three hours" => {
+                    node.clock.jump(3 * HOUR);
+                    pass(15).await;
+                }
+                _ => {}
+            }
+        }
+        pass(70).await;
+        assert_true(&node, &sent, &format!("seed {seed}, {between:?}")).await;
+        node.flush().await;
+        assert_true(&node, &sent, &format!("seed {seed}, {between:?}, flushed")).await;
+        move_now(&node.node).await;
+        assert_true(&node, &sent, &format!("seed {seed}, {between:?}, moved")).await;
+        node.node.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_that_fail_after_sampling_count_once_in_memory_blocks_and_archives() {
+    const POLICY: &str = "
+policies:
+  - {name: errors, type: status_code, status_codes: [ERROR]}
+  - {name: some, type: probabilistic, sampling_percentage: 25}
+";
+    for has_moved in [false, true] {
+        let cluster = cluster();
+        let node = cluster.test_node(cluster.found().await);
+        apply::<PolicyFile>(&node.node, POLICY).await.unwrap();
+        turn_on(&node.node).await;
+        send(
+            &node,
+            &Vec::from_iter((1..=60).map(|trace| span(trace, 1, 0))),
+        )
+        .await;
+        pass(15).await;
+        node.flush().await;
+        assert!(value(&node, "{} | count_over_time() with(extrapolate=false)").await > 0.0);
+        if has_moved {
+            move_now(&node.node).await;
+        }
+        send(
+            &node,
+            &Vec::from_iter((1..=60).map(|trace| Sent {
+                error: true,
+                ..span(trace, 2, 1)
+            })),
+        )
+        .await;
+        pass(2).await;
+        for place in ["memory", "blocks", "archives"] {
+            match place {
+                "blocks" => node.flush().await,
+                "archives" => drop(move_now(&node.node).await),
+                _ => {}
+            }
+            for spans in ["{ status = error }", "{ status != error }"] {
+                let count = value(&node, &format!("{spans} | count_over_time()")).await;
+                assert_eq!(
+                    count.to_string(),
+                    "60",
+                    "{spans} in {place}; moved: {has_moved}"
+                );
+            }
+        }
+        node.node.stop().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_counts_at_its_own_time_and_moves_no_counter_for_alerts() {
+    let (cluster, tenant) = (cluster(), TenantId::default());
+    let node = cluster.test_node(cluster.found().await);
+    node.clock.jump(5 * HOUR);
+    let old = |trace, hours: u64| Sent {
+        service: "old",
+        before_ms: hours * 3_600_000,
+        ..span(trace, 1, 0)
+    };
+    node.send(&tenant, &[span(1, 1, 0), old(2, 3), old(3, 24 * 30)])
+        .await;
+    pass(15).await;
+
+    let mut request = crate::counts::request(&node, &tenant);
+    for (hour, expected) in [(2, ("old", 1, 0)), (5, ("shop", 1, 0))] {
+        (request.from, request.to) = (BEGIN.plus(hour * HOUR), BEGIN.plus((hour + 1) * HOUR));
+        assert_eq!(
+            sums(&node.node.query().statistics(request.clone()).await.unwrap()),
+            [expected]
+        );
+    }
+    let totals = node.node.query().service_totals(&tenant).await.unwrap();
+    assert_eq!(
+        Vec::from_iter(totals.spans.iter().map(|one| &*one.service)),
+        ["shop"]
+    );
+    node.node.stop().await;
+}
