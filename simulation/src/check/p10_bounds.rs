@@ -1,6 +1,6 @@
 //! How often P10 allows a span to be counted, given its attempts, the failures of nodes, and the gaps that a receipt names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use spandrel_model::ids::UnixNanos;
@@ -9,17 +9,18 @@ use spandrel_model::search::MissingPart;
 use crate::history::{Attempt, Failure, History, SpanFacts};
 use crate::limits::{LONGEST_PAUSE_MS, UNDISTURBED_MS};
 
+/// Words of the reason for which repeated spans may count twice.
+const UNREAD: &str = "repeated spans may count twice";
+
 /// The circumstances of a run. All durations are nanoseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Circumstances {
     /// A primary can lose a shard without a crash, and an entry node then offers spans again.
     pub(super) is_cluster: bool,
-    /// Entry nodes have repeated spans without a reason.
-    pub(super) repeats_spans: bool,
-    /// The time without a new span for which a trace surely stays open; 0 if traces may be decided early.
-    pub(super) idle: u64,
-    /// The age until which that holds.
-    pub(super) max_age: u64,
+    /// The time for which the journal remembers a dropped trace.
+    pub(super) window: u64,
+    /// Faults may have kept a node from reading the earlier spans of a trace.
+    pub(super) has_faults: bool,
     /// The time after which a count survives a crash; `None` if disks have failed or were lost.
     pub(super) saved_after: Option<u64>,
     /// The most by which the clock of a node was wrong.
@@ -31,6 +32,8 @@ pub(super) struct Bounds<'a> {
     pub(super) run: Circumstances,
     pub(super) history: &'a History,
     pub(super) gaps: &'a [MissingPart],
+    /// The numbers of the kept traces.
+    pub(super) kept: &'a BTreeSet<usize>,
     /// Nanoseconds after its commit within which a span is counted: an edge waits for the rest of its trace.
     pub(super) delay: u64,
 }
@@ -45,43 +48,39 @@ impl Bounds<'_> {
                 let numbered_by = stored_by(one).plus(LONGEST_PAUSE_MS * UnixNanos::PER_MILLI);
                 self.is_disturbed(one) && self.touches(gap, one.sent_at, numbered_by)
             };
+            if gap.reason.contains(UNREAD) {
+                return !self.run.has_faults;
+            }
             self.failures_in(gap).next().is_none() && !attempts.any(is_cause)
         })
     }
 
     /// The least and the most counts of each span, which are in the order of their first attempts.
     pub(super) fn of(&self, spans: &[(&SpanFacts, Vec<Attempt>)]) -> Vec<RangeInclusive<u64>> {
-        let open_until = self.open_until(spans);
+        let mut forgotten_at = BTreeMap::new();
         let bounds = spans.iter().map(|(span, attempts)| {
-            self.least(attempts)..=self.most(attempts, open_until[&span.trace])
+            let forgotten_at = *forgotten_at
+                .entry(span.trace)
+                .or_insert(attempts[0].sent_at.plus(self.run.window));
+            let forgotten_at = if self.kept.contains(&span.trace) {
+                UnixNanos(u64::MAX)
+            } else {
+                forgotten_at
+            };
+            self.least(attempts)..=self.most(attempts, forgotten_at)
         });
         bounds.collect()
     }
 
-    /// The time until which the first entry of each trace surely exists, and so recognises repeated spans.
-    fn open_until(&self, spans: &[(&SpanFacts, Vec<Attempt>)]) -> BTreeMap<usize, UnixNanos> {
-        let mut traces = BTreeMap::new();
-        for (span, attempts) in spans {
-            let first = attempts[0];
-            let idle_at = first.sent_at.plus(self.run.idle);
-            let old_at = first.sent_at.plus(self.run.max_age);
-            let (until, old_at) = traces.entry(span.trace).or_insert((idle_at, old_at));
-            if stored_by(&first) < *until {
-                *until = idle_at.min(*old_at);
-            }
-        }
-        let traces = traces.into_iter();
-        traces.map(|(trace, (until, _))| (trace, until)).collect()
-    }
-
-    /// Once, and again for each repetition that may have arrived after the entry was gone.
-    fn most(&self, attempts: &[Attempt], open_until: UnixNanos) -> u64 {
-        // An attempt without an acknowledgement may arrive after a later one, so the first can be a repetition too.
-        let is_late = |one: &&Attempt| stored_by(one) >= open_until;
-        let offers =
-            |one: &Attempt| 1 + u64::from(self.run.repeats_spans || self.is_disturbed(one));
-        let late: u64 = attempts.iter().filter(is_late).map(offers).sum();
-        late + u64::from(!attempts.iter().all(|one| is_late(&one)))
+    /// Once, and again for each repetition that the receipt doubts, or that was sent after its drop had left the journal.
+    fn most(&self, attempts: &[Attempt], forgotten_at: UnixNanos) -> u64 {
+        let is_doubted = |one: &&Attempt| {
+            let mut gaps = self.gaps.iter().filter(|gap| gap.reason.contains(UNREAD));
+            one.sent_at >= forgotten_at
+                || gaps.any(|gap| self.touches(gap, one.sent_at, stored_by(one)))
+        };
+        // An entry node may offer the spans of one attempt twice.
+        1 + 2 * attempts.iter().filter(is_doubted).count() as u64
     }
 
     /// Once if it was acknowledged, unless its first arrival may lie in a gap whose cause can have affected it.
@@ -97,7 +96,8 @@ impl Bounds<'_> {
             failure.at >= sent_at && saved_by.is_none_or(|saved_by| failure.at <= saved_by)
         };
         let is_excused = self.gaps.iter().any(|gap| {
-            self.touches(gap, sent_at, counted_by)
+            !gap.reason.contains(UNREAD)
+                && self.touches(gap, sent_at, counted_by)
                 && (is_disturbed || self.failures_in(gap).any(takes_it))
         });
         u64::from(!is_excused)
@@ -174,14 +174,14 @@ mod tests {
         let bounds = Bounds {
             run: Circumstances {
                 is_cluster: false,
-                repeats_spans: false,
-                idle: 3 * SECOND,
-                max_age: 10 * SECOND,
+                window: 100 * SECOND,
+                has_faults: false,
                 saved_after: Some(6 * SECOND),
                 clock_error: 0,
             },
             history: &history,
             gaps: gap.as_slice(),
+            kept: &BTreeSet::new(),
             delay: 0,
         };
         let of_span = bounds.of(&history.sent(&tenant)).remove(0);
@@ -189,10 +189,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_late_repetition_may_count_again() {
+    fn only_a_repetition_of_a_forgotten_drop_may_count_again() {
         assert_eq!(judge(&[(1, true)], None).0, 1..=1);
-        assert_eq!(judge(&[(1, true), (3, true)], None).0, 1..=1);
-        assert_eq!(judge(&[(1, true), (5, true)], None).0, 1..=2);
+        assert_eq!(judge(&[(1, true), (99, true)], None).0, 1..=1);
+        assert_eq!(judge(&[(1, true), (101, true)], None).0, 1..=3);
         assert_eq!(judge(&[(1, false)], None).0, 0..=1);
     }
 

@@ -21,6 +21,7 @@ use spandrel_model::services::{
     CallCounts, Grouping, MapAnswer, MapRequest, Minute, NodeType, OTHER, StatisticsAnswer,
     StatisticsRequest,
 };
+use spandrel_model::verdict::Verdict;
 use spandrel_runtime::Site;
 use tokio::runtime::Handle;
 
@@ -32,6 +33,7 @@ use crate::limits::{
     COUNTS_LATE_TRIES, COUNTS_SAVED_MS, EPOCH_SECONDS, LATE_MS, MAX_CLOCK_ERROR_MS, REPORTED_SPANS,
     SEARCH_TIMEOUT_MS,
 };
+use crate::model::TraceRecord;
 use crate::world::{Scene, World};
 
 /// Causes that keep a node from saving its counts in time, or take saved ones away.
@@ -175,18 +177,14 @@ async fn ask(world: &World, node: &HostedQuery, tenant: &TenantId) -> Result<Ans
 
 fn circumstances(world: &World) -> Circumstances {
     let (plan, fired, exemptions) = (&world.plan, world.all_fired(), world.exemptions().clone());
-    let decides_early = exemptions.had_small_pool
-        || exemptions.clocks_differ
-        || plan.extras.promote_every_ms.is_some()
-        || fired.of(Site::PressureFelt) > 0;
     let saves_in_time = AGAINST_SAVING.iter().all(|cause| fired.of(*cause) == 0);
     let nanos = |millis: u64| millis * UnixNanos::PER_MILLI;
     Circumstances {
         is_cluster: world.scene == Scene::Cluster,
-        repeats_spans: fired.of(Site::SpansSentTwice) > 0,
-        // The default policy waits longer than these.
-        idle: nanos(if decides_early { 0 } else { plan.idle_ms }),
-        max_age: nanos(plan.max_age_ms),
+        window: plan.window_seconds * UnixNanos::PER_SECOND,
+        has_faults: exemptions.had_small_pool
+            || plan.cold.is_some()
+            || FaultKind::ALL.iter().any(|kind| fired.of(*kind) > 0),
         saved_after: saves_in_time.then_some(nanos(COUNTS_SAVED_MS)),
         clock_error: nanos(u64::from(exemptions.clocks_differ) * MAX_CLOCK_ERROR_MS),
     }
@@ -284,8 +282,20 @@ fn compare(
 ) -> Result<(), String> {
     let (name, gaps) = (subject.name, &receipt.missing);
     let (run, may_fold) = (circumstances(world), world.exemptions().had_small_pool);
+    let is_kept = |trace: &TraceRecord| {
+        trace
+            .seen
+            .as_ref()
+            .is_some_and(|seen| seen.verdict == Verdict::Keep)
+    };
+    let kept = (0..)
+        .zip(world.traces().iter())
+        .filter(|(_, trace)| is_kept(trace))
+        .map(|(number, _)| number)
+        .collect();
     let history = world.history();
     let bounds = Bounds {
+        kept: &kept,
         run,
         history: &history,
         gaps,

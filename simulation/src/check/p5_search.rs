@@ -27,7 +27,7 @@ use spandrel_model::traceql;
 
 use super::p5_names::lists_are_whole;
 use super::p5_series::series_are_exact;
-use super::p5_truth::{TrueTrace, Truth, Wanted, expired, in_both_tiers};
+use super::p5_truth::{TrueTrace, Truth, Wanted, expired};
 use super::{Phase, Violation, may_be_unreachable, may_have_gaps, violation};
 use crate::limits::{MAX_SEARCH_PAGES, NARROW_PAGE, SEARCH_PAGE, SEARCH_TIMEOUT_MS, WIDE_PAGE};
 use crate::model::{NOTE, note};
@@ -54,7 +54,7 @@ pub(crate) async fn search_is_exact(
     query: &Arc<dyn Query>,
 ) -> Result<(), Violation> {
     for tenant in &world.tenants {
-        let mut truth = Truth::of(world, query, tenant).await?;
+        let truth = Truth::of(world, query, tenant).await?;
         let count =
             |trace: &TrueTrace| usize::from(trace.state == TraceState::Kept) * trace.spans.len();
         let expected =
@@ -69,18 +69,13 @@ pub(crate) async fn search_is_exact(
             let Some(found) = search(world, query, tenant, &question).await? else {
                 continue;
             };
-            let joined = in_both_tiers(world, tenant);
-            for (id, trace) in &mut truth.traces {
-                trace.may_be_divided |= joined.contains(id);
-            }
             compare(world, &truth, &question, &found).map_err(|problem| {
                 violation(
                     "P5",
                     format!("search for {question:?} of tenant {tenant}: {problem}"),
                 )
             })?;
-            let is_certain =
-                truth.ignored.is_empty() && joined.is_empty() && found.missing.is_empty();
+            let is_certain = truth.ignored.is_empty() && found.missing.is_empty();
             if is_certain
                 && !matches!(
                     question,

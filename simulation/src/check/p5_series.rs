@@ -15,7 +15,6 @@ use spandrel_model::search::{MissingPart, TraceState};
 use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::traceql;
 
-use super::p5_truth::in_both_tiers;
 use super::{
     Observation, Phase, Violation, may_be_unreachable, may_have_gaps, retained_until, violation,
 };
@@ -24,9 +23,6 @@ use crate::world::{Scene, World};
 
 /// Conditions that every span meets: one that runs on columns, and one that needs whole traces.
 const ALL_SPANS: [&str; 2] = ["{}", "{} | count() > 0"];
-
-/// Words of the reason that a cluster gives if different nodes count the tiers of a trace.
-const DIVIDED: &str = "spans in hours that different nodes count";
 
 /// The spans of each trace, by its id as text.
 struct Counts {
@@ -89,13 +85,8 @@ async fn count(
         }
         Err(error) => return Err(violation("answer", format!("{what}: {error}"))),
     };
-    let is_excused = |part: &MissingPart| {
-        world.scene == Scene::Cluster
-            && part.reason.contains(DIVIDED)
-            && !in_both_tiers(world, tenant).is_empty()
-    };
     let must_be_complete = phase == Phase::Settled && !may_have_gaps(world, phase);
-    if must_be_complete && !answer.receipt.missing.iter().all(is_excused) {
+    if must_be_complete && !answer.receipt.missing.is_empty() {
         let problem = format!("{what} is not complete: {:?}", answer.receipt.missing);
         return Err(violation("P5", problem));
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::Query;
 use spandrel_model::search::TraceState;
 
@@ -33,7 +33,7 @@ pub(super) struct TrueTrace {
     pub(super) spans: Vec<SpanFacts>,
     pub(super) state: TraceState,
     pub(super) is_linked: bool,
-    /// Perhaps no single place has all its spans, so that each part is judged alone.
+    /// It is dropped, and perhaps no single node has all its spans.
     pub(super) may_be_divided: bool,
     /// No span has arrived before this time, by the clock of any node.
     pub(super) arrived_from: UnixNanos,
@@ -173,24 +173,6 @@ impl TrueTrace {
         let ends = self.spans.iter().map(|span| span.start.0 + span.nanos);
         ends.max().unwrap_or(0) - self.start()
     }
-}
-
-/// The traces whose later spans may have a summary of their own (docs/concepts/accuracy.md): they arrived while the hour of the
-/// earlier ones moved, or in an hour that may not have its archive yet.
-pub(super) fn in_both_tiers(world: &World, tenant: &TenantId) -> BTreeSet<TraceId> {
-    let traces = world.traces();
-    let joined = traces.iter().filter(|trace| {
-        let times = trace.first_sent_at.zip(trace.last_sent_at);
-        let hour = |at| Bucket::containing(at, world.plan.bucket_seconds * UnixNanos::PER_SECOND);
-        let acked = trace.spans.values().filter_map(|span| span.acked_at);
-        let hours = acked.chain(trace.first_sent_at).map(hour).collect();
-        trace.tenant == *tenant
-            && times.is_some_and(|(first, last)| {
-                world.store.has_moved_within(first, last)
-                    || world.store.may_have_moved_in_part(first, &hours)
-            })
-    });
-    joined.map(|trace| trace.trace_id).collect()
 }
 
 /// Traces whose retention has passed: they may be gone, some of their fragments before others.

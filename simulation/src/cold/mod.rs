@@ -73,6 +73,6 @@ pub(crate) fn skip_to(world: &World, age: Age) {
     world.clock.skip(seconds * UnixNanos::PER_SECOND);
     world.note(format!("{seconds} s pass at once: {age:?}"));
     if age == Age::Moved {
-        world.store.begin_move(world.now());
+        world.store.begin_move();
     }
 }

@@ -89,7 +89,7 @@ impl Operator {
             ),
             5..7 => {
                 let seconds = 1 + world.store.below(world.plan.bucket_seconds);
-                world.store.begin_move(world.now());
+                world.store.begin_move();
                 let started = self.cold.start_move(&author, seconds).await;
                 (
                     "cold move",
@@ -131,7 +131,7 @@ impl Operator {
     /// Moves all hours. If that succeeds, the store must have every trace that was kept before.
     async fn move_all(&self) -> Result<(), String> {
         let (world, kept) = (&self.world, decided_spans(&self.world));
-        world.store.begin_move(world.now());
+        world.store.begin_move();
         self.finish(self.cold.start_move(&Author::default(), 0).await)
             .await?;
         if let Ok(state) = self.settings.linearizable().await

@@ -13,7 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use spandrel_model::ids::Bucket;
+
 use spandrel_runtime::{ColdStore, ColdStores, ListedObject, StoreAddress, StoreError};
 use spandrel_storage::archive::names;
 use xxhash_rust::xxh3::xxh3_64;
@@ -106,9 +106,6 @@ impl ProcessStore {
         let world = &self.0.world;
         world.note(format!("{} is removed", path.display()));
         world.fired(ColdEvent::BlockMoved);
-        let name = path.file_stem().and_then(|name| name.to_str());
-        let hour = name.and_then(|name| name.strip_prefix("bucket-")?.parse().ok());
-        world.store.note_removal(hour.map(Bucket), world.now());
         if self.crashes_at(ColdEvent::CrashAtRemoval, STEP_CRASH_RATE) {
             // At the removal, at the sync of its directory, or among the files of the indexes.
             self.0.disk.fail_power_after(1 + world.store.below(5));

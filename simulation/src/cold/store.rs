@@ -1,13 +1,12 @@
 //! The store of a run, which outlives all processes: its objects, the writes on their way, and its faults.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
-use spandrel_model::ids::{Bucket, UnixNanos};
+
 use spandrel_storage::archive::names;
 
 use super::{ColdEvent, ColdPlan};
@@ -72,12 +71,7 @@ struct State {
     /// The last outage, and its end in milliseconds.
     outage: Option<(ColdEvent, u64)>,
     crashes_left: u32,
-    /// The time at which the last move began.
-    move_began_at: Option<UnixNanos>,
-    /// For each block that was removed: from the beginning of its move to the removal.
-    removals: Vec<RangeInclusive<UnixNanos>>,
-    /// The hours of these blocks.
-    removed: BTreeSet<Bucket>,
+    has_begun_move: bool,
 }
 
 impl SimulatedStore {
@@ -92,9 +86,7 @@ impl SimulatedStore {
             has_faults: false,
             outage: None,
             crashes_left: 0,
-            move_began_at: None,
-            removals: Vec::new(),
-            removed: BTreeSet::new(),
+            has_begun_move: false,
         }));
         store.begin_faults();
         store
@@ -120,38 +112,11 @@ impl SimulatedStore {
     /// Whether an answer may lack something because of the cold tier: faults strike, and hours may have moved.
     pub(crate) fn may_fail_queries(&self) -> bool {
         let state = self.0.lock();
-        state.has_faults && state.move_began_at.is_some()
+        state.has_faults && state.has_begun_move
     }
 
-    pub(super) fn begin_move(&self, now: UnixNanos) {
-        self.0.lock().move_began_at = Some(now);
-    }
-
-    pub(super) fn note_removal(&self, hour: Option<Bucket>, now: UnixNanos) {
-        let mut state = self.0.lock();
-        state.removed.extend(hour);
-        let began_at = state.move_began_at.unwrap_or(now);
-        state.removals.push(began_at..=now);
-    }
-
-    /// Whether a block has moved within these times.
-    pub(crate) fn has_moved_within(&self, first: UnixNanos, last: UnixNanos) -> bool {
-        let state = self.0.lock();
-        let mut removals = state.removals.iter();
-        removals.any(|removal| first <= *removal.end() && *removal.start() <= last)
-    }
-
-    /// Whether the first of these hours may have moved since `began`, while a later one may lack its archive. The
-    /// simulation knows of an archive only by the removal of its block.
-    pub(crate) fn may_have_moved_in_part(
-        &self,
-        began: UnixNanos,
-        hours: &BTreeSet<Bucket>,
-    ) -> bool {
-        let state = self.0.lock();
-        let mut later = hours.iter().skip(1);
-        state.move_began_at.is_some_and(|at| began <= at)
-            && later.any(|hour| !state.removed.contains(hour))
+    pub(super) fn begin_move(&self) {
+        self.0.lock().has_begun_move = true;
     }
 
     /// A random number below `bound`.
