@@ -4,9 +4,11 @@
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::{SearchFilter, SearchOrder};
 use spandrel_model::settings::{ClusterSetting, OwnRevisions, PolicyFile};
+use spandrel_model::survey::SurveyRequest;
 use spandrel_model::verdict::UNCHECKED;
 use spandrel_storage::archive::names;
 
+use crate::counts::BEGIN;
 use crate::support::cold::{URL, move_now, turn_on};
 use crate::support::members::{Cluster, address, stop_all};
 use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, trace_id};
@@ -194,6 +196,17 @@ async fn a_new_primary_asks_the_holder_of_the_first_spans() {
             turn_on(&nodes[0].node).await;
             move_now(&nodes[0].node).await;
         }
+        let late_hour = SearchFilter {
+            from: BEGIN.plus(2 * HOUR),
+            ..SearchFilter::default()
+        };
+        let request = SurveyRequest::of(&nodes[1].request(&TenantId::default(), late_hour));
+        let counted = nodes[1].node.query().survey(request).await.unwrap();
+        assert_eq!(
+            counted.survey.outcomes.iter().count(),
+            0,
+            "moved: {has_moved}"
+        );
         for order in [SearchOrder::Newest, SearchOrder::Slowest] {
             let found = crate::late::found(&nodes[1], "{} | count() > 1", order).await;
             assert_eq!(

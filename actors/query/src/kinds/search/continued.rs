@@ -168,6 +168,24 @@ impl ContinuedTraces {
         }
     }
 
+    /// Whether a part that starts in the range may belong to a trace with earlier spans on another node.
+    pub(crate) async fn starts_among_nodes(
+        &mut self,
+        (coordinator, request): (&Coordinator, &SearchRequest),
+        deadline: Instant,
+    ) -> bool {
+        if coordinator.has_no_peers() {
+            return false;
+        }
+        // The counts name the nodes that are silent.
+        let is_cut = self.is_cut;
+        self.add_named((coordinator, request), true, deadline).await;
+        self.is_cut = is_cut;
+        self.unjudged
+            .values()
+            .any(|start| (request.filter.from..request.filter.to).contains(start))
+    }
+
     /// Fetches those that `is_due` selects by their id and their latest start.
     pub(crate) async fn judge(
         &mut self,

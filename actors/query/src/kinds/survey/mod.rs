@@ -76,7 +76,11 @@ impl Coordinator {
             >= Some(Bucket::containing(
                 request.filter.from,
                 self.local().bucket_nanos(),
-            ));
+            ))
+            || continued
+                .starts_among_nodes((self, &search), deadline)
+                .await;
+
         survey.is_approximate |= is_split;
         if (is_split || !counted.lacking.is_empty())
             && let Some(listed) = self.count_listed(request, &survey, deadline).await
