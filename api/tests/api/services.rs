@@ -250,8 +250,8 @@ async fn prometheus_gets_each_series_once() {
     let answer = node.get("/v1/services/metrics").await;
     assert!(answer.header("content-type").contains("version=0.0.4"));
     let lines: Vec<&str> = answer.text().lines().collect();
-    // Five merged edges have a line for each of two counters, and spans for one. A histogram has 17.
-    assert_eq!(lines.len(), 5 * 2 + 100 * 18 + 5 * 19);
+    // Five merged edges have a line for each of two counters, and spans for one. A histogram has 26.
+    assert_eq!(lines.len(), 5 * 2 + 100 * 27 + 5 * 28);
     let span = r#"service="a\"b\\c\nd",span_name="GET /99",span_kind="SPAN_KIND_SERVER",status_code="STATUS_CODE_ERROR""#;
     let edge = |metric: &str, client: &str, server: &str, kind: &str, value: u8| {
         let labels = format!(r#"client="{client}",server="{server}",connection_type="{kind}""#);
@@ -262,6 +262,8 @@ async fn prometheus_gets_each_series_once() {
         format!("traces_spanmetrics_calls_total{{{span}}} 3"),
         format!(r#"traces_spanmetrics_latency_bucket{{{span},le="0.002"}} 1"#),
         format!(r#"traces_spanmetrics_latency_bucket{{{span},le="16.384"}} 2"#),
+        format!(r#"traces_spanmetrics_latency_bucket{{{span},le="32.768"}} 3"#),
+        format!(r#"traces_spanmetrics_latency_bucket{{{span},le="134217.728"}} 3"#),
         format!(r#"traces_spanmetrics_latency_bucket{{{span},le="+Inf"}} 3"#),
         format!("traces_spanmetrics_latency_sum{{{span}}} 20.005000000"),
         format!("traces_spanmetrics_latency_count{{{span}}} 3"),
