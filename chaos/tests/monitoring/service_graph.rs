@@ -84,12 +84,13 @@ async fn send_demo(
     let report: serde_json::Value =
         serde_json::from_slice(&run(node.binary(), &demo).await).unwrap();
     let spans = before + report["acknowledgedSpans"].as_f64().unwrap();
-    // Each server span is also a call, once its trace has ended.
+    // Each server span is also a call, once its trace has ended. One that misses its trace has been counted at its client.
     let query = format!(
         r#"sum(traces_spanmetrics_calls_total) == {spans}
         and sum(traces_spanmetrics_calls_total{{span_kind="SPAN_KIND_SERVER"}})
             == sum(traces_service_graph_request_total{{connection_type=""}}
-                or traces_service_graph_request_total{{client=~"user|unknown"}})"#
+                or traces_service_graph_request_total{{client=~"user|unknown"}}
+                or traces_service_graph_request_total{{connection_type="virtual_node", server=~".*-service"}})"#
     );
     let scraped = wait_until("all counts", SETTLE_DEADLINE, async || {
         // A flush saves the counts at once.
