@@ -104,6 +104,8 @@ pub(super) fn merge_summaries(
         count_spans(shared, write, unclear.map(|(trace, _)| trace))?,
         Merged::default(),
     );
+    // The archive of this hour may have only the earlier spans.
+    let is_archived = shared.cold.catalogue.hours().contains_key(&write.bucket);
     for (trace, (stored, _)) in traces.into_iter().zip(stored) {
         let own = trace.own.iter().filter_map(|&at| write.summaries.get(at));
         let versions = Vec::from_iter(stored.iter().chain(own).cloned());
@@ -127,6 +129,7 @@ pub(super) fn merge_summaries(
         let is_reweighed = least < Some(probability);
         if is_divided
             || is_reweighed
+            || is_archived
             || trace
                 .others
                 .iter()

@@ -58,7 +58,7 @@ impl Store {
         )?)
     }
 
-    /// The traces that have spans in moved hours, and later ones that only this node has. Neither tier can judge them alone.
+    /// The traces that have spans in moved hours, and later ones in the blocks or the memory of this node. Neither tier can judge them alone.
     pub(crate) async fn continuing_moved(self: &Arc<Self>) -> Result<LatestStarts, Fault> {
         // Only an entry that lacks spans of its trace may have one of this time.
         let ask = |depth, reply| {
@@ -77,18 +77,11 @@ impl Store {
             );
         }
         self.step(move |store| {
-            let (moved_before, archived) = (
-                store.port.cold_settings().moved_before(),
-                store.shared.cold.catalogue.hours(),
-            );
-            // The block of a moved hour may have been begun again.
-            let is_unarchived = |block: &BlockInfo| {
-                block.bucket < moved_before || !archived.contains_key(&block.bucket)
-            };
+            let moved_before = store.port.cold_settings().moved_before();
+            // A block may have got spans since it was archived, also that of a moved hour.
             let end = moved_before.start(store.port.bucket_nanos());
-            let stored = store.continued_in_blocks(is_unarchived, |trace| {
-                trace.is_divided || trace.start < end
-            })?;
+            let stored = store
+                .continued_in_blocks(|_| true, |trace| trace.is_divided || trace.start < end)?;
             traces.extend(
                 stored
                     .iter()
