@@ -10,9 +10,10 @@ use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
 use spandrel_model::policy::{Decision, LeafBits, PolicySet, SamplingKey, TraceFacts, Upstream};
 use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{
-    CERTAIN, CONTINUED_POLICY, PROMOTED_POLICY, Trigger, UNCHECKED_POLICY, Verdict, VerdictRecord,
+    CONTINUED_POLICY, PROMOTED_POLICY, Trigger, UNCHECKED_POLICY, Verdict, VerdictRecord,
 };
 
+use self::weights::promoted_probability;
 use super::continued::Check;
 use super::entry::{Deciding, Entry, Kept, Phase};
 use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step, Waited};
@@ -135,7 +136,8 @@ impl ShardState {
         step: &Step<'_>,
         effects: &mut Effects,
     ) {
-        if trigger != Trigger::EarlyKeep && !self.is_checked(slot, Some(trigger), step) {
+        let is_urgent = matches!(trigger, Trigger::EarlyKeep | Trigger::Promoted);
+        if !is_urgent && !self.is_checked(slot, Some(trigger), step) {
             return;
         }
         let Some(entry) = self.slots[slot as usize].as_ref() else {
@@ -167,12 +169,20 @@ impl ShardState {
             policy.decide(&facts, &mut limiters, step.now)
         };
         let mut record = self.record(entry, &facts, decision, trigger, step);
-        if record.verdict == Verdict::Drop && entry.check == Check::Failed {
-            (record.verdict, record.policy, record.probability) =
-                (Verdict::Keep, UNCHECKED_POLICY, 0);
-            return self.submit_late_keep(slot, record, step, effects);
+        let is_dropped = record.verdict == Verdict::Drop;
+        if trigger == Trigger::Promoted {
+            (record.policy, record.probability) = (PROMOTED_POLICY, promoted_probability(&record));
+        } else if is_dropped && entry.check == Check::Failed {
+            (record.policy, record.probability) = (UNCHECKED_POLICY, 0);
+        } else {
+            return self.submit(slot, record, effects);
         }
-        self.submit(slot, record, effects);
+        record.verdict = Verdict::Keep;
+        if is_dropped {
+            self.submit_late_keep(slot, record, step, effects);
+        } else {
+            self.submit(slot, record, effects);
+        }
     }
 
     /// The record of a decision that the policy has not made.
@@ -524,11 +534,17 @@ impl ShardState {
             // Only the primary of the shard decides.
             _ if !step.decides => Promotion::Busy,
             Phase::Deciding(_) | Phase::Unconfirmed(_) => Promotion::Busy,
-            Phase::Open | Phase::LateDropped(_) => {
-                // If a sampler has dropped it, the traces that the sampler has kept stand for it already.
-                let is_represented = entry.dropped_by().is_some_and(|drop| drop.probability > 0);
-                let probability = if is_represented { 0 } else { CERTAIN };
-                self.keep_on_request(slot, (PROMOTED_POLICY, probability), step, effects);
+            Phase::Open => {
+                self.decide(slot, Trigger::Promoted, step, effects);
+                Promotion::Decided
+            }
+            Phase::LateDropped(drop) => {
+                self.keep_on_request(
+                    slot,
+                    (PROMOTED_POLICY, promoted_probability(drop)),
+                    step,
+                    effects,
+                );
                 Promotion::Decided
             }
         }

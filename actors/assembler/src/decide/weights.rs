@@ -4,10 +4,20 @@
 //! must no longer stand for them. This takes no second verdict: every replica derives the probability from the same spans,
 //! and stores it with the fragment that has them.
 
-use spandrel_model::verdict::{CERTAIN, Verdict};
+use spandrel_model::verdict::{CERTAIN, Verdict, VerdictRecord};
 
 use crate::entry::Phase;
 use crate::state::{ShardState, Step};
+
+/// The probability of a promoted trace, by the policy's verdict on it. A promotion must change no estimate of a sampler.
+pub(super) fn promoted_probability(verdict: &VerdictRecord) -> u64 {
+    match (verdict.verdict, verdict.probability) {
+        (Verdict::Keep, sampled) => sampled,
+        (Verdict::Drop, 0) => CERTAIN,
+        // The traces that the sampler keeps stand for it already.
+        (Verdict::Drop, _) => 0,
+    }
+}
 
 impl ShardState {
     /// Raises the probability of a kept entry to the one that the policy gives it now. It never falls, because a keep is final.
@@ -120,21 +130,24 @@ policies:
     }
 
     #[test]
-    fn a_promotion_after_a_sampler_has_no_weight_until_the_trace_fails() {
+    fn a_promotion_changes_no_weight_of_a_sampler_until_the_trace_fails() {
         let (mut shard, kept) = sampled();
         for number in 1..=32 {
             let verdict = shard.journaled.verdicts[&trace(number)].clone();
             shard.step(|state, step, effects| state.promote_dropped(verdict, step, effects));
         }
-        shard.send(33, &[span(1, 0)]);
-        shard.step(|state, step, effects| {
-            state.promote(&TenantId::default(), trace(33), step, effects)
-        });
         shard.commit();
-        assert_eq!(
-            stored(&mut shard),
-            [vec![0; 32 - kept], vec![CERTAIN / 2; kept], vec![CERTAIN]].concat()
-        );
+        let expected = [vec![0; 32 - kept], vec![CERTAIN / 2; kept]].concat();
+        assert_eq!(stored(&mut shard), expected);
+        let mut open = TestShard::new(POLICY);
+        for number in 1..=32 {
+            open.send(number, &[span(1, 0)]);
+            open.step(|state, step, effects| {
+                state.promote(&TenantId::default(), trace(number), step, effects)
+            });
+        }
+        open.commit();
+        assert_eq!(stored(&mut open), expected);
         for number in 1..=32 {
             shard.send(number, &[error_span(2, 1)]);
         }
