@@ -72,7 +72,7 @@ pub struct ScannedSpans {
 pub struct ArchiveScan {
     parts: BoxStream<'static, Result<ReadPart, ScanError>>,
     range: Range<UnixNanos>,
-    starts: plan::TrueStarts,
+    corrections: plan::Corrections,
     spans: Recent,
     traces: Recent,
     read_parts: u64,
@@ -89,18 +89,24 @@ impl ArchiveScan {
         tenant: &TenantId,
         range: Range<UnixNanos>,
     ) -> Result<Self, ScanError> {
-        let (planned, starts) = plan::parts_to_read(&store, tenant, &range).await?;
+        let (planned, corrections) = plan::parts_to_read(&store, tenant, &range).await?;
         let all_parts = planned.len() as u64;
         let reads = stream::iter(planned).map(move |part| ReadPart::read(store.clone(), part));
         Ok(Self {
             parts: reads.buffered(SCAN_PARTS_AT_ONCE).boxed(),
             range,
-            starts,
+            corrections,
             spans: Recent::default(),
             traces: Recent::default(),
             read_parts: 0,
             all_parts,
         })
+    }
+
+    /// Whether some very late spans may be selected by their own start, because their archive does not know that of their trace.
+    #[must_use]
+    pub fn has_strays(&self) -> bool {
+        self.corrections.has_strays
     }
 
     /// The pages that were read, and all that the range needs.
@@ -119,7 +125,7 @@ impl ArchiveScan {
         };
         self.read_parts += 1;
         let pieces = part.new_spans(
-            (&self.range, &self.starts),
+            (&self.range, &self.corrections),
             &mut self.spans,
             &mut self.traces,
         )?;

@@ -13,7 +13,7 @@ use spandrel_storage::archive::{ArchiveError, Request, names};
 use spandrel_storage::page::{EncodedPage, PageError, PlacedFragment};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::plan::{PlannedPart, TrueStarts};
+use super::plan::{Corrections, PlannedPart};
 use super::recent::Recent;
 use super::{ScanError, ScannedSpans};
 
@@ -80,7 +80,7 @@ impl ReadPart {
     /// parts that end before this one begins.
     pub(super) fn new_spans(
         &self,
-        range: (&Range<UnixNanos>, &TrueStarts),
+        range: (&Range<UnixNanos>, &Corrections),
         spans: &mut Recent,
         traces: &mut Recent,
     ) -> Result<Vec<ScannedSpans>, ScanError> {
@@ -103,16 +103,24 @@ impl ReadPart {
     /// The id, the start and the new spans of each fragment that has some.
     fn selected(
         &self,
-        (range, starts): (&Range<UnixNanos>, &TrueStarts),
+        (range, corrections): (&Range<UnixNanos>, &Corrections),
         is_new: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<Vec<(TraceId, UnixNanos, Bytes)>, ArchiveError> {
         let source = &self.planned.source;
         let page = source.head.decode_page(&self.page)?;
         let mut kept = kept_traces(&page, self.summaries.clone()).map_err(|_| damaged_page())?;
         for (id, trace) in &mut kept {
-            trace.start = starts
+            trace.start = corrections
+                .starts
                 .get(id)
                 .map_or(trace.start, |start| trace.start.min(*start));
+            trace.probability = trace.probability.max(
+                corrections
+                    .probabilities
+                    .get(id)
+                    .copied()
+                    .unwrap_or_default(),
+            );
         }
         let (fragments, kept): (Vec<&PlacedFragment>, Vec<Kept>) = (page.fragments.iter())
             .filter(|fragment| source.shards.contains(fragment.head.shard))

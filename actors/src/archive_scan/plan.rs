@@ -10,7 +10,8 @@ use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::{Store, StoreError};
 use spandrel_storage::archive::limits::MAX_DOCUMENT_BYTES;
-use spandrel_storage::archive::{Head, Manifest, Part, names, shards_to_read};
+use spandrel_storage::archive::{Head, Manifest, Part, decode_continued, names, shards_to_read};
+use spandrel_storage::block::ContinuedTrace;
 
 use super::ScanError;
 use crate::limits::SCAN_HEADS_AT_ONCE;
@@ -38,26 +39,53 @@ impl PlannedPart {
     }
 }
 
-/// The earliest start in any summary of some traces.
-pub(super) type TrueStarts = BTreeMap<TraceId, UnixNanos>;
+/// The facts of traces that one of their summaries may lack.
+#[derive(Default)]
+pub(super) struct Corrections {
+    /// The earliest start in any summary of the traces that [cross](crosses) an edge.
+    pub(super) starts: BTreeMap<TraceId, UnixNanos>,
+    /// The probabilities that late spans have raised.
+    pub(super) probabilities: BTreeMap<TraceId, u64>,
+    /// Some archive has very late spans without the times of their trace, or may have.
+    pub(super) has_strays: bool,
+}
 
-/// The parts with spans of traces that may start in the range, by their earliest start, and the starts of the traces that
-/// [cross](crosses) an edge.
+impl Corrections {
+    fn add(&mut self, head: &Head, continued: &[ContinuedTrace], range: &Range<UnixNanos>) {
+        let hour = head.entry.id.bucket.start(HOUR_NANOS);
+        let is_of_0_2 = head.vocabulary_request().is_none();
+        self.has_strays |= is_of_0_2
+            || continued
+                .iter()
+                .any(|trace| trace.is_divided && trace.start >= hour);
+        for trace in continued
+            .iter()
+            .filter(|trace| trace.is_divided || trace.start < range.end)
+        {
+            let known = self.probabilities.entry(trace.trace_id).or_default();
+            *known = trace.probability.max(*known);
+        }
+    }
+}
+
+/// The parts with spans of traces that may start in the range, by their earliest start.
 pub(super) async fn parts_to_read(
     store: &Store,
     tenant: &TenantId,
     range: &Range<UnixNanos>,
-) -> Result<(Vec<PlannedPart>, TrueStarts), ScanError> {
+) -> Result<(Vec<PlannedPart>, Corrections), ScanError> {
     let listed = store.list(&names::tenant_folder(tenant)).await?;
     let sizes: Sizes = listed.into_iter().map(|o| (o.name, o.bytes)).collect();
     if sizes.is_empty() {
         return Err(why_empty(store, tenant).await?);
     }
-    let (mut parts, mut starts) = (Vec::new(), TrueStarts::new());
+    let (mut parts, mut corrections) = (Vec::new(), Corrections::default());
     let (mut listed, mut reach) = (range.start..range.start, range.clone());
     while listed.end < reach.end {
         listed.end = reach.end.plus(HOUR_NANOS);
-        let hours = heads_by_hour(store, &sizes, &listed).await?.into_iter();
+        let hours = heads_by_hour(store, &sizes, &listed, &mut corrections)
+            .await?
+            .into_iter();
         parts = hours
             .flat_map(|(bucket, heads)| sources(bucket, tenant, heads, &sizes))
             .flat_map(parts_of)
@@ -80,7 +108,7 @@ pub(super) async fn parts_to_read(
                 .iter()
                 .filter(|one| crosses(range, one.start, one.end))
             {
-                let start = starts.entry(one.trace_id).or_insert(one.start);
+                let start = corrections.starts.entry(one.trace_id).or_insert(one.start);
                 *start = one.start.min(*start);
                 if range.contains(&one.start) {
                     reach.end = reach.end.max(one.end.plus(1));
@@ -95,7 +123,7 @@ pub(super) async fn parts_to_read(
         check_whole(&archive[0].source.head, &sizes)?;
     }
     parts.sort_by_key(|part| *part.facts().starts().start());
-    Ok((parts, starts))
+    Ok((parts, corrections))
 }
 
 /// Whether an edge of the range lies between two times, or a midnight within it: an export has a folder for each day.
@@ -128,14 +156,16 @@ async fn heads_by_hour(
     store: &Store,
     sizes: &Sizes,
     range: &Range<UnixNanos>,
+    corrections: &mut Corrections,
 ) -> Result<BTreeMap<Bucket, Vec<Head>>, ScanError> {
     let first = Bucket::containing(range.start.minus(MAX_TIME_AHEAD_NANOS), HOUR_NANOS);
     let is_wanted = |name: &str| names::archive_of_head(name).is_some_and(|id| id.bucket >= first);
-    let wanted = sizes.iter().filter(|(name, _)| is_wanted(name));
-    let reads = wanted.map(|(name, bytes)| read_head(store, name, *bytes));
+    let wanted = sizes.keys().filter(|name| is_wanted(name));
+    let reads = wanted.map(|name| read_head(store, name, sizes));
     let mut heads = stream::iter(reads).buffered(SCAN_HEADS_AT_ONCE);
     let mut hours: BTreeMap<Bucket, Vec<Head>> = BTreeMap::new();
-    while let Some(head) = heads.try_next().await? {
+    while let Some((head, continued)) = heads.try_next().await? {
+        corrections.add(&head, &continued, range);
         if *head.entry.starts.start() < range.end && range.start <= head.entry.latest_end {
             hours.entry(head.entry.id.bucket).or_default().push(head);
         }
@@ -143,14 +173,29 @@ async fn heads_by_hour(
     Ok(hours)
 }
 
-async fn read_head(store: &Store, name: &str, bytes: u64) -> Result<Head, ScanError> {
-    let bytes = bytes.min(MAX_DOCUMENT_BYTES);
+/// A head, and the traces that its archive continues. One that is incomplete has none, and fails the scan if that needs it.
+async fn read_head(
+    store: &Store,
+    name: &str,
+    sizes: &Sizes,
+) -> Result<(Head, Vec<ContinuedTrace>), ScanError> {
+    let bytes = sizes[name].min(MAX_DOCUMENT_BYTES);
     let head = Head::decode(&store.get_verified(name, bytes).await?);
     let head = head.map_err(|error| ScanError::Unreadable(name.to_owned(), error))?;
     if names::head(&head.entry.id) != name {
         return Err(StoreError::WrongBytes(name.to_owned()).into());
     }
-    Ok(head)
+    let Some(request) = head
+        .continued_request()
+        .filter(|_| check_whole(&head, sizes).is_ok())
+    else {
+        return Ok((head, Vec::new()));
+    };
+    let continued = decode_continued(&store.read(&request).await?.concat());
+    Ok((
+        head,
+        continued.map_err(|error| ScanError::Unreadable(name.to_owned(), error))?,
+    ))
 }
 
 /// Fails unless the store has each object of an archive in its size.

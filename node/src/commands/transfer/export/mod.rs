@@ -110,6 +110,7 @@ async fn from_store(
     let tenant = args.client.tenant.as_deref().map(str::parse).transpose()?;
     let tenant: TenantId = tenant.unwrap_or_default();
     let store = Store(ObjectStores.open(StoreAddress::Url(url))?);
+    let mut has_strays = false;
     let read = async |output: &mut Output| {
         output.line.show("reading the heads of the archives");
         let mut scan = ArchiveScan::open(store, &tenant, range).await?;
@@ -121,9 +122,15 @@ async fn from_store(
             }
             output.show(&format!("{read} of {all} pages"));
         }
+        has_strays = scan.has_strays();
         Ok(())
     };
     let totals = write(args, &tenant, read).await?;
+    if has_strays {
+        eprintln!(
+            "note: spans that came hours after the rest of their trace may be selected by their own start, because some archives do not record that of the trace; an export through a node has such traces whole"
+        );
+    }
     Ok((tenant, totals))
 }
 
