@@ -190,6 +190,7 @@ pub(crate) async fn start_actors(
         recovery,
     };
     node.shards.connect(Arc::new(node.coordinator()));
+    node.pages.merge_released(Arc::new(node.coordinator()));
     let query_server = Arc::new(node.query_server());
     node.member.router.set(PeerService::Query, query_server);
     let (shared, supervisor) = (Arc::clone(&node.shared), node.supervisor.get_cell());

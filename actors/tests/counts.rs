@@ -123,7 +123,7 @@ pub(crate) async fn settle(node: &TestNode, nodes: &[u64]) {
     panic!("not settled: {:#?}", node.node.admin().cluster().await);
 }
 
-async fn three(cluster: &Cluster) -> [TestNode; 3] {
+pub(crate) async fn three(cluster: &Cluster) -> [TestNode; 3] {
     let nodes = cluster.three().await.map(|node| cluster.test_node(node));
     settle(&nodes[0], &[1, 2, 3]).await;
     nodes

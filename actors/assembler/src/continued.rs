@@ -4,7 +4,7 @@
 use smallvec::SmallVec;
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::policy::Decision;
-use spandrel_model::verdict::{CONTINUED_POLICY, Trigger, Verdict};
+use spandrel_model::verdict::{CONTINUED_POLICY, Trigger, Verdict, VerdictRecord};
 
 use super::entry::Phase;
 use super::state::{Effects, ShardState, Step};
@@ -17,8 +17,11 @@ pub enum EarlierPart {
         decided_at: UnixNanos,
         /// In units of 2^-32.
         probability: u64,
-        start: UnixNanos,
+        /// The earliest start and the latest end of its spans.
+        extent: (UnixNanos, UnixNanos),
     },
+    /// Another node has dropped the trace before this one joined its shard, and has these spans in its journal.
+    Dropped,
     /// A node or an archive that may have the trace cannot be read.
     Unknown,
 }
@@ -90,7 +93,7 @@ impl ShardState {
             step.waited(entry.policy_version, entry.opened_at, entry.last_at),
         );
         let decides = step.decides && matches!(entry.phase, Phase::Open | Phase::LateDropped(_));
-        entry.check = match (earlier, &entry.phase) {
+        entry.check = match (earlier, &mut entry.phase) {
             // A holder that is silent now may answer before the decision is due.
             (EarlierPart::Unknown, Phase::Open) if !step.decides || due.is_none() => return,
             (EarlierPart::Unknown, _) => Check::Failed,
@@ -100,7 +103,8 @@ impl ShardState {
             {
                 Check::Answered
             }
-            (EarlierPart::Kept { .. }, Phase::Kept(_)) => {
+            (EarlierPart::Kept { extent, .. }, Phase::Kept(kept)) => {
+                widen(&mut kept.record, extent);
                 entry.partial = true;
                 Check::Found
             }
@@ -117,7 +121,7 @@ impl ShardState {
                 EarlierPart::Kept {
                     decided_at,
                     probability,
-                    start,
+                    extent,
                 },
                 _,
             ) => {
@@ -128,7 +132,8 @@ impl ShardState {
                     limiters: SmallVec::new(),
                 };
                 if let Some(mut record) = self.imposed(slot, decision, Trigger::LateSpan, step) {
-                    (record.decided_at, record.start) = (decided_at, record.start.min(start));
+                    record.decided_at = decided_at;
+                    widen(&mut record, extent);
                     self.submit_late_keep(slot, record, step, effects);
                 }
             }
@@ -138,6 +143,11 @@ impl ShardState {
         }
         self.settle_if_due(slot, waited, step);
     }
+}
+
+/// Makes a verdict, and so the summary of its fragment, cover the times of the earlier spans.
+fn widen(record: &mut VerdictRecord, (start, end): (UnixNanos, UnixNanos)) {
+    (record.start, record.end) = (record.start.min(start), record.end.max(end));
 }
 
 #[cfg(test)]
@@ -171,7 +181,7 @@ mod tests {
         let kept = EarlierPart::Kept {
             decided_at: UnixNanos(7),
             probability: 5,
-            start: UnixNanos(3),
+            extent: (UnixNanos(3), UnixNanos(4)),
         };
         for (earlier, expected) in [
             (EarlierPart::None, (Verdict::Drop, NO_POLICY, 0)),

@@ -39,7 +39,7 @@ pub use dry_run::{Comparison, DryRun, DryRunOptions, OperationCounts};
 pub use entry::EntrySize;
 pub use flows::{FlowNews, Link, LinkedKeep, Linking, Seed};
 pub use found::{ResultFacts, Sampling};
-pub use listing::LiveTrace;
+pub use listing::{LiveTrace, PartialTrace};
 pub use paging::{KeptTrace, PagedTrace, PagingBacklog, PagingScope};
 pub use reopened::{History, Reach, Reopen};
 pub use replicas::ResyncTrace;

@@ -26,7 +26,40 @@ pub struct LiveTrace {
     pub references: SmallVec<[Lsn; 3]>,
 }
 
+/// A trace whose entry lacks earlier spans.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PartialTrace {
+    pub trace_id: TraceId,
+    /// The earliest start that the shard knows.
+    pub start: UnixNanos,
+    pub is_dropped: bool,
+    /// If it was dropped, even if only at first: the first record with its spans.
+    pub dropped_from: Option<Lsn>,
+}
+
 impl ShardState {
+    /// The traces of a tenant that have further spans, or may have.
+    #[must_use]
+    pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> Vec<PartialTrace> {
+        let number = self.tenants.iter().position(|known| known == tenant);
+        let entries = self.entries().filter(|entry| {
+            Some(entry.tenant as usize) == number && depth.includes(entry) && !is_whole(entry)
+        });
+        let partial = |entry: &Entry| {
+            let is_stored = matches!(&entry.phase, Phase::Kept(kept) if kept.stored);
+            let drop = entry
+                .verdict()
+                .filter(|verdict| verdict.follows_drop() && !is_stored);
+            PartialTrace {
+                trace_id: entry.trace_id,
+                start: entry.earliest(),
+                is_dropped: entry.dropped_by().is_some(),
+                dropped_from: drop.and_then(|drop| drop.references.first().copied()),
+            }
+        };
+        entries.map(partial).collect()
+    }
+
     /// The traces of a tenant that are not dropped and may have spans that start in the range; both ends are inclusive.
     #[must_use]
     pub fn live_traces(

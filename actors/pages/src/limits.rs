@@ -97,3 +97,5 @@ pub const SHIPMENT_APPLY_WAIT_MS: u64 = 2_000;
 pub const SHIPMENT_RETRY_MS: u64 = 50;
 /// Additional milliseconds that a follower waits for the pages of a primary before it builds them itself.
 pub const SHIPMENT_GRACE_MS: u64 = 10_000;
+/// Milliseconds between two attempts to look for the earlier spans of traces in a block of 0.2, while a holder is down.
+pub const EARLIER_PARTS_PAUSE_MS: u64 = 1_000;

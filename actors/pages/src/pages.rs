@@ -8,7 +8,7 @@ use ractor::{Actor, ActorCell, ActorRef, SpawnErr};
 use spandrel_link::{Link, PeerHandler, PeerService};
 use spandrel_model::ids::Bucket;
 use spandrel_raft::Settings;
-use spandrel_runtime::{AssemblerMessage, Shared};
+use spandrel_runtime::{AssemblerMessage, Shared, StoredTraces, Unexamined};
 use tokio::sync::oneshot;
 
 use crate::anti_entropy::{
@@ -123,9 +123,13 @@ impl Pages {
     }
 
     /// Begins to merge the summaries in the blocks of older versions. To be called once the catalogue is open.
-    pub fn merge_released(&self) {
+    pub fn merge_released(&self, cluster: Arc<dyn StoredTraces>) {
         let shared = &self.parts.shared;
-        shared.spawn_job("pages", crate::pager::merge_released(Arc::clone(shared)));
+        shared.storage.unexamined.set(Unexamined::ALL);
+        shared.spawn_job(
+            "pages",
+            crate::pager::merge_released(Arc::clone(shared), cluster),
+        );
     }
 
     /// Writes all kept traces to blocks and adds them to the indexes.

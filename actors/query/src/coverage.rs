@@ -67,6 +67,10 @@ pub(crate) enum Gap {
          or make these hours faster with `spandrel cold restore`"
     )]
     ArchiveTime,
+    #[error(
+        "this node is still looking for very late spans in the data of an older version, so a result may be only a part of its trace: try later"
+    )]
+    Unexamined,
     #[error("archives cannot be read: {0}")]
     Unreadable(String),
     #[error("this node has not downloaded the lists of these archives from the cold store yet")]

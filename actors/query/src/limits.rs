@@ -32,8 +32,10 @@ pub const SEARCH_GROUP: usize = 64;
 pub const COMPARED_TRACES: usize = 64;
 /// Divided traces that a search fetches at once. Each may hold a reader on every holder of its shard.
 pub const DIVIDED_FETCHES_AT_ONCE: usize = 4;
-/// Traces with spans in both tiers that a node names for a query. Each is fetched, so more would not be judged in time.
+/// Traces with spans in both tiers, or on several nodes, that a node names for a query. Each is fetched, so more would not be judged in time.
 pub const MAX_CONTINUED_TRACES: usize = 10_000;
+/// Spans of a trace in several pages up to which it is read whole, only to list its matching spans by their start.
+pub const ORDERED_SPANS: u32 = 1_000;
 /// Matching traces in one page from which on a value is common: one in sixty of a full page.
 pub const COMMON_PAGE_TRACES: usize = 8;
 /// Rounds in which the index finds the candidates for a common value: they cover 85 times the traces of the first one.

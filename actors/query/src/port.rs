@@ -18,9 +18,9 @@ use spandrel_model::tenancy::Limit;
 use spandrel_runtime::StoredTraces;
 
 use crate::coordinator::{Coordinator, Weight};
-use crate::kinds::trace::earlier_parts::StoredAmong;
 use crate::kinds::trace::{Fetch, Marks};
 use crate::limits::{LOOKUP_TIMEOUT_MS, QUERY_QUEUE_MS};
+use crate::plan::lacking_cells;
 use crate::store::Reading;
 
 #[async_trait]
@@ -51,7 +51,7 @@ impl Query for Coordinator {
         let mut query = self
             .admit(
                 ("survey", Weight::Scan),
-                (&request.tenant, request.range()),
+                (&request.tenant, (request.filter.from, request.filter.to)),
                 request.timeout_ms,
             )
             .await?;
@@ -154,6 +154,16 @@ impl StoredTraces for Coordinator {
         self.has_no_peers()
     }
 
+    fn reaches_all(&self) -> bool {
+        self.status(&self.state()).silent.is_empty()
+    }
+
+    fn lacks_hours(&self, shard: ShardId, last: Bucket) -> bool {
+        let state = self.state();
+        let mut lacking = lacking_cells(&state, self.parts.node, Bucket(0));
+        lacking.any(|cell| cell.0 == shard && cell.1 <= last)
+    }
+
     fn moved_before(&self) -> Bucket {
         self.local().cold_settings().moved_before()
     }
@@ -193,7 +203,6 @@ impl StoredTraces for Coordinator {
         shard: ShardId,
         traces: &[TraceId],
     ) -> Vec<EarlierPart> {
-        self.find_earlier_parts(&StoredAmong { tenant, traces }, shard)
-            .await
+        self.find_earlier_parts(tenant, shard, traces).await
     }
 }

@@ -163,9 +163,12 @@ pub const MAX_COUNTS_MEMORY_BYTES: u64 = 16 << 20;
 pub const COUNTS_CREDIT_SHARE: u64 = 8;
 /// Milliseconds without a copy of a node's counts after which receipts name it: three rounds.
 pub const COUNTS_SILENT_MS: u64 = 15_000;
-/// Milliseconds after a range in which lost counts may belong to it: a span counts in the minute of its start, up to
-/// an hour before it arrives.
+/// Milliseconds after a range in which lost counts may belong to it. Spans that arrive even later are a backlog, whose times
+/// are looked up.
 pub const COUNTS_GAP_REACH_MS: u64 = 3_600_000;
+/// Milliseconds of journal that are read for that, from the beginning of a gap. An idle node saves its counts each minute,
+/// and has ended soon after the last time.
+pub const BACKLOG_SEARCH_MS: u64 = 90_000;
 
 /// Most links, and most seeds, that wait for the linker's next round: enough for 260,000 a second, in 3 MiB.
 pub const MAX_FLOW_INBOX: usize = 65_536;

@@ -33,12 +33,12 @@ impl ColdNode {
 
     /// Returns false if some are left.
     async fn add_lists_until(&self, until: Instant) -> Result<bool, ColdError> {
-        for id in self
-            .with_catalogue(Catalogue::unlisted)
-            .await?
-            .into_iter()
-            .rev()
-        {
+        let unlisted = self.with_catalogue(Catalogue::unlisted).await;
+        // Queries meet a catalogue that cannot be read by themselves.
+        let mut unlisted = unlisted.inspect_err(|_| self.shared.cold.unexamined.set(None))?;
+        unlisted.sort_by_key(|id| id.bucket);
+        while let Some(id) = unlisted.pop() {
+            self.shared.cold.unexamined.set(Some(id.bucket));
             if Instant::now() >= until {
                 return Ok(false);
             }
@@ -56,6 +56,7 @@ impl ColdNode {
                 listed => listed?,
             }
         }
+        self.shared.cold.unexamined.set(None);
         Ok(true)
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use spandrel_model::ids::Bucket;
-use spandrel_runtime::{Store, StoreError};
+use spandrel_runtime::{Store, StoreError, Unexamined};
 use spandrel_storage::archive::limits::MAX_DOCUMENT_BYTES;
 use spandrel_storage::archive::{ArchiveEntry, Catalogue, Head, Manifest, names};
 
@@ -184,6 +184,9 @@ impl ColdNode {
         }
         if head.continued_request().is_some() {
             self.download_list(store, &head).await?;
+        } else if head.vocabulary_request().is_none() {
+            self.shared.cold.unexamined.set(Unexamined::ALL);
+            self.has_lists.store(false, Ordering::Relaxed);
         }
         let mut next = head.id_groups(0, DOWNLOAD_ID_BYTES)?;
         while let Some(groups) = next {

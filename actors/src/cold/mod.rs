@@ -59,7 +59,7 @@ use spandrel_model::ids::Bucket;
 use spandrel_model::settings::{ClusterSetting, ColdTier};
 use spandrel_pages::Pages;
 use spandrel_raft::ClusterState;
-use spandrel_runtime::{AssemblerMessage, ColdSettings, Shared, Stage};
+use spandrel_runtime::{AssemblerMessage, ColdSettings, Shared, Stage, Unexamined};
 use spandrel_storage::archive::{ArchiveError, Catalogue};
 
 use crate::limits::{
@@ -145,11 +145,12 @@ impl ColdNode {
             let open = move || Ok(shared.cold.restored.open()?).and(shared.cold.catalogue.open());
             let opened = node.shared.block(Stage::Archive, open).await;
             node.note(Activity::Downloading, &opened.map_err(ColdError::from));
+            node.shared.cold.unexamined.set(Unexamined::ALL);
         } else {
             // The command that names a store looks at it first.
             node.shared.cold.findings.end_look(true);
         }
-        node.pages.merge_released();
+
         for activity in [
             Activity::Archiving,
             Activity::Downloading,
@@ -201,7 +202,9 @@ impl ColdNode {
         match activity {
             Activity::Archiving => Box::pin(self.archive_due_blocks()),
             Activity::Downloading => Box::pin(async {
-                self.download().await?;
+                // Searches wait for the lists, so these must not wait for a store that is down.
+                let listed = self.add_lists().await;
+                self.download().await.and(listed)?;
                 self.add_lists().await
             }),
             Activity::Leading => Box::pin(self.lead()),

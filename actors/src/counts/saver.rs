@@ -7,7 +7,7 @@ use metrics::{counter, gauge};
 use spandrel_link::PeerService;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::services::{Counted, Minute, Propagation, PropagationCheck, Subject};
-use spandrel_runtime::{Shared, Stage};
+use spandrel_runtime::{Shared, Stage, backlog_in};
 use spandrel_storage::counts::{CountsError, Gap, GapCause, NewOrigin, Origin, Save};
 use tokio::time::Instant;
 
@@ -62,12 +62,35 @@ impl CountsNode {
         loop {
             tokio::time::sleep(Duration::from_millis(COUNTS_CHECK_MS)).await;
             counts.adjust_credit();
+            self.note_silent_nodes().await;
             let is_due = last.elapsed() >= Duration::from_millis(COUNTS_SAVE_MS);
             if is_due || counts.table.lock().is_filling() {
                 last = Instant::now();
                 self.note_other_nodes();
                 let _ = self.save().await;
             }
+        }
+    }
+
+    /// Looks for a backlog among the spans whose counts silent nodes may have lost. Replicas have them in their journals.
+    async fn note_silent_nodes(&self) {
+        let peers = Arc::clone(&self.member.link.peers().borrow());
+        let boot_of = |node| peers.get(&node).filter(|it| it.connected).map(|it| it.boot);
+        let (counts, state) = (&self.shared.counts, self.member.settings.state());
+        let mut silent = counts.silent((&state, self.shared.node), &boot_of);
+        silent.retain(|(node, since)| {
+            *node != self.shared.node && !counts.knows_backlog(*node, *since)
+        });
+        for (node, since) in silent {
+            let journal = Arc::clone(&self.shared.storage.journal);
+            let period = (
+                since.minus(COUNTING_DELAY_MS * UnixNanos::PER_MILLI),
+                self.shared.env.now(),
+            );
+            let backlog = self
+                .shared
+                .block(Stage::Count, move || backlog_in(&journal, period));
+            counts.note_backlog(node, since, backlog.await);
         }
     }
 
@@ -136,6 +159,13 @@ fn gap(node: NodeId, from: UnixNanos, to: UnixNanos, cause: GapCause) -> Gap {
     }
 }
 
+/// Notes a further gap at the times of the old spans that arrived in one.
+fn note_backlog(shared: &Shared, gap: Gap) {
+    if let Some((from, to)) = backlog_in(&shared.storage.journal, (gap.from, gap.to)) {
+        shared.counts.losses.note(Gap { from, to, ..gap });
+    }
+}
+
 /// Opens the store if necessary. The first time, notes what the process before may have lost.
 fn open(shared: &Shared, state: &mut SaverState) -> Result<(), CountsError> {
     let counts = &shared.counts;
@@ -159,9 +189,9 @@ fn open(shared: &Shared, state: &mut SaverState) -> Result<(), CountsError> {
                 let recorded = from.max(shared.env.expiry_time());
                 let to = to.min(recorded.plus(2 * CLOCK_RECORD_NANOS));
                 let from = from.minus(COUNTING_DELAY_MS * UnixNanos::PER_MILLI);
-                counts
-                    .losses
-                    .note(gap(shared.node, from, to, GapCause::Crashed));
+                let crash = gap(shared.node, from, to, GapCause::Crashed);
+                counts.losses.note(crash);
+                note_backlog(shared, crash);
             }
         }
         Some(earlier) if earlier != overview.own => {
@@ -223,6 +253,14 @@ fn save(
         }
         saved?;
         counts.losses.note_saved(&gaps);
+        for gap in gaps {
+            if matches!(
+                gap.cause,
+                GapCause::LostShard | GapCause::Disk | GapCause::Removed
+            ) {
+                note_backlog(shared, gap);
+            }
+        }
         state.written_at = Some(began);
     }
     let mut totals = counts.totals.lock();

@@ -11,6 +11,7 @@ mod large_trace;
 mod lists;
 mod predicates;
 mod queries;
+mod released_blocks;
 mod released_summaries;
 mod series;
 mod series_cluster;

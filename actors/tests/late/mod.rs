@@ -1,18 +1,24 @@
 //! Answers do not depend on when or how often a span arrives.
 
+mod joined;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use spandrel_actors::archive_scan::ArchiveScan;
 use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::query::Statement;
 use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
+use spandrel_model::services::{MapRequest, StatisticsRequest};
 use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::{splitmix, traceql};
-use spandrel_runtime::Clock;
+use spandrel_runtime::{Clock, Store};
 
-use crate::counts::{BEGIN, cluster, statistics, sums};
+use crate::counts::{BEGIN, cluster, crash, statistics, sums, three};
 use crate::flows::value;
-use crate::support::cold::{move_now, turn_on};
+use crate::support::cold::{URL, move_now, turn_on};
+use crate::support::members::stop_all;
 use crate::support::{HOUR, Sent, TestNode, apply, pass, span, trace_id};
 
 const SERVICES: [&str; 3] = ["mail", "pay", "shop"];
@@ -156,16 +162,62 @@ async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
     counted.sort_unstable();
     assert_eq!(counted, SERVICES.map(of), "{what}");
     assert!(answer.receipt.is_complete(), "{what}: {:?}", answer.receipt);
-    assert_eq!(
-        value(node, "{} | count_over_time()").await.to_string(),
-        sent.len().to_string(),
-        "{what}"
-    );
+    let StatisticsRequest {
+        from,
+        to,
+        timeout_ms,
+        ..
+    } = crate::counts::request(node, &tenant);
+    let map = node
+        .node
+        .query()
+        .service_map(MapRequest {
+            tenant,
+            from,
+            to,
+            service: None,
+            timeout_ms,
+        })
+        .await
+        .unwrap();
+    assert!(map.receipt.is_complete(), "{what}: {:?}", map.receipt);
+    // Each call counts once: from its caller, or from `unknown` if that had not arrived.
+    let caller = |span: &Sent| {
+        sent.iter()
+            .find(|it| (it.trace, it.id) == (span.trace, span.parent))
+            .map_or("user", |it| it.service)
+    };
+    for service in SERVICES {
+        let edges = Vec::from_iter(map.edges.iter().filter(|edge| edge.to.name == service));
+        assert_eq!(
+            edges.iter().map(|edge| edge.tally.calls()).sum::<u64>(),
+            of(service).1,
+            "{what}: {edges:?}"
+        );
+        for edge in edges.iter().filter(|edge| edge.from.name != "unknown") {
+            let most = count(&all, &|it| {
+                it.service == service && caller(it) == edge.from.name
+            });
+            assert!(edge.tally.calls() <= most.into(), "{what}: {edge:?}");
+        }
+    }
+}
+
+/// The same, and the spans count in a series. That may name hours of a cluster which different nodes count.
+async fn assert_all_true(node: &TestNode, sent: &[Sent], what: &str) {
+    assert_true(node, sent, what).await;
+    if node.node.cluster().nodes.len() == 1 {
+        assert_eq!(
+            value(node, "{} | count_over_time()").await.to_string(),
+            sent.len().to_string(),
+            "{what}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn any_order_batching_and_repetition_gives_the_same_answers() {
-    for seed in 0..8 {
+    for seed in 0..12 {
         let mut state = seed;
         let mut random =
             |bound: usize| usize::try_from(splitmix::next(&mut state) % bound as u64).unwrap();
@@ -175,6 +227,7 @@ async fn any_order_batching_and_repetition_gives_the_same_answers() {
                 sent.push(Sent {
                     service: SERVICES[random(3)],
                     error: random(6) == 0,
+                    is_server: true,
                     ..span(trace, id, id / 2)
                 });
             }
@@ -184,7 +237,11 @@ async fn any_order_batching_and_repetition_gives_the_same_answers() {
         for at in 1..arrivals.len() {
             arrivals.swap(at, random(at + 1));
         }
-        let cluster = cluster();
+        // In the last runs the cluster grows, and each trace has one holder.
+        let (mut cluster, mut others) = (cluster(), Vec::new());
+        if seed >= 8 {
+            cluster.replication = 1;
+        }
         let mut node = cluster.test_node(cluster.found().await);
         turn_on(&node.node).await;
         let mut between = Vec::new();
@@ -192,11 +249,17 @@ async fn any_order_batching_and_repetition_gives_the_same_answers() {
             send(&node, batch).await;
             pass([0, 1, 15][random(3)]).await;
             between.push(["nothing", "flush", "restart", "move", "three hours"][random(5)]);
+            if seed >= 8 && others.len() < 2 && random(2) == 0 {
+                between.insert(between.len() - 1, "join");
+                others.push(cluster.join(2 + others.len() as u64).await);
+                pass(20).await;
+            }
             match between[between.len() - 1] {
                 "flush" => node.flush().await,
                 "restart" => {
                     node.node.stop().await;
                     node = cluster.test_node(cluster.restart(1).await);
+                    pass(5 * others.len() as u64).await;
                 }
                 "move" => drop(move_now(&node.node).await),
                 "three hours" => {
@@ -207,12 +270,13 @@ async fn any_order_batching_and_repetition_gives_the_same_answers() {
             }
         }
         pass(70).await;
-        assert_true(&node, &sent, &format!("seed {seed}, {between:?}")).await;
+        assert_all_true(&node, &sent, &format!("seed {seed}, {between:?}")).await;
         node.flush().await;
-        assert_true(&node, &sent, &format!("seed {seed}, {between:?}, flushed")).await;
+        assert_all_true(&node, &sent, &format!("seed {seed}, {between:?}, flushed")).await;
         move_now(&node.node).await;
-        assert_true(&node, &sent, &format!("seed {seed}, {between:?}, moved")).await;
-        node.node.stop().await;
+        assert_all_true(&node, &sent, &format!("seed {seed}, {between:?}, moved")).await;
+        others.push(node.node);
+        stop_all(others).await;
     }
 }
 
@@ -263,6 +327,19 @@ policies:
                 );
             }
         }
+        // An export marks no span as a sample.
+        let store = Store(cluster.stores.at(URL));
+        let scan = ArchiveScan::open(store, &TenantId::default(), BEGIN..BEGIN.plus(HOUR)).await;
+        let (mut scan, mut states) = (scan.unwrap(), Vec::new());
+        while let Some(pieces) = scan.next_page().await.unwrap() {
+            for piece in pieces {
+                visit_spans(&piece.traces_data, &mut |_, span| {
+                    states.push(RawSpan::read(span).trace_state.len())
+                })
+                .unwrap();
+            }
+        }
+        assert_eq!(states, [0; 120], "moved: {has_moved}");
         node.node.stop().await;
     }
 }
@@ -295,4 +372,39 @@ async fn a_backlog_counts_at_its_own_time_and_moves_no_counter_for_alerts() {
         ["shop"]
     );
     node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_during_a_backlog_is_named_at_the_time_of_its_spans() {
+    let (cluster, tenant) = (cluster(), TenantId::default());
+    let [first, second, third] = three(&cluster).await;
+    cluster.clock.jump(9 * HOUR);
+    pass(70).await;
+    let old = (1..=60).map(|trace| Sent {
+        before_ms: 5 * 3_600_000,
+        ..span(trace, 1, 0)
+    });
+    first.send(&tenant, &Vec::from_iter(old)).await;
+    crash(&cluster, 3, third).await;
+
+    let assert_named = async || {
+        let mut request = crate::counts::request(&first, &tenant);
+        for (hour, is_named) in [(1, false), (4, true), (6, false)] {
+            (request.from, request.to) = (BEGIN.plus(hour * HOUR), BEGIN.plus((hour + 1) * HOUR));
+            let receipt = first
+                .node
+                .query()
+                .statistics(request.clone())
+                .await
+                .unwrap()
+                .receipt;
+            assert_eq!(!receipt.is_complete(), is_named, "hour {hour}: {receipt:?}");
+        }
+    };
+    pass(3).await;
+    assert_named().await;
+    let third = cluster.restart(3).await;
+    pass(20).await;
+    assert_named().await;
+    stop_all([first.node, second.node, third]).await;
 }

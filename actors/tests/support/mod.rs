@@ -160,6 +160,8 @@ pub struct Sent {
     pub service: &'static str,
     pub name: &'static str,
     pub error: bool,
+    /// Otherwise it has no kind.
+    pub is_server: bool,
     pub note: &'static str,
     /// The note is an attribute of an event, not of the span itself.
     pub has_event: bool,
@@ -175,6 +177,7 @@ pub fn span(trace: u8, id: u8, parent: u8) -> Sent {
         service: "shop",
         name: "GET /",
         error: false,
+        is_server: false,
         note: "plain",
         has_event: false,
         before_ms: 0,
@@ -209,6 +212,7 @@ impl TestNode {
                     vec![sent.parent; 8]
                 },
                 name: sent.name.to_owned(),
+                kind: 2 * i32::from(sent.is_server),
                 start_time_unix_nano: start(sent),
                 end_time_unix_nano: start(sent) + 5_000_000,
                 attributes: if sent.has_event {

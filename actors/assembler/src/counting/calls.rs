@@ -111,7 +111,7 @@ pub(crate) struct Calls {
     pub(crate) is_continued: bool,
 }
 
-/// What is known about further spans of a trace that is settled.
+/// Whether a trace that is settled may get further spans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Ending {
     /// None are expected.

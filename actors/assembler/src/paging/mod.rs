@@ -36,6 +36,8 @@ pub struct KeptTrace {
     pub stored: bool,
     /// The same, or a lookup has found spans of an earlier keep.
     pub has_earlier: bool,
+    /// No lookup has told whether there are such spans: none was needed, or the page could not wait for it.
+    pub is_unchecked: bool,
 }
 
 /// A trace with a durable fragment in a block.
@@ -164,6 +166,7 @@ impl ShardState {
             summary,
             stored: kept.stored,
             has_earlier: kept.stored || entry.check == Check::Found,
+            is_unchecked: !matches!(entry.check, Check::Answered | Check::Found),
         };
         if let Some(Phase::Kept(kept)) = self.slots[slot as usize]
             .as_mut()

@@ -24,7 +24,7 @@ enum Edge {
     Taken,
 }
 
-/// What is known about a span id.
+/// The known relatives of a span id.
 #[derive(Debug, Clone, Copy, Default)]
 struct Relative {
     /// The place of its service in the list; `None` while only children of it have come.

@@ -5,19 +5,21 @@ use std::sync::Arc;
 
 use spandrel_model::ids::{Bucket, TenantId, TraceId};
 use spandrel_model::summary::TraceSummary;
-use spandrel_model::verdict::CONTINUED;
+
 use spandrel_runtime::{Shared, ignore_damage};
 use spandrel_storage::block::{BlockError, BlockWrite};
 
-use super::merge::{Merged, Split, merge_summaries};
+use super::merge::{Merged, Split, may_have_earlier, merge_summaries};
 use crate::error::WriteError;
 
 /// Origin of the spans in a write.
 pub enum SpansFrom {
     /// This node's journal.
     Journal {
-        /// Traces whose spans were compared with those in blocks, each with whether it is known to have earlier ones.
-        late: BTreeMap<TraceId, bool>,
+        /// The traces whose spans were compared with those in blocks.
+        compared: BTreeSet<TraceId>,
+        /// The traces that have further spans, or must be taken to.
+        continuing: BTreeSet<TraceId>,
     },
     /// The block of another node.
     Node {
@@ -106,12 +108,31 @@ fn split_traces(
     let has_archives = !shared.cold.catalogue.hours().is_empty();
     for (key @ (shard, trace), numbers) in traces {
         let own = || numbers.iter().filter_map(|&at| write.summaries.get(at));
-        let (is_copy, late) = match from {
-            SpansFrom::Journal { late } => (false, late.get(&trace).copied()),
-            SpansFrom::Node { .. } => (true, None),
+        // The archive of a copy's own hour has the same spans, so only the mark of the other node tells.
+        let (is_compared, may_be_divided, has_earlier) = match from {
+            SpansFrom::Journal {
+                compared,
+                continuing,
+            } => {
+                let (is_compared, has_earlier) =
+                    (compared.contains(&trace), continuing.contains(&trace));
+                (
+                    is_compared,
+                    is_compared || has_earlier || own().any(|own| known.may_continue(own)),
+                    has_earlier,
+                )
+            }
+            SpansFrom::Node { .. } => {
+                let is_marked = own().any(|own| own.truncated);
+                (
+                    false,
+                    is_marked,
+                    is_marked && own().any(|own| may_have_earlier(own, hour)),
+                )
+            }
         };
         // A whole trace is written to the bucket of its verdict, and copies of its late spans are in the same or later buckets.
-        let may_continue = is_copy || late.is_some() || own().any(|own| known.may_continue(own));
+        let may_continue = may_be_divided || matches!(from, SpansFrom::Node { .. });
         let oldest = if may_continue {
             Bucket(0)
         } else {
@@ -129,23 +150,11 @@ fn split_traces(
             key,
             own: Vec::new(),
             others,
-            is_compared: late.is_some(),
+            is_compared,
             is_divided: false,
         };
-        // The archive of a copy's own hour has the same spans. So only the mark of the other node tells.
-        let may_be_divided = may_continue && (!is_copy || own().any(|own| own.truncated));
-        // Otherwise a recall has brought the earlier spans along.
-        let is_very_late = may_be_divided
-            && own().any(|own| {
-                known.may_continue(own)
-                    || own.decision.decided_at < hour
-                    || *own.decision.policy == *CONTINUED
-            });
-        let has_earlier =
-            (late == Some(true) && (has_archives || is_very_late)) || (is_copy && is_very_late);
-        split.is_divided = may_be_divided
-            && ((has_earlier && split.others.is_empty())
-                || (has_archives && split.has_moved_part(shared, &write.tenant)));
+        split.is_divided = (has_earlier && split.others.is_empty())
+            || (may_be_divided && has_archives && split.has_moved_part(shared, &write.tenant));
         if !split.others.is_empty() || numbers.len() > 1 || split.is_divided {
             split_traces.push(Split {
                 own: numbers,

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use spandrel_model::batch::StatusCode;
-use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
+use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::otlp::RawSpan;
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::{Shared, ignore_damage};
@@ -86,6 +86,11 @@ impl Split {
     }
 }
 
+/// Whether the spans of a summary in the block of an hour may continue those of an earlier one.
+pub(super) fn may_have_earlier(summary: &TraceSummary, hour: UnixNanos) -> bool {
+    !summary.has_root() || summary.start.min(summary.decision.decided_at) < hour
+}
+
 /// Makes the summaries of a write cover all fragments of their traces.
 pub(super) fn merge_summaries(
     shared: &Shared,
@@ -104,8 +109,6 @@ pub(super) fn merge_summaries(
         count_spans(shared, write, unclear.map(|(trace, _)| trace))?,
         Merged::default(),
     );
-    // The archive of this hour may have only the earlier spans.
-    let is_archived = shared.cold.catalogue.hours().contains_key(&write.bucket);
     for (trace, (stored, _)) in traces.into_iter().zip(stored) {
         let own = trace.own.iter().filter_map(|&at| write.summaries.get(at));
         let versions = Vec::from_iter(stored.iter().chain(own).cloned());
@@ -126,24 +129,15 @@ pub(super) fn merge_summaries(
             }
         }
         let (probability, (shard, trace_id)) = (whole.decision.probability, trace.key);
-        let is_reweighed = least < Some(probability);
-        if is_divided
-            || is_reweighed
-            || is_archived
-            || trace
-                .others
-                .iter()
-                .any(|other| other.bucket != write.bucket)
-        {
-            merged.continued.push(ContinuedTrace {
-                shard,
-                trace_id,
-                start: whole.start,
-                probability,
-                is_divided,
-                is_reweighed,
-            });
-        }
+        // Even with all fragments in one block, an archive of that hour may have only the earlier ones.
+        merged.continued.push(ContinuedTrace {
+            shard,
+            trace_id,
+            start: whole.start,
+            probability,
+            is_divided,
+            is_reweighed: least < Some(probability),
+        });
         if stored
             .iter()
             .any(|one| one.fragment.age() == whole.fragment.age() && *one != whole)
@@ -245,7 +239,7 @@ fn count_spans<'a>(
 mod tests {
     use proptest::prelude::*;
     use spandrel_model::added_keys::AddedKeys;
-    use spandrel_model::ids::{Lsn, UnixNanos};
+    use spandrel_model::ids::Lsn;
     use spandrel_model::summary::SummaryDecision;
 
     use super::*;

@@ -5,7 +5,7 @@
 //! covers the spans that the primary read; the columns of the page are not read again. This node always uses its own
 //! summaries and index.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -165,6 +165,8 @@ impl Receiver {
         let received = self.shared.block(Stage::Page, move || unpack(bytes)).await;
         let ReceivedShipment { write, traces } = received.map_err(|error| error.to_string())?;
         let mut collected = self.collect(&write.tenant, traces).await?;
+        let continuing = collected.values().flatten().filter(|kept| kept.has_earlier);
+        let continuing = continuing.map(|kept| kept.trace_id).collect();
         let (write, taken, refused) = select_pages(write, &mut collected);
         // The traces of refused pages wait for pages that this node builds.
         self.notify_shards(paged_by_shard(&collected), AssemblerMessage::PagingFailed);
@@ -174,7 +176,8 @@ impl Receiver {
         }
         let shared = Arc::clone(&self.shared);
         let from = SpansFrom::Journal {
-            late: BTreeMap::new(),
+            compared: BTreeSet::new(),
+            continuing,
         };
         let commit = move || commit_pages(&shared, write, &from);
         let committed = self.shared.block(Stage::Page, commit).await;

@@ -3,19 +3,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use spandrel_model::ids::Bucket;
+use spandrel_assembler::EarlierPart;
+use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
-use spandrel_runtime::{Shared, Stage, ignore_damage};
-use spandrel_storage::block::BlockWrite;
+use spandrel_runtime::{Shared, Stage, StoredTraces, ignore_damage};
+use spandrel_storage::block::{BlockInfo, BlockWrite};
 
 use super::commit::store_merged;
-use super::merge::{Split, merge_summaries};
+use super::merge::{Split, may_have_earlier, merge_summaries};
 use crate::error::WriteError;
-use crate::limits::INDEX_STEP_SUMMARIES;
+use crate::limits::{EARLIER_PARTS_PAUSE_MS, INDEX_STEP_SUMMARIES};
+
+/// The traces of one tenant, each with whether other nodes have earlier spans of it.
+type Traces = BTreeMap<(ShardId, TraceId), bool>;
 
 /// Examines each block that has not been, the newest first. One that fails is tried again at the next start.
-pub(crate) async fn merge_released(shared: Arc<Shared>) {
+pub(crate) async fn merge_released(shared: Arc<Shared>, cluster: Arc<dyn StoredTraces>) {
     let node = Arc::clone(&shared);
     let list = move || {
         let mut all = node.storage.blocks.buckets().unwrap_or_default();
@@ -28,66 +33,125 @@ pub(crate) async fn merge_released(shared: Arc<Shared>) {
         all
     };
     for block in shared.block(Stage::Index, list).await.into_iter().rev() {
-        let mut next = Some(0);
-        while let Some(after) = next {
-            let node = Arc::clone(&shared);
-            let stepped = shared.block(Stage::Index, move || {
-                step(&node, block.bucket, after, block.last_sequence)
-            });
-            next = stepped.await.unwrap_or_else(|error| {
-                tracing::warn!(bucket = block.bucket.0, %error, "very late spans in a block of an older version are not merged with their traces");
-                None
-            });
+        shared.storage.unexamined.set(Some(block.bucket));
+        if let Err(error) = examine(&shared, &*cluster, &block).await {
+            tracing::warn!(bucket = block.bucket.0, %error, "very late spans in a block of an older version are not merged with their traces");
         }
     }
+    shared.storage.unexamined.set(None);
 }
 
-/// Examines some summaries after a sequence number, and returns the last one; `None` once it has passed `last`.
-fn step(shared: &Shared, bucket: Bucket, after: u64, last: u64) -> Result<Option<u64>, WriteError> {
-    let (blocks, hour) = (
-        &shared.storage.blocks,
-        bucket.start(shared.storage.bucket_nanos),
-    );
-    if after >= last {
-        let _writer = shared.storage.lock_blocks();
-        return Ok(blocks.note_listed_continued(bucket).map(|()| None)?);
-    }
-    let summaries = blocks.summaries(bucket, after, INDEX_STEP_SUMMARIES)?;
-    let next = summaries.last().map_or(last, |(sequence, _)| *sequence);
-    let may_continue =
-        |one: &TraceSummary| !one.has_root() || one.start.min(one.decision.decided_at) < hour;
-    let mut tenants: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for (_, one) in summaries.into_iter().filter(|(_, one)| may_continue(one)) {
-        tenants
-            .entry(one.tenant)
-            .or_default()
-            .insert((one.shard, one.trace_id));
-    }
-    for (tenant, keys) in tenants {
-        let (_writer, mut traces) = (shared.storage.lock_blocks(), Vec::new());
-        for key in keys {
-            let others = ignore_damage(key.1, blocks.fragments(&tenant, key.0, key.1))?;
-            let mut split = Split {
-                key,
-                own: Vec::new(),
-                others,
-                is_compared: false,
-                is_divided: false,
-            };
-            // The block may have gone meanwhile.
-            let is_here = split.others.iter().any(|other| other.bucket == bucket);
-            split.is_divided = is_here && split.has_moved_part(shared, &tenant);
-            traces
-                .extend((is_here && (split.others.len() > 1 || split.is_divided)).then_some(split));
+async fn examine(
+    shared: &Arc<Shared>,
+    cluster: &dyn StoredTraces,
+    block: &BlockInfo,
+) -> Result<(), WriteError> {
+    let (bucket, mut after) = (block.bucket, 0);
+    let hour = bucket.start(shared.storage.bucket_nanos);
+    while after < block.last_sequence {
+        let blocks = Arc::clone(&shared.storage.blocks);
+        let read = move || blocks.summaries(bucket, after, INDEX_STEP_SUMMARIES);
+        let read = shared.block(Stage::Index, read).await?;
+        after = read
+            .last()
+            .map_or(block.last_sequence, |(sequence, _)| *sequence);
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (_, one) in read
+            .into_iter()
+            .filter(|(_, one)| may_have_earlier(one, hour))
+        {
+            groups
+                .entry((one.tenant.clone(), one.shard))
+                .or_default()
+                .push(one);
         }
-        let mut nothing = BlockWrite {
-            bucket,
-            tenant,
-            pages: Vec::new(),
-            summaries: Vec::new(),
-        };
-        let merged = merge_summaries(shared, &mut nothing, traces)?;
-        store_merged(shared, (bucket, &nothing.tenant), merged)?;
+        let mut tenants: BTreeMap<TenantId, Traces> = BTreeMap::new();
+        for ((tenant, shard), summaries) in groups {
+            let divided = continued_elsewhere(cluster, (bucket, hour), &summaries).await;
+            let traces = summaries
+                .iter()
+                .map(|one| ((shard, one.trace_id), divided.contains(&one.trace_id)));
+            tenants.entry(tenant).or_default().extend(traces);
+        }
+        for (tenant, traces) in tenants {
+            let node = Arc::clone(shared);
+            shared
+                .block(Stage::Index, move || merge(&node, bucket, tenant, traces))
+                .await?;
+        }
     }
-    Ok(Some(next))
+    let node = Arc::clone(shared);
+    let note = move || {
+        let _writer = node.storage.lock_blocks();
+        node.storage.blocks.note_listed_continued(bucket)
+    };
+    Ok(shared.block(Stage::Index, note).await?)
+}
+
+/// The traces that were kept or begun before the hour of their block, unless this node has all earlier hours of their shard.
+/// The summaries are of one tenant and shard. It waits for holders that are down.
+async fn continued_elsewhere(
+    cluster: &dyn StoredTraces,
+    (bucket, hour): (Bucket, UnixNanos),
+    summaries: &[TraceSummary],
+) -> BTreeSet<TraceId> {
+    let (mut open, mut divided) = (Vec::from_iter(summaries), BTreeSet::new());
+    while let Some(first) = open
+        .first()
+        .filter(|one| cluster.lacks_hours(one.shard, bucket))
+    {
+        let ids = Vec::from_iter(open.iter().map(|one| one.trace_id));
+        let parts = cluster
+            .earlier_parts(&first.tenant, first.shard, &ids)
+            .await;
+        for (own, part) in std::mem::take(&mut open).into_iter().zip(parts) {
+            match part {
+                EarlierPart::Kept {
+                    decided_at, extent, ..
+                } => {
+                    divided.extend((decided_at.min(extent.0) < hour).then_some(own.trace_id));
+                }
+                EarlierPart::Unknown => open.push(own),
+                EarlierPart::None | EarlierPart::Dropped => {}
+            }
+        }
+        if !open.is_empty() {
+            tokio::time::sleep(Duration::from_millis(EARLIER_PARTS_PAUSE_MS)).await;
+        }
+    }
+    divided
+}
+
+fn merge(
+    shared: &Shared,
+    bucket: Bucket,
+    tenant: TenantId,
+    traces: Traces,
+) -> Result<(), WriteError> {
+    let (_writer, mut splits) = (shared.storage.lock_blocks(), Vec::new());
+    for (key, is_elsewhere) in traces {
+        let others = ignore_damage(
+            key.1,
+            shared.storage.blocks.fragments(&tenant, key.0, key.1),
+        )?;
+        let mut split = Split {
+            key,
+            own: Vec::new(),
+            others,
+            is_compared: false,
+            is_divided: false,
+        };
+        // The block may have gone meanwhile.
+        let is_here = split.others.iter().any(|other| other.bucket == bucket);
+        split.is_divided = is_here && (is_elsewhere || split.has_moved_part(shared, &tenant));
+        splits.extend((is_here && (split.others.len() > 1 || split.is_divided)).then_some(split));
+    }
+    let mut nothing = BlockWrite {
+        bucket,
+        tenant,
+        pages: Vec::new(),
+        summaries: Vec::new(),
+    };
+    let merged = merge_summaries(shared, &mut nothing, splits)?;
+    Ok(store_merged(shared, (bucket, &nothing.tenant), merged)?)
 }

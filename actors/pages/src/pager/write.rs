@@ -1,6 +1,6 @@
 //! Writes the pages of a paging job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use spandrel_assembler::{KeptTrace, ShippedTrace};
@@ -95,7 +95,7 @@ fn write_group(
     let mut described: BTreeMap<(ShardId, TraceId), ShippedTrace> = BTreeMap::new();
     let mut pages: Vec<EncodedPage> = Vec::new();
     let mut summaries: Vec<TraceSummary> = Vec::with_capacity(group.len());
-    let mut late = BTreeMap::new();
+    let (mut compared, mut continuing) = (BTreeSet::new(), BTreeSet::new());
     for (one, _) in group {
         if one.spans.is_empty() {
             continue;
@@ -118,9 +118,10 @@ fn write_group(
             described.insert((one.shard, one.kept.trace_id), one.shipped());
         }
         summaries.extend(summarise(shared, arena, one)?);
-        if one.is_compared {
-            late.insert(one.kept.trace_id, one.kept.has_earlier);
-        }
+        compared.extend(one.is_compared.then_some(head.trace_id));
+        // A late keep lacks the spans in the journal of a node that is down.
+        let lacks_spans = one.spans.len() < one.kept.record.span_count as usize;
+        continuing.extend((one.kept.has_earlier || lacks_spans).then_some(head.trace_id));
         if builder.span_count() as usize >= PAGE_SPANS {
             pages.extend(builder.finish_counted(&tenant, cardinality)?);
         }
@@ -141,7 +142,14 @@ fn write_group(
         pack(&write, &described, &followers, &shared.pool)?
     };
     write.summaries = summaries;
-    commit_pages(shared, write, &SpansFrom::Journal { late })?;
+    commit_pages(
+        shared,
+        write,
+        &SpansFrom::Journal {
+            compared,
+            continuing,
+        },
+    )?;
     Ok(shipments)
 }
 

@@ -109,7 +109,7 @@ impl Coordinator {
     }
 
     /// The state of the nodes at the beginning of a query.
-    fn status(&self, state: &ClusterState) -> NodeStatus {
+    pub(crate) fn status(&self, state: &ClusterState) -> NodeStatus {
         let others = state.nodes.keys().filter(|node| **node != self.parts.node);
         let silent = others.filter(|node| self.boot_of(**node).is_none());
         NodeStatus {

@@ -127,6 +127,8 @@ pub(crate) enum OlderFault {
     Scopes,
     #[error("leaves names of large traces and of events out of its lists")]
     Names,
+    #[error("misses a trace whose matching spans lie in different places")]
+    Parts,
 }
 
 impl OlderFault {

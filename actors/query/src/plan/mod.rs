@@ -56,6 +56,33 @@ pub(crate) fn has_ended(state: &ClusterState, shard: ShardId, term: Term) -> boo
     state.shard(shard).is_some_and(|shard| term < shard.term)
 }
 
+/// The hours of shards, from `first` on, of which a node does not hold every term. One may come several times.
+pub(crate) fn lacking_cells(
+    state: &ClusterState,
+    node: NodeId,
+    first: Bucket,
+) -> impl Iterator<Item = (ShardId, Bucket)> {
+    state
+        .holders
+        .range(first..)
+        .flat_map(move |(bucket, records)| {
+            let lacking = records
+                .iter()
+                .filter(move |(_, holders)| !holders.contains(&node));
+            lacking.map(|(key, _)| (key.shard, *bucket))
+        })
+}
+
+/// Whether a replica that is in sync lacks stored data of its shard. Otherwise each trace is whole on the node that is asked for it.
+pub(crate) fn has_uneven_replicas(state: &ClusterState) -> bool {
+    let mut records = state.holders.values().flat_map(|records| records.iter());
+    records.any(|(key, holders)| {
+        state
+            .shard(key.shard)
+            .is_some_and(|shard| shard.isr.iter().any(|node| !holders.contains(node)))
+    })
+}
+
 /// The buckets of the recovery window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Window {

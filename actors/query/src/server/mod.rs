@@ -34,6 +34,7 @@ use crate::kinds::search::SearchRound;
 use crate::kinds::search::continued::{Continuing, encode_continued};
 use crate::kinds::search::message::{decode_ask, decode_request, encode_search};
 use crate::kinds::series::message::{CellsRequest, decode_series_request, encode_series};
+use crate::kinds::survey::Counting;
 use crate::kinds::survey::message::{decode_survey_request, encode_survey};
 use crate::kinds::trace::Fetch;
 use crate::kinds::trace::earlier_parts::{StoredAmong, decode_ids, encode_ids};
@@ -218,7 +219,10 @@ impl QueryServer {
                 Answer::Survey(encode_survey(
                     self.read(
                         sender,
-                        &request,
+                        &Counting {
+                            request: &request,
+                            judged: &decode_ids(&question.judged)?.into_iter().collect(),
+                        },
                         Share::of_cells(cells, 1, question.applied_index),
                     )
                     .await?,
@@ -243,6 +247,7 @@ impl QueryServer {
                 let among = StoredAmong {
                     tenant: &tenant,
                     traces: &decode_ids(&asked.ids)?,
+                    drops_up_to: asked.drops_up_to.map(Lsn),
                 };
                 let stored = self
                     .local
@@ -253,7 +258,8 @@ impl QueryServer {
                     )
                     .await?;
                 Answer::Stored(wire::StoredAnswer {
-                    ids: encode_ids(&stored.value),
+                    ids: encode_ids(&stored.value.stored),
+                    dropped: encode_ids(&stored.value.dropped),
                     lacks_blocks: stored.damage.is_some() || !stored.receipt.is_complete(),
                 })
             }
@@ -265,7 +271,8 @@ impl QueryServer {
                         &Continuing {
                             tenant: &tenant,
                             from,
-                            among_nodes: asked.among_nodes,
+                            include_dropped: asked.include_dropped,
+                            needs_parts: true,
                         },
                         Share::of_part(part),
                     )

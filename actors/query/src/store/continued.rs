@@ -1,29 +1,37 @@
 //! The traces whose parts no single summary or mark describes, by the lists of blocks and archives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
+use spandrel_assembler::PartialTrace;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Bucket, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
+use spandrel_model::shard_set::ShardSet;
+use spandrel_model::verdict::{Trigger, Verdict};
 use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::{BlockInfo, ContinuedTrace};
+use tokio::time::Instant;
 
 use super::Store;
 use super::archives::parts::Place;
+use super::live::dropped::visit_verdicts;
 use super::traces::TraceKey;
 use crate::coverage::{Fault, Gap};
-use crate::limits::MAX_CONTINUED_TRACES;
+use crate::limits::{COLD_CATCH_UP_MS, MAX_CONTINUED_TRACES};
+use crate::plan::lacking_cells;
 
 /// Traces, each with the latest start that it can have.
 pub(crate) type LatestStarts = BTreeMap<TraceId, UnixNanos>;
 
 impl Store {
-    /// The wanted traces that some blocks continue, in the shards of this store.
+    /// The wanted traces that some blocks continue, in the shards of this store, each with the hour of its block.
     pub(crate) fn continued_in_blocks(
         &self,
         is_read: impl Fn(&BlockInfo) -> bool,
         is_wanted: impl Fn(&ContinuedTrace) -> bool,
-    ) -> Result<Vec<ContinuedTrace>, PortError> {
+    ) -> Result<Vec<(Bucket, ContinuedTrace)>, PortError> {
         let (from, mut traces) = (*self.starts.start(), Vec::new());
         let is_wanted = |trace: &ContinuedTrace| {
             self.share.part.stored.contains(trace.shard) && is_wanted(trace)
@@ -38,7 +46,8 @@ impl Store {
                     .storage
                     .blocks
                     .continued(block.bucket, &self.tenant, &is_wanted);
-            traces.extend(self.unless_damaged(listed, block).into_iter().flatten());
+            let listed = self.unless_damaged(listed, block).into_iter().flatten();
+            traces.extend(listed.map(|trace| (block.bucket, trace)));
         }
         Ok(traces)
     }
@@ -58,88 +67,195 @@ impl Store {
         )?)
     }
 
-    /// The traces that have spans in moved hours, and later ones in the blocks or the memory of this node. Neither tier can judge them alone.
-    pub(crate) async fn continuing_moved(self: &Arc<Self>) -> Result<LatestStarts, Fault> {
-        // Only an entry that lacks spans of its trace may have one of this time.
-        let ask = |depth, reply| {
-            AssemblerMessage::LiveTraces(
-                self.tenant.clone(),
-                (UnixNanos(0), UnixNanos(0)),
-                depth,
-                reply,
-            )
+    /// Waits a moment for the lists of the data of 0.2, and notes if they are not ready.
+    pub(crate) async fn await_lists(&self) {
+        let (storage, cold) = (&self.shared.storage, &self.shared.cold);
+        let unexamined = if self.is_local() {
+            &storage.unexamined
+        } else {
+            &cold.unexamined
         };
-        let mut traces: Vec<(TraceKey, UnixNanos)> = Vec::new();
-        for (shard, live) in self.ask_shards(&self.shards(), ask).await? {
-            traces.extend(
-                live.iter()
-                    .map(|trace| ((shard, trace.trace_id), UnixNanos(u64::MAX))),
-            );
+        let until = self
+            .after_percent(25)
+            .min(Instant::now() + Duration::from_millis(COLD_CATCH_UP_MS));
+        if !unexamined
+            .passes(self.first_bucket(*self.starts.start()), until)
+            .await
+        {
+            self.note(Gap::Unexamined);
         }
+    }
+
+    /// The traces with spans on this node that may have earlier ones in moved hours or on other nodes. No holder can judge them alone.
+    pub(crate) async fn divided(
+        self: &Arc<Self>,
+        include_dropped: bool,
+    ) -> Result<LatestStarts, Fault> {
+        self.await_lists().await;
+        // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
+        let ask = |depth, reply| AssemblerMessage::PartialTraces(self.tenant.clone(), depth, reply);
+        let mut live = self.ask_shards(&self.shards(), ask).await?;
+        live.iter_mut()
+            .for_each(|(_, traces)| traces.retain(|trace| include_dropped || !trace.is_dropped));
         self.step(move |store| {
-            let moved_before = store.port.cold_settings().moved_before();
-            // A block may have got spans since it was archived, also that of a moved hour.
-            let end = moved_before.start(store.port.bucket_nanos());
-            let stored = store
-                .continued_in_blocks(|_| true, |trace| trace.is_divided || trace.start < end)?;
-            traces.extend(
-                stored
-                    .iter()
-                    .map(|trace| ((trace.shard, trace.trace_id), trace.start)),
-            );
-            Ok(store.with_moved_parts(
-                &traces,
-                store.shared.hidden_before(&store.tenant)..moved_before,
-            )?)
-        })
-        .await
-    }
-
-    /// The traces whose earlier spans were in no block of this node when it stored the later ones.
-    pub(crate) async fn divided_in_blocks(self: &Arc<Self>) -> Result<LatestStarts, Fault> {
-        self.step(|store| {
-            let is_wanted =
-                |trace: &ContinuedTrace| trace.is_divided && trace.start >= *store.starts.start();
-            let listed = store.continued_in_blocks(|_| true, is_wanted)?;
-            if listed.len() > MAX_CONTINUED_TRACES {
-                store.note(Gap::Time);
+            let mut naming = Naming::new(store);
+            naming.add_live(&live)?;
+            naming.add_stored()?;
+            if include_dropped {
+                naming.add_dropped()?;
             }
-            Ok(listed
-                .iter()
-                .take(MAX_CONTINUED_TRACES)
-                .map(|trace| (trace.trace_id, trace.start))
-                .collect())
+            Ok(naming.found)
         })
         .await
     }
+}
 
-    fn with_moved_parts(
-        &self,
-        traces: &[(TraceKey, UnixNanos)],
-        moved: std::ops::Range<Bucket>,
-    ) -> Result<LatestStarts, Gap> {
-        let mut found = LatestStarts::new();
-        for (key, start) in traces {
-            let parts =
-                self.shared
-                    .cold
-                    .catalogue
-                    .locate_all(&self.tenant, &[*key], moved.clone())?;
-            let parts = parts.into_iter().flatten().flat_map(Place::all_in);
-            let latest = parts
-                .map(|place| *place.facts().starts().end())
-                .min()
-                .map(|latest| latest.min(*start));
-            found.extend(
-                latest
-                    .filter(|latest| latest >= self.starts.start())
-                    .map(|latest| (key.1, latest)),
-            );
-            if found.len() >= MAX_CONTINUED_TRACES {
-                self.note(Gap::Time);
-                break;
+/// The search of a node for its divided traces.
+struct Naming<'a> {
+    store: &'a Store,
+    /// The hours of shards that other nodes hold in place of this one.
+    lacking: BTreeSet<(ShardId, Bucket)>,
+    lacking_drops: ShardSet,
+    moved: Range<Bucket>,
+    found: LatestStarts,
+}
+
+impl<'a> Naming<'a> {
+    fn new(store: &'a Store) -> Self {
+        let (state, first) = (
+            Arc::clone(&store.port.cluster.borrow()),
+            store.shared.hidden_before(&store.tenant),
+        );
+        let (held, has_peers) = (&store.share.part.stored, state.nodes.len() > 1);
+        let lacking = lacking_cells(&state, store.shared.node, first);
+        let lacking_drops = store.port.lacking_drops();
+        Self {
+            store,
+            lacking: lacking
+                .filter(|cell| has_peers && held.contains(cell.0))
+                .collect(),
+            lacking_drops: lacking_drops
+                .iter()
+                .filter(|shard| has_peers && held.contains(*shard))
+                .collect(),
+            moved: first..store.port.cold_settings().moved_before(),
+            found: LatestStarts::new(),
+        }
+    }
+
+    /// Whether it lacks an hour of a shard that may have spans which start at this time or later, up to `last`.
+    fn lacks(&self, shard: ShardId, start: UnixNanos, last: Bucket) -> bool {
+        let first = self.store.first_bucket(start);
+        first <= last
+            && self
+                .lacking
+                .range((shard, first)..=(shard, last))
+                .next()
+                .is_some()
+    }
+
+    fn add(&mut self, trace_id: TraceId, latest_start: UnixNanos) {
+        if latest_start < *self.store.starts.start() {
+            return;
+        }
+        if self.found.len() >= MAX_CONTINUED_TRACES {
+            return self.store.note(Gap::Time);
+        }
+        let known = self.found.entry(trace_id).or_insert(latest_start);
+        *known = latest_start.min(*known);
+    }
+
+    fn add_live(&mut self, live: &[(ShardId, Vec<PartialTrace>)]) -> Result<(), Gap> {
+        let mut all = Vec::new();
+        for (shard, traces) in live {
+            for trace in traces {
+                let is_elsewhere = match trace.dropped_from {
+                    Some(first) => self.store.is_elsewhere(*shard, first),
+                    None => self.lacks(*shard, trace.start, Bucket(u32::MAX)),
+                };
+                if is_elsewhere {
+                    self.add(trace.trace_id, trace.start);
+                }
+                all.push(((*shard, trace.trace_id), trace.start));
             }
         }
-        Ok(found)
+        self.add_moved(&all)
+    }
+
+    fn add_stored(&mut self) -> Result<(), Fault> {
+        if self.lacking.is_empty() && self.lacking_drops.is_empty() && self.moved.is_empty() {
+            return Ok(());
+        }
+        let (store, mut may_have_moved) = (self.store, Vec::new());
+        // A block may have got spans since it was archived, also that of a moved hour.
+        let moved_end = self.moved.end.start(store.port.bucket_nanos());
+        for (bucket, trace) in
+            store.continued_in_blocks(|_| true, |trace| trace.start >= *store.starts.start())?
+        {
+            let is_elsewhere = if trace.is_divided {
+                self.lacks(trace.shard, UnixNanos(0), bucket)
+                    || self.lacking_drops.contains(trace.shard)
+            } else {
+                // It has earlier spans here too, but another node may have had the shard in between.
+                let before = bucket.start(store.port.bucket_nanos());
+                trace.start < before && self.lacks(trace.shard, trace.start, Bucket(bucket.0 - 1))
+            };
+            if is_elsewhere {
+                self.add(trace.trace_id, trace.start);
+            }
+            if trace.is_divided || trace.start < moved_end {
+                may_have_moved.push(((trace.shard, trace.trace_id), trace.start));
+            }
+        }
+        Ok(self.add_moved(&may_have_moved)?)
+    }
+
+    /// Adds the traces that archives of moved hours have too.
+    fn add_moved(&mut self, traces: &[(TraceKey, UnixNanos)]) -> Result<(), Gap> {
+        if self.moved.is_empty() || traces.is_empty() {
+            return Ok(());
+        }
+        let (store, keys) = (
+            self.store,
+            Vec::from_iter(traces.iter().map(|(key, _)| *key)),
+        );
+        let located =
+            store
+                .shared
+                .cold
+                .catalogue
+                .locate_all(&store.tenant, &keys, self.moved.clone())?;
+        for ((key, start), archives) in traces.iter().zip(located) {
+            let parts = archives.into_iter().flat_map(Place::all_in);
+            if let Some(latest) = parts.map(|place| *place.facts().starts().end()).min() {
+                self.add(key.1, latest.min(*start));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the dropped traces that have got late spans here, and their first ones before this node joined the shard.
+    fn add_dropped(&mut self) -> Result<(), Fault> {
+        let store = self.store;
+        let shards = BTreeMap::from_iter(
+            self.lacking_drops
+                .iter()
+                .map(|shard| (shard, Lsn(u64::MAX))),
+        );
+        let mut frames = store.shared.storage.journal.walk_drops_back();
+        while let Some(frame) = frames.next().filter(|_| !shards.is_empty()) {
+            store.check_time()?;
+            visit_verdicts(store, frame, &shards, |head, verdict| {
+                if (verdict.verdict, verdict.trigger) == (Verdict::Drop, Trigger::LateSpan)
+                    && verdict.tenant == store.tenant
+                    && let [first, .., last] = verdict.references[..]
+                    && store.is_elsewhere(head.shard, first)
+                    && store.has_record(head.shard, last)
+                {
+                    self.add(verdict.trace_id, verdict.start);
+                }
+            })?;
+        }
+        Ok(())
     }
 }

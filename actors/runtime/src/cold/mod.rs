@@ -27,6 +27,7 @@ use crate::limits::STORE_QUERY_REQUESTS;
 use crate::settings::derived::Derived;
 use crate::shared::Shared;
 use crate::status::stage::Stage;
+use crate::storage::unexamined::Unexamined;
 use findings::Findings;
 use piece_cache::PieceCache;
 use read_only::ReadOnlyStore;
@@ -82,6 +83,8 @@ pub struct Archives {
     pub restored: RestoredObjects,
     pub pieces: PieceCache,
     pub findings: Findings,
+    /// The archives whose lists of continued traces the catalogue lacks.
+    pub unexamined: Unexamined,
     env: Env,
     /// The directory of the store that has no URL.
     own_store: PathBuf,
@@ -103,6 +106,7 @@ impl Archives {
             restored: RestoredObjects::new(Arc::clone(&env.disk), &dir.join("restored")),
             pieces: PieceCache::new(),
             findings: Findings::default(),
+            unexamined: Unexamined::default(),
             env: env.clone(),
             own_store: dir.join("store"),
             own_manifests: dir.join("hours"),

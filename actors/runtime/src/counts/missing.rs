@@ -5,7 +5,7 @@ use spandrel_model::search::{MissingPart, add_missing};
 use spandrel_raft::ClusterState;
 use spandrel_storage::counts::{Gap, GapCause, Origin, Overview};
 
-use super::Counts;
+use super::{Counts, Period};
 use crate::limits::COUNTS_GAP_REACH_MS;
 
 const BEFORE_COUNTING: &str =
@@ -89,8 +89,40 @@ impl Counts {
         saved.fold(now, UnixNanos::min)
     }
 
+    /// The members whose latest counts the store may lack, each with the time of its last save. `boot_of` tells which start
+    /// of another node has a session now.
+    pub fn silent(
+        &self,
+        (state, me): (&ClusterState, NodeId),
+        boot_of: &dyn Fn(NodeId) -> Option<u64>,
+    ) -> Vec<(NodeId, UnixNanos)> {
+        let overview = self.store.overview();
+        // The process that saved last may have crashed, and then its last counts will never come.
+        let is_interrupted = |node: NodeId| {
+            let is_gone = |it: &Origin| !it.is_closed && boot_of(node) != Some(it.boot);
+            node != me && latest(&overview, node).is_some_and(is_gone)
+        };
+        let silent = state.nodes.keys().copied();
+        let silent = silent.filter(|node| !self.is_current(*node) || is_interrupted(*node));
+        silent
+            .filter_map(|node| Some((node, unsaved_since(&overview, state, node)?)))
+            .collect()
+    }
+
+    /// Whether the backlog is known that a silent node has got around its last save.
+    pub fn knows_backlog(&self, node: NodeId, since: UnixNanos) -> bool {
+        self.silent_backlogs
+            .lock()
+            .get(&node)
+            .is_some_and(|(of, _)| *of == since)
+    }
+
+    pub fn note_backlog(&self, node: NodeId, since: UnixNanos, backlog: Option<Period>) {
+        self.silent_backlogs.lock().insert(node, (since, backlog));
+    }
+
     /// The periods in which nodes received spans that may be missing in a range. A span is received after it has started,
-    /// so periods in the hour after the range count too. `boot_of` tells which start of another node has a session now.
+    /// so periods in the hour after the range count too.
     pub fn missing(
         &self,
         (state, me): (&ClusterState, NodeId),
@@ -120,18 +152,16 @@ impl Counts {
                 BEFORE_COUNTING,
             )
         });
-        // The process that saved last may have crashed, and then its last counts will never come.
-        let is_interrupted = |node: NodeId| {
-            let is_gone = |it: &Origin| !it.is_closed && boot_of(node) != Some(it.boot);
-            node != me && latest(&overview, node).is_some_and(is_gone)
-        };
-        let silent = state.nodes.keys();
-        let silent = silent.filter(|node| !self.is_current(**node) || is_interrupted(**node));
-        let silent = silent.filter_map(|node| {
-            let since = unsaved_since(&overview, state, *node)?;
-            let reason = if *node == me { NOT_SAVED } else { NOT_COPIED };
-            Some(part(*node, since.min(now), now, reason))
-        });
+        let (backlogs, mut silent) = (self.silent_backlogs.lock().clone(), Vec::new());
+        for (node, since) in self.silent((state, me), boot_of) {
+            let reason = if node == me { NOT_SAVED } else { NOT_COPIED };
+            let backlog = backlogs.get(&node).filter(|(of, _)| *of == since);
+            let periods = backlog
+                .and_then(|(_, period)| *period)
+                .into_iter()
+                .chain([(since.min(now), now)]);
+            silent.extend(periods.map(|(from, to)| part(node, from, to, reason)));
+        }
         let reach = to.plus(COUNTS_GAP_REACH_MS * UnixNanos::PER_MILLI);
         let parts = gaps.chain(beginnings).chain(silent);
         let mut parts: Vec<_> = parts.filter(|it| it.from < reach && it.to > from).collect();

@@ -1,6 +1,7 @@
 //! The counts of a node: the table that its shards count into, the store with the sheets of all nodes, and the totals
 //! for Prometheus.
 
+mod backlog;
 mod losses;
 mod missing;
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::credit::{Credit, CreditPool};
-use spandrel_model::ids::NodeId;
+use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::services::{CountTable, Totals};
 use spandrel_storage::counts::CountStore;
 use tokio::time::Instant;
@@ -19,6 +20,8 @@ use tokio::time::Instant;
 use crate::env::Env;
 use crate::limits::{COUNTS_CREDIT_SHARE, COUNTS_SILENT_MS, MAX_COUNTS_MEMORY_BYTES};
 
+use backlog::Period;
+pub use backlog::backlog_in;
 pub use losses::{Losses, OwnRecord};
 
 pub struct Counts {
@@ -30,6 +33,8 @@ pub struct Counts {
     pub losses: Losses,
     /// The last times at which the store had all that a node had saved, while that was recent.
     current_at: Mutex<BTreeMap<NodeId, Instant>>,
+    /// For each silent node, the time of its last save, and the backlog that arrived then.
+    silent_backlogs: Mutex<BTreeMap<NodeId, (UnixNanos, Option<Period>)>>,
     /// Pays for table and totals.
     credit: Mutex<Option<Credit>>,
 }
@@ -45,6 +50,7 @@ impl Counts {
             store: CountStore::new(Arc::clone(&env.disk), &data_dir.join("counts"), seed),
             losses: Losses::new(node, Arc::clone(&env.clock)),
             current_at: Mutex::default(),
+            silent_backlogs: Mutex::default(),
             credit: Mutex::new(pool.try_take(0)),
         }
     }

@@ -2,8 +2,8 @@
 
 use spandrel_assembler::{
     Behind, Depth, Differs, EarlierPart, EarlierVerdict, EntryView, History, KeptTrace, Linking,
-    LiveNames, LiveTrace, MemoryHits, PagedTrace, PagingScope, Promotion, Recall, Reopen,
-    ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
+    LiveNames, LiveTrace, MemoryHits, PagedTrace, PagingScope, PartialTrace, Promotion, Recall,
+    Reopen, ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
 };
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
@@ -99,6 +99,8 @@ pub enum AssemblerMessage {
         Depth,
         oneshot::Sender<Vec<LiveTrace>>,
     ),
+    /// The traces whose entries lack earlier spans.
+    PartialTraces(TenantId, Depth, oneshot::Sender<Vec<PartialTrace>>),
     /// Kept traces that wait for a page, up to this many bytes of spans.
     KeptBacklog(
         u64,

@@ -8,6 +8,7 @@ pub(crate) mod facts;
 pub(crate) mod recent_summaries;
 pub(crate) mod removals;
 pub(crate) mod stored_traces;
+pub(crate) mod unexamined;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use crate::limits::{REPEATED_VERDICTS_MS, SHARED_JOURNAL_PERCENT};
 use checkpoints::Checkpoints;
 use recent_summaries::RecentSummaries;
 use removals::Removals;
+use unexamined::Unexamined;
 
 /// The decision on a trace cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -89,6 +91,8 @@ pub struct Storage {
     /// Locked from writing a block until its summaries are visible.
     pub block_writes: Mutex<()>,
     pub removals: Removals,
+    /// The blocks that have yet to list the traces that they continue.
+    pub unexamined: Unexamined,
 }
 
 impl Storage {
@@ -103,6 +107,7 @@ impl Storage {
         Self {
             checkpoints: Checkpoints::read(&journal, router.shards()),
             removals: Removals::default(),
+            unexamined: Unexamined::default(),
             router,
             bucket_nanos,
             recovery_window_nanos,

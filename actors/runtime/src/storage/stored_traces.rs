@@ -11,6 +11,12 @@ pub trait StoredTraces: Send + Sync {
     /// Whether no other node holds any data.
     fn is_alone(&self) -> bool;
 
+    /// Whether every other member has a session with this one.
+    fn reaches_all(&self) -> bool;
+
+    /// Whether other nodes hold data of a shard that this one lacks, in the hours up to `last`.
+    fn lacks_hours(&self, shard: ShardId, last: Bucket) -> bool;
+
     /// The hours before this one are read from archives.
     fn moved_before(&self) -> Bucket;
 
@@ -26,7 +32,8 @@ pub trait StoredTraces: Send + Sync {
         before: Option<Lsn>,
     ) -> Result<TraceLookup, PortError>;
 
-    /// Looks for each of these traces of a shard in the blocks of all holders and in the archives.
+    /// Looks for each of these traces of a shard in the blocks of all holders, in the archives, and among the drops that
+    /// this replica has missed.
     async fn earlier_parts(
         &self,
         tenant: &TenantId,

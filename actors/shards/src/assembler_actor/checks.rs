@@ -1,17 +1,19 @@
 //! Searches blocks and archives for traces that new spans may continue. Their decisions wait for that, but
 //! acknowledgements do not. The entries stay meanwhile, and so does their credit.
 
+use std::cell::LazyCell;
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ractor::ActorRef;
-use spandrel_assembler::{EarlierPart, Step};
-use spandrel_model::ids::{ShardId, TenantId, TraceId};
-use spandrel_runtime::{AssemblerMessage, Shared, StoredTraces};
+use spandrel_assembler::{EarlierPart, KeptTrace, Recall, Step};
+use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
+use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
 
 use super::AssemblerState;
 use crate::limits::{CHECK_TRIES, RECORD_VERDICTS, UNREADABLE_PAUSE_MS};
+use crate::replication::{Recalled, ShardLog, recall};
+use crate::writer::WriterMessage;
 
 type Trace = (TenantId, TraceId);
 type Checked = Vec<(TenantId, TraceId, EarlierPart)>;
@@ -25,7 +27,11 @@ pub(super) struct Checks {
 
 impl AssemblerState {
     /// Begins the next batch.
-    pub(super) fn check_traces(&mut self, myself: &ActorRef<AssemblerMessage>) {
+    pub(super) fn check_traces(
+        &mut self,
+        writer: &ActorRef<WriterMessage>,
+        myself: &ActorRef<AssemblerMessage>,
+    ) {
         let checks = &mut self.checks;
         checks.waiting.extend(self.state.take_unchecked());
         let is_due = !checks.is_running && !checks.waiting.is_empty();
@@ -40,11 +46,23 @@ impl AssemblerState {
             checks.waiting = VecDeque::new();
         }
         checks.is_running = true;
-        let (shared, shard, myself) = (Arc::clone(&self.shared), self.shard, myself.clone());
+        let (log, leads) = (self.log(writer, myself), self.role == ShardRole::Primary);
         self.shared.spawn_job("assembler", async move {
-            let checked = check(&shared, &*cluster, shard, batch).await;
-            let _ = myself.cast(AssemblerMessage::Checked(checked));
+            let checked = check(&log, &*cluster, leads, batch).await;
+            let _ = log.assembler.cast(AssemblerMessage::Checked(checked));
         });
+    }
+
+    /// Takes it that traces have earlier spans on other nodes, if they seem to and their page cannot wait for a search.
+    pub(super) fn doubt_unchecked<'a>(&self, taken: impl Iterator<Item = &'a mut KeptTrace>) {
+        let lacks_hours = LazyCell::new(|| {
+            let cluster = self.connections.cluster.get();
+            cluster.is_some_and(|cluster| cluster.lacks_hours(self.shard, Bucket(u32::MAX)))
+        });
+        for kept in taken.filter(|kept| kept.is_unchecked) {
+            let may_continue = |summary| self.known_verdicts.may_continue(summary);
+            kept.has_earlier |= kept.summary.as_ref().is_some_and(may_continue) && *lacks_hours;
+        }
     }
 
     pub(super) fn checked(&mut self, checked: Checked, step: &Step<'_>) {
@@ -58,17 +76,28 @@ impl AssemblerState {
 
 /// Looks the traces up. Those without an answer are tried again for some seconds, unless memory is short.
 async fn check(
-    shared: &Shared,
+    log: &ShardLog,
     cluster: &dyn StoredTraces,
-    shard: ShardId,
+    leads: bool,
     mut open: Vec<Trace>,
 ) -> Checked {
     open.sort_by(|one, other| one.0.cmp(&other.0));
     let mut checked = Vec::with_capacity(open.len());
     for attempt in 1..=CHECK_TRIES {
-        let parts = earlier_parts(cluster, shard, &open).await;
-        let is_last = attempt == CHECK_TRIES || shared.pressure.level() >= 2;
-        for ((tenant, trace_id), earlier) in std::mem::take(&mut open).into_iter().zip(parts) {
+        let parts = earlier_parts(cluster, log.shard, &open).await;
+        let is_last = attempt == CHECK_TRIES || log.shared.pressure.level() >= 2;
+        for ((tenant, trace_id), mut earlier) in std::mem::take(&mut open).into_iter().zip(parts) {
+            // The spans of a drop that this replica has missed join the entry, so that the policy sees the whole trace.
+            if earlier == EarlierPart::Dropped && leads {
+                let wanted = Recall {
+                    tenant: tenant.clone(),
+                    trace_id,
+                    keep: None,
+                };
+                if recall(log, cluster, &wanted, is_last).await == Recalled::Nothing {
+                    earlier = EarlierPart::Unknown;
+                }
+            }
             if earlier == EarlierPart::Unknown && !is_last {
                 open.push((tenant, trace_id));
             } else {

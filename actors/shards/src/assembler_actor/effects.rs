@@ -20,7 +20,7 @@ impl AssemblerState {
         };
         self.recall(&writer, myself);
         self.look_up(myself);
-        self.check_traces(myself);
+        self.check_traces(&writer, myself);
         self.read_histories(myself);
     }
 

@@ -79,6 +79,8 @@ pub(crate) struct AssemblerState {
     empty_waiters: Vec<oneshot::Sender<()>>,
     /// Recalls that wait for their turn, with the attempts that each has left.
     recalls: VecDeque<(Recall, u32)>,
+    /// Recalls that wait until all nodes are up. Unlike the others, they hold up no handover.
+    postponed_recalls: Vec<Recall>,
     /// A recall is running.
     recalling: bool,
     lookups: Lookups,
@@ -140,6 +142,7 @@ impl Actor for Assembler {
             lost_at: None,
             empty_waiters: Vec::new(),
             recalls: VecDeque::new(),
+            postponed_recalls: Vec::new(),
             recalling: false,
             lookups: Lookups::default(),
             checks: Checks::default(),
@@ -268,19 +271,24 @@ impl AssemblerState {
             AssemblerMessage::LiveTraces(tenant, range, depth, reply) => {
                 let _ = reply.send(self.state.live_traces(&tenant, range, depth));
             }
+            AssemblerMessage::PartialTraces(tenant, depth, reply) => {
+                let _ = reply.send(self.state.partial_traces(&tenant, depth));
+            }
             AssemblerMessage::KeptBacklog(bytes, scope, reply) => {
                 let _ = reply.send(self.state.kept_backlog(bytes, self.pages(scope)));
             }
             AssemblerMessage::CollectKept(until, scope, reply) => {
                 let name = |record: &VerdictRecord| shared.settings.policy_name(record);
-                let taken = self.state.collect_kept(until, self.pages(scope), &name);
+                let mut taken = self.state.collect_kept(until, self.pages(scope), &name);
+                self.doubt_unchecked(taken.iter_mut());
                 if let Err(taken) = reply.send(taken) {
                     self.release(taken.iter());
                 }
             }
             AssemblerMessage::CollectShipped(tenant, traces, reply) => {
                 let name = |record: &VerdictRecord| shared.settings.policy_name(record);
-                let taken = self.state.collect_shipped(&tenant, &traces, &name);
+                let mut taken = self.state.collect_shipped(&tenant, &traces, &name);
+                self.doubt_unchecked(taken.iter_mut().flatten().flatten());
                 if let Err(Ok(taken)) = reply.send(taken) {
                     self.release(taken.iter().flatten());
                 }

@@ -11,10 +11,23 @@ use spandrel_runtime::{AssemblerMessage, ShardRole};
 
 use super::AssemblerState;
 use crate::limits::{MAX_RECALLS, RECALL_PAUSE_MS, RECALL_TRIES};
-use crate::replication::{ShardLog, recall};
+use crate::replication::{Recalled, ShardLog, recall};
 use crate::writer::WriterMessage;
 
 impl AssemblerState {
+    pub(super) fn log(
+        &self,
+        writer: &ActorRef<WriterMessage>,
+        myself: &ActorRef<AssemblerMessage>,
+    ) -> ShardLog {
+        ShardLog {
+            shared: Arc::clone(&self.shared),
+            writer: writer.clone(),
+            assembler: myself.clone(),
+            shard: self.shard,
+        }
+    }
+
     /// Recalls spans that other nodes hold, one trace at a time.
     pub(super) fn recall(
         &mut self,
@@ -35,6 +48,13 @@ impl AssemblerState {
         }
         if self.role != ShardRole::Primary {
             self.recalls.clear();
+        } else if !self.postponed_recalls.is_empty()
+            && self.recalls.is_empty()
+            && self.reaches_all()
+        {
+            let postponed = std::mem::take(&mut self.postponed_recalls).into_iter();
+            self.recalls
+                .extend(postponed.map(|wanted| (wanted, RECALL_TRIES)));
         }
         let under_way = self.recalls.len() + usize::from(self.recalling);
         self.shared.gauges.recalls[usize::from(self.shard.0)]
@@ -47,27 +67,38 @@ impl AssemblerState {
             return;
         };
         self.recalling = true;
-        let log = ShardLog {
-            shared: Arc::clone(&self.shared),
-            writer: writer.clone(),
-            assembler: myself.clone(),
-            shard: self.shard,
-        };
+        let log = self.log(writer, myself);
         let myself = myself.clone();
         self.shared.spawn_job("recall", async move {
-            let is_here = recall(&log, &*cluster, &wanted, tries <= 1).await;
-            if !is_here {
-                // A node that is down may be back after this pause; the other recalls wait too.
-                tokio::time::sleep(Duration::from_millis(RECALL_PAUSE_MS)).await;
-            }
-            let failed = (!is_here).then(|| Box::new((wanted, tries.saturating_sub(1))));
+            let tries_left = match recall(&log, &*cluster, &wanted, tries <= 1).await {
+                Recalled::All => None,
+                Recalled::Part => (!cluster.reaches_all()).then_some(0),
+                Recalled::Nothing => {
+                    // A node that is down may be back after this pause; the other recalls wait too.
+                    tokio::time::sleep(Duration::from_millis(RECALL_PAUSE_MS)).await;
+                    Some(tries.saturating_sub(1))
+                }
+            };
+            let failed = tries_left.map(|tries| Box::new((wanted, tries)));
             let _ = myself.cast(AssemblerMessage::RecallEnded(failed));
         });
     }
 
-    /// Puts a failed recall at the end of the queue, until its attempts are used up.
+    fn reaches_all(&self) -> bool {
+        self.connections
+            .cluster
+            .get()
+            .is_some_and(|cluster| cluster.reaches_all())
+    }
+
+    /// Puts a failed recall at the end of the queue. Once its attempts are used up, it waits for the nodes that are down.
     pub(super) fn retry_recall(&mut self, failed: Option<(Recall, u32)>) {
         match failed {
+            Some((wanted, 0))
+                if self.postponed_recalls.len() < MAX_RECALLS && !self.reaches_all() =>
+            {
+                self.postponed_recalls.push(wanted)
+            }
             Some((wanted, 0)) => log_failed_recall(self.shard, &wanted),
             Some(failed) => self.recalls.push_back(failed),
             None => {}

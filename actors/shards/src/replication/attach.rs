@@ -251,8 +251,7 @@ impl Attacher<'_> {
                 return Ok(None);
             };
             let is_worth_it = || {
-                let first =
-                    first_repeated(&shared.storage.journal.slices(), shard, shared.env.now());
+                let first = first_repeated(&shared, &shared.storage.journal.slices(), shard);
                 keep >= shared.storage.checkpoints.complete_after(shard) && keep.next() >= first
             };
             Ok(Some((keep, resumes && (!one.may_resync || is_worth_it()))))

@@ -3,7 +3,7 @@
 //! replica has the whole trace. A shard is handed over only when that is done.
 //!
 //! The query goes to every node that was ever in sync with the shard: nodes that copied the kept data later have no
-//! spans of a dropped trace. Spans on a node that stays down during all tries, some ten seconds, are not fetched.
+//! spans of a dropped trace. Spans on a node that stays down during all tries, some ten seconds, are fetched when it is back.
 
 use bytes::Bytes;
 use spandrel_assembler::Recall;
@@ -14,26 +14,35 @@ use spandrel_runtime::StoredTraces;
 use super::resync::{ShardLog, acknowledged, append_repeated, send_verdicts, spans_acknowledged};
 use crate::error::ReplicationError;
 
-/// Fetches a trace from the cluster and appends its spans to the shard again. Returns false if that should be tried
-/// again later, for example because a holder is down. The last attempt takes the spans that can be read.
+/// The result of an attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Recalled {
+    All,
+    /// The nodes that have answered lack some of the spans that the verdict counts.
+    Part,
+    /// It should be tried again, for example because a holder is down.
+    Nothing,
+}
+
+/// Fetches a trace from the cluster and appends its spans to the shard again. The last attempt takes the spans that can be read.
 pub(crate) async fn recall(
     log: &ShardLog,
     cluster: &dyn StoredTraces,
     recall: &Recall,
     is_last: bool,
-) -> bool {
+) -> Recalled {
     if cluster.is_alone() {
-        return true;
+        return Recalled::All;
     }
     let tried = match try_recall(log, cluster, recall, is_last).await {
-        Ok(()) => repeat_verdict(log, recall).await,
+        Ok(recalled) => repeat_verdict(log, recall).await.map(|()| recalled),
         failed => failed,
     };
-    if let Err(reason) = &tried {
+    tried.unwrap_or_else(|reason| {
         let (shard, trace) = (log.shard.0, &recall.trace_id);
         tracing::debug!(shard, %trace, %reason, "could not recall earlier spans of a trace yet");
-    }
-    tried.is_ok()
+        Recalled::Nothing
+    })
 }
 
 async fn try_recall(
@@ -41,12 +50,12 @@ async fn try_recall(
     cluster: &dyn StoredTraces,
     recall: &Recall,
     is_last: bool,
-) -> Result<(), ReplicationError> {
+) -> Result<Recalled, ReplicationError> {
     let found = cluster
         .fetch_stored(&recall.tenant, recall.trace_id, None)
         .await;
     let TraceLookup::Found(mut answer) = found? else {
-        return Ok(());
+        return Ok(Recalled::All);
     };
     // A holder may be able to read these spans in a moment. If they are damaged, the last attempt takes the rest.
     if let Some(missing) = answer.missing.first().filter(|_| !is_last) {
@@ -54,10 +63,15 @@ async fn try_recall(
     }
     let (shard, trace) = (log.shard.0, &recall.trace_id);
     tracing::debug!(shard, %trace, spans = answer.span_count, "recalling earlier spans of a trace");
+    let mut spans = 0;
     while let Some(piece) = answer.reader.next().await? {
-        append(log, recall, piece).await?;
+        spans += append(log, recall, piece).await?;
     }
-    Ok(())
+    Ok(if spans < answer.span_count as usize {
+        Recalled::Part
+    } else {
+        Recalled::All
+    })
 }
 
 /// Repeats the verdict for replicas that joined after it was made.
@@ -70,8 +84,8 @@ async fn repeat_verdict(log: &ShardLog, recall: &Recall) -> Result<(), Replicati
     }
 }
 
-/// A piece is an encoded `TracesData`, which has the same encoding as an export request.
-async fn append(log: &ShardLog, recall: &Recall, piece: Bytes) -> Result<(), ReplicationError> {
+/// A piece is an encoded `TracesData`, which has the same encoding as an export request. Returns its number of spans.
+async fn append(log: &ShardLog, recall: &Recall, piece: Bytes) -> Result<usize, ReplicationError> {
     let shared = &log.shared;
     let settings = shared.settings.load();
     let scanned = scan_request(
@@ -81,9 +95,9 @@ async fn append(log: &ShardLog, recall: &Recall, piece: Bytes) -> Result<(), Rep
         settings.rules(),
     );
     let batch = scanned.map_err(ReplicationError::failed)?.batch;
-    let rows = (0u32..).take(batch.spans.len()).collect();
-    match append_repeated(log, batch, rows, settings).await? {
-        Some(sent) => spans_acknowledged(log, sent).await,
-        None => Ok(()),
+    let spans = batch.spans.len();
+    if let Some(sent) = append_repeated(log, batch, (0..).take(spans).collect(), settings).await? {
+        spans_acknowledged(log, sent).await?;
     }
+    Ok(spans)
 }

@@ -2,7 +2,7 @@
 //! node.
 //!
 //! They are those in the newest 256 MiB of the journal and at least of the last two minutes; an hour at full load would
-//! be 45 million. An older trace is looked up in blocks and archives before its late spans are dropped. Shards
+//! be 45 million. An older trace is looked up in blocks, archives and other journals before its late spans are dropped. Shards
 //! that resync at the same time share one walk through the journal, because its frames hold records of all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -94,7 +94,7 @@ struct Search {
 /// Walks once for all waiting shards and answers each.
 fn walk(shared: &Shared, asked: Vec<WaitingShard>) {
     let shards = asked.iter().map(|asked| asked.shard).collect();
-    let found = search(&shared.storage.journal, shared.env.now(), shards);
+    let found = search(shared, shards);
     for WaitingShard { shard, held, reply } in asked {
         // Every waiting shard was searched.
         let answer = found[&shard].as_ref().map_err(Clone::clone).map(|search| {
@@ -106,15 +106,12 @@ fn walk(shared: &Shared, asked: Vec<WaitingShard>) {
     }
 }
 
-fn search(
-    journal: &Journal,
-    now: UnixNanos,
-    shards: BTreeSet<ShardId>,
-) -> BTreeMap<ShardId, Found> {
+fn search(shared: &Shared, shards: BTreeSet<ShardId>) -> BTreeMap<ShardId, Found> {
+    let journal = &shared.storage.journal;
     let slices = journal.slices();
     let mut start: Option<FrameId> = None;
     let mut begin = |shard| -> Found {
-        let first = first_repeated(&slices, shard, now);
+        let first = first_repeated(shared, &slices, shard);
         let located = journal.locate_from(shard, first);
         if let Some((_, id)) = located.map_err(|error| error.to_string())? {
             start = Some(start.map_or(id, |start| start.min(id)));
@@ -168,13 +165,17 @@ impl Search {
 }
 
 /// The first record of a shard whose verdicts are repeated: those in the newest [`REPEATED_JOURNAL_BYTES`] of the
-/// journal, and at least those of the last [`REPEATED_VERDICTS_MS`].
-pub(super) fn first_repeated(slices: &[SliceInfo], shard: ShardId, now: UnixNanos) -> Lsn {
-    let since = now.minus(REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI);
+/// journal, or less on a node with less memory, and at least those of the last [`REPEATED_VERDICTS_MS`].
+pub(super) fn first_repeated(shared: &Shared, slices: &[SliceInfo], shard: ShardId) -> Lsn {
+    let most = REPEATED_JOURNAL_BYTES.min(shared.pool.capacity());
+    let since = shared
+        .env
+        .now()
+        .minus(REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI);
     let mut bytes = 0;
     let recent = slices.iter().rev().take_while(|slice| {
         bytes += slice.allocated_bytes;
-        bytes <= REPEATED_JOURNAL_BYTES || slice.last_commit >= Some(since)
+        bytes <= most || slice.last_commit >= Some(since)
     });
     let ranges = recent.flat_map(|slice| slice.shards.iter().filter(|range| range.shard == shard));
     ranges.map(|range| range.first).min().unwrap_or_default()

@@ -1,15 +1,17 @@
-//! Judges the traces whose later spans lie in a block, and whose earlier ones in moved hours or on other nodes. No holder may
-//! find such a trace by its own part, so the nodes name them all, and each is fetched.
+//! Judges the traces whose earlier spans lie in moved hours or on other nodes than the later ones. No holder may find such a
+//! trace by its own part, so the nodes name them all, and each is fetched.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
-use spandrel_model::search::{FoundTrace, Receipt, SearchRequest};
+use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
+use spandrel_model::search::{
+    FoundTrace, MissingPart, Receipt, SearchFilter, SearchRequest, add_missing,
+};
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::wire::{ContinuedAnswer, ContinuedQuestion};
@@ -19,20 +21,22 @@ use super::fetched::{NOT_FETCHED, judge_all};
 use super::merge::least_reached;
 use super::page::{FoundPage, Reached};
 use crate::coordinator::{
-    ClusterQuery, Coordinator, Holders, Peer, PeerError, Reply, WRONG_ANSWER,
+    ClusterQuery, Coordinator, Holders, OlderFault, Peer, PeerError, Reply, WRONG_ANSWER,
 };
-use crate::coverage::{ALL_TIMES, Gap, Part, Times, missing_part};
+use crate::coverage::{ALL_TIMES, Part, Times, missing_part};
 use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
-use crate::limits::COLD_BESIDE_HOT_MS;
+
 use crate::message::encode_part;
+use crate::plan::{first_bucket, has_uneven_replicas, lacking_cells};
 use crate::store::{LatestStarts, Reading, Store};
 
 /// The question for those that may start from a time on.
 pub(crate) struct Continuing<'a> {
     pub(crate) tenant: &'a TenantId,
     pub(crate) from: UnixNanos,
-    /// It asks for those whose earlier spans may be on other nodes, instead of in moved hours.
-    pub(crate) among_nodes: bool,
+    pub(crate) include_dropped: bool,
+    /// The query may match a trace although it matches none of its parts.
+    pub(crate) needs_parts: bool,
 }
 
 #[async_trait]
@@ -48,11 +52,10 @@ impl Reading for Continuing<'_> {
     }
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        let named = match (store.is_local(), self.among_nodes) {
-            (false, _) => Ok(LatestStarts::new()),
-            (true, false) => store.continuing_moved().await,
-            (true, true) => store.divided_in_blocks().await,
-        };
+        if !store.is_local() {
+            return Ok(LatestStarts::new());
+        }
+        let named = store.divided(self.include_dropped).await;
         Ok(store.tolerate(named, &store.starts)?.unwrap_or_default())
     }
 }
@@ -63,7 +66,7 @@ impl ClusterQuery for Continuing<'_> {
         let question = ContinuedQuestion {
             part: Some(encode_part(&peer.share.part)),
             from: self.from.0,
-            among_nodes: self.among_nodes,
+            include_dropped: self.include_dropped,
         };
         match peer
             .call(LinkClass::Bulk, Question::Continued(question))
@@ -72,7 +75,7 @@ impl ClusterQuery for Continuing<'_> {
             Ok(Answer::Continued(answer)) => Ok(Part {
                 damage: answer
                     .is_cut
-                    .then(|| missing_part(peer.node, self.range(), Gap::Damaged)),
+                    .then(|| missing_part(peer.node, self.range(), NOT_FETCHED)),
                 ..Part::of(
                     decode_ids(&answer.ids)?
                         .into_iter()
@@ -81,7 +84,19 @@ impl ClusterQuery for Continuing<'_> {
                     Receipt::default(),
                 )
             }),
-            Err(PeerError::TooOld { .. }) => Ok(Part::of(LatestStarts::new(), Receipt::default())),
+            Err(PeerError::TooOld { .. }) => {
+                let (mut part, state) = (
+                    Part::of(LatestStarts::new(), Receipt::default()),
+                    peer.coordinator.state(),
+                );
+                let mut lacking = lacking_cells(&state, peer.node, Bucket(0));
+                let may_have_some = peer.coordinator.local().has_moved(Bucket(0))
+                    || lacking.any(|(shard, _)| peer.share.part.live.contains(shard));
+                if self.needs_parts && may_have_some {
+                    peer.doubt(&mut part, OlderFault::Parts, self.range());
+                }
+                Ok(part)
+            }
             other => other.and(Err(WRONG_ANSWER)),
         }
     }
@@ -99,91 +114,59 @@ pub(crate) fn encode_continued(found: &Part<LatestStarts>) -> ContinuedAnswer {
 #[derive(Default)]
 pub(crate) struct ContinuedTraces {
     unjudged: LatestStarts,
-    /// Those that were fetched. The parts that holders have of them do not count.
+    /// The traces that were fetched. The parts that holders have of them do not count.
     pub(crate) judged: BTreeSet<TraceId>,
-    /// Those of them that match.
+    /// The fetched traces that match.
     pub(crate) matching: Vec<FoundTrace>,
-    /// Some holder has not named all.
-    is_cut: bool,
-    has_asked_among_nodes: bool,
+    /// The holders that have not named all.
+    missing: Vec<MissingPart>,
 }
 
 impl ContinuedTraces {
-    /// It asks nothing unless the range reaches moved hours.
+    /// It asks nothing if each trace is whole on the node that is asked for it.
     pub(crate) async fn ask(
         coordinator: &Coordinator,
         request: &SearchRequest,
         deadline: Instant,
     ) -> Self {
-        let (local, mut traces) = (coordinator.local(), Self::default());
-        let from = local.first_arrival(&request.filter);
-        if local.has_moved(crate::plan::first_bucket(from, local.bucket_nanos())) {
-            traces
-                .add_named((coordinator, request), false, deadline)
-                .await;
+        let (local, state, filter) = (coordinator.local(), coordinator.state(), &request.filter);
+        let (first, mut traces) = (local.first_arrival(filter), Self::default());
+        let is_scattered =
+            || has_uneven_replicas(&state) || !local.window().scattered(&state).is_empty();
+        if !local.has_moved(first_bucket(first, local.bucket_nanos()))
+            && (coordinator.has_no_peers() || !is_scattered())
+        {
+            return traces;
         }
-        traces
-    }
-
-    async fn add_named(
-        &mut self,
-        (coordinator, request): (&Coordinator, &SearchRequest),
-        among_nodes: bool,
-        deadline: Instant,
-    ) {
         let question = Continuing {
             tenant: &request.tenant,
-            from: if request.filter.overlaps {
-                UnixNanos(0)
-            } else {
-                coordinator.local().first_arrival(&request.filter)
-            },
-            among_nodes,
+            from: if filter.overlaps { UnixNanos(0) } else { first },
+            include_dropped: request.include_dropped,
+            needs_parts: needs_parts(filter),
         };
-        // A silent node must leave time for the query itself.
-        let deadline = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 3;
-        let deadline = deadline.max(
-            Instant::now() + Duration::from_millis(u64::from(among_nodes) * COLD_BESIDE_HOT_MS),
-        );
-        let Ok(asked) = Holders::new(coordinator, None, question.range())
+        let mut holders = Holders::new(coordinator, None, question.range());
+        if request.include_dropped {
+            holders.include_drops();
+        }
+        let mut receipt = Receipt::empty(filter.from, filter.to);
+        match holders
             .ask(&question, deadline)
             .await
-        else {
-            self.is_cut = true;
-            return;
-        };
-        self.is_cut |= !asked.missing.is_empty();
-        for reply in asked
-            .replies
-            .into_iter()
-            .filter(|reply| reply.part.is_some())
+            .and_then(|asked| asked.add_to(&mut receipt))
         {
-            self.is_cut |= !reply.receipt.is_complete();
-            self.unjudged.extend(
-                reply
-                    .value
-                    .into_iter()
-                    .filter(|(id, _)| !self.judged.contains(id)),
-            );
+            Ok(replies) => traces
+                .unjudged
+                .extend(replies.into_iter().flat_map(|reply| reply.value)),
+            Err(_) => receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]),
         }
-    }
-
-    /// Whether a part that starts in the range may belong to a trace with earlier spans on another node.
-    pub(crate) async fn starts_among_nodes(
-        &mut self,
-        (coordinator, request): (&Coordinator, &SearchRequest),
-        deadline: Instant,
-    ) -> bool {
-        if coordinator.has_no_peers() {
-            return false;
+        for part in receipt.missing {
+            traces.missing.push(MissingPart {
+                from: filter.from,
+                to: filter.to,
+                ..part
+            });
         }
-        // The counts name the nodes that are silent.
-        let is_cut = self.is_cut;
-        self.add_named((coordinator, request), true, deadline).await;
-        self.is_cut = is_cut;
-        self.unjudged
-            .values()
-            .any(|start| (request.filter.from..request.filter.to).contains(start))
+        traces
     }
 
     /// Fetches those that `is_due` selects by their id and their latest start.
@@ -224,9 +207,6 @@ impl ContinuedTraces {
         receipt: &mut Receipt,
         deadline: Instant,
     ) -> Option<Reply<FoundPage>> {
-        if shares_a_shard(replies) && !std::mem::replace(&mut self.has_asked_among_nodes, true) {
-            self.add_named((coordinator, request), true, deadline).await;
-        }
         if self.unjudged.is_empty() && self.judged.is_empty() {
             return None;
         }
@@ -263,18 +243,18 @@ impl ContinuedTraces {
     }
 
     /// Says that some may be missing, unless the query has met the cause too.
-    pub(crate) fn conclude(&self, coordinator: &Coordinator, receipt: &mut Receipt) {
-        if self.is_cut && receipt.is_complete() {
-            receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]);
+    pub(crate) fn conclude(self, receipt: &mut Receipt) {
+        if receipt.is_complete() {
+            add_missing(&mut receipt.missing, self.missing);
         }
     }
 }
 
-/// Whether two nodes have answered for one shard, because neither has all its hours.
-fn shares_a_shard(replies: &[Reply<FoundPage>]) -> bool {
-    let mut shards = BTreeSet::new();
-    let parts = replies.iter().filter_map(|reply| reply.part.as_ref());
-    parts
-        .flat_map(|part| part.stored.iter())
-        .any(|shard| !shards.insert(shard))
+/// Whether a filter asks for more than one span.
+fn needs_parts(filter: &SearchFilter) -> bool {
+    let plan = SearchPlan::new(filter);
+    let has_bounds = plan.min_duration.is_some() || plan.max_duration.is_some();
+    !plan.is_whole
+        || has_bounds
+        || plan.services.len() + plan.spans.len() + usize::from(plan.root.is_some()) > 1
 }

@@ -9,7 +9,7 @@ use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{ColdReads, FoundTrace, Receipt, SearchRequest, TraceState};
-use spandrel_runtime::{Stage, TraceSpans, describe};
+use spandrel_runtime::{Stage, StoredTraces, TraceSpans, describe};
 use tokio::time::{Instant, timeout_at};
 
 use super::evaluation::left_of;
@@ -93,7 +93,11 @@ async fn judge_fetched(
     };
     let mut paid = Paid::new(&shared.pool);
     let spans = read_spans(&mut answer, search, &mut paid, trace_id).await?;
-    if !answer.is_complete() && spans.len() < known_spans as usize {
+    // A late keep lacks the spans in the journal of a node that is down.
+    let is_short = spans.len() < answer.span_count as usize
+        && answer.state == TraceState::Kept
+        && !coordinator.reaches_all();
+    if is_short || (!answer.is_complete() && spans.len() < known_spans as usize) {
         return Err(Gap::Damaged.into());
     }
     if answer.state == TraceState::Dropped && !search.include_dropped {

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures_util::future::join;
 use spandrel_link::{LinkClass, MAX_LINK_MESSAGE_BYTES};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
@@ -79,6 +80,7 @@ impl Reading for SearchRound {
     }
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
+        store.await_lists().await;
         fill_page(store, self).await
     }
 }
@@ -187,13 +189,12 @@ impl Coordinator {
         };
         let mut details = DetailBudget::new(&local.shared, MAX_ANSWER_DETAIL_BYTES);
         let (first, mut whole) = (request.cursor, WholeResults::default());
-        let mut continued = ContinuedTraces::ask(self, &request, deadline).await;
+        let mut round = SearchRound::new(request.clone(), MAX_ANSWER_DETAIL_BYTES);
+        let continued = ContinuedTraces::ask(self, &request, deadline);
+        let (mut scattered, mut continued) = join(holders.ask(&round, deadline), continued).await;
         let stopped = loop {
             let known = progress.found.len();
-            (request.limit, request.cursor) = (limit - known, progress.cursor);
-            holders.status.answered.clear();
-            let round = SearchRound::new(request.clone(), MAX_ANSWER_DETAIL_BYTES);
-            let mut replies = holders.ask(&round, deadline).await?.add_to(&mut receipt)?;
+            let mut replies = scattered?.add_to(&mut receipt)?;
             let fetched = continued
                 .replace_in(&mut replies, (self, &request), &mut receipt, deadline)
                 .await;
@@ -214,6 +215,10 @@ impl Coordinator {
                 () if Instant::now() >= deadline => break Some(Gap::Time),
                 () => {}
             }
+            (request.limit, request.cursor) = (limit - progress.found.len(), progress.cursor);
+            holders.status.answered.clear();
+            round = SearchRound::new(request.clone(), MAX_ANSWER_DETAIL_BYTES);
+            scattered = holders.ask(&round, deadline).await;
         };
         add_missing(
             &mut receipt.missing,
@@ -225,7 +230,7 @@ impl Coordinator {
                 )
             }),
         );
-        continued.conclude(self, &mut receipt);
+        continued.conclude(&mut receipt);
         whole.replace_parts(&mut progress.found, request.order, (first, progress.next));
         Ok(SearchAnswer {
             traces: progress.found,

@@ -14,6 +14,7 @@ use spandrel_model::summary::TraceSummary;
 
 use super::evaluation::{Facts, Pending};
 use crate::coverage::{Fault, Gap};
+use crate::limits::ORDERED_SPANS;
 use crate::store::{
     Candidate, Described, Loaded, Located, Needs, Origin, PlannedSearch, Store, Task, WholeReader,
     judge_summary, loaded_together,
@@ -260,6 +261,14 @@ impl Prepared {
         let needs_spans = self.needs_spans(request);
         let lacks_match =
             self.needs_columns(request) && request.plan.span().is_some() && self.matched.is_empty();
+        // The columns of several pages do not tell which of the matching spans are the earliest.
+        let is_unordered = request.lists_spans
+            && self.matched.len() > 1
+            && self.located.pages() > 1
+            && self
+                .summary
+                .as_ref()
+                .is_some_and(|one| one.summary.span_count <= ORDERED_SPANS);
         let unknown =
             |trace: UnverifiedTrace| Facts::Unknown(trace.extent, trace.state, trace.sampling);
         let facts = match (self.candidate.origin, self.summary) {
@@ -272,7 +281,9 @@ impl Prepared {
                 Sampling::from(&part.summary.decision),
             ),
             _ if self.answer == Answer::No || lacks_match => return None,
-            (_, whole) if needs_spans => Facts::Known(found(&whole?.summary, Vec::new())),
+            (_, whole) if needs_spans || is_unordered => {
+                Facts::Known(found(&whole?.summary, Vec::new()))
+            }
             (_, whole) => Facts::Matching(found(&whole?.summary, self.matched)),
         };
         Some(Pending {

@@ -10,19 +10,20 @@ use spandrel_model::survey::{
 };
 use spandrel_runtime::wire;
 
+use super::Counting;
 use crate::coverage::Part;
+use crate::kinds::trace::earlier_parts::encode_ids;
 use crate::message::{
     Malformed, decode_cells, decode_receipt, decode_state, decode_trace_id, encode_listed,
     encode_receipt, encode_shards, encode_state, malformed, parse_query,
 };
 use crate::plan::Cells;
-use crate::store::Reading;
 
 /// No count of traces or spans is greater, so sums of them stay finite.
 const MAX_WEIGHT: f64 = 1e30;
 
 pub(crate) fn encode_survey_request(
-    request: &SurveyRequest,
+    Counting { request, judged }: &Counting<'_>,
     cells: &Cells,
     applied_index: u64,
 ) -> wire::SurveyQuestion {
@@ -49,6 +50,7 @@ pub(crate) fn encode_survey_request(
         live: encode_shards(&cells.live),
         listed: encode_listed(cells),
         applied_index,
+        judged: encode_ids(&Vec::from_iter(judged.iter().copied())),
     }
 }
 
@@ -168,7 +170,7 @@ pub(crate) fn decode_survey(
     }
     Ok(Part {
         edition: answer.cold_edition,
-        ..decode_receipt(answer.receipt, request.range())?.with(survey)
+        ..decode_receipt(answer.receipt, (request.filter.from, request.filter.to))?.with(survey)
     })
 }
 

@@ -41,11 +41,18 @@ impl Coordinator {
         request: &SurveyRequest,
         deadline: Instant,
     ) -> Result<SurveyAnswer, PortError> {
-        let (search, mut fetched) = (
+        let (mut search, mut fetched) = (
             request.search(),
             Receipt::empty(request.filter.from, request.filter.to),
         );
-        let mut continued = ContinuedTraces::ask(self, &search, deadline).await;
+        // The newest verdict on a dropped trace covers all its spans.
+        search.include_dropped = request.dropped == DroppedTraces::Included;
+        let mut continued = ContinuedTraces::ask(
+            self,
+            &search,
+            deadline - deadline.saturating_duration_since(Instant::now()) * 2 / 3,
+        )
+        .await;
         let half = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
         continued
             .judge((self, &search), |_, _| true, &mut fetched, half)
@@ -70,17 +77,13 @@ impl Coordinator {
             .into_iter()
             .chain(fetched.cold)
             .reduce(ColdReads::plus);
-        continued.conclude(self, &mut receipt);
+        continued.conclude(&mut receipt);
         // A trace with spans in the hours of two nodes may count on both.
         let is_split = counted.last_split
             >= Some(Bucket::containing(
                 request.filter.from,
                 self.local().bucket_nanos(),
-            ))
-            || continued
-                .starts_among_nodes((self, &search), deadline)
-                .await;
-
+            ));
         survey.is_approximate |= is_split;
         if (is_split || !counted.lacking.is_empty())
             && let Some(listed) = self.count_listed(request, &survey, deadline).await
@@ -131,28 +134,11 @@ impl Coordinator {
     }
 }
 
-#[async_trait]
-impl Reading for SurveyRequest {
-    type Value = Survey;
-
-    fn tenant(&self) -> &TenantId {
-        &self.tenant
-    }
-
-    fn range(&self) -> Times {
-        (self.filter.from, self.filter.to)
-    }
-
-    async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        count_in(store, self, &BTreeSet::new()).await
-    }
-}
-
-/// A survey on its coordinator.
-struct Counting<'a> {
-    request: &'a SurveyRequest,
-    /// The traces with spans in both tiers that were fetched. Nodes leave them out by themselves.
-    judged: &'a BTreeSet<TraceId>,
+/// The question of a survey.
+pub(crate) struct Counting<'a> {
+    pub(crate) request: &'a SurveyRequest,
+    /// The divided traces, which the coordinator has fetched and counts itself.
+    pub(crate) judged: &'a BTreeSet<TraceId>,
 }
 
 #[async_trait]
@@ -160,11 +146,11 @@ impl Reading for Counting<'_> {
     type Value = Survey;
 
     fn tenant(&self) -> &TenantId {
-        self.request.tenant()
+        &self.request.tenant
     }
 
     fn range(&self) -> Times {
-        self.request.range()
+        (self.request.filter.from, self.request.filter.to)
     }
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
@@ -177,7 +163,7 @@ impl ClusterQuery for Counting<'_> {
     async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
         let cells = peer.share.cells.clone().unwrap_or_default();
         let question = Question::Survey(encode_survey_request(
-            self.request,
+            self,
             &cells,
             peer.share.applied_index,
         ));

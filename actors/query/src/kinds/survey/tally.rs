@@ -28,13 +28,14 @@ struct Tally {
     memory: Paid,
 }
 
-/// The archives leave out the traces that the coordinator has `judged`.
+/// It leaves out the traces that the coordinator has `judged`.
 pub(crate) async fn count_in(
     store: &Arc<Store>,
     asked: &SurveyRequest,
     judged: &BTreeSet<TraceId>,
 ) -> Result<Survey, PortError> {
     let request = Arc::new(PlannedSearch::for_survey(asked));
+    store.await_lists().await;
     let memory = Paid::for_scan(&store.shared, SURVEY_CREDIT_BYTES).map_err(|_| no_memory())?;
     let tally = Tally {
         survey: Survey::new(asked),
@@ -42,7 +43,12 @@ pub(crate) async fn count_in(
         matching: Vec::new(),
         memory,
     };
-    let task = Task::new(store, store.census(&request, asked.dropped, tally).await?);
+    let task = Task::new(
+        store,
+        store
+            .census(&request, (asked.dropped, judged), tally)
+            .await?,
+    );
     // The failed ones come first, in at most half of the time.
     let end = store.after_percent(100);
     for (side, deadline) in [

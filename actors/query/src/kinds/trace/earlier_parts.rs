@@ -1,7 +1,7 @@
-//! Finds out which of a shard's traces were kept long ago. The holders nominate candidates for a whole batch, which usually
+//! Finds out which of a shard's traces were decided long ago. The holders nominate candidates for a whole batch, which usually
 //! has none. A fetch then reads the decision of each candidate.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use futures_util::{StreamExt, stream};
 use spandrel_assembler::EarlierPart;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{ShardId, TenantId, TraceId};
+use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{Receipt, TraceState};
 use spandrel_model::verdict::CERTAIN;
+use spandrel_runtime::Stage;
 use spandrel_runtime::wire::TraceIds;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
@@ -33,11 +34,20 @@ use crate::store::{Reading, Store};
 pub(crate) struct StoredAmong<'a> {
     pub(crate) tenant: &'a TenantId,
     pub(crate) traces: &'a [TraceId],
+    /// It also asks which are dropped by the verdicts up to this record.
+    pub(crate) drops_up_to: Option<Lsn>,
+}
+
+/// The answer of one holder.
+#[derive(Default)]
+pub(crate) struct Known {
+    pub(crate) stored: Vec<TraceId>,
+    pub(crate) dropped: Vec<TraceId>,
 }
 
 #[async_trait]
 impl Reading for StoredAmong<'_> {
-    type Value = Vec<TraceId>;
+    type Value = Known;
 
     fn tenant(&self) -> &TenantId {
         self.tenant
@@ -48,9 +58,19 @@ impl Reading for StoredAmong<'_> {
     }
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        let ids = self.traces.to_vec();
-        let stored = store.step(|store| store.stored_among(ids)).await;
-        Ok(store.tolerate(stored, &store.starts)?.unwrap_or_default())
+        let (ids, last) = (
+            self.traces.to_vec(),
+            self.drops_up_to.filter(|_| store.is_local()),
+        );
+        let known = store
+            .step(move |store| {
+                Ok(Known {
+                    dropped: last.map_or_else(Vec::new, |last| store.dropped_among(&ids, last)),
+                    stored: store.stored_among(ids)?,
+                })
+            })
+            .await;
+        Ok(store.tolerate(known, &store.starts)?.unwrap_or_default())
     }
 }
 
@@ -59,16 +79,29 @@ impl ClusterQuery for StoredAmong<'_> {
     async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
         let question = Question::Stored(TraceIds {
             ids: encode_ids(self.traces),
+            drops_up_to: self.drops_up_to.map(|lsn| lsn.0),
         });
         match peer.call(LinkClass::Bulk, question).await {
             Ok(Answer::Stored(answer)) => Ok(Part {
                 damage: answer
                     .lacks_blocks
                     .then(|| missing_part(peer.node, ALL_TIMES, Gap::Damaged)),
-                ..Part::of(decode_ids(&answer.ids)?, Receipt::default())
+                ..Part::of(
+                    Known {
+                        stored: decode_ids(&answer.ids)?,
+                        dropped: decode_ids(&answer.dropped)?,
+                    },
+                    Receipt::default(),
+                )
             }),
             // A node of 0.2 answers only fetches.
-            Err(PeerError::TooOld { .. }) => Ok(Part::of(self.traces.to_vec(), Receipt::default())),
+            Err(PeerError::TooOld { .. }) => Ok(Part::of(
+                Known {
+                    stored: self.traces.to_vec(),
+                    dropped: Vec::new(),
+                },
+                Receipt::default(),
+            )),
             other => other.and(Err(WRONG_ANSWER)),
         }
     }
@@ -86,16 +119,19 @@ impl Coordinator {
     /// The result for each trace.
     pub(crate) async fn find_earlier_parts(
         &self,
-        among: &StoredAmong<'_>,
+        tenant: &TenantId,
         shard: ShardId,
+        traces: &[TraceId],
     ) -> Vec<EarlierPart> {
-        let (candidates, of_others) = self.stored_candidates(among, shard).await;
+        let (candidates, of_others) = self.candidates(tenant, shard, traces).await;
         let (candidates, deadline) = (&candidates, lookup_deadline());
-        let results = among.traces.iter().copied().map(|trace| async move {
-            if !candidates.contains(&trace) {
-                return of_others;
+        let results = traces.iter().copied().map(|trace| async move {
+            match candidates.get(&trace) {
+                None => return of_others,
+                Some(Candidate::Dropped) => return EarlierPart::Dropped,
+                Some(Candidate::Stored) => {}
             }
-            let fetch = self.fetch(among.tenant, trace, Marks::Shown);
+            let fetch = self.fetch(tenant, trace, Marks::Shown);
             match tokio::time::timeout_at(deadline, Box::pin(fetch)).await {
                 Ok(Ok(TraceLookup::Found(found))) => part_of(&found),
                 Ok(Ok(TraceLookup::Absent(_))) => EarlierPart::None,
@@ -106,21 +142,38 @@ impl Coordinator {
         results.buffered(EARLIER_FETCHES_AT_ONCE).collect().await
     }
 
-    /// The traces that may be stored, and the result for all others.
-    async fn stored_candidates(
+    /// The traces that some holder knows, and the result for all others.
+    async fn candidates(
         &self,
-        among: &StoredAmong<'_>,
+        tenant: &TenantId,
         shard: ShardId,
-    ) -> (BTreeSet<TraceId>, EarlierPart) {
+        traces: &[TraceId],
+    ) -> (BTreeMap<TraceId, Candidate>, EarlierPart) {
         let (mut holders, deadline) = (
             Holders::new(self, Some(shard), ALL_TIMES),
             Instant::now() + Duration::from_millis(EARLIER_PARTS_MS),
         );
+        let (state, local) = (self.state(), Arc::clone(self.local()));
+        let is_scattered = !self.has_no_peers() && local.window().scattered(&state).contains(shard);
+        let lacks = move || local.lacking_drops().contains(shard);
+        let lacks_drops = is_scattered && self.local().shared.block(Stage::Query, lacks).await;
+        let term = state
+            .shard(shard)
+            .map(|record| record.term)
+            .filter(|_| lacks_drops);
+        if term.is_some() {
+            holders.include_drops();
+        }
+        let among = &StoredAmong {
+            tenant,
+            traces,
+            drops_up_to: term.map(Lsn::before_term),
+        };
         let Ok(Scattered {
             replies, missing, ..
         }) = holders.ask(among, deadline).await
         else {
-            return (BTreeSet::new(), EarlierPart::Unknown);
+            return (BTreeMap::new(), EarlierPart::Unknown);
         };
         // A silent node or a lost file may come back. Data that an operator has given up is no reason to keep anything.
         let mut unread = holders
@@ -136,11 +189,25 @@ impl Coordinator {
         } else {
             EarlierPart::None
         };
-        (
-            replies.into_iter().flat_map(|reply| reply.value).collect(),
-            of_others,
-        )
+        let dropped = replies.iter().flat_map(|reply| &reply.value.dropped);
+        let mut candidates = BTreeMap::from_iter(dropped.map(|id| (*id, Candidate::Dropped)));
+        for reply in replies.iter().filter(|reply| reply.node == self.parts.node) {
+            reply.value.dropped.iter().for_each(|id| {
+                candidates.remove(id);
+            });
+        }
+        let stored = replies.iter().flat_map(|reply| &reply.value.stored);
+        candidates.extend(stored.map(|id| (*id, Candidate::Stored)));
+        (candidates, of_others)
     }
+}
+
+#[derive(Clone, Copy)]
+enum Candidate {
+    /// A block or an archive has it, or may have.
+    Stored,
+    /// Only other nodes know of its drop.
+    Dropped,
 }
 
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // a fraction of 2^32, which a double holds exactly
@@ -149,7 +216,9 @@ fn part_of(found: &TraceAnswer) -> EarlierPart {
         (TraceState::Kept, Some(keep)) => EarlierPart::Kept {
             decided_at: keep.decided_at,
             probability: (keep.probability * CERTAIN as f64) as u64,
-            start: found.extent.map_or(ALL_TIMES.1, |extent| extent.start),
+            extent: found.extent.map_or((ALL_TIMES.1, ALL_TIMES.0), |extent| {
+                (extent.start, extent.end)
+            }),
         },
         (TraceState::Open | TraceState::Dropped, _) if found.is_complete() => EarlierPart::None,
         _ => EarlierPart::Unknown,

@@ -59,7 +59,9 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
 impl<Sink: TraceSink> Count<Sink> {
     fn add_entry(&mut self, shard: ShardId, entry: SurveyedEntry) {
         let trace_id = entry.trace.trace_id;
-        self.seen.insert(trace_id);
+        if !self.seen.insert(trace_id) {
+            return;
+        }
         if !entry.spans.whole {
             self.continued.insert(trace_id);
         }

@@ -14,6 +14,7 @@ mod live;
 mod matches;
 mod stored;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
@@ -86,11 +87,11 @@ pub(crate) struct Count<Sink> {
 }
 
 impl Store {
-    /// Gives the sink as many traces as the time allows.
+    /// Gives the sink as many traces as the time allows, except those that are `judged` elsewhere.
     pub(crate) async fn census<Sink: TraceSink>(
         self: &Arc<Self>,
         request: &Arc<PlannedSearch>,
-        dropped: DroppedTraces,
+        (dropped, judged): (DroppedTraces, &BTreeSet<TraceId>),
         sink: Sink,
     ) -> Result<Sink, PortError> {
         if !self.is_local() {
@@ -103,7 +104,7 @@ impl Store {
             request: Arc::clone(request),
             dropped,
             sink,
-            seen: TraceSet::default(),
+            seen: TraceSet(judged.iter().copied().map(fingerprint).collect()),
             continued: TraceSet::default(),
             matches: Matches::default(),
             late: Vec::new(),
@@ -136,7 +137,7 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
             count
                 .continued
                 .0
-                .extend(divided.iter().map(|trace| fingerprint(trace.trace_id)));
+                .extend(divided.iter().map(|(_, trace)| fingerprint(trace.trace_id)));
         }
         self.count_stored().await?;
         self.count_dropped(in_effect).await

@@ -1,15 +1,17 @@
 //! Finds dropped traces by their verdicts in the journal, which a search reads once, newest first. Traces that a shard
 //! holds again because of late spans come from the shard.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use spandrel_assembler::{MemoryHits, Sampling, UnverifiedTrace};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Lsn, ShardId, TraceId};
+use spandrel_model::ids::{Lsn, NodeId, ShardId, TraceId};
 use spandrel_model::search::{Cursor, TraceState};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::{Verdict, VerdictRecord};
+use spandrel_raft::state::HolderKey;
 use spandrel_storage::journal::{Frame, FrameId, JournalError, RecordHead};
 use tokio::time::Instant;
 
@@ -19,7 +21,7 @@ use crate::limits::{MAX_DROPPED_PLACES, MAX_SEARCH_FRAME_BYTES};
 use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate, Origin};
-use crate::store::port::storage_error;
+use crate::store::port::{QueryPort, storage_error};
 
 /// The state at the start of a round of the shards whose dropped traces are searched. The journal is read as of that
 /// moment, so that a trace that is decided meanwhile is found in either the shard or the journal.
@@ -340,10 +342,19 @@ pub(crate) fn dropped_trace(store: &Store, record: &VerdictRecord) -> Unverified
 }
 
 impl Store {
+    /// Those of some traces whose newest verdict up to a record is a drop. Unreadable ones are left out.
+    pub(crate) fn dropped_among(&self, ids: &[TraceId], last: Lsn) -> Vec<TraceId> {
+        let journal = &self.shared.storage.journal;
+        let mut verdicts = journal.verdict_reader();
+        let is_dropped = |id: &TraceId| {
+            let shard = self.shard(*id);
+            journal.maybe_decided(shard, &self.tenant, *id)
+                && matches!(verdicts.with_time(shard, &self.tenant, *id, last), Ok(Some((found, _))) if found.verdict == Verdict::Drop)
+        };
+        ids.iter().copied().filter(is_dropped).collect()
+    }
+
     /// Notes since when this node knows dropped traces, and the shards of which it may lack some of an earlier term.
-    ///
-    /// A holder beside others may have copied only the kept data. So its journal must have the term's first record, or
-    /// have had the shard since its own beginning.
     pub(crate) fn note_earlier_drops(&self, shards: &ShardSet) {
         let (journal, state) = (
             &self.shared.storage.journal,
@@ -357,25 +368,48 @@ impl Store {
             since = since.max(asked_from);
         }
         self.coverage.lock().dropped_since = since;
-        let oldest = journal
-            .slices()
-            .into_iter()
-            .next()
-            .filter(|_| trimmed_before.0 > 0);
-        for (key, holders) in self.port.window().ended_terms(&state) {
+        for shard in self
+            .port
+            .lacking_drops()
+            .iter()
+            .filter(|shard| shards.contains(*shard))
+        {
+            self.note_in(Gap::EarlierDrops, &self.starts, Some(shard));
+        }
+    }
+}
+
+impl QueryPort {
+    /// The shards of which this node may lack dropped traces of an earlier term.
+    ///
+    /// A holder beside others may have copied only the kept data. So its journal must have the term's first record, or
+    /// have had the shard since its own beginning.
+    pub(crate) fn lacking_drops(&self) -> ShardSet {
+        let (journal, state) = (
+            &self.shared.storage.journal,
+            Arc::clone(&self.cluster.borrow()),
+        );
+        let oldest = LazyCell::new(|| {
+            journal
+                .slices()
+                .into_iter()
+                .next()
+                .filter(|_| journal.trimmed_before().0 > 0)
+        });
+        let is_lacking = |(key, holders): &(HolderKey, &[NodeId])| {
             let first = Lsn::before_term(key.term).next();
             let was_trimmed = || {
-                oldest
-                    .iter()
-                    .flat_map(|slice| &slice.shards)
-                    .any(|range| range.shard == key.shard && range.last >= first)
+                let mut ranges = oldest.iter().flat_map(|slice| &slice.shards);
+                ranges.any(|range| range.shard == key.shard && range.last >= first)
             };
-            let has_records =
-                || holders.len() == 1 || was_trimmed() || self.has_record(key.shard, first);
-            if shards.contains(key.shard) && !(holders.contains(&self.shared.node) && has_records())
-            {
-                self.note_in(Gap::EarlierDrops, &self.starts, Some(key.shard));
-            }
-        }
+            let has_records = || {
+                holders.len() == 1
+                    || was_trimmed()
+                    || !matches!(journal.locate(key.shard, first), Ok(None))
+            };
+            !(holders.contains(&self.shared.node) && has_records())
+        };
+        let ended = self.window().ended_terms(&state);
+        ended.filter(is_lacking).map(|(key, _)| key.shard).collect()
     }
 }

@@ -199,12 +199,14 @@ impl Scan {
         let (store, end) = (&self.store, self.store.starts.end().plus(1));
         // The block of a divided trace may not know its start.
         let is_read = |block: &BlockInfo| block.min_start < end || store.archives.get().is_some();
-        let mut listed = store.continued_in_blocks(is_read, |trace| {
+        let listed = store.continued_in_blocks(is_read, |trace| {
             trace.is_divided || (trace.is_reweighed && trace.start < end)
         })?;
-        listed.extend(store.continued_in_archives(end)?);
+        let listed = listed
+            .into_iter()
+            .map(|(_, trace)| trace)
+            .chain(store.continued_in_archives(end)?);
         for (trace_id, probability) in listed
-            .iter()
             .map(|trace| (trace.trace_id, trace.probability))
             .chain(live)
         {

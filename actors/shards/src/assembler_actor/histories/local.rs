@@ -103,7 +103,7 @@ impl<'a> Read<'a> {
         }
     }
 
-    /// What cannot be read here is fetched, which also tries this node again.
+    /// Spans that cannot be read here are fetched, which also tries this node again.
     fn run(mut self, moved_before: Bucket) -> Option<Credit> {
         let mut records = self.list_records();
         while let Some(&(shard, lsn)) = records.first() {

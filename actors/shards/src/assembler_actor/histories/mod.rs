@@ -24,7 +24,7 @@ use crate::limits::{
 };
 pub(super) use local::LocalReader;
 
-/// What a history may still lack.
+/// The spans that a history may still lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lack {
     Nothing,
@@ -196,7 +196,7 @@ impl Job {
         for (one, part) in unknown.into_iter().zip(parts) {
             one.lack = match part {
                 EarlierPart::None => Lack::Nothing,
-                EarlierPart::Kept { .. } => Lack::Spans,
+                EarlierPart::Kept { .. } | EarlierPart::Dropped => Lack::Spans,
                 EarlierPart::Unknown => Lack::Trace,
             };
         }

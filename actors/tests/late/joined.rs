@@ -1,0 +1,208 @@
+//! Late spans reach a node that has joined after the first ones, which only the first node has.
+
+use spandrel_actors::membership::NodeStart;
+use spandrel_actors::{Node, NodeOptions};
+use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::query::Statement;
+use spandrel_model::search::{SearchFilter, SearchRequest};
+use spandrel_model::settings::PolicyFile;
+use spandrel_model::survey::SurveyRequest;
+use spandrel_model::traceql;
+use spandrel_model::verdict::Trigger;
+use spandrel_runtime::Clock;
+
+use super::send;
+use crate::counts::{statistics, sums};
+use crate::support::members::{Cluster, address, stop_all};
+use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, trace_id};
+
+const TRACES: std::ops::Range<u8> = 1..13;
+const BOTH: &str = "{ resource.service.name = `shop` } && { resource.service.name = `pay` }";
+const CREDIT_BYTES: u64 = 8 << 20;
+
+fn roots(error: bool) -> Vec<Sent> {
+    TRACES
+        .map(|trace| Sent {
+            error,
+            ..span(trace, 1, 0)
+        })
+        .collect()
+}
+
+fn jobs(error: bool) -> Vec<Sent> {
+    TRACES
+        .map(|trace| Sent {
+            error,
+            service: "pay",
+            ..span(trace, 2, 1)
+        })
+        .collect()
+}
+
+/// A node that has decided the roots.
+async fn first(cluster: &mut Cluster, has_failed: bool) -> TestNode {
+    cluster.replication = 1;
+    let options = NodeOptions {
+        credit_bytes: CREDIT_BYTES,
+        recovery_window_seconds: 6 * 3_600,
+        ..cluster.options(1, NodeStart::Found)
+    };
+    let node = cluster.test_node(Node::start(options, cluster.environment(1)).await.unwrap());
+    apply::<PolicyFile>(&node.node, ERRORS_ONLY).await.unwrap();
+    send(&node, &roots(has_failed)).await;
+    pass(15).await;
+    node.flush().await;
+    node
+}
+
+/// Adds two nodes. Returns all, and the traces that these lead.
+async fn grow(cluster: &Cluster, first: TestNode) -> ([TestNode; 3], Vec<u8>) {
+    let [second, third] =
+        [cluster.join(2).await, cluster.join(3).await].map(|node| cluster.test_node(node));
+    pass(20).await;
+    let state = first.node.cluster();
+    let router = state.router().unwrap();
+    let shard = |trace| {
+        router.shard(router.hash(router.tenant_seed(&TenantId::default()), trace_id(trace)))
+    };
+    let moved = Vec::from_iter(
+        TRACES.filter(|trace| state.shard(shard(*trace)).unwrap().primary != NodeId(1)),
+    );
+    assert!(!moved.is_empty());
+    ([first, second, third], moved)
+}
+
+/// Asserts that a search for both services finds and counts each trace with its two spans.
+async fn assert_whole(node: &TestNode, include_dropped: bool, what: &str) {
+    let Ok(Statement::Search(query)) = traceql::parse(BOTH) else {
+        panic!("{BOTH}");
+    };
+    let request = SearchRequest {
+        include_dropped,
+        ..node.request(&TenantId::default(), SearchFilter::of(query))
+    };
+    let counted = node
+        .node
+        .query()
+        .survey(SurveyRequest::of(&request))
+        .await
+        .unwrap();
+    let answer = node.node.query().search(request).await.unwrap();
+    assert_eq!(
+        (answer.receipt.missing, counted.receipt.missing),
+        (vec![], vec![]),
+        "{what}"
+    );
+    let found = Vec::from_iter(answer.traces.iter().map(|it| (it.trace_id, it.span_count)));
+    assert_eq!(
+        found,
+        Vec::from_iter(TRACES.map(|trace| (trace_id(trace), 2))),
+        "{what}"
+    );
+    let count: f64 = counted.survey.outcomes.iter().map(|one| one.traces).sum();
+    assert_eq!(count.to_string(), TRACES.len().to_string(), "{what}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_trace_is_judged_by_its_spans_on_both_nodes() {
+    let mut cluster = Cluster::new();
+    let first = first(&mut cluster, false).await;
+    let (nodes, _) = grow(&cluster, first).await;
+    send(&nodes[1], &jobs(false)).await;
+    for (seconds, place) in [(1, "in memory"), (70, "in the journal")] {
+        pass(seconds).await;
+        assert_whole(&nodes[2], true, place).await;
+    }
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_kept_trace_is_whole_before_its_late_spans_have_a_page_and_after_a_sudden_one() {
+    for is_flushed in [false, true] {
+        let mut cluster = Cluster::new();
+        let first = first(&mut cluster, true).await;
+        // The journals forget the keeps.
+        cluster.clock.jump(9 * HOUR);
+        first.send(&TenantId::default(), &[span(99, 1, 0)]).await;
+        pass(15).await;
+        let (nodes, _) = grow(&cluster, first).await;
+        send(&nodes[1], &jobs(true)).await;
+        pass(1).await;
+        for node in nodes.iter().filter(|_| is_flushed) {
+            node.flush().await;
+        }
+        pass(12).await;
+        assert_whole(&nodes[2], false, &format!("flushed: {is_flushed}")).await;
+        stop_all(nodes.map(|one| one.node)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drop_that_was_not_repeated_for_a_new_node_is_found_by_a_late_error() {
+    let (mut cluster, tenant) = (Cluster::new(), TenantId::default());
+    let first = first(&mut cluster, false).await;
+    // A joining node gets the verdicts of as much journal as the first one has credit.
+    while first.node.admin().status().await.journal_bytes < 2 * CREDIT_BYTES {
+        let mut state = cluster.clock.now().0;
+        let mut letter = || {
+            char::from(
+                b'0' + u8::try_from(spandrel_model::splitmix::next(&mut state) % 64).unwrap(),
+            )
+        };
+        let filler = (1..=64).map(|id| Sent {
+            note: String::from_iter((0..8_000).map(|_| letter())).leak(),
+            ..span(id, 1, 0)
+        });
+        first
+            .send(&"other".parse().unwrap(), &Vec::from_iter(filler))
+            .await;
+        cluster.clock.jump(HOUR / 30);
+        pass(1).await;
+    }
+    let (nodes, moved) = grow(&cluster, first).await;
+    send(
+        &nodes[1],
+        &[roots(false), jobs(true)].concat()[TRACES.len() / 2..],
+    )
+    .await;
+    pass(30).await;
+
+    let trigger = nodes[2]
+        .find(&tenant, moved[0])
+        .await
+        .unwrap()
+        .decision
+        .unwrap()
+        .trigger;
+    assert_eq!(
+        trigger,
+        Trigger::EarlyKeep,
+        "its node has not known the drop"
+    );
+    assert_whole(&nodes[2], false, "kept").await;
+    assert_eq!(
+        sums(&statistics(&nodes[2], &tenant).await),
+        [("pay", 12, 12), ("shop", 12, 0)]
+    );
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_keep_gets_the_spans_of_a_node_that_was_down() {
+    let mut cluster = Cluster::new();
+    let first = first(&mut cluster, false).await;
+    let (nodes, moved) = grow(&cluster, first).await;
+    cluster.network.cut_off(&address(1));
+    pass(5).await;
+    let (early, later): (Vec<_>, Vec<_>) = jobs(true)
+        .into_iter()
+        .partition(|job| job.trace == moved[0]);
+    send(&nodes[1], &early).await;
+    pass(150).await;
+    cluster.network.heal(&address(1));
+    pass(20).await;
+    send(&nodes[1], &later).await;
+    pass(20).await;
+    assert_whole(&nodes[2], false, "after its return").await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
