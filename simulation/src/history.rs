@@ -37,6 +37,9 @@ pub(crate) struct SpanFacts {
     pub(crate) operation: String,
     /// The length of its note, which few spans have in common.
     pub(crate) note_bytes: Option<usize>,
+    pub(crate) span_id: Vec<u8>,
+    /// The id and the service of the span that has called it.
+    pub(crate) caller: Option<(Vec<u8>, &'static str)>,
     pub(crate) call: Option<Call>,
     pub(crate) is_error: bool,
     pub(crate) start: UnixNanos,
@@ -44,7 +47,7 @@ pub(crate) struct SpanFacts {
 }
 
 /// One attempt to export a request.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Attempt {
     pub(crate) sent_at: UnixNanos,
     /// `None` if it was refused or never answered. Its spans may be stored all the same, even later.

@@ -42,8 +42,6 @@ pub(crate) const NARROW_PAGE: usize = 2;
 pub(crate) const WIDE_PAGE: usize = 25;
 /// Names of one list: more than any workload has.
 pub(crate) const LISTED_NAMES: usize = 1_000;
-/// Milliseconds within which all exports of a trace must end for none to count as late: too few for a drop and a move.
-pub(crate) const PROMPT_TRACE_MS: u64 = 1_000;
 /// Pages of one search at most.
 pub(crate) const MAX_SEARCH_PAGES: usize = 1_000;
 /// Milliseconds that a search may take: no work takes virtual time, so it never ends early.

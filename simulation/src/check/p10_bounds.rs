@@ -55,32 +55,65 @@ impl Bounds<'_> {
         })
     }
 
-    /// The least and the most counts of each span, which are in the order of their first attempts.
-    pub(super) fn of(&self, spans: &[(&SpanFacts, Vec<Attempt>)]) -> Vec<RangeInclusive<u64>> {
-        let mut forgotten_at = BTreeMap::new();
-        let bounds = spans.iter().map(|(span, attempts)| {
-            let forgotten_at = *forgotten_at
+    /// The least and the most counts of each span, which are in the order of their first attempts. With `by_caller`, only
+    /// counts with the name of its caller are meant.
+    pub(super) fn of(
+        &self,
+        spans: &[(&SpanFacts, Vec<Attempt>)],
+        by_caller: bool,
+    ) -> Vec<RangeInclusive<u64>> {
+        let (mut forgotten_at, mut arrivals) = (BTreeMap::new(), BTreeMap::new());
+        for (span, attempts) in spans {
+            let is_kept = self.kept.contains(&span.trace);
+            let window = if is_kept { u64::MAX } else { self.run.window };
+            forgotten_at
                 .entry(span.trace)
-                .or_insert(attempts[0].sent_at.plus(self.run.window));
-            let forgotten_at = if self.kept.contains(&span.trace) {
-                UnixNanos(u64::MAX)
-            } else {
-                forgotten_at
-            };
-            self.least(attempts)..=self.most(attempts, forgotten_at)
+                .or_insert(attempts[0].sent_at.plus(window));
+            arrivals
+                .entry((span.trace, &span.span_id))
+                .or_insert(attempts);
+        }
+        let bounds = spans.iter().map(|(span, attempts)| {
+            let forgotten_at = forgotten_at[&span.trace];
+            let parent = span
+                .caller
+                .as_ref()
+                .and_then(|(id, _)| arrivals.get(&(span.trace, id)));
+            let is_certain = !by_caller
+                || parent.is_some_and(|parent| self.finds(parent, attempts, forgotten_at));
+            (self.least(attempts) * u64::from(is_certain))..=self.most(attempts, forgotten_at)
         });
         bounds.collect()
     }
 
+    /// Whether a span has certainly met its parent: that was stored before it or with it, and is neither forgotten nor unread.
+    fn finds(&self, parent: &[Attempt], child: &[Attempt], forgotten_at: UnixNanos) -> bool {
+        let is_first = |one: &Attempt| {
+            one.acked_at.is_some() && (stored_by(one) < child[0].sent_at || *one == child[0])
+        };
+        let mut acked = child.iter().skip_while(|one| one.acked_at.is_none());
+        parent.iter().any(is_first)
+            && acked.next().is_some_and(|one| {
+                stored_by(one) < forgotten_at
+                    && !self.is_doubted(child[0].sent_at, stored_by(one).plus(self.delay))
+            })
+    }
+
+    /// Whether the receipt says that the earlier spans of some traces were not read in this period.
+    fn is_doubted(&self, from: UnixNanos, to: UnixNanos) -> bool {
+        let mut gaps = self.gaps.iter().filter(|gap| gap.reason.contains(UNREAD));
+        gaps.any(|gap| self.touches(gap, from, to))
+    }
+
     /// Once, and again for each repetition that the receipt doubts, or that was sent after its drop had left the journal.
     fn most(&self, attempts: &[Attempt], forgotten_at: UnixNanos) -> u64 {
-        let is_doubted = |one: &&Attempt| {
-            let mut gaps = self.gaps.iter().filter(|gap| gap.reason.contains(UNREAD));
-            one.sent_at >= forgotten_at
-                || gaps.any(|gap| self.touches(gap, one.sent_at, stored_by(one)))
-        };
-        // An entry node may offer the spans of one attempt twice.
-        1 + 2 * attempts.iter().filter(is_doubted).count() as u64
+        let repetitions = attempts.iter().enumerate().map(|(number, one)| {
+            let may_count =
+                one.sent_at >= forgotten_at || self.is_doubted(one.sent_at, stored_by(one));
+            // An entry node offers the spans of an attempt again if their primary has lost the shard.
+            u64::from(may_count) * (u64::from(number > 0) + u64::from(self.is_disturbed(one)))
+        });
+        1 + repetitions.sum::<u64>()
     }
 
     /// Once if it was acknowledged, unless its first arrival may lie in a gap whose cause can have affected it.
@@ -147,6 +180,8 @@ mod tests {
             service: "pay",
             operation: String::new(),
             note_bytes: None,
+            span_id: Vec::new(),
+            caller: None,
             call: None,
             is_error: false,
             start: UnixNanos(0),
@@ -184,7 +219,7 @@ mod tests {
             kept: &BTreeSet::new(),
             delay: 0,
         };
-        let of_span = bounds.of(&history.sent(&tenant)).remove(0);
+        let of_span = bounds.of(&history.sent(&tenant), false).remove(0);
         (of_span, bounds.needless_gap().is_some())
     }
 
@@ -192,7 +227,7 @@ mod tests {
     fn only_a_repetition_of_a_forgotten_drop_may_count_again() {
         assert_eq!(judge(&[(1, true)], None).0, 1..=1);
         assert_eq!(judge(&[(1, true), (99, true)], None).0, 1..=1);
-        assert_eq!(judge(&[(1, true), (101, true)], None).0, 1..=3);
+        assert_eq!(judge(&[(1, true), (101, true)], None).0, 1..=2);
         assert_eq!(judge(&[(1, false)], None).0, 0..=1);
     }
 

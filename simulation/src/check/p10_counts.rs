@@ -4,7 +4,7 @@
 //! Calls, errors, each bucket of durations and each minute are compared by service and operation. Few spans share all
 //! of these, so one span too many seldom hides another that is missing.
 //!
-//! Not verified: answers while faults strike or after the retention, the names of callers and queues, and edges to
+//! Not verified: answers while faults strike or after the retention, the names of queues, and edges to
 //! databases and external peers, which the workload does not call.
 
 use std::collections::BTreeMap;
@@ -183,7 +183,7 @@ fn circumstances(world: &World) -> Circumstances {
         is_cluster: world.scene == Scene::Cluster,
         window: plan.window_seconds * UnixNanos::PER_SECOND,
         has_faults: exemptions.had_small_pool
-            || plan.cold.is_some()
+            || world.store.has_faults()
             || FaultKind::ALL.iter().any(|kind| fired.of(*kind) > 0),
         saved_after: saves_in_time.then_some(nanos(COUNTS_SAVED_MS)),
         clock_error: nanos(u64::from(exemptions.clocks_differ) * MAX_CLOCK_ERROR_MS),
@@ -213,6 +213,7 @@ fn check_statistics(
     };
     let subject = Subject {
         name: "statistics",
+        by_caller: false,
         delay_ms: 0,
         detail: |span| Some(&span.operation),
         step_of: &step_of,
@@ -236,11 +237,30 @@ fn check_map(world: &World, tenant: &TenantId, answer: &MapAnswer) -> Result<(),
     }
     let subject = Subject {
         name: "map",
+        by_caller: false,
         delay_ms: world.plan.quiet_ms(),
         detail: |span| span.call.map(Call::name),
         step_of: &|_| None,
     };
-    compare(world, tenant, &subject, (&counted, &answer.receipt))
+    compare(world, tenant, &subject, (&counted, &answer.receipt))?;
+    let named = answer.edges.iter().filter(|edge| {
+        (edge.from.node_type, edge.to.node_type) == (NodeType::Service, NodeType::Service)
+    });
+    let counted = named.flat_map(|edge| {
+        facets(&edge.tally).map(|(facet, count)| ((&*edge.to.name, &*edge.from.name, facet), count))
+    });
+    let subject = Subject {
+        name: "callers",
+        by_caller: true,
+        detail: |span| span.caller.as_ref().map(|(_, service)| *service),
+        ..subject
+    };
+    compare(
+        world,
+        tenant,
+        &subject,
+        (&Vec::from_iter(counted), &answer.receipt),
+    )
 }
 
 fn facets(tally: &CallCounts) -> impl Iterator<Item = (Facet, u64)> + '_ {
@@ -257,6 +277,8 @@ fn facets(tally: &CallCounts) -> impl Iterator<Item = (Facet, u64)> + '_ {
 /// The differences between the two answers.
 struct Subject<'a> {
     name: &'static str,
+    /// Its rows are those of a caller, so a span whose parent came too late is in none.
+    by_caller: bool,
     /// Milliseconds after its commit within which a span is counted.
     delay_ms: u64,
     /// The second name of a span's row, if it has one.
@@ -322,7 +344,7 @@ fn compare(
         cells.entry(folded(*cell)).or_default().counted += count;
     }
     let spans = history.sent(tenant);
-    let allowed = bounds.of(&spans);
+    let allowed = bounds.of(&spans, subject.by_caller);
     for ((span, attempts), allowed) in spans.iter().zip(&allowed) {
         let Some(detail) = (subject.detail)(span) else {
             continue;

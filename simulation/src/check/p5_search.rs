@@ -336,7 +336,7 @@ fn compare(
             && (!is_reached
                 || !spare(&found.uncopied, shard)
                 || known.arrived_from < found.dropped_since);
-        let may_be_part = known.may_be_divided || world.store.has_faults() && !is_reached;
+        let may_be_part = world.store.has_faults() && !is_reached;
         let is_undecidable =
             may_be_part && known.state == TraceState::Kept && wanted.needs_whole_trace();
         let is_certain = !may_be_gone && !is_undecidable;
@@ -373,13 +373,11 @@ fn is_whole(found: &FoundTrace, known: &TrueTrace) -> bool {
 
 fn is_part(found: &FoundTrace, known: &TrueTrace) -> bool {
     let services = services(known);
-    // The parts of a dropped trace may repeat each other's spans.
-    let fits = |count| count <= known.spans.len() || known.state == TraceState::Dropped;
     found
         .services
         .iter()
         .all(|name| services.contains(name.as_str()))
-        && usize::try_from(found.span_count).is_ok_and(fits)
+        && usize::try_from(found.span_count).is_ok_and(|count| count <= known.spans.len())
 }
 
 fn wrongly(problem: &str, id: TraceId, known: &TrueTrace) -> String {

@@ -16,9 +16,9 @@ use super::{
     violation,
 };
 use crate::history::SpanFacts;
-use crate::limits::{MAX_CLOCK_ERROR_MS, PROMPT_TRACE_MS};
+use crate::limits::MAX_CLOCK_ERROR_MS;
 use crate::model::TraceRecord;
-use crate::world::{Scene, World};
+use crate::world::World;
 
 /// The traces of a tenant.
 pub(super) struct Truth {
@@ -33,8 +33,6 @@ pub(super) struct TrueTrace {
     pub(super) spans: Vec<SpanFacts>,
     pub(super) state: TraceState,
     pub(super) is_linked: bool,
-    /// It is dropped, and perhaps no single node has all its spans.
-    pub(super) may_be_divided: bool,
     /// No span has arrived before this time, by the clock of any node.
     pub(super) arrived_from: UnixNanos,
 }
@@ -141,8 +139,6 @@ impl TrueTrace {
             spans.extend(record.acked_after(since));
         }
         let first = record.first_sent_at.unwrap_or_default();
-        let has_late_spans =
-            record.last_sent_at > Some(first.plus(PROMPT_TRACE_MS * UnixNanos::PER_MILLI));
         let clock_error_ms = u64::from(world.exemptions().clocks_differ) * MAX_CLOCK_ERROR_MS;
         let history = world.history();
         Self {
@@ -156,7 +152,7 @@ impl TrueTrace {
                 TraceState::Dropped
             },
             is_linked: is_kept && observed.is_linked(),
-            may_be_divided: !is_kept && has_late_spans && world.scene == Scene::Cluster,
+
             arrived_from: first.minus(clock_error_ms * UnixNanos::PER_MILLI),
         }
     }

@@ -269,8 +269,10 @@ impl Generator<'_> {
 
     fn send(&mut self, client: usize, trace: usize, at_ms: u64, span: &Span) {
         // A span always has the same resource, whichever client sends it.
-        let owner = span.span_id.first().copied().unwrap_or_default();
-        let service = SERVICES[usize::from(owner) % SERVICES.len()];
+        let service_of = |id: &[u8]| {
+            SERVICES[usize::from(id.first().copied().unwrap_or_default()) % SERVICES.len()]
+        };
+        let (service, parent) = (service_of(&span.span_id), &span.parent_span_id);
         let key = fingerprint(&resource(service), &scope(), span.clone());
         let record = SpanRecord {
             is_error: span.status.as_ref().is_some_and(|status| status.code == 2),
@@ -283,6 +285,9 @@ impl Generator<'_> {
             service,
             operation: span.name.clone(),
             note_bytes: note_bytes(span),
+            span_id: span.span_id.clone(),
+            caller: (span.kind() == SpanKind::Server && !parent.is_empty())
+                .then(|| (parent.clone(), service_of(parent))),
             call: match span.kind() {
                 SpanKind::Server if span.parent_span_id.is_empty() => Some(Call::FromUser),
                 SpanKind::Server => Some(Call::FromOthers),
