@@ -24,6 +24,7 @@ fn generate(criterion: &mut Criterion) {
         slow: 0.01,
         breaks_propagation: false,
         repeated_keys: 0.0,
+        late_spans: 0.0,
         nanos_per_span: None,
         record: false,
     };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use spandrel_model::ids::TenantId;
@@ -27,6 +28,12 @@ impl ColdNode {
         let names = [self.state().cluster_id, shared.node.0, block_id];
         let id = xxh3_64(names.map(u64::to_le_bytes).as_flattened());
         let freeze = move || {
+            let writer = shared.storage.lock_blocks();
+            shared
+                .cold
+                .begun_before
+                .fetch_max(bucket.0 + 1, Ordering::Relaxed);
+            drop(writer);
             let runs = shared.storage.values.hold(bucket, block_id);
             let block = FrozenBlock::new(Arc::clone(&shared.storage.blocks), bucket)?;
             if block.version().block_id != block_id {

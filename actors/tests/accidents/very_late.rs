@@ -250,3 +250,23 @@ async fn spans_without_a_root_are_kept_while_the_only_holder_is_silent() {
     }
     stop_all(nodes.map(|one| one.node)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_very_late_span_never_takes_the_place_of_its_trace() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let node = with_failed_steps(&cluster).await;
+    node.send(
+        &tenant,
+        &Vec::from_iter(WORKFLOWS.map(|trace| span(trace, 3, 1))),
+    )
+    .await;
+    for _ in 0..3 {
+        let found = node.search(&tenant, SearchFilter::default()).await;
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|trace| trace.error_count)),
+            vec![1; WORKFLOWS.len()]
+        );
+        pass(1).await;
+    }
+    node.node.stop().await;
+}

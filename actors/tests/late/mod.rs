@@ -140,6 +140,26 @@ async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
             "{what}: the slowest of {text}"
         );
     }
+    // Each root starts before this range, and most other spans within it.
+    let within = SearchFilter {
+        from: BEGIN.plus(2 * UnixNanos::PER_MILLI),
+        ..SearchFilter::default()
+    };
+    let request = node.request(&tenant, within.clone());
+    let counted = node
+        .node
+        .query()
+        .survey(SurveyRequest::of(&request))
+        .await
+        .unwrap();
+    assert_eq!(
+        (
+            counted.survey.outcomes.iter().count(),
+            node.search(&tenant, within).await
+        ),
+        (0, vec![]),
+        "{what}"
+    );
     for (trace, spans) in &traces {
         let ids = BTreeSet::from_iter(node.spans(&tenant, *trace).await.iter().map(|id| id.0[0]));
         assert_eq!(

@@ -59,6 +59,9 @@ pub struct DemoArgs {
     /// Share of the spans that have an attribute key twice, as some clients send them, 0 to 1
     #[arg(long, value_name = "FRACTION", default_value_t = 0.0)]
     pub repeated_keys: f64,
+    /// Share of the spans that are sent 2 to 20 seconds after the rest of their trace, 0 to 1
+    #[arg(long, value_name = "FRACTION", default_value_t = 0.0)]
+    pub late_spans: f64,
     /// Write a line of JSON for each acknowledged request to this file
     #[arg(long, value_name = "FILE", value_parser = user_path())]
     pub history: Option<PathBuf>,

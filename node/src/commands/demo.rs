@@ -16,6 +16,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         ("--errors", args.errors),
         ("--slow", args.slow),
         ("--repeated-keys", args.repeated_keys),
+        ("--late-spans", args.late_spans),
     ] {
         anyhow::ensure!(
             (0.0..=1.0).contains(&share),
@@ -47,6 +48,7 @@ pub async fn run(args: DemoArgs) -> anyhow::Result<()> {
         grouping: args.grouping,
         breaks_propagation: args.break_propagation,
         repeated_keys: args.repeated_keys,
+        late_spans: args.late_spans,
         history: args.history,
         progress: !args.json,
     };

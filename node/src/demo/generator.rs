@@ -379,7 +379,9 @@ impl Generator {
                 links: span.link_targets.iter().filter_map(target).collect(),
             };
             self.made_spans += 1;
-            if held_back == Some(index) {
+            // Without the option nothing is drawn, so that a seed gives the same traffic.
+            let share = self.shape.late_spans;
+            if held_back == Some(index) || (share > 0.0 && self.rng.random_bool(share)) {
                 let due = self.timeline + self.rng.random_range(LATENESS_NANOS);
                 self.late.push(Reverse(Late {
                     due,

@@ -22,6 +22,7 @@ fn shape(grouping: Grouping) -> Shape {
         slow: 0.02,
         breaks_propagation: false,
         repeated_keys: 0.0,
+        late_spans: 0.0,
         nanos_per_span: Some(100_000.0),
         record: true,
     }

@@ -41,6 +41,8 @@ pub struct Shape {
     pub breaks_propagation: bool,
     /// Share of the spans that have an attribute key twice, 0 to 1.
     pub repeated_keys: f64,
+    /// Share of the spans that are held back for seconds, beside the few that always are.
+    pub late_spans: f64,
     /// Nanoseconds between spans of this stream; `None` for no pace.
     pub nanos_per_span: Option<f64>,
     /// Whether each batch lists its traces and spans.
@@ -82,6 +84,8 @@ pub struct DemoOptions {
     pub breaks_propagation: bool,
     /// Share of the spans that have an attribute key twice, 0 to 1.
     pub repeated_keys: f64,
+    /// Share of the spans that are held back for seconds, beside the few that always are.
+    pub late_spans: f64,
     /// The file to record acknowledged spans in.
     pub history: Option<PathBuf>,
     /// Whether to show progress on standard error.
@@ -109,6 +113,7 @@ impl DemoOptions {
             grouping: Grouping::Service,
             breaks_propagation: false,
             repeated_keys: 0.0,
+            late_spans: 0.0,
             history: None,
             progress: false,
         }
@@ -127,6 +132,7 @@ impl DemoOptions {
             slow: self.slow,
             breaks_propagation: self.breaks_propagation,
             repeated_keys: self.repeated_keys,
+            late_spans: self.late_spans,
             nanos_per_span,
             record: self.history.is_some(),
         }

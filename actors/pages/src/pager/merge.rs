@@ -7,6 +7,7 @@
 //! search.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -109,6 +110,9 @@ pub(super) fn merge_summaries(
         count_spans(shared, write, unclear.map(|(trace, _)| trace))?,
         Merged::default(),
     );
+    // An archive of this hour may have only the earlier spans.
+    let is_archived = write.bucket.0 < shared.cold.begun_before.load(Ordering::Relaxed)
+        || shared.cold.catalogue.hours().contains_key(&write.bucket);
     for (trace, (stored, _)) in traces.into_iter().zip(stored) {
         let own = trace.own.iter().filter_map(|&at| write.summaries.get(at));
         let versions = Vec::from_iter(stored.iter().chain(own).cloned());
@@ -129,15 +133,21 @@ pub(super) fn merge_summaries(
             }
         }
         let (probability, (shard, trace_id)) = (whole.decision.probability, trace.key);
-        // Even with all fragments in one block, an archive of that hour may have only the earlier ones.
-        merged.continued.push(ContinuedTrace {
-            shard,
-            trace_id,
-            start: whole.start,
-            probability,
-            is_divided,
-            is_reweighed: least < Some(probability),
-        });
+        let is_reweighed = least < Some(probability);
+        let has_other_hours = trace
+            .others
+            .iter()
+            .any(|other| other.bucket != write.bucket);
+        if is_divided || is_reweighed || is_archived || has_other_hours {
+            merged.continued.push(ContinuedTrace {
+                shard,
+                trace_id,
+                start: whole.start,
+                probability,
+                is_divided,
+                is_reweighed,
+            });
+        }
         if stored
             .iter()
             .any(|one| one.fragment.age() == whole.fragment.age() && *one != whole)

@@ -30,17 +30,17 @@ impl Store {
     pub(crate) fn continued_in_blocks(
         &self,
         is_read: impl Fn(&BlockInfo) -> bool,
-        is_wanted: impl Fn(&ContinuedTrace) -> bool,
+        is_wanted: impl Fn(Bucket, &ContinuedTrace) -> bool,
     ) -> Result<Vec<(Bucket, ContinuedTrace)>, PortError> {
         let (from, mut traces) = (*self.starts.start(), Vec::new());
-        let is_wanted = |trace: &ContinuedTrace| {
-            self.share.part.stored.contains(trace.shard) && is_wanted(trace)
-        };
         for block in self
             .blocks(from)?
             .iter()
             .filter(|block| block.bucket >= self.first_bucket(from) && is_read(block))
         {
+            let is_wanted = |trace: &ContinuedTrace| {
+                self.share.part.stored.contains(trace.shard) && is_wanted(block.bucket, trace)
+            };
             let listed =
                 self.shared
                     .storage
@@ -143,9 +143,18 @@ impl<'a> Naming<'a> {
         }
     }
 
-    /// Whether it lacks an hour of a shard that may have spans which start at this time or later, up to `last`.
-    fn lacks(&self, shard: ShardId, start: UnixNanos, last: Bucket) -> bool {
-        let first = self.store.first_bucket(start);
+    /// Whether it lacks an hour, up to `last`, that may have spans of a trace which starts between `earliest` and `start`.
+    /// One that starts before the range matters only if its other part could pass for a trace within it.
+    fn lacks(
+        &self,
+        shard: ShardId,
+        (start, earliest): (UnixNanos, UnixNanos),
+        last: Bucket,
+    ) -> bool {
+        let from = *self.store.starts.start();
+        let first = self
+            .store
+            .first_bucket(if start < from { from } else { earliest });
         first <= last
             && self
                 .lacking
@@ -155,9 +164,6 @@ impl<'a> Naming<'a> {
     }
 
     fn add(&mut self, trace_id: TraceId, latest_start: UnixNanos) {
-        if latest_start < *self.store.starts.start() {
-            return;
-        }
         if self.found.len() >= MAX_CONTINUED_TRACES {
             return self.store.note(Gap::Time);
         }
@@ -171,7 +177,7 @@ impl<'a> Naming<'a> {
             for trace in traces {
                 let is_elsewhere = match trace.dropped_from {
                     Some(first) => self.store.is_elsewhere(*shard, first),
-                    None => self.lacks(*shard, trace.start, Bucket(u32::MAX)),
+                    None => self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)),
                 };
                 if is_elsewhere {
                     self.add(trace.trace_id, trace.start);
@@ -186,28 +192,39 @@ impl<'a> Naming<'a> {
         if self.lacking.is_empty() && self.lacking_drops.is_empty() && self.moved.is_empty() {
             return Ok(());
         }
-        let (store, mut may_have_moved) = (self.store, Vec::new());
         // A block may have got spans since it was archived, also that of a moved hour.
-        let moved_end = self.moved.end.start(store.port.bucket_nanos());
-        for (bucket, trace) in
-            store.continued_in_blocks(|_| true, |trace| trace.start >= *store.starts.start())?
-        {
-            let is_elsewhere = if trace.is_divided {
-                self.lacks(trace.shard, UnixNanos(0), bucket)
-                    || self.lacking_drops.contains(trace.shard)
-            } else {
-                // It has earlier spans here too, but another node may have had the shard in between.
-                let before = bucket.start(store.port.bucket_nanos());
-                trace.start < before && self.lacks(trace.shard, trace.start, Bucket(bucket.0 - 1))
-            };
-            if is_elsewhere {
+        let moved_end = self.moved.end.start(self.store.port.bucket_nanos());
+        let may_have_moved = |trace: &ContinuedTrace| {
+            moved_end.0 > 0 && (trace.is_divided || trace.start < moved_end)
+        };
+        let is_wanted = |bucket, trace: &ContinuedTrace| {
+            may_have_moved(trace) || self.is_among_nodes(bucket, trace)
+        };
+        let mut moved = Vec::new();
+        for (bucket, trace) in self.store.continued_in_blocks(|_| true, is_wanted)? {
+            if self.is_among_nodes(bucket, &trace) {
                 self.add(trace.trace_id, trace.start);
             }
-            if trace.is_divided || trace.start < moved_end {
-                may_have_moved.push(((trace.shard, trace.trace_id), trace.start));
-            }
+            moved.extend(
+                may_have_moved(&trace).then_some(((trace.shard, trace.trace_id), trace.start)),
+            );
         }
-        Ok(self.add_moved(&may_have_moved)?)
+        Ok(self.add_moved(&moved)?)
+    }
+
+    /// Whether other nodes may have earlier spans of a trace that the block of an hour continues.
+    fn is_among_nodes(&self, bucket: Bucket, trace: &ContinuedTrace) -> bool {
+        if trace.is_divided {
+            return self.lacks(trace.shard, (trace.start, UnixNanos(0)), bucket)
+                || self.lacking_drops.contains(trace.shard);
+        }
+        // It has earlier spans here too, but another node may have had the shard in between.
+        trace.start < bucket.start(self.store.port.bucket_nanos())
+            && self.lacks(
+                trace.shard,
+                (trace.start, trace.start),
+                Bucket(bucket.0 - 1),
+            )
     }
 
     /// Adds the traces that archives of moved hours have too.
@@ -227,8 +244,9 @@ impl<'a> Naming<'a> {
                 .locate_all(&store.tenant, &keys, self.moved.clone())?;
         for ((key, start), archives) in traces.iter().zip(located) {
             let parts = archives.into_iter().flat_map(Place::all_in);
-            if let Some(latest) = parts.map(|place| *place.facts().starts().end()).min() {
-                self.add(key.1, latest.min(*start));
+            let latest = Vec::from_iter(parts.map(|place| *place.facts().starts().end()));
+            if latest.iter().max() >= Some(store.starts.start()) {
+                self.add(key.1, latest.into_iter().fold(*start, UnixNanos::min));
             }
         }
         Ok(())
@@ -248,6 +266,7 @@ impl<'a> Naming<'a> {
             visit_verdicts(store, frame, &shards, |head, verdict| {
                 if (verdict.verdict, verdict.trigger) == (Verdict::Drop, Trigger::LateSpan)
                     && verdict.tenant == store.tenant
+                    && verdict.end >= *store.starts.start()
                     && let [first, .., last] = verdict.references[..]
                     && store.is_elsewhere(head.shard, first)
                     && store.has_record(head.shard, last)

@@ -9,6 +9,7 @@ pub(crate) mod store;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -85,6 +86,8 @@ pub struct Archives {
     pub findings: Findings,
     /// The archives whose lists of continued traces the catalogue lacks.
     pub unexamined: Unexamined,
+    /// This process has begun no archive of this hour or a later one. It rises only under the lock for writing blocks.
+    pub begun_before: AtomicU32,
     env: Env,
     /// The directory of the store that has no URL.
     own_store: PathBuf,
@@ -107,6 +110,7 @@ impl Archives {
             pieces: PieceCache::new(),
             findings: Findings::default(),
             unexamined: Unexamined::default(),
+            begun_before: AtomicU32::new(0),
             env: env.clone(),
             own_store: dir.join("store"),
             own_manifests: dir.join("hours"),

@@ -30,7 +30,7 @@ use crate::message::encode_part;
 use crate::plan::{first_bucket, has_uneven_replicas, lacking_cells};
 use crate::store::{LatestStarts, Reading, Store};
 
-/// The question for those that may start from a time on.
+/// The question for those with a part that may start from a time on.
 pub(crate) struct Continuing<'a> {
     pub(crate) tenant: &'a TenantId,
     pub(crate) from: UnixNanos,

@@ -9,7 +9,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::{ShardId, TraceId};
 use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::search::{Cursor, SearchOrder};
+use spandrel_model::search::{Cursor, SearchOrder, TraceState};
 use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::BlockInfo;
 use spandrel_storage::index::covers;
@@ -376,11 +376,30 @@ impl LocalCandidates {
                 break;
             };
             self.cursor = self.cursor.max(Some(candidate.key));
-            candidates.extend(may_match.then_some(candidate));
+            if may_match && store.awaits_its_trace(&candidate) {
+                self.seen.remove(&candidate.key.trace_id);
+            } else {
+                candidates.extend(may_match.then_some(candidate));
+            }
         }
         Batch {
             candidates,
             bound: self.cursor.or(Some(Cursor::FIRST)),
         }
+    }
+}
+
+impl Store {
+    /// Whether an open trace is only the very late spans of a stored one. Until its shard has found that out, a search shows
+    /// the trace without them.
+    fn awaits_its_trace(&self, candidate: &Candidate) -> bool {
+        let trace_id = candidate.key.trace_id;
+        let is_open = candidate
+            .live()
+            .is_some_and(|trace| trace.state == TraceState::Open && trace.whole);
+        is_open
+            && self
+                .fragments((self.shard(trace_id), trace_id))
+                .is_ok_and(|stored| !stored.is_empty())
     }
 }

@@ -131,7 +131,7 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
         if self.store.archives.get().is_some() {
             let divided = self
                 .store
-                .step(|store| Ok(store.continued_in_blocks(|_| true, |trace| trace.is_divided)?))
+                .step(|store| Ok(store.continued_in_blocks(|_| true, |_, trace| trace.is_divided)?))
                 .await?;
             let count = &mut *self.state();
             count

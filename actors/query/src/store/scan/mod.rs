@@ -199,7 +199,7 @@ impl Scan {
         let (store, end) = (&self.store, self.store.starts.end().plus(1));
         // The block of a divided trace may not know its start.
         let is_read = |block: &BlockInfo| block.min_start < end || store.archives.get().is_some();
-        let listed = store.continued_in_blocks(is_read, |trace| {
+        let listed = store.continued_in_blocks(is_read, |_, trace| {
             trace.is_divided || (trace.is_reweighed && trace.start < end)
         })?;
         let listed = listed
