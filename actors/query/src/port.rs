@@ -12,7 +12,7 @@ use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesReques
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
 };
-use spandrel_model::settings::VERSION_0_3;
+
 use spandrel_model::survey::{SurveyAnswer, SurveyRequest};
 use spandrel_model::tenancy::Limit;
 use spandrel_runtime::StoredTraces;
@@ -174,13 +174,7 @@ impl StoredTraces for Coordinator {
         trace_id: TraceId,
         before: Option<Lsn>,
     ) -> Result<TraceLookup, PortError> {
-        if before.is_some()
-            && self
-                .state()
-                .nodes
-                .keys()
-                .any(|node| self.is_older(*node, VERSION_0_3))
-        {
+        if before.is_some() && self.has_older_member() {
             return Err(PortError::internal(
                 "a node of 0.2 cannot tell earlier spans from later ones",
             ));

@@ -91,8 +91,6 @@ async fn a_shard_that_has_moved_is_counted_by_the_holders_of_its_hours() {
     cluster.nodes[&1].clock.jump(HOUR);
     store(1, &[3]).await;
     assert_spans(&query, 3, "in two hours on two nodes").await;
-    let whole = complete(&query, instant("{} > {} | rate()")).await;
-    assert!(whole.notes[0].contains("in two parts"), "{:?}", whole.notes);
 
     store(2, &[4]).await;
     let (count, missing) = incomplete(&query).await;

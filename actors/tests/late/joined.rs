@@ -13,6 +13,8 @@ use spandrel_runtime::Clock;
 
 use super::send;
 use crate::counts::{statistics, sums};
+use crate::flows::value;
+use crate::support::cold::{move_now, turn_on};
 use crate::support::members::{Cluster, address, stop_all};
 use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, trace_id};
 
@@ -41,9 +43,13 @@ fn jobs(error: bool) -> Vec<Sent> {
 
 /// A node that has decided the roots.
 async fn first(cluster: &mut Cluster, has_failed: bool) -> TestNode {
+    first_with(cluster, has_failed, 8 * CREDIT_BYTES).await
+}
+
+async fn first_with(cluster: &mut Cluster, has_failed: bool, credit_bytes: u64) -> TestNode {
     cluster.replication = 1;
     let options = NodeOptions {
-        credit_bytes: CREDIT_BYTES,
+        credit_bytes,
         recovery_window_seconds: 6 * 3_600,
         ..cluster.options(1, NodeStart::Found)
     };
@@ -140,7 +146,7 @@ async fn a_kept_trace_is_whole_before_its_late_spans_have_a_page_and_after_a_sud
 #[tokio::test(start_paused = true)]
 async fn a_drop_that_was_not_repeated_for_a_new_node_is_found_by_a_late_error() {
     let (mut cluster, tenant) = (Cluster::new(), TenantId::default());
-    let first = first(&mut cluster, false).await;
+    let first = first_with(&mut cluster, false, CREDIT_BYTES).await;
     // A joining node gets the verdicts of as much journal as the first one has credit.
     while first.node.admin().status().await.journal_bytes < 2 * CREDIT_BYTES {
         let mut state = cluster.clock.now().0;
@@ -204,5 +210,57 @@ async fn a_late_keep_gets_the_spans_of_a_node_that_was_down() {
     send(&nodes[1], &later).await;
     pass(20).await;
     assert_whole(&nodes[2], false, "after its return").await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_series_weighs_a_sampled_trace_by_its_late_error_on_another_node() {
+    let mut cluster = Cluster::new();
+    cluster.clock.jump(HOUR / 2);
+    let first = first(&mut cluster, false).await;
+    let policy =
+        format!("{ERRORS_ONLY}  - {{name: some, type: probabilistic, sampling_percentage: 50}}\n");
+    apply::<PolicyFile>(&first.node, &policy).await.unwrap();
+    let others = |spans: Vec<Sent>| {
+        Vec::from_iter(spans.into_iter().map(|one| Sent {
+            trace: one.trace + 100,
+            ..one
+        }))
+    };
+    first
+        .send(&TenantId::default(), &others(roots(false)))
+        .await;
+    pass(15).await;
+    first.flush().await;
+    // No later node gets a copy of that hour.
+    cluster.clock.jump(3 * HOUR);
+    pass(15).await;
+    let (nodes, _) = grow(&cluster, first).await;
+    // The hour of the join is copied meanwhile.
+    pass(70).await;
+    nodes[1]
+        .send(&TenantId::default(), &others(jobs(true)))
+        .await;
+    for place in ["memory", "blocks", "archives"] {
+        pass(3).await;
+        for spans in [
+            "{ status != error }",
+            "{} | count() = 2 | { status = error }",
+        ] {
+            let count = value(&nodes[2], &format!("{spans} | count_over_time()")).await;
+            assert_eq!(
+                count.to_string(),
+                TRACES.len().to_string(),
+                "{spans} in {place}"
+            );
+        }
+        for node in &nodes {
+            node.flush().await;
+        }
+        if place == "blocks" {
+            turn_on(&nodes[0].node).await;
+            move_now(&nodes[0].node).await;
+        }
+    }
     stop_all(nodes.map(|one| one.node)).await;
 }

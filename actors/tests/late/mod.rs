@@ -221,18 +221,11 @@ async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
             assert!(edge.tally.calls() <= most.into(), "{what}: {edge:?}");
         }
     }
-}
-
-/// The same, and the spans count in a series. That may name hours of a cluster which different nodes count.
-async fn assert_all_true(node: &TestNode, sent: &[Sent], what: &str) {
-    assert_true(node, sent, what).await;
-    if node.node.cluster().nodes.len() == 1 {
-        assert_eq!(
-            value(node, "{} | count_over_time()").await.to_string(),
-            sent.len().to_string(),
-            "{what}"
-        );
-    }
+    assert_eq!(
+        value(node, "{} | count_over_time()").await.to_string(),
+        sent.len().to_string(),
+        "{what}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -290,11 +283,11 @@ async fn any_order_batching_and_repetition_gives_the_same_answers() {
             }
         }
         pass(70).await;
-        assert_all_true(&node, &sent, &format!("seed {seed}, {between:?}")).await;
+        assert_true(&node, &sent, &format!("seed {seed}, {between:?}")).await;
         node.flush().await;
-        assert_all_true(&node, &sent, &format!("seed {seed}, {between:?}, flushed")).await;
+        assert_true(&node, &sent, &format!("seed {seed}, {between:?}, flushed")).await;
         move_now(&node.node).await;
-        assert_all_true(&node, &sent, &format!("seed {seed}, {between:?}, moved")).await;
+        assert_true(&node, &sent, &format!("seed {seed}, {between:?}, moved")).await;
         others.push(node.node);
         stop_all(others).await;
     }

@@ -46,6 +46,13 @@ pub(crate) struct Counted<Sums> {
 }
 
 impl<Sums> Counted<Sums> {
+    /// Adds what the fetches of divided traces have read and left out.
+    pub(crate) fn add_fetched(&mut self, fetched: Receipt) {
+        add_missing(&mut self.receipt.missing, fetched.missing);
+        let reads = self.receipt.cold.into_iter().chain(fetched.cold);
+        self.receipt.cold = reads.reduce(ColdReads::plus);
+    }
+
     fn add<Q: CellQuery<Value = Sums>>(&mut self, mut part: Part<Sums>) -> Result<(), PortError> {
         self.lacking.extend(
             part.receipt

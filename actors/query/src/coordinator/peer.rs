@@ -156,6 +156,14 @@ impl Coordinator {
         }
     }
 
+    /// Whether some member runs 0.2 or 0.1.
+    pub(crate) fn has_older_member(&self) -> bool {
+        self.state()
+            .nodes
+            .keys()
+            .any(|node| self.is_older(*node, VERSION_0_3))
+    }
+
     /// Whether another node is known to speak only earlier versions of the links.
     pub(crate) fn is_older(&self, node: NodeId, than: u16) -> bool {
         let version = self

@@ -73,14 +73,15 @@ pub(crate) fn lacking_cells(
         })
 }
 
-/// Whether a replica that is in sync lacks stored data of its shard. Otherwise each trace is whole on the node that is asked for it.
-pub(crate) fn has_uneven_replicas(state: &ClusterState) -> bool {
-    let mut records = state.holders.values().flat_map(|records| records.iter());
-    records.any(|(key, holders)| {
+/// The shards of which a replica that is in sync lacks stored data. The others are whole on the node that is asked for them.
+pub(crate) fn uneven_shards(state: &ClusterState) -> ShardSet {
+    let records = state.holders.values().flat_map(|records| records.iter());
+    let uneven = records.filter(|(key, holders)| {
         state
             .shard(key.shard)
             .is_some_and(|shard| shard.isr.iter().any(|node| !holders.contains(node)))
-    })
+    });
+    uneven.map(|(key, _)| key.shard).collect()
 }
 
 /// The buckets of the recovery window.

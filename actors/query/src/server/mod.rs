@@ -33,6 +33,7 @@ use crate::kinds::names::message::{decode_names_request, encode_names};
 use crate::kinds::search::SearchRound;
 use crate::kinds::search::continued::{Continuing, encode_continued};
 use crate::kinds::search::message::{decode_ask, decode_request, encode_search};
+use crate::kinds::series::Summing;
 use crate::kinds::series::message::{CellsRequest, decode_series_request, encode_series};
 use crate::kinds::survey::Counting;
 use crate::kinds::survey::message::{decode_survey_request, encode_survey};
@@ -273,6 +274,7 @@ impl QueryServer {
                             from,
                             include_dropped: asked.include_dropped,
                             needs_parts: true,
+                            splits_archives: false,
                         },
                         Share::of_part(part),
                     )
@@ -327,7 +329,10 @@ impl QueryServer {
         let counted = self
             .read(
                 sender,
-                &asked.request,
+                &Summing {
+                    request: &asked.request,
+                    judged: &asked.judged,
+                },
                 Share::of_cells(asked.cells, asked.sharers, asked.applied_index),
             )
             .await;

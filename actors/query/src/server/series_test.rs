@@ -31,6 +31,7 @@ fn a_question_has_its_query_and_cells() {
     cells.list(Bucket(7), ShardId(1));
     cells.list(Bucket(7), ShardId(5));
     let asked = CellsRequest {
+        judged: [].into(),
         request: series_request(),
         cells,
         ticket: TraceId([9; 16]),
@@ -40,6 +41,7 @@ fn a_question_has_its_query_and_cells() {
     let decode = |question| decode_series_request(question, TenantId::default(), 8);
     assert_eq!(decode(question()).as_ref(), Ok(&asked));
     let asked = CellsRequest {
+        judged: [TraceId([7; 16])].into(),
         sharers: 3,
         applied_index: 8,
         ..asked

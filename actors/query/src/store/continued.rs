@@ -20,7 +20,7 @@ use super::live::dropped::visit_verdicts;
 use super::traces::TraceKey;
 use crate::coverage::{Fault, Gap};
 use crate::limits::{COLD_CATCH_UP_MS, MAX_CONTINUED_TRACES};
-use crate::plan::lacking_cells;
+use crate::plan::{lacking_cells, uneven_shards};
 
 /// Traces, each with the latest start that it can have.
 pub(crate) type LatestStarts = BTreeMap<TraceId, UnixNanos>;
@@ -65,6 +65,24 @@ impl Store {
             self.first_bucket(*self.starts.start()),
             before,
         )?)
+    }
+
+    /// The divided traces in the archives of shards whose hours different nodes hold.
+    pub(crate) async fn divided_in_archives(self: &Arc<Self>) -> Result<LatestStarts, Fault> {
+        let shards = uneven_shards(&self.port.cluster.borrow());
+        if shards.is_empty() {
+            return Ok(LatestStarts::new());
+        }
+        self.step(move |store| {
+            let mut listed = store.continued_in_archives(UnixNanos(0))?;
+            listed.retain(|trace| shards.contains(trace.shard));
+            if listed.len() > MAX_CONTINUED_TRACES {
+                store.note(Gap::Time);
+            }
+            let named = listed.iter().take(MAX_CONTINUED_TRACES);
+            Ok(named.map(|trace| (trace.trace_id, trace.start)).collect())
+        })
+        .await
     }
 
     /// Waits a moment for the lists of the data of 0.2, and notes if they are not ready.

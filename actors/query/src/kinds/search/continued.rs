@@ -27,7 +27,7 @@ use crate::coverage::{ALL_TIMES, Part, Times, missing_part};
 use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
 
 use crate::message::encode_part;
-use crate::plan::{first_bucket, has_uneven_replicas, lacking_cells};
+use crate::plan::{first_bucket, lacking_cells, uneven_shards};
 use crate::store::{LatestStarts, Reading, Store};
 
 /// The question for those with a part that may start from a time on.
@@ -37,6 +37,8 @@ pub(crate) struct Continuing<'a> {
     pub(crate) include_dropped: bool,
     /// The query may match a trace although it matches none of its parts.
     pub(crate) needs_parts: bool,
+    /// Different nodes may read the archives of one trace.
+    pub(crate) splits_archives: bool,
 }
 
 #[async_trait]
@@ -52,10 +54,11 @@ impl Reading for Continuing<'_> {
     }
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        if !store.is_local() {
-            return Ok(LatestStarts::new());
-        }
-        let named = store.divided(self.include_dropped).await;
+        let named = match () {
+            () if store.is_local() => store.divided(self.include_dropped).await,
+            () if self.splits_archives => store.divided_in_archives().await,
+            () => Ok(LatestStarts::new()),
+        };
         Ok(store.tolerate(named, &store.starts)?.unwrap_or_default())
     }
 }
@@ -113,7 +116,7 @@ pub(crate) fn encode_continued(found: &Part<LatestStarts>) -> ContinuedAnswer {
 /// The continued traces of one query.
 #[derive(Default)]
 pub(crate) struct ContinuedTraces {
-    unjudged: LatestStarts,
+    pub(crate) unjudged: LatestStarts,
     /// The traces that were fetched. The parts that holders have of them do not count.
     pub(crate) judged: BTreeSet<TraceId>,
     /// The fetched traces that match.
@@ -129,28 +132,47 @@ impl ContinuedTraces {
         request: &SearchRequest,
         deadline: Instant,
     ) -> Self {
-        let (local, state, filter) = (coordinator.local(), coordinator.state(), &request.filter);
-        let (first, mut traces) = (local.first_arrival(filter), Self::default());
-        let is_scattered =
-            || has_uneven_replicas(&state) || !local.window().scattered(&state).is_empty();
-        if !local.has_moved(first_bucket(first, local.bucket_nanos()))
-            && (coordinator.has_no_peers() || !is_scattered())
-        {
-            return traces;
-        }
+        let filter = &request.filter;
+        let first = coordinator.local().first_arrival(filter);
         let question = Continuing {
             tenant: &request.tenant,
             from: if filter.overlaps { UnixNanos(0) } else { first },
             include_dropped: request.include_dropped,
             needs_parts: needs_parts(filter),
+            splits_archives: false,
         };
+        Self::ask_with(
+            coordinator,
+            &question,
+            (first, (filter.from, filter.to)),
+            deadline,
+        )
+        .await
+    }
+
+    /// The same for any query, with the first arrival that it reads, and its range.
+    pub(crate) async fn ask_with(
+        coordinator: &Coordinator,
+        question: &Continuing<'_>,
+        (first, (from, to)): (UnixNanos, Times),
+        deadline: Instant,
+    ) -> Self {
+        let (local, state, mut traces) =
+            (coordinator.local(), coordinator.state(), Self::default());
+        let is_scattered =
+            || !uneven_shards(&state).is_empty() || !local.window().scattered(&state).is_empty();
+        if !local.has_moved(first_bucket(first, local.bucket_nanos()))
+            && (coordinator.has_no_peers() || !is_scattered())
+        {
+            return traces;
+        }
         let mut holders = Holders::new(coordinator, None, question.range());
-        if request.include_dropped {
+        if question.include_dropped {
             holders.include_drops();
         }
-        let mut receipt = Receipt::empty(filter.from, filter.to);
+        let mut receipt = Receipt::empty(from, to);
         match holders
-            .ask(&question, deadline)
+            .ask(question, deadline)
             .await
             .and_then(|asked| asked.add_to(&mut receipt))
         {
@@ -160,11 +182,7 @@ impl ContinuedTraces {
             Err(_) => receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]),
         }
         for part in receipt.missing {
-            traces.missing.push(MissingPart {
-                from: filter.from,
-                to: filter.to,
-                ..part
-            });
+            traces.missing.push(MissingPart { from, to, ..part });
         }
         traces
     }

@@ -1,5 +1,7 @@
 //! Converts queries for series and their responses.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use prost::Message;
 use spandrel_model::evaluate::Accumulator;
@@ -11,13 +13,14 @@ use spandrel_model::traceql::parse_from_peer;
 use spandrel_runtime::wire;
 use spandrel_runtime::wire::{SeriesQuestion, SeriesSums, TracePiece};
 
+use super::range_of;
 use crate::coverage::Part;
+use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
 use crate::message::{
     Malformed, decode_cells, decode_reads, decode_receipt, decode_trace_id, encode_listed,
     encode_reads, encode_receipt, encode_shards, malformed,
 };
 use crate::plan::Cells;
-use crate::store::Reading;
 
 /// Bytes that `SeriesSums` adds for each aggregation: a tag and a length.
 const FRAMING_BYTES: usize = 11;
@@ -27,6 +30,8 @@ const FRAMING_BYTES: usize = 11;
 pub(crate) struct CellsRequest {
     pub(crate) request: SeriesRequest,
     pub(crate) cells: Cells,
+    /// The traces that are left out.
+    pub(crate) judged: BTreeSet<TraceId>,
     /// Takes the place of a trace id when the rest of the response is pulled.
     pub(crate) ticket: TraceId,
     /// The node may use the bound for archives divided by this. With 0 it reads none.
@@ -51,6 +56,7 @@ pub(crate) fn encode_series_request(asked: &CellsRequest) -> SeriesQuestion {
     let CellsRequest {
         request,
         cells,
+        judged,
         ticket,
         sharers,
         applied_index,
@@ -63,6 +69,7 @@ pub(crate) fn encode_series_request(asked: &CellsRequest) -> SeriesQuestion {
         exemplars: request.exemplars as u64,
         live: encode_shards(&cells.live),
         listed: encode_listed(cells),
+        judged: encode_ids(&Vec::from_iter(judged.iter().copied())),
         ticket: Bytes::copy_from_slice(&ticket.0),
         cold_sharers: *sharers,
         applied_index: *applied_index,
@@ -95,6 +102,7 @@ pub(crate) fn decode_series_request(
         timeout_ms: 0,
     };
     Ok(CellsRequest {
+        judged: decode_ids(&question.judged)?.into_iter().collect(),
         request,
         cells: decode_cells(&question.live, &question.listed, shards)
             .ok_or_else(malformed("cells"))?,
@@ -125,7 +133,7 @@ pub(crate) fn decode_series(
     let most =
         request.query.aggregations().len() * (MAX_ACCUMULATOR_ENCODING_BYTES + FRAMING_BYTES);
     let bytes = usize::try_from(answer.bytes).ok();
-    let mut part = decode_receipt(answer.receipt, request.range())?;
+    let mut part = decode_receipt(answer.receipt, range_of(request))?;
     part.edition = answer.cold_edition;
     part.receipt.cold = answer.cold.map(decode_reads);
     Ok(part.with(OpenedSums {

@@ -1,16 +1,18 @@
 //! Time series and cost.
 
+mod divided;
 pub(crate) mod message;
 pub(crate) mod peer;
 pub(crate) mod selection;
 pub(crate) mod sums;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use spandrel_model::error::PortError;
 use spandrel_model::evaluate::{Accumulator, SeriesError, check_series, finish};
-use spandrel_model::ids::TenantId;
+use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::limits::MAX_EXEMPLARS;
 use spandrel_model::search::add_missing;
 use spandrel_model::series::{CostAnswer, CostBy, CostRequest, SeriesAnswer, SeriesRequest};
@@ -65,7 +67,7 @@ impl Coordinator {
         let mut turn = self
             .admit(
                 ("series", Weight::Scan),
-                (&request.tenant, request.range()),
+                (&request.tenant, range_of(&request)),
                 request.timeout_ms,
             )
             .await?;
@@ -79,7 +81,7 @@ impl Coordinator {
             query: turn.with_hashes(request.query),
             ..request
         };
-        let mut counted = self.count(&request, turn.deadline).await?;
+        let mut counted = self.count_spans(&request, turn.deadline).await?;
         add_missing(&mut counted.receipt.missing, counted.lacking.drain(..));
         Ok((request, counted, turn))
     }
@@ -120,8 +122,8 @@ impl Coordinator {
         );
         let unrepresented = "the sampling policies may drop traces that no sample represents, and those are \
              not counted; open traces count until they are dropped";
-        let in_parts = "several nodes hold the hours of one shard, so a trace whose late spans reached \
-             only the later node is evaluated in two parts";
+        let in_parts = "several nodes hold the hours of one shard, and some run an older version, so a trace whose \
+             late spans reached only the later node is evaluated in two parts";
         let needs_traces = request.query.aggregations().into_iter().any(needs_traces);
         let notes = [
             (counted.sums.is_weighted, weighted),
@@ -135,35 +137,53 @@ impl Coordinator {
                 ),
                 unrepresented,
             ),
-            (counted.last_split.is_some() && needs_traces, in_parts),
+            (
+                counted.last_split.is_some() && needs_traces && self.has_older_member(),
+                in_parts,
+            ),
         ];
         let notes = notes.into_iter().filter(|(applies, _)| *applies);
         notes.map(|(_, note)| note.to_owned()).collect()
     }
 }
 
+/// The starts of the spans that count.
+pub(crate) fn range_of(request: &SeriesRequest) -> Times {
+    let (from, to) = request.steps.covered();
+    (from, to.plus(1))
+}
+
+/// The question of a series.
+pub(crate) struct Summing<'a> {
+    pub(crate) request: &'a SeriesRequest,
+    /// The divided traces, which the coordinator has fetched and counts itself.
+    pub(crate) judged: &'a BTreeSet<TraceId>,
+}
+
 #[async_trait]
-impl Reading for SeriesRequest {
+impl Reading for Summing<'_> {
     type Value = Sums;
 
     fn tenant(&self) -> &TenantId {
-        &self.tenant
+        &self.request.tenant
     }
 
     fn range(&self) -> Times {
-        let (from, to) = self.steps.covered();
-        (from, to.plus(1))
+        range_of(self.request)
     }
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        let (selection, aggregations) = selections(&self.query);
+        let (mut selection, aggregations) = selections(&self.request.query);
+        selection.left_out.clone_from(self.judged);
         let aggregations = Arc::new(aggregations);
         let (adders, is_sampled) = store
-            .scan(selection, || Adder::new(store, self, &aggregations))
+            .scan(selection, || {
+                Adder::new(&store.shared, self.request, &aggregations)
+            })
             .await?;
         let mut sums = Sums {
             is_journal_sampled: is_sampled,
-            ..Sums::new(&store.shared, self)?
+            ..Sums::new(&store.shared, self.request)?
         };
         adders
             .into_iter()
@@ -172,11 +192,11 @@ impl Reading for SeriesRequest {
     }
 }
 
-impl CellQuery for SeriesRequest {
+impl CellQuery for Summing<'_> {
     const COUNTS_TRACES: bool = false;
 
     fn no_sums(&self, shared: &Shared) -> Result<Sums, PortError> {
-        Sums::new(shared, self)
+        Sums::new(shared, self.request)
     }
 
     fn merge(sums: &mut Sums, other: Sums) -> Result<(), PortError> {

@@ -8,12 +8,13 @@ use spandrel_link::{LinkClass, LinkError};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TraceId;
 use spandrel_model::ports::TraceReader;
-use spandrel_model::series::SeriesRequest;
+
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::{Shared, Stage};
 use tokio::time::timeout_at;
 
+use super::Summing;
 use super::message::{
     CellsRequest, OpenedSums, decode_series, decode_sums, encode_series_request, encode_sums,
 };
@@ -26,11 +27,12 @@ use crate::paid::Paid;
 use crate::store::Reading;
 
 #[async_trait]
-impl ClusterQuery for SeriesRequest {
+impl ClusterQuery for Summing<'_> {
     async fn ask(&self, peer: &Peer<'_>) -> Result<Part<Self::Value>, PeerError> {
         let (shared, share) = (&peer.coordinator.local().shared, &peer.share);
         let asked = CellsRequest {
-            request: self.clone(),
+            request: self.request.clone(),
+            judged: self.judged.clone(),
             cells: share.cells.clone().unwrap_or_default(),
             // Random and not zero. It keeps a node that has restarted from returning pieces of other sums.
             ticket: TraceId((u128::from(shared.env.random_number()) << 64 | 1).to_be_bytes()),
@@ -46,8 +48,8 @@ impl ClusterQuery for SeriesRequest {
         else {
             return Err(WRONG_ANSWER);
         };
-        let (opened, mut part) = decode_series(answer, self)?.replace(());
-        if let Some(fault) = OlderFault::of_tests(&self.query.tests()) {
+        let (opened, mut part) = decode_series(answer, self.request)?.replace(());
+        if let Some(fault) = OlderFault::of_tests(&self.request.query.tests()) {
             peer.doubt(&mut part, fault, self.range());
         }
         let memory = Paid::for_scan(shared, opened.bytes)?;

@@ -1,5 +1,7 @@
 //! Prepares the conditions that select the spans of each aggregation.
 
+use std::collections::BTreeSet;
+
 use spandrel_model::evaluate::{Condition, Projection, TraceQuery};
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::query::{Aggregation, Field, Function, Join, MetricsQuery, Sides, Spansets};
@@ -52,6 +54,7 @@ pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) 
         // Open traces have no cost yet, because most of them may be dropped.
         has_open_traces: (query.aggregations().iter()).all(|it| it.function != Function::Cost),
         is_weighted: query.extrapolate,
+        left_out: BTreeSet::new(),
     };
     (selection, all)
 }

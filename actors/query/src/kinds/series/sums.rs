@@ -1,5 +1,6 @@
 //! Adds spans to the accumulators of a query, each with its weight.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
@@ -10,10 +11,11 @@ use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::series::SeriesRequest;
 use spandrel_runtime::{Shared, TraceSpans};
 
+use super::range_of;
 use super::selection::Aggregations;
 use crate::coverage::Fault;
 use crate::paid::Paid;
-use crate::store::{SpanSink, Store, Weights};
+use crate::store::{SpanSink, Weights};
 
 /// The accumulators of a query, with the credit for them.
 #[derive(Debug)]
@@ -76,20 +78,23 @@ impl From<SeriesError> for Fault {
 /// Adds the spans of one core.
 pub(crate) struct Adder {
     pub(crate) sums: Sums,
-    store: Arc<Store>,
+    shared: Arc<Shared>,
+    range: Range<UnixNanos>,
     aggregations: Arc<Aggregations>,
     extrapolate: bool,
 }
 
 impl Adder {
     pub(crate) fn new(
-        store: &Arc<Store>,
+        shared: &Arc<Shared>,
         request: &SeriesRequest,
         aggregations: &Arc<Aggregations>,
     ) -> Result<Self, PortError> {
+        let (from, to) = range_of(request);
         Ok(Self {
-            sums: Sums::new(&store.shared, request)?,
-            store: Arc::clone(store),
+            sums: Sums::new(shared, request)?,
+            shared: Arc::clone(shared),
+            range: from..to,
             aggregations: Arc::clone(aggregations),
             extrapolate: request.query.extrapolate,
         })
@@ -127,7 +132,7 @@ impl Adder {
             {
                 let mut spans = weights.iter().zip(rows.starts()?);
                 self.sums.is_weighted = spans.any(|(weight, start)| {
-                    *weight > factor && self.store.starts.contains(&UnixNanos(*start))
+                    *weight > factor && self.range.contains(&UnixNanos(*start))
                 });
             }
             if let Some(accumulator) = self.sums.accumulators.get_mut(*number) {
@@ -161,7 +166,7 @@ impl SpanSink for Adder {
     ) -> Result<(), Fault> {
         let (aggregations, mut rows) = (Arc::clone(&self.aggregations), spans.rows());
         for (number, query, fields) in &aggregations.of_traces {
-            let _sets = Paid::for_scan(&self.store.shared, spans.len() * query.bytes_per_span())?;
+            let _sets = Paid::for_scan(&self.shared, spans.len() * query.bytes_per_span())?;
             let sets = query.evaluate(&mut rows)?;
             if sets.is_empty() {
                 continue;

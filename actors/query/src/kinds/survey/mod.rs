@@ -14,9 +14,7 @@ use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, TenantId, TraceId};
-use spandrel_model::search::{
-    ColdReads, FoundTrace, Receipt, SearchRequest, TraceState, add_missing,
-};
+use spandrel_model::search::{FoundTrace, Receipt, SearchRequest, TraceState, add_missing};
 use spandrel_model::survey::{DroppedTraces, Survey, SurveyAnswer, SurveyRequest, SurveyedTrace};
 use spandrel_runtime::Shared;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -57,7 +55,7 @@ impl Coordinator {
         continued
             .judge((self, &search), |_, _| true, &mut fetched, half)
             .await;
-        let counted = self
+        let mut counted = self
             .count(
                 &Counting {
                     request,
@@ -66,17 +64,12 @@ impl Coordinator {
                 deadline,
             )
             .await?;
+        counted.add_fetched(fetched);
         let (mut survey, mut receipt) = (counted.sums, counted.receipt);
         continued
             .matching
             .iter()
             .for_each(|found| survey.add(&SurveyedTrace::from(found), 1.0));
-        add_missing(&mut receipt.missing, fetched.missing);
-        receipt.cold = receipt
-            .cold
-            .into_iter()
-            .chain(fetched.cold)
-            .reduce(ColdReads::plus);
         continued.conclude(&mut receipt);
         // A trace with spans in the hours of two nodes may count on both.
         let is_split = counted.last_split

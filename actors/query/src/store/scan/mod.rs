@@ -16,7 +16,7 @@ mod journal;
 mod page;
 mod pages;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
@@ -58,6 +58,20 @@ pub(crate) struct SpanSelection {
     pub(crate) has_open_traces: bool,
     /// A trace stands for those that its sampler has dropped.
     pub(crate) is_weighted: bool,
+    /// The traces that count elsewhere.
+    pub(crate) left_out: BTreeSet<TraceId>,
+}
+
+impl SpanSelection {
+    /// The number of traces that one stands for if it was kept with this probability.
+    pub(crate) fn weight(&self, probability: f64) -> f64 {
+        match () {
+            () if !self.is_weighted => 1.0,
+            () if probability > 0.0 => probability.recip(),
+            // No sampler chose it, so it stands for no part of the traffic.
+            () => 0.0,
+        }
+    }
 }
 
 /// Takes the spans of a scan. Each core has its own.
@@ -219,18 +233,16 @@ impl Scan {
             .resize(pages + self.reweighed.allocation_size())?)
     }
 
-    /// The number of traces that one stands for if it was kept with this probability.
+    /// The weight of a fragment with this probability in its mark.
     fn weight(&self, trace_id: TraceId, probability: u64) -> f64 {
+        if self.selection.left_out.contains(&trace_id) {
+            return 0.0;
+        }
         let raised = (probability < CERTAIN)
             .then(|| self.reweighed.get(&trace_id))
             .flatten();
         let probability = raised.map_or(probability, |raised| probability.max(*raised));
-        match probability {
-            _ if !self.selection.is_weighted => 1.0,
-            // No sampler chose it, so it stands for no part of the traffic.
-            0 => 0.0,
-            _ => fraction(probability).recip(),
-        }
+        self.selection.weight(fraction(probability))
     }
 
     /// Returns true to the first caller that wants to count a trace whole.
@@ -291,7 +303,9 @@ impl Scan {
             .iter()
             .map(|one| one.bucket)
             .chain(trace.parts.iter().map(Place::bucket));
-        if !buckets.all(|bucket| self.store.counts(bucket, trace.shard)) {
+        if !buckets.all(|bucket| self.store.counts(bucket, trace.shard))
+            && !self.selection.left_out.contains(&trace.trace_id)
+        {
             self.store.note_in(Gap::Divided, starts, Some(trace.shard));
         }
     }

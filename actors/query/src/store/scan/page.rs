@@ -87,12 +87,10 @@ impl<Sink: SpanSink> Counter<Sink> {
         let (fragments, foreign): (Vec<Marked>, _) =
             all.partition(|(one, _)| store.counts(page.bucket, one.head.shard));
         // Another node counts these, although this one may count a part of their trace.
-        let foreign = Vec::from_iter(
-            foreign
-                .iter()
-                .map(|(one, _)| trace_of(one))
-                .filter(|key| store.share.part.stored.contains(key.0)),
-        );
+        let foreign = Vec::from_iter(foreign.iter().map(|(one, _)| trace_of(one)).filter(|key| {
+            store.share.part.stored.contains(key.0)
+                && !self.scan.selection.left_out.contains(&key.1)
+        }));
         if !foreign.is_empty() {
             let others = store
                 .fragments_of_all(&foreign, Some(&store.starts))
