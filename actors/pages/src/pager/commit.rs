@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use spandrel_model::ids::{Bucket, TenantId, TraceId};
 use spandrel_model::summary::TraceSummary;
-
 use spandrel_runtime::{Shared, ignore_damage};
 use spandrel_storage::block::{BlockError, BlockWrite};
 

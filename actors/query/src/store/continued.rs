@@ -1,29 +1,15 @@
 //! The traces whose parts no single summary or mark describes, by the lists of blocks and archives.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
-use spandrel_assembler::PartialTrace;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
-use spandrel_model::shard_set::ShardSet;
-use spandrel_model::verdict::{Trigger, Verdict};
-use spandrel_runtime::AssemblerMessage;
+use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_storage::block::{BlockInfo, ContinuedTrace};
 use tokio::time::Instant;
 
 use super::Store;
-use super::archives::parts::Place;
-use super::live::dropped::visit_verdicts;
-use super::traces::TraceKey;
-use crate::coverage::{Fault, Gap};
-use crate::limits::{COLD_CATCH_UP_MS, MAX_CONTINUED_TRACES};
-use crate::plan::{lacking_cells, uneven_shards};
-
-/// Traces, each with the latest start that it can have.
-pub(crate) type LatestStarts = BTreeMap<TraceId, UnixNanos>;
+use crate::coverage::Gap;
+use crate::limits::COLD_CATCH_UP_MS;
 
 impl Store {
     /// The wanted traces that some blocks continue, in the shards of this store, each with the hour of its block.
@@ -67,24 +53,6 @@ impl Store {
         )?)
     }
 
-    /// The divided traces in the archives of shards whose hours different nodes hold.
-    pub(crate) async fn divided_in_archives(self: &Arc<Self>) -> Result<LatestStarts, Fault> {
-        let shards = uneven_shards(&self.port.cluster.borrow());
-        if shards.is_empty() {
-            return Ok(LatestStarts::new());
-        }
-        self.step(move |store| {
-            let mut listed = store.continued_in_archives(UnixNanos(0))?;
-            listed.retain(|trace| shards.contains(trace.shard));
-            if listed.len() > MAX_CONTINUED_TRACES {
-                store.note(Gap::Time);
-            }
-            let named = listed.iter().take(MAX_CONTINUED_TRACES);
-            Ok(named.map(|trace| (trace.trace_id, trace.start)).collect())
-        })
-        .await
-    }
-
     /// Waits a moment for the lists of the data of 0.2, and notes if they are not ready.
     pub(crate) async fn await_lists(&self) {
         let (storage, cold) = (&self.shared.storage, &self.shared.cold);
@@ -102,197 +70,5 @@ impl Store {
         {
             self.note(Gap::Unexamined);
         }
-    }
-
-    /// The traces with spans on this node that may have earlier ones in moved hours or on other nodes. No holder can judge them alone.
-    pub(crate) async fn divided(
-        self: &Arc<Self>,
-        include_dropped: bool,
-    ) -> Result<LatestStarts, Fault> {
-        self.await_lists().await;
-        // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
-        let ask = |depth, reply| AssemblerMessage::PartialTraces(self.tenant.clone(), depth, reply);
-        let mut live = self.ask_shards(&self.shards(), ask).await?;
-        live.iter_mut()
-            .for_each(|(_, traces)| traces.retain(|trace| include_dropped || !trace.is_dropped));
-        self.step(move |store| {
-            let mut naming = Naming::new(store);
-            naming.add_live(&live)?;
-            naming.add_stored()?;
-            if include_dropped {
-                naming.add_dropped()?;
-            }
-            Ok(naming.found)
-        })
-        .await
-    }
-}
-
-/// The search of a node for its divided traces.
-struct Naming<'a> {
-    store: &'a Store,
-    /// The hours of shards that other nodes hold in place of this one.
-    lacking: BTreeSet<(ShardId, Bucket)>,
-    lacking_drops: ShardSet,
-    moved: Range<Bucket>,
-    found: LatestStarts,
-}
-
-impl<'a> Naming<'a> {
-    fn new(store: &'a Store) -> Self {
-        let (state, first) = (
-            Arc::clone(&store.port.cluster.borrow()),
-            store.shared.hidden_before(&store.tenant),
-        );
-        let (held, has_peers) = (&store.share.part.stored, state.nodes.len() > 1);
-        let lacking = lacking_cells(&state, store.shared.node, first);
-        let lacking_drops = store.port.lacking_drops();
-        Self {
-            store,
-            lacking: lacking
-                .filter(|cell| has_peers && held.contains(cell.0))
-                .collect(),
-            lacking_drops: lacking_drops
-                .iter()
-                .filter(|shard| has_peers && held.contains(*shard))
-                .collect(),
-            moved: first..store.port.cold_settings().moved_before(),
-            found: LatestStarts::new(),
-        }
-    }
-
-    /// Whether it lacks an hour, up to `last`, that may have spans of a trace which starts between `earliest` and `start`.
-    /// One that starts before the range matters only if its other part could pass for a trace within it.
-    fn lacks(
-        &self,
-        shard: ShardId,
-        (start, earliest): (UnixNanos, UnixNanos),
-        last: Bucket,
-    ) -> bool {
-        let from = *self.store.starts.start();
-        let first = self
-            .store
-            .first_bucket(if start < from { from } else { earliest });
-        first <= last
-            && self
-                .lacking
-                .range((shard, first)..=(shard, last))
-                .next()
-                .is_some()
-    }
-
-    fn add(&mut self, trace_id: TraceId, latest_start: UnixNanos) {
-        if self.found.len() >= MAX_CONTINUED_TRACES {
-            return self.store.note(Gap::Time);
-        }
-        let known = self.found.entry(trace_id).or_insert(latest_start);
-        *known = latest_start.min(*known);
-    }
-
-    fn add_live(&mut self, live: &[(ShardId, Vec<PartialTrace>)]) -> Result<(), Gap> {
-        let mut all = Vec::new();
-        for (shard, traces) in live {
-            for trace in traces {
-                let is_elsewhere = match trace.dropped_from {
-                    Some(first) => self.store.is_elsewhere(*shard, first),
-                    None => self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)),
-                };
-                if is_elsewhere {
-                    self.add(trace.trace_id, trace.start);
-                }
-                all.push(((*shard, trace.trace_id), trace.start));
-            }
-        }
-        self.add_moved(&all)
-    }
-
-    fn add_stored(&mut self) -> Result<(), Fault> {
-        if self.lacking.is_empty() && self.lacking_drops.is_empty() && self.moved.is_empty() {
-            return Ok(());
-        }
-        // A block may have got spans since it was archived, also that of a moved hour.
-        let moved_end = self.moved.end.start(self.store.port.bucket_nanos());
-        let may_have_moved = |trace: &ContinuedTrace| {
-            moved_end.0 > 0 && (trace.is_divided || trace.start < moved_end)
-        };
-        let is_wanted = |bucket, trace: &ContinuedTrace| {
-            may_have_moved(trace) || self.is_among_nodes(bucket, trace)
-        };
-        let mut moved = Vec::new();
-        for (bucket, trace) in self.store.continued_in_blocks(|_| true, is_wanted)? {
-            if self.is_among_nodes(bucket, &trace) {
-                self.add(trace.trace_id, trace.start);
-            }
-            moved.extend(
-                may_have_moved(&trace).then_some(((trace.shard, trace.trace_id), trace.start)),
-            );
-        }
-        Ok(self.add_moved(&moved)?)
-    }
-
-    /// Whether other nodes may have earlier spans of a trace that the block of an hour continues.
-    fn is_among_nodes(&self, bucket: Bucket, trace: &ContinuedTrace) -> bool {
-        if trace.is_divided {
-            return self.lacks(trace.shard, (trace.start, UnixNanos(0)), bucket)
-                || self.lacking_drops.contains(trace.shard);
-        }
-        // It has earlier spans here too, but another node may have had the shard in between.
-        trace.start < bucket.start(self.store.port.bucket_nanos())
-            && self.lacks(
-                trace.shard,
-                (trace.start, trace.start),
-                Bucket(bucket.0 - 1),
-            )
-    }
-
-    /// Adds the traces that archives of moved hours have too.
-    fn add_moved(&mut self, traces: &[(TraceKey, UnixNanos)]) -> Result<(), Gap> {
-        if self.moved.is_empty() || traces.is_empty() {
-            return Ok(());
-        }
-        let (store, keys) = (
-            self.store,
-            Vec::from_iter(traces.iter().map(|(key, _)| *key)),
-        );
-        let located =
-            store
-                .shared
-                .cold
-                .catalogue
-                .locate_all(&store.tenant, &keys, self.moved.clone())?;
-        for ((key, start), archives) in traces.iter().zip(located) {
-            let parts = archives.into_iter().flat_map(Place::all_in);
-            let latest = Vec::from_iter(parts.map(|place| *place.facts().starts().end()));
-            if latest.iter().max() >= Some(store.starts.start()) {
-                self.add(key.1, latest.into_iter().fold(*start, UnixNanos::min));
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds the dropped traces that have got late spans here, and their first ones before this node joined the shard.
-    fn add_dropped(&mut self) -> Result<(), Fault> {
-        let store = self.store;
-        let shards = BTreeMap::from_iter(
-            self.lacking_drops
-                .iter()
-                .map(|shard| (shard, Lsn(u64::MAX))),
-        );
-        let mut frames = store.shared.storage.journal.walk_drops_back();
-        while let Some(frame) = frames.next().filter(|_| !shards.is_empty()) {
-            store.check_time()?;
-            visit_verdicts(store, frame, &shards, |head, verdict| {
-                if (verdict.verdict, verdict.trigger) == (Verdict::Drop, Trigger::LateSpan)
-                    && verdict.tenant == store.tenant
-                    && verdict.end >= *store.starts.start()
-                    && let [first, .., last] = verdict.references[..]
-                    && store.is_elsewhere(head.shard, first)
-                    && store.has_record(head.shard, last)
-                {
-                    self.add(verdict.trace_id, verdict.start);
-                }
-            })?;
-        }
-        Ok(())
     }
 }

@@ -67,7 +67,7 @@ pub(crate) async fn judge_all(
         span_bytes: search.query().bytes_per_span(),
         deadline,
     };
-    let judge = Arc::new(move |_, trace: &Fetched| judge(&shared, &search, trace));
+    let judge = move |_, trace: &Fetched| judge(&shared, &search, trace);
     fetching
         .all(traces, receipt, judge, |id, found| {
             take(id, found.flatten())
@@ -108,12 +108,13 @@ impl Fetching<'_> {
         self,
         traces: Vec<(TraceId, u32)>,
         receipt: &mut Receipt,
-        work: Arc<dyn Fn(TraceId, &Fetched) -> Result<T, Fault> + Send + Sync>,
+        work: impl Fn(TraceId, &Fetched) -> Result<T, Fault> + Send + Sync + 'static,
         mut take: impl FnMut(TraceId, Option<T>),
     ) {
         let deadline = self
             .deadline
             .max(Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS));
+        let work = Arc::new(work);
         let fetches = traces.into_iter().map(|(trace_id, spans)| {
             let (work, mut reads) = (Arc::clone(&work), ColdReads::default());
             async move {

@@ -77,7 +77,7 @@ impl Coordinator {
             span_bytes: 0,
             deadline: deadline - 2 * third,
         };
-        let add = Arc::new(move |id, trace: &Fetched| add(&mut own.lock(), &selection, id, trace));
+        let add = move |id, trace: &Fetched| add(&mut own.lock(), &selection, id, trace);
         fetching
             .all(traces, &mut receipt, add, |id, _| judged.extend([id]))
             .await;
