@@ -25,7 +25,6 @@ use crate::coordinator::{
 };
 use crate::coverage::{ALL_TIMES, Part, Times, missing_part};
 use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
-
 use crate::message::encode_part;
 use crate::plan::{first_bucket, lacking_cells, uneven_shards};
 use crate::store::{LatestStarts, Reading, Store};

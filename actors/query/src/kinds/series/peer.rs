@@ -8,7 +8,6 @@ use spandrel_link::{LinkClass, LinkError};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TraceId;
 use spandrel_model::ports::TraceReader;
-
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::{Shared, Stage};

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 
 use crate::coverage::Gap;
 use crate::limits::{MAX_DROPPED_PLACES, MAX_SEARCH_FRAME_BYTES};
-
 use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate, Origin};
