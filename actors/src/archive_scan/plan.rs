@@ -51,28 +51,19 @@ pub(super) struct Corrections {
 }
 
 impl Corrections {
-    /// Takes the archives of one hour, each with the traces that it continues.
-    fn add(&mut self, archives: &[(Head, Vec<ContinuedTrace>)], range: &Range<UnixNanos>) {
-        for (head, continued) in archives {
-            let id = &head.entry.id;
-            // A summary without the start of its trace seems to begin in its own hour, although no other archive has that.
-            let is_stray = |trace: &ContinuedTrace| {
-                let has_shard = |other: &Head| {
-                    other.entry.id != *id && other.entry.tallies.contains_key(&trace.shard)
-                };
-                trace.is_divided
-                    && trace.start >= id.bucket.start(HOUR_NANOS)
-                    && !archives.iter().any(|(other, _)| has_shard(other))
-            };
-            let is_of_0_2 = head.vocabulary_request().is_none();
-            self.has_strays |= is_of_0_2 || continued.iter().any(is_stray);
-            for trace in continued
-                .iter()
-                .filter(|trace| trace.is_divided || trace.start < range.end)
-            {
-                let known = self.probabilities.entry(trace.trace_id).or_default();
-                *known = trace.probability.max(*known);
-            }
+    /// Takes an archive with the traces that it continues.
+    fn add(&mut self, head: &Head, continued: &[ContinuedTrace], range: &Range<UnixNanos>) {
+        // A summary without the start of its trace seems to begin in its own hour.
+        let hour = head.entry.id.bucket.start(HOUR_NANOS);
+        let is_stray = |trace: &ContinuedTrace| trace.is_divided && trace.start >= hour;
+        let is_of_0_2 = head.vocabulary_request().is_none();
+        self.has_strays |= is_of_0_2 || continued.iter().any(is_stray);
+        for trace in continued
+            .iter()
+            .filter(|trace| trace.is_divided || trace.start < range.end)
+        {
+            let known = self.probabilities.entry(trace.trace_id).or_default();
+            *known = trace.probability.max(*known);
         }
     }
 }
@@ -172,24 +163,14 @@ async fn heads_by_hour(
     let wanted = sizes.keys().filter(|name| is_wanted(name));
     let reads = wanted.map(|name| read_head(store, name, sizes));
     let mut heads = stream::iter(reads).buffered(SCAN_HEADS_AT_ONCE);
-    let (mut hours, mut hour) = (BTreeMap::<_, Vec<_>>::new(), Vec::<(Head, _)>::new());
-    loop {
-        // The names of an hour are neighbours.
-        let next = heads.try_next().await?;
-        let bucket_of = |(head, _): &(Head, _)| head.entry.id.bucket;
-        if hour.first().map(bucket_of) != next.as_ref().map(bucket_of) {
-            corrections.add(&hour, range);
-            for (head, _) in hour.drain(..) {
-                if *head.entry.starts.start() < range.end && range.start <= head.entry.latest_end {
-                    hours.entry(head.entry.id.bucket).or_default().push(head);
-                }
-            }
-        }
-        match next {
-            Some(archive) => hour.push(archive),
-            None => return Ok(hours),
+    let mut hours = BTreeMap::<_, Vec<_>>::new();
+    while let Some((head, continued)) = heads.try_next().await? {
+        corrections.add(&head, &continued, range);
+        if *head.entry.starts.start() < range.end && range.start <= head.entry.latest_end {
+            hours.entry(head.entry.id.bucket).or_default().push(head);
         }
     }
+    Ok(hours)
 }
 
 /// A head, and the traces that its archive continues. One that is incomplete has none, and fails the scan if that needs it.

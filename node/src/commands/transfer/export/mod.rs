@@ -128,7 +128,7 @@ async fn from_store(
     let totals = write(args, &tenant, read).await?;
     if has_strays {
         eprintln!(
-            "note: spans that came hours after the rest of their trace may be selected by their own start, because some archives do not record that of the trace; an export through a node has such traces whole"
+            "note: spans that came hours after the rest of their trace may be selected by their own start, because some archives may not record that of the trace; an export through a node has such traces whole"
         );
     }
     Ok((tenant, totals))
