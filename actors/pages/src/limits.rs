@@ -99,3 +99,5 @@ pub const SHIPMENT_RETRY_MS: u64 = 50;
 pub const SHIPMENT_GRACE_MS: u64 = 10_000;
 /// Milliseconds between two attempts to look for the earlier spans of traces in a block of 0.2, while a holder is down.
 pub const EARLIER_PARTS_PAUSE_MS: u64 = 1_000;
+/// Most milliseconds between two attempts to examine a block of 0.2, while the disk fails or is full.
+pub const MAX_EXAMINING_PAUSE_MS: u64 = 60_000;

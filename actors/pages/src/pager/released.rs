@@ -14,12 +14,13 @@ use spandrel_storage::block::{BlockInfo, BlockWrite};
 use super::commit::store_merged;
 use super::merge::{Split, may_have_earlier, merge_summaries};
 use crate::error::WriteError;
-use crate::limits::{EARLIER_PARTS_PAUSE_MS, INDEX_STEP_SUMMARIES};
+use crate::limits::{EARLIER_PARTS_PAUSE_MS, INDEX_STEP_SUMMARIES, MAX_EXAMINING_PAUSE_MS};
 
 /// The traces of one tenant, each with whether other nodes have earlier spans of it.
 type Traces = BTreeMap<(ShardId, TraceId), bool>;
 
-/// Examines each block that has not been, the newest first. One that fails is tried again at the next start.
+/// Examines each block that has not been, the newest first. Queries name a damaged one themselves, and it is tried again
+/// at the next start.
 pub(crate) async fn merge_released(shared: Arc<Shared>, cluster: Arc<dyn StoredTraces>) {
     let node = Arc::clone(&shared);
     let list = move || {
@@ -34,8 +35,15 @@ pub(crate) async fn merge_released(shared: Arc<Shared>, cluster: Arc<dyn StoredT
     };
     for block in shared.block(Stage::Index, list).await.into_iter().rev() {
         shared.storage.unexamined.set(Some(block.bucket));
-        if let Err(error) = examine(&shared, &*cluster, &block).await {
+        let mut pause = Duration::from_millis(EARLIER_PARTS_PAUSE_MS);
+        while let Err(error) = examine(&shared, &*cluster, &block).await {
             tracing::warn!(bucket = block.bucket.0, %error, "very late spans in a block of an older version are not merged with their traces");
+            let is_damage = matches!(&error, WriteError::Block(error) if error.is_damage());
+            if is_damage || !shared.storage.blocks.has_file(block.bucket) {
+                break;
+            }
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(Duration::from_millis(MAX_EXAMINING_PAUSE_MS));
         }
     }
     shared.storage.unexamined.set(None);
