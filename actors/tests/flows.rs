@@ -10,7 +10,7 @@ use spandrel_model::policy::LINKED;
 use spandrel_model::ports::TraceLookup;
 use spandrel_model::query::Statement;
 use spandrel_model::search::TraceState;
-use spandrel_model::series::{SeriesRequest, Steps};
+use spandrel_model::series::{SeriesAnswer, SeriesRequest, Steps};
 use spandrel_model::settings::{PolicyFile, VERSION_0_1, VERSION_0_2};
 use spandrel_model::traceql;
 use spandrel_runtime::Clock;
@@ -83,8 +83,8 @@ async fn linked(node: &TestNode, numbers: Range<u32>) -> Vec<u32> {
     linked
 }
 
-/// The value of a query for series over the last day; 0 if it has none.
-pub(crate) async fn value(node: &TestNode, text: &str) -> f64 {
+/// The complete answer to a query for series over the last day.
+pub(crate) async fn series(node: &TestNode, text: &str) -> SeriesAnswer {
     let Ok(Statement::Metrics(query)) = traceql::parse(text) else {
         panic!("{text}");
     };
@@ -98,6 +98,12 @@ pub(crate) async fn value(node: &TestNode, text: &str) -> f64 {
     };
     let answer = node.node.query().series(request).await.unwrap();
     assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
+    answer
+}
+
+/// Its value; 0 if it has none.
+pub(crate) async fn value(node: &TestNode, text: &str) -> f64 {
+    let answer = series(node, text).await;
     let samples = answer.series.iter().flat_map(|series| &series.samples);
     samples.map(|(_, value)| value).sum()
 }

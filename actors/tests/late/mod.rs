@@ -1,6 +1,7 @@
 //! Answers do not depend on when or how often a span arrives.
 
 mod joined;
+mod rates;
 
 use std::collections::{BTreeMap, BTreeSet};
 

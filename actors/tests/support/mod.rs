@@ -167,6 +167,7 @@ pub struct Sent {
     pub has_event: bool,
     /// Milliseconds from its start until now.
     pub before_ms: u64,
+    pub trace_state: &'static str,
 }
 
 pub fn span(trace: u8, id: u8, parent: u8) -> Sent {
@@ -181,6 +182,7 @@ pub fn span(trace: u8, id: u8, parent: u8) -> Sent {
         note: "plain",
         has_event: false,
         before_ms: 0,
+        trace_state: "",
     }
 }
 
@@ -212,6 +214,7 @@ impl TestNode {
                     vec![sent.parent; 8]
                 },
                 name: sent.name.to_owned(),
+                trace_state: sent.trace_state.to_owned(),
                 kind: 2 * i32::from(sent.is_server),
                 start_time_unix_nano: start(sent),
                 end_time_unix_nano: start(sent) + 5_000_000,

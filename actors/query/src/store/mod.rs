@@ -114,7 +114,7 @@ pub(crate) struct Store {
     pub(crate) tenant: TenantId,
     /// The range of the query.
     pub(crate) starts: Starts,
-    port: QueryPort,
+    pub(crate) port: QueryPort,
     share: Share,
     began: Instant,
     deadline: Instant,

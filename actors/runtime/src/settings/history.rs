@@ -67,6 +67,14 @@ pub(super) fn policy_versions(state: &ClusterState, since: UnixNanos) -> impl It
     (1..=state.policy.version).rev().take(versions)
 }
 
+/// The instant since which only the newest `count` versions of the policy have been in force.
+pub(super) fn newest_policies_since(state: &ClusterState, count: usize) -> Option<UnixNanos> {
+    let oldest = state.tenancy.audit.front().map(|note| note.at);
+    let changes = notes(state, Kind::POLICY).map(|note| note.at);
+    let mut instants = [UnixNanos(0)].into_iter().chain(oldest).chain(changes);
+    instants.find(|since| policy_versions(state, *since).nth(count).is_none())
+}
+
 /// The limits that may have cut a stored trace of a tenant.
 pub fn size_limits(shared: &Shared, state: &ClusterState, tenant: &TenantId) -> Vec<Limit> {
     let limits = shared.quotas.limits(state);

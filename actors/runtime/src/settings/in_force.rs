@@ -11,7 +11,7 @@ use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{NO_POLICY, VerdictRecord, reserved_name};
 use spandrel_raft::ClusterState;
 
-use super::history::policy_versions;
+use super::history::{newest_policies_since, policy_versions};
 
 /// Compiles the settings of a state. `earlier` are the policy sets that entries may still refer to.
 pub fn compile(
@@ -85,6 +85,20 @@ impl SettingsInForce {
             let set = settings.policy(version).set();
             set.version() == version && set.represents_all(tenant, tier)
         })
+    }
+
+    /// Whether a policy set is still held, and has no `hash_salt`.
+    pub fn is_unsalted(&self, version: u32) -> bool {
+        let settings = self.load();
+        let set = settings.policy(version).set();
+        set.version() == version && !set.has_salt()
+    }
+
+    /// The instant since which that is true of all policy sets in force.
+    pub fn unsalted_since(&self, state: &ClusterState) -> Option<UnixNanos> {
+        let versions = (1..=state.policy.version).rev();
+        let unsalted = versions.take_while(|version| self.is_unsalted(*version));
+        newest_policies_since(state, unsalted.count())
     }
 
     /// The policy that would have kept a trace but for its rate limit, or the name of the budget that dropped it. Empty

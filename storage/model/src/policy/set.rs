@@ -364,6 +364,12 @@ impl PolicySet {
                 .any(|one| one.expression.samples_all(tenant, tier))
     }
 
+    /// True when a sampler has a `hash_salt`, and so decides independently of earlier samplers.
+    #[must_use]
+    pub fn has_salt(&self) -> bool {
+        self.policies.iter().any(|one| one.expression.has_salt())
+    }
+
     /// A hash of the file.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.fingerprint

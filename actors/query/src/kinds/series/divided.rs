@@ -65,7 +65,7 @@ impl Coordinator {
         let (shared, (selection, aggregations)) =
             (&self.local().shared, selections(&request.query));
         let adder = Arc::new(Mutex::new(Adder::new(
-            shared,
+            self.local(),
             request,
             &Arc::new(aggregations),
         )?));

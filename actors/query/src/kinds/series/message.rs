@@ -44,6 +44,7 @@ pub(crate) struct CellsRequest {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct OpenedSums {
     pub(crate) is_weighted: bool,
+    pub(crate) may_overcount: bool,
     pub(crate) is_journal_sampled: bool,
     /// The length of the encoded sums.
     pub(crate) bytes: usize,
@@ -117,6 +118,7 @@ pub(crate) fn encode_series(part: Part<OpenedSums>) -> wire::SeriesAnswer {
     wire::SeriesAnswer {
         receipt: Some(receipt),
         is_weighted: opened.is_weighted,
+        may_overcount: opened.may_overcount,
         is_journal_sampled: opened.is_journal_sampled,
         bytes: opened.bytes as u64,
         first: Some(opened.first),
@@ -138,6 +140,7 @@ pub(crate) fn decode_series(
     part.receipt.cold = answer.cold.map(decode_reads);
     Ok(part.with(OpenedSums {
         is_weighted: answer.is_weighted,
+        may_overcount: answer.may_overcount,
         is_journal_sampled: answer.is_journal_sampled,
         bytes: bytes
             .filter(|bytes| *bytes <= most)

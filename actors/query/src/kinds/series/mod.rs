@@ -122,11 +122,14 @@ impl Coordinator {
         );
         let unrepresented = "the sampling policies may drop traces that no sample represents, and those are \
              not counted; open traces count until they are dropped";
+        let mixed_rates = "some spans were sampled with a `hash_salt`, or by a policy that is no longer known; if earlier \
+             samplers kept the spans of one trace at different rates, those with the lower rate may count too often";
         let in_parts = "several nodes hold the hours of one shard, and some run an older version, so a trace whose \
              late spans reached only the later node is evaluated in two parts";
         let needs_traces = request.query.aggregations().into_iter().any(needs_traces);
         let notes = [
             (counted.sums.is_weighted, weighted),
+            (counted.sums.may_overcount, mixed_rates),
             (counted.sums.is_journal_sampled, &sampled),
             (
                 !shared.settings.represents_all(
@@ -178,7 +181,7 @@ impl Reading for Summing<'_> {
         let aggregations = Arc::new(aggregations);
         let (adders, is_sampled) = store
             .scan(selection, || {
-                Adder::new(&store.shared, self.request, &aggregations)
+                Adder::new(&store.port, self.request, &aggregations)
             })
             .await?;
         let mut sums = Sums {

@@ -67,6 +67,7 @@ impl ClusterQuery for Summing<'_> {
         let mut sums = Sums {
             accumulators: Vec::new(),
             is_weighted: opened.is_weighted,
+            may_overcount: opened.may_overcount,
             is_journal_sampled: opened.is_journal_sampled,
             memory: Paid::for_scan(shared, 0)?,
         };
@@ -115,7 +116,12 @@ impl Sums {
         shared: &Arc<Shared>,
     ) -> Result<(OpenedSums, Chunks), PortError> {
         let mut sums = self;
-        let (is_weighted, is_journal_sampled) = (sums.is_weighted, sums.is_journal_sampled);
+        let Self {
+            is_weighted,
+            may_overcount,
+            is_journal_sampled,
+            ..
+        } = sums;
         let size = sums.memory_bytes();
         // An encoding is no larger than its accumulator, and is copied once.
         sums.memory.resize(2 * size)?;
@@ -130,6 +136,7 @@ impl Sums {
         let mut chunks = Chunks::open(Box::new(reader)).await?;
         let opened = OpenedSums {
             is_weighted,
+            may_overcount,
             is_journal_sampled,
             bytes,
             first: chunks.next().await?,

@@ -8,14 +8,17 @@ use spandrel_model::evaluate::{
     Accumulator, SeriesError, SpanRows, add_trace_columns, upstream_weights,
 };
 use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::policy::Upstream;
+use spandrel_model::query::Value;
 use spandrel_model::series::SeriesRequest;
+use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::{Shared, TraceSpans};
 
 use super::range_of;
 use super::selection::Aggregations;
 use crate::coverage::Fault;
 use crate::paid::Paid;
-use crate::store::{SpanSink, Weights};
+use crate::store::{QueryPort, SpanSink, Weights};
 
 /// The accumulators of a query, with the credit for them.
 #[derive(Debug)]
@@ -24,6 +27,8 @@ pub(crate) struct Sums {
     pub(crate) accumulators: Vec<Accumulator>,
     /// Some span counted for more or less than one, because its trace was sampled.
     pub(crate) is_weighted: bool,
+    /// Some weights are too great if earlier samplers kept the spans of one trace at different rates.
+    pub(crate) may_overcount: bool,
     /// A sample of a journal stands for all of it.
     pub(crate) is_journal_sampled: bool,
     pub(crate) memory: Paid,
@@ -37,6 +42,7 @@ impl Sums {
         let mut sums = Self {
             accumulators: aggregations.map(empty).collect(),
             is_weighted: false,
+            may_overcount: false,
             is_journal_sampled: false,
             memory: Paid::for_scan(shared, 0)?,
         };
@@ -60,6 +66,7 @@ impl Sums {
             own.merge(other)?;
         }
         self.is_weighted |= other.is_weighted;
+        self.may_overcount |= other.may_overcount;
         self.is_journal_sampled |= other.is_journal_sampled;
         drop(other.memory);
         self.pay()
@@ -82,26 +89,69 @@ pub(crate) struct Adder {
     range: Range<UnixNanos>,
     aggregations: Arc<Aggregations>,
     extrapolate: bool,
+    /// Since then all samplers have gone by the randomness of earlier ones.
+    unsalted_since: Option<UnixNanos>,
 }
 
 impl Adder {
     pub(crate) fn new(
-        shared: &Arc<Shared>,
+        port: &QueryPort,
         request: &SeriesRequest,
         aggregations: &Arc<Aggregations>,
     ) -> Result<Self, PortError> {
-        let (from, to) = range_of(request);
+        let (shared, (from, to)) = (&port.shared, range_of(request));
         Ok(Self {
             sums: Sums::new(shared, request)?,
             shared: Arc::clone(shared),
             range: from..to,
             aggregations: Arc::clone(aggregations),
             extrapolate: request.query.extrapolate,
+            unsalted_since: shared.settings.unsalted_since(&port.cluster.borrow()),
         })
     }
 
-    /// Adds the selected rows to each of the aggregations with these numbers. The weight of a verdict is multiplied by that
-    /// of earlier samplers. Stored spans have only their threshold: the verdict's is added when a trace is fetched.
+    /// Multiplies the weights of verdicts by those of earlier samplers. Stored spans have only their threshold: the verdict's
+    /// is added when a trace is fetched. A span that is kept only because others of its trace had a higher rate counts as 0.
+    fn weigh_upstream(
+        &mut self,
+        rows: &mut dyn SpanRows,
+        weights: &mut [f64],
+        traces: &dyn Fn(usize) -> TraceId,
+    ) -> Result<(), Fault> {
+        let upstream = upstream_weights(rows)?;
+        let is_twice_sampled = |(own, earlier): (&f64, &f64)| own.min(*earlier) > 1.0;
+        // Without an early exit, so that it is vectorised.
+        if weights
+            .iter()
+            .zip(&upstream)
+            .fold(false, |is, it| is | is_twice_sampled(it))
+        {
+            let (states, starts) = (rows.trace_states()?, rows.starts()?);
+            for (row, (weight, start)) in weights.iter_mut().zip(starts).enumerate() {
+                let state = states
+                    .indexes
+                    .get(row)
+                    .and_then(|at| states.values.get(*at as usize));
+                if let Some(Value::Text(state)) = state.filter(|_| *weight > 1.0)
+                    && let Some(earlier) = Upstream::read(state.as_bytes(), traces(row))
+                    && !earlier.is_sampled_with(probability_of(*weight))
+                {
+                    if self.unsalted_since.is_some_and(|since| since.0 <= *start) {
+                        *weight = 0.0;
+                    } else {
+                        self.sums.may_overcount |= self.range.contains(&UnixNanos(*start));
+                    }
+                }
+            }
+        }
+        weights
+            .iter_mut()
+            .zip(upstream)
+            .for_each(|(weight, upstream)| *weight *= upstream);
+        Ok(())
+    }
+
+    /// Adds the selected rows to each of the aggregations with these numbers.
     fn add(
         &mut self,
         rows: &mut dyn SpanRows,
@@ -114,10 +164,7 @@ impl Adder {
             traces,
         } = weights;
         if self.extrapolate {
-            of_rows
-                .iter_mut()
-                .zip(upstream_weights(rows)?)
-                .for_each(|(weight, upstream)| *weight *= upstream);
+            self.weigh_upstream(rows, &mut of_rows, traces)?;
         }
         // Without an early exit, so that it is vectorised.
         let is_uneven = of_rows.iter().fold(false, |is, it| is | (*it > 1.0));
@@ -142,6 +189,16 @@ impl Adder {
         }
         Ok(())
     }
+}
+
+/// The probability in 2^-32 of which a weight is the inverse.
+#[allow(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    clippy::cast_precision_loss
+)] // a double holds 2^32 exactly
+fn probability_of(weight: f64) -> u64 {
+    (CERTAIN as f64 / weight).round() as u64
 }
 
 impl SpanSink for Adder {

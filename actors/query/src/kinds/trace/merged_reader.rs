@@ -8,16 +8,18 @@ use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::NodeId;
-use spandrel_model::otlp::{visit_spans, with_sampling_threshold};
+use spandrel_model::otlp::{RawSpan, visit_spans, with_sampling_threshold};
+use spandrel_model::policy::Upstream;
 use spandrel_model::ports::TraceReader;
 use spandrel_model::search::Receipt;
+use spandrel_model::verdict::CERTAIN;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Fetch;
 use super::parts::HolderPart;
 use crate::coordinator::{Holders, lookup_deadline};
 use crate::paid::Paid;
-use crate::store::{BLOCK_REMOVED, PieceWriter};
+use crate::store::{BLOCK_REMOVED, PieceWriter, TraceHead};
 
 /// Reads the sources one after the other. If a node fails midway, the next holder is read from the start, and spans
 /// that were read already are skipped.
@@ -29,6 +31,8 @@ pub(crate) struct MergedReader {
     sources: VecDeque<(NodeId, Box<dyn TraceReader>)>,
     /// The sampling probability to show on the spans, in units of 2^-32.
     probability: u64,
+    /// Its sampler has gone by the randomness of earlier ones.
+    is_unsalted: bool,
     seen: HashSet<u64, FixedState>,
     pieces: PieceWriter,
     /// The credit for the pieces that were read ahead.
@@ -39,9 +43,14 @@ impl MergedReader {
     pub(crate) fn new(
         (fetch, holders): (Fetch, Holders),
         parts: Vec<HolderPart>,
-        probability: u64,
+        head: &TraceHead,
     ) -> Self {
+        let settings = &holders.coordinator.local().shared.settings;
         Self {
+            is_unsalted: head
+                .decision
+                .as_ref()
+                .is_some_and(|keep| settings.is_unsalted(keep.policy_version)),
             paid: Paid::new(&holders.coordinator.local().shared.pool),
             fetch,
             holders,
@@ -49,20 +58,30 @@ impl MergedReader {
                 .into_iter()
                 .map(|part| (part.node, part.found.reader))
                 .collect(),
-            probability,
+            probability: head.probability,
             seen: HashSet::default(),
             pieces: PieceWriter::default(),
         }
     }
 
     fn add(&mut self, piece: &[u8]) -> Result<(), PortError> {
-        let (seen, pieces, probability) = (&mut self.seen, &mut self.pieces, self.probability);
         let walked = visit_spans(piece, &mut |context, span| {
-            if seen.insert(xxh3_64(span)) {
-                pieces.push(context, &with_sampling_threshold(span, probability));
+            if self.seen.insert(xxh3_64(span)) {
+                let marked = with_sampling_threshold(span, self.probability_of(span));
+                self.pieces.push(context, &marked);
             }
         });
         walked.map_err(|error| PortError::new(ErrorClass::Corrupt, "peer", error.to_string()))
+    }
+
+    /// The probability that a span shows: 0 if it is kept only because others of its trace had a higher rate.
+    fn probability_of(&self, span: &[u8]) -> u64 {
+        let earlier = (self.is_unsalted && self.probability < CERTAIN)
+            .then(|| Upstream::read(RawSpan::read(span).trace_state, self.fetch.trace_id));
+        match earlier.flatten() {
+            Some(earlier) if !earlier.is_sampled_with(self.probability) => 0,
+            _ => self.probability,
+        }
     }
 
     /// Reads all spans, as far as there is credit for them, and returns their number.

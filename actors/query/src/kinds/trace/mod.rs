@@ -191,7 +191,7 @@ impl Coordinator {
         let reader = if let Some(only) = parts.pop_if(|_| is_simple) {
             only.found.reader
         } else {
-            let mut reader = MergedReader::new((fetch, holders), parts, head.probability);
+            let mut reader = MergedReader::new((fetch, holders), parts, &head);
             if is_counted {
                 let spans = reader.read_ahead().await?;
                 missing.extend(

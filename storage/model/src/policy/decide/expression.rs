@@ -297,6 +297,16 @@ impl Expression {
         }
     }
 
+    /// True when it has a sampler with a `hash_salt`.
+    pub(crate) fn has_salt(&self) -> bool {
+        match self {
+            Self::Sample { randomness, .. } => *randomness != Randomness::Trace,
+            Self::All(parts) => parts.iter().any(Self::has_salt),
+            Self::Composite(shares) => shares.iter().any(|share| share.expression.has_salt()),
+            _ => false,
+        }
+    }
+
     /// True when it keeps every trace by definition.
     pub(crate) fn is_always(&self) -> bool {
         match self {

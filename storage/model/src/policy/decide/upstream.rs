@@ -46,6 +46,15 @@ impl Upstream {
         })
     }
 
+    /// Whether a sampler without a salt keeps a trace of such spans, with this probability in 2^-32.
+    ///
+    /// A span with a lower rate than others of its trace may be kept although this is false. It must count as 0: the spans
+    /// for which it is true already stand for all of their rate.
+    #[must_use]
+    pub fn is_sampled_with(self, probability: u64) -> bool {
+        u64::from(self.randomness) >= CERTAIN.saturating_sub(probability)
+    }
+
     /// Selects the `tracestate` that represents a trace from those of two spans: the one with the greater
     /// probability.
     #[must_use]
