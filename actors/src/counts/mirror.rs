@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message;
 use spandrel_link::{LinkClass, PeerService};
-use spandrel_model::ids::NodeId;
+use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::services::Minute;
 use spandrel_runtime::Stage;
 use spandrel_runtime::wire::counts_request::Body;
@@ -93,6 +93,14 @@ impl CountsNode {
             let answer = self.call(node, Body::Pull(request(&overview, &partial)));
             let part = CountsPart::decode(answer.await?).ok()?;
             let (has_more, is_current, own) = (part.has_more, part.is_current, overview.own);
+            for one in &part.backlogs {
+                let period = (UnixNanos(one.from), UnixNanos(one.to));
+                counts.backlogs.add(
+                    (NodeId(one.node), UnixNanos(one.saved_at)),
+                    Some(period),
+                    false,
+                );
+            }
             if !part.pieces.is_empty() {
                 let (shared, copied) = (Arc::clone(&self.shared), copied(part)?);
                 let add = move || {

@@ -79,7 +79,7 @@ impl CountsNode {
         let (counts, state) = (&self.shared.counts, self.member.settings.state());
         let mut silent = counts.silent((&state, self.shared.node), &boot_of);
         silent.retain(|(node, since)| {
-            *node != self.shared.node && !counts.knows_backlog(*node, *since)
+            *node != self.shared.node && !counts.backlogs.is_searched(*node, *since)
         });
         for (node, since) in silent {
             let journal = Arc::clone(&self.shared.storage.journal);
@@ -90,7 +90,7 @@ impl CountsNode {
             let backlog = self
                 .shared
                 .block(Stage::Count, move || backlog_in(&journal, period));
-            counts.note_backlog(node, since, backlog.await);
+            counts.backlogs.add((node, since), backlog.await, true);
         }
     }
 

@@ -5,9 +5,12 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use prost::Message;
 use spandrel_link::{Caller, IncomingCall, PeerHandler};
+use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_runtime::Stage;
 use spandrel_runtime::wire::counts_request::Body;
-use spandrel_runtime::wire::{CountsPart, CountsPiece, CountsPull, CountsRequest, CountsRevision};
+use spandrel_runtime::wire::{
+    CountsBacklog, CountsPart, CountsPiece, CountsPull, CountsRequest, CountsRevision,
+};
 use spandrel_storage::counts::Piece;
 
 use super::CountsNode;
@@ -74,7 +77,18 @@ impl CountsNode {
             content: piece.bytes,
             is_last: piece.is_last,
         };
+        let backlog =
+            |(node, saved_at, (from, to)): (NodeId, UnixNanos, (UnixNanos, UnixNanos))| {
+                CountsBacklog {
+                    node: node.0,
+                    saved_at: saved_at.0,
+                    from: from.0,
+                    to: to.0,
+                }
+            };
+        let backlogs = self.shared.counts.backlogs.all();
         let part = CountsPart {
+            backlogs: backlogs.into_iter().map(backlog).collect(),
             pieces: copied.pieces.into_iter().map(piece).collect(),
             has_more: copied.has_more,
             is_current,

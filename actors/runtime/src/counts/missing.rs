@@ -5,7 +5,7 @@ use spandrel_model::search::{MissingPart, add_missing};
 use spandrel_raft::ClusterState;
 use spandrel_storage::counts::{Gap, GapCause, Origin, Overview};
 
-use super::{Counts, Period};
+use super::Counts;
 use crate::limits::COUNTS_GAP_REACH_MS;
 
 const BEFORE_COUNTING: &str =
@@ -23,7 +23,7 @@ fn reason(cause: GapCause) -> &'static str {
         GapCause::OldVersion => "the node ran version 0.1, which does not count",
         GapCause::Removed => "the node was removed before its last counts were copied",
         GapCause::Unread => {
-            "the earlier spans of some traces could not be read, so repeated spans may count twice"
+            "the node could not read the earlier spans of some traces, or ran version 0.2, so late and repeated spans may count twice"
         }
     }
 }
@@ -70,13 +70,19 @@ impl Counts {
                 && latest(&overview, origin.node) == Some(origin)
                 && !is_noted(origin.node)
         });
-        let gap = |origin: &Origin| Gap {
-            node: origin.node,
-            from: origin.saved_at,
-            to: now,
-            cause: GapCause::Removed,
+        let gaps = |origin: &Origin| {
+            let (node, cause) = (origin.node, GapCause::Removed);
+            let periods = [(origin.saved_at, now)]
+                .into_iter()
+                .chain(self.backlogs.of(node, origin.saved_at));
+            periods.map(move |(from, to)| Gap {
+                node,
+                from,
+                to,
+                cause,
+            })
         };
-        gone.map(gap).collect()
+        gone.flat_map(gaps).collect()
     }
 
     /// The instant up to which this store has the counts of all members, apart from their gaps.
@@ -107,18 +113,6 @@ impl Counts {
         silent
             .filter_map(|node| Some((node, unsaved_since(&overview, state, node)?)))
             .collect()
-    }
-
-    /// Whether the backlog is known that a silent node has got around its last save.
-    pub fn knows_backlog(&self, node: NodeId, since: UnixNanos) -> bool {
-        self.silent_backlogs
-            .lock()
-            .get(&node)
-            .is_some_and(|(of, _)| *of == since)
-    }
-
-    pub fn note_backlog(&self, node: NodeId, since: UnixNanos, backlog: Option<Period>) {
-        self.silent_backlogs.lock().insert(node, (since, backlog));
     }
 
     /// The periods in which nodes received spans that may be missing in a range. A span is received after it has started,
@@ -152,14 +146,20 @@ impl Counts {
                 BEFORE_COUNTING,
             )
         });
-        let (backlogs, mut silent) = (self.silent_backlogs.lock().clone(), Vec::new());
+        let mut silent = Vec::new();
         for (node, since) in self.silent((state, me), boot_of) {
             let reason = if node == me { NOT_SAVED } else { NOT_COPIED };
-            let backlog = backlogs.get(&node).filter(|(of, _)| *of == since);
-            let periods = backlog
-                .and_then(|(_, period)| *period)
+            // Without a replica of its spans, nobody knows whether they were old.
+            let from = if state.replication == 1 && node != me {
+                UnixNanos(0)
+            } else {
+                since.min(now)
+            };
+            let periods = self
+                .backlogs
+                .of(node, since)
                 .into_iter()
-                .chain([(since.min(now), now)]);
+                .chain([(from, now)]);
             silent.extend(periods.map(|(from, to)| part(node, from, to, reason)));
         }
         let reach = to.plus(COUNTS_GAP_REACH_MS * UnixNanos::PER_MILLI);

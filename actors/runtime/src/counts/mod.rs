@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::credit::{Credit, CreditPool};
-use spandrel_model::ids::{NodeId, UnixNanos};
+use spandrel_model::ids::NodeId;
 use spandrel_model::services::{CountTable, Totals};
 use spandrel_storage::counts::CountStore;
 use tokio::time::Instant;
@@ -20,8 +20,7 @@ use tokio::time::Instant;
 use crate::env::Env;
 use crate::limits::{COUNTS_CREDIT_SHARE, COUNTS_SILENT_MS, MAX_COUNTS_MEMORY_BYTES};
 
-use backlog::Period;
-pub use backlog::backlog_in;
+pub use backlog::{SilentBacklogs, backlog_in};
 pub use losses::{Losses, OwnRecord};
 
 pub struct Counts {
@@ -31,10 +30,9 @@ pub struct Counts {
     pub totals: Mutex<Totals>,
     pub store: CountStore,
     pub losses: Losses,
+    pub backlogs: SilentBacklogs,
     /// The last times at which the store had all that a node had saved, while that was recent.
     current_at: Mutex<BTreeMap<NodeId, Instant>>,
-    /// For each silent node, the time of its last save, and the backlog that arrived then.
-    silent_backlogs: Mutex<BTreeMap<NodeId, (UnixNanos, Option<Period>)>>,
     /// Pays for table and totals.
     credit: Mutex<Option<Credit>>,
 }
@@ -50,7 +48,7 @@ impl Counts {
             store: CountStore::new(Arc::clone(&env.disk), &data_dir.join("counts"), seed),
             losses: Losses::new(node, Arc::clone(&env.clock)),
             current_at: Mutex::default(),
-            silent_backlogs: Mutex::default(),
+            backlogs: SilentBacklogs::default(),
             credit: Mutex::new(pool.try_take(0)),
         }
     }
