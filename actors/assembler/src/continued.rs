@@ -6,8 +6,9 @@ use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::policy::Decision;
 use spandrel_model::verdict::{CONTINUED_POLICY, Trigger, Verdict, VerdictRecord};
 
-use super::entry::Phase;
-use super::state::{Effects, ShardState, Step};
+use super::entry::{Entry, Phase};
+use super::state::{Effects, Recall, ShardState, Step};
+use super::view::is_whole;
 
 /// The result of the search for stored spans of a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +45,33 @@ impl ShardState {
         std::mem::take(&mut self.unchecked)
     }
 
+    /// Whether an entry passes for a whole trace, although a search may yet find earlier spans of it.
+    pub(crate) fn may_continue(&self, entry: &Entry) -> bool {
+        let is_answered =
+            entry.check == Check::Answered && !matches!(entry.phase, Phase::Deciding(_));
+        (!entry.has_root || entry.start < self.known_since) && !is_answered && is_whole(entry)
+    }
+
+    /// Asks at once for the searches that a query over a range depends on. Returns false if there are none.
+    pub fn check_now(
+        &mut self,
+        tenant: &TenantId,
+        (from, to): (UnixNanos, UnixNanos),
+        step: &Step<'_>,
+    ) -> bool {
+        let mut is_waiting = false;
+        for slot in (0..).take(self.slots.len()) {
+            let is_wanted = self.slots[slot as usize].as_ref().is_some_and(|entry| {
+                entry.start < to
+                    && entry.end >= from
+                    && self.may_continue(entry)
+                    && self.tenants[entry.tenant as usize] == *tenant
+            });
+            is_waiting |= is_wanted && !self.is_checked(slot, None, step);
+        }
+        is_waiting
+    }
+
     /// Whether an entry needs no search, or has had it. Otherwise it asks for one, after which the decision `due` is made.
     /// Spans seem to continue something if they lack a root, or start before the verdicts that this replica knows.
     pub(crate) fn is_checked(&mut self, slot: u32, due: Option<Trigger>, step: &Step<'_>) -> bool {
@@ -59,7 +87,8 @@ impl ShardState {
         entry.check = match (entry.check, &entry.phase) {
             (Check::Answered | Check::Found | Check::Failed, _) => return true,
             (_, Phase::Kept(_)) if entry.partial => return true,
-            (_, Phase::Deciding(_) | Phase::Unconfirmed(_)) => return false,
+            (_, Phase::Deciding(_)) if due.is_some() => return false,
+            (_, Phase::Unconfirmed(_)) => return false,
             (Check::Asked(earlier), _) => Check::Asked(earlier.or(due)),
             (Check::Unasked, _) => {
                 self.unchecked
@@ -96,6 +125,15 @@ impl ShardState {
         entry.check = match (earlier, &mut entry.phase) {
             // A holder that is silent now may answer before the decision is due.
             (EarlierPart::Unknown, Phase::Open) if !step.decides || due.is_none() => return,
+            (EarlierPart::Unknown, Phase::Kept(_) | Phase::Deciding(_))
+                if !waited.is_idle && !waited.is_old =>
+            {
+                return;
+            }
+            (EarlierPart::Unknown, Phase::Kept(kept)) if step.decides => {
+                effects.doubted.push(Recall(kept.record.clone()));
+                Check::Failed
+            }
             (EarlierPart::Unknown, _) => Check::Failed,
             // The search finds this very keep if a replica has stored it meanwhile.
             (EarlierPart::Kept { decided_at, .. }, Phase::Kept(kept))
@@ -105,6 +143,13 @@ impl ShardState {
             }
             (EarlierPart::Kept { extent, .. }, Phase::Kept(kept)) => {
                 widen(&mut kept.record, extent);
+                entry.partial = true;
+                Check::Found
+            }
+            (EarlierPart::Kept { extent, .. }, Phase::Deciding(keep))
+                if keep.record.trigger == Trigger::EarlyKeep =>
+            {
+                widen(&mut keep.record, extent);
                 entry.partial = true;
                 Check::Found
             }
@@ -146,7 +191,7 @@ impl ShardState {
 }
 
 /// Makes a verdict, and so the summary of its fragment, cover the times of the earlier spans.
-fn widen(record: &mut VerdictRecord, (start, end): (UnixNanos, UnixNanos)) {
+pub(crate) fn widen(record: &mut VerdictRecord, (start, end): (UnixNanos, UnixNanos)) {
     (record.start, record.end) = (record.start.min(start), record.end.max(end));
 }
 

@@ -1,11 +1,11 @@
 //! Remembers traces that were kept only after late spans had arrived. Replicas that joined since may lack some of their
 //! earlier spans, so the primary fetches them (`actors/shards/src/replication/recall.rs`). If that primary fails first,
-//! the next one starts again with the traces noted here: the last 64 of the shard, from the last minute.
+//! the next one starts again with the traces noted here. A note lasts a minute, and the primary renews those that it still needs.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
-use spandrel_model::ids::{Lsn, UnixNanos};
-use spandrel_model::verdict::VerdictRecord;
+use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
+use spandrel_model::verdict::{PENDING_RECALL, VerdictRecord};
 
 use super::state::Recall;
 use crate::limits::{LATE_KEEP_MS, MAX_LATE_KEEPS};
@@ -19,59 +19,57 @@ struct LateKeep {
     noted_at: UnixNanos,
 }
 
-/// The latest of these traces, oldest first.
+/// The latest of these traces.
 #[derive(Debug, Default)]
-pub(crate) struct LateKeeps(VecDeque<LateKeep>);
+pub(crate) struct LateKeeps(BTreeMap<(TenantId, TraceId), LateKeep>);
 
 impl LateKeeps {
-    /// Notes a trace unless it is known.
+    /// Notes a trace, or renews its note.
     pub(crate) fn add(&mut self, keep: &VerdictRecord, at: Lsn, now: UnixNanos) {
-        self.expire(now);
-        let is_same = |late: &LateKeep| {
-            late.record.trace_id == keep.trace_id && late.record.tenant == keep.tenant
-        };
-        if self.0.iter().any(is_same) {
-            return;
+        let mut record = keep.clone();
+        record.limiters.retain(|reading| *reading != PENDING_RECALL);
+        self.0.insert(
+            (keep.tenant.clone(), keep.trace_id),
+            LateKeep {
+                record,
+                at,
+                noted_at: now,
+            },
+        );
+        if self.0.len() > MAX_LATE_KEEPS
+            && let Some((oldest, _)) = self.0.iter().min_by_key(|(_, late)| late.noted_at)
+        {
+            self.0.remove(&oldest.clone());
         }
-        if self.0.len() >= MAX_LATE_KEEPS {
-            self.0.pop_front();
-        }
-        self.0.push_back(LateKeep {
-            record: keep.clone(),
-            at,
-            noted_at: now,
-        });
     }
 
     /// The first record that a replay needs to find these traces again.
     pub(crate) fn low_water(&self) -> Option<Lsn> {
-        self.0.iter().map(|late| late.at).min()
+        self.0.values().map(|late| late.at).min()
     }
 
     /// The traces whose spans a new primary must copy to all replicas.
     pub(crate) fn pending_recalls(&mut self, now: UnixNanos) -> Vec<Recall> {
         self.expire(now);
-        let recalls = self.0.iter().map(|late| Recall {
-            tenant: late.record.tenant.clone(),
-            trace_id: late.record.trace_id,
-            keep: Some(late.record.clone()),
-        });
-        recalls.collect()
+        self.0
+            .values()
+            .map(|late| Recall(late.record.clone()))
+            .collect()
     }
 
     /// This node discards the shard's state. Removes the traces noted because of records after `last`, which may never
     /// be committed. The others stay, but must not make a replay start at or before `applied`: it would restore the
     /// discarded state.
     pub(crate) fn discard(&mut self, last: Lsn, applied: Lsn) {
-        self.0.retain(|late| late.at <= last);
-        for late in &mut self.0 {
+        self.0.retain(|_, late| late.at <= last);
+        for late in self.0.values_mut() {
             late.at = late.at.max(applied.next());
         }
     }
 
-    /// Removes traces after [`LATE_KEEP_MS`]: some primary has copied their spans by then.
+    /// Removes the notes that were not renewed for [`LATE_KEEP_MS`]: some primary has copied their spans by then.
     pub(crate) fn expire(&mut self, now: UnixNanos) {
         let age = LATE_KEEP_MS * UnixNanos::PER_MILLI;
-        self.0.retain(|late| now.since(late.noted_at) <= age);
+        self.0.retain(|_, late| now.since(late.noted_at) <= age);
     }
 }

@@ -9,10 +9,9 @@ pub const MAX_LIVE_POLICIES: usize = 8;
 /// no longer than this for memory.
 pub const REPEATED_LATE_SPANS_MS: u64 = 120_000;
 /// Late keeps that a shard remembers, so that its next primary can recover their missing spans. With ten records each
-/// they take 20 KB of memory.
-pub const MAX_LATE_KEEPS: usize = 64;
-/// Milliseconds for which a late keep is remembered: long enough for several failovers in a row. By then some primary
-/// has copied its spans to all replicas.
+/// they take 320 KB of memory.
+pub const MAX_LATE_KEEPS: usize = 1_024;
+/// Milliseconds for which a late keep is remembered unless the primary renews it: long enough for several failovers in a row.
 pub const LATE_KEEP_MS: u64 = 60_000;
 
 /// Most spans of a trace that is kept because it is linked to a failed one. Larger ones are batch jobs, which many

@@ -354,7 +354,7 @@ fn a_late_span_repeats_a_keep_of_an_earlier_term() {
     primary.send(1, &[span(2, 1)]);
     primary.confirm();
     let recalled = std::mem::take(&mut primary.effects.recall);
-    assert_eq!(recalled[0].keep.as_ref(), Some(&kept[0]));
+    assert_eq!(recalled[0].0, kept[0]);
 
     // The trace is new to the replica.
     let mut replica = TestShard::new(ERRORS_ONLY);
@@ -368,10 +368,7 @@ fn a_late_span_repeats_a_keep_of_an_earlier_term() {
         state.apply(span_at, &batch, &[0], &follows, effects);
         let open = state.view(&tenant(), trace(1), Depth::Live);
         assert_eq!(open.map(|open| open.state), Some(TraceState::Open));
-        let keeps: Vec<_> = recalled
-            .into_iter()
-            .filter_map(|recall| recall.keep)
-            .collect();
+        let keeps: Vec<_> = recalled.into_iter().map(|recall| recall.0).collect();
         state.apply_repeated_verdicts(verdict_at, &keeps, &follows, effects);
         state.commit_up_to(verdict_at);
     });
@@ -463,16 +460,31 @@ fn the_next_primary_copies_late_keeps_to_all_replicas() {
     shard.step(ShardState::begin_deciding);
     let recalls = std::mem::take(&mut shard.effects.recall);
     assert_eq!(recalls.len(), 1);
-    assert_eq!(recalls[0].keep.as_ref(), Some(&kept[0]));
+    assert_eq!(recalls[0].0, kept[0]);
     assert_eq!(
         shard.state.low_water(),
         keep_at,
         "a replay finds the keep again"
     );
 
+    // The primary renews the note while it waits for a node that is down.
+    let mut pending = kept[0].clone();
+    pending
+        .limiters
+        .push(spandrel_model::verdict::PENDING_RECALL);
+    shard.wait(200);
+    let renewed_at = shard.next_lsn;
+    shard.next_lsn = renewed_at.next();
+    shard.step(|state, step, effects| {
+        state.apply_repeated_verdicts(renewed_at, &[pending], step, effects)
+    });
+    shard.step(ShardState::begin_deciding);
+    assert_eq!(std::mem::take(&mut shard.effects.recall), recalls);
+    assert_eq!(shard.state.low_water(), renewed_at);
+
     // Some time later no primary has to copy them any more.
     shard.wait(200);
-    assert!(shard.state.low_water() > keep_at);
+    assert!(shard.state.low_water() > renewed_at);
     shard.step(ShardState::begin_deciding);
     assert_eq!(shard.effects.recall, []);
 }

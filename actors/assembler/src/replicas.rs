@@ -1,7 +1,7 @@
 //! Replication of a shard's state: records that a resync repeats for joining replicas, and changes of the primary.
 
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
-use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{PENDING_RECALL, Trigger, Verdict, VerdictRecord};
 
 use super::entry::Phase;
 use super::repeated_late_spans::RepeatedLateSpans;
@@ -24,6 +24,13 @@ impl ShardState {
         entry.is_some_and(|entry| entry.repeated_only)
     }
 
+    /// When a client's spans of a trace have arrived, if it was decided before.
+    #[must_use]
+    pub fn late_since(&self, tenant: &TenantId, trace_id: TraceId) -> Option<UnixNanos> {
+        let entry = self.entry(tenant, trace_id)?;
+        (entry.partial && !entry.repeated_only).then_some(entry.received_at)
+    }
+
     /// Applies the verdicts of a record that repeats them for joining replicas. These replicas have the traces open, or
     /// know them as dropped from an earlier time in the shard.
     pub fn apply_repeated_verdicts(
@@ -37,6 +44,9 @@ impl ShardState {
             let trace = (&record.tenant, record.trace_id);
             let late = &mut self.repeated_late_spans;
             late.add_verdict(trace, record.verdict, lsn, step.now);
+            if record.limiters.contains(&PENDING_RECALL) {
+                self.late_keeps.add(record, lsn, step.now);
+            }
         }
         for record in records.iter().filter(|it| it.verdict == Verdict::Drop) {
             self.note_repeated_drop(record);

@@ -50,6 +50,14 @@ pub(crate) enum Gap {
     )]
     Unconfirmed,
     #[error(
+        "the other replicas have not confirmed the decision on some traces since this node started, so these may yet be dropped"
+    )]
+    ReplayedKeep,
+    #[error(
+        "some new spans may continue a trace on a node that has not answered, so a result may be only a part of its trace"
+    )]
+    Unchecked,
+    #[error(
         "some traces have spans in hours that different nodes count, so their late spans may be missing or count twice"
     )]
     Divided,

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use spandrel_assembler::EarlierPart;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, Query, TraceLookup};
 use spandrel_model::search::{
     ColdReads, NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest,
@@ -12,6 +12,7 @@ use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesReques
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
 };
+use spandrel_model::settings::VERSION_0_3;
 
 use spandrel_model::survey::{SurveyAnswer, SurveyRequest};
 use spandrel_model::tenancy::Limit;
@@ -162,6 +163,20 @@ impl StoredTraces for Coordinator {
         let state = self.state();
         let mut lacking = lacking_cells(&state, self.parts.node, Bucket(0));
         lacking.any(|cell| cell.0 == shard && cell.1 <= last)
+    }
+
+    fn is_scattered(&self, shard: ShardId) -> bool {
+        !self.has_no_peers()
+            && self
+                .local()
+                .window()
+                .scattered(&self.state())
+                .contains(shard)
+    }
+
+    fn older_primary(&self, shard: ShardId) -> Option<NodeId> {
+        let primary = self.state().shard(shard)?.primary;
+        self.is_older(primary, VERSION_0_3).then_some(primary)
     }
 
     fn moved_before(&self) -> Bucket {

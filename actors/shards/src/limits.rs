@@ -179,8 +179,10 @@ pub const HISTORY_FREE_BYTES: u64 = 2 << 20;
 pub const MANY_REFERENCES: usize = 256;
 /// Attempts to recall the earlier spans of a trace: holders may be down.
 pub const RECALL_TRIES: u32 = 10;
-/// Milliseconds after a failed one.
+/// Milliseconds between two attempts at one trace, at least.
 pub const RECALL_PAUSE_MS: u64 = 1_000;
+/// Milliseconds after which the keeps of pending recalls are repeated: a third of the time for which replicas remember them.
+pub const RECALL_RENEWAL_MS: u64 = spandrel_assembler::limits::LATE_KEEP_MS / 3;
 /// Verdicts in one record: some 40 KiB.
 pub const RECORD_VERDICTS: usize = 1_000;
 /// Kept traces that must wait for a page for each early keep that waits for its record under pressure. So the waiting keeps

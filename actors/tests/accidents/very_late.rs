@@ -4,14 +4,14 @@
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::{SearchFilter, SearchOrder};
 use spandrel_model::settings::{ClusterSetting, OwnRevisions, PolicyFile};
-use spandrel_model::survey::SurveyRequest;
 use spandrel_model::verdict::UNCHECKED;
 use spandrel_storage::archive::names;
 
 use crate::counts::BEGIN;
+use crate::late::{assert_none_since, found, primary_of};
 use crate::support::cold::{URL, move_now, turn_on};
 use crate::support::members::{Cluster, address, stop_all};
-use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, trace_id};
+use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span};
 
 const WORKFLOWS: std::ops::Range<u8> = 1..13;
 /// Traces without a root, of which nothing is stored.
@@ -168,13 +168,8 @@ async fn grown(cluster: &mut Cluster) -> [TestNode; 3] {
 }
 
 fn led_by_others(first: &TestNode, traces: std::ops::Range<u8>) -> Vec<u8> {
-    let state = first.node.cluster();
-    let router = state.router().unwrap();
-    let shard = |trace| {
-        router.shard(router.hash(router.tenant_seed(&TenantId::default()), trace_id(trace)))
-    };
     traces
-        .filter(|trace| state.shard(shard(*trace)).unwrap().primary != NodeId(1))
+        .filter(|trace| primary_of(first, *trace) != NodeId(1))
         .collect()
 }
 
@@ -186,29 +181,24 @@ async fn a_new_primary_asks_the_holder_of_the_first_spans() {
     forget(&nodes.each_ref(), 120).await;
 
     assert_whole(&nodes[2]).await;
-    let found = nodes[0]
-        .search(&TenantId::default(), SearchFilter::default())
-        .await;
-    assert_eq!(found.len(), WORKFLOWS.len());
+    assert_eq!(
+        found(&nodes[0], "{}", SearchOrder::Newest).await.len(),
+        WORKFLOWS.len()
+    );
     // No node has both spans of some traces, and then no archive has.
     for has_moved in [false, true] {
         if has_moved {
             turn_on(&nodes[0].node).await;
             move_now(&nodes[0].node).await;
         }
-        let late_hour = SearchFilter {
-            from: BEGIN.plus(2 * HOUR),
-            ..SearchFilter::default()
-        };
-        let request = SurveyRequest::of(&nodes[1].request(&TenantId::default(), late_hour));
-        let counted = nodes[1].node.query().survey(request).await.unwrap();
-        assert_eq!(
-            counted.survey.outcomes.iter().count(),
-            0,
-            "moved: {has_moved}"
-        );
+        assert_none_since(
+            &nodes[1],
+            BEGIN.plus(2 * HOUR),
+            &format!("moved: {has_moved}"),
+        )
+        .await;
         for order in [SearchOrder::Newest, SearchOrder::Slowest] {
-            let found = crate::late::found(&nodes[1], "{} | count() > 1", order).await;
+            let found = found(&nodes[1], "{} | count() > 1", order).await;
             assert_eq!(
                 Vec::from_iter(found.iter().map(|trace| trace.1)),
                 vec![2; WORKFLOWS.len()],
@@ -252,21 +242,39 @@ async fn spans_without_a_root_are_kept_while_the_only_holder_is_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_very_late_span_never_takes_the_place_of_its_trace() {
-    let (cluster, tenant) = (Cluster::new(), TenantId::default());
-    let node = with_failed_steps(&cluster).await;
-    node.send(
-        &tenant,
-        &Vec::from_iter(WORKFLOWS.map(|trace| span(trace, 3, 1))),
-    )
-    .await;
-    for _ in 0..3 {
-        let found = node.search(&tenant, SearchFilter::default()).await;
-        assert_eq!(
-            Vec::from_iter(found.iter().map(|trace| trace.error_count)),
-            vec![1; WORKFLOWS.len()]
-        );
-        pass(1).await;
+async fn a_very_late_span_is_never_a_trace_of_its_own() {
+    for place in ["blocks", "archives", "another node"] {
+        let mut cluster = Cluster::new();
+        let nodes = match place {
+            "another node" => Vec::from(grown(&mut cluster).await),
+            _ => vec![with_failed_steps(&cluster).await],
+        };
+        let node = &nodes[nodes.len() - 1];
+        if place == "archives" {
+            turn_on(&node.node).await;
+            move_now(&node.node).await;
+        }
+        // The policy keeps those that fail at once, and the others stay open.
+        let steps = WORKFLOWS.map(|trace| Sent {
+            error: trace % 2 == 0,
+            ..span(trace, 3, 1)
+        });
+        node.send(&TenantId::default(), &Vec::from_iter(steps))
+            .await;
+        for _ in 0..3 {
+            assert_none_since(node, BEGIN.plus(2 * HOUR), place).await;
+            let found = found(node, "{}", SearchOrder::Newest).await;
+            assert_eq!(found.len(), WORKFLOWS.len(), "{place}");
+            // Only a trace with both errors may have two.
+            assert!(
+                found
+                    .iter()
+                    .all(|(trace, spans, errors, _)| *errors
+                        == if trace % 2 == 0 { *spans } else { 1 }),
+                "{place}: {found:?}"
+            );
+            pass(1).await;
+        }
+        stop_all(nodes.into_iter().map(|one| one.node)).await;
     }
-    node.node.stop().await;
 }

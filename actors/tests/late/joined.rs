@@ -3,15 +3,13 @@
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::query::Statement;
-use spandrel_model::search::{SearchFilter, SearchRequest};
+use spandrel_model::search::SearchRequest;
 use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
-use spandrel_model::traceql;
 use spandrel_model::verdict::Trigger;
 use spandrel_runtime::Clock;
 
-use super::send;
+use super::{primary_of, request, send};
 use crate::counts::{statistics, sums};
 use crate::flows::value;
 use crate::support::cold::{move_now, turn_on};
@@ -66,26 +64,16 @@ async fn grow(cluster: &Cluster, first: TestNode) -> ([TestNode; 3], Vec<u8>) {
     let [second, third] =
         [cluster.join(2).await, cluster.join(3).await].map(|node| cluster.test_node(node));
     pass(20).await;
-    let state = first.node.cluster();
-    let router = state.router().unwrap();
-    let shard = |trace| {
-        router.shard(router.hash(router.tenant_seed(&TenantId::default()), trace_id(trace)))
-    };
-    let moved = Vec::from_iter(
-        TRACES.filter(|trace| state.shard(shard(*trace)).unwrap().primary != NodeId(1)),
-    );
+    let moved = Vec::from_iter(TRACES.filter(|trace| primary_of(&first, *trace) != NodeId(1)));
     assert!(!moved.is_empty());
     ([first, second, third], moved)
 }
 
 /// Asserts that a search for both services finds and counts each trace with its two spans.
 async fn assert_whole(node: &TestNode, include_dropped: bool, what: &str) {
-    let Ok(Statement::Search(query)) = traceql::parse(BOTH) else {
-        panic!("{BOTH}");
-    };
     let request = SearchRequest {
         include_dropped,
-        ..node.request(&TenantId::default(), SearchFilter::of(query))
+        ..request(node, BOTH)
     };
     let counted = node
         .node
@@ -143,10 +131,9 @@ async fn a_kept_trace_is_whole_before_its_late_spans_have_a_page_and_after_a_sud
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_drop_that_was_not_repeated_for_a_new_node_is_found_by_a_late_error() {
-    let (mut cluster, tenant) = (Cluster::new(), TenantId::default());
-    let first = first_with(&mut cluster, false, CREDIT_BYTES).await;
+/// Three nodes, of which only the first knows that the roots were dropped.
+async fn with_unknown_drops(cluster: &mut Cluster) -> ([TestNode; 3], Vec<u8>) {
+    let first = first_with(cluster, false, CREDIT_BYTES).await;
     // A joining node gets the verdicts of as much journal as the first one has credit.
     while first.node.admin().status().await.journal_bytes < 2 * CREDIT_BYTES {
         let mut state = cluster.clock.now().0;
@@ -165,7 +152,13 @@ async fn a_drop_that_was_not_repeated_for_a_new_node_is_found_by_a_late_error() 
         cluster.clock.jump(HOUR / 30);
         pass(1).await;
     }
-    let (nodes, moved) = grow(&cluster, first).await;
+    grow(cluster, first).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drop_that_was_not_repeated_for_a_new_node_is_found_by_a_late_error() {
+    let (mut cluster, tenant) = (Cluster::new(), TenantId::default());
+    let (nodes, moved) = with_unknown_drops(&mut cluster).await;
     send(
         &nodes[1],
         &[roots(false), jobs(true)].concat()[TRACES.len() / 2..],
@@ -194,23 +187,34 @@ async fn a_drop_that_was_not_repeated_for_a_new_node_is_found_by_a_late_error() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_keep_gets_the_spans_of_a_node_that_was_down() {
-    let mut cluster = Cluster::new();
-    let first = first(&mut cluster, false).await;
-    let (nodes, moved) = grow(&cluster, first).await;
-    cluster.network.cut_off(&address(1));
-    pass(5).await;
-    let (early, later): (Vec<_>, Vec<_>) = jobs(true)
-        .into_iter()
-        .partition(|job| job.trace == moved[0]);
-    send(&nodes[1], &early).await;
-    pass(150).await;
-    cluster.network.heal(&address(1));
-    pass(20).await;
-    send(&nodes[1], &later).await;
-    pass(20).await;
-    assert_whole(&nodes[2], false, "after its return").await;
-    stop_all(nodes.map(|one| one.node)).await;
+async fn a_late_keep_gets_the_spans_of_a_node_that_was_down_although_its_primary_restarts() {
+    for knows_drop in [true, false] {
+        let mut cluster = Cluster::new();
+        let ([first, second, third], moved) = if knows_drop {
+            let first = first(&mut cluster, false).await;
+            grow(&cluster, first).await
+        } else {
+            with_unknown_drops(&mut cluster).await
+        };
+        cluster.network.cut_off(&address(1));
+        pass(5).await;
+        let (early, later): (Vec<_>, Vec<_>) = jobs(true)
+            .into_iter()
+            .partition(|job| job.trace == moved[0]);
+        send(&second, &early).await;
+        pass(150).await;
+        let part = second.find(&TenantId::default(), moved[0]).await.unwrap();
+        assert!(!part.is_complete(), "its root is on the node that is down");
+        stop_all([second.node, third.node]).await;
+        let restarted = tokio::join!(cluster.restart(2), cluster.restart(3));
+        let [second, third] = <[Node; 2]>::from(restarted).map(|node| cluster.test_node(node));
+        cluster.network.heal(&address(1));
+        pass(30).await;
+        send(&second, &later).await;
+        pass(20).await;
+        assert_whole(&third, false, &format!("knows the drop: {knows_drop}")).await;
+        stop_all([first.node, second.node, third.node]).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,12 +6,12 @@ mod rates;
 use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_actors::archive_scan::ArchiveScan;
-use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::query::Statement;
 use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
 use spandrel_model::services::{MapRequest, StatisticsRequest};
-use spandrel_model::settings::PolicyFile;
+use spandrel_model::settings::{PolicyFile, VERSION_0_2};
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::{splitmix, traceql};
 use spandrel_runtime::{Clock, Store};
@@ -19,7 +19,7 @@ use spandrel_runtime::{Clock, Store};
 use crate::counts::{BEGIN, cluster, crash, statistics, sums, three};
 use crate::flows::value;
 use crate::support::cold::{URL, move_now, turn_on};
-use crate::support::members::stop_all;
+use crate::support::members::{Cluster, address, stop_all};
 use crate::support::{HOUR, Sent, TestNode, apply, pass, span, trace_id};
 
 const SERVICES: [&str; 3] = ["mail", "pay", "shop"];
@@ -39,6 +39,33 @@ async fn send(node: &TestNode, spans: &[Sent]) {
         .await;
 }
 
+/// The search for a query in TraceQL.
+fn request(node: &TestNode, text: &str) -> SearchRequest {
+    let Ok(Statement::Search(query)) = traceql::parse(text) else {
+        panic!("{text}");
+    };
+    node.request(&TenantId::default(), SearchFilter::of(query))
+}
+
+/// Asserts that neither a search nor a count finds a trace that starts after a time.
+pub(crate) async fn assert_none_since(node: &TestNode, from: UnixNanos, what: &str) {
+    let mut request = request(node, "{}");
+    request.filter.from = from;
+    let query = node.node.query();
+    let counted = query.survey(SurveyRequest::of(&request)).await.unwrap();
+    let found = query.search(request).await.unwrap();
+    assert_eq!(
+        (counted.survey.outcomes.iter().count(), found.traces),
+        (0, vec![]),
+        "{what}"
+    );
+    assert_eq!(
+        (counted.receipt.missing, found.receipt.missing),
+        (vec![], vec![]),
+        "{what}"
+    );
+}
+
 /// The numbers of the traces that a query finds, in their order, with their spans, errors and milliseconds. Checks that a
 /// count of them agrees.
 pub(crate) async fn found(
@@ -46,13 +73,10 @@ pub(crate) async fn found(
     text: &str,
     order: SearchOrder,
 ) -> Vec<(u8, u32, u32, u64)> {
-    let Ok(Statement::Search(query)) = traceql::parse(text) else {
-        panic!("{text}");
-    };
     let mut request = SearchRequest {
         order,
         limit: 5,
-        ..node.request(&TenantId::default(), SearchFilter::of(query))
+        ..request(node, text)
     };
     let counted = node
         .node
@@ -142,25 +166,7 @@ async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
         );
     }
     // Each root starts before this range, and most other spans within it.
-    let within = SearchFilter {
-        from: BEGIN.plus(2 * UnixNanos::PER_MILLI),
-        ..SearchFilter::default()
-    };
-    let request = node.request(&tenant, within.clone());
-    let counted = node
-        .node
-        .query()
-        .survey(SurveyRequest::of(&request))
-        .await
-        .unwrap();
-    assert_eq!(
-        (
-            counted.survey.outcomes.iter().count(),
-            node.search(&tenant, within).await
-        ),
-        (0, vec![]),
-        "{what}"
-    );
+    assert_none_since(node, BEGIN.plus(2 * UnixNanos::PER_MILLI), what).await;
     for (trace, spans) in &traces {
         let ids = BTreeSet::from_iter(node.spans(&tenant, *trace).await.iter().map(|id| id.0[0]));
         assert_eq!(
@@ -390,35 +396,126 @@ async fn a_backlog_counts_at_its_own_time_and_moves_no_counter_for_alerts() {
 
 #[tokio::test(start_paused = true)]
 async fn a_crash_during_a_backlog_is_named_at_the_time_of_its_spans() {
-    let (cluster, tenant) = (cluster(), TenantId::default());
-    let [first, second, third] = three(&cluster).await;
-    cluster.clock.jump(9 * HOUR);
-    pass(70).await;
-    let old = (1..=60).map(|trace| Sent {
-        before_ms: 5 * 3_600_000,
-        ..span(trace, 1, 0)
-    });
-    first.send(&tenant, &Vec::from_iter(old)).await;
-    crash(&cluster, 3, third).await;
+    for replication in [2, 1] {
+        let (cluster, tenant) = (
+            Cluster {
+                replication,
+                ..cluster()
+            },
+            TenantId::default(),
+        );
+        let [first, second, third] = three(&cluster).await;
+        cluster.clock.jump(9 * HOUR);
+        pass(70).await;
+        // So at least one of the other nodes has no replica of it.
+        let trace = (1..=u8::MAX).find(|trace| primary_of(&first, *trace) == NodeId(3));
+        let old = Sent {
+            before_ms: 5 * 3_600_000,
+            ..span(trace.unwrap(), 1, 0)
+        };
+        first.send(&tenant, &[old]).await;
+        crash(&cluster, 3, third).await;
 
-    let assert_named = async || {
-        let mut request = crate::counts::request(&first, &tenant);
-        for (hour, is_named) in [(1, false), (4, true), (6, false)] {
-            (request.from, request.to) = (BEGIN.plus(hour * HOUR), BEGIN.plus((hour + 1) * HOUR));
-            let receipt = first
-                .node
-                .query()
-                .statistics(request.clone())
-                .await
-                .unwrap()
-                .receipt;
-            assert_eq!(!receipt.is_complete(), is_named, "hour {hour}: {receipt:?}");
+        let assert_named = async |is_unknown: bool| {
+            let mut request = crate::counts::request(&first, &tenant);
+            for (node, hour) in [1, 4, 6]
+                .into_iter()
+                .flat_map(|hour| [(&first, hour), (&second, hour)])
+            {
+                (request.from, request.to) =
+                    (BEGIN.plus(hour * HOUR), BEGIN.plus((hour + 1) * HOUR));
+                let answer = node.node.query().statistics(request.clone()).await;
+                let missing = answer.unwrap().receipt.missing;
+                assert_eq!(
+                    !missing.is_empty(),
+                    hour == 4 || is_unknown,
+                    "{replication} copies, hour {hour}: {missing:?}"
+                );
+            }
+        };
+        pass(8).await;
+        assert_named(replication == 1).await;
+        let third = cluster.restart(3).await;
+        pass(20).await;
+        assert_named(false).await;
+        stop_all([first.node, second.node, third]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn statistics_name_a_primary_of_0_2_only_once_it_has_got_late_spans() {
+    let (cluster, tenant) = (cluster(), TenantId::default());
+    let nodes = three(&cluster).await;
+    cluster.network.set_version(&address(3), VERSION_0_2);
+    let trace = (1..=u8::MAX).find(|trace| primary_of(&nodes[0], *trace) == NodeId(3));
+    for expected in [vec![], vec![NodeId(3)]] {
+        send(&nodes[0], &[span(trace.unwrap(), 1, 0)]).await;
+        pass(15).await;
+        for node in &nodes {
+            node.flush().await;
         }
-    };
-    pass(3).await;
-    assert_named().await;
+        pass(15).await;
+        let missing = statistics(&nodes[0], &tenant).await.receipt.missing;
+        assert_eq!(
+            BTreeSet::from_iter(missing.iter().map(|part| part.node)),
+            BTreeSet::from_iter(expected),
+            "{missing:?}"
+        );
+    }
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// The node that leads the shard of a trace.
+pub(crate) fn primary_of(node: &TestNode, trace: u8) -> NodeId {
+    let state = node.node.cluster();
+    let router = state.router().unwrap();
+    let hash = router.hash(router.tenant_seed(&TenantId::default()), trace_id(trace));
+    state.shard(router.shard(hash)).unwrap().primary
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_and_a_count_name_a_keep_that_no_other_replica_has_confirmed() {
+    let cluster = cluster();
+    let nodes = three(&cluster).await;
+    send(
+        &nodes[0],
+        &Vec::from_iter((1..=TRACES).map(|trace| span(trace, 1, 0))),
+    )
+    .await;
+    while nodes[0]
+        .find(&TenantId::default(), 1)
+        .await
+        .unwrap()
+        .decision
+        .is_none()
+    {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
+    let images = [1, 2, 3].map(|number| (number, cluster.disks[&number].image()));
+    stop_all(nodes.map(|one| one.node)).await;
+    for (number, image) in &images {
+        cluster.disks[number].restore(image);
+    }
+
+    let (first, second) = tokio::join!(cluster.restart(1), cluster.restart(2));
+    let first = cluster.test_node(first);
+    let (query, request) = (first.node.query(), request(&first, "{}"));
+    let counted = query.survey(SurveyRequest::of(&request)).await.unwrap();
+    for receipt in [
+        query.search(request).await.unwrap().receipt,
+        counted.receipt,
+    ] {
+        let mut reasons = receipt.missing.iter().map(|part| &part.reason);
+        assert!(
+            reasons.any(|reason| reason.contains("not confirmed the decision")),
+            "{receipt:?}"
+        );
+    }
     let third = cluster.restart(3).await;
-    pass(20).await;
-    assert_named().await;
-    stop_all([first.node, second.node, third]).await;
+    pass(30).await;
+    assert_eq!(
+        found(&first, "{}", SearchOrder::Newest).await.len(),
+        usize::from(TRACES)
+    );
+    stop_all([first.node, second, third]).await;
 }

@@ -72,8 +72,8 @@ impl Trigger {
 /// exactly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct LimiterReading {
-    /// The limiter, by its ordinal in the compiled policy; 254 for the tenant's budget; 255 for the sampling
-    /// probability reported by earlier samplers.
+    /// The limiter, by its ordinal in the compiled policy; 253 for [`PENDING_RECALL`]; 254 for the tenant's budget; 255 for
+    /// the sampling probability reported by earlier samplers.
     pub limiter: u8,
     /// Its level before the decision: thousandths of a token for buckets, otherwise a probability in 2^-32.
     pub level: u64,
@@ -158,6 +158,11 @@ impl VerdictRecord {
     }
 }
 
+/// Marks a keep that the primary repeats because other nodes still have earlier spans of its trace.
+pub const PENDING_RECALL: LimiterReading = LimiterReading {
+    limiter: 253,
+    level: 0,
+};
 /// [`LimiterReading::limiter`] of the budget's factor. It is recorded only if it is below 1 and a policy keeps the trace.
 pub(crate) const BUDGET_READING: u8 = 254;
 /// [`VerdictRecord::policy`] when the trace was dropped because no policy voted, or by the tenant's budget.

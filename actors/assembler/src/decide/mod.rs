@@ -14,7 +14,7 @@ use spandrel_model::verdict::{
 };
 
 use self::weights::promoted_probability;
-use super::continued::Check;
+use super::continued::{Check, widen};
 use super::entry::{Deciding, Entry, Kept, Phase};
 use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step, Waited};
 use crate::limits::ASSUMED_SPAN_BYTES;
@@ -343,6 +343,7 @@ impl ShardState {
                 .expire(step.now, self.first_reference());
         }
         self.late_keeps.expire(step.now);
+        self.known_since = step.decided.known_since(step.now);
         self.age_histories(step);
         self.release_slots();
         self.offers_seeds = step.decides && step.settings.current().set().flows().is_some();
@@ -407,11 +408,15 @@ impl ShardState {
             let Some(entry) = self.slots[slot as usize].as_ref() else {
                 continue;
             };
+            let is_doubted = entry.check == Check::Failed;
             let has_later_spans = entry
                 .references
                 .last()
                 .is_some_and(|&last| last > record.input_lsn);
-            let record = record.clone();
+            let mut record = record.clone();
+            if let (Check::Found, Phase::Deciding(own)) = (entry.check, &entry.phase) {
+                widen(&mut record, (own.record.start, own.record.end));
+            }
             match record.verdict {
                 Verdict::Keep => {
                     let is_reweighed = has_later_spans || record.policy == CONTINUED_POLICY;
@@ -420,11 +425,9 @@ impl ShardState {
                     // During a replay, the records of a trace that was dropped first may be before the checkpoint.
                     self.add_earlier_references(slot, &record);
                     if self.note_late_keep(&record, lsn, step.now) && step.decides {
-                        effects.recall.push(Recall {
-                            tenant: record.tenant.clone(),
-                            trace_id: record.trace_id,
-                            keep: None,
-                        });
+                        effects.recall.push(Recall(record.clone()));
+                    } else if is_doubted && step.decides {
+                        effects.doubted.push(Recall(record.clone()));
                     }
                     self.set_phase(
                         slot,
@@ -502,11 +505,7 @@ impl ShardState {
                     late = entry.references.first().copied();
                 }
                 if self.note_earlier_keep(late, &earlier, step.now) && step.decides {
-                    effects.recall.push(Recall {
-                        tenant: tenant.clone(),
-                        trace_id,
-                        keep: Some(earlier.record.clone()),
-                    });
+                    effects.recall.push(Recall(earlier.record.clone()));
                 }
                 Self::late_phase(earlier)
             }

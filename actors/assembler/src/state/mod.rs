@@ -8,7 +8,7 @@ use std::collections::BinaryHeap;
 
 use hashbrown::HashTable;
 use spandrel_model::batch::SpanBatch;
-use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, Term, TraceId};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
 use spandrel_model::summary::{AttributeText, SpanClass};
 use spandrel_model::verdict::Verdict;
@@ -81,6 +81,8 @@ pub struct ShardState {
     pub(crate) reopened: Reopened,
     /// The traces to look for in blocks and archives.
     pub(crate) unchecked: Vec<(TenantId, TraceId)>,
+    /// At the last tick, this replica knew all verdicts since then.
+    pub(crate) known_since: UnixNanos,
     pub(crate) flow_news: FlowNews,
     /// At the last tick, this node was the primary and its policy kept linked traces.
     pub(crate) offers_seeds: bool,
@@ -113,6 +115,7 @@ impl ShardState {
             counting: Counting::new(seed.rotate_left(34)),
             reopened: Reopened::new(seed.rotate_left(51)),
             unchecked: Vec::new(),
+            known_since: UnixNanos(u64::MAX),
             flow_news: FlowNews::default(),
             offers_seeds: false,
             tenants: Vec::new(),

@@ -84,15 +84,10 @@ impl Step<'_> {
     }
 }
 
-/// A kept trace that may have spans on other nodes which this node or other replicas lack.
+/// The keep of a trace that may have spans on other nodes which this node or other replicas lack. A replica that has joined
+/// since may not know it, and would wait for a verdict on the late spans forever.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Recall {
-    pub tenant: TenantId,
-    pub trace_id: TraceId,
-    /// The keep, if it is from an earlier term. A replica that has joined since may not know it, and would wait for a
-    /// verdict on the late spans forever.
-    pub keep: Option<VerdictRecord>,
-}
+pub struct Recall(pub VerdictRecord);
 
 /// Work that a step leaves to the caller.
 #[derive(Debug, Default, PartialEq)]
@@ -103,6 +98,8 @@ pub struct Effects {
     pub confirm: Vec<(TenantId, TraceId)>,
     /// Traces whose missing spans must be fetched from the nodes that have them.
     pub recall: Vec<Recall>,
+    /// Kept traces of which a node that has not answered may have dropped spans.
+    pub doubted: Vec<Recall>,
 }
 
 /// Counts of the spans that a step has applied.

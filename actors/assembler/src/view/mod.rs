@@ -73,6 +73,10 @@ pub struct UnverifiedTrace {
     pub references: Vec<Lsn>,
     /// These records contain all of its spans.
     pub whole: bool,
+    /// It seems whole, but may be the very late spans of a stored trace.
+    pub may_continue: bool,
+    /// As in [`EntryView`].
+    pub replayed_keep: Option<Lsn>,
 }
 
 impl UnverifiedTrace {
@@ -225,11 +229,28 @@ impl ShardState {
                 end: entry.end,
             }),
             unconfirmed: is_unconfirmed(entry),
-            replayed_keep: match &entry.phase {
-                Phase::Kept(kept) if kept.at > self.committed() => Some(kept.at),
-                _ => None,
-            },
+            replayed_keep: self.replayed_keep(entry),
         })
+    }
+
+    fn replayed_keep(&self, entry: &Entry) -> Option<Lsn> {
+        match &entry.phase {
+            Phase::Kept(kept) if kept.at > self.committed() => Some(kept.at),
+            _ => None,
+        }
+    }
+
+    fn unverified(&self, entry: &Entry, policy_name: PolicyName<'_>) -> UnverifiedTrace {
+        UnverifiedTrace {
+            trace_id: entry.trace_id,
+            extent: extent_of(entry),
+            state: state_of(entry),
+            sampling: sampling_of(entry, policy_name),
+            references: references_of(entry),
+            whole: is_whole(entry),
+            may_continue: self.may_continue(entry),
+            replayed_keep: self.replayed_keep(entry),
+        }
     }
 
     /// Whether the journal is being searched for an earlier decision ([`Effects::confirm`](super::Effects::confirm)).
@@ -489,15 +510,4 @@ pub(crate) fn is_whole(entry: &Entry) -> bool {
 
 fn is_unconfirmed(entry: &Entry) -> bool {
     matches!(entry.phase, Phase::Unconfirmed(_))
-}
-
-fn unverified_trace(entry: &Entry, policy_name: PolicyName<'_>) -> UnverifiedTrace {
-    UnverifiedTrace {
-        trace_id: entry.trace_id,
-        extent: extent_of(entry),
-        state: state_of(entry),
-        sampling: sampling_of(entry, policy_name),
-        references: references_of(entry),
-        whole: is_whole(entry),
-    }
 }

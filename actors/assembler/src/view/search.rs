@@ -8,7 +8,7 @@ use spandrel_model::predicate::Answer;
 use spandrel_model::search::{Cursor, FoundTrace, SearchOrder};
 use spandrel_model::search_plan::SearchPlan;
 
-use super::{Depth, PolicyName, UnverifiedTrace, is_whole, unverified_trace};
+use super::{Depth, PolicyName, UnverifiedTrace, is_whole};
 use crate::entry::{Entry, Phase};
 use crate::state::ShardState;
 
@@ -104,7 +104,7 @@ impl ShardState {
             let start = entry.earliest();
             if !is_whole(entry) {
                 if search.may_be(entry) {
-                    found.unplaced.push(unverified_trace(entry, policy_name));
+                    found.unplaced.push(self.unverified(entry, policy_name));
                 }
                 continue;
             }
@@ -148,9 +148,9 @@ impl ShardState {
             meeting += usize::from(exact);
             found.hits.push(if exact {
                 let found = Box::new(self.found(entry, &matched, policy_name));
-                MemoryHit::Meets(found, unverified_trace(entry, policy_name))
+                MemoryHit::Meets(found, self.unverified(entry, policy_name))
             } else {
-                MemoryHit::Unverified(unverified_trace(entry, policy_name))
+                MemoryHit::Unverified(self.unverified(entry, policy_name))
             });
         }
         found

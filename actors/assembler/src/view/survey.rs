@@ -9,7 +9,7 @@ use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::survey::SurveyedTrace;
 
-use super::{Depth, PolicyName, UnverifiedTrace, unverified_trace};
+use super::{Depth, PolicyName, UnverifiedTrace};
 use crate::entry::{Entry, Phase};
 use crate::listing::bucket_and_probability;
 use crate::state::ShardState;
@@ -78,7 +78,7 @@ impl ShardState {
         answer: Answer,
         policy_name: PolicyName<'_>,
     ) -> SurveyedEntry {
-        let spans = unverified_trace(entry, policy_name);
+        let spans = self.unverified(entry, policy_name);
         let policy = || Arc::clone(&spans.sampling.policy);
         let late = match &entry.phase {
             Phase::Kept(kept) if kept.stored && !entry.rows.is_empty() => {

@@ -17,7 +17,7 @@ use prost::Message;
 use spandrel_link::limits::MAX_ANSWER_BYTES;
 use spandrel_link::{Caller, IncomingCall, PeerHandler, PeerService};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Lsn, NodeId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Lsn, NodeId, TenantId, TraceId};
 use spandrel_model::search::SearchRequest;
 use spandrel_raft::ClusterState;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -261,24 +261,14 @@ impl QueryServer {
                 Answer::Stored(wire::StoredAnswer {
                     ids: encode_ids(&stored.value.stored),
                     dropped: encode_ids(&stored.value.dropped),
+                    has_all_drops: stored.value.has_all_drops,
                     lacks_blocks: stored.damage.is_some() || !stored.receipt.is_complete(),
                 })
             }
             Question::Continued(asked) => {
-                let (from, part) = (UnixNanos(asked.from), decode_part(asked.part, shards)?);
-                let found = self
-                    .read(
-                        sender,
-                        &Continuing {
-                            tenant: &tenant,
-                            from,
-                            include_dropped: asked.include_dropped,
-                            needs_parts: true,
-                            splits_archives: false,
-                        },
-                        Share::of_part(part),
-                    )
-                    .await?;
+                let question = Continuing::decode(&tenant, &asked);
+                let share = Share::of_part(decode_part(asked.part, shards)?);
+                let found = self.read(sender, &question, share).await?;
                 Answer::Continued(encode_continued(&found))
             }
             Question::Promote(question) => {

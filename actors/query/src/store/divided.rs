@@ -22,6 +22,16 @@ use crate::plan::{lacking_cells, uneven_shards};
 /// Traces, each with the latest start that it can have.
 pub(crate) type LatestStarts = BTreeMap<TraceId, UnixNanos>;
 
+/// Selects the divided traces that a query needs.
+#[derive(Clone, Copy)]
+pub(crate) struct WantedDivided {
+    pub(crate) include_dropped: bool,
+    /// The end of the range in which new spans are looked up first.
+    pub(crate) checked_to: UnixNanos,
+    /// A series reads blocks in place of their archives.
+    pub(crate) is_of_series: bool,
+}
+
 impl Store {
     /// The divided traces in the archives of shards whose hours different nodes hold.
     pub(crate) async fn divided_in_archives(self: &Arc<Self>) -> Result<LatestStarts, Fault> {
@@ -44,19 +54,21 @@ impl Store {
     /// The traces with spans on this node that may have earlier ones in moved hours or on other nodes.
     pub(crate) async fn divided(
         self: &Arc<Self>,
-        include_dropped: bool,
+        wanted: WantedDivided,
     ) -> Result<LatestStarts, Fault> {
         self.await_lists().await;
+        self.await_checks(wanted.checked_to).await;
         // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
         let ask = |depth, reply| AssemblerMessage::PartialTraces(self.tenant.clone(), depth, reply);
         let mut live = self.ask_shards(&self.shards(), ask).await?;
-        live.iter_mut()
-            .for_each(|(_, traces)| traces.retain(|trace| include_dropped || !trace.is_dropped));
+        live.iter_mut().for_each(|(_, traces)| {
+            traces.retain(|trace| wanted.include_dropped || !trace.is_dropped)
+        });
         self.step(move |store| {
-            let mut naming = Naming::new(store);
+            let mut naming = Naming::new(store, wanted);
             naming.add_live(&live)?;
             naming.add_stored()?;
-            if include_dropped {
+            if wanted.include_dropped {
                 naming.add_dropped()?;
             }
             Ok(naming.found)
@@ -68,6 +80,7 @@ impl Store {
 /// The search of a node for its divided traces.
 struct Naming<'a> {
     store: &'a Store,
+    wanted: WantedDivided,
     /// The hours of shards that other nodes hold in place of this one.
     lacking: BTreeSet<(ShardId, Bucket)>,
     lacking_drops: ShardSet,
@@ -76,7 +89,7 @@ struct Naming<'a> {
 }
 
 impl<'a> Naming<'a> {
-    fn new(store: &'a Store) -> Self {
+    fn new(store: &'a Store, wanted: WantedDivided) -> Self {
         let (state, first) = (
             Arc::clone(&store.port.cluster.borrow()),
             store.shared.hidden_before(&store.tenant),
@@ -86,6 +99,7 @@ impl<'a> Naming<'a> {
         let lacking_drops = store.port.lacking_drops();
         Self {
             store,
+            wanted,
             lacking: lacking
                 .filter(|cell| has_peers && held.contains(cell.0))
                 .collect(),
@@ -197,7 +211,12 @@ impl<'a> Naming<'a> {
                 .cold
                 .catalogue
                 .locate_all(&store.tenant, &keys, self.moved.clone())?;
-        for ((key, start), archives) in traces.iter().zip(located) {
+        for ((key, start), mut archives) in traces.iter().zip(located) {
+            if self.wanted.is_of_series && !archives.is_empty() {
+                let here = store.fragments(*key).map_err(Gap::damaged)?;
+                archives
+                    .retain(|(head, _)| here.iter().all(|one| one.bucket != head.entry.id.bucket));
+            }
             let parts = archives.into_iter().flat_map(Place::all_in);
             let latest = Vec::from_iter(parts.map(|place| *place.facts().starts().end()));
             if latest.iter().max() >= Some(store.starts.start()) {

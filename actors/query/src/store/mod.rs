@@ -47,7 +47,7 @@ pub(crate) use self::candidates::archived::SampledCandidates;
 pub(crate) use self::candidates::planned::PlannedSearch;
 pub(crate) use self::candidates::{Candidate, Candidates, Origin};
 pub(crate) use self::census::TraceSink;
-pub(crate) use self::divided::LatestStarts;
+pub(crate) use self::divided::{LatestStarts, WantedDivided};
 pub(crate) use self::names::NameSink;
 pub(crate) use self::scan::{SpanSelection, SpanSink, Weights};
 pub(crate) use self::task::Task;

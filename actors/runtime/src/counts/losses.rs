@@ -45,11 +45,11 @@ impl Losses {
         gap.add_to(&mut self.0.gaps.lock());
     }
 
-    /// Notes that spans from a time on were counted although they may repeat others.
-    pub fn note_unread(&self, from: UnixNanos) {
+    /// Notes that a node has counted spans from a time on without the earlier ones of their traces.
+    pub fn note_unread(&self, node: NodeId, from: UnixNanos) {
         let to = self.0.clock.now().max(from);
         self.note(Gap {
-            node: self.0.node,
+            node,
             from,
             to,
             cause: GapCause::Unread,

@@ -2,8 +2,8 @@
 
 use spandrel_assembler::{
     Behind, Depth, Differs, EarlierPart, EarlierVerdict, EntryView, History, KeptTrace, Linking,
-    LiveNames, LiveTrace, MemoryHits, PagedTrace, PagingScope, PartialTrace, Promotion, Recall,
-    Reopen, ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
+    LiveNames, LiveTrace, MemoryHits, PagedTrace, PagingScope, PartialTrace, Promotion, Reopen,
+    ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
 };
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
@@ -53,8 +53,8 @@ impl CheckedDrop {
 pub enum AssemblerMessage {
     /// An actor that the assembler calls has started.
     Connected,
-    /// A recall has ended. If it failed: the trace, and how many tries are left.
-    RecallEnded(Option<Box<(Recall, u32)>>),
+    /// A recall has ended. If it failed: how many tries are left.
+    RecallEnded(Option<u32>),
     Committed(Vec<ShardCommit>),
     /// All records up to this one are committed, including replayed ones.
     CommittedUpTo(Lsn),
@@ -62,6 +62,8 @@ pub enum AssemblerMessage {
     LookedUp(Box<LookedUp>),
     /// A batch of traces that may continue stored ones was looked up in blocks and archives.
     Checked(Vec<(TenantId, TraceId, EarlierPart)>),
+    /// Looks up the traces of a tenant in a range that may continue stored ones, without waiting until they are idle.
+    CheckNow(TenantId, (UnixNanos, UnixNanos), oneshot::Sender<()>),
     /// The earlier spans of some reopened traces were read.
     Reopened(Box<Histories>),
     Tick,

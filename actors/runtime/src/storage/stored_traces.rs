@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use spandrel_assembler::EarlierPart;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId};
+use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId};
 use spandrel_model::ports::TraceLookup;
 
 #[async_trait]
@@ -16,6 +16,12 @@ pub trait StoredTraces: Send + Sync {
 
     /// Whether other nodes hold data of a shard that this one lacks, in the hours up to `last`.
     fn lacks_hours(&self, shard: ShardId, last: Bucket) -> bool;
+
+    /// Whether a shard has changed its primary within the recovery window, so that other nodes may have its dropped traces.
+    fn is_scattered(&self, shard: ShardId) -> bool;
+
+    /// The node that leads a shard, if it runs 0.2 or 0.1.
+    fn older_primary(&self, shard: ShardId) -> Option<NodeId>;
 
     /// The hours before this one are read from archives.
     fn moved_before(&self) -> Bucket;

@@ -6,9 +6,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ractor::ActorRef;
-use spandrel_assembler::{EarlierPart, KeptTrace, Recall, Step};
-use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
+use spandrel_assembler::{EarlierPart, KeptTrace, Step};
+use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
+use tokio::sync::oneshot;
 
 use super::AssemblerState;
 use crate::limits::{CHECK_TRIES, RECORD_VERDICTS, UNREADABLE_PAUSE_MS};
@@ -23,6 +24,17 @@ type Checked = Vec<(TenantId, TraceId, EarlierPart)>;
 pub(super) struct Checks {
     waiting: VecDeque<Trace>,
     is_running: bool,
+    /// The queries that wait, each with the number of searches that have yet to end before it.
+    queries: Vec<(usize, oneshot::Sender<()>)>,
+    /// The searches that have not ended.
+    open: usize,
+}
+
+impl Checks {
+    fn add(&mut self, traces: Vec<Trace>) {
+        self.open += traces.len();
+        self.waiting.extend(traces);
+    }
 }
 
 impl AssemblerState {
@@ -33,7 +45,7 @@ impl AssemblerState {
         myself: &ActorRef<AssemblerMessage>,
     ) {
         let checks = &mut self.checks;
-        checks.waiting.extend(self.state.take_unchecked());
+        checks.add(self.state.take_unchecked());
         let is_due = !checks.is_running && !checks.waiting.is_empty();
         let Some(cluster) = self.connections.cluster.get().filter(|_| is_due).cloned() else {
             return;
@@ -65,8 +77,33 @@ impl AssemblerState {
         }
     }
 
+    /// Responds when the searches have ended that a query over a range depends on.
+    pub(super) fn check_now(
+        &mut self,
+        tenant: &TenantId,
+        range: (UnixNanos, UnixNanos),
+        reply: oneshot::Sender<()>,
+        step: &Step<'_>,
+    ) {
+        let is_waiting = self.state.check_now(tenant, range, step);
+        self.checks.add(self.state.take_unchecked());
+        if is_waiting && self.checks.open > 0 {
+            self.checks.queries.push((self.checks.open, reply));
+        } else {
+            let _ = reply.send(());
+        }
+    }
+
     pub(super) fn checked(&mut self, checked: Checked, step: &Step<'_>) {
-        self.checks.is_running = false;
+        let checks = &mut self.checks;
+        (checks.is_running, checks.open) = (false, checks.open.saturating_sub(checked.len()));
+        let has_ended = |(before, _): &mut (usize, _)| {
+            *before = before.saturating_sub(checked.len());
+            *before == 0
+        };
+        for (_, reply) in checks.queries.extract_if(.., has_ended) {
+            let _ = reply.send(());
+        }
         for (tenant, trace_id, earlier) in checked {
             self.state
                 .checked(&tenant, trace_id, earlier, step, &mut self.effects);
@@ -89,14 +126,11 @@ async fn check(
         for ((tenant, trace_id), mut earlier) in std::mem::take(&mut open).into_iter().zip(parts) {
             // The spans of a drop that this replica has missed join the entry, so that the policy sees the whole trace.
             if earlier == EarlierPart::Dropped && leads {
-                let wanted = Recall {
-                    tenant: tenant.clone(),
-                    trace_id,
-                    keep: None,
+                earlier = match recall(log, cluster, (&tenant, trace_id), is_last).await {
+                    Recalled::Part if !cluster.reaches_all() => EarlierPart::Unknown,
+                    Recalled::Nothing => EarlierPart::Unknown,
+                    Recalled::All | Recalled::Part => earlier,
                 };
-                if recall(log, cluster, &wanted, is_last).await == Recalled::Nothing {
-                    earlier = EarlierPart::Unknown;
-                }
             }
             if earlier == EarlierPart::Unknown && !is_last {
                 open.push((tenant, trace_id));

@@ -7,14 +7,13 @@ mod histories;
 mod lookups;
 mod recalls;
 
-use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use spandrel_assembler::{
-    CompiledSettings, Depth, Effects, KeptTrace, LiveNames, PagingBacklog, PagingScope, Recall,
-    ShardState, Step, SurveyedEntries,
+    CompiledSettings, Depth, Effects, KeptTrace, LiveNames, PagingBacklog, PagingScope, ShardState,
+    Step, SurveyedEntries,
 };
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::Credit;
@@ -33,6 +32,7 @@ use crate::writer::WriterMessage;
 use checks::Checks;
 use histories::{LocalReader, Reopenings};
 use lookups::{LookupThreads, Lookups};
+use recalls::Recalls;
 
 pub(crate) struct Assembler;
 
@@ -77,12 +77,7 @@ pub(crate) struct AssemblerState {
     lost_at: Option<UnixNanos>,
     /// Notified when no trace is left.
     empty_waiters: Vec<oneshot::Sender<()>>,
-    /// Recalls that wait for their turn, with the attempts that each has left.
-    recalls: VecDeque<(Recall, u32)>,
-    /// Recalls that wait until all nodes are up. Unlike the others, they hold up no handover.
-    postponed_recalls: Vec<Recall>,
-    /// A recall is running.
-    recalling: bool,
+    recalls: Recalls,
     lookups: Lookups,
     checks: Checks,
     reopenings: Reopenings,
@@ -141,9 +136,7 @@ impl Actor for Assembler {
             pending_verdicts: 0,
             lost_at: None,
             empty_waiters: Vec::new(),
-            recalls: VecDeque::new(),
-            postponed_recalls: Vec::new(),
-            recalling: false,
+            recalls: Recalls::default(),
             lookups: Lookups::default(),
             checks: Checks::default(),
             reopenings: Reopenings::default(),
@@ -198,10 +191,7 @@ impl AssemblerState {
         match message {
             // The effects that waited for it are performed below.
             AssemblerMessage::Connected => {}
-            AssemblerMessage::RecallEnded(failed) => {
-                self.recalling = false;
-                self.retry_recall(failed.map(|failed| *failed));
-            }
+            AssemblerMessage::RecallEnded(tries_left) => self.recall_ended(tries_left, step.now),
             AssemblerMessage::Committed(commits) => {
                 commits
                     .into_iter()
@@ -210,6 +200,9 @@ impl AssemblerState {
             AssemblerMessage::CommittedUpTo(lsn) => self.state.commit_up_to(lsn),
             AssemblerMessage::LookedUp(results) => self.looked_up(*results, &step),
             AssemblerMessage::Checked(checked) => self.checked(checked, &step),
+            AssemblerMessage::CheckNow(tenant, range, reply) => {
+                self.check_now(&tenant, range, reply, &step)
+            }
             AssemblerMessage::Reopened(histories) => self.reopened(*histories, &step),
             AssemblerMessage::Tick => self.tick(&step),
             AssemblerMessage::Role(role, generation) => {
@@ -496,6 +489,7 @@ impl AssemblerState {
 
     fn tick(&mut self, step: &Step<'_>) {
         self.known_verdicts = self.shared.storage.known_verdicts();
+        self.resume_recalls(step.now);
         self.state.tick(step, &mut self.effects);
         self.state.limit_open_traces(step, &mut self.effects);
         self.page_after_loss(step.now);

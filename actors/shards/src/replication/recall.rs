@@ -7,12 +7,15 @@
 
 use bytes::Bytes;
 use spandrel_assembler::Recall;
+use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::scan_request;
 use spandrel_model::ports::TraceLookup;
+use spandrel_model::verdict::VerdictRecord;
 use spandrel_runtime::StoredTraces;
 
 use super::resync::{ShardLog, acknowledged, append_repeated, send_verdicts, spans_acknowledged};
 use crate::error::ReplicationError;
+use crate::limits::RECORD_VERDICTS;
 
 /// The result of an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,22 +27,34 @@ pub(crate) enum Recalled {
     Nothing,
 }
 
+/// Recalls a kept trace, and repeats its keep for replicas that joined after it was made.
+pub(crate) async fn recall_kept(
+    log: &ShardLog,
+    cluster: &dyn StoredTraces,
+    Recall(keep): Recall,
+    is_last: bool,
+) -> Recalled {
+    let recalled = recall(log, cluster, (&keep.tenant, keep.trace_id), is_last).await;
+    if recalled == Recalled::Nothing || cluster.is_alone() {
+        return recalled;
+    }
+    let repeated = repeat_verdicts(log, &[keep]).await;
+    repeated.map_or(Recalled::Nothing, |()| recalled)
+}
+
 /// Fetches a trace from the cluster and appends its spans to the shard again. The last attempt takes the spans that can be read.
 pub(crate) async fn recall(
     log: &ShardLog,
     cluster: &dyn StoredTraces,
-    recall: &Recall,
+    trace: (&TenantId, TraceId),
     is_last: bool,
 ) -> Recalled {
     if cluster.is_alone() {
         return Recalled::All;
     }
-    let tried = match try_recall(log, cluster, recall, is_last).await {
-        Ok(recalled) => repeat_verdict(log, recall).await.map(|()| recalled),
-        failed => failed,
-    };
+    let tried = try_recall(log, cluster, trace, is_last).await;
     tried.unwrap_or_else(|reason| {
-        let (shard, trace) = (log.shard.0, &recall.trace_id);
+        let (shard, trace) = (log.shard.0, trace.1);
         tracing::debug!(shard, %trace, %reason, "could not recall earlier spans of a trace yet");
         Recalled::Nothing
     })
@@ -48,24 +63,21 @@ pub(crate) async fn recall(
 async fn try_recall(
     log: &ShardLog,
     cluster: &dyn StoredTraces,
-    recall: &Recall,
+    (tenant, trace): (&TenantId, TraceId),
     is_last: bool,
 ) -> Result<Recalled, ReplicationError> {
-    let found = cluster
-        .fetch_stored(&recall.tenant, recall.trace_id, None)
-        .await;
-    let TraceLookup::Found(mut answer) = found? else {
+    let TraceLookup::Found(mut answer) = cluster.fetch_stored(tenant, trace, None).await? else {
         return Ok(Recalled::All);
     };
     // A holder may be able to read these spans in a moment. If they are damaged, the last attempt takes the rest.
     if let Some(missing) = answer.missing.first().filter(|_| !is_last) {
         return Err(ReplicationError::failed(&missing.reason));
     }
-    let (shard, trace) = (log.shard.0, &recall.trace_id);
+    let shard = log.shard.0;
     tracing::debug!(shard, %trace, spans = answer.span_count, "recalling earlier spans of a trace");
     let mut spans = 0;
     while let Some(piece) = answer.reader.next().await? {
-        spans += append(log, recall, piece).await?;
+        spans += append(log, tenant, piece).await?;
     }
     Ok(if spans < answer.span_count as usize {
         Recalled::Part
@@ -74,26 +86,26 @@ async fn try_recall(
     })
 }
 
-/// Repeats the verdict for replicas that joined after it was made.
-async fn repeat_verdict(log: &ShardLog, recall: &Recall) -> Result<(), ReplicationError> {
-    let verdicts: Vec<_> = recall.keep.iter().cloned().collect();
-    if verdicts.is_empty() {
-        Ok(())
-    } else {
-        acknowledged(send_verdicts(log, verdicts)?).await
+/// Appends verdicts to the shard again.
+pub(crate) async fn repeat_verdicts(
+    log: &ShardLog,
+    verdicts: &[VerdictRecord],
+) -> Result<(), ReplicationError> {
+    for record in verdicts.chunks(RECORD_VERDICTS) {
+        acknowledged(send_verdicts(log, record.to_vec())?).await?;
     }
+    Ok(())
 }
 
 /// A piece is an encoded `TracesData`, which has the same encoding as an export request. Returns its number of spans.
-async fn append(log: &ShardLog, recall: &Recall, piece: Bytes) -> Result<usize, ReplicationError> {
+async fn append(
+    log: &ShardLog,
+    tenant: &TenantId,
+    piece: Bytes,
+) -> Result<usize, ReplicationError> {
     let shared = &log.shared;
     let settings = shared.settings.load();
-    let scanned = scan_request(
-        piece,
-        recall.tenant.clone(),
-        shared.env.now(),
-        settings.rules(),
-    );
+    let scanned = scan_request(piece, tenant.clone(), shared.env.now(), settings.rules());
     let batch = scanned.map_err(ReplicationError::failed)?.batch;
     let spans = batch.spans.len();
     if let Some(sent) = append_repeated(log, batch, (0..).take(spans).collect(), settings).await? {

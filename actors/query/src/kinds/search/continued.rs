@@ -9,7 +9,7 @@ use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::{
-    FoundTrace, MissingPart, Receipt, SearchFilter, SearchRequest, add_missing,
+    FoundTrace, MissingPart, Receipt, SearchFilter, SearchOrder, SearchRequest, add_missing,
 };
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -27,17 +27,30 @@ use crate::coverage::{ALL_TIMES, Part, Times, missing_part};
 use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
 use crate::message::encode_part;
 use crate::plan::{first_bucket, lacking_cells, uneven_shards};
-use crate::store::{LatestStarts, Reading, Store};
+use crate::store::{LatestStarts, Reading, Store, WantedDivided};
 
 /// The question for those with a part that may start from a time on.
 pub(crate) struct Continuing<'a> {
     pub(crate) tenant: &'a TenantId,
     pub(crate) from: UnixNanos,
-    pub(crate) include_dropped: bool,
+    pub(crate) wanted: WantedDivided,
     /// The query may match a trace although it matches none of its parts.
     pub(crate) needs_parts: bool,
-    /// Different nodes may read the archives of one trace.
-    pub(crate) splits_archives: bool,
+}
+
+impl<'a> Continuing<'a> {
+    pub(crate) fn decode(tenant: &'a TenantId, asked: &ContinuedQuestion) -> Self {
+        Self {
+            tenant,
+            from: UnixNanos(asked.from),
+            wanted: WantedDivided {
+                include_dropped: asked.include_dropped,
+                checked_to: UnixNanos(asked.checked_to),
+                is_of_series: asked.is_of_series,
+            },
+            needs_parts: true,
+        }
+    }
 }
 
 #[async_trait]
@@ -54,8 +67,9 @@ impl Reading for Continuing<'_> {
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
         let named = match () {
-            () if store.is_local() => store.divided(self.include_dropped).await,
-            () if self.splits_archives => store.divided_in_archives().await,
+            () if store.is_local() => store.divided(self.wanted).await,
+            // Different nodes may read the archives of one trace.
+            () if self.wanted.is_of_series => store.divided_in_archives().await,
             () => Ok(LatestStarts::new()),
         };
         Ok(store.tolerate(named, &store.starts)?.unwrap_or_default())
@@ -68,7 +82,9 @@ impl ClusterQuery for Continuing<'_> {
         let question = ContinuedQuestion {
             part: Some(encode_part(&peer.share.part)),
             from: self.from.0,
-            include_dropped: self.include_dropped,
+            include_dropped: self.wanted.include_dropped,
+            checked_to: self.wanted.checked_to.0,
+            is_of_series: self.wanted.is_of_series,
         };
         match peer
             .call(LinkClass::Bulk, Question::Continued(question))
@@ -136,9 +152,17 @@ impl ContinuedTraces {
         let question = Continuing {
             tenant: &request.tenant,
             from: if filter.overlaps { UnixNanos(0) } else { first },
-            include_dropped: request.include_dropped,
+            wanted: WantedDivided {
+                include_dropped: request.include_dropped,
+                // A node of 0.2 would get a fetch for each new trace.
+                checked_to: if coordinator.has_older_member() {
+                    UnixNanos(0)
+                } else {
+                    filter.to
+                },
+                is_of_series: false,
+            },
             needs_parts: needs_parts(filter),
-            splits_archives: false,
         };
         Self::ask_with(
             coordinator,
@@ -166,7 +190,7 @@ impl ContinuedTraces {
             return traces;
         }
         let mut holders = Holders::new(coordinator, None, question.range());
-        if question.include_dropped {
+        if question.wanted.include_dropped {
             holders.include_drops();
         }
         let mut receipt = Receipt::empty(from, to);
@@ -237,8 +261,11 @@ impl ContinuedTraces {
                 .flat_map(|reply| &reply.value.traces)
                 .map(|found| found.trace_id),
         );
-        let is_due =
-            |id, start| listed.contains(&id) || reached.covers(request.order.before(start));
+        let first_place = |id, start| match request.order {
+            SearchOrder::Newest => request.order.place(id, start, 0),
+            SearchOrder::Slowest => request.order.before(start),
+        };
+        let is_due = |id, start| listed.contains(&id) || reached.covers(first_place(id, start));
         self.judge((coordinator, request), is_due, receipt, deadline)
             .await;
         for reply in replies {

@@ -22,7 +22,7 @@ use crate::limits::{
 use crate::paid::Paid;
 use crate::store::{PlannedSearch, WholeTrace};
 
-pub(crate) const NOT_FETCHED: &str = "some traces have spans in several places that were not read together, so they may be missing or have the figures of one part";
+pub(crate) const NOT_FETCHED: &str = "some traces have spans in several places that were not read together, so they may be missing, count twice or have the figures of one part: if all nodes are up, allow more time or ask for a shorter range";
 
 /// A trace with all its spans.
 pub(crate) struct Fetched {

@@ -19,7 +19,7 @@ use crate::coverage::Fault;
 use crate::kinds::search::continued::{ContinuedTraces, Continuing};
 use crate::kinds::search::fetched::{Fetched, Fetching};
 use crate::kinds::trace::Marks;
-use crate::store::{SpanSelection, SpanSink, Weights};
+use crate::store::{SpanSelection, SpanSink, WantedDivided, Weights};
 
 impl Coordinator {
     /// Counts all cells, and each divided trace once.
@@ -48,18 +48,21 @@ impl Coordinator {
         let question = Continuing {
             tenant: &request.tenant,
             from: range.0,
-            include_dropped: false,
+            wanted: WantedDivided {
+                include_dropped: false,
+                checked_to: range.1,
+                is_of_series: true,
+            },
             needs_parts: true,
-            splits_archives: true,
         };
         let mut continued =
             ContinuedTraces::ask_with(self, &question, (range.0, range), deadline - 2 * third)
                 .await;
-        // A fetch need not be complete: the nodes name what they cannot read, and may have blocks in place of an archive.
+
         let traces = Vec::from_iter(
             std::mem::take(&mut continued.unjudged)
                 .into_keys()
-                .map(|id| (id, 0)),
+                .map(|id| (id, u32::MAX)),
         );
 
         let (shared, (selection, aggregations)) =

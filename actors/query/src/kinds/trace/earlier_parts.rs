@@ -15,10 +15,10 @@ use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{Receipt, TraceState};
 use spandrel_model::verdict::CERTAIN;
-use spandrel_runtime::Stage;
 use spandrel_runtime::wire::TraceIds;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
+use spandrel_runtime::{Stage, StoredTraces};
 use tokio::time::Instant;
 
 use super::Marks;
@@ -43,6 +43,8 @@ pub(crate) struct StoredAmong<'a> {
 pub(crate) struct Known {
     pub(crate) stored: Vec<TraceId>,
     pub(crate) dropped: Vec<TraceId>,
+    /// It has all drops of the ended terms in the shard of these traces.
+    pub(crate) has_all_drops: bool,
 }
 
 #[async_trait]
@@ -66,6 +68,8 @@ impl Reading for StoredAmong<'_> {
             .step(move |store| {
                 Ok(Known {
                     dropped: last.map_or_else(Vec::new, |last| store.dropped_among(&ids, last)),
+                    has_all_drops: last.is_some()
+                        && ids.first().is_some_and(|id| store.has_all_drops(*id)),
                     stored: store.stored_among(ids)?,
                 })
             })
@@ -90,6 +94,7 @@ impl ClusterQuery for StoredAmong<'_> {
                     Known {
                         stored: decode_ids(&answer.ids)?,
                         dropped: decode_ids(&answer.dropped)?,
+                        has_all_drops: answer.has_all_drops,
                     },
                     Receipt::default(),
                 )
@@ -98,7 +103,7 @@ impl ClusterQuery for StoredAmong<'_> {
             Err(PeerError::TooOld { .. }) => Ok(Part::of(
                 Known {
                     stored: self.traces.to_vec(),
-                    dropped: Vec::new(),
+                    ..Known::default()
                 },
                 Receipt::default(),
             )),
@@ -154,9 +159,10 @@ impl Coordinator {
             Instant::now() + Duration::from_millis(EARLIER_PARTS_MS),
         );
         let (state, local) = (self.state(), Arc::clone(self.local()));
-        let is_scattered = !self.has_no_peers() && local.window().scattered(&state).contains(shard);
+
         let lacks = move || local.lacking_drops().contains(shard);
-        let lacks_drops = is_scattered && self.local().shared.block(Stage::Query, lacks).await;
+        let lacks_drops =
+            self.is_scattered(shard) && self.local().shared.block(Stage::Query, lacks).await;
         let term = state
             .shard(shard)
             .map(|record| record.term)
@@ -183,7 +189,10 @@ impl Coordinator {
             .chain(missing.iter().map(|part| &part.node));
         let is_unsure = (!missing.is_empty()
             && unread.any(|node| self.state().nodes.contains_key(node)))
-            || !replies.iter().all(|reply| reply.receipt.is_complete());
+            || !replies.iter().all(|reply| reply.receipt.is_complete())
+            || (lacks_drops
+                && !holders.unasked(shard).is_empty()
+                && !replies.iter().any(|reply| reply.value.has_all_drops));
         let of_others = if is_unsure {
             EarlierPart::Unknown
         } else {

@@ -14,7 +14,7 @@ use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, TenantId, TraceId};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
-use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
+use spandrel_model::search::{ColdReads, MissingPart, Receipt};
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::wire::OpenTrace;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -149,7 +149,7 @@ impl Coordinator {
         }
         answers.add(holders.ask(&fetch, deadline).await?);
         if marks == Marks::Shown
-            && !answers.is_kept()
+            && !answers.is_kept_at_once()
             && !self.has_no_peers()
             && !holders.unasked(shard).is_empty()
         {
@@ -183,7 +183,7 @@ impl Coordinator {
         let is_cold = parts.iter().any(|part| part.is_shared);
         // No holder has counted all spans if some had moved before others arrived.
         let is_counted = (is_cold && parts.len() > 1)
-            || (head.state == TraceState::Dropped && unread_journal.is_some());
+            || (head.may_have_been_dropped() && unread_journal.is_some());
         let is_simple = self.has_no_peers()
             && !self.local().can_move()
             && head.probability == CERTAIN
@@ -196,7 +196,7 @@ impl Coordinator {
                 let spans = reader.read_ahead().await?;
                 missing.extend(
                     unread_journal
-                        .filter(|_| head.state == TraceState::Dropped && spans < head.span_count),
+                        .filter(|_| head.may_have_been_dropped() && spans < head.span_count),
                 );
                 head.span_count = head.span_count.max(spans);
             }

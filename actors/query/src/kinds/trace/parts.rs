@@ -103,10 +103,12 @@ impl Answers {
         }
     }
 
-    pub(crate) fn is_kept(&self) -> bool {
-        self.parts
-            .iter()
-            .any(|part| part.found.head.state == TraceState::Kept && !part.found.head.is_in_doubt)
+    /// Whether the trace is kept, and was never dropped. Otherwise only the journal of an earlier replica may have some spans.
+    pub(crate) fn is_kept_at_once(&self) -> bool {
+        let mut heads = self.parts.iter().map(|part| &part.found.head);
+        heads.any(|head| {
+            head.state == TraceState::Kept && !head.is_in_doubt && !head.may_have_been_dropped()
+        })
     }
 
     /// The missing part for a journal that may have spans of a dropped trace, and was not read.

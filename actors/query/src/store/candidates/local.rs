@@ -9,7 +9,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::{ShardId, TraceId};
 use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::search::{Cursor, SearchOrder, TraceState};
+use spandrel_model::search::{Cursor, SearchOrder};
 use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::BlockInfo;
 use spandrel_storage::index::covers;
@@ -28,6 +28,7 @@ use crate::store::blocks::summaries::{Scanned, Wanted, by_summaries};
 use crate::store::live::dropped::{DroppedRound, DroppedScan, DroppedView};
 use crate::store::live::frames::live_traces;
 use crate::store::live::matches::LiveScan;
+use crate::store::live::very_late::Lateness;
 use crate::store::task::Task;
 
 /// Candidates beyond the page's limit that a round takes from each source.
@@ -376,30 +377,22 @@ impl LocalCandidates {
                 break;
             };
             self.cursor = self.cursor.max(Some(candidate.key));
-            if may_match && store.awaits_its_trace(&candidate) {
-                self.seen.remove(&candidate.key.trace_id);
-            } else {
-                candidates.extend(may_match.then_some(candidate));
+            if !may_match {
+                continue;
             }
+            match candidate.live() {
+                Some(live) if store.lateness([live].into_iter()) == [Lateness::Hidden] => {
+                    self.seen.remove(&candidate.key.trace_id);
+                    continue;
+                }
+                Some(live) => store.note_replayed_keep(live),
+                None => {}
+            }
+            candidates.push(candidate);
         }
         Batch {
             candidates,
             bound: self.cursor.or(Some(Cursor::FIRST)),
         }
-    }
-}
-
-impl Store {
-    /// Whether an open trace is only the very late spans of a stored one. Until its shard has found that out, a search shows
-    /// the trace without them.
-    fn awaits_its_trace(&self, candidate: &Candidate) -> bool {
-        let trace_id = candidate.key.trace_id;
-        let is_open = candidate
-            .live()
-            .is_some_and(|trace| trace.state == TraceState::Open && trace.whole);
-        is_open
-            && self
-                .fragments((self.shard(trace_id), trace_id))
-                .is_ok_and(|stored| !stored.is_empty())
     }
 }

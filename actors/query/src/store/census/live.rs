@@ -17,6 +17,7 @@ use crate::coverage::Fault;
 use crate::limits::{LISTED_SHARDS, STEP_TRACES};
 use crate::store::blocks::summaries::judge_summary;
 use crate::store::candidates::Candidate;
+use crate::store::live::very_late::Lateness;
 use crate::store::task::Task;
 
 impl<Sink: TraceSink> Task<Count<Sink>> {
@@ -44,9 +45,15 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
             in_effect.extend(live.map(|(shard, list)| (*shard, list.in_effect)));
             self.walk(move |count| {
                 for (shard, list) in lists.drain(..) {
-                    list.entries
-                        .into_iter()
-                        .for_each(|entry| count.add_entry(shard, entry));
+                    let lateness = count
+                        .store
+                        .lateness(list.entries.iter().map(|entry| &entry.spans));
+                    for (mut entry, lateness) in list.entries.into_iter().zip(lateness) {
+                        entry.spans.whole &= lateness == Lateness::None;
+                        if lateness != Lateness::Hidden {
+                            count.add_entry(shard, entry);
+                        }
+                    }
                 }
                 Ok(false)
             })
@@ -70,6 +77,7 @@ impl<Sink: TraceSink> Count<Sink> {
         if is_foreign || entry.trace.start < self.request.plan.from {
             return;
         }
+        self.store.note_replayed_keep(&entry.spans);
         if entry.late.is_some() {
             return self.late.push(entry);
         }

@@ -337,20 +337,31 @@ pub(crate) fn dropped_trace(store: &Store, record: &VerdictRecord) -> Unverified
         },
         references: record.references.to_vec(),
         whole: false,
+        may_continue: false,
+        replayed_keep: None,
     }
 }
 
 impl Store {
-    /// Those of some traces whose newest verdict up to a record is a drop. Unreadable ones are left out.
+    /// The traces among these whose newest verdict up to a record is a drop, or cannot be read.
     pub(crate) fn dropped_among(&self, ids: &[TraceId], last: Lsn) -> Vec<TraceId> {
         let journal = &self.shared.storage.journal;
         let mut verdicts = journal.verdict_reader();
         let is_dropped = |id: &TraceId| {
             let shard = self.shard(*id);
             journal.maybe_decided(shard, &self.tenant, *id)
-                && matches!(verdicts.with_time(shard, &self.tenant, *id, last), Ok(Some((found, _))) if found.verdict == Verdict::Drop)
+                && verdicts
+                    .with_time(shard, &self.tenant, *id, last)
+                    .map_or(true, |found| {
+                        found.is_some_and(|(found, _)| found.verdict == Verdict::Drop)
+                    })
         };
         ids.iter().copied().filter(is_dropped).collect()
+    }
+
+    /// Whether this node has all dropped traces of the ended terms in the shard of a trace.
+    pub(crate) fn has_all_drops(&self, trace_id: TraceId) -> bool {
+        !self.port.lacking_drops().contains(self.shard(trace_id))
     }
 
     /// Notes since when this node knows dropped traces, and the shards of which it may lack some of an earlier term.

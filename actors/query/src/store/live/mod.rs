@@ -4,13 +4,14 @@ pub(crate) mod dropped;
 pub(crate) mod frames;
 pub(crate) mod matches;
 pub(crate) mod verdicts;
+pub(crate) mod very_late;
 
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use futures_util::future::try_join_all;
 use hashbrown::HashSet;
-use spandrel_assembler::Depth;
+use spandrel_assembler::{Depth, UnverifiedTrace};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Lsn, ShardId};
 use spandrel_model::otlp::RawContext;
@@ -28,6 +29,19 @@ use crate::coverage::{Fault, Gap};
 use crate::plan::has_ended;
 
 impl Store {
+    /// Notes a trace that this replica shows as kept although the others have not confirmed that since its restart.
+    pub(crate) fn note_replayed_keep(&self, trace: &UnverifiedTrace) {
+        let Some(keep) = trace.replayed_keep else {
+            return;
+        };
+        let key = (self.shard(trace.trace_id), trace.trace_id);
+        if keep > self.shared.storage.checkpoints.committed(key.0)
+            && self.fragments(key).is_ok_and(|stored| stored.is_empty())
+        {
+            self.note_in(Gap::ReplayedKeep, &self.starts, Some(key.0));
+        }
+    }
+
     /// Asks some shards at once, each with its depth.
     pub(crate) async fn ask_shards<T>(
         &self,

@@ -52,6 +52,15 @@ pub(crate) struct TraceHead {
     pub(crate) probability: u64,
 }
 
+impl TraceHead {
+    /// Whether it is dropped, or was kept only by a late span or on request.
+    pub(crate) fn may_have_been_dropped(&self) -> bool {
+        let trigger = self.decision.as_ref().map(|decision| decision.trigger);
+        self.state == TraceState::Dropped
+            || matches!(trigger, Some(Trigger::LateSpan | Trigger::Promoted))
+    }
+}
+
 /// The data about a trace in blocks and journal.
 struct Stored {
     fragments: Vec<FragmentLocation>,

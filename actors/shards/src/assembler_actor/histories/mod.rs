@@ -104,7 +104,10 @@ impl AssemblerState {
 
     fn note_doubted(&mut self) {
         if let Some(from) = self.state.take_doubted() {
-            self.shared.counts.losses.note_unread(from);
+            self.shared
+                .counts
+                .losses
+                .note_unread(self.shared.node, from);
         }
     }
 
