@@ -360,6 +360,8 @@ policies:
             }
         }
         assert_eq!(states, [0; 120], "moved: {has_moved}");
+        // The first archive of the hour does not show that the second one knows the starts of its traces.
+        assert_eq!(scan.has_strays(), has_moved);
         node.node.stop().await;
     }
 }

@@ -46,6 +46,8 @@ impl Recalls {
         }
         let mut keeps = std::mem::take(&mut self.unrenewed);
         for keep in &mut keeps {
+            // A keep that was read from the journal may have the mark already.
+            keep.limiters.retain(|reading| *reading != PENDING_RECALL);
             keep.limiters.push(PENDING_RECALL);
         }
         keeps
