@@ -197,11 +197,14 @@ pub(crate) fn candidates_among(
     mut traces: Vec<TraceKey>,
 ) -> Result<Vec<Candidate>, PortError> {
     traces.retain(|(shard, _)| store.share.part.stored.contains(*shard));
-    let mut fragments = store.fragments_of_all(&traces, None).map_err(block_error)?;
+    let mut fragments = match store.fragments_of_all(&traces, None) {
+        Err(error) if error.is_damage() => vec![Vec::new(); traces.len()],
+        found => found.map_err(block_error)?,
+    };
     for (found, (shard, id)) in fragments.iter_mut().zip(traces) {
         // Only this lookup tells a damaged locator from an absent trace. The verification makes it for the others.
         if found.is_empty() {
-            *found = store.fragments((shard, id)).map_err(block_error)?;
+            *found = store.readable_fragments((shard, id))?;
         }
     }
     let mut candidates = Vec::new();

@@ -15,7 +15,7 @@ use spandrel_storage::block::{BlockError, BlockInfo, BlockSnapshot, FragmentLoca
 use spandrel_storage::values::{Lookup, ValueHasher};
 
 use super::Store;
-use super::port::storage_error;
+use super::port::{block_error, storage_error};
 use super::traces::TraceKey;
 use crate::coverage::{ALL_TIMES, Gap, Starts};
 
@@ -54,6 +54,20 @@ impl Store {
             .storage
             .blocks
             .fragments_since(oldest, &self.tenant, shard, trace_id)
+    }
+
+    /// [`Self::fragments`] for a search. A damaged locator is noted, so that the node still answers for its other data.
+    pub(crate) fn readable_fragments(
+        &self,
+        key: TraceKey,
+    ) -> Result<Vec<FragmentLocation>, PortError> {
+        match self.fragments(key) {
+            Err(error) if error.is_damage() => {
+                self.note_in(Gap::damaged(error), &self.starts, Some(key.0));
+                Ok(Vec::new())
+            }
+            found => found.map_err(block_error),
+        }
     }
 
     /// [`Self::fragments`] for many traces, in all blocks or in those with such starts. It is several times as fast, but

@@ -299,8 +299,7 @@ fn current_drop(
     let Some(record) = newest.filter(|newest| newest.input_lsn == found.input_lsn) else {
         return Ok(None);
     };
-    let fragments = store.fragments((shard, trace_id));
-    if !fragments.map_err(storage_error)?.is_empty() {
+    if !store.readable_fragments((shard, trace_id))?.is_empty() {
         return Ok(None);
     }
     let absent = Vec::from_iter(

@@ -151,7 +151,7 @@ impl Store {
             .unwrap_or_default();
         // A replica that has joined may hold a part of a kept trace in memory that a block has in full.
         if !matches!(&candidate.origin, Origin::Live(live) if live.0.state != TraceState::Kept) {
-            located.fragments = self.fragments(located.key()).map_err(block_error)?;
+            located.fragments = self.readable_fragments(located.key())?;
         }
         Ok(located)
     }
