@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use foldhash::fast::FixedState;
+use hashbrown::HashSet;
 use redb::ReadableTable;
 use spandrel_model::ids::{Bucket, NodeId, TenantId};
 use spandrel_model::summary::TraceSummary;
@@ -17,7 +19,7 @@ use crate::block::read::stored_page::{count_spans, page_spans, read_fragments};
 use crate::block::schema::{LOCATOR, Located, PAGES, RESOURCES, TENANTS, locator_key};
 use crate::block::store::BlockStore;
 use crate::block::summaries::{self, Batch};
-use crate::block::write::commit::{BlockWrite, only_fragments};
+use crate::block::write::commit::{BlockWrite, Key, only_fragments};
 use crate::page::{
     ContextHash, EncodedPage, FragmentHead, KnownDigest, PageBuilder, PageReader, PageVersion,
     PlacedFragment, StoredContext,
@@ -52,6 +54,9 @@ pub(crate) struct ExportBuilder {
     from: NodeId,
     tenant: Option<u16>,
     builder: PageBuilder,
+    /// The id of each fragment in it with the hashes of its spans. A fragment gets the same id as a copy of it that has come back
+    /// to this node.
+    spans: HashSet<(Key, u64), FixedState>,
     summaries: Vec<TraceSummary>,
 }
 
@@ -61,6 +66,7 @@ impl ExportBuilder {
             from,
             tenant: None,
             builder: PageBuilder::new(),
+            spans: HashSet::default(),
             summaries: Vec::new(),
         }
     }
@@ -173,7 +179,9 @@ impl BlockStore {
                 Err(error) if skipped(&error) => continue,
                 summary => summary?,
             };
-            export.builder.push(head, &page_spans(spans)?)?;
+            let mut spans = page_spans(spans)?;
+            spans.retain(|span| export.spans.insert((head.key(), xxh3_64(span.span))));
+            export.builder.push(head, &spans)?;
             export.tenant = Some(tenant);
             export.summaries.extend(summary.map(|summary| TraceSummary {
                 fragment: copy,

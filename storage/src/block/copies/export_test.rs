@@ -56,6 +56,24 @@ fn span_ids(store: &BlockStore, name: &str, number: u64) -> BTreeSet<SpanId> {
     found
 }
 
+/// The fragment and the copy got one id, and series counted their spans twice. (`replay 6500770`)
+#[test]
+fn a_fragment_is_exported_once_beside_a_copy_that_has_come_back() {
+    let disks = [1, 2, 3].map(SimulatedDisk::new);
+    let [source, other, target] = disks.each_ref().map(|disk| open(disk, 1));
+    source.commit(&write("a", 1..2)).unwrap();
+    for (from, to) in [(&source, &other), (&other, &source), (&source, &target)] {
+        copy(from, to);
+    }
+    for (store, expected) in [(&source, &[3, 3][..]), (&target, &[3])] {
+        let fragments = store.fragments(&tenant("a"), ShardId(1), trace(1)).unwrap();
+        assert_eq!(
+            Vec::from_iter(fragments.iter().map(|one| one.rows)),
+            expected
+        );
+    }
+}
+
 #[test]
 fn fragments_of_selected_shards_are_copied_with_their_summaries() {
     let (source, target) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
