@@ -35,7 +35,9 @@ impl Store {
             return;
         };
         let key = (self.shard(trace.trace_id), trace.trace_id);
-        if keep > self.shared.storage.checkpoints.committed(key.0)
+        // A former replica stores such a trace in any case.
+        if self.share.part.live.contains(key.0)
+            && keep > self.shared.storage.checkpoints.committed(key.0)
             && self.fragments(key).is_ok_and(|stored| stored.is_empty())
         {
             self.note_in(Gap::ReplayedKeep, &self.starts, Some(key.0));
