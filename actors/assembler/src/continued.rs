@@ -23,6 +23,8 @@ pub enum EarlierPart {
     },
     /// Another node has dropped the trace before this one joined its shard, and has these spans in its journal.
     Dropped,
+    /// Nothing of it is stored, but a node that may have dropped it is silent.
+    Unheard,
     /// A node or an archive that may have the trace cannot be read.
     Unknown,
 }
@@ -130,10 +132,7 @@ impl ShardState {
             {
                 return;
             }
-            (EarlierPart::Unknown, Phase::Kept(kept)) if step.decides => {
-                effects.doubted.push(Recall(kept.record.clone()));
-                Check::Failed
-            }
+
             (EarlierPart::Unknown, _) => Check::Failed,
             // The search finds this very keep if a replica has stored it meanwhile.
             (EarlierPart::Kept { decided_at, .. }, Phase::Kept(kept))
@@ -160,6 +159,12 @@ impl ShardState {
             }
             _ => Check::Answered,
         };
+        if matches!(earlier, EarlierPart::Unheard | EarlierPart::Unknown) {
+            entry.is_doubted = true;
+            if let (Phase::Kept(kept), true) = (&entry.phase, step.decides) {
+                effects.doubted.push(Recall(kept.record.clone()));
+            }
+        }
         match (earlier, due) {
             _ if !decides => {}
             (
@@ -230,6 +235,7 @@ mod tests {
         };
         for (earlier, expected) in [
             (EarlierPart::None, (Verdict::Drop, NO_POLICY, 0)),
+            (EarlierPart::Unheard, (Verdict::Drop, NO_POLICY, 0)),
             (kept, (Verdict::Keep, CONTINUED_POLICY, 5)),
             (EarlierPart::Unknown, (Verdict::Keep, UNCHECKED_POLICY, 0)),
         ] {
@@ -245,6 +251,10 @@ mod tests {
             assert_eq!(
                 shard.state.traces(),
                 usize::from(record.verdict == Verdict::Keep)
+            );
+            assert_eq!(
+                shard.effects.doubted.len(),
+                usize::from(earlier == EarlierPart::Unknown)
             );
         }
     }

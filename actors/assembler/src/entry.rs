@@ -150,6 +150,8 @@ pub(crate) struct Entry {
     pub(crate) check: Check,
     /// A resync has repeated all of its spans for a joining replica; none arrived otherwise.
     pub(crate) repeated_only: bool,
+    /// A node that may have dropped earlier spans of it has not answered.
+    pub(crate) is_doubted: bool,
     /// Some classes or values of standard keys did not fit.
     pub(crate) truncated: bool,
     pub(crate) flow: FlowFacts,
@@ -201,6 +203,7 @@ impl Entry {
             partial: false,
             check: Check::Unasked,
             repeated_only: false,
+            is_doubted: false,
             truncated: false,
             flow: FlowFacts::default(),
             added_keys: AddedKeys::default(),

@@ -408,7 +408,7 @@ impl ShardState {
             let Some(entry) = self.slots[slot as usize].as_ref() else {
                 continue;
             };
-            let is_doubted = entry.check == Check::Failed;
+            let is_doubted = entry.is_doubted;
             let has_later_spans = entry
                 .references
                 .last()

@@ -189,14 +189,14 @@ impl Coordinator {
             .chain(missing.iter().map(|part| &part.node));
         let is_unsure = (!missing.is_empty()
             && unread.any(|node| self.state().nodes.contains_key(node)))
-            || !replies.iter().all(|reply| reply.receipt.is_complete())
-            || (lacks_drops
-                && !holders.unasked(shard).is_empty()
-                && !replies.iter().any(|reply| reply.value.has_all_drops));
-        let of_others = if is_unsure {
-            EarlierPart::Unknown
-        } else {
-            EarlierPart::None
+            || !replies.iter().all(|reply| reply.receipt.is_complete());
+        let is_unheard = lacks_drops
+            && !holders.unasked(shard).is_empty()
+            && !replies.iter().any(|reply| reply.value.has_all_drops);
+        let of_others = match () {
+            () if is_unsure => EarlierPart::Unknown,
+            () if is_unheard => EarlierPart::Unheard,
+            () => EarlierPart::None,
         };
         let dropped = replies.iter().flat_map(|reply| &reply.value.dropped);
         let mut candidates = BTreeMap::from_iter(dropped.map(|id| (*id, Candidate::Dropped)));
