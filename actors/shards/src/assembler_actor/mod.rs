@@ -212,17 +212,15 @@ impl AssemblerState {
             }
             AssemblerMessage::Reset(counted, reply) => {
                 // After a restart only the checkpoint tells which replayed keeps this node is still a holder of.
-                let saved = self.shared.storage.checkpoints.committed(self.shard);
-                self.state
-                    .commit_up_to(counted.max(saved.min(self.state.applied())));
+                self.commit_saved();
+                self.state.commit_up_to(counted);
                 self.empty_waiters.push(reply);
                 self.discard_traces(self.state.committed());
             }
             AssemblerMessage::Settled(bucket, term, reply) => {
-                // A follower may not know yet that the last records of a term are committed. After a restart it hears of
-                // commits only with the next record, so its checkpoint counts too.
-                let saved = self.shared.storage.checkpoints.committed(self.shard);
-                let counted = self.state.committed().max(saved).min(self.state.applied());
+                // A follower may not know yet that the last records of a term are committed.
+                self.commit_saved();
+                let counted = self.state.committed().min(self.state.applied());
                 let last = self.shared.storage.journal.last_valid(self.shard);
                 let knows =
                     self.role == ShardRole::None || counted.term() > term || counted >= last;
@@ -234,6 +232,7 @@ impl AssemblerState {
                 let _ = reply.send(knows && !waits);
             }
             AssemblerMessage::WaitsForPage(bucket, reply) => {
+                self.commit_saved();
                 let _ = reply.send(self.state.waits_for_page(bucket, Term(u64::MAX)));
             }
             AssemblerMessage::TracesToResync(reply) => {
@@ -312,6 +311,13 @@ impl AssemblerState {
             }
         }
         self.check();
+    }
+
+    /// Takes the commit position from the checkpoint. After a restart a follower hears of commits only with the next record,
+    /// so in an idle shard its replayed keeps would never get their page.
+    fn commit_saved(&mut self) {
+        let saved = self.shared.storage.checkpoints.committed(self.shard);
+        self.state.commit_up_to(saved.min(self.state.applied()));
     }
 
     /// Checks the state's invariants in debug builds: after each message while the state is small, and so rarely while
