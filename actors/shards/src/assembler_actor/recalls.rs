@@ -13,7 +13,9 @@ use spandrel_model::verdict::{PENDING_RECALL, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
 
 use super::AssemblerState;
-use crate::limits::{MAX_RECALLS, RECALL_PAUSE_MS, RECALL_RENEWAL_MS, RECALL_TRIES};
+use crate::limits::{
+    MAX_DOUBTED_RECALLS, MAX_RECALLS, RECALL_PAUSE_MS, RECALL_RENEWAL_MS, RECALL_TRIES,
+};
 use crate::replication::{Recalled, ShardLog, recall_kept, repeat_verdicts};
 use crate::writer::WriterMessage;
 
@@ -93,9 +95,10 @@ impl AssemblerState {
         let Some(cluster) = self.connections.cluster.get().filter(|_| has_work).cloned() else {
             return;
         };
-        // Most of these have no earlier spans, so they leave room for the others.
+        // Under pressure a lookup fails at its first attempt, so that tells little.
         for wanted in doubted {
-            if self.recalls.postponed.len() < MAX_RECALLS / 2
+            if self.recalls.postponed.len() < MAX_DOUBTED_RECALLS
+                && self.shared.pressure.level() == 0
                 && !cluster.reaches_all()
                 && cluster.is_scattered(self.shard)
             {
