@@ -61,6 +61,11 @@ pub(crate) enum Gap {
         "some traces have spans in hours that different nodes count, so their late spans may be missing or count twice"
     )]
     Divided,
+    /// The coordinator takes it out of the receipt, and counts in another way.
+    #[error(
+        "some traces were counted by their archives, although a block of the same hour may have further spans of them"
+    )]
+    Unarchived,
     #[error(
         "hours moved to the cold tier during the query, so some of their spans may be missing or count twice: repeat the query"
     )]

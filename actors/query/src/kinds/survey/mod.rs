@@ -1,7 +1,8 @@
 //! Surveys count all traces that a search finds.
 //!
-//! If a shard has moved during the range, the sums of its holders may overlap or leave a gap. The results of a search do
-//! not, because they merge by their ids. So the traces are then listed, unless they are many.
+//! If a shard has moved during the range, the sums of its holders may overlap or leave a gap. So may those of a block and the
+//! archives of its hour. The results of a search do not, because they merge by their ids. So the traces are then listed,
+//! unless they are many.
 
 pub(crate) mod message;
 mod tally;
@@ -14,7 +15,9 @@ use async_trait::async_trait;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, TenantId, TraceId};
-use spandrel_model::search::{FoundTrace, Receipt, SearchRequest, TraceState, add_missing};
+use spandrel_model::search::{
+    FoundTrace, MissingPart, Receipt, SearchRequest, TraceState, add_missing,
+};
 use spandrel_model::survey::{DroppedTraces, Survey, SurveyAnswer, SurveyRequest, SurveyedTrace};
 use spandrel_runtime::Shared;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -28,7 +31,7 @@ use super::search::released::read_released;
 use crate::coordinator::{
     CellQuery, ClusterQuery, Coordinator, OlderFault, Peer, PeerError, WRONG_ANSWER,
 };
-use crate::coverage::{Part, Times};
+use crate::coverage::{Gap, Part, Times};
 use crate::limits::MAX_LISTED_TRACES;
 use crate::plan::Cells;
 use crate::store::{Reading, Store};
@@ -71,12 +74,14 @@ impl Coordinator {
             .iter()
             .for_each(|found| survey.add(&SurveyedTrace::from(found), 1.0));
         continued.conclude(&mut receipt);
+        let unarchived = |part: &mut MissingPart| part.reason == Gap::Unarchived.to_string();
         // A trace with spans in the hours of two nodes may count on both.
-        let is_split = counted.last_split
-            >= Some(Bucket::containing(
-                request.filter.from,
-                self.local().bucket_nanos(),
-            ));
+        let is_split = receipt.missing.extract_if(.., unarchived).count() > 0
+            || counted.last_split
+                >= Some(Bucket::containing(
+                    request.filter.from,
+                    self.local().bucket_nanos(),
+                ));
         survey.is_approximate |= is_split;
         if (is_split || !counted.lacking.is_empty())
             && let Some(listed) = self.count_listed(request, &survey, deadline).await

@@ -170,8 +170,16 @@ impl<Sink: TraceSink> Count<Sink> {
     ) {
         match answer {
             Answer::No => {}
-            _ if !self.request.plan.admits_id(trace.trace_id)
-                || self.is_archived(trace.trace_id, trace.start, bucket) => {}
+            _ if !self.request.plan.admits_id(trace.trace_id) => {}
+            _ if self.is_archived(trace.trace_id, trace.start, bucket) => {
+                if self
+                    .store
+                    .archives()
+                    .is_ok_and(|open| bucket < open.buckets.end)
+                {
+                    self.store.note(Gap::Unarchived);
+                }
+            }
             Answer::Yes => self.sink.add_matching(trace),
             Answer::Perhaps => self.sink.add_undecided(trace, candidate),
         }
