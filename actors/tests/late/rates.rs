@@ -7,13 +7,20 @@ use spandrel_model::settings::PolicyFile;
 use super::send;
 use crate::counts::cluster;
 use crate::flows::{series, value};
+use crate::support::cold::{move_now, turn_on};
+use crate::support::members::Cluster;
 use crate::support::{Sent, TestNode, apply, pass, span};
+use crate::takeover::from_cold;
 
 const HALF: &str = "policies:\n  - {name: half, type: probabilistic, sampling_percentage: 50";
 const JOBS: &str = "{ name = `job` } | count_over_time()";
 
-/// Sends 256 traces, whose ids have an even randomness. Half of the jobs come late.
-async fn send_all(node: &TestNode) {
+/// A node whose sampler has these further fields, and 256 traces whose ids have an even randomness. Half of the jobs come late.
+async fn sampled(cluster: &Cluster, fields: &str) -> TestNode {
+    let node = cluster.test_node(cluster.found().await);
+    apply::<PolicyFile>(&node.node, &format!("{HALF}{fields}}}"))
+        .await
+        .unwrap();
     let roots = (0..=u8::MAX).map(|trace| Sent {
         trace_state: "ot=th:0",
         ..span(trace, 1, 0)
@@ -24,21 +31,18 @@ async fn send_all(node: &TestNode) {
         ..span(trace, 2, 1)
     });
     let (early, late): (Vec<_>, Vec<_>) = jobs.partition(|job| job.trace % 2 == 0);
-    send(node, &Vec::from_iter(roots.chain(early))).await;
+    send(&node, &Vec::from_iter(roots.chain(early))).await;
     pass(15).await;
     node.flush().await;
-    send(node, &late).await;
+    send(&node, &late).await;
     pass(15).await;
+    node
 }
 
 #[tokio::test(start_paused = true)]
 async fn spans_of_one_trace_with_different_earlier_rates_each_stand_for_all() {
     let cluster = cluster();
-    let node = cluster.test_node(cluster.found().await);
-    apply::<PolicyFile>(&node.node, &format!("{HALF}}}"))
-        .await
-        .unwrap();
-    send_all(&node).await;
+    let node = sampled(&cluster, "").await;
     for spans in ["{ name = `job` }", "{ name != `job` }", "{} >> {}"] {
         let count = value(&node, &format!("{spans} | count_over_time()")).await;
         assert_eq!(count.to_string(), "256", "{spans}");
@@ -62,23 +66,33 @@ async fn spans_of_one_trace_with_different_earlier_rates_each_stand_for_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sampler_with_a_salt_is_independent_of_earlier_ones() {
+async fn a_sampler_with_a_salt_is_independent_of_earlier_ones_also_after_a_takeover() {
     let cluster = cluster();
-    let node = cluster.test_node(cluster.found().await);
-    apply::<PolicyFile>(&node.node, &format!("{HALF}, hash_salt: a}}"))
+    let node = sampled(&cluster, ", hash_salt: a").await;
+    assert_independent(&node).await;
+
+    // The new cluster knows only the last policy.
+    apply::<PolicyFile>(&node.node, &format!("{HALF}}}"))
         .await
         .unwrap();
-    send_all(&node).await;
-    let stored = value(&node, &format!("{JOBS} with(extrapolate=false)")).await;
+    turn_on(&node.node).await;
+    move_now(&node.node).await;
+    node.node.stop().await;
+    let node = from_cold(&cluster, 2, false).await;
+    assert_independent(&node).await;
+    node.node.stop().await;
+}
+
+async fn assert_independent(node: &TestNode) {
+    let stored = value(node, &format!("{JOBS} with(extrapolate=false)")).await;
     assert!((40.0..90.0).contains(&stored), "{stored}");
     assert_eq!(
-        value(&node, JOBS).await.to_string(),
+        value(node, JOBS).await.to_string(),
         (4.0 * stored).to_string()
     );
-    let notes = series(&node, JOBS).await.notes;
+    let notes = series(node, JOBS).await.notes;
     assert!(
         notes.iter().any(|note| note.contains("different rates")),
         "{notes:?}"
     );
-    node.node.stop().await;
 }

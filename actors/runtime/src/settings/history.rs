@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::otlp::{Rule, RulesFile};
-use spandrel_model::settings::{Kind, StoredSettings};
+use spandrel_model::settings::{ClusterSetting, ColdOrigin, Kind, StoredSettings};
 use spandrel_model::tenancy::Limit;
 use spandrel_raft::ClusterState;
 use spandrel_raft::limits::MAX_AUDIT_NOTES;
@@ -72,7 +72,9 @@ pub(super) fn newest_policies_since(state: &ClusterState, count: usize) -> Optio
     let oldest = state.tenancy.audit.front().map(|note| note.at);
     let changes = notes(state, Kind::POLICY).map(|note| note.at);
     let mut instants = [UnixNanos(0)].into_iter().chain(oldest).chain(changes);
-    instants.find(|since| policy_versions(state, *since).nth(count).is_none())
+    let since = instants.find(|since| policy_versions(state, *since).nth(count).is_none())?;
+    // The policies of the cluster whose store this one has taken are unknown.
+    Some(ColdOrigin::in_force(state).map_or(since, |origin| since.max(origin.at)))
 }
 
 /// The limits that may have cut a stored trace of a tenant.

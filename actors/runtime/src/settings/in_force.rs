@@ -87,17 +87,13 @@ impl SettingsInForce {
         })
     }
 
-    /// Whether a policy set is still held, and has no `hash_salt`.
-    pub fn is_unsalted(&self, version: u32) -> bool {
-        let settings = self.load();
-        let set = settings.policy(version).set();
-        set.version() == version && !set.has_salt()
-    }
-
-    /// The instant since which that is true of all policy sets in force.
+    /// The instant since which all policy sets in force are still held, and have no `hash_salt`.
     pub fn unsalted_since(&self, state: &ClusterState) -> Option<UnixNanos> {
-        let versions = (1..=state.policy.version).rev();
-        let unsalted = versions.take_while(|version| self.is_unsalted(*version));
+        let settings = self.load();
+        let unsalted = (1..=state.policy.version).rev().take_while(|version| {
+            let set = settings.policy(*version).set();
+            set.version() == *version && !set.has_salt()
+        });
         newest_policies_since(state, unsalted.count())
     }
 
