@@ -132,7 +132,6 @@ impl ShardState {
             {
                 return;
             }
-
             (EarlierPart::Unknown, _) => Check::Failed,
             // The search finds this very keep if a replica has stored it meanwhile.
             (EarlierPart::Kept { decided_at, .. }, Phase::Kept(kept))
@@ -159,7 +158,7 @@ impl ShardState {
             }
             _ => Check::Answered,
         };
-        if matches!(earlier, EarlierPart::Unheard | EarlierPart::Unknown) {
+        if matches!(earlier, EarlierPart::Unheard | EarlierPart::Unknown) && !entry.is_doubted {
             entry.is_doubted = true;
             if let (Phase::Kept(kept), true) = (&entry.phase, step.decides) {
                 effects.doubted.push(Recall(kept.record.clone()));

@@ -43,6 +43,11 @@ impl LateKeeps {
         }
     }
 
+    pub(crate) fn of(&self, tenant: &TenantId) -> impl Iterator<Item = &VerdictRecord> {
+        let keeps = self.0.values().map(|late| &late.record);
+        keeps.filter(move |keep| keep.tenant == *tenant)
+    }
+
     /// The first record that a replay needs to find these traces again.
     pub(crate) fn low_water(&self) -> Option<Lsn> {
         self.0.values().map(|late| late.at).min()

@@ -4,6 +4,7 @@ use smallvec::SmallVec;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::CERTAIN;
 
+use super::continued::Check;
 use super::entry::{Entry, Phase};
 use super::state::ShardState;
 use super::view::{Depth, is_whole};
@@ -43,7 +44,10 @@ impl ShardState {
     pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> Vec<PartialTrace> {
         let number = self.tenants.iter().position(|known| known == tenant);
         let entries = self.entries().filter(|entry| {
-            Some(entry.tenant as usize) == number && depth.includes(entry) && !is_whole(entry)
+            let is_unchecked = entry.check == Check::Failed && self.may_continue(entry);
+            Some(entry.tenant as usize) == number
+                && depth.includes(entry)
+                && (is_unchecked || !is_whole(entry))
         });
         let partial = |entry: &Entry| {
             let is_stored = matches!(&entry.phase, Phase::Kept(kept) if kept.stored);
@@ -57,7 +61,18 @@ impl ShardState {
                 dropped_from: drop.and_then(|drop| drop.references.first().copied()),
             }
         };
-        entries.map(partial).collect()
+        // A page may be built before the dropped spans of a late keep are recalled.
+        let recalled = self
+            .late_keeps
+            .of(tenant)
+            .filter(|keep| keep.follows_drop());
+        let recalled = recalled.map(|keep| PartialTrace {
+            trace_id: keep.trace_id,
+            start: keep.start,
+            is_dropped: false,
+            dropped_from: keep.references.first().copied(),
+        });
+        entries.map(partial).chain(recalled).collect()
     }
 
     /// The traces of a tenant that are not dropped and may have spans that start in the range; both ends are inclusive.

@@ -246,7 +246,7 @@ impl LedShard<'_> {
         budget: &mut Budget,
     ) -> Option<ProposedChange> {
         let to = *self.wanted.first()?;
-        // A new primary would not know of running recalls. Each ends after a limited number of attempts.
+        // A new primary would begin the running recalls again. Each ends after a limited number of attempts.
         let ready = known.recalls == 0
             && to != self.me
             && self.record.isr.contains(&to)

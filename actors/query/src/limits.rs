@@ -83,7 +83,7 @@ pub const ANSWER_MARGIN_MS: u64 = 200;
 pub const LOOKUP_TIMEOUT_MS: u64 = 10_000;
 /// Milliseconds in which the holders must say which of a batch of traces they have. Drops wait for it, with their memory.
 pub const EARLIER_PARTS_MS: u64 = 3_000;
-/// Milliseconds that a query waits for such batches. Holders that are up answer in a fraction of that.
+/// Milliseconds that a query waits for such batches while a node is down. Holders that are up answer in a fraction of that.
 pub const EARLY_CHECKS_MS: u64 = 1_000;
 /// Fetches that a shard runs at once for the traces of such a batch. All shards together must leave turns to users.
 pub const EARLIER_FETCHES_AT_ONCE: usize = 2;

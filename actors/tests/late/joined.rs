@@ -39,19 +39,31 @@ fn jobs(error: bool) -> Vec<Sent> {
         .collect()
 }
 
+/// A cluster in which a shard leaves its earlier hours behind when it moves.
+fn single_copies() -> Cluster {
+    Cluster {
+        replication: 1,
+        ..Cluster::new()
+    }
+}
+
 /// A node that has decided the roots.
-async fn first(cluster: &mut Cluster, has_failed: bool) -> TestNode {
+async fn first(cluster: &Cluster, has_failed: bool) -> TestNode {
     first_with(cluster, has_failed, 8 * CREDIT_BYTES).await
 }
 
-async fn first_with(cluster: &mut Cluster, has_failed: bool, credit_bytes: u64) -> TestNode {
-    cluster.replication = 1;
+/// Starts the first node, or starts it again.
+async fn start_first(cluster: &Cluster, credit_bytes: u64) -> TestNode {
     let options = NodeOptions {
         credit_bytes,
         recovery_window_seconds: 6 * 3_600,
         ..cluster.options(1, NodeStart::Found)
     };
-    let node = cluster.test_node(Node::start(options, cluster.environment(1)).await.unwrap());
+    cluster.test_node(Node::start(options, cluster.environment(1)).await.unwrap())
+}
+
+async fn first_with(cluster: &Cluster, has_failed: bool, credit_bytes: u64) -> TestNode {
+    let node = start_first(cluster, credit_bytes).await;
     apply::<PolicyFile>(&node.node, ERRORS_ONLY).await.unwrap();
     send(&node, &roots(has_failed)).await;
     pass(15).await;
@@ -99,8 +111,8 @@ async fn assert_whole(node: &TestNode, include_dropped: bool, what: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_trace_is_judged_by_its_spans_on_both_nodes() {
-    let mut cluster = Cluster::new();
-    let first = first(&mut cluster, false).await;
+    let cluster = single_copies();
+    let first = first(&cluster, false).await;
     let (nodes, _) = grow(&cluster, first).await;
     send(&nodes[1], &jobs(false)).await;
     for (seconds, place) in [(1, "in memory"), (70, "in the journal")] {
@@ -113,8 +125,8 @@ async fn a_dropped_trace_is_judged_by_its_spans_on_both_nodes() {
 #[tokio::test(start_paused = true)]
 async fn a_kept_trace_is_whole_before_its_late_spans_have_a_page_and_after_a_sudden_one() {
     for is_flushed in [false, true] {
-        let mut cluster = Cluster::new();
-        let first = first(&mut cluster, true).await;
+        let cluster = single_copies();
+        let first = first(&cluster, true).await;
         // The journals forget the keeps.
         cluster.clock.jump(9 * HOUR);
         first.send(&TenantId::default(), &[span(99, 1, 0)]).await;
@@ -132,7 +144,7 @@ async fn a_kept_trace_is_whole_before_its_late_spans_have_a_page_and_after_a_sud
 }
 
 /// Three nodes, of which only the first knows that the roots were dropped.
-async fn with_unknown_drops(cluster: &mut Cluster) -> ([TestNode; 3], Vec<u8>) {
+async fn with_unknown_drops(cluster: &Cluster) -> ([TestNode; 3], Vec<u8>) {
     let first = first_with(cluster, false, CREDIT_BYTES).await;
     // A joining node gets the verdicts of as much journal as the first one has credit.
     while first.node.admin().status().await.journal_bytes < 2 * CREDIT_BYTES {
@@ -157,8 +169,8 @@ async fn with_unknown_drops(cluster: &mut Cluster) -> ([TestNode; 3], Vec<u8>) {
 
 #[tokio::test(start_paused = true)]
 async fn a_drop_that_was_not_repeated_for_a_new_node_is_found_by_a_late_error() {
-    let (mut cluster, tenant) = (Cluster::new(), TenantId::default());
-    let (nodes, moved) = with_unknown_drops(&mut cluster).await;
+    let (cluster, tenant) = (single_copies(), TenantId::default());
+    let (nodes, moved) = with_unknown_drops(&cluster).await;
     send(
         &nodes[1],
         &[roots(false), jobs(true)].concat()[TRACES.len() / 2..],
@@ -189,12 +201,12 @@ async fn a_drop_that_was_not_repeated_for_a_new_node_is_found_by_a_late_error() 
 #[tokio::test(start_paused = true)]
 async fn a_late_keep_gets_the_spans_of_a_node_that_was_down_although_its_primary_restarts() {
     for knows_drop in [true, false] {
-        let mut cluster = Cluster::new();
+        let cluster = single_copies();
         let ([first, second, third], moved) = if knows_drop {
-            let first = first(&mut cluster, false).await;
+            let first = first(&cluster, false).await;
             grow(&cluster, first).await
         } else {
-            with_unknown_drops(&mut cluster).await
+            with_unknown_drops(&cluster).await
         };
         cluster.network.cut_off(&address(1));
         pass(5).await;
@@ -218,10 +230,41 @@ async fn a_late_keep_gets_the_spans_of_a_node_that_was_down_although_its_primary
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_fetch_names_the_only_node_that_can_know_a_drop_until_it_is_back() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let ([first, second, third], _) = with_unknown_drops(&cluster).await;
+    // With more memory, the first node lets the others copy its kept traces.
+    first.node.stop().await;
+    let nodes = [start_first(&cluster, 8 * CREDIT_BYTES).await, second, third];
+    pass(120).await;
+    cluster.network.cut_off(&address(1));
+    pass(15).await;
+    let whole = Sent {
+        error: true,
+        ..span(99, 1, 0)
+    };
+    send(&nodes[1], &jobs(true)).await;
+    nodes[1].send(&tenant, &[whole]).await;
+    pass(30).await;
+    assert_eq!(nodes[2].find(&tenant, 99).await.unwrap().missing, []);
+    for trace in TRACES {
+        let missing = nodes[2].find(&tenant, trace).await.unwrap().missing;
+        let named = missing
+            .iter()
+            .map(|part| (part.node, part.reason.contains("dropped")));
+        assert_eq!(Vec::from_iter(named), [(NodeId(1), true)], "{missing:?}");
+    }
+    cluster.network.heal(&address(1));
+    pass(60).await;
+    assert_whole(&nodes[2], false, "with the node back").await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_series_weighs_a_sampled_trace_by_its_late_error_on_another_node() {
-    let mut cluster = Cluster::new();
+    let cluster = single_copies();
     cluster.clock.jump(HOUR / 2);
-    let first = first(&mut cluster, false).await;
+    let first = first(&cluster, false).await;
     let policy =
         format!("{ERRORS_ONLY}  - {{name: some, type: probabilistic, sampling_percentage: 50}}\n");
     apply::<PolicyFile>(&first.node, &policy).await.unwrap();

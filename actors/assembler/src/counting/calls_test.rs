@@ -404,7 +404,7 @@ fn spans_that_count_without_their_history_are_reported() {
         }
         assert_eq!(shard.sums().0["shop"].0, 1 + u64::from(is_unreadable));
         assert_eq!(
-            shard.shard.state.take_doubted(),
+            shard.shard.state.take_unread_since(),
             is_unreadable.then(|| shard.shard.base())
         );
     }

@@ -60,8 +60,8 @@ pub(crate) struct Reopened {
     traces: HashMap<Key, Box<ReopenedTrace>, FixedState>,
     /// The requests that were not taken yet, each with the number of its tenant. Its name is filled in then.
     requests: Vec<(u32, Reopen)>,
-    /// The earliest `doubted_from` of the traces, until it is taken.
-    doubted_from: Option<UnixNanos>,
+    /// The earliest `unread_since` of the traces, until it is taken.
+    unread_since: Option<UnixNanos>,
 
     bytes: u64,
 }
@@ -72,7 +72,7 @@ impl Reopened {
             is_on: false,
             traces: HashMap::with_hasher(FixedState::with_seed(seed)),
             requests: Vec::new(),
-            doubted_from: None,
+            unread_since: None,
             bytes: 0,
         }
     }
@@ -144,10 +144,10 @@ impl Reopened {
             ));
         }
         change(trace);
-        self.doubted_from = self
-            .doubted_from
+        self.unread_since = self
+            .unread_since
             .into_iter()
-            .chain(trace.doubted_from.take())
+            .chain(trace.unread_since.take())
             .min();
 
         self.bytes += trace.memory_bytes();
@@ -207,8 +207,8 @@ impl ShardState {
     }
 
     /// Takes the earliest time at which spans were counted that may repeat unreadable ones.
-    pub fn take_doubted(&mut self) -> Option<UnixNanos> {
-        self.reopened.doubted_from.take()
+    pub fn take_unread_since(&mut self) -> Option<UnixNanos> {
+        self.reopened.unread_since.take()
     }
 
     /// Whether spans or calls of the records up to this one wait for a history before they can count.
@@ -243,11 +243,11 @@ impl ShardState {
         trace.resume(history, request.policy_version, counter);
         trace.settle((!trace.is_outdated).then_some(step), counter);
         drop(table);
-        self.reopened.doubted_from = self
+        self.reopened.unread_since = self
             .reopened
-            .doubted_from
+            .unread_since
             .into_iter()
-            .chain(trace.doubted_from.take())
+            .chain(trace.unread_since.take())
             .min();
 
         self.reopened.bytes += trace.memory_bytes();

@@ -30,7 +30,7 @@ pub(super) struct ReopenedTrace {
     /// The replica may have missed records since, so the trace goes as soon as its spans are counted.
     pub(super) is_outdated: bool,
     /// The earliest time at which it has counted a span although its history is cut, until that is reported.
-    pub(super) doubted_from: Option<UnixNanos>,
+    pub(super) unread_since: Option<UnixNanos>,
     /// The policy of its latest entry, and the conditions of it that the spans meet.
     policy_version: u32,
     bits: LeafBits,
@@ -49,7 +49,7 @@ impl ReopenedTrace {
             calls: Vec::new(),
             has_entry: true,
             is_outdated: false,
-            doubted_from: None,
+            unread_since: None,
             policy_version: entry.policy_version,
             bits: 0,
             has_root: false,
@@ -98,7 +98,7 @@ impl ReopenedTrace {
                 named.count(counter);
                 let doubted = Some(named.span.start.max(named.at.minute.start()))
                     .filter(|_| self.history.is_cut);
-                self.doubted_from = self.doubted_from.into_iter().chain(doubted).min();
+                self.unread_since = self.unread_since.into_iter().chain(doubted).min();
             }
             if self.history.relate(named, is_own) {
                 self.add_calls([OpenCall::of(named, self.last_at)]);

@@ -217,6 +217,22 @@ impl Holders {
             .collect()
     }
 
+    /// The shards with an hour, from `first` on, that only silent or failed nodes hold.
+    pub(crate) fn unreached_shards(&self, first: Bucket) -> ShardSet {
+        let (state, status) = (self.coordinator.state(), &self.status);
+        let is_unreached = |node: &NodeId| {
+            status.failed.contains_key(node)
+                || (status.silent.contains(node) && !status.answered.contains_key(node))
+        };
+        let records = state
+            .holders
+            .range(first..)
+            .flat_map(|(_, records)| records.iter());
+        let unreached =
+            records.filter(|(_, holders)| !holders.is_empty() && holders.iter().all(is_unreached));
+        unreached.map(|(key, _)| key.shard).collect()
+    }
+
     /// Whether some node has left the cluster, and has taken its journal with it.
     pub(crate) fn has_lost_a_member(&self) -> bool {
         let state = self.coordinator.state();

@@ -261,7 +261,13 @@ impl QueryServer {
                 Answer::Stored(wire::StoredAnswer {
                     ids: encode_ids(&stored.value.stored),
                     dropped: encode_ids(&stored.value.dropped),
-                    has_all_drops: stored.value.has_all_drops,
+                    lacking_terms: stored
+                        .value
+                        .lacking_terms
+                        .iter()
+                        .flatten()
+                        .map(|term| term.0)
+                        .collect(),
                     lacks_blocks: stored.damage.is_some() || !stored.receipt.is_complete(),
                 })
             }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use spandrel_assembler::PartialTrace;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
-use spandrel_model::shard_set::ShardSet;
+
 use spandrel_model::verdict::{Trigger, Verdict};
 use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::ContinuedTrace;
@@ -83,7 +83,7 @@ struct Naming<'a> {
     wanted: WantedDivided,
     /// The hours of shards that other nodes hold in place of this one.
     lacking: BTreeSet<(ShardId, Bucket)>,
-    lacking_drops: ShardSet,
+
     moved: Range<Bucket>,
     found: LatestStarts,
 }
@@ -96,16 +96,12 @@ impl<'a> Naming<'a> {
         );
         let (held, has_peers) = (&store.share.part.stored, state.nodes.len() > 1);
         let lacking = lacking_cells(&state, store.shared.node, first);
-        let lacking_drops = store.port.lacking_drops();
+
         Self {
             store,
             wanted,
             lacking: lacking
                 .filter(|cell| has_peers && held.contains(cell.0))
-                .collect(),
-            lacking_drops: lacking_drops
-                .iter()
-                .filter(|shard| has_peers && held.contains(*shard))
                 .collect(),
             moved: first..store.port.cold_settings().moved_before(),
             found: LatestStarts::new(),
@@ -158,7 +154,7 @@ impl<'a> Naming<'a> {
     }
 
     fn add_stored(&mut self) -> Result<(), Fault> {
-        if self.lacking.is_empty() && self.lacking_drops.is_empty() && self.moved.is_empty() {
+        if self.lacking.is_empty() && self.moved.is_empty() {
             return Ok(());
         }
         // A block may have got spans since it was archived, also that of a moved hour.
@@ -184,8 +180,7 @@ impl<'a> Naming<'a> {
     /// Whether other nodes may have earlier spans of a trace that the block of an hour continues.
     fn is_among_nodes(&self, bucket: Bucket, trace: &ContinuedTrace) -> bool {
         if trace.is_divided {
-            return self.lacks(trace.shard, (trace.start, UnixNanos(0)), bucket)
-                || self.lacking_drops.contains(trace.shard);
+            return self.lacks(trace.shard, (trace.start, UnixNanos(0)), bucket);
         }
         // It has earlier spans here too, but another node may have had the shard in between.
         trace.start < bucket.start(self.store.port.bucket_nanos())
@@ -229,11 +224,12 @@ impl<'a> Naming<'a> {
     /// Adds the dropped traces that have got late spans here, and their first ones before this node joined the shard.
     fn add_dropped(&mut self) -> Result<(), Fault> {
         let store = self.store;
-        let shards = BTreeMap::from_iter(
-            self.lacking_drops
-                .iter()
-                .map(|shard| (shard, Lsn(u64::MAX))),
-        );
+        let has_peers = store.port.cluster.borrow().nodes.len() > 1;
+        let lacking = store.port.lacking_drops();
+        let lacking = lacking
+            .iter()
+            .filter(|shard| has_peers && store.share.part.stored.contains(*shard));
+        let shards = BTreeMap::from_iter(lacking.map(|shard| (shard, Lsn(u64::MAX))));
         let mut frames = store.shared.storage.journal.walk_drops_back();
         while let Some(frame) = frames.next().filter(|_| !shards.is_empty()) {
             store.check_time()?;

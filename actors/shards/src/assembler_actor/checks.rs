@@ -77,7 +77,7 @@ impl AssemblerState {
         }
     }
 
-    /// Responds when the searches have ended that a query over a range depends on.
+    /// Responds when the searches have ended that a query over a range depends on, and drops the reply if one fails.
     pub(super) fn check_now(
         &mut self,
         tenant: &TenantId,
@@ -97,6 +97,12 @@ impl AssemblerState {
     pub(super) fn checked(&mut self, checked: Checked, step: &Step<'_>) {
         let checks = &mut self.checks;
         (checks.is_running, checks.open) = (false, checks.open.saturating_sub(checked.len()));
+        if checked
+            .iter()
+            .any(|(.., earlier)| *earlier == EarlierPart::Unknown)
+        {
+            checks.queries.clear();
+        }
         let has_ended = |(before, _): &mut (usize, _)| {
             *before = before.saturating_sub(checked.len());
             *before == 0

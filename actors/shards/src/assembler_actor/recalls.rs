@@ -23,9 +23,9 @@ use crate::writer::WriterMessage;
 #[derive(Default)]
 pub(super) struct Recalls {
     running: Option<Recall>,
-    /// Those that wait for their turn, with the attempts that each has left.
+    /// The recalls that wait for their turn, with the attempts that each has left.
     waiting: VecDeque<(Recall, u32)>,
-    /// Those that wait until all nodes are up, and since when. Unlike the others, they hold up no handover.
+    /// The recalls that wait until all nodes are up, and since when. Unlike the others, they hold up no handover.
     postponed: Vec<(Recall, UnixNanos)>,
     /// The keeps to repeat next.
     unrenewed: Vec<VerdictRecord>,

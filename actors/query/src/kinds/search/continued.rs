@@ -204,6 +204,13 @@ impl ContinuedTraces {
                 .extend(replies.into_iter().flat_map(|reply| reply.value)),
             Err(_) => receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]),
         }
+        // Such a fetch would be incomplete, and each page would try it again.
+        let unreached = holders.unreached_shards(local.shared.hidden_before(question.tenant));
+        let is_futile =
+            |id: &TraceId, _: &mut _| unreached.contains(local.shard(question.tenant, *id));
+        if traces.unjudged.extract_if(.., is_futile).count() > 0 {
+            receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]);
+        }
         for part in receipt.missing {
             traces.missing.push(MissingPart { from, to, ..part });
         }

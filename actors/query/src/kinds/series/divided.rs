@@ -58,13 +58,11 @@ impl Coordinator {
         let mut continued =
             ContinuedTraces::ask_with(self, &question, (range.0, range), deadline - 2 * third)
                 .await;
-
         let traces = Vec::from_iter(
             std::mem::take(&mut continued.unjudged)
                 .into_keys()
                 .map(|id| (id, u32::MAX)),
         );
-
         let (shared, (selection, aggregations)) =
             (&self.local().shared, selections(&request.query));
         let adder = Arc::new(Mutex::new(Adder::new(

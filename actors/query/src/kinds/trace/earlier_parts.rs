@@ -11,7 +11,7 @@ use futures_util::{StreamExt, stream};
 use spandrel_assembler::EarlierPart;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId};
+use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{Receipt, TraceState};
 use spandrel_model::verdict::CERTAIN;
@@ -43,8 +43,8 @@ pub(crate) struct StoredAmong<'a> {
 pub(crate) struct Known {
     pub(crate) stored: Vec<TraceId>,
     pub(crate) dropped: Vec<TraceId>,
-    /// It has all drops of the ended terms in the shard of these traces.
-    pub(crate) has_all_drops: bool,
+    /// The ended terms in the shard of these traces of which it may lack drops; `None` if it does not tell.
+    pub(crate) lacking_terms: Option<Vec<Term>>,
 }
 
 #[async_trait]
@@ -68,8 +68,7 @@ impl Reading for StoredAmong<'_> {
             .step(move |store| {
                 Ok(Known {
                     dropped: last.map_or_else(Vec::new, |last| store.dropped_among(&ids, last)),
-                    has_all_drops: last.is_some()
-                        && ids.first().is_some_and(|id| store.has_all_drops(*id)),
+                    lacking_terms: last.and(ids.first()).map(|id| store.lacking_terms(*id)),
                     stored: store.stored_among(ids)?,
                 })
             })
@@ -94,7 +93,7 @@ impl ClusterQuery for StoredAmong<'_> {
                     Known {
                         stored: decode_ids(&answer.ids)?,
                         dropped: decode_ids(&answer.dropped)?,
-                        has_all_drops: answer.has_all_drops,
+                        lacking_terms: Some(answer.lacking_terms.into_iter().map(Term).collect()),
                     },
                     Receipt::default(),
                 )
@@ -148,7 +147,7 @@ impl Coordinator {
     }
 
     /// The traces that some holder knows, and the result for all others.
-    async fn candidates(
+    pub(super) async fn candidates(
         &self,
         tenant: &TenantId,
         shard: ShardId,
@@ -159,7 +158,6 @@ impl Coordinator {
             Instant::now() + Duration::from_millis(EARLIER_PARTS_MS),
         );
         let (state, local) = (self.state(), Arc::clone(self.local()));
-
         let lacks = move || local.lacking_drops().contains(shard);
         let lacks_drops =
             self.is_scattered(shard) && self.local().shared.block(Stage::Query, lacks).await;
@@ -190,9 +188,16 @@ impl Coordinator {
         let is_unsure = (!missing.is_empty()
             && unread.any(|node| self.state().nodes.contains_key(node)))
             || !replies.iter().all(|reply| reply.receipt.is_complete());
+        let told = replies
+            .iter()
+            .filter_map(|reply| reply.value.lacking_terms.clone());
+        let lacked_by_all = told.reduce(|mut all, other| {
+            all.retain(|term| other.contains(term));
+            all
+        });
         let is_unheard = lacks_drops
             && !holders.unasked(shard).is_empty()
-            && !replies.iter().any(|reply| reply.value.has_all_drops);
+            && lacked_by_all.is_none_or(|terms| !terms.is_empty());
         let of_others = match () {
             () if is_unsure => EarlierPart::Unknown,
             () if is_unheard => EarlierPart::Unheard,
@@ -212,7 +217,7 @@ impl Coordinator {
 }
 
 #[derive(Clone, Copy)]
-enum Candidate {
+pub(super) enum Candidate {
     /// A block or an archive has it, or may have.
     Stored,
     /// Only other nodes know of its drop.

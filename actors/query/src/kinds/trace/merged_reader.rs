@@ -33,6 +33,8 @@ pub(crate) struct MergedReader {
     probability: u64,
     /// Its sampler has gone by the randomness of earlier ones.
     is_unsalted: bool,
+    /// One of the spans that were read has no parent.
+    pub(crate) has_root: bool,
     seen: HashSet<u64, FixedState>,
     pieces: PieceWriter,
     /// The credit for the pieces that were read ahead.
@@ -45,12 +47,21 @@ impl MergedReader {
         parts: Vec<HolderPart>,
         head: &TraceHead,
     ) -> Self {
-        let settings = &holders.coordinator.local().shared.settings;
+        let (settings, state) = (
+            &holders.coordinator.local().shared.settings,
+            holders.coordinator.state(),
+        );
+        let sampled = head
+            .decision
+            .as_ref()
+            .filter(|_| head.probability < CERTAIN);
         Self {
-            is_unsalted: head
-                .decision
-                .as_ref()
-                .is_some_and(|keep| settings.is_unsalted(keep.policy_version)),
+            is_unsalted: sampled.is_some_and(|keep| {
+                settings
+                    .unsalted_since(&state)
+                    .is_some_and(|since| since <= keep.decided_at)
+            }),
+            has_root: false,
             paid: Paid::new(&holders.coordinator.local().shared.pool),
             fetch,
             holders,
@@ -67,6 +78,8 @@ impl MergedReader {
     fn add(&mut self, piece: &[u8]) -> Result<(), PortError> {
         let walked = visit_spans(piece, &mut |context, span| {
             if self.seen.insert(xxh3_64(span)) {
+                self.has_root =
+                    self.has_root || RawSpan::read(span).parent_id.iter().all(|byte| *byte == 0);
                 let marked = with_sampling_threshold(span, self.probability_of(span));
                 self.pieces.push(context, &marked);
             }
@@ -76,7 +89,8 @@ impl MergedReader {
 
     /// The probability that a span shows: 0 if it is kept only because others of its trace had a higher rate.
     fn probability_of(&self, span: &[u8]) -> u64 {
-        let earlier = (self.is_unsalted && self.probability < CERTAIN)
+        let earlier = self
+            .is_unsalted
             .then(|| Upstream::read(RawSpan::read(span).trace_state, self.fetch.trace_id));
         match earlier.flatten() {
             Some(earlier) if !earlier.is_sampled_with(self.probability) => 0,

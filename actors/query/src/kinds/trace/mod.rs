@@ -6,6 +6,7 @@ pub(crate) mod merged_reader;
 pub(crate) mod message;
 pub(crate) mod parts;
 pub(crate) mod promote;
+mod unheard;
 
 use std::sync::Arc;
 
@@ -191,14 +192,15 @@ impl Coordinator {
         let reader = if let Some(only) = parts.pop_if(|_| is_simple) {
             only.found.reader
         } else {
-            let mut reader = MergedReader::new((fetch, holders), parts, &head);
+            let mut reader = MergedReader::new((fetch.clone(), holders), parts, &head);
             if is_counted {
                 let spans = reader.read_ahead().await?;
-                missing.extend(
-                    unread_journal
-                        .filter(|_| head.may_have_been_dropped() && spans < head.span_count),
-                );
+                let is_short = head.may_have_been_dropped() && spans < head.span_count;
+                missing.extend(unread_journal.filter(|_| is_short));
                 head.span_count = head.span_count.max(spans);
+            }
+            if marks == Marks::Shown && missing.is_empty() {
+                missing.extend(Box::pin(self.unheard_drop(&fetch, &head, &mut reader)).await?);
             }
             Box::new(reader)
         };

@@ -39,7 +39,7 @@ pub(crate) struct Answers {
     failure: Option<PortError>,
 }
 
-fn missing_in(shard: ShardId, node: NodeId, reason: &str) -> MissingPart {
+pub(super) fn missing_in(shard: ShardId, node: NodeId, reason: &str) -> MissingPart {
     MissingPart {
         shards: vec![shard],
         ..missing_part(node, ALL_TIMES, reason)

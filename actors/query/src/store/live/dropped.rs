@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use spandrel_assembler::{MemoryHits, Sampling, UnverifiedTrace};
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Lsn, NodeId, ShardId, TraceId};
+use spandrel_model::ids::{Lsn, NodeId, ShardId, Term, TraceId};
 use spandrel_model::search::{Cursor, TraceState};
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::{Verdict, VerdictRecord};
@@ -358,9 +358,13 @@ impl Store {
         ids.iter().copied().filter(is_dropped).collect()
     }
 
-    /// Whether this node has all dropped traces of the ended terms in the shard of a trace.
-    pub(crate) fn has_all_drops(&self, trace_id: TraceId) -> bool {
-        !self.port.lacking_drops().contains(self.shard(trace_id))
+    /// The ended terms in the shard of a trace of which this node may lack dropped traces.
+    pub(crate) fn lacking_terms(&self, trace_id: TraceId) -> Vec<Term> {
+        let shard = self.shard(trace_id);
+        let keys = self.port.terms_without_drops().into_iter();
+        keys.filter(|key| key.shard == shard)
+            .map(|key| key.term)
+            .collect()
     }
 
     /// Notes since when this node knows dropped traces, and the shards of which it may lack some of an earlier term.
@@ -390,10 +394,18 @@ impl Store {
 
 impl QueryPort {
     /// The shards of which this node may lack dropped traces of an earlier term.
+    pub(crate) fn lacking_drops(&self) -> ShardSet {
+        self.terms_without_drops()
+            .iter()
+            .map(|key| key.shard)
+            .collect()
+    }
+
+    /// Those terms.
     ///
     /// A holder beside others may have copied only the kept data. So its journal must have the term's first record, or
     /// have had the shard since its own beginning.
-    pub(crate) fn lacking_drops(&self) -> ShardSet {
+    fn terms_without_drops(&self) -> Vec<HolderKey> {
         let (journal, state) = (
             &self.shared.storage.journal,
             Arc::clone(&self.cluster.borrow()),
@@ -419,6 +431,6 @@ impl QueryPort {
             !(holders.contains(&self.shared.node) && has_records())
         };
         let ended = self.window().ended_terms(&state);
-        ended.filter(is_lacking).map(|(key, _)| key.shard).collect()
+        ended.filter(is_lacking).map(|(key, _)| key).collect()
     }
 }

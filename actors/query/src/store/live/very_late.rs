@@ -28,7 +28,7 @@ pub(crate) enum Lateness {
 }
 
 impl Store {
-    /// Looks some live traces up in the blocks and the catalogue. Their readers note what cannot be read.
+    /// Looks some live traces up in the blocks and the catalogue.
     pub(crate) fn lateness<'a>(
         &self,
         traces: impl Iterator<Item = &'a UnverifiedTrace>,
@@ -42,16 +42,16 @@ impl Store {
         if keys.is_empty() {
             return found;
         }
-        let stored = self.fragments_of_all(&keys, None).unwrap_or_default();
-        for (&at, _) in places
-            .iter()
-            .zip(stored)
-            .filter(|(_, fragments)| !fragments.is_empty())
-        {
-            found[at] = match traces[at].state {
-                TraceState::Open => Lateness::Hidden,
-                _ => Lateness::WithBlocks,
-            };
+        let stored = self
+            .fragments_of_all(&keys, None)
+            .map_err(|error| self.note(Gap::damaged(error)));
+        for (&at, fragments) in places.iter().zip(stored.unwrap_or_default()) {
+            if !fragments.is_empty() {
+                found[at] = match traces[at].state {
+                    TraceState::Open => Lateness::Hidden,
+                    _ => Lateness::WithBlocks,
+                };
+            }
         }
         let moved =
             self.shared.hidden_before(&self.tenant)..self.port.cold_settings().moved_before();
@@ -61,12 +61,11 @@ impl Store {
                 .cold
                 .catalogue
                 .locate_all(&self.tenant, &keys, moved);
-            for (&at, _) in places
-                .iter()
-                .zip(archived.unwrap_or_default())
-                .filter(|(_, parts)| !parts.is_empty())
-            {
-                found[at] = Lateness::Hidden;
+            let archived = archived.map_err(|error| self.note(error.into()));
+            for (&at, parts) in places.iter().zip(archived.unwrap_or_default()) {
+                if !parts.is_empty() {
+                    found[at] = Lateness::Hidden;
+                }
             }
         }
         found
@@ -91,9 +90,10 @@ impl Store {
             return;
         }
         let ask = |_, reply| AssemblerMessage::CheckNow(self.tenant.clone(), (from, to), reply);
-        let until = self
-            .after_percent(25)
-            .min(Instant::now() + Duration::from_millis(EARLY_CHECKS_MS));
+        let mut until = self.after_percent(25);
+        if state.nodes.keys().any(|node| state.is_down(*node)) {
+            until = until.min(Instant::now() + Duration::from_millis(EARLY_CHECKS_MS));
+        }
         if !matches!(
             timeout_at(until, self.ask_shards(&Vec::from_iter(shards.iter()), ask)).await,
             Ok(Ok(_))

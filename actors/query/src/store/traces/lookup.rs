@@ -190,7 +190,10 @@ impl Store {
         let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
         let is_in_doubt = stored.fragments.is_empty() && replayed_keep > Some(committed);
         let seen = view.as_ref().map(|view| view.span_count);
-        let (records, optional) = journal_records(view, record.as_ref());
+        let overlooked = record
+            .as_ref()
+            .and_then(|keep| self.overlooked_drop(key, keep));
+        let (records, optional) = journal_records(view, record.as_ref(), overlooked);
         let kept_before = dropped.is_some() && state == TraceState::Kept;
         let is_continued = |record: &VerdictRecord| {
             reserved_name(record.policy).is_some_and(only_adds_spans) && stored.summary.is_some()
@@ -244,6 +247,31 @@ impl Store {
             has_spans: trace.records.len() + trace.pages() > 0,
             reader: Box::new(LocalReader::new(self, trace)),
         }))
+    }
+
+    /// The drop before a keep whose primary had joined too late to know of it. An unreadable one is lost.
+    fn overlooked_drop(
+        &self,
+        (shard, trace_id): TraceKey,
+        keep: &VerdictRecord,
+    ) -> Option<VerdictRecord> {
+        let state = Arc::clone(&self.port.cluster.borrow());
+        let has_moved =
+            state.nodes.len() > 1 && self.port.window().scattered(&state).contains(shard);
+        let first = keep
+            .references
+            .first()
+            .filter(|_| has_moved && !keep.follows_drop())?;
+        let journal = &self.shared.storage.journal;
+        let earlier = journal.verdict_up_to(
+            shard,
+            &self.tenant,
+            trace_id,
+            Lsn::before_term(first.term()),
+        );
+        earlier
+            .ok()?
+            .filter(|earlier| earlier.verdict == Verdict::Drop)
     }
 
     /// The decision that a fetch shows, and the probability with which it marks the spans.
@@ -311,9 +339,11 @@ impl Store {
 fn journal_records(
     view: Option<EntryView>,
     record: Option<&VerdictRecord>,
+    overlooked: Option<VerdictRecord>,
 ) -> (Vec<Lsn>, BTreeSet<Lsn>) {
     let mut all = BTreeSet::from_iter(view.into_iter().flat_map(|view| view.references));
-    let mut optional = BTreeSet::new();
+    let overlooked = overlooked.into_iter().flat_map(|drop| drop.references);
+    let mut optional = BTreeSet::from_iter(overlooked.filter(|lsn| all.insert(*lsn)));
     match record {
         Some(drop) if drop.verdict == Verdict::Drop => all.extend(&drop.references),
         // This keep replaced a drop. The records of the drop are in a block by now, or missing on nodes that joined

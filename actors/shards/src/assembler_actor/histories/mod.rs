@@ -103,7 +103,7 @@ impl AssemblerState {
     }
 
     fn note_doubted(&mut self) {
-        if let Some(from) = self.state.take_doubted() {
+        if let Some(from) = self.state.take_unread_since() {
             self.shared
                 .counts
                 .losses
