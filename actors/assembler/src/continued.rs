@@ -26,7 +26,10 @@ pub enum EarlierPart {
     /// Nothing of it is stored, but a node that may have dropped it is silent.
     Unheard,
     /// A node or an archive that may have the trace cannot be read.
-    Unknown,
+    Unknown {
+        /// A node that may have dropped it is silent too.
+        is_unheard: bool,
+    },
 }
 
 /// The progress of that search for an entry.
@@ -126,13 +129,13 @@ impl ShardState {
         let decides = step.decides && matches!(entry.phase, Phase::Open | Phase::LateDropped(_));
         entry.check = match (earlier, &mut entry.phase) {
             // A holder that is silent now may answer before the decision is due.
-            (EarlierPart::Unknown, Phase::Open) if !step.decides || due.is_none() => return,
-            (EarlierPart::Unknown, Phase::Kept(_) | Phase::Deciding(_))
+            (EarlierPart::Unknown { .. }, Phase::Open) if !step.decides || due.is_none() => return,
+            (EarlierPart::Unknown { .. }, Phase::Kept(_) | Phase::Deciding(_))
                 if !waited.is_idle && !waited.is_old =>
             {
                 return;
             }
-            (EarlierPart::Unknown, _) => Check::Failed,
+            (EarlierPart::Unknown { .. }, _) => Check::Failed,
             // The search finds this very keep if a replica has stored it meanwhile.
             (EarlierPart::Kept { decided_at, .. }, Phase::Kept(kept))
                 if decided_at >= kept.record.decided_at =>
@@ -158,7 +161,11 @@ impl ShardState {
             }
             _ => Check::Answered,
         };
-        if matches!(earlier, EarlierPart::Unheard | EarlierPart::Unknown) && !entry.is_doubted {
+        if matches!(
+            earlier,
+            EarlierPart::Unheard | EarlierPart::Unknown { is_unheard: true }
+        ) && !entry.is_doubted
+        {
             entry.is_doubted = true;
             if let (Phase::Kept(kept), true) = (&entry.phase, step.decides) {
                 effects.doubted.push(Recall(kept.record.clone()));
@@ -204,7 +211,10 @@ mod tests {
     use spandrel_model::verdict::{NO_POLICY, UNCHECKED_POLICY};
 
     use super::*;
+    use crate::Depth;
     use crate::test_shard::{ERRORS_ONLY, SECOND, TestShard, span, trace};
+
+    const UNHEARD: EarlierPart = EarlierPart::Unknown { is_unheard: true };
 
     /// A shard with one healthy span, which starts a second after the shard's clock, and whose decision is due.
     fn waiting(parent: u64, known_after_seconds: u64) -> TestShard {
@@ -236,7 +246,11 @@ mod tests {
             (EarlierPart::None, (Verdict::Drop, NO_POLICY, 0)),
             (EarlierPart::Unheard, (Verdict::Drop, NO_POLICY, 0)),
             (kept, (Verdict::Keep, CONTINUED_POLICY, 5)),
-            (EarlierPart::Unknown, (Verdict::Keep, UNCHECKED_POLICY, 0)),
+            (
+                EarlierPart::Unknown { is_unheard: false },
+                (Verdict::Keep, UNCHECKED_POLICY, 0),
+            ),
+            (UNHEARD, (Verdict::Keep, UNCHECKED_POLICY, 0)),
         ] {
             let mut shard = waiting(1, 0);
             shard.step(|state, step, effects| {
@@ -251,10 +265,12 @@ mod tests {
                 shard.state.traces(),
                 usize::from(record.verdict == Verdict::Keep)
             );
-            assert_eq!(
-                shard.effects.doubted.len(),
-                usize::from(earlier == EarlierPart::Unknown)
-            );
+            assert_eq!(shard.effects.doubted.len(), usize::from(earlier == UNHEARD));
+            // Queries must not take a trace for whole whose lookup has failed.
+            let partial = shard
+                .state
+                .partial_traces(&TenantId::default(), Depth::Live);
+            assert_eq!(partial.len(), shard.state.traces(), "{earlier:?}");
         }
     }
 

@@ -148,9 +148,6 @@ pub const INTAKE_CREDIT_WAIT_MS: u64 = 100;
 pub const REPEATED_JOURNAL_BYTES: u64 = 256 << 20;
 /// Traces of one shard that wait for a recall of their earlier spans: some 300 KB of memory.
 pub const MAX_RECALLS: usize = 1_024;
-/// Postponed recalls of one shard from which on no trace is added that only may have earlier spans. Few of these have any,
-/// and their recalls hold up handovers once the node is back.
-pub const MAX_DOUBTED_RECALLS: usize = 16;
 /// Traces whose earlier verdicts are looked up in one piece of blocking work: some milliseconds.
 pub const LOOKUP_TRACES: usize = 256;
 /// Threads of a node that look up earlier verdicts at once. Commits need threads of the same pool.

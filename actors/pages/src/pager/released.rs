@@ -119,7 +119,7 @@ async fn continued_elsewhere(
                 } => {
                     divided.extend((decided_at.min(extent.0) < hour).then_some(own.trace_id));
                 }
-                EarlierPart::Unknown => open.push(own),
+                EarlierPart::Unknown { .. } => open.push(own),
                 EarlierPart::None | EarlierPart::Dropped | EarlierPart::Unheard => {}
             }
         }

@@ -99,7 +99,7 @@ impl AssemblerState {
         (checks.is_running, checks.open) = (false, checks.open.saturating_sub(checked.len()));
         if checked
             .iter()
-            .any(|(.., earlier)| *earlier == EarlierPart::Unknown)
+            .any(|(.., earlier)| matches!(earlier, EarlierPart::Unknown { .. }))
         {
             checks.queries.clear();
         }
@@ -132,13 +132,14 @@ async fn check(
         for ((tenant, trace_id), mut earlier) in std::mem::take(&mut open).into_iter().zip(parts) {
             // The spans of a drop that this replica has missed join the entry, so that the policy sees the whole trace.
             if earlier == EarlierPart::Dropped && leads {
+                let unheard = EarlierPart::Unknown { is_unheard: true };
                 earlier = match recall(log, cluster, (&tenant, trace_id), is_last).await {
-                    Recalled::Part if !cluster.reaches_all() => EarlierPart::Unknown,
-                    Recalled::Nothing => EarlierPart::Unknown,
+                    Recalled::Part if !cluster.reaches_all() => unheard,
+                    Recalled::Nothing => unheard,
                     Recalled::All | Recalled::Part => earlier,
                 };
             }
-            if earlier == EarlierPart::Unknown && !is_last {
+            if matches!(earlier, EarlierPart::Unknown { .. }) && !is_last {
                 open.push((tenant, trace_id));
             } else {
                 checked.push((tenant, trace_id, earlier));

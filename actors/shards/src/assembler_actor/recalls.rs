@@ -13,9 +13,7 @@ use spandrel_model::verdict::{PENDING_RECALL, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
 
 use super::AssemblerState;
-use crate::limits::{
-    MAX_DOUBTED_RECALLS, MAX_RECALLS, RECALL_PAUSE_MS, RECALL_RENEWAL_MS, RECALL_TRIES,
-};
+use crate::limits::{MAX_RECALLS, RECALL_PAUSE_MS, RECALL_RENEWAL_MS, RECALL_TRIES};
 use crate::replication::{Recalled, ShardLog, recall_kept, repeat_verdicts};
 use crate::writer::WriterMessage;
 
@@ -33,11 +31,6 @@ pub(super) struct Recalls {
 }
 
 impl Recalls {
-    fn postpone(&mut self, wanted: Recall, now: UnixNanos) {
-        self.unrenewed.push(wanted.0.clone());
-        self.postponed.push((wanted, now));
-    }
-
     /// The keeps to repeat now, each with its mark.
     fn take_renewals(&mut self, now: UnixNanos) -> Vec<VerdictRecord> {
         if now.since(self.renewed_at) >= RECALL_RENEWAL_MS * UnixNanos::PER_MILLI {
@@ -95,15 +88,10 @@ impl AssemblerState {
         let Some(cluster) = self.connections.cluster.get().filter(|_| has_work).cloned() else {
             return;
         };
-        // Under pressure a lookup fails at its first attempt, so that tells little.
-        for wanted in doubted {
-            if self.recalls.postponed.len() < MAX_DOUBTED_RECALLS
-                && self.shared.pressure.level() == 0
-                && !cluster.reaches_all()
-                && cluster.is_scattered(self.shard)
-            {
-                self.recalls.postpone(wanted, self.shared.env.now());
-            }
+        // Under pressure a lookup has one attempt, which even a node that is up may miss.
+        let is_absent = self.shared.pressure.level() < 2 && !cluster.reaches_all();
+        for wanted in doubted.into_iter().filter(|_| is_absent) {
+            self.postpone_recall(wanted, self.shared.env.now());
         }
         let keeps = self.recalls.take_renewals(self.shared.env.now());
         if !keeps.is_empty() {
@@ -132,6 +120,16 @@ impl AssemblerState {
         } else {
             self.log_failed_recall(&wanted);
         }
+    }
+
+    fn postpone_recall(&mut self, wanted: Recall, now: UnixNanos) {
+        let recalls = &mut self.recalls;
+        if recalls.postponed.len() >= MAX_RECALLS {
+            return self.log_failed_recall(&wanted);
+        }
+        recalls.postponed.retain(|(known, _)| *known != wanted);
+        recalls.unrenewed.push(wanted.0.clone());
+        recalls.postponed.push((wanted, now));
     }
 
     fn begin_recall(&mut self, log: ShardLog, cluster: Arc<dyn StoredTraces>) {
@@ -167,12 +165,7 @@ impl AssemblerState {
     /// Puts a failed recall at the end of the queue. Once its attempts are used up, it waits for the nodes that are down.
     pub(super) fn recall_ended(&mut self, tries_left: Option<u32>, now: UnixNanos) {
         match self.recalls.running.take().zip(tries_left) {
-            Some((wanted, 0))
-                if self.recalls.postponed.len() < MAX_RECALLS && !self.reaches_all() =>
-            {
-                self.recalls.postponed.retain(|(known, _)| *known != wanted);
-                self.recalls.postpone(wanted, now);
-            }
+            Some((wanted, 0)) if !self.reaches_all() => self.postpone_recall(wanted, now),
             Some((wanted, 0)) => self.log_failed_recall(&wanted),
             Some(failed) => self.recalls.waiting.push_back(failed),
             None => {}

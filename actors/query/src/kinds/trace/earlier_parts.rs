@@ -30,6 +30,8 @@ use crate::limits::{EARLIER_FETCHES_AT_ONCE, EARLIER_PARTS_MS};
 use crate::message::{Malformed, decode_trace_id};
 use crate::store::{Reading, Store};
 
+const UNREADABLE: EarlierPart = EarlierPart::Unknown { is_unheard: false };
+
 /// The question which of some traces are stored.
 pub(crate) struct StoredAmong<'a> {
     pub(crate) tenant: &'a TenantId,
@@ -139,7 +141,7 @@ impl Coordinator {
             match tokio::time::timeout_at(deadline, Box::pin(fetch)).await {
                 Ok(Ok(TraceLookup::Found(found))) => part_of(&found),
                 Ok(Ok(TraceLookup::Absent(_))) => EarlierPart::None,
-                _ => EarlierPart::Unknown,
+                _ => UNREADABLE,
             }
         });
         let results = stream::iter(Vec::from_iter(results));
@@ -177,7 +179,7 @@ impl Coordinator {
             replies, missing, ..
         }) = holders.ask(among, deadline).await
         else {
-            return (BTreeMap::new(), EarlierPart::Unknown);
+            return (BTreeMap::new(), UNREADABLE);
         };
         // A silent node or a lost file may come back. Data that an operator has given up is no reason to keep anything.
         let mut unread = holders
@@ -199,7 +201,7 @@ impl Coordinator {
             && !holders.unasked(shard).is_empty()
             && lacked_by_all.is_none_or(|terms| !terms.is_empty());
         let of_others = match () {
-            () if is_unsure => EarlierPart::Unknown,
+            () if is_unsure => EarlierPart::Unknown { is_unheard },
             () if is_unheard => EarlierPart::Unheard,
             () => EarlierPart::None,
         };
@@ -235,6 +237,6 @@ fn part_of(found: &TraceAnswer) -> EarlierPart {
             }),
         },
         (TraceState::Open | TraceState::Dropped, _) if found.is_complete() => EarlierPart::None,
-        _ => EarlierPart::Unknown,
+        _ => UNREADABLE,
     }
 }

@@ -200,7 +200,7 @@ impl Job {
             one.lack = match part {
                 EarlierPart::None => Lack::Nothing,
                 EarlierPart::Kept { .. } | EarlierPart::Dropped => Lack::Spans,
-                EarlierPart::Unknown | EarlierPart::Unheard => Lack::Trace,
+                EarlierPart::Unknown { .. } | EarlierPart::Unheard => Lack::Trace,
             };
         }
         let deadline = Instant::now() + Duration::from_millis(HISTORY_FETCH_MS);
