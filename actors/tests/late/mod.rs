@@ -467,6 +467,25 @@ async fn statistics_name_a_primary_of_0_2_only_once_it_has_got_late_spans() {
     stop_all(nodes.map(|one| one.node)).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_series_warns_of_divided_traces_only_while_a_node_runs_0_2() {
+    let cluster = cluster();
+    let nodes = three(&cluster).await;
+    send(&nodes[0], &[span(1, 1, 0)]).await;
+    for is_mixed in [false, true] {
+        if is_mixed {
+            cluster.network.set_version(&address(3), VERSION_0_2);
+        }
+        pass(15).await;
+        let notes = crate::flows::series(&nodes[0], "{} | count_over_time()")
+            .await
+            .notes;
+        let warns = notes.iter().any(|note| note.contains("older version"));
+        assert_eq!(warns, is_mixed, "{notes:?}");
+    }
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
 /// The node that leads the shard of a trace.
 pub(crate) fn primary_of(node: &TestNode, trace: u8) -> NodeId {
     let state = node.node.cluster();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use spandrel_assembler::PartialTrace;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
-
 use spandrel_model::verdict::{Trigger, Verdict};
 use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::ContinuedTrace;
@@ -83,7 +82,6 @@ struct Naming<'a> {
     wanted: WantedDivided,
     /// The hours of shards that other nodes hold in place of this one.
     lacking: BTreeSet<(ShardId, Bucket)>,
-
     moved: Range<Bucket>,
     found: LatestStarts,
 }
@@ -96,7 +94,6 @@ impl<'a> Naming<'a> {
         );
         let (held, has_peers) = (&store.share.part.stored, state.nodes.len() > 1);
         let lacking = lacking_cells(&state, store.shared.node, first);
-
         Self {
             store,
             wanted,

@@ -124,9 +124,10 @@ impl Coordinator {
              not counted; open traces count until they are dropped";
         let mixed_rates = "some spans were sampled with a `hash_salt`, or by a policy that is no longer known; if earlier \
              samplers kept the spans of one trace at different rates, those with the lower rate may count too often";
-        let in_parts = "several nodes hold the hours of one shard, and some run an older version, so a trace whose \
-             late spans reached only the later node is evaluated in two parts";
+        let in_parts = "shards have moved while some nodes run an older version, so a trace whose spans reached \
+             different nodes may be evaluated in two parts, or lack the spans that were dropped at first";
         let needs_traces = request.query.aggregations().into_iter().any(needs_traces);
+        let has_moved = || !self.local().window().scattered(&self.state()).is_empty();
         let notes = [
             (counted.sums.is_weighted, weighted),
             (counted.sums.may_overcount, mixed_rates),
@@ -141,7 +142,8 @@ impl Coordinator {
                 unrepresented,
             ),
             (
-                counted.last_split.is_some() && needs_traces && self.has_older_member(),
+                self.has_older_member()
+                    && ((counted.last_split.is_some() && needs_traces) || has_moved()),
                 in_parts,
             ),
         ];
