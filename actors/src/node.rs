@@ -16,7 +16,7 @@ use spandrel_model::ports::{Admin, Ingest, Query};
 use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::tenancy::{Access, Tenants};
 use spandrel_pages::Pages;
-use spandrel_query::{Coordinator, CoordinatorParts, QueryPort, QueryServer};
+use spandrel_query::{Coordinator, CoordinatorParts, QueryPort, QueryServer, ServedTerms};
 use spandrel_raft::state::NodeAddresses;
 use spandrel_raft::{ClusterSeed, ClusterState, Settings};
 use spandrel_runtime::{Env, Shared, StartPhase, compile};
@@ -113,6 +113,7 @@ pub struct Node {
     pub(crate) cold: Arc<ColdNode>,
     pub(crate) counts: Arc<CountsNode>,
     pub(crate) dry_runs: DryRunServer,
+    pub(crate) served: ServedTerms,
     /// The result of the recovery.
     pub recovery: Recovery,
 }
@@ -302,6 +303,7 @@ impl Node {
             cluster: self.member.settings.watch(),
             shared: Arc::clone(&self.shared),
             shards: Arc::clone(self.shards.assemblers()),
+            served: self.served.clone(),
         }
     }
 

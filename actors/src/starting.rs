@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use spandrel_link::PeerService;
 use spandrel_pages::{PageParts, Pages};
+use spandrel_query::ServedTerms;
 use spandrel_runtime::{Env, Shared, disk_hang};
 use spandrel_shards::{Recovered, ShardParts, Shards};
 
@@ -176,6 +177,7 @@ pub(crate) async fn start_actors(
     shards.start_clock();
     disk_hang::start_watching(&shared, &member.link);
     let node = Node {
+        served: ServedTerms::follow(&shared, member.settings.watch()),
         dry_runs: crate::dry_run::start(&shared, &member),
         callers,
         clock,

@@ -261,6 +261,23 @@ async fn a_fetch_names_the_only_node_that_can_know_a_drop_until_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_fetch_names_no_node_whose_terms_had_no_records() {
+    let cluster = Cluster::new();
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    pass(60).await;
+    cluster.network.cut_off(&address(2));
+    pass(15).await;
+    send(&nodes[0], &jobs(true)).await;
+    pass(30).await;
+    for trace in TRACES {
+        let found = nodes[2].find(&TenantId::default(), trace).await.unwrap();
+        assert_eq!(found.missing, []);
+    }
+    cluster.network.heal(&address(2));
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_series_weighs_a_sampled_trace_by_its_late_error_on_another_node() {
     let cluster = single_copies();
     cluster.clock.jump(HOUR / 2);

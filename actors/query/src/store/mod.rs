@@ -61,6 +61,7 @@ pub(crate) use self::traces::summaries::Described;
 pub(crate) use self::traces::whole::{WholeReader, WholeTrace};
 pub(crate) use self::traces::{Located, Needs, loaded_together};
 
+pub use self::live::served::ServedTerms;
 pub use self::port::QueryPort;
 
 /// The work of one kind of query on a store.

@@ -19,7 +19,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::archives::{Archives, edition};
-use super::{Reading, Share, Store};
+use super::{Reading, ServedTerms, Share, Store};
 use crate::coverage::{Gap, Part, Times};
 use crate::limits::{QUERY_CREDIT_BYTES, READ_ATTEMPTS};
 use crate::plan::Window;
@@ -28,6 +28,7 @@ use crate::plan::Window;
 #[derive(Clone)]
 pub struct QueryPort {
     pub cluster: watch::Receiver<Arc<ClusterState>>,
+    pub served: ServedTerms,
     pub shared: Arc<Shared>,
     pub shards: Arc<[ActorRef<AssemblerMessage>]>,
 }
@@ -123,6 +124,11 @@ impl QueryPort {
             first,
             has_moved: first < self.cold_settings().moved_before(),
         }
+    }
+
+    /// Whether the journals still have the records of that time, unless they have grown too large.
+    pub(crate) fn is_within_window(&self, at: UnixNanos) -> bool {
+        self.shared.env.now().since(at) < self.shared.storage.recovery_window_nanos
     }
 
     pub(crate) fn bucket_nanos(&self) -> u64 {

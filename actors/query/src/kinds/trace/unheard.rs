@@ -24,11 +24,9 @@ impl Coordinator {
         head: &TraceHead,
         reader: &mut MergedReader,
     ) -> Result<Option<MissingPart>, PortError> {
-        let storage = &self.local().shared.storage;
         let shard = self.local().shard(&fetch.tenant, fetch.trace_id);
         let keep = head.decision.as_ref().filter(|keep| {
-            head.state == TraceState::Kept
-                && self.now().since(keep.decided_at) < storage.recovery_window_nanos
+            head.state == TraceState::Kept && self.local().is_within_window(keep.decided_at)
         });
         let silent = self.status(&self.state()).silent.pop_first();
         let Some((keep, silent)) = keep.zip(silent).filter(|_| self.is_scattered(shard)) else {

@@ -361,8 +361,19 @@ impl Store {
     /// The ended terms in the shard of a trace of which this node may lack dropped traces.
     pub(crate) fn lacking_terms(&self, trace_id: TraceId) -> Vec<Term> {
         let shard = self.shard(trace_id);
+        let state = Arc::clone(&self.port.cluster.borrow());
+        // A replica that has fallen out of a term is no holder of it.
+        let held = self
+            .port
+            .window()
+            .ended_terms(&state)
+            .filter(|(_, holders)| holders.contains(&self.shared.node));
+        let served = BTreeSet::from_iter(
+            held.map(|(key, _)| key)
+                .filter(|key| self.port.served.contains(*key)),
+        );
         let keys = self.port.terms_without_drops().into_iter();
-        keys.filter(|key| key.shard == shard)
+        keys.filter(|key| key.shard == shard && !served.contains(key))
             .map(|key| key.term)
             .collect()
     }

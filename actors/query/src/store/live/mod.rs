@@ -3,6 +3,7 @@
 pub(crate) mod dropped;
 pub(crate) mod frames;
 pub(crate) mod matches;
+pub(crate) mod served;
 pub(crate) mod verdicts;
 pub(crate) mod very_late;
 
