@@ -64,6 +64,8 @@ pub struct ScannedSpans {
     pub start: UnixNanos,
     /// No earlier piece had spans of this trace.
     pub is_new_trace: bool,
+    /// Some show a threshold that is wrong unless their sampler had a `hash_salt`, which archives do not record.
+    pub may_overcount: bool,
     /// A `TracesData`, with the spans as a fetch returns them.
     pub traces_data: Bytes,
 }

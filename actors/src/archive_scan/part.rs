@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::otlp::{TracesDataWriter, span_start, with_sampling_threshold};
+use spandrel_model::otlp::{RawSpan, TracesDataWriter, span_start, with_sampling_threshold};
+use spandrel_model::policy::Upstream;
 use spandrel_model::summary::TraceSummary;
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::Store;
@@ -89,23 +90,25 @@ impl ReadPart {
         traces.forget_before(first);
         let selected = self.selected(range, &mut |span| spans.insert(xxh3_128(span), last));
         let selected = selected.map_err(|error| self.planned.unreadable(error))?;
-        let piece = |(trace_id, start, traces_data): (TraceId, _, _)| ScannedSpans {
-            start,
-            is_new_trace: traces.insert(
-                u128::from_be_bytes(trace_id.0),
-                self.planned.facts().latest_end,
-            ),
-            traces_data,
-        };
+        let piece =
+            |(trace_id, start, traces_data, may_overcount): (TraceId, _, _, _)| ScannedSpans {
+                start,
+                may_overcount,
+                is_new_trace: traces.insert(
+                    u128::from_be_bytes(trace_id.0),
+                    self.planned.facts().latest_end,
+                ),
+                traces_data,
+            };
         Ok(selected.into_iter().map(piece).collect())
     }
 
-    /// The id, the start and the new spans of each fragment that has some.
+    /// The id, the start and the new spans of each fragment that has some, and whether these may count too often.
     fn selected(
         &self,
         (range, corrections): (&Range<UnixNanos>, &Corrections),
         is_new: &mut dyn FnMut(&[u8]) -> bool,
-    ) -> Result<Vec<(TraceId, UnixNanos, Bytes)>, ArchiveError> {
+    ) -> Result<Vec<(TraceId, UnixNanos, Bytes, bool)>, ArchiveError> {
         let source = &self.planned.source;
         let page = source.head.decode_page(&self.page)?;
         let mut kept = kept_traces(&page, self.summaries.clone()).map_err(|_| damaged_page())?;
@@ -128,20 +131,29 @@ impl ReadPart {
             .filter(|(_, kept)| range.contains(&kept.start))
             .unzip();
 
-        let mut writers: Vec<_> = kept.iter().map(|_| TracesDataWriter::new()).collect();
+        let mut writers = Vec::from_iter(kept.iter().map(|_| (TracesDataWriter::new(), false)));
         page.visit(&fragments, None, &mut |at, context, span| {
             if is_new(span) {
-                writers[at].push(
-                    context,
-                    &with_sampling_threshold(span, kept[at].probability),
-                );
+                let ((writer, may_overcount), probability) =
+                    (&mut writers[at], kept[at].probability);
+                writer.push(context, &with_sampling_threshold(span, probability));
+                *may_overcount |= probability < CERTAIN
+                    && Upstream::read(RawSpan::read(span).trace_state, fragments[at].head.trace_id)
+                        .is_some_and(|earlier| !earlier.is_sampled_with(probability));
             }
         })
         .map_err(|_| damaged_page())?;
         let pieces = fragments.iter().zip(kept).zip(writers);
-        let pieces = pieces.filter(|(_, writer)| !writer.is_empty());
+        let pieces = pieces.filter(|(_, (writer, _))| !writer.is_empty());
         Ok(pieces
-            .map(|((one, kept), writer)| (one.head.trace_id, kept.start, writer.finish()))
+            .map(|((one, kept), (writer, may_overcount))| {
+                (
+                    one.head.trace_id,
+                    kept.start,
+                    writer.finish(),
+                    may_overcount,
+                )
+            })
             .collect())
     }
 }

@@ -1,15 +1,17 @@
 //! Earlier samplers keep every root, but only half of the jobs.
 
+use spandrel_actors::archive_scan::ArchiveScan;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::settings::PolicyFile;
+use spandrel_runtime::Store;
 
 use super::send;
-use crate::counts::cluster;
+use crate::counts::{BEGIN, cluster};
 use crate::flows::{series, value};
-use crate::support::cold::{move_now, turn_on};
+use crate::support::cold::{URL, move_now, turn_on};
 use crate::support::members::Cluster;
-use crate::support::{Sent, TestNode, apply, pass, span};
+use crate::support::{HOUR, Sent, TestNode, apply, pass, span};
 use crate::takeover::from_cold;
 
 const HALF: &str = "policies:\n  - {name: half, type: probabilistic, sampling_percentage: 50";
@@ -62,6 +64,18 @@ async fn spans_of_one_trace_with_different_earlier_rates_each_stand_for_all() {
         states.sort_unstable();
         assert_eq!(states, expected.map(str::as_bytes), "trace {trace}");
     }
+
+    // A reader of the archives cannot tell them apart, and knows that.
+    turn_on(&node.node).await;
+    move_now(&node.node).await;
+    let store = Store(cluster.stores.at(URL));
+    let scan = ArchiveScan::open(store, &TenantId::default(), BEGIN..BEGIN.plus(HOUR)).await;
+    let (mut scan, mut doubtful) = (scan.unwrap(), 0);
+    while let Some(pieces) = scan.next_page().await.unwrap() {
+        doubtful += pieces.iter().filter(|piece| piece.may_overcount).count();
+    }
+    assert_eq!(doubtful, (128..192).len());
+
     node.node.stop().await;
 }
 

@@ -110,7 +110,7 @@ async fn from_store(
     let tenant = args.client.tenant.as_deref().map(str::parse).transpose()?;
     let tenant: TenantId = tenant.unwrap_or_default();
     let store = Store(ObjectStores.open(StoreAddress::Url(url))?);
-    let mut has_strays = false;
+    let (mut has_strays, mut may_overcount) = (false, false);
     let read = async |output: &mut Output| {
         output.line.show("reading the heads of the archives");
         let mut scan = ArchiveScan::open(store, &tenant, range).await?;
@@ -118,6 +118,7 @@ async fn from_store(
             let (read, all) = scan.progress();
             for piece in pieces {
                 output.totals.traces += u64::from(piece.is_new_trace);
+                may_overcount |= piece.may_overcount;
                 output.add(piece.start, piece.traces_data).await?;
             }
             output.show(&format!("{read} of {all} pages"));
@@ -129,6 +130,11 @@ async fn from_store(
     if has_strays {
         eprintln!(
             "note: spans that came hours after the rest of their trace may be selected by their own start, because some archives may not record that of the trace; an export through a node has such traces whole"
+        );
+    }
+    if may_overcount {
+        eprintln!(
+            "note: archives do not record whether a sampler had a `hash_salt`; without one, spans that earlier samplers kept at a lower rate than others of their trace count too often by their `th`; an export from the cluster corrects that"
         );
     }
     Ok((tenant, totals))
