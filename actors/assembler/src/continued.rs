@@ -21,15 +21,18 @@ pub enum EarlierPart {
         /// The earliest start and the latest end of its spans.
         extent: (UnixNanos, UnixNanos),
     },
-    /// Another node has dropped the trace before this one joined its shard, and has these spans in its journal.
-    Dropped,
-    /// Nothing of it is stored, but a node that may have dropped it is silent.
-    Unheard,
     /// A node or an archive that may have the trace cannot be read.
-    Unknown {
-        /// A node that may have dropped it is silent too.
-        is_unheard: bool,
-    },
+    Unknown,
+}
+
+/// What other nodes know of a drop from before this one joined the shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MissedDrop {
+    None,
+    /// Another node has dropped the trace, and has these spans in its journal.
+    Elsewhere,
+    /// A node that may have dropped it has not answered.
+    Unheard,
 }
 
 /// The progress of that search for an entry.
@@ -54,7 +57,7 @@ impl ShardState {
     pub(crate) fn may_continue(&self, entry: &Entry) -> bool {
         let is_answered =
             entry.check == Check::Answered && !matches!(entry.phase, Phase::Deciding(_));
-        (!entry.has_root || entry.start < self.known_since) && !is_answered && is_whole(entry)
+        seems_late(entry, self.known_since) && !is_answered && is_whole(entry)
     }
 
     /// Asks at once for the searches that a query over a range depends on. Returns false if there are none.
@@ -78,7 +81,6 @@ impl ShardState {
     }
 
     /// Whether an entry needs no search, or has had it. Otherwise it asks for one, after which the decision `due` is made.
-    /// Spans seem to continue something if they lack a root, or start before the verdicts that this replica knows.
     pub(crate) fn is_checked(&mut self, slot: u32, due: Option<Trigger>, step: &Step<'_>) -> bool {
         let Some(entry) = self.slots[slot as usize]
             .as_mut()
@@ -86,7 +88,7 @@ impl ShardState {
         else {
             return true;
         };
-        if entry.has_root && entry.start >= step.decided.known_since(entry.received_at) {
+        if !seems_late(entry, step.decided.known_since(entry.received_at)) {
             return true;
         }
         entry.check = match (entry.check, &entry.phase) {
@@ -109,7 +111,7 @@ impl ShardState {
         &mut self,
         tenant: &TenantId,
         trace_id: TraceId,
-        earlier: EarlierPart,
+        (earlier, missed): (EarlierPart, MissedDrop),
         step: &Step<'_>,
         effects: &mut Effects,
     ) {
@@ -129,13 +131,13 @@ impl ShardState {
         let decides = step.decides && matches!(entry.phase, Phase::Open | Phase::LateDropped(_));
         entry.check = match (earlier, &mut entry.phase) {
             // A holder that is silent now may answer before the decision is due.
-            (EarlierPart::Unknown { .. }, Phase::Open) if !step.decides || due.is_none() => return,
-            (EarlierPart::Unknown { .. }, Phase::Kept(_) | Phase::Deciding(_))
+            (EarlierPart::Unknown, Phase::Open) if !step.decides || due.is_none() => return,
+            (EarlierPart::Unknown, Phase::Kept(_) | Phase::Deciding(_))
                 if !waited.is_idle && !waited.is_old =>
             {
                 return;
             }
-            (EarlierPart::Unknown { .. }, _) => Check::Failed,
+            (EarlierPart::Unknown, _) => Check::Failed,
             // The search finds this very keep if a replica has stored it meanwhile.
             (EarlierPart::Kept { decided_at, .. }, Phase::Kept(kept))
                 if decided_at >= kept.record.decided_at =>
@@ -161,11 +163,7 @@ impl ShardState {
             }
             _ => Check::Answered,
         };
-        if matches!(
-            earlier,
-            EarlierPart::Unheard | EarlierPart::Unknown { is_unheard: true }
-        ) && !entry.is_doubted
-        {
+        if missed != MissedDrop::None {
             entry.is_doubted = true;
             if let (Phase::Kept(kept), true) = (&entry.phase, step.decides) {
                 effects.doubted.push(Recall(kept.record.clone()));
@@ -201,6 +199,11 @@ impl ShardState {
     }
 }
 
+/// Spans seem to continue something if they lack a root, or start before the verdicts that this replica knows.
+fn seems_late(entry: &Entry, known_since: UnixNanos) -> bool {
+    !entry.has_root || entry.start < known_since
+}
+
 /// Makes a verdict, and so the summary of its fragment, cover the times of the earlier spans.
 pub(crate) fn widen(record: &mut VerdictRecord, (start, end): (UnixNanos, UnixNanos)) {
     (record.start, record.end) = (record.start.min(start), record.end.max(end));
@@ -213,8 +216,6 @@ mod tests {
     use super::*;
     use crate::Depth;
     use crate::test_shard::{ERRORS_ONLY, SECOND, TestShard, span, trace};
-
-    const UNHEARD: EarlierPart = EarlierPart::Unknown { is_unheard: true };
 
     /// A shard with one healthy span, which starts a second after the shard's clock, and whose decision is due.
     fn waiting(parent: u64, known_after_seconds: u64) -> TestShard {
@@ -242,15 +243,19 @@ mod tests {
             probability: 5,
             extent: (UnixNanos(3), UnixNanos(4)),
         };
+        let (dropped, unchecked) = (
+            (Verdict::Drop, NO_POLICY, 0),
+            (Verdict::Keep, UNCHECKED_POLICY, 0),
+        );
         for (earlier, expected) in [
-            (EarlierPart::None, (Verdict::Drop, NO_POLICY, 0)),
-            (EarlierPart::Unheard, (Verdict::Drop, NO_POLICY, 0)),
-            (kept, (Verdict::Keep, CONTINUED_POLICY, 5)),
+            ((EarlierPart::None, MissedDrop::None), dropped),
+            ((EarlierPart::None, MissedDrop::Unheard), dropped),
             (
-                EarlierPart::Unknown { is_unheard: false },
-                (Verdict::Keep, UNCHECKED_POLICY, 0),
+                (kept, MissedDrop::None),
+                (Verdict::Keep, CONTINUED_POLICY, 5),
             ),
-            (UNHEARD, (Verdict::Keep, UNCHECKED_POLICY, 0)),
+            ((EarlierPart::Unknown, MissedDrop::None), unchecked),
+            ((EarlierPart::Unknown, MissedDrop::Unheard), unchecked),
         ] {
             let mut shard = waiting(1, 0);
             shard.step(|state, step, effects| {
@@ -265,12 +270,13 @@ mod tests {
                 shard.state.traces(),
                 usize::from(record.verdict == Verdict::Keep)
             );
-            assert_eq!(shard.effects.doubted.len(), usize::from(earlier == UNHEARD));
+            let is_doubted = earlier == (EarlierPart::Unknown, MissedDrop::Unheard);
+            assert_eq!(shard.effects.doubted.len(), usize::from(is_doubted));
             // Queries must not take a trace for whole whose lookup has failed.
             let partial = shard
                 .state
                 .partial_traces(&TenantId::default(), Depth::Live);
-            assert_eq!(partial.len(), shard.state.traces(), "{earlier:?}");
+            assert_eq!(partial.traces.len(), shard.state.traces(), "{earlier:?}");
         }
     }
 
@@ -285,7 +291,7 @@ mod tests {
             state.checked(
                 &TenantId::default(),
                 trace(1),
-                EarlierPart::None,
+                (EarlierPart::None, MissedDrop::None),
                 &follower,
                 effects,
             );

@@ -150,7 +150,7 @@ pub(crate) struct Entry {
     pub(crate) check: Check,
     /// A resync has repeated all of its spans for a joining replica; none arrived otherwise.
     pub(crate) repeated_only: bool,
-    /// A node that may have dropped earlier spans of it has not answered.
+    /// Another node may have dropped earlier spans of it, which were not recalled.
     pub(crate) is_doubted: bool,
     /// Some classes or values of standard keys did not fit.
     pub(crate) truncated: bool,

@@ -33,13 +33,13 @@ mod state;
 mod symbols;
 mod view;
 
-pub use continued::EarlierPart;
+pub use continued::{EarlierPart, MissedDrop};
 pub use decide::Promotion;
 pub use dry_run::{Comparison, DryRun, DryRunOptions, OperationCounts};
 pub use entry::EntrySize;
 pub use flows::{FlowNews, Link, LinkedKeep, Linking, Seed};
 pub use found::{ResultFacts, Sampling};
-pub use listing::{LiveTrace, PartialTrace};
+pub use listing::{LiveTrace, PartialTrace, PartialTraces};
 pub use paging::{KeptTrace, PagedTrace, PagingBacklog, PagingScope};
 pub use reopened::{History, Reach, Reopen};
 pub use replicas::ResyncTrace;

@@ -38,10 +38,17 @@ pub struct PartialTrace {
     pub dropped_from: Option<Lsn>,
 }
 
+/// The traces of a tenant that have further spans, or may have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartialTraces {
+    pub traces: Vec<PartialTrace>,
+    /// Until then, the shard has kept more of them than it can remember.
+    pub overflowed_at: Option<UnixNanos>,
+}
+
 impl ShardState {
-    /// The traces of a tenant that have further spans, or may have.
     #[must_use]
-    pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> Vec<PartialTrace> {
+    pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> PartialTraces {
         let number = self.tenants.iter().position(|known| known == tenant);
         let entries = self.entries().filter(|entry| {
             let is_unchecked = entry.check == Check::Failed && self.may_continue(entry);
@@ -72,7 +79,10 @@ impl ShardState {
             is_dropped: false,
             dropped_from: keep.references.first().copied(),
         });
-        entries.map(partial).chain(recalled).collect()
+        PartialTraces {
+            traces: entries.map(partial).chain(recalled).collect(),
+            overflowed_at: self.late_keeps.overflowed_at,
+        }
     }
 
     /// The traces of a tenant that are not dropped and may have spans that start in the range; both ends are inclusive.

@@ -457,7 +457,10 @@ fn the_next_primary_copies_late_keeps_to_all_replicas() {
     assert_eq!(shard.state.traces(), 0);
     // Its page may lack the dropped span.
     let partial = shard.state.partial_traces(&tenant(), Depth::Live);
-    let named = partial.iter().map(|one| (one.trace_id, one.dropped_from));
+    let named = partial
+        .traces
+        .iter()
+        .map(|one| (one.trace_id, one.dropped_from));
     assert!(named.eq([(trace(1), Some(kept[0].references[0]))]));
 
     shard.effects.recall.clear();

@@ -1,7 +1,7 @@
 //! Replication of a shard's state: records that a resync repeats for joining replicas, and changes of the primary.
 
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
-use spandrel_model::verdict::{PENDING_RECALL, Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
 
 use super::entry::Phase;
 use super::repeated_late_spans::RepeatedLateSpans;
@@ -44,9 +44,7 @@ impl ShardState {
             let trace = (&record.tenant, record.trace_id);
             let late = &mut self.repeated_late_spans;
             late.add_verdict(trace, record.verdict, lsn, step.now);
-            if record.limiters.contains(&PENDING_RECALL) {
-                self.late_keeps.add(record, lsn, step.now);
-            }
+            self.late_keeps.add_repeated(record, lsn, step.now);
         }
         for record in records.iter().filter(|it| it.verdict == Verdict::Drop) {
             self.note_repeated_drop(record);
@@ -131,12 +129,15 @@ impl ShardState {
         may_lack
     }
 
+    /// Sets for how many nanoseconds keeps after a drop stay noted: the recovery window while a node of 0.2 leads the shard.
+    pub fn hold_late_keeps(&mut self, nanos: Option<u64>) {
+        self.late_keeps.held_for = nanos;
+    }
+
     /// This node becomes the primary. It continues what the previous primary may not have finished: keeps that no later
     /// span can change, and missing spans that must be copied to all replicas.
     pub fn begin_deciding(&mut self, step: &Step<'_>, effects: &mut Effects) {
-        effects
-            .recall
-            .extend(self.late_keeps.pending_recalls(step.now));
+        self.late_keeps.resume(step.now, effects);
         for slot in 0..self.slots.len() {
             self.decide_at_once(u32::try_from(slot).unwrap_or(u32::MAX), step, effects);
         }

@@ -58,6 +58,10 @@ pub(crate) enum Gap {
     )]
     Unchecked,
     #[error(
+        "too many traces were kept while other nodes had their first spans, so some results may lack these: a fetch by id has them"
+    )]
+    Unrecalled,
+    #[error(
         "some traces have spans in hours that different nodes count, so their late spans may be missing or count twice"
     )]
     Divided,

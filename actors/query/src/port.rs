@@ -1,7 +1,7 @@
 //! The query port of a node, which leads each call to its kind.
 
 use async_trait::async_trait;
-use spandrel_assembler::EarlierPart;
+use spandrel_assembler::{EarlierPart, MissedDrop};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, Query, TraceLookup};
@@ -211,7 +211,16 @@ impl StoredTraces for Coordinator {
         tenant: &TenantId,
         shard: ShardId,
         traces: &[TraceId],
-    ) -> Vec<EarlierPart> {
+    ) -> Vec<(EarlierPart, MissedDrop)> {
         self.find_earlier_parts(tenant, shard, traces).await
+    }
+
+    async fn missed_drops(
+        &self,
+        tenant: &TenantId,
+        shard: ShardId,
+        traces: &[TraceId],
+    ) -> Vec<MissedDrop> {
+        self.find_missed_drops(tenant, shard, traces).await
     }
 }

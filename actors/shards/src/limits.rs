@@ -146,8 +146,9 @@ pub const INTAKE_CREDIT_WAIT_MS: u64 = 100;
 /// Newest bytes of the journal whose verdicts are repeated for a joining replica: about 170,000 verdicts of all shards.
 /// In a cluster with little load that is the whole recovery window.
 pub const REPEATED_JOURNAL_BYTES: u64 = 256 << 20;
-/// Traces of one shard that wait for a recall of their earlier spans: some 300 KB of memory.
-pub const MAX_RECALLS: usize = 1_024;
+/// Traces of one shard that wait for a recall of their earlier spans: some 300 KB of memory. As many again can wait for a node
+/// that has such spans, and for one that may have some.
+pub const MAX_RECALLS: usize = spandrel_assembler::limits::MAX_LATE_KEEPS;
 /// Traces whose earlier verdicts are looked up in one piece of blocking work: some milliseconds.
 pub const LOOKUP_TRACES: usize = 256;
 /// Threads of a node that look up earlier verdicts at once. Commits need threads of the same pool.

@@ -3,7 +3,7 @@
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::search::SearchRequest;
+use spandrel_model::search::{SearchRequest, TraceState};
 use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::verdict::Trigger;
@@ -230,15 +230,59 @@ async fn a_late_keep_gets_the_spans_of_a_node_that_was_down_although_its_primary
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetch_names_the_only_node_that_can_know_a_drop_until_it_is_back() {
-    let (cluster, tenant) = (Cluster::new(), TenantId::default());
-    let ([first, second, third], _) = with_unknown_drops(&cluster).await;
+async fn a_drop_is_recalled_although_the_page_could_not_wait_for_the_lookup() {
+    let cluster = single_copies();
+    let (nodes, _) = with_unknown_drops(&cluster).await;
+    send(&nodes[1], &jobs(true)).await;
+    pass(1).await;
+    for node in &nodes {
+        node.flush().await;
+    }
+    for trace in TRACES {
+        let found = nodes[2].find(&TenantId::default(), trace).await.unwrap();
+        assert_eq!(
+            (found.state, found.span_count, found.missing),
+            (TraceState::Kept, 2, vec![])
+        );
+    }
+    pass(30).await;
+    assert_whole(&nodes[2], false, "after a flush").await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// Three replicas, of which only the first knows that the roots were dropped. It is cut off.
+async fn with_silent_drops(cluster: &Cluster) -> [TestNode; 3] {
+    let ([first, second, third], _) = with_unknown_drops(cluster).await;
     // With more memory, the first node lets the others copy its kept traces.
     first.node.stop().await;
-    let nodes = [start_first(&cluster, 8 * CREDIT_BYTES).await, second, third];
+    let nodes = [start_first(cluster, 8 * CREDIT_BYTES).await, second, third];
     pass(120).await;
     cluster.network.cut_off(&address(1));
     pass(15).await;
+    nodes
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_primary_still_waits_for_the_only_node_that_can_know_a_drop() {
+    let cluster = Cluster::new();
+    let [first, second, third] = with_silent_drops(&cluster).await;
+    send(&second, &jobs(true)).await;
+    pass(30).await;
+    stop_all([second.node, third.node]).await;
+    let restarted = tokio::join!(cluster.restart(2), cluster.restart(3));
+    let [second, third] = <[Node; 2]>::from(restarted).map(|node| cluster.test_node(node));
+    // The notes of the former primaries expire meanwhile.
+    pass(150).await;
+    cluster.network.heal(&address(1));
+    pass(60).await;
+    assert_whole(&third, false, "with the node back").await;
+    stop_all([first.node, second.node, third.node]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_names_the_only_node_that_can_know_a_drop_until_it_is_back() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let nodes = with_silent_drops(&cluster).await;
     let whole = Sent {
         error: true,
         ..span(99, 1, 0)

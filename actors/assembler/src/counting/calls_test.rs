@@ -15,7 +15,7 @@ use spandrel_model::splitmix;
 use spandrel_test_spans::{encoded, of_service, text};
 
 use crate::test_shard::{ERRORS_ONLY, EVERYTHING, TestShard};
-use crate::{EarlierPart, History, Reach};
+use crate::{EarlierPart, History, MissedDrop, Reach};
 
 /// Longer than the default `idle`, and shorter than `max_age`.
 const IDLE_SECONDS: u64 = 15;
@@ -126,7 +126,13 @@ impl CountingShard {
         shard.confirm();
         for (tenant, id) in shard.state.take_unchecked() {
             shard.step(|state, step, effects| {
-                state.checked(&tenant, id, EarlierPart::None, step, effects)
+                state.checked(
+                    &tenant,
+                    id,
+                    (EarlierPart::None, MissedDrop::None),
+                    step,
+                    effects,
+                )
             });
         }
         for request in shard.state.take_reopened() {

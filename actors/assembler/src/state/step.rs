@@ -98,7 +98,7 @@ pub struct Effects {
     pub confirm: Vec<(TenantId, TraceId)>,
     /// Traces whose missing spans must be fetched from the nodes that have them.
     pub recall: Vec<Recall>,
-    /// Kept traces of which a node that has not answered may have dropped spans.
+    /// Kept traces of which another node may have dropped earlier spans.
     pub doubted: Vec<Recall>,
 }
 

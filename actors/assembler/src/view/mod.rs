@@ -52,6 +52,8 @@ pub struct EntryView {
     pub references: Vec<Lsn>,
     /// Number of spans in the entry, without duplicates.
     pub span_count: u32,
+    /// One of these spans has no parent.
+    pub has_root: bool,
     /// The times of these spans; `None` without any.
     pub extent: Option<TraceExtent>,
     /// The journal is being searched for an earlier decision.
@@ -224,6 +226,7 @@ impl ShardState {
             record,
             references: references_of(entry),
             span_count: entry.span_count(),
+            has_root: entry.has_root,
             extent: (!entry.rows.is_empty()).then_some(TraceExtent {
                 start: entry.start,
                 end: entry.end,

@@ -112,15 +112,15 @@ async fn continued_elsewhere(
         let parts = cluster
             .earlier_parts(&first.tenant, first.shard, &ids)
             .await;
-        for (own, part) in std::mem::take(&mut open).into_iter().zip(parts) {
+        for (own, (part, _)) in std::mem::take(&mut open).into_iter().zip(parts) {
             match part {
                 EarlierPart::Kept {
                     decided_at, extent, ..
                 } => {
                     divided.extend((decided_at.min(extent.0) < hour).then_some(own.trace_id));
                 }
-                EarlierPart::Unknown { .. } => open.push(own),
-                EarlierPart::None | EarlierPart::Dropped | EarlierPart::Unheard => {}
+                EarlierPart::Unknown => open.push(own),
+                EarlierPart::None => {}
             }
         }
         if !open.is_empty() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use spandrel_assembler::PartialTrace;
+use spandrel_assembler::PartialTraces;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::verdict::{Trigger, Verdict};
 use spandrel_runtime::AssemblerMessage;
@@ -60,9 +60,15 @@ impl Store {
         // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
         let ask = |depth, reply| AssemblerMessage::PartialTraces(self.tenant.clone(), depth, reply);
         let mut live = self.ask_shards(&self.shards(), ask).await?;
-        live.iter_mut().for_each(|(_, traces)| {
-            traces.retain(|trace| wanted.include_dropped || !trace.is_dropped)
-        });
+        for (shard, partial) in &mut live {
+            partial
+                .traces
+                .retain(|trace| wanted.include_dropped || !trace.is_dropped);
+            let matters = |at| at >= *self.starts.start() && self.port.is_within_window(at);
+            if partial.overflowed_at.is_some_and(matters) {
+                self.note_in(Gap::Unrecalled, &self.starts, Some(*shard));
+            }
+        }
         self.step(move |store| {
             let mut naming = Naming::new(store, wanted);
             naming.add_live(&live)?;
@@ -133,10 +139,10 @@ impl<'a> Naming<'a> {
         *known = latest_start.min(*known);
     }
 
-    fn add_live(&mut self, live: &[(ShardId, Vec<PartialTrace>)]) -> Result<(), Gap> {
+    fn add_live(&mut self, live: &[(ShardId, PartialTraces)]) -> Result<(), Gap> {
         let mut all = Vec::new();
-        for (shard, traces) in live {
-            for trace in traces {
+        for (shard, partial) in live {
+            for trace in &partial.traces {
                 let is_elsewhere = match trace.dropped_from {
                     Some(first) => self.store.is_elsewhere(*shard, first),
                     None => self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)),

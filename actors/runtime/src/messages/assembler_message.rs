@@ -2,8 +2,8 @@
 
 use spandrel_assembler::{
     Behind, Depth, Differs, EarlierPart, EarlierVerdict, EntryView, History, KeptTrace, Linking,
-    LiveNames, LiveTrace, MemoryHits, PagedTrace, PagingScope, PartialTrace, Promotion, Reopen,
-    ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
+    LiveNames, LiveTrace, MemoryHits, MissedDrop, PagedTrace, PagingScope, PartialTraces,
+    Promotion, Reopen, ResyncTrace, ShardSearch, ShardSurvey, ShippedTrace, SurveyedEntries,
 };
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
@@ -61,7 +61,9 @@ pub enum AssemblerMessage {
     /// A batch of lookups in the journal has ended.
     LookedUp(Box<LookedUp>),
     /// A batch of traces that may continue stored ones was looked up in blocks and archives.
-    Checked(Vec<(TenantId, TraceId, EarlierPart)>),
+    Checked(Vec<(TenantId, TraceId, (EarlierPart, MissedDrop))>),
+    /// The other nodes were asked whether they have dropped earlier spans of these kept traces.
+    DoubtsAnswered(Vec<((TenantId, TraceId), MissedDrop)>),
     /// Looks up the traces of a tenant in a range that may continue stored ones, without waiting until they are idle.
     CheckNow(TenantId, (UnixNanos, UnixNanos), oneshot::Sender<()>),
     /// The earlier spans of some reopened traces were read.
@@ -102,7 +104,7 @@ pub enum AssemblerMessage {
         oneshot::Sender<Vec<LiveTrace>>,
     ),
     /// The traces whose entries lack earlier spans.
-    PartialTraces(TenantId, Depth, oneshot::Sender<Vec<PartialTrace>>),
+    PartialTraces(TenantId, Depth, oneshot::Sender<PartialTraces>),
     /// Kept traces that wait for a page, up to this many bytes of spans.
     KeptBacklog(
         u64,

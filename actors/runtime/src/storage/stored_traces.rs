@@ -1,7 +1,7 @@
 //! Read access to the traces of the whole cluster, as the shards need it.
 
 use async_trait::async_trait;
-use spandrel_assembler::EarlierPart;
+use spandrel_assembler::{EarlierPart, MissedDrop};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId};
 use spandrel_model::ports::TraceLookup;
@@ -45,5 +45,13 @@ pub trait StoredTraces: Send + Sync {
         tenant: &TenantId,
         shard: ShardId,
         traces: &[TraceId],
-    ) -> Vec<EarlierPart>;
+    ) -> Vec<(EarlierPart, MissedDrop)>;
+
+    /// The same, but only among those drops. It fetches no trace.
+    async fn missed_drops(
+        &self,
+        tenant: &TenantId,
+        shard: ShardId,
+        traces: &[TraceId],
+    ) -> Vec<MissedDrop>;
 }

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ractor::ActorRef;
-use spandrel_assembler::{EarlierPart, KeptTrace, Step};
+use spandrel_assembler::{EarlierPart, KeptTrace, MissedDrop, Recall, Step};
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
 use tokio::sync::oneshot;
@@ -17,7 +17,7 @@ use crate::replication::{Recalled, ShardLog, recall};
 use crate::writer::WriterMessage;
 
 type Trace = (TenantId, TraceId);
-type Checked = Vec<(TenantId, TraceId, EarlierPart)>;
+type Checked = Vec<(TenantId, TraceId, (EarlierPart, MissedDrop))>;
 
 /// The searches of one shard. At most one batch is running.
 #[derive(Default)]
@@ -66,14 +66,20 @@ impl AssemblerState {
     }
 
     /// Takes it that traces have earlier spans on other nodes, if they seem to and their page cannot wait for a search.
-    pub(super) fn doubt_unchecked<'a>(&self, taken: impl Iterator<Item = &'a mut KeptTrace>) {
-        let lacks_hours = LazyCell::new(|| {
-            let cluster = self.connections.cluster.get();
-            cluster.is_some_and(|cluster| cluster.lacks_hours(self.shard, Bucket(u32::MAX)))
-        });
-        for kept in taken.filter(|kept| kept.is_unchecked) {
-            let may_continue = |summary| self.known_verdicts.may_continue(summary);
-            kept.has_earlier |= kept.summary.as_ref().is_some_and(may_continue) && *lacks_hours;
+    pub(super) fn doubt_unchecked<'a>(&mut self, taken: impl Iterator<Item = &'a mut KeptTrace>) {
+        let (Some(cluster), shard) = (self.connections.cluster.get(), self.shard) else {
+            return;
+        };
+        let lacks_hours = LazyCell::new(|| cluster.lacks_hours(shard, Bucket(u32::MAX)));
+        let is_scattered = LazyCell::new(|| cluster.is_scattered(shard));
+        let may_continue = |summary: &_| self.known_verdicts.may_continue(summary);
+        for kept in taken
+            .filter(|kept| kept.is_unchecked && kept.summary.as_ref().is_some_and(may_continue))
+        {
+            kept.has_earlier |= *lacks_hours;
+            if self.role == ShardRole::Primary && *is_scattered {
+                self.effects.doubted.push(Recall(kept.record.clone()));
+            }
         }
     }
 
@@ -99,7 +105,7 @@ impl AssemblerState {
         (checks.is_running, checks.open) = (false, checks.open.saturating_sub(checked.len()));
         if checked
             .iter()
-            .any(|(.., earlier)| matches!(earlier, EarlierPart::Unknown { .. }))
+            .any(|(.., (earlier, _))| *earlier == EarlierPart::Unknown)
         {
             checks.queries.clear();
         }
@@ -129,20 +135,22 @@ async fn check(
     for attempt in 1..=CHECK_TRIES {
         let parts = earlier_parts(cluster, log.shard, &open).await;
         let is_last = attempt == CHECK_TRIES || log.shared.pressure.level() >= 2;
-        for ((tenant, trace_id), mut earlier) in std::mem::take(&mut open).into_iter().zip(parts) {
+        for ((tenant, trace_id), (mut earlier, mut missed)) in
+            std::mem::take(&mut open).into_iter().zip(parts)
+        {
             // The spans of a drop that this replica has missed join the entry, so that the policy sees the whole trace.
-            if earlier == EarlierPart::Dropped && leads {
-                let unheard = EarlierPart::Unknown { is_unheard: true };
-                earlier = match recall(log, cluster, (&tenant, trace_id), is_last).await {
-                    Recalled::Part if !cluster.reaches_all() => unheard,
-                    Recalled::Nothing => unheard,
-                    Recalled::All | Recalled::Part => earlier,
-                };
+            if missed == MissedDrop::Elsewhere && leads {
+                match recall(log, cluster, (&tenant, trace_id), is_last).await {
+                    Recalled::All => missed = MissedDrop::None,
+                    Recalled::Part if cluster.reaches_all() => missed = MissedDrop::None,
+                    _ if earlier == EarlierPart::None => earlier = EarlierPart::Unknown,
+                    _ => {}
+                }
             }
-            if matches!(earlier, EarlierPart::Unknown { .. }) && !is_last {
+            if earlier == EarlierPart::Unknown && !is_last {
                 open.push((tenant, trace_id));
             } else {
-                checked.push((tenant, trace_id, earlier));
+                checked.push((tenant, trace_id, (earlier, missed)));
             }
         }
         if open.is_empty() {
@@ -158,7 +166,7 @@ pub(super) async fn earlier_parts(
     cluster: &dyn StoredTraces,
     shard: ShardId,
     traces: &[Trace],
-) -> Vec<EarlierPart> {
+) -> Vec<(EarlierPart, MissedDrop)> {
     let mut parts = Vec::with_capacity(traces.len());
     for of_tenant in traces.chunk_by(|one, other| one.0 == other.0) {
         let ids = Vec::from_iter(of_tenant.iter().map(|(_, id)| *id));

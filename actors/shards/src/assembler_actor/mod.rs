@@ -1,6 +1,7 @@
 //! The actor around a shard's assembler: it passes messages to the pure state and performs the effects.
 
 mod checks;
+mod doubts;
 mod dropped;
 mod effects;
 mod histories;
@@ -200,6 +201,7 @@ impl AssemblerState {
             AssemblerMessage::CommittedUpTo(lsn) => self.state.commit_up_to(lsn),
             AssemblerMessage::LookedUp(results) => self.looked_up(*results, &step),
             AssemblerMessage::Checked(checked) => self.checked(checked, &step),
+            AssemblerMessage::DoubtsAnswered(answers) => self.doubts_answered(answers, step.now),
             AssemblerMessage::CheckNow(tenant, range, reply) => {
                 self.check_now(&tenant, range, reply, &step)
             }
@@ -236,6 +238,7 @@ impl AssemblerState {
                 let _ = reply.send(self.state.waits_for_page(bucket, Term(u64::MAX)));
             }
             AssemblerMessage::TracesToResync(reply) => {
+                self.recalls.renew_now();
                 let _ = reply.send(self.state.traces_to_resync());
             }
             AssemblerMessage::View(tenant, trace_id, depth, reply) => {
@@ -485,17 +488,20 @@ impl AssemblerState {
             let (trigger, references) = (record.trigger, &record.references);
             tracing::trace!(node, %trace, repeated, lsn = lsn.0, ?verdict, ?trigger, ?references, "verdict committed");
         }
-        let (state, effects) = (&mut self.state, &mut self.effects);
         if repeated {
-            state.apply_repeated_verdicts(lsn, records, step, effects);
+            self.hold_late_keeps();
+            self.state
+                .apply_repeated_verdicts(lsn, records, step, &mut self.effects);
         } else {
-            state.verdicts_committed(lsn, records, step, effects);
+            self.state
+                .verdicts_committed(lsn, records, step, &mut self.effects);
         }
     }
 
     fn tick(&mut self, step: &Step<'_>) {
         self.known_verdicts = self.shared.storage.known_verdicts();
         self.resume_recalls(step.now);
+        self.hold_late_keeps();
         self.state.tick(step, &mut self.effects);
         self.state.limit_open_traces(step, &mut self.effects);
         self.page_after_loss(step.now);

@@ -7,12 +7,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ractor::ActorRef;
-use spandrel_assembler::Recall;
-use spandrel_model::ids::UnixNanos;
+use spandrel_assembler::limits::LATE_KEEP_MS;
+use spandrel_assembler::{MissedDrop, Recall};
+use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::{PENDING_RECALL, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
 
 use super::AssemblerState;
+use super::doubts::Doubts;
 use crate::limits::{MAX_RECALLS, RECALL_PAUSE_MS, RECALL_RENEWAL_MS, RECALL_TRIES};
 use crate::replication::{Recalled, ShardLog, recall_kept, repeat_verdicts};
 use crate::writer::WriterMessage;
@@ -23,21 +25,41 @@ pub(super) struct Recalls {
     running: Option<Recall>,
     /// The recalls that wait for their turn, with the attempts that each has left.
     waiting: VecDeque<(Recall, u32)>,
-    /// The recalls that wait until all nodes are up, and since when. Unlike the others, they hold up no handover.
+    /// The recalls that wait until all nodes are up, each with its earliest time. Unlike the others, they hold up no handover.
     postponed: Vec<(Recall, UnixNanos)>,
+    /// The traces that may need a recall. They hold up no handover either.
+    doubts: Doubts,
     /// The keeps to repeat next.
     unrenewed: Vec<VerdictRecord>,
     renewed_at: UnixNanos,
 }
 
 impl Recalls {
+    /// A replica joins, and may lead the shard soon.
+    pub(super) fn renew_now(&mut self) {
+        self.renewed_at = UnixNanos(0);
+    }
+
+    fn is_idle(&self) -> bool {
+        self.running.is_none()
+            && self.waiting.is_empty()
+            && self.postponed.is_empty()
+            && self.doubts.is_empty()
+    }
+
     /// The keeps to repeat now, each with its mark.
     fn take_renewals(&mut self, now: UnixNanos) -> Vec<VerdictRecord> {
         if now.since(self.renewed_at) >= RECALL_RENEWAL_MS * UnixNanos::PER_MILLI {
             let waiting = self.waiting.iter().map(|(wanted, _)| wanted);
             let postponed = self.postponed.iter().map(|(wanted, _)| wanted);
-            let all = self.running.iter().chain(waiting).chain(postponed);
-            (self.unrenewed, self.renewed_at) = (all.map(|wanted| wanted.0.clone()).collect(), now);
+            let all = self
+                .running
+                .iter()
+                .chain(waiting)
+                .chain(postponed)
+                .chain(self.doubts.all());
+            self.unrenewed.extend(all.map(|wanted| wanted.0.clone()));
+            self.renewed_at = now;
         }
         let mut keeps = std::mem::take(&mut self.unrenewed);
         for keep in &mut keeps {
@@ -69,31 +91,39 @@ impl AssemblerState {
         writer: &ActorRef<WriterMessage>,
         myself: &ActorRef<AssemblerMessage>,
     ) {
-        for wanted in std::mem::take(&mut self.effects.recall) {
-            self.queue_recall(wanted);
+        let is_idle = self.recalls.is_idle();
+        if is_idle && self.effects.recall.is_empty() && self.effects.doubted.is_empty() {
+            return self.show_recalls();
         }
-        let doubted = std::mem::take(&mut self.effects.doubted);
+        let now = self.shared.env.now();
+        if is_idle {
+            self.recalls.renewed_at = now;
+        }
+        for wanted in std::mem::take(&mut self.effects.recall) {
+            let has_drop = wanted.0.follows_drop();
+            self.queue_recall(wanted, has_drop, now);
+        }
+        for wanted in std::mem::take(&mut self.effects.doubted) {
+            if let Some(excess) = self.recalls.doubts.add(wanted) {
+                self.give_up_recall(excess);
+            }
+        }
         let recalls = &mut self.recalls;
         if self.role != ShardRole::Primary {
-            *recalls = Recalls {
-                running: recalls.running.take(),
-                ..Recalls::default()
-            };
+            recalls.waiting = VecDeque::new();
+            (recalls.postponed, recalls.unrenewed) = (Vec::new(), Vec::new());
+            recalls.doubts.clear();
         }
-        let under_way = recalls.waiting.len() + usize::from(recalls.running.is_some());
-        self.shared.gauges.recalls[usize::from(self.shard.0)]
-            .store(under_way as u64, Ordering::Relaxed);
-        let has_work = under_way + recalls.postponed.len() + doubted.len() > 0
-            && self.role == ShardRole::Primary;
+        self.show_recalls();
+        let has_work = self.role == ShardRole::Primary;
         let Some(cluster) = self.connections.cluster.get().filter(|_| has_work).cloned() else {
             return;
         };
-        // Under pressure a lookup has one attempt, which even a node that is up may miss.
-        let is_absent = self.shared.pressure.level() < 2 && !cluster.reaches_all();
-        for wanted in doubted.into_iter().filter(|_| is_absent) {
-            self.postpone_recall(wanted, self.shared.env.now());
+        if self.recalls.doubts.is_due(now) {
+            let log = self.log(writer, myself);
+            self.recalls.doubts.ask(log, Arc::clone(&cluster));
         }
-        let keeps = self.recalls.take_renewals(self.shared.env.now());
+        let keeps = self.recalls.take_renewals(now);
         if !keeps.is_empty() {
             let log = self.log(writer, myself);
             // If this fails, the next renewal follows before the notes expire.
@@ -106,30 +136,53 @@ impl AssemblerState {
         }
     }
 
-    fn queue_recall(&mut self, wanted: Recall) {
-        let recalls = &mut self.recalls;
-        if recalls.running.is_none() && recalls.waiting.is_empty() && recalls.postponed.is_empty() {
-            recalls.renewed_at = self.shared.env.now();
-        }
-        // Further late spans of a trace cause no further recall.
-        if recalls.waiting.iter().any(|(known, _)| *known == wanted) {
-            return;
-        }
-        if recalls.waiting.len() < MAX_RECALLS {
-            recalls.waiting.push_back((wanted, RECALL_TRIES));
-        } else {
-            self.log_failed_recall(&wanted);
+    /// Publishes how many recalls hold up a handover.
+    fn show_recalls(&self) {
+        let under_way = self.recalls.waiting.len() + usize::from(self.recalls.running.is_some());
+        self.shared.gauges.recalls[usize::from(self.shard.0)]
+            .store(under_way as u64, Ordering::Relaxed);
+    }
+
+    /// With `has_drop`, only a journal has the earlier spans, so the recall is postponed if the queue is full.
+    fn queue_recall(&mut self, wanted: Recall, has_drop: bool, now: UnixNanos) {
+        let waiting = &mut self.recalls.waiting;
+        match () {
+            // Further late spans of a trace cause no further recall.
+            () if waiting.iter().any(|(known, _)| *known == wanted) => {}
+            () if waiting.len() < MAX_RECALLS => waiting.push_back((wanted, RECALL_TRIES)),
+            () if has_drop => self.postpone_recall(wanted, now),
+            () => self.log_failed_recall(&wanted),
         }
     }
 
-    fn postpone_recall(&mut self, wanted: Recall, now: UnixNanos) {
+    fn postpone_recall(&mut self, wanted: Recall, until: UnixNanos) {
         let recalls = &mut self.recalls;
-        if recalls.postponed.len() >= MAX_RECALLS {
-            return self.log_failed_recall(&wanted);
-        }
         recalls.postponed.retain(|(known, _)| *known != wanted);
+        if recalls.postponed.len() >= MAX_RECALLS {
+            return self.give_up_recall(wanted);
+        }
         recalls.unrenewed.push(wanted.0.clone());
-        recalls.postponed.push((wanted, now));
+        recalls.postponed.push((wanted, until));
+    }
+
+    /// Its keep is repeated once. The notes of all replicas then overflow too, and queries say so.
+    fn give_up_recall(&mut self, wanted: Recall) {
+        self.log_failed_recall(&wanted);
+        self.recalls.unrenewed.push(wanted.0);
+    }
+
+    pub(super) fn doubts_answered(
+        &mut self,
+        answers: Vec<((TenantId, TraceId), MissedDrop)>,
+        now: UnixNanos,
+    ) {
+        let (dropped, unheard) = self.recalls.doubts.answered(answers);
+        self.recalls
+            .unrenewed
+            .extend(unheard.into_iter().map(|wanted| wanted.0));
+        for wanted in dropped {
+            self.queue_recall(wanted, true, now);
+        }
     }
 
     fn begin_recall(&mut self, log: ShardLog, cluster: Arc<dyn StoredTraces>) {
@@ -162,10 +215,15 @@ impl AssemblerState {
             .is_some_and(|cluster| cluster.reaches_all())
     }
 
-    /// Puts a failed recall at the end of the queue. Once its attempts are used up, it waits for the nodes that are down.
+    /// Puts a failed recall at the end of the queue. Once its attempts are used up, it waits for the nodes that are down, or
+    /// for a while if they are only busy.
     pub(super) fn recall_ended(&mut self, tries_left: Option<u32>, now: UnixNanos) {
+        let window = self.shared.storage.recovery_window_nanos;
         match self.recalls.running.take().zip(tries_left) {
             Some((wanted, 0)) if !self.reaches_all() => self.postpone_recall(wanted, now),
+            Some((wanted, 0)) if now.since(wanted.0.decided_at) <= window => {
+                self.postpone_recall(wanted, now.plus(LATE_KEEP_MS * UnixNanos::PER_MILLI));
+            }
             Some((wanted, 0)) => self.log_failed_recall(&wanted),
             Some(failed) => self.recalls.waiting.push_back(failed),
             None => {}
@@ -177,21 +235,26 @@ impl AssemblerState {
         if self.recalls.postponed.is_empty() {
             return;
         }
-        let (is_due, window) = (
-            self.recalls.waiting.is_empty() && self.reaches_all(),
-            self.shared.storage.recovery_window_nanos,
-        );
-        let ended = self
-            .recalls
-            .postponed
-            .extract_if(.., |(_, since)| is_due || now.since(*since) > window);
-        for (wanted, _) in Vec::from_iter(ended) {
-            if is_due {
+        let window = self.shared.storage.recovery_window_nanos;
+        let has_turn = self.recalls.waiting.is_empty() && self.reaches_all();
+        let is_due = |(_, until): &mut (_, UnixNanos)| {
+            (has_turn && now >= *until) || now.since(*until) > window
+        };
+        for (wanted, _) in Vec::from_iter(self.recalls.postponed.extract_if(.., is_due)) {
+            if has_turn {
                 self.recalls.waiting.push_back((wanted, RECALL_TRIES));
             } else {
                 self.log_failed_recall(&wanted);
             }
         }
+    }
+
+    /// A primary of 0.2 gives its recalls up, so this replica remembers them for queries and for the next primary.
+    pub(super) fn hold_late_keeps(&mut self) {
+        let cluster = self.connections.cluster.get();
+        let older = cluster.and_then(|cluster| cluster.older_primary(self.shard));
+        self.state
+            .hold_late_keeps(older.map(|_| self.shared.storage.recovery_window_nanos));
     }
 
     fn log_failed_recall(&self, Recall(keep): &Recall) {

@@ -190,7 +190,8 @@ impl ContinuedTraces {
             return traces;
         }
         let mut holders = Holders::new(coordinator, None, question.range());
-        if question.wanted.include_dropped {
+        // Where a node of 0.2 leads, only its upgraded followers name the traces that it has kept after a drop.
+        if question.wanted.include_dropped || coordinator.has_older_member() {
             holders.include_drops();
         }
         let mut receipt = Receipt::empty(from, to);

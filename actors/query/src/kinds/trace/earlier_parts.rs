@@ -1,14 +1,14 @@
 //! Finds out which of a shard's traces were decided long ago. The holders nominate candidates for a whole batch, which usually
 //! has none. A fetch then reads the decision of each candidate.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use spandrel_assembler::EarlierPart;
+use spandrel_assembler::{EarlierPart, MissedDrop};
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId};
@@ -29,8 +29,6 @@ use crate::coverage::{ALL_TIMES, Gap, Part, Times, missing_part};
 use crate::limits::{EARLIER_FETCHES_AT_ONCE, EARLIER_PARTS_MS};
 use crate::message::{Malformed, decode_trace_id};
 use crate::store::{Reading, Store};
-
-const UNREADABLE: EarlierPart = EarlierPart::Unknown { is_unheard: false };
 
 /// The question which of some traces are stored.
 pub(crate) struct StoredAmong<'a> {
@@ -121,6 +119,29 @@ pub(crate) fn decode_ids(ids: &[Bytes]) -> Result<Vec<TraceId>, Malformed> {
     ids.iter().map(|id| decode_trace_id(id)).collect()
 }
 
+/// What the holders know of some traces.
+#[derive(Default)]
+struct Candidates {
+    /// A block or an archive has them, or may have.
+    stored: BTreeSet<TraceId>,
+    /// Only other nodes know of their drops.
+    dropped: BTreeSet<TraceId>,
+    /// Further ones may be stored.
+    is_unsure: bool,
+    /// Further ones may be dropped.
+    is_unheard: bool,
+}
+
+impl Candidates {
+    fn missed_drop(&self, trace: TraceId) -> MissedDrop {
+        match () {
+            () if self.dropped.contains(&trace) => MissedDrop::Elsewhere,
+            () if self.is_unheard => MissedDrop::Unheard,
+            () => MissedDrop::None,
+        }
+    }
+}
+
 impl Coordinator {
     /// The result for each trace.
     pub(crate) async fn find_earlier_parts(
@@ -128,58 +149,85 @@ impl Coordinator {
         tenant: &TenantId,
         shard: ShardId,
         traces: &[TraceId],
-    ) -> Vec<EarlierPart> {
-        let (candidates, of_others) = self.candidates(tenant, shard, traces).await;
-        let (candidates, deadline) = (&candidates, lookup_deadline());
+    ) -> Vec<(EarlierPart, MissedDrop)> {
+        let before = self.before_missed_drops(shard).await;
+        let candidates = &self.candidates((tenant, shard), traces, before).await;
+        let deadline = lookup_deadline();
         let results = traces.iter().copied().map(|trace| async move {
-            match candidates.get(&trace) {
-                None => return of_others,
-                Some(Candidate::Dropped) => return EarlierPart::Dropped,
-                Some(Candidate::Stored) => {}
+            let missed = candidates.missed_drop(trace);
+            if !candidates.stored.contains(&trace) {
+                let is_unknown = candidates.is_unsure && missed != MissedDrop::Elsewhere;
+                return (
+                    if is_unknown {
+                        EarlierPart::Unknown
+                    } else {
+                        EarlierPart::None
+                    },
+                    missed,
+                );
             }
             let fetch = self.fetch(tenant, trace, Marks::Shown);
             match tokio::time::timeout_at(deadline, Box::pin(fetch)).await {
-                Ok(Ok(TraceLookup::Found(found))) => part_of(&found),
-                Ok(Ok(TraceLookup::Absent(_))) => EarlierPart::None,
-                _ => UNREADABLE,
+                Ok(Ok(TraceLookup::Found(found))) => (part_of(&found), missed),
+                Ok(Ok(TraceLookup::Absent(_))) => (EarlierPart::None, missed),
+                _ => (EarlierPart::Unknown, missed),
             }
         });
         let results = stream::iter(Vec::from_iter(results));
         results.buffered(EARLIER_FETCHES_AT_ONCE).collect().await
     }
 
-    /// The traces that some holder knows, and the result for all others.
-    pub(super) async fn candidates(
+    /// The result for each trace.
+    pub(crate) async fn find_missed_drops(
         &self,
         tenant: &TenantId,
         shard: ShardId,
         traces: &[TraceId],
-    ) -> (BTreeMap<TraceId, Candidate>, EarlierPart) {
+    ) -> Vec<MissedDrop> {
+        let candidates = match self.before_missed_drops(shard).await {
+            None => Candidates::default(),
+            before => self.candidates((tenant, shard), traces, before).await,
+        };
+        Vec::from_iter(traces.iter().map(|trace| candidates.missed_drop(*trace)))
+    }
+
+    /// The end of the shard's earlier terms, if this node may lack drops of them.
+    async fn before_missed_drops(&self, shard: ShardId) -> Option<Lsn> {
+        let (term, local) = (self.state().shard(shard)?.term, Arc::clone(self.local()));
+        let lacks = move || !local.lacking_terms(shard).is_empty();
+        let lacks =
+            self.is_scattered(shard) && self.local().shared.block(Stage::Query, lacks).await;
+        lacks.then(|| Lsn::before_term(term))
+    }
+
+    async fn candidates(
+        &self,
+        (tenant, shard): (&TenantId, ShardId),
+        traces: &[TraceId],
+        drops_up_to: Option<Lsn>,
+    ) -> Candidates {
         let (mut holders, deadline) = (
             Holders::new(self, Some(shard), ALL_TIMES),
             Instant::now() + Duration::from_millis(EARLIER_PARTS_MS),
         );
-        let (state, local) = (self.state(), Arc::clone(self.local()));
-        let lacks = move || local.lacking_drops().contains(shard);
-        let lacks_drops =
-            self.is_scattered(shard) && self.local().shared.block(Stage::Query, lacks).await;
-        let term = state
-            .shard(shard)
-            .map(|record| record.term)
-            .filter(|_| lacks_drops);
-        if term.is_some() {
+        let lacks_drops = drops_up_to.is_some();
+        if lacks_drops {
             holders.include_drops();
         }
         let among = &StoredAmong {
             tenant,
             traces,
-            drops_up_to: term.map(Lsn::before_term),
+            drops_up_to,
         };
         let Ok(Scattered {
             replies, missing, ..
         }) = holders.ask(among, deadline).await
         else {
-            return (BTreeMap::new(), UNREADABLE);
+            return Candidates {
+                is_unsure: true,
+                is_unheard: lacks_drops,
+                ..Candidates::default()
+            };
         };
         // A silent node or a lost file may come back. Data that an operator has given up is no reason to keep anything.
         let mut unread = holders
@@ -200,30 +248,20 @@ impl Coordinator {
         let is_unheard = lacks_drops
             && !holders.unasked(shard).is_empty()
             && lacked_by_all.is_none_or(|terms| !terms.is_empty());
-        let of_others = match () {
-            () if is_unsure => EarlierPart::Unknown { is_unheard },
-            () if is_unheard => EarlierPart::Unheard,
-            () => EarlierPart::None,
+        let dropped_by = |is_own| {
+            let replies = replies
+                .iter()
+                .filter(|reply| (reply.node == self.parts.node) == is_own);
+            BTreeSet::from_iter(replies.flat_map(|reply| reply.value.dropped.iter().copied()))
         };
-        let dropped = replies.iter().flat_map(|reply| &reply.value.dropped);
-        let mut candidates = BTreeMap::from_iter(dropped.map(|id| (*id, Candidate::Dropped)));
-        for reply in replies.iter().filter(|reply| reply.node == self.parts.node) {
-            reply.value.dropped.iter().for_each(|id| {
-                candidates.remove(id);
-            });
-        }
         let stored = replies.iter().flat_map(|reply| &reply.value.stored);
-        candidates.extend(stored.map(|id| (*id, Candidate::Stored)));
-        (candidates, of_others)
+        Candidates {
+            stored: stored.copied().collect(),
+            dropped: &dropped_by(false) - &dropped_by(true),
+            is_unsure,
+            is_unheard,
+        }
     }
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Candidate {
-    /// A block or an archive has it, or may have.
-    Stored,
-    /// Only other nodes know of its drop.
-    Dropped,
 }
 
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // a fraction of 2^32, which a double holds exactly
@@ -237,6 +275,6 @@ fn part_of(found: &TraceAnswer) -> EarlierPart {
             }),
         },
         (TraceState::Open | TraceState::Dropped, _) if found.is_complete() => EarlierPart::None,
-        _ => UNREADABLE,
+        _ => EarlierPart::Unknown,
     }
 }

@@ -33,8 +33,7 @@ pub(crate) struct MergedReader {
     probability: u64,
     /// Its sampler has gone by the randomness of earlier ones.
     is_unsalted: bool,
-    /// One of the spans that were read has no parent.
-    pub(crate) has_root: bool,
+
     seen: HashSet<u64, FixedState>,
     pieces: PieceWriter,
     /// The credit for the pieces that were read ahead.
@@ -61,7 +60,7 @@ impl MergedReader {
                     .unsalted_since(&state)
                     .is_some_and(|since| since <= keep.decided_at)
             }),
-            has_root: false,
+
             paid: Paid::new(&holders.coordinator.local().shared.pool),
             fetch,
             holders,
@@ -78,8 +77,6 @@ impl MergedReader {
     fn add(&mut self, piece: &[u8]) -> Result<(), PortError> {
         let walked = visit_spans(piece, &mut |context, span| {
             if self.seen.insert(xxh3_64(span)) {
-                self.has_root =
-                    self.has_root || RawSpan::read(span).parent_id.iter().all(|byte| *byte == 0);
                 let marked = with_sampling_threshold(span, self.probability_of(span));
                 self.pieces.push(context, &marked);
             }

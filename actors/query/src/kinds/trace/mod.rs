@@ -6,11 +6,11 @@ pub(crate) mod merged_reader;
 pub(crate) mod message;
 pub(crate) mod parts;
 pub(crate) mod promote;
-mod unheard;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use spandrel_assembler::MissedDrop;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, TenantId, TraceId};
@@ -24,7 +24,7 @@ use spandrel_runtime::wire::query_request::Question;
 use self::merged_reader::MergedReader;
 use self::message::{OpenedTrace, decode_trace};
 use self::parts::{
-    Answers, merge_absences, merged_head, missing_commit, overrule_outdated_decisions,
+    Answers, merge_absences, merged_head, missing_commit, missing_in, overrule_outdated_decisions,
 };
 use crate::coordinator::{
     ClusterQuery, Coordinator, Holders, Peer, PeerError, RemoteReader, WRONG_ANSWER,
@@ -34,6 +34,8 @@ use crate::coverage::{ALL_TIMES, Part, Times};
 use crate::message::encode_part;
 use crate::plan::HolderChoice;
 use crate::store::{FoundPart, Reading, Store, TracePart};
+
+const UNHEARD: &str = "earlier spans of this trace may have been dropped by a node that did not answer; they are added if it is back within the recovery window";
 
 /// The question for a trace.
 #[derive(Clone)]
@@ -177,13 +179,18 @@ impl Coordinator {
         overrule_outdated_decisions(&mut parts, absences);
         let mut head = merged_head(&mut parts);
         match marks {
-            Marks::Shown => missing.extend(missing_commit(&parts, shard)),
+            Marks::Shown => {
+                missing.extend(missing_commit(&parts, shard));
+                if head.may_miss_drop && missing.is_empty() {
+                    missing = Box::pin(self.unheard_nodes(&fetch, &holders)).await;
+                }
+            }
             Marks::None => head.probability = CERTAIN,
         }
         parts.retain(|part| part.found.has_spans);
         let is_cold = parts.iter().any(|part| part.is_shared);
         // No holder has counted all spans if some had moved before others arrived.
-        let is_counted = (is_cold && parts.len() > 1)
+        let is_counted = ((is_cold || head.may_miss_drop) && parts.len() > 1)
             || (head.may_have_been_dropped() && unread_journal.is_some());
         let is_simple = self.has_no_peers()
             && !self.local().can_move()
@@ -199,9 +206,6 @@ impl Coordinator {
                 missing.extend(unread_journal.filter(|_| is_short));
                 head.span_count = head.span_count.max(spans);
             }
-            if marks == Marks::Shown && missing.is_empty() {
-                missing.extend(Box::pin(self.unheard_drop(&fetch, &head, &mut reader)).await?);
-            }
             Box::new(reader)
         };
         Ok(TraceLookup::Found(TraceAnswer {
@@ -213,5 +217,22 @@ impl Coordinator {
             reader,
             is_cold,
         }))
+    }
+
+    /// The nodes that have not answered, if only they can know whether a trace was dropped at first.
+    async fn unheard_nodes(&self, fetch: &Fetch, holders: &Holders) -> Vec<MissingPart> {
+        let (tenant, traces) = (&fetch.tenant, [fetch.trace_id]);
+        let shard = self.local().shard(tenant, fetch.trace_id);
+        let unasked = holders.unasked(shard);
+        if unasked.is_empty()
+            || self.find_missed_drops(tenant, shard, &traces).await != [MissedDrop::Unheard]
+        {
+            return Vec::new();
+        }
+        Vec::from_iter(
+            unasked
+                .into_iter()
+                .map(|node| missing_in(shard, node, UNHEARD)),
+        )
     }
 }

@@ -107,7 +107,10 @@ impl Answers {
     pub(crate) fn is_kept_at_once(&self) -> bool {
         let mut heads = self.parts.iter().map(|part| &part.found.head);
         heads.any(|head| {
-            head.state == TraceState::Kept && !head.is_in_doubt && !head.may_have_been_dropped()
+            head.state == TraceState::Kept
+                && !head.is_in_doubt
+                && !head.may_have_been_dropped()
+                && !head.may_miss_drop
         })
     }
 
@@ -286,6 +289,7 @@ pub(crate) fn merged_head(parts: &mut [HolderPart]) -> TraceHead {
         state,
         decision,
         is_in_doubt: false,
+        may_miss_drop: heads().any(|head| head.may_miss_drop),
         span_count: heads()
             .map(|head| head.span_count)
             .max()
@@ -381,6 +385,7 @@ mod tests {
             state,
             decision: (state != Open).then_some(decision),
             is_in_doubt: false,
+            may_miss_drop: false,
             span_count: 1,
             extent: None,
             probability: CERTAIN,

@@ -21,6 +21,7 @@ use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate, Origin};
 use crate::store::port::{QueryPort, storage_error};
+use crate::store::traces::TraceKey;
 
 /// The state at the start of a round of the shards whose dropped traces are searched. The journal is read as of that
 /// moment, so that a trace that is decided meanwhile is found in either the shard or the journal.
@@ -342,40 +343,49 @@ pub(crate) fn dropped_trace(store: &Store, record: &VerdictRecord) -> Unverified
 }
 
 impl Store {
-    /// The traces among these whose newest verdict up to a record is a drop, or cannot be read.
+    /// The traces among these that were dropped up to a record, and not kept in knowledge of that; also those whose verdicts
+    /// cannot be read.
     pub(crate) fn dropped_among(&self, ids: &[TraceId], last: Lsn) -> Vec<TraceId> {
         let journal = &self.shared.storage.journal;
         let mut verdicts = journal.verdict_reader();
+        let mut drop_of =
+            |key: TraceKey| match verdicts.with_time(key.0, &self.tenant, key.1, last)? {
+                Some((keep, _)) if keep.verdict == Verdict::Keep => {
+                    self.overlooked_drop(key, &keep)
+                }
+                newest => Ok(newest.map(|(drop, _)| drop)),
+            };
         let is_dropped = |id: &TraceId| {
             let shard = self.shard(*id);
             journal.maybe_decided(shard, &self.tenant, *id)
-                && verdicts
-                    .with_time(shard, &self.tenant, *id, last)
-                    .map_or(true, |found| {
-                        found.is_some_and(|(found, _)| found.verdict == Verdict::Drop)
-                    })
+                && !matches!(drop_of((shard, *id)), Ok(None))
         };
         ids.iter().copied().filter(is_dropped).collect()
     }
 
-    /// The ended terms in the shard of a trace of which this node may lack dropped traces.
-    pub(crate) fn lacking_terms(&self, trace_id: TraceId) -> Vec<Term> {
-        let shard = self.shard(trace_id);
+    /// The drop before a keep whose primary had joined too late to know of it.
+    pub(crate) fn overlooked_drop(
+        &self,
+        (shard, trace_id): TraceKey,
+        keep: &VerdictRecord,
+    ) -> Result<Option<VerdictRecord>, JournalError> {
         let state = Arc::clone(&self.port.cluster.borrow());
-        // A replica that has fallen out of a term is no holder of it.
-        let held = self
-            .port
-            .window()
-            .ended_terms(&state)
-            .filter(|(_, holders)| holders.contains(&self.shared.node));
-        let served = BTreeSet::from_iter(
-            held.map(|(key, _)| key)
-                .filter(|key| self.port.served.contains(*key)),
-        );
-        let keys = self.port.terms_without_drops().into_iter();
-        keys.filter(|key| key.shard == shard && !served.contains(key))
-            .map(|key| key.term)
-            .collect()
+        let may_overlook = |_: &_| {
+            !keep.follows_drop()
+                && state.nodes.len() > 1
+                && self.port.window().scattered(&state).contains(shard)
+        };
+        let Some(first) = keep.references.first().filter(may_overlook) else {
+            return Ok(None);
+        };
+        let (journal, last) = (&self.shared.storage.journal, Lsn::before_term(first.term()));
+        let earlier = journal.verdict_up_to(shard, &self.tenant, trace_id, last)?;
+        Ok(earlier.filter(|earlier| earlier.verdict == Verdict::Drop))
+    }
+
+    /// See [`QueryPort::lacking_terms`], for the shard of a trace.
+    pub(crate) fn lacking_terms(&self, trace_id: TraceId) -> Vec<Term> {
+        self.port.lacking_terms(self.shard(trace_id))
     }
 
     /// Notes since when this node knows dropped traces, and the shards of which it may lack some of an earlier term.
@@ -406,17 +416,21 @@ impl Store {
 impl QueryPort {
     /// The shards of which this node may lack dropped traces of an earlier term.
     pub(crate) fn lacking_drops(&self) -> ShardSet {
-        self.terms_without_drops()
-            .iter()
-            .map(|key| key.shard)
-            .collect()
+        let terms = self.terms_without_drops(None);
+        terms.iter().map(|key| key.shard).collect()
     }
 
-    /// Those terms.
+    /// The ended terms of a shard of which this node may lack dropped traces.
+    pub(crate) fn lacking_terms(&self, shard: ShardId) -> Vec<Term> {
+        let terms = self.terms_without_drops(Some(shard));
+        terms.iter().map(|key| key.term).collect()
+    }
+
+    /// Finds such terms in one shard, or in all.
     ///
-    /// A holder beside others may have copied only the kept data. So its journal must have the term's first record, or
-    /// have had the shard since its own beginning.
-    fn terms_without_drops(&self) -> Vec<HolderKey> {
+    /// A holder beside others may have copied only the kept data. So it must have served the term, or its journal must have
+    /// the term's first record, or have had the shard since its own beginning.
+    fn terms_without_drops(&self, shard: Option<ShardId>) -> Vec<HolderKey> {
         let (journal, state) = (
             &self.shared.storage.journal,
             Arc::clone(&self.cluster.borrow()),
@@ -436,12 +450,14 @@ impl QueryPort {
             };
             let has_records = || {
                 holders.len() == 1
+                    || self.served.contains(*key)
                     || was_trimmed()
                     || !matches!(journal.locate(key.shard, first), Ok(None))
             };
             !(holders.contains(&self.shared.node) && has_records())
         };
         let ended = self.window().ended_terms(&state);
-        ended.filter(is_lacking).map(|(key, _)| key).collect()
+        let wanted = ended.filter(|(key, _)| shard.is_none_or(|shard| shard == key.shard));
+        wanted.filter(is_lacking).map(|(key, _)| key).collect()
     }
 }

@@ -7,11 +7,12 @@ use std::sync::atomic::Ordering;
 use spandrel_assembler::EntryView;
 use spandrel_model::amount::counted;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Lsn, TraceId, UnixNanos};
+use spandrel_model::ids::{Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent, TraceReader};
 use spandrel_model::search::TraceState;
 use spandrel_model::summary::{SummaryDecision, TraceSummary};
 use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord, reserved_name};
+use spandrel_runtime::limits::REPEATED_VERDICTS_MS;
 use spandrel_runtime::{AssemblerMessage, Stage};
 use spandrel_storage::block::FragmentLocation;
 
@@ -45,6 +46,8 @@ pub(crate) struct TraceHead {
     pub(crate) decision: Option<DecisionView>,
     /// It is kept by a verdict that may never have been committed.
     pub(crate) is_in_doubt: bool,
+    /// Another node may have dropped earlier spans of it without the knowledge of this holder.
+    pub(crate) may_miss_drop: bool,
     pub(crate) span_count: u32,
     /// `None` from nodes of version 0.1.
     pub(crate) extent: Option<TraceExtent>,
@@ -159,7 +162,20 @@ impl Store {
             .as_ref()
             .and_then(|view| view.record.clone())
             .or(stored.verdict.take());
-        let extent = extent(view.as_ref(), record.as_ref(), stored.summary.as_ref());
+        let overlooked = record
+            .as_ref()
+            .map_or(Ok(None), |keep| self.overlooked_drop(key, keep));
+        let overlooked = overlooked.unwrap_or_else(|error| {
+            self.note_in(Gap::damaged(error), &self.starts, Some(key.0));
+            None
+        });
+        let extent = extent(
+            view.as_ref(),
+            record.iter().chain(&overlooked),
+            stored.summary.as_ref(),
+        );
+        let has_root = view.as_ref().is_some_and(|view| view.has_root)
+            || stored.summary.as_ref().is_some_and(TraceSummary::has_root);
         let (storage, shard) = (&self.shared.storage, key.0);
         let mut unopenable = storage.blocks.unopenable();
         unopenable.retain(|bucket| *bucket >= self.shared.hidden_before(&self.tenant));
@@ -190,9 +206,7 @@ impl Store {
         let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
         let is_in_doubt = stored.fragments.is_empty() && replayed_keep > Some(committed);
         let seen = view.as_ref().map(|view| view.span_count);
-        let overlooked = record
-            .as_ref()
-            .and_then(|keep| self.overlooked_drop(key, keep));
+
         let (records, optional) = journal_records(view, record.as_ref(), overlooked);
         let kept_before = dropped.is_some() && state == TraceState::Kept;
         let is_continued = |record: &VerdictRecord| {
@@ -235,43 +249,39 @@ impl Store {
             .chain(record.map(|record| record.span_count))
             .chain(seen)
             .max();
+        let mut head = TraceHead {
+            state,
+            decision,
+            is_in_doubt,
+            may_miss_drop: false,
+            span_count: span_count.unwrap_or_default(),
+            extent,
+            probability,
+        };
+        head.may_miss_drop = self.may_miss_drop(shard, &head, has_root);
         Ok(Ok(FoundPart {
-            head: TraceHead {
-                state,
-                decision,
-                is_in_doubt,
-                span_count: span_count.unwrap_or_default(),
-                extent,
-                probability,
-            },
+            head,
             has_spans: trace.records.len() + trace.pages() > 0,
             reader: Box::new(LocalReader::new(self, trace)),
         }))
     }
 
-    /// The drop before a keep whose primary had joined too late to know of it. An unreadable one is lost.
-    fn overlooked_drop(
-        &self,
-        (shard, trace_id): TraceKey,
-        keep: &VerdictRecord,
-    ) -> Option<VerdictRecord> {
-        let state = Arc::clone(&self.port.cluster.borrow());
-        let has_moved =
-            state.nodes.len() > 1 && self.port.window().scattered(&state).contains(shard);
-        let first = keep
-            .references
-            .first()
-            .filter(|_| has_moved && !keep.follows_drop())?;
-        let journal = &self.shared.storage.journal;
-        let earlier = journal.verdict_up_to(
-            shard,
-            &self.tenant,
-            trace_id,
-            Lsn::before_term(first.term()),
-        );
-        earlier
-            .ok()?
-            .filter(|earlier| earlier.verdict == Verdict::Drop)
+    /// Whether a trace seems to continue something, and this node may have missed its drop. Every replica has the latest verdicts.
+    fn may_miss_drop(&self, shard: ShardId, head: &TraceHead, has_root: bool) -> bool {
+        let keep = head
+            .decision
+            .as_ref()
+            .filter(|_| head.state == TraceState::Kept);
+        keep.is_some_and(|keep| {
+            let known_since = keep
+                .decided_at
+                .minus(REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI);
+            let has_peers = self.port.cluster.borrow().nodes.len() > 1;
+            has_peers
+                && (!has_root || head.extent.is_some_and(|extent| extent.start < known_since))
+                && self.port.is_within_window(keep.decided_at)
+                && !self.port.lacking_terms(shard).is_empty()
+        })
     }
 
     /// The decision that a fetch shows, and the probability with which it marks the spans.
@@ -362,18 +372,20 @@ fn journal_records(
 }
 
 /// The times of a trace. Each source knows those of some of its spans.
-fn extent(
+fn extent<'a>(
     view: Option<&EntryView>,
-    record: Option<&VerdictRecord>,
+    records: impl Iterator<Item = &'a VerdictRecord>,
     summary: Option<&TraceSummary>,
 ) -> Option<TraceExtent> {
     let between = |start, end| TraceExtent { start, end };
     let known = [
         view.and_then(|view| view.extent),
-        record.map(|record| between(record.start, record.end)),
         summary.map(|summary| between(summary.start, summary.end)),
     ];
-    known.into_iter().flatten().reduce(TraceExtent::joined)
+    let decided = records.map(|record| between(record.start, record.end));
+    decided
+        .chain(known.into_iter().flatten())
+        .reduce(TraceExtent::joined)
 }
 
 fn stored(

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use ractor::ActorRef;
-use spandrel_assembler::{EarlierPart, History, Reopen, Step};
+use spandrel_assembler::{EarlierPart, History, MissedDrop, Reopen, Step};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId};
 use spandrel_model::otlp::scan_request;
@@ -198,9 +198,9 @@ impl Job {
         let parts = earlier_parts(&*self.cluster, self.shard, &traces).await;
         for (one, part) in unknown.into_iter().zip(parts) {
             one.lack = match part {
-                EarlierPart::None => Lack::Nothing,
-                EarlierPart::Kept { .. } | EarlierPart::Dropped => Lack::Spans,
-                EarlierPart::Unknown { .. } | EarlierPart::Unheard => Lack::Trace,
+                (EarlierPart::Kept { .. }, _) | (_, MissedDrop::Elsewhere) => Lack::Spans,
+                (EarlierPart::None, MissedDrop::None) => Lack::Nothing,
+                _ => Lack::Trace,
             };
         }
         let deadline = Instant::now() + Duration::from_millis(HISTORY_FETCH_MS);
