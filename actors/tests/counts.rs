@@ -332,6 +332,26 @@ async fn counts_outlive_their_nodes_and_only_a_crash_leaves_a_gap() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_clean_stop_says_nothing_about_the_next_start() {
+    let cluster = cluster();
+    let [first, second, third] = three(&cluster).await;
+    send(&first, 1..=30).await;
+    third.node.stop().await;
+    pass(SILENT_S).await;
+    assert_complete([&first, &second], 30).await;
+
+    let third = cluster.test_node(cluster.restart(3).await);
+    crash(&cluster, 3, third).await;
+    pass(SILENT_S).await;
+    assert_eq!(nodes_of(&gaps_beside(&first, 30).await), [3]);
+    let admin = first.node.admin();
+    admin.remove_node(NodeId(3), true).await.unwrap();
+    pass(SILENT_S).await;
+    assert_eq!(nodes_of(&gaps_beside(&second, 30).await), [3]);
+    stop_all([first.node, second.node]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_silent_member_is_named_until_it_answers() {
     let cluster = cluster();
     let nodes = three(&cluster).await;

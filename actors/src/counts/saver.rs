@@ -77,6 +77,7 @@ impl CountsNode {
         let peers = Arc::clone(&self.member.link.peers().borrow());
         let boot_of = |node| peers.get(&node).filter(|it| it.connected).map(|it| it.boot);
         let (counts, state) = (&self.shared.counts, self.member.settings.state());
+        counts.note_members(&state, self.shared.env.now());
         let mut silent = counts.silent((&state, self.shared.node), &boot_of);
         silent.retain(|(node, since)| {
             *node != self.shared.node && !counts.backlogs.is_searched(*node, *since)

@@ -1,12 +1,14 @@
 //! The periods in which the counts of a store may be too low.
 
+use std::collections::BTreeSet;
+
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::search::{MissingPart, add_missing};
 use spandrel_raft::ClusterState;
 use spandrel_storage::counts::{Gap, GapCause, Origin, Overview};
 
 use super::Counts;
-use crate::limits::COUNTS_GAP_REACH_MS;
+use crate::limits::{COUNTS_GAP_REACH_MS, COUNTS_SILENT_MS};
 
 const BEFORE_COUNTING: &str =
     "the node had not begun to count: it did so after its upgrade, or with a new file of counts";
@@ -49,14 +51,28 @@ fn latest(overview: &Overview, node: NodeId) -> Option<&Origin> {
     origins_of(overview, node).max_by_key(|origin| origin.began)
 }
 
+/// Whether an origin has all counts of a node whose last start is `boot`. The copy of a clean stop may precede that start.
+fn is_final(origin: &Origin, boot: u64) -> bool {
+    origin.is_closed && origin.boot >= boot
+}
+
 /// The instant after which a member may have counts that the store lacks; `None` if it has stopped cleanly.
 fn unsaved_since(overview: &Overview, state: &ClusterState, node: NodeId) -> Option<UnixNanos> {
     let origin = latest(overview, node);
-    let has_stopped = state.is_down(node) && origin.is_some_and(|it| it.is_closed);
+    let boot = state.nodes.get(&node).map_or(0, |member| member.boot);
+    let has_stopped = state.is_down(node) && origin.is_some_and(|it| is_final(it, boot));
     (!has_stopped).then(|| origin.map_or(UnixNanos(0), |origin| origin.saved_at))
 }
 
 impl Counts {
+    /// Remembers the starts of the members, which the cluster forgets when it removes them.
+    pub fn note_members(&self, state: &ClusterState, now: UnixNanos) {
+        let mut boots = self.boots.lock();
+        for (node, member) in &state.nodes {
+            boots.entry(*node).or_insert((0, now)).0 = member.boot;
+        }
+    }
+
     /// The gaps of former members that did not stop cleanly, unless an origin has noted them. They end now.
     pub fn removals(&self, state: &ClusterState, now: UnixNanos) -> Vec<Gap> {
         let overview = self.store.overview();
@@ -64,17 +80,29 @@ impl Counts {
             let mut gaps = overview.origins.values().flat_map(|origin| &origin.gaps);
             gaps.any(|gap| (gap.node, gap.cause) == (node, GapCause::Removed))
         };
-        let gone = overview.origins.values().filter(|origin| {
-            !state.nodes.contains_key(&origin.node)
-                && !origin.is_closed
-                && latest(&overview, origin.node) == Some(origin)
-                && !is_noted(origin.node)
-        });
-        let gaps = |origin: &Origin| {
-            let (node, cause) = (origin.node, GapCause::Removed);
-            let periods = [(origin.saved_at, now)]
+        let boots = self.boots.lock().clone();
+        let known = overview
+            .origins
+            .values()
+            .map(|origin| origin.node)
+            .chain(boots.keys().copied());
+        let gone = BTreeSet::from_iter(
+            known.filter(|node| !state.nodes.contains_key(node) && !is_noted(*node)),
+        );
+        let unsaved = |node: NodeId| {
+            let (boot, seen_at) = boots.get(&node).copied().unwrap_or_default();
+            match latest(&overview, node) {
+                Some(origin) => (!is_final(origin, boot)).then_some((node, origin.saved_at)),
+                // It was lost before its first counts were copied, unless it has never started.
+                None => (boot > 0)
+                    .then(|| (node, seen_at.minus(COUNTS_SILENT_MS * UnixNanos::PER_MILLI))),
+            }
+        };
+        let gaps = |(node, since)| {
+            let cause = GapCause::Removed;
+            let periods = [(since, now)]
                 .into_iter()
-                .chain(self.backlogs.of(node, origin.saved_at));
+                .chain(self.backlogs.of(node, since));
             periods.map(move |(from, to)| Gap {
                 node,
                 from,
@@ -82,7 +110,10 @@ impl Counts {
                 cause,
             })
         };
-        gone.flat_map(gaps).collect()
+        gone.into_iter()
+            .filter_map(unsaved)
+            .flat_map(gaps)
+            .collect()
     }
 
     /// The instant up to which this store has the counts of all members, apart from their gaps.

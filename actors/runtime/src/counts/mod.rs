@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::credit::{Credit, CreditPool};
-use spandrel_model::ids::NodeId;
+use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::services::{CountTable, Totals};
 use spandrel_storage::counts::CountStore;
 use tokio::time::Instant;
@@ -33,6 +33,8 @@ pub struct Counts {
     pub backlogs: SilentBacklogs,
     /// The last times at which the store had all that a node had saved, while that was recent.
     current_at: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The last start of each node that was seen as a member, and when the node was first seen.
+    boots: Mutex<BTreeMap<NodeId, (u64, UnixNanos)>>,
     /// Pays for table and totals.
     credit: Mutex<Option<Credit>>,
 }
@@ -48,6 +50,7 @@ impl Counts {
             store: CountStore::new(Arc::clone(&env.disk), &data_dir.join("counts"), seed),
             losses: Losses::new(node, Arc::clone(&env.clock)),
             current_at: Mutex::default(),
+            boots: Mutex::default(),
             backlogs: SilentBacklogs::default(),
             credit: Mutex::new(pool.try_take(0)),
         }
