@@ -126,6 +126,9 @@ async fn check_queries_despite_damage(node: &TestNode, tenant: &TenantId) {
     for trace in TRACES {
         assert_eq!(node.spans(tenant, trace).await.len(), 2, "trace {trace}");
     }
+    let counted =
+        crate::flows::value(node, "{} | count() > 0 | count_over_time() by (trace:id)").await;
+    assert_eq!(counted.to_string(), (2 * TRACES.len()).to_string());
 }
 
 /// The number of traces of which the node has all spans.

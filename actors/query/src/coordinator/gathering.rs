@@ -243,8 +243,8 @@ impl<Q: CellQuery> Gathering<'_, Q> {
         self.ask(self.plan(cells), sharers);
     }
 
-    /// If a node cannot read some of its data, asks others for all its cells, provided that they hold them and that time
-    /// is left for it. Returns whether its answer is to be discarded, which happens at most once for a node.
+    /// If a node cannot read some of its data, asks again for all its cells, and others for the damaged ones, provided
+    /// that they hold them and that time is left. Returns whether its answer is to be discarded, which happens at most once for a node.
     fn replaces_damaged(
         &mut self,
         node: NodeId,
@@ -258,7 +258,9 @@ impl<Q: CellQuery> Gathering<'_, Q> {
         let left = self.deadline.saturating_duration_since(Instant::now());
         let plan = self.plan(cells);
         let is_better = |(other, cells): (&NodeId, &Cells)| {
-            !self.status.damaged.contains_key(other) && lacks(self.scope, *other, cells).is_empty()
+            let is_damaged = |shard| self.status.is_damaged(*other, shard);
+            !cells.part().stored.iter().any(is_damaged)
+                && lacks(self.scope, *other, cells).is_empty()
         };
         let is_replaced = is_first
             && left > self.began.elapsed()

@@ -186,7 +186,7 @@ impl QueryScope<'_> {
 }
 
 impl NodeStatus {
-    fn is_damaged(&self, node: NodeId, shard: ShardId) -> bool {
+    pub(crate) fn is_damaged(&self, node: NodeId, shard: ShardId) -> bool {
         let damage = self.damaged.get(&node);
         damage.is_some_and(|part| part.shards.is_empty() || part.shards.contains(&shard))
     }
