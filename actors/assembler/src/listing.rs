@@ -36,6 +36,8 @@ pub struct PartialTrace {
     pub is_dropped: bool,
     /// If it was dropped, even if only at first: the first record with its spans.
     pub dropped_from: Option<Lsn>,
+    /// A primary of 0.2 has kept it, so its page may lack even the records that this replica has.
+    pub is_held: bool,
 }
 
 /// The traces of a tenant that have further spans, or may have.
@@ -66,6 +68,7 @@ impl ShardState {
                 start: entry.earliest(),
                 is_dropped: entry.dropped_by().is_some(),
                 dropped_from: drop.and_then(|drop| drop.references.first().copied()),
+                is_held: false,
             }
         };
         // A page may be built before the dropped spans of a late keep are recalled.
@@ -78,6 +81,7 @@ impl ShardState {
             start: keep.start,
             is_dropped: false,
             dropped_from: keep.references.first().copied(),
+            is_held: self.late_keeps.held_for.is_some(),
         });
         PartialTraces {
             traces: entries.map(partial).chain(recalled).collect(),

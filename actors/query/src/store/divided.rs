@@ -147,7 +147,7 @@ impl<'a> Naming<'a> {
                     Some(first) => self.store.is_elsewhere(*shard, first),
                     None => self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)),
                 };
-                if is_elsewhere {
+                if is_elsewhere || trace.is_held {
                     self.add(trace.trace_id, trace.start);
                 }
                 all.push(((*shard, trace.trace_id), trace.start));
