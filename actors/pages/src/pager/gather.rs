@@ -142,14 +142,17 @@ pub(super) fn gather(
 }
 
 /// Logs traces that have fewer spans than their verdict counted, if one of their records is gone. A replica that has
-/// joined lacks older records, but has others that repeat their spans, so none of these are lost.
+/// joined lacks older records, but has others that repeat their spans, so none of these are lost. The dropped spans of an
+/// earlier term come with a recall, which logs its own failure.
 fn log_lost_spans(gathered: &[TraceWithSpans], gone: &BTreeSet<(ShardId, Lsn)>) {
     if gone.is_empty() {
         return;
     }
     for one in gathered {
         let mut references = one.kept.references.iter();
-        let lacks = references.any(|lsn| gone.contains(&(one.shard, *lsn)));
+        let is_recalled =
+            |lsn: &Lsn| one.kept.record.follows_drop() && lsn.term() < one.kept.fragment.term();
+        let lacks = references.any(|lsn| gone.contains(&(one.shard, *lsn)) && !is_recalled(lsn));
         let counted = usize::try_from(one.kept.record.span_count).unwrap_or(0);
         if lacks && !one.kept.stored && one.spans.len() < counted {
             tracing::error!(
