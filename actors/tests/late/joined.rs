@@ -3,7 +3,7 @@
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::search::{SearchRequest, TraceState};
+use spandrel_model::search::{SearchOrder, SearchRequest, TraceState};
 use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::verdict::Trigger;
@@ -248,6 +248,43 @@ async fn a_drop_is_recalled_although_the_page_could_not_wait_for_the_lookup() {
     pass(30).await;
     assert_whole(&nodes[2], false, "after a flush").await;
     stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trace_is_promoted_although_only_its_former_primary_has_it() {
+    for (knows_drop, is_flushed) in [(true, false), (true, true), (false, true)] {
+        let (cluster, tenant) = (single_copies(), TenantId::default());
+        let (nodes, _) = if knows_drop {
+            grow(&cluster, first(&cluster, false).await).await
+        } else {
+            with_unknown_drops(&cluster).await
+        };
+        let query = nodes[2].node.query();
+        assert!(query.promote(&tenant, trace_id(99)).await.is_err());
+        for trace in TRACES {
+            query.promote(&tenant, trace_id(trace)).await.unwrap();
+            for node in nodes.iter().filter(|_| is_flushed) {
+                node.flush().await;
+            }
+        }
+        pass(90).await;
+        let listed = super::found(
+            &nodes[2],
+            "{ resource.service.name = `shop` }",
+            SearchOrder::Newest,
+        )
+        .await;
+        assert_eq!(
+            Vec::from_iter(listed.iter().map(|(trace, spans, ..)| (*trace, *spans))),
+            Vec::from_iter(TRACES.map(|trace| (trace, 1))),
+            "knows the drop: {knows_drop}; flushed: {is_flushed}"
+        );
+        assert_eq!(
+            sums(&statistics(&nodes[2], &tenant).await),
+            [("shop", 12, 0)]
+        );
+        stop_all(nodes.map(|one| one.node)).await;
+    }
 }
 
 /// Three replicas, of which only the first knows that the roots were dropped. It is cut off.

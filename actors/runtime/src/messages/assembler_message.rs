@@ -55,6 +55,8 @@ pub enum AssemblerMessage {
     Connected,
     /// A recall has ended. If it failed: how many tries are left.
     RecallEnded(Option<u32>),
+    /// Appends the spans of a dropped trace that only other nodes have. The response says whether there were any.
+    RecallDropped(TenantId, TraceId, oneshot::Sender<bool>),
     Committed(Vec<ShardCommit>),
     /// All records up to this one are committed, including replayed ones.
     CommittedUpTo(Lsn),

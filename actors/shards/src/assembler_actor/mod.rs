@@ -165,7 +165,7 @@ impl Actor for Assembler {
                     | AssemblerMessage::Promote(..)
                     | AssemblerMessage::KeepLinked(..)
             );
-            state.handle(message);
+            state.handle(message, &myself);
             if sends || !state.verdicts_can_wait() {
                 state.send_verdicts();
             }
@@ -183,7 +183,7 @@ impl Actor for Assembler {
 }
 
 impl AssemblerState {
-    fn handle(&mut self, message: AssemblerMessage) {
+    fn handle(&mut self, message: AssemblerMessage, myself: &ActorRef<AssemblerMessage>) {
         let shared = Arc::clone(&self.shared);
         let decided = JournalDecided(&shared, self.known_verdicts);
         let settings = shared.settings.load();
@@ -193,6 +193,9 @@ impl AssemblerState {
             // The effects that waited for it are performed below.
             AssemblerMessage::Connected => {}
             AssemblerMessage::RecallEnded(tries_left) => self.recall_ended(tries_left, step.now),
+            AssemblerMessage::RecallDropped(tenant, trace_id, reply) => {
+                self.recall_dropped((tenant, trace_id), reply, myself)
+            }
             AssemblerMessage::Committed(commits) => {
                 commits
                     .into_iter()

@@ -12,11 +12,12 @@ use spandrel_assembler::{MissedDrop, Recall};
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::{PENDING_RECALL, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
+use tokio::sync::oneshot;
 
 use super::AssemblerState;
 use super::doubts::Doubts;
 use crate::limits::{MAX_RECALLS, RECALL_PAUSE_MS, RECALL_RENEWAL_MS, RECALL_TRIES};
-use crate::replication::{Recalled, ShardLog, recall_kept, repeat_verdicts};
+use crate::replication::{Recalled, ShardLog, recall_dropped, recall_kept, repeat_verdicts};
 use crate::writer::WriterMessage;
 
 /// The recalls of one shard.
@@ -183,6 +184,28 @@ impl AssemblerState {
         for wanted in dropped {
             self.queue_recall(wanted, true, now);
         }
+    }
+
+    /// Fetches a dropped trace for its promotion, if other nodes may have it.
+    pub(super) fn recall_dropped(
+        &self,
+        (tenant, trace_id): (TenantId, TraceId),
+        reply: oneshot::Sender<bool>,
+        myself: &ActorRef<AssemblerMessage>,
+    ) {
+        let cluster = self
+            .connections
+            .cluster
+            .get()
+            .filter(|cluster| cluster.is_scattered(self.shard));
+        let Some((cluster, writer)) = cluster.cloned().zip(self.connections.writer.get()) else {
+            let _ = reply.send(false);
+            return;
+        };
+        let log = self.log(writer, myself);
+        self.shared.spawn_job("recall", async move {
+            let _ = reply.send(recall_dropped(&log, &*cluster, (&tenant, trace_id)).await);
+        });
     }
 
     fn begin_recall(&mut self, log: ShardLog, cluster: Arc<dyn StoredTraces>) {

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use spandrel_assembler::Recall;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::scan_request;
-use spandrel_model::ports::TraceLookup;
+use spandrel_model::ports::{TraceAnswer, TraceLookup};
+use spandrel_model::search::TraceState;
 use spandrel_model::verdict::VerdictRecord;
 use spandrel_runtime::StoredTraces;
 
@@ -60,13 +61,29 @@ pub(crate) async fn recall(
     })
 }
 
+/// The same for a trace that is dropped. Returns false if it is not, or if no span was appended.
+pub(crate) async fn recall_dropped(
+    log: &ShardLog,
+    cluster: &dyn StoredTraces,
+    (tenant, trace): (&TenantId, TraceId),
+) -> bool {
+    match cluster.fetch_stored(tenant, trace, None).await {
+        Ok(TraceLookup::Found(answer)) if answer.state == TraceState::Dropped => {
+            append_all(log, tenant, answer)
+                .await
+                .is_ok_and(|spans| spans > 0)
+        }
+        _ => false,
+    }
+}
+
 async fn try_recall(
     log: &ShardLog,
     cluster: &dyn StoredTraces,
     (tenant, trace): (&TenantId, TraceId),
     is_last: bool,
 ) -> Result<Recalled, ReplicationError> {
-    let TraceLookup::Found(mut answer) = cluster.fetch_stored(tenant, trace, None).await? else {
+    let TraceLookup::Found(answer) = cluster.fetch_stored(tenant, trace, None).await? else {
         return Ok(Recalled::All);
     };
     // A holder may be able to read these spans in a moment. If they are damaged, the last attempt takes the rest.
@@ -75,11 +92,8 @@ async fn try_recall(
     }
     let shard = log.shard.0;
     tracing::debug!(shard, %trace, spans = answer.span_count, "recalling earlier spans of a trace");
-    let mut spans = 0;
-    while let Some(piece) = answer.reader.next().await? {
-        spans += append(log, tenant, piece).await?;
-    }
-    Ok(if spans < answer.span_count as usize {
+    let counted = answer.span_count as usize;
+    Ok(if append_all(log, tenant, answer).await? < counted {
         Recalled::Part
     } else {
         Recalled::All
@@ -95,6 +109,19 @@ pub(crate) async fn repeat_verdicts(
         acknowledged(send_verdicts(log, record.to_vec())?).await?;
     }
     Ok(())
+}
+
+/// Returns the number of spans.
+async fn append_all(
+    log: &ShardLog,
+    tenant: &TenantId,
+    mut answer: TraceAnswer,
+) -> Result<usize, ReplicationError> {
+    let mut spans = 0;
+    while let Some(piece) = answer.reader.next().await? {
+        spans += append(log, tenant, piece).await?;
+    }
+    Ok(spans)
 }
 
 /// A piece is an encoded `TracesData`, which has the same encoding as an export request. Returns its number of spans.

@@ -151,10 +151,7 @@ impl Coordinator {
             holders.choice = HolderChoice::All;
         }
         answers.add(holders.ask(&fetch, deadline).await?);
-        if marks == Marks::Shown
-            && !answers.is_kept_at_once()
-            && !self.has_no_peers()
-            && !holders.unasked(shard).is_empty()
+        if !answers.is_kept_at_once() && !self.has_no_peers() && !holders.unasked(shard).is_empty()
         {
             holders.include_drops();
             answers.add(holders.ask(&fetch, deadline).await?);

@@ -92,7 +92,8 @@ impl QueryPort {
         trace_id: TraceId,
     ) -> Result<DecisionView, PortError> {
         let shard = self.shard(tenant, trace_id);
-        let mut earlier = None;
+        let (mut earlier, mut is_recalled) = (None, false);
+        let pause = std::time::Duration::from_millis(PROMOTION_PAUSE_MS);
         for _ in 0..PROMOTION_TRIES {
             let (owner, known) = (tenant.clone(), earlier.take());
             let (promotion, pages) = self
@@ -102,20 +103,26 @@ impl QueryPort {
                 .await?;
             match promotion {
                 Promotion::AlreadyKept(record) => return Ok(self.decision(&record)),
-                Promotion::Decided | Promotion::Busy => {
-                    tokio::time::sleep(std::time::Duration::from_millis(PROMOTION_PAUSE_MS)).await;
-                }
+                Promotion::Decided | Promotion::Busy => tokio::time::sleep(pause).await,
                 Promotion::Absent => match self.newest_verdict(tenant, trace_id).await? {
-                    Some(record) if self.is_recoverable(&record).await => {
-                        earlier = Some(Box::new(CheckedDrop { record, pages }));
-                    }
                     Some(record) if record.verdict == Verdict::Keep => {
                         return Ok(self.decision(&record));
                     }
+                    Some(record) if is_recalled || self.is_recoverable(&record).await => {
+                        earlier = Some(Box::new(CheckedDrop { record, pages }));
+                    }
+                    // Without a verdict, the recalled spans become an open trace.
+                    _ if is_recalled => tokio::time::sleep(pause).await,
                     _ => {
-                        let message = "the journal does not hold the trace any more";
-                        return Err(PortError::new(ErrorClass::NotFound, "unknown", message)
-                            .with_tenant(tenant));
+                        let recall = |reply| {
+                            AssemblerMessage::RecallDropped(tenant.clone(), trace_id, reply)
+                        };
+                        is_recalled = self.ask(shard, recall).await?;
+                        if !is_recalled {
+                            let message = "the journal does not hold the trace any more";
+                            return Err(PortError::new(ErrorClass::NotFound, "unknown", message)
+                                .with_tenant(tenant));
+                        }
                     }
                 },
             }
