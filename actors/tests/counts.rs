@@ -328,6 +328,14 @@ async fn counts_outlive_their_nodes_and_only_a_crash_leaves_a_gap() {
         let is_right = |gap: &MissingPart| gap.from <= crashed_at && gap.to <= removed_at;
         assert!(gaps.iter().all(is_right), "{gaps:?}");
     }
+
+    // No gap comes back when the counts of the former members expire.
+    for _ in 0..9 {
+        cluster.clock.jump(24 * HOUR);
+        pass(90).await;
+    }
+    let answer = statistics(&first, &TenantId::default()).await;
+    assert_eq!((sums(&answer), &answer.receipt.missing), (vec![], &vec![]));
     stop_all([first.node, second.node]).await;
 }
 

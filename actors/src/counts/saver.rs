@@ -66,7 +66,7 @@ impl CountsNode {
             let is_due = last.elapsed() >= Duration::from_millis(COUNTS_SAVE_MS);
             if is_due || counts.table.lock().is_filling() {
                 last = Instant::now();
-                self.note_other_nodes();
+                self.note_older_nodes();
                 let _ = self.save().await;
             }
         }
@@ -95,8 +95,8 @@ impl CountsNode {
         }
     }
 
-    /// Notes the gaps of nodes that cannot do so themselves.
-    fn note_other_nodes(&self) {
+    /// Notes the gaps of nodes of 0.1, which cannot do so themselves.
+    fn note_older_nodes(&self) {
         let (counts, now) = (&self.shared.counts, self.shared.env.now());
         let peers = Arc::clone(&self.member.link.peers().borrow());
         let is_old = |version: u16| (1..PeerService::Counts.since()).contains(&version);
@@ -104,7 +104,7 @@ impl CountsNode {
             .iter()
             .filter(|(_, it)| it.connected && is_old(it.version));
         let old = old.map(|(node, _)| gap(*node, UnixNanos(0), now, GapCause::OldVersion));
-        for gap in old.chain(counts.removals(&self.member.settings.state(), now)) {
+        for gap in old {
             counts.losses.note(gap);
         }
     }

@@ -244,7 +244,8 @@ impl<Q: CellQuery> Gathering<'_, Q> {
     }
 
     /// If a node cannot read some of its data, asks again for all its cells, and others for the damaged ones, provided
-    /// that they hold them and that time is left. Returns whether its answer is to be discarded, which happens at most once for a node.
+    /// that they hold them and that time is left. Returns whether its answer is to be discarded, which happens at
+    /// most once for a node.
     fn replaces_damaged(
         &mut self,
         node: NodeId,

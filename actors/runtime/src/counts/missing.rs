@@ -65,16 +65,20 @@ fn unsaved_since(overview: &Overview, state: &ClusterState, node: NodeId) -> Opt
 }
 
 impl Counts {
-    /// Remembers the starts of the members, which the cluster forgets when it removes them.
+    /// Remembers the starts of the members, which the cluster forgets when it removes them. Notes the gaps of those that have gone.
     pub fn note_members(&self, state: &ClusterState, now: UnixNanos) {
+        for gap in self.removals(state, now) {
+            self.losses.note(gap);
+        }
         let mut boots = self.boots.lock();
+        boots.retain(|node, _| state.nodes.contains_key(node));
         for (node, member) in &state.nodes {
             boots.entry(*node).or_insert((0, now)).0 = member.boot;
         }
     }
 
     /// The gaps of former members that did not stop cleanly, unless an origin has noted them. They end now.
-    pub fn removals(&self, state: &ClusterState, now: UnixNanos) -> Vec<Gap> {
+    fn removals(&self, state: &ClusterState, now: UnixNanos) -> Vec<Gap> {
         let overview = self.store.overview();
         let is_noted = |node: NodeId| {
             let mut gaps = overview.origins.values().flat_map(|origin| &origin.gaps);

@@ -33,7 +33,7 @@ pub struct Counts {
     pub backlogs: SilentBacklogs,
     /// The last times at which the store had all that a node had saved, while that was recent.
     current_at: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The last start of each node that was seen as a member, and when the node was first seen.
+    /// The last start of each member, and when the member was first seen.
     boots: Mutex<BTreeMap<NodeId, (u64, UnixNanos)>>,
     /// Pays for table and totals.
     credit: Mutex<Option<Credit>>,
