@@ -3,12 +3,12 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 
-use super::{FragmentLocation, fragments_in};
+use super::{FragmentLocation, check_around, fragments_in};
 use crate::block::error::{BlockError, panic_as_damage};
 use crate::block::file::{BlockFile, Residency};
-use crate::block::schema::{LOCATOR, Meta};
+use crate::block::schema::{LOCATOR, Meta, locator_key};
 use crate::block::store::BlockStore;
 
 impl BlockStore {
@@ -64,6 +64,17 @@ impl BlockStore {
         traces: &[(ShardId, TraceId)],
         starts: &RangeInclusive<UnixNanos>,
     ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
+        self.find_fragments((oldest, starts), tenant, traces, false)
+    }
+
+    /// The same. With `is_checked` it fails if a damaged key may hide a fragment.
+    pub(in crate::block) fn find_fragments(
+        &self,
+        (oldest, starts): (Bucket, &RangeInclusive<UnixNanos>),
+        tenant: &TenantId,
+        traces: &[(ShardId, TraceId)],
+        is_checked: bool,
+    ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
         panic_as_damage(|| {
             let mut found = vec![Vec::new(); traces.len()];
             for (file, residency) in self.with_residency(oldest) {
@@ -86,6 +97,9 @@ impl BlockStore {
                 let locator = view.table(LOCATOR)?;
                 for (trace, found) in possible {
                     let located = fragments_in(&locator, (number, trace.0, trace.1))?.into_iter();
+                    if is_checked {
+                        check_around(&view, locator_key(number, trace.0, trace.1, Lsn(0)))?;
+                    }
                     let place = (file.bucket, tenant);
                     found.extend(located.map(|one| FragmentLocation::new(place, trace, one)));
                 }
