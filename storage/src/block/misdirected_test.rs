@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use spandrel_model::ids::{Bucket, ShardId, TraceId};
+use spandrel_model::ids::{Bucket, ShardId, TraceId, UnixNanos};
 use spandrel_model::predicate::Predicate;
 use spandrel_model::summary::TraceSummary;
 
@@ -301,5 +301,35 @@ fn a_damaged_filter_hides_no_traces() {
         for number in 0..200 {
             assert_eq!(fetch(&store, "a", number), Answer::Whole, "trace {number}");
         }
+    }
+}
+
+/// A repeated span would count again if the fragment with its first copy were not found.
+#[test]
+fn a_rotten_key_hides_no_fragment_from_a_lookup_of_many_traces() {
+    let disk = SimulatedDisk::new(1);
+    let store = open(&disk, 1);
+    store.commit(&write(BUCKET.0, "a", 0..200)).unwrap();
+    let key = |number: u64| (ShardId(u16::try_from(number % 8).unwrap()), trace(number));
+    drop(store);
+    let path = Path::new(DIR).join("bucket-5.block");
+    let image = disk.read(&path).unwrap();
+    for number in (8..192).step_by(13) {
+        let id = [&key(number).0.0.to_be_bytes()[..], &trace(number).0].concat();
+        let mut rotten = image.clone();
+        for at in (0..image.len() - id.len()).filter(|at| image[*at..].starts_with(&id)) {
+            rotten[at + 2] ^= 0x40;
+        }
+        disk.write_atomically(&path, &rotten).unwrap();
+        let store = open(&disk, 2);
+        for keys in [vec![key(number)], Vec::from_iter((0..200).map(key))] {
+            let any_time = UnixNanos(0)..=UnixNanos(u64::MAX);
+            let found = store.fragments_of_all(Bucket(0), &tenant("a"), &keys, &any_time);
+            assert!(
+                found.is_err_and(|error| error.is_damage()),
+                "trace {number}"
+            );
+        }
+        std::mem::forget(store);
     }
 }

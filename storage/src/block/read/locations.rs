@@ -3,12 +3,13 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 
 use super::{FragmentLocation, check_around, fragments_in};
 use crate::block::error::{BlockError, panic_as_damage};
 use crate::block::file::{BlockFile, Residency};
-use crate::block::schema::{LOCATOR, Meta, locator_key};
+use crate::block::limits::{FEW_LOCATORS, LEAF_LOCATORS};
+use crate::block::schema::{LOCATOR, Meta};
 use crate::block::store::BlockStore;
 
 impl BlockStore {
@@ -52,28 +53,19 @@ impl BlockStore {
         traces
     }
 
-    /// The fragments of each trace, in the blocks from bucket `oldest` on that have spans with such starts. Unlike
-    /// [`Self::fragments_since`] it does not check the neighbours of each locator, which takes most of the time there.
+    /// The fragments of each trace, in the blocks from bucket `oldest` on that have spans with such starts.
+    ///
+    /// Checking a whole leaf around each locator takes most of the time. So for many traces it checks only the nearest
+    /// neighbours of those that it finds. That shows a rotten key, but not always a wrong leaf between two fragments.
     ///
     /// # Errors
-    /// When a block cannot be read.
+    /// When a block cannot be read, or damage may hide a fragment.
     pub fn fragments_of_all(
         &self,
         oldest: Bucket,
         tenant: &TenantId,
         traces: &[(ShardId, TraceId)],
         starts: &RangeInclusive<UnixNanos>,
-    ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
-        self.find_fragments((oldest, starts), tenant, traces, false)
-    }
-
-    /// The same. With `is_checked` it fails if a damaged key may hide a fragment.
-    pub(in crate::block) fn find_fragments(
-        &self,
-        (oldest, starts): (Bucket, &RangeInclusive<UnixNanos>),
-        tenant: &TenantId,
-        traces: &[(ShardId, TraceId)],
-        is_checked: bool,
     ) -> Result<Vec<Vec<FragmentLocation>>, BlockError> {
         panic_as_damage(|| {
             let mut found = vec![Vec::new(); traces.len()];
@@ -94,12 +86,16 @@ impl BlockStore {
                 let Some(number) = view.tenant(tenant)? else {
                     continue;
                 };
-                let locator = view.table(LOCATOR)?;
+                let (locator, are_few) = (view.table(LOCATOR)?, possible.len() <= FEW_LOCATORS);
                 for (trace, found) in possible {
-                    let located = fragments_in(&locator, (number, trace.0, trace.1))?.into_iter();
-                    if is_checked {
-                        check_around(&view, locator_key(number, trace.0, trace.1, Lsn(0)))?;
-                    }
+                    let key = (number, trace.0, trace.1);
+                    let located = fragments_in(&locator, key)?.into_iter();
+                    let rows = if are_few || located.len() == 0 {
+                        LEAF_LOCATORS
+                    } else {
+                        located.len() + 1
+                    };
+                    check_around(&locator, key, rows)?;
                     let place = (file.bucket, tenant);
                     found.extend(located.map(|one| FragmentLocation::new(place, trace, one)));
                 }

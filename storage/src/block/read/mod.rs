@@ -259,22 +259,28 @@ fn locate(
     let Some(tenant) = view.tenant(tenant)? else {
         return Ok(Vec::new());
     };
-    let found = fragments_of(view, (tenant, shard, trace))?;
-    check_around(view, locator_key(tenant, shard, trace, Lsn(0)))?;
+    let (locator, trace) = (view.table(LOCATOR)?, (tenant, shard, trace));
+    let found = fragments_in(&locator, trace)?;
+    check_around(&locator, trace, LEAF_LOCATORS)?;
     Ok(found)
 }
 
-/// Checks that redb found the right place for the locators of a trace, so that missing ones are really missing. `key`
-/// is the lowest possible key of the trace.
-fn check_around(view: &View, key: [u8; 28]) -> Result<(), BlockError> {
-    let locator = view.table(LOCATOR)?;
+type Locators = redb::ReadOnlyTable<&'static [u8; 28], &'static [u8]>;
+
+/// Checks that redb found the right place for the locators of a trace, so that missing ones are really missing. It reads more
+/// than `rows` rows on each side.
+fn check_around(
+    locator: &Locators,
+    (tenant, shard, trace): (u16, ShardId, TraceId),
+    rows: usize,
+) -> Result<(), BlockError> {
+    let key = locator_key(tenant, shard, trace, Lsn(0));
     let key_of = |row: Result<(AccessGuard<'_, &[u8; 28]>, _), StorageError>| {
         row.map(|(key, _): (_, AccessGuard<'_, &[u8]>)| *key.value())
     };
     let before = locator.range::<&[u8; 28]>(..&key)?.rev().map(key_of);
     let behind = locator.range::<&[u8; 28]>(&key..)?.map(key_of);
-    let rows = (LEAF_LOCATORS, locator.len()?);
-    check_place("locator", &key, (before, behind), rows)
+    check_place("locator", &key, (before, behind), (rows, locator.len()?))
 }
 
 /// The fragments of a trace, in order. `tenant` is the number of the tenant in the block.
@@ -287,7 +293,7 @@ pub(crate) fn fragments_of(
 
 /// [`fragments_of`] for a caller with many traces: opening the table takes as long as a lookup.
 fn fragments_in(
-    locator: &redb::ReadOnlyTable<&[u8; 28], &[u8]>,
+    locator: &Locators,
     (tenant, shard, trace): (u16, ShardId, TraceId),
 ) -> Result<Vec<(Lsn, Located)>, BlockError> {
     let first = locator_key(tenant, shard, trace, Lsn(0));

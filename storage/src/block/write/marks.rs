@@ -85,8 +85,7 @@ impl BlockStore {
         let heads = page.fragments.iter().map(|fragment| fragment.head);
         let wanted: Vec<_> = heads.map(|head| (head.shard, head.trace_id)).collect();
         let starts = page.min_start..=page.max_start;
-        // A wrong mark would outlive the damage, also in archives.
-        let stored = self.find_fragments((Bucket(0), &starts), &write.tenant, &wanted, true)?;
+        let stored = self.fragments_of_all(Bucket(0), &write.tenant, &wanted, &starts)?;
         let mut stored_ids = self.span_ids(&stored.concat())?.into_iter();
         let mut reader = PageReader::open(&page.bytes).map_err(invalid)?;
         let mut originals = Vec::with_capacity(wanted.len());

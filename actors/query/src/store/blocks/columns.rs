@@ -197,16 +197,14 @@ pub(crate) fn candidates_among(
     mut traces: Vec<TraceKey>,
 ) -> Result<Vec<Candidate>, PortError> {
     traces.retain(|(shard, _)| store.share.part.stored.contains(*shard));
-    let mut fragments = match store.fragments_of_all(&traces, None) {
-        Err(error) if error.is_damage() => vec![Vec::new(); traces.len()],
+    let fragments = match store.fragments_of_all(&traces, None) {
+        // One damaged locator must not hide all traces.
+        Err(error) if error.is_damage() => traces
+            .into_iter()
+            .map(|key| store.readable_fragments(key))
+            .collect::<Result<_, _>>()?,
         found => found.map_err(block_error)?,
     };
-    for (found, (shard, id)) in fragments.iter_mut().zip(traces) {
-        // Only this lookup tells a damaged locator from an absent trace. The verification makes it for the others.
-        if found.is_empty() {
-            *found = store.readable_fragments((shard, id))?;
-        }
-    }
     let mut candidates = Vec::new();
     for summary in store.shared.storage.blocks.newest_summaries(&fragments) {
         let summary = match summary {
