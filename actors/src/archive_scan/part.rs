@@ -90,25 +90,20 @@ impl ReadPart {
         traces.forget_before(first);
         let selected = self.selected(range, &mut |span| spans.insert(xxh3_128(span), last));
         let selected = selected.map_err(|error| self.planned.unreadable(error))?;
-        let piece =
-            |(trace_id, start, traces_data, may_overcount): (TraceId, _, _, _)| ScannedSpans {
-                start,
-                may_overcount,
-                is_new_trace: traces.insert(
-                    u128::from_be_bytes(trace_id.0),
-                    self.planned.facts().latest_end,
-                ),
-                traces_data,
-            };
+        let piece = |(trace_id, mut piece): (TraceId, ScannedSpans)| {
+            let until = self.planned.facts().latest_end;
+            piece.is_new_trace = traces.insert(u128::from_be_bytes(trace_id.0), until);
+            piece
+        };
         Ok(selected.into_iter().map(piece).collect())
     }
 
-    /// The id, the start and the new spans of each fragment that has some, and whether these may count too often.
+    /// The new spans of each fragment that has some, with the id of its trace.
     fn selected(
         &self,
         (range, corrections): (&Range<UnixNanos>, &Corrections),
         is_new: &mut dyn FnMut(&[u8]) -> bool,
-    ) -> Result<Vec<(TraceId, UnixNanos, Bytes, bool)>, ArchiveError> {
+    ) -> Result<Vec<(TraceId, ScannedSpans)>, ArchiveError> {
         let source = &self.planned.source;
         let page = source.head.decode_page(&self.page)?;
         let mut kept = kept_traces(&page, self.summaries.clone()).map_err(|_| damaged_page())?;
@@ -147,12 +142,13 @@ impl ReadPart {
         let pieces = pieces.filter(|(_, (writer, _))| !writer.is_empty());
         Ok(pieces
             .map(|((one, kept), (writer, may_overcount))| {
-                (
-                    one.head.trace_id,
-                    kept.start,
-                    writer.finish(),
+                let piece = ScannedSpans {
+                    start: kept.start,
+                    is_new_trace: true,
                     may_overcount,
-                )
+                    traces_data: writer.finish(),
+                };
+                (one.head.trace_id, piece)
             })
             .collect())
     }
