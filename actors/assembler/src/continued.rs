@@ -9,6 +9,7 @@ use spandrel_model::verdict::{CONTINUED_POLICY, Trigger, Verdict, VerdictRecord}
 use super::entry::{Entry, Phase};
 use super::state::{Effects, Recall, ShardState, Step};
 use super::view::is_whole;
+use crate::limits::REPEATED_VERDICTS_MS;
 
 /// The result of the search for stored spans of a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +26,7 @@ pub enum EarlierPart {
     Unknown,
 }
 
-/// What other nodes know of a drop from before this one joined the shard.
+/// The answer of other nodes about a drop from before this one joined the shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MissedDrop {
     None,
@@ -51,6 +52,23 @@ impl ShardState {
     /// Takes the traces to look for. [`Self::checked`] takes the results.
     pub fn take_unchecked(&mut self) -> Vec<(TenantId, TraceId)> {
         std::mem::take(&mut self.unchecked)
+    }
+
+    /// Takes the keeps of traces of which another node may have dropped earlier spans.
+    pub fn take_doubted(&mut self) -> Vec<Recall> {
+        std::mem::take(&mut self.doubted)
+    }
+
+    /// Doubts a trace whose page could not wait for its search. Every replica does so, because any may lead the shard next.
+    pub(crate) fn doubt_if_unchecked(&mut self, slot: u32) {
+        if let Some(entry) = &self.slots[slot as usize]
+            && let Phase::Kept(kept) = &entry.phase
+            && !entry.partial
+            && !matches!(entry.check, Check::Answered | Check::Found)
+            && may_follow_drop(entry.has_root, entry.start, kept.record.decided_at)
+        {
+            self.doubted.push(Recall(kept.record.clone()));
+        }
     }
 
     /// Whether an entry passes for a whole trace, although a search may yet find earlier spans of it.
@@ -165,8 +183,8 @@ impl ShardState {
         };
         if missed != MissedDrop::None {
             entry.is_doubted = true;
-            if let (Phase::Kept(kept), true) = (&entry.phase, step.decides) {
-                effects.doubted.push(Recall(kept.record.clone()));
+            if let Phase::Kept(kept) = &entry.phase {
+                self.doubted.push(Recall(kept.record.clone()));
             }
         }
         match (earlier, due) {
@@ -204,6 +222,12 @@ fn seems_late(entry: &Entry, known_since: UnixNanos) -> bool {
     !entry.has_root || entry.start < known_since
 }
 
+/// Whether a kept trace may continue one whose drop was not repeated for a joining replica.
+#[must_use]
+pub fn may_follow_drop(has_root: bool, start: UnixNanos, kept_at: UnixNanos) -> bool {
+    !has_root || kept_at.since(start) > REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI
+}
+
 /// Makes a verdict, and so the summary of its fragment, cover the times of the earlier spans.
 pub(crate) fn widen(record: &mut VerdictRecord, (start, end): (UnixNanos, UnixNanos)) {
     (record.start, record.end) = (record.start.min(start), record.end.max(end));
@@ -214,8 +238,8 @@ mod tests {
     use spandrel_model::verdict::{NO_POLICY, UNCHECKED_POLICY};
 
     use super::*;
-    use crate::Depth;
-    use crate::test_shard::{ERRORS_ONLY, SECOND, TestShard, span, trace};
+    use crate::test_shard::{ERRORS_ONLY, SECOND, TestShard, error_span, span, trace};
+    use crate::{Depth, PagedTrace};
 
     /// A shard with one healthy span, which starts a second after the shard's clock, and whose decision is due.
     fn waiting(parent: u64, known_after_seconds: u64) -> TestShard {
@@ -271,12 +295,38 @@ mod tests {
                 usize::from(record.verdict == Verdict::Keep)
             );
             let is_doubted = earlier == (EarlierPart::Unknown, MissedDrop::Unheard);
-            assert_eq!(shard.effects.doubted.len(), usize::from(is_doubted));
+            assert_eq!(shard.state.take_doubted().len(), usize::from(is_doubted));
             // Queries must not take a trace for whole whose lookup has failed.
             let partial = shard
                 .state
                 .partial_traces(&TenantId::default(), Depth::Live);
             assert_eq!(partial.traces.len(), shard.state.traces(), "{earlier:?}");
+        }
+    }
+
+    #[test]
+    fn a_page_that_has_not_waited_for_the_search_leaves_a_doubt() {
+        for (parent, is_answered, doubts) in [(1, false, 1), (1, true, 0), (0, false, 0)] {
+            let mut shard = TestShard::new(ERRORS_ONLY);
+            shard.state.reopen_traces();
+            shard.send(1, &[error_span(2, parent)]);
+            shard.commit();
+            shard.wait(600);
+            if is_answered {
+                let nothing = (EarlierPart::None, MissedDrop::None);
+                shard.step(|state, step, effects| {
+                    state.checked(&TenantId::default(), trace(1), nothing, step, effects)
+                });
+            }
+            shard.state.paged(&[PagedTrace {
+                tenant: TenantId::default(),
+                trace_id: trace(1),
+                fragment: shard.next_lsn,
+            }]);
+            assert_eq!(
+                (shard.state.traces(), shard.state.take_doubted().len()),
+                (0, doubts)
+            );
         }
     }
 

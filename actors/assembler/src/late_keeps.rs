@@ -6,26 +6,35 @@
 use std::collections::BTreeMap;
 
 use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
-use spandrel_model::verdict::{PENDING_RECALL, Verdict, VerdictRecord};
+use spandrel_model::verdict::{RecallMark, Verdict, VerdictRecord};
 
-use super::state::{Effects, Recall};
+use super::state::Recall;
 use crate::limits::{LATE_KEEP_MS, MAX_LATE_KEEPS};
+
+/// What the next primary must do about a trace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// Copy its spans to all replicas.
+    Recall,
+    /// Ask whether another node has dropped earlier spans.
+    Question,
+    Both,
+}
 
 /// A trace that was kept late.
 #[derive(Debug)]
 struct LateKeep {
     record: VerdictRecord,
-    /// The record that caused the note: a replay from there finds the trace again. `None` once the note is only held.
+    /// The record that caused the note: a replay from there finds the trace again. `None` if no replay needs to.
     at: Option<Lsn>,
     noted_at: UnixNanos,
-    /// A primary has renewed the note.
-    is_pending: bool,
+    need: Need,
 }
 
 impl LateKeep {
     /// Whether only journals may have its earlier spans. Those of other traces are in blocks.
     fn may_lose_spans(&self) -> bool {
-        self.is_pending || self.record.follows_drop()
+        self.need != Need::Recall || self.record.follows_drop()
     }
 }
 
@@ -36,39 +45,81 @@ pub(crate) struct LateKeeps {
     /// A primary of 0.2 renews no notes, and gives a recall up after seconds. While one leads, the notes of traces that were
     /// dropped at first are held until their keep has this age, in nanoseconds.
     pub(crate) held_for: Option<u64>,
-    /// When the last note was removed for want of room although its trace may lose spans.
-    pub(crate) overflowed_at: Option<UnixNanos>,
+    /// The newest keep that may have lost spans for want of room. The primary renews this note too.
+    given_up: Option<LateKeep>,
+    /// The last doubt that was removed for want of room. It matters only if the primary fails before it has an answer.
+    lost_doubt: Option<LateKeep>,
 }
 
 impl LateKeeps {
     /// Notes a trace, or renews its note.
     pub(crate) fn add(&mut self, keep: &VerdictRecord, at: Lsn, now: UnixNanos) {
-        let (key, mut record) = ((keep.tenant.clone(), keep.trace_id), keep.clone());
-        record.limiters.retain(|reading| *reading != PENDING_RECALL);
-        let was_pending = self.notes.get(&key).is_some_and(|late| late.is_pending);
+        let need = keep.recall_mark().map_or(Need::Recall, |_| Need::Both);
+        self.insert(keep, Some(at), now, need);
+    }
+
+    pub(crate) fn add_doubt(&mut self, keep: &VerdictRecord, now: UnixNanos) {
+        self.insert(keep, None, now, Need::Question);
+    }
+
+    fn insert(&mut self, keep: &VerdictRecord, at: Option<Lsn>, now: UnixNanos, need: Need) {
+        let key = (keep.tenant.clone(), keep.trace_id);
+        let known = self.notes.get(&key);
         let late = LateKeep {
-            is_pending: was_pending || keep.limiters.contains(&PENDING_RECALL),
-            record,
-            at: Some(at),
+            record: keep.marked(None),
+            at: at.or(known.and_then(|known| known.at)),
             noted_at: now,
+            need: if known.is_none_or(|known| known.need == need) {
+                need
+            } else {
+                Need::Both
+            },
         };
         self.notes.insert(key, late);
-        let worth = |(_, late): &(_, &LateKeep)| (late.may_lose_spans(), late.noted_at);
+        let worth = |(_, late): &(_, &LateKeep)| {
+            (
+                late.may_lose_spans(),
+                late.need != Need::Question,
+                late.noted_at,
+            )
+        };
         if self.notes.len() > MAX_LATE_KEEPS
-            && let Some((least, late)) = self.notes.iter().min_by_key(worth)
+            && let Some((least, _)) = self.notes.iter().min_by_key(worth)
+            && let Some(least) = self.notes.remove(&least.clone())
         {
-            if late.may_lose_spans() {
-                self.overflowed_at = Some(now);
+            if least.need == Need::Question {
+                self.lost_doubt = Some(least);
+            } else if least.may_lose_spans() {
+                self.give_up(&least.record, least.at, now);
             }
-            self.notes.remove(&least.clone());
         }
     }
 
-    /// Notes a repeated verdict if its recall is pending, or may have been given up by a primary of 0.2.
+    /// Notes a repeated verdict if it has a mark, or if a primary of 0.2 may have given its recall up.
     pub(crate) fn add_repeated(&mut self, record: &VerdictRecord, at: Lsn, now: UnixNanos) {
-        if record.limiters.contains(&PENDING_RECALL) || is_held(record, self.held_for, now) {
-            self.add(record, at, now);
+        match record.recall_mark() {
+            Some(RecallMark::GivenUp) => self.give_up(record, Some(at), now),
+            None if !is_held(record, self.held_for, now) => {}
+            _ => self.add(record, at, now),
         }
+    }
+
+    pub(crate) fn give_up(&mut self, keep: &VerdictRecord, at: Option<Lsn>, now: UnixNanos) {
+        if self
+            .given_up()
+            .is_none_or(|known| known.decided_at <= keep.decided_at)
+        {
+            self.given_up = Some(LateKeep {
+                record: keep.marked(None),
+                at,
+                noted_at: now,
+                need: Need::Both,
+            });
+        }
+    }
+
+    pub(crate) fn given_up(&self) -> Option<&VerdictRecord> {
+        self.given_up.as_ref().map(|late| &late.record)
     }
 
     pub(crate) fn of(&self, tenant: &TenantId) -> impl Iterator<Item = &VerdictRecord> {
@@ -78,17 +129,32 @@ impl LateKeeps {
 
     /// The first record that a replay needs to find these traces again.
     pub(crate) fn low_water(&self) -> Option<Lsn> {
-        self.notes.values().filter_map(|late| late.at).min()
+        self.notes
+            .values()
+            .chain(&self.given_up)
+            .filter_map(|late| late.at)
+            .min()
     }
 
     /// A new primary copies the spans of these traces to all replicas. Its predecessor may have waited for a node to tell
     /// whether it has dropped some.
-    pub(crate) fn resume(&mut self, now: UnixNanos, effects: &mut Effects) {
+    pub(crate) fn resume(
+        &mut self,
+        now: UnixNanos,
+        recall: &mut Vec<Recall>,
+        doubted: &mut Vec<Recall>,
+    ) {
         self.expire(now);
+        if let Some(lost) = self.lost_doubt.take() {
+            self.give_up(&lost.record, None, now);
+        }
         for late in self.notes.values() {
-            effects.recall.push(Recall(late.record.clone()));
-            if late.is_pending && !late.record.follows_drop() {
-                effects.doubted.push(Recall(late.record.clone()));
+            let has_drop = late.record.follows_drop();
+            if late.need != Need::Question || has_drop {
+                recall.push(Recall(late.record.clone()));
+            }
+            if late.need != Need::Recall && !has_drop {
+                doubted.push(Recall(late.record.clone()));
             }
         }
     }
@@ -98,7 +164,8 @@ impl LateKeeps {
     /// discarded state.
     pub(crate) fn discard(&mut self, last: Lsn, applied: Lsn) {
         self.notes.retain(|_, late| late.at <= Some(last));
-        for at in self.notes.values_mut().flat_map(|late| &mut late.at) {
+        let all = self.notes.values_mut().chain(&mut self.given_up);
+        for at in all.flat_map(|late| &mut late.at) {
             *at = (*at).max(applied.next());
         }
     }
@@ -106,6 +173,11 @@ impl LateKeeps {
     /// Removes the notes that were not renewed for [`LATE_KEEP_MS`]: some primary has copied their spans by then.
     pub(crate) fn expire(&mut self, now: UnixNanos) {
         let age = LATE_KEEP_MS * UnixNanos::PER_MILLI;
+        self.lost_doubt
+            .take_if(|lost| now.since(lost.noted_at) > age);
+        if let Some(late) = &mut self.given_up {
+            late.at.take_if(|_| now.since(late.noted_at) > age);
+        }
         self.notes.retain(|_, late| {
             // A held note must not keep the journal from being trimmed, and lasts its minute under the next primary.
             if now.since(late.noted_at) > age / 2 && is_held(&late.record, self.held_for, now) {
@@ -145,9 +217,17 @@ mod tests {
     }
 
     fn resumed(notes: &mut LateKeeps, now: UnixNanos) -> (usize, usize) {
-        let mut effects = Effects::default();
-        notes.resume(now, &mut effects);
-        (effects.recall.len(), effects.doubted.len())
+        let (mut recall, mut doubted) = (Vec::new(), Vec::new());
+        notes.resume(now, &mut recall, &mut doubted);
+        (recall.len(), doubted.len())
+    }
+
+    fn numbered(number: usize, keep: &VerdictRecord) -> VerdictRecord {
+        let trace_id = TraceId((number as u128).to_be_bytes());
+        VerdictRecord {
+            trace_id,
+            ..keep.clone()
+        }
     }
 
     #[test]
@@ -174,10 +254,10 @@ mod tests {
 
     #[test]
     fn the_next_primary_asks_again_about_a_pending_keep_that_knows_no_drop() {
-        let (mut keep, mut notes) = (keep(Trigger::EarlyKeep), LateKeeps::default());
+        let (keep, mut notes) = (keep(Trigger::EarlyKeep), LateKeeps::default());
         notes.add(&keep, keep.input_lsn, keep.decided_at);
         assert_eq!(resumed(&mut notes, keep.decided_at), (1, 0));
-        keep.limiters.push(PENDING_RECALL);
+        let keep = keep.marked(Some(RecallMark::Pending));
         notes.add_repeated(&keep, keep.input_lsn, keep.decided_at);
         assert_eq!(resumed(&mut notes, keep.decided_at), (1, 1));
     }
@@ -187,21 +267,45 @@ mod tests {
         let (late, early) = (keep(Trigger::LateSpan), keep(Trigger::EarlyKeep));
         let (mut notes, now) = (LateKeeps::default(), late.decided_at);
         let mut add = |number: usize, keep: &VerdictRecord| {
-            let trace_id = TraceId((number as u128).to_be_bytes());
-            notes.add(
-                &VerdictRecord {
-                    trace_id,
-                    ..keep.clone()
-                },
-                keep.input_lsn,
-                now,
-            );
-            notes.overflowed_at
+            notes.add(&numbered(number, keep), keep.input_lsn, now);
+            notes.given_up().map(|keep| keep.decided_at)
         };
         for number in 0..MAX_LATE_KEEPS {
             assert_eq!(add(number, &late), None);
         }
         assert_eq!(add(MAX_LATE_KEEPS, &early), None);
         assert_eq!(add(MAX_LATE_KEEPS, &late), Some(now));
+    }
+
+    #[test]
+    fn doubts_beyond_the_limit_matter_only_to_a_primary_that_takes_over_soon() {
+        for (seconds, open, is_given_up) in [(30, MAX_LATE_KEEPS, true), (90, 0, false)] {
+            let (keep, mut notes) = (keep(Trigger::EarlyKeep), LateKeeps::default());
+            for number in 0..=MAX_LATE_KEEPS {
+                notes.add_doubt(&numbered(number, &keep), keep.decided_at);
+            }
+            assert_eq!((notes.given_up(), notes.low_water()), (None, None));
+            assert_eq!(
+                resumed(&mut notes, keep.decided_at.plus(seconds * SECOND)),
+                (0, open)
+            );
+            assert_eq!(notes.given_up().is_some(), is_given_up);
+        }
+    }
+
+    #[test]
+    fn a_replay_finds_a_given_up_keep_while_the_primary_renews_it() {
+        let (keep, mut notes) = (keep(Trigger::EarlyKeep), LateKeeps::default());
+        notes.add_repeated(
+            &keep.marked(Some(RecallMark::GivenUp)),
+            keep.input_lsn,
+            keep.decided_at,
+        );
+        assert_eq!(notes.low_water(), Some(keep.input_lsn));
+        assert_eq!(
+            resumed(&mut notes, keep.decided_at.plus(90 * SECOND)),
+            (0, 0)
+        );
+        assert_eq!((notes.given_up(), notes.low_water()), (Some(&keep), None));
     }
 }

@@ -36,8 +36,6 @@ pub struct PartialTrace {
     pub is_dropped: bool,
     /// If it was dropped, even if only at first: the first record with its spans.
     pub dropped_from: Option<Lsn>,
-    /// A primary of 0.2 has kept it, so its page may lack even the records that this replica has.
-    pub is_held: bool,
 }
 
 /// The traces of a tenant that have further spans, or may have.
@@ -46,9 +44,12 @@ pub struct PartialTraces {
     pub traces: Vec<PartialTrace>,
     /// Until then, the shard has kept more of them than it can remember.
     pub overflowed_at: Option<UnixNanos>,
+    /// A node of 0.2 leads the shard, so the page of a keep after a drop may lack even the records that this replica has.
+    pub has_older_primary: bool,
 }
 
 impl ShardState {
+    /// Lists the partial entries, and the traces whose dropped spans are being recalled.
     #[must_use]
     pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> PartialTraces {
         let number = self.tenants.iter().position(|known| known == tenant);
@@ -68,7 +69,6 @@ impl ShardState {
                 start: entry.earliest(),
                 is_dropped: entry.dropped_by().is_some(),
                 dropped_from: drop.and_then(|drop| drop.references.first().copied()),
-                is_held: false,
             }
         };
         // A page may be built before the dropped spans of a late keep are recalled.
@@ -81,11 +81,11 @@ impl ShardState {
             start: keep.start,
             is_dropped: false,
             dropped_from: keep.references.first().copied(),
-            is_held: self.late_keeps.held_for.is_some(),
         });
         PartialTraces {
             traces: entries.map(partial).chain(recalled).collect(),
-            overflowed_at: self.late_keeps.overflowed_at,
+            overflowed_at: self.given_up().map(|keep| keep.decided_at),
+            has_older_primary: self.late_keeps.held_for.is_some(),
         }
     }
 

@@ -475,10 +475,7 @@ fn the_next_primary_copies_late_keeps_to_all_replicas() {
     );
 
     // The primary renews the note while it waits for a node that is down.
-    let mut pending = kept[0].clone();
-    pending
-        .limiters
-        .push(spandrel_model::verdict::PENDING_RECALL);
+    let pending = kept[0].marked(Some(spandrel_model::verdict::RecallMark::Pending));
     shard.wait(200);
     let renewed_at = shard.next_lsn;
     shard.next_lsn = renewed_at.next();

@@ -134,10 +134,27 @@ impl ShardState {
         self.late_keeps.held_for = nanos;
     }
 
+    /// Remembers a doubt of a follower, in case it leads the shard next.
+    pub fn note_doubt(&mut self, keep: &VerdictRecord, now: UnixNanos) {
+        self.late_keeps.add_doubt(keep, now);
+    }
+
+    /// Notes that nobody will fetch the earlier spans of a kept trace, so that queries say so.
+    pub fn give_up_recall(&mut self, keep: &VerdictRecord, now: UnixNanos) {
+        self.late_keeps.give_up(keep, None, now);
+    }
+
+    /// The newest such keep.
+    #[must_use]
+    pub fn given_up(&self) -> Option<&VerdictRecord> {
+        self.late_keeps.given_up()
+    }
+
     /// This node becomes the primary. It continues what the previous primary may not have finished: keeps that no later
     /// span can change, and missing spans that must be copied to all replicas.
     pub fn begin_deciding(&mut self, step: &Step<'_>, effects: &mut Effects) {
-        self.late_keeps.resume(step.now, effects);
+        self.late_keeps
+            .resume(step.now, &mut effects.recall, &mut self.doubted);
         for slot in 0..self.slots.len() {
             self.decide_at_once(u32::try_from(slot).unwrap_or(u32::MAX), step, effects);
         }

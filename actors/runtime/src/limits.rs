@@ -174,6 +174,3 @@ pub const BACKLOG_SEARCH_MS: u64 = 90_000;
 pub const MAX_FLOW_INBOX: usize = 65_536;
 /// The waiting links take at most one part in this many of the credit pool's size.
 pub const FLOW_INBOX_SHARE: u64 = 64;
-/// Verdicts of this many last milliseconds are repeated for a joining replica in any case: nearly all late spans arrive
-/// within them. An hour with 12,500 verdicts a second would be 45 million.
-pub const REPEATED_VERDICTS_MS: u64 = 120_000;

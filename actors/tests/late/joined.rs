@@ -2,7 +2,8 @@
 
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
-use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_assembler::limits::MAX_LATE_KEEPS;
+use spandrel_model::ids::{NodeId, ShardId, TenantId};
 use spandrel_model::search::{SearchOrder, SearchRequest, TraceState};
 use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
@@ -339,6 +340,44 @@ async fn a_fetch_names_the_only_node_that_can_know_a_drop_until_it_is_back() {
     pass(60).await;
     assert_whole(&nodes[2], false, "with the node back").await;
     stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_says_that_too_many_traces_wait_for_a_node_also_after_a_restart() {
+    let cluster = Cluster::new();
+    let [first, second, third] = with_silent_drops(&cluster).await;
+    let says_so = async |node: &TestNode| {
+        let answer = node.node.query().search(request(node, BOTH)).await.unwrap();
+        let mut missing = answer.receipt.missing.iter();
+        missing.any(|part| part.reason.starts_with("too many traces were kept"))
+    };
+    assert!(!says_so(&third).await);
+    let (router, mut sent) = (second.node.cluster().router().unwrap(), 0);
+    for number in 0.. {
+        let tenant: TenantId = format!("t{number}").parse().unwrap();
+        let shard = |trace| router.shard(router.hash(router.tenant_seed(&tenant), trace_id(trace)));
+        let jobs = (1..=u8::MAX).filter(|trace| shard(*trace) == ShardId(0));
+        let jobs = Vec::from_iter(jobs.map(|trace| Sent {
+            error: true,
+            ..span(trace, 2, 1)
+        }));
+        second.send(&tenant, &jobs).await;
+        sent += jobs.len();
+        if sent > MAX_LATE_KEEPS {
+            break;
+        }
+    }
+    pass(30).await;
+    assert!(says_so(&third).await);
+    // The records of that time are no longer replayed.
+    pass(90).await;
+    stop_all([second.node, third.node]).await;
+    let restarted = tokio::join!(cluster.restart(2), cluster.restart(3));
+    let [second, third] = <[Node; 2]>::from(restarted).map(|node| cluster.test_node(node));
+    pass(30).await;
+    assert!(says_so(&third).await, "after a restart");
+    cluster.network.heal(&address(1));
+    stop_all([first.node, second.node, third.node]).await;
 }
 
 #[tokio::test(start_paused = true)]

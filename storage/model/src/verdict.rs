@@ -72,7 +72,7 @@ impl Trigger {
 /// exactly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct LimiterReading {
-    /// The limiter, by its ordinal in the compiled policy; 253 for [`PENDING_RECALL`]; 254 for the tenant's budget; 255 for
+    /// The limiter, by its ordinal in the compiled policy; 253 for a [`RecallMark`]; 254 for the tenant's budget; 255 for
     /// the sampling probability reported by earlier samplers.
     pub limiter: u8,
     /// Its level before the decision: thousandths of a token for buckets, otherwise a probability in 2^-32.
@@ -158,11 +158,46 @@ impl VerdictRecord {
     }
 }
 
-/// Marks a keep that the primary repeats because other nodes still have earlier spans of its trace.
-pub const PENDING_RECALL: LimiterReading = LimiterReading {
-    limiter: 253,
-    level: 0,
-};
+/// Why the primary repeats the keep of a trace of which other nodes may have earlier spans.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecallMark {
+    /// It has yet to fetch them.
+    Pending = 0,
+    /// It has no room to wait for them, nor perhaps for those of earlier keeps.
+    GivenUp = 1,
+}
+
+impl VerdictRecord {
+    /// The same keep with this mark alone, or with none.
+    #[must_use]
+    pub fn marked(&self, mark: Option<RecallMark>) -> Self {
+        let mut keep = self.clone();
+        keep.limiters
+            .retain(|reading| reading.limiter != RECALL_READING);
+        keep.limiters.extend(mark.map(|mark| LimiterReading {
+            limiter: RECALL_READING,
+            level: mark as u64,
+        }));
+        keep
+    }
+
+    /// The mark of a repeated keep.
+    #[must_use]
+    pub fn recall_mark(&self) -> Option<RecallMark> {
+        let reading = self
+            .limiters
+            .iter()
+            .find(|reading| reading.limiter == RECALL_READING)?;
+        Some(if reading.level == RecallMark::Pending as u64 {
+            RecallMark::Pending
+        } else {
+            RecallMark::GivenUp
+        })
+    }
+}
+
+/// [`LimiterReading::limiter`] of a [`RecallMark`].
+const RECALL_READING: u8 = 253;
 /// [`LimiterReading::limiter`] of the budget's factor. It is recorded only if it is below 1 and a policy keeps the trace.
 pub(crate) const BUDGET_READING: u8 = 254;
 /// [`VerdictRecord::policy`] when the trace was dropped because no policy voted, or by the tenant's budget.

@@ -426,8 +426,8 @@ impl ShardState {
                     self.add_earlier_references(slot, &record);
                     if self.note_late_keep(&record, lsn, step.now) && step.decides {
                         effects.recall.push(Recall(record.clone()));
-                    } else if is_doubted && step.decides {
-                        effects.doubted.push(Recall(record.clone()));
+                    } else if is_doubted {
+                        self.doubted.push(Recall(record.clone()));
                     }
                     self.set_phase(
                         slot,

@@ -81,6 +81,8 @@ pub struct ShardState {
     pub(crate) reopened: Reopened,
     /// The traces to look for in blocks and archives.
     pub(crate) unchecked: Vec<(TenantId, TraceId)>,
+    /// The keeps of traces of which another node may have dropped earlier spans.
+    pub(crate) doubted: Vec<Recall>,
     /// At the last tick, this replica knew all verdicts since then.
     pub(crate) known_since: UnixNanos,
     pub(crate) flow_news: FlowNews,
@@ -115,6 +117,7 @@ impl ShardState {
             counting: Counting::new(seed.rotate_left(34)),
             reopened: Reopened::new(seed.rotate_left(51)),
             unchecked: Vec::new(),
+            doubted: Vec::new(),
             known_since: UnixNanos(u64::MAX),
             flow_news: FlowNews::default(),
             offers_seeds: false,

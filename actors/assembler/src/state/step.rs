@@ -98,8 +98,6 @@ pub struct Effects {
     pub confirm: Vec<(TenantId, TraceId)>,
     /// Traces whose missing spans must be fetched from the nodes that have them.
     pub recall: Vec<Recall>,
-    /// Kept traces of which another node may have dropped earlier spans.
-    pub doubted: Vec<Recall>,
 }
 
 /// Counts of the spans that a step has applied.

@@ -147,7 +147,8 @@ impl<'a> Naming<'a> {
                     Some(first) => self.store.is_elsewhere(*shard, first),
                     None => self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)),
                 };
-                if is_elsewhere || trace.is_held {
+                let was_dropped = trace.dropped_from.is_some() && !trace.is_dropped;
+                if is_elsewhere || (was_dropped && partial.has_older_primary) {
                     self.add(trace.trace_id, trace.start);
                 }
                 all.push(((*shard, trace.trace_id), trace.start));

@@ -213,7 +213,7 @@ impl Store {
         cells.is_none_or(|cells| cells.contains(bucket, shard))
     }
 
-    fn shard(&self, trace_id: TraceId) -> ShardId {
+    pub(crate) fn shard(&self, trace_id: TraceId) -> ShardId {
         self.port.shard(&self.tenant, trace_id)
     }
 

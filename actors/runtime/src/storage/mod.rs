@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use spandrel_assembler::EarlierVerdict;
+use spandrel_assembler::limits::REPEATED_VERDICTS_MS;
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
@@ -25,7 +26,7 @@ use spandrel_storage::index::IndexStore;
 use spandrel_storage::journal::{Journal, VerdictReader};
 use spandrel_storage::values::ValueIndex;
 
-use crate::limits::{REPEATED_VERDICTS_MS, SHARED_JOURNAL_PERCENT};
+use crate::limits::SHARED_JOURNAL_PERCENT;
 use checkpoints::Checkpoints;
 use recent_summaries::RecentSummaries;
 use removals::Removals;

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ractor::ActorRef;
-use spandrel_assembler::{EarlierPart, KeptTrace, MissedDrop, Recall, Step};
+use spandrel_assembler::{EarlierPart, KeptTrace, MissedDrop, Step};
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
 use tokio::sync::oneshot;
@@ -66,20 +66,16 @@ impl AssemblerState {
     }
 
     /// Takes it that traces have earlier spans on other nodes, if they seem to and their page cannot wait for a search.
-    pub(super) fn doubt_unchecked<'a>(&mut self, taken: impl Iterator<Item = &'a mut KeptTrace>) {
-        let (Some(cluster), shard) = (self.connections.cluster.get(), self.shard) else {
+    pub(super) fn assume_earlier_parts<'a>(&self, taken: impl Iterator<Item = &'a mut KeptTrace>) {
+        let Some(cluster) = self.connections.cluster.get() else {
             return;
         };
-        let lacks_hours = LazyCell::new(|| cluster.lacks_hours(shard, Bucket(u32::MAX)));
-        let is_scattered = LazyCell::new(|| cluster.is_scattered(shard));
+        let lacks_hours = LazyCell::new(|| cluster.lacks_hours(self.shard, Bucket(u32::MAX)));
         let may_continue = |summary: &_| self.known_verdicts.may_continue(summary);
         for kept in taken
             .filter(|kept| kept.is_unchecked && kept.summary.as_ref().is_some_and(may_continue))
         {
             kept.has_earlier |= *lacks_hours;
-            if self.role == ShardRole::Primary && *is_scattered {
-                self.effects.doubted.push(Recall(kept.record.clone()));
-            }
         }
     }
 
@@ -168,9 +164,16 @@ pub(super) async fn earlier_parts(
     traces: &[Trace],
 ) -> Vec<(EarlierPart, MissedDrop)> {
     let mut parts = Vec::with_capacity(traces.len());
-    for of_tenant in traces.chunk_by(|one, other| one.0 == other.0) {
-        let ids = Vec::from_iter(of_tenant.iter().map(|(_, id)| *id));
-        parts.extend(cluster.earlier_parts(&of_tenant[0].0, shard, &ids).await);
+    for (tenant, ids) in by_tenant(traces) {
+        parts.extend(cluster.earlier_parts(tenant, shard, &ids).await);
     }
     parts
+}
+
+/// Groups traces that are sorted by their tenants.
+pub(super) fn by_tenant(traces: &[Trace]) -> Vec<(&TenantId, Vec<TraceId>)> {
+    let groups = traces.chunk_by(|one, other| one.0 == other.0);
+    groups
+        .map(|group| (&group[0].0, group.iter().map(|(_, id)| *id).collect()))
+        .collect()
 }

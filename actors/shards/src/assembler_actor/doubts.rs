@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use spandrel_assembler::{MissedDrop, Recall};
-use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_runtime::{AssemblerMessage, StoredTraces};
 
+use super::checks::by_tenant;
 use crate::limits::{MAX_RECALLS, RECALL_PAUSE_MS};
 use crate::replication::ShardLog;
 
@@ -36,6 +37,14 @@ impl Doubts {
         self.open.values().map(|doubt| &doubt.wanted)
     }
 
+    /// The first record of the traces without an answer. A replay from there doubts them again.
+    pub(super) fn low_water(&self) -> Option<Lsn> {
+        let unanswered = self.open.values().filter(|doubt| !doubt.is_unheard);
+        unanswered
+            .filter_map(|doubt| doubt.wanted.0.references.first().copied())
+            .min()
+    }
+
     pub(super) fn clear(&mut self) {
         self.open.clear();
     }
@@ -50,6 +59,8 @@ impl Doubts {
             wanted,
             is_unheard: false,
         });
+        // A new trace is asked about without a pause.
+        self.asked_at = UnixNanos(0);
         None
     }
 
@@ -74,9 +85,8 @@ impl Doubts {
         self.is_asking = true;
         Arc::clone(&log.shared).spawn_job("recall", async move {
             let mut drops = Vec::with_capacity(due.len());
-            for of_tenant in due.chunk_by(|one, other| one.0 == other.0) {
-                let ids = Vec::from_iter(of_tenant.iter().map(|(_, id)| *id));
-                drops.extend(cluster.missed_drops(&of_tenant[0].0, log.shard, &ids).await);
+            for (tenant, ids) in by_tenant(&due) {
+                drops.extend(cluster.missed_drops(tenant, log.shard, &ids).await);
             }
             let answers = due.into_iter().zip(drops).collect();
             let _ = log

@@ -278,7 +278,7 @@ impl AssemblerState {
             AssemblerMessage::CollectKept(until, scope, reply) => {
                 let name = |record: &VerdictRecord| shared.settings.policy_name(record);
                 let mut taken = self.state.collect_kept(until, self.pages(scope), &name);
-                self.doubt_unchecked(taken.iter_mut());
+                self.assume_earlier_parts(taken.iter_mut());
                 if let Err(taken) = reply.send(taken) {
                     self.release(taken.iter());
                 }
@@ -286,7 +286,7 @@ impl AssemblerState {
             AssemblerMessage::CollectShipped(tenant, traces, reply) => {
                 let name = |record: &VerdictRecord| shared.settings.policy_name(record);
                 let mut taken = self.state.collect_shipped(&tenant, &traces, &name);
-                self.doubt_unchecked(taken.iter_mut().flatten().flatten());
+                self.assume_earlier_parts(taken.iter_mut().flatten().flatten());
                 if let Err(Ok(taken)) = reply.send(taken) {
                     self.release(taken.iter().flatten());
                 }
@@ -550,7 +550,13 @@ impl AssemblerState {
 
     /// The record after which a replay starts.
     fn low_mark(&self) -> Lsn {
-        Lsn(self.state.low_water().0.saturating_sub(1))
+        let first = self.state.low_water();
+        Lsn(self
+            .recalls
+            .low_water()
+            .map_or(first, |lsn| lsn.min(first))
+            .0
+            .saturating_sub(1))
     }
 
     /// Adjusts the credit to the memory in use. Growth beyond the credit of a batch gets more from the pool. If the

@@ -9,8 +9,8 @@ use std::time::Duration;
 use ractor::ActorRef;
 use spandrel_assembler::limits::LATE_KEEP_MS;
 use spandrel_assembler::{MissedDrop, Recall};
-use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
-use spandrel_model::verdict::{PENDING_RECALL, VerdictRecord};
+use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
+use spandrel_model::verdict::{RecallMark, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
 use tokio::sync::oneshot;
 
@@ -48,8 +48,19 @@ impl Recalls {
             && self.doubts.is_empty()
     }
 
+    /// The first record that a replay needs for them.
+    pub(super) fn low_water(&self) -> Option<Lsn> {
+        self.doubts.low_water()
+    }
+
     /// The keeps to repeat now, each with its mark.
-    fn take_renewals(&mut self, now: UnixNanos) -> Vec<VerdictRecord> {
+    fn take_renewals(
+        &mut self,
+        given_up: Option<&VerdictRecord>,
+        now: UnixNanos,
+    ) -> Vec<VerdictRecord> {
+        let pending = |keep: &VerdictRecord| keep.marked(Some(RecallMark::Pending));
+        let mut keeps = Vec::from_iter(std::mem::take(&mut self.unrenewed).iter().map(pending));
         if now.since(self.renewed_at) >= RECALL_RENEWAL_MS * UnixNanos::PER_MILLI {
             let waiting = self.waiting.iter().map(|(wanted, _)| wanted);
             let postponed = self.postponed.iter().map(|(wanted, _)| wanted);
@@ -59,14 +70,9 @@ impl Recalls {
                 .chain(waiting)
                 .chain(postponed)
                 .chain(self.doubts.all());
-            self.unrenewed.extend(all.map(|wanted| wanted.0.clone()));
+            keeps.extend(all.map(|wanted| pending(&wanted.0)));
+            keeps.extend(given_up.map(|keep| keep.marked(Some(RecallMark::GivenUp))));
             self.renewed_at = now;
-        }
-        let mut keeps = std::mem::take(&mut self.unrenewed);
-        for keep in &mut keeps {
-            // A keep that was read from the journal may have the mark already.
-            keep.limiters.retain(|reading| *reading != PENDING_RECALL);
-            keep.limiters.push(PENDING_RECALL);
         }
         keeps
     }
@@ -92,11 +98,18 @@ impl AssemblerState {
         writer: &ActorRef<WriterMessage>,
         myself: &ActorRef<AssemblerMessage>,
     ) {
-        let is_idle = self.recalls.is_idle();
-        if is_idle && self.effects.recall.is_empty() && self.effects.doubted.is_empty() {
+        let Some(cluster) = self.connections.cluster.get() else {
+            return;
+        };
+        let mut doubted = self.state.take_doubted();
+        if !doubted.is_empty() && !cluster.is_scattered(self.shard) {
+            doubted.clear();
+        }
+        let is_idle = self.recalls.is_idle() && self.given_up().is_none();
+        if is_idle && self.effects.recall.is_empty() && doubted.is_empty() {
             return self.show_recalls();
         }
-        let now = self.shared.env.now();
+        let (cluster, now) = (Arc::clone(cluster), self.shared.env.now());
         if is_idle {
             self.recalls.renewed_at = now;
         }
@@ -104,27 +117,28 @@ impl AssemblerState {
             let has_drop = wanted.0.follows_drop();
             self.queue_recall(wanted, has_drop, now);
         }
-        for wanted in std::mem::take(&mut self.effects.doubted) {
-            if let Some(excess) = self.recalls.doubts.add(wanted) {
-                self.give_up_recall(excess);
-            }
-        }
-        let recalls = &mut self.recalls;
         if self.role != ShardRole::Primary {
+            let recalls = &mut self.recalls;
+            for Recall(keep) in doubted.iter().chain(recalls.doubts.all()) {
+                self.state.note_doubt(keep, now);
+            }
             recalls.waiting = VecDeque::new();
             (recalls.postponed, recalls.unrenewed) = (Vec::new(), Vec::new());
             recalls.doubts.clear();
+            return self.show_recalls();
+        }
+        for wanted in doubted {
+            if let Some(excess) = self.recalls.doubts.add(wanted) {
+                self.give_up_recall(&excess, now);
+            }
         }
         self.show_recalls();
-        let has_work = self.role == ShardRole::Primary;
-        let Some(cluster) = self.connections.cluster.get().filter(|_| has_work).cloned() else {
-            return;
-        };
         if self.recalls.doubts.is_due(now) {
             let log = self.log(writer, myself);
             self.recalls.doubts.ask(log, Arc::clone(&cluster));
         }
-        let keeps = self.recalls.take_renewals(now);
+        let given_up = self.given_up().cloned();
+        let keeps = self.recalls.take_renewals(given_up.as_ref(), now);
         if !keeps.is_empty() {
             let log = self.log(writer, myself);
             // If this fails, the next renewal follows before the notes expire.
@@ -160,16 +174,27 @@ impl AssemblerState {
         let recalls = &mut self.recalls;
         recalls.postponed.retain(|(known, _)| *known != wanted);
         if recalls.postponed.len() >= MAX_RECALLS {
-            return self.give_up_recall(wanted);
+            return self.give_up_recall(&wanted, self.shared.env.now());
         }
         recalls.unrenewed.push(wanted.0.clone());
         recalls.postponed.push((wanted, until));
     }
 
-    /// Its keep is repeated once. The notes of all replicas then overflow too, and queries say so.
-    fn give_up_recall(&mut self, wanted: Recall) {
-        self.log_failed_recall(&wanted);
-        self.recalls.unrenewed.push(wanted.0);
+    /// Queries say so, and the first such keep is repeated at once for the other replicas.
+    fn give_up_recall(&mut self, wanted: &Recall, now: UnixNanos) {
+        self.log_failed_recall(wanted);
+        if self.given_up().is_none() {
+            self.recalls.renew_now();
+        }
+        self.state.give_up_recall(&wanted.0, now);
+    }
+
+    /// The newest keep whose recall was given up, while a journal may have its spans.
+    fn given_up(&self) -> Option<&VerdictRecord> {
+        let (env, window) = (&self.shared.env, self.shared.storage.recovery_window_nanos);
+        self.state
+            .given_up()
+            .filter(|keep| env.now().since(keep.decided_at) <= window)
     }
 
     pub(super) fn doubts_answered(
@@ -178,9 +203,10 @@ impl AssemblerState {
         now: UnixNanos,
     ) {
         let (dropped, unheard) = self.recalls.doubts.answered(answers);
+        let pending = unheard.iter().chain(&dropped);
         self.recalls
             .unrenewed
-            .extend(unheard.into_iter().map(|wanted| wanted.0));
+            .extend(pending.map(|wanted| wanted.0.clone()));
         for wanted in dropped {
             self.queue_recall(wanted, true, now);
         }

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use spandrel_assembler::limits::REPEATED_VERDICTS_MS;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::VerdictRecord;
-use spandrel_runtime::limits::REPEATED_VERDICTS_MS;
 use spandrel_runtime::{Shared, Stage};
 use spandrel_storage::journal::{Frame, FrameId, Journal, SliceInfo};
 use tokio::sync::oneshot;

@@ -68,7 +68,9 @@ impl Reading for StoredAmong<'_> {
             .step(move |store| {
                 Ok(Known {
                     dropped: last.map_or_else(Vec::new, |last| store.dropped_among(&ids, last)),
-                    lacking_terms: last.and(ids.first()).map(|id| store.lacking_terms(*id)),
+                    lacking_terms: last
+                        .and(ids.first())
+                        .map(|id| store.port.lacking_terms(store.shard(*id))),
                     stored: store.stored_among(ids)?,
                 })
             })
@@ -119,7 +121,7 @@ pub(crate) fn decode_ids(ids: &[Bytes]) -> Result<Vec<TraceId>, Malformed> {
     ids.iter().map(|id| decode_trace_id(id)).collect()
 }
 
-/// What the holders know of some traces.
+/// The merged answers of the holders about some traces.
 #[derive(Default)]
 struct Candidates {
     /// A block or an archive has them, or may have.

@@ -33,7 +33,6 @@ pub(crate) struct MergedReader {
     probability: u64,
     /// Its sampler has gone by the randomness of earlier ones.
     is_unsalted: bool,
-
     seen: HashSet<u64, FixedState>,
     pieces: PieceWriter,
     /// The credit for the pieces that were read ahead.
@@ -60,7 +59,6 @@ impl MergedReader {
                     .unsalted_since(&state)
                     .is_some_and(|since| since <= keep.decided_at)
             }),
-
             paid: Paid::new(&holders.coordinator.local().shared.pool),
             fetch,
             holders,

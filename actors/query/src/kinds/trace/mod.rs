@@ -14,9 +14,12 @@ use spandrel_assembler::MissedDrop;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, TenantId, TraceId};
+use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{ColdReads, MissingPart, Receipt};
+use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::verdict::CERTAIN;
+use spandrel_runtime::StoredTraces;
 use spandrel_runtime::wire::OpenTrace;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
@@ -92,10 +95,17 @@ impl ClusterQuery for Fetch {
         let Answer::Trace(answer) = peer.call(LinkClass::Bulk, question).await? else {
             return Err(WRONG_ANSWER);
         };
-        let found = match decode_trace(answer)? {
+        let mut found = match decode_trace(answer)? {
             OpenedTrace::Absent(absence) => return Ok(Part::of(Err(absence), Receipt::default())),
             OpenedTrace::Found(found) => found,
         };
+        // A node of 0.2 does not tell which drops it lacks.
+        let (coordinator, local) = (peer.coordinator, peer.coordinator.local());
+        found.head.may_miss_drop |= coordinator.is_older(peer.node, VERSION_0_3)
+            && coordinator.is_scattered(local.shard(&self.tenant, self.trace_id))
+            && found
+                .head
+                .may_follow_drop(shows_root(&found.first.bytes), local);
         let damage = found.missing.into_iter().reduce(|all, other| MissingPart {
             from: all.from.min(other.from),
             to: all.to.max(other.to),
@@ -117,6 +127,15 @@ impl ClusterQuery for Fetch {
             ..Part::of(Ok(found), Receipt::default())
         })
     }
+}
+
+/// Whether the first message of a trace has a root span. It may end within a span.
+fn shows_root(bytes: &[u8]) -> bool {
+    let mut has_root = false;
+    let _ = visit_spans(bytes, &mut |_, span| {
+        has_root |= RawSpan::read(span).parent_id.iter().all(|byte| *byte == 0);
+    });
+    has_root
 }
 
 impl Coordinator {
@@ -166,6 +185,19 @@ impl Coordinator {
                 self.local().is_store_unchecked(),
             )));
         }
+        self.merge_parts((fetch, marks), holders, answers)
+            .await
+            .map(TraceLookup::Found)
+    }
+
+    /// Makes one trace of the parts that the holders have.
+    async fn merge_parts(
+        &self,
+        (fetch, marks): (Fetch, Marks),
+        holders: Holders,
+        answers: Answers,
+    ) -> Result<TraceAnswer, PortError> {
+        let shard = self.local().shard(&fetch.tenant, fetch.trace_id);
         let unread_journal = answers.unread_journal(&holders);
         let Answers {
             mut parts,
@@ -196,7 +228,7 @@ impl Coordinator {
         let reader = if let Some(only) = parts.pop_if(|_| is_simple) {
             only.found.reader
         } else {
-            let mut reader = MergedReader::new((fetch.clone(), holders), parts, &head);
+            let mut reader = MergedReader::new((fetch, holders), parts, &head);
             if is_counted {
                 let spans = reader.read_ahead().await?;
                 let is_short = head.may_have_been_dropped() && spans < head.span_count;
@@ -205,7 +237,7 @@ impl Coordinator {
             }
             Box::new(reader)
         };
-        Ok(TraceLookup::Found(TraceAnswer {
+        Ok(TraceAnswer {
             state: head.state,
             missing,
             decision: head.decision,
@@ -213,7 +245,7 @@ impl Coordinator {
             extent: head.extent,
             reader,
             is_cold,
-        }))
+        })
     }
 
     /// The nodes that have not answered, if only they can know whether a trace was dropped at first.

@@ -383,11 +383,6 @@ impl Store {
         Ok(earlier.filter(|earlier| earlier.verdict == Verdict::Drop))
     }
 
-    /// See [`QueryPort::lacking_terms`], for the shard of a trace.
-    pub(crate) fn lacking_terms(&self, trace_id: TraceId) -> Vec<Term> {
-        self.port.lacking_terms(self.shard(trace_id))
-    }
-
     /// Notes since when this node knows dropped traces, and the shards of which it may lack some of an earlier term.
     pub(crate) fn note_earlier_drops(&self, shards: &ShardSet) {
         let (journal, state) = (

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use spandrel_assembler::EntryView;
+use spandrel_assembler::{EntryView, may_follow_drop};
 use spandrel_model::amount::counted;
 use spandrel_model::error::{ErrorClass, PortError};
-use spandrel_model::ids::{Lsn, ShardId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent, TraceReader};
 use spandrel_model::search::TraceState;
 use spandrel_model::summary::{SummaryDecision, TraceSummary};
 use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord, reserved_name};
-use spandrel_runtime::limits::REPEATED_VERDICTS_MS;
+
 use spandrel_runtime::{AssemblerMessage, Stage};
 use spandrel_storage::block::FragmentLocation;
 
@@ -21,7 +21,7 @@ use super::reader::LocalReader;
 use super::{Located, TraceKey};
 use crate::coverage::Gap;
 use crate::store::Store;
-use crate::store::port::{block_error, storage_error, stored_decision};
+use crate::store::port::{QueryPort, block_error, storage_error, stored_decision};
 
 /// Records that are read before a response starts, so that it can say whether it is complete.
 const CHECKED_RECORDS: usize = 64;
@@ -61,6 +61,19 @@ impl TraceHead {
         let trigger = self.decision.as_ref().map(|decision| decision.trigger);
         self.state == TraceState::Dropped
             || matches!(trigger, Some(Trigger::LateSpan | Trigger::Promoted))
+    }
+
+    /// Whether it is kept, and seems to continue a trace whose drop another journal may still have.
+    pub(crate) fn may_follow_drop(&self, has_root: bool, port: &QueryPort) -> bool {
+        let keep = self
+            .decision
+            .as_ref()
+            .filter(|_| self.state == TraceState::Kept);
+        keep.is_some_and(|keep| {
+            let start = self.extent.map_or(keep.decided_at, |extent| extent.start);
+            may_follow_drop(has_root, start, keep.decided_at)
+                && port.is_within_window(keep.decided_at)
+        })
     }
 }
 
@@ -162,12 +175,9 @@ impl Store {
             .as_ref()
             .and_then(|view| view.record.clone())
             .or(stored.verdict.take());
-        let overlooked = record
-            .as_ref()
-            .map_or(Ok(None), |keep| self.overlooked_drop(key, keep));
-        let overlooked = overlooked.unwrap_or_else(|error| {
-            self.note_in(Gap::damaged(error), &self.starts, Some(key.0));
-            None
+        let overlooked = record.as_ref().and_then(|keep| {
+            let unread = |error| self.note_in(Gap::damaged(error), &self.starts, Some(key.0));
+            self.overlooked_drop(key, keep).map_err(unread).ok()?
         });
         let extent = extent(
             view.as_ref(),
@@ -177,30 +187,15 @@ impl Store {
         let has_root = view.as_ref().is_some_and(|view| view.has_root)
             || stored.summary.as_ref().is_some_and(TraceSummary::has_root);
         let (storage, shard) = (&self.shared.storage, key.0);
-        let mut unopenable = storage.blocks.unopenable();
-        unopenable.retain(|bucket| *bucket >= self.shared.hidden_before(&self.tenant));
-        let live = view.as_ref().map(|view| view.state);
-        let dropped = record
+        let is_dropped = record
             .as_ref()
-            .filter(|record| record.verdict == Verdict::Drop);
-        let state = match (live, &dropped) {
+            .is_some_and(|record| record.verdict == Verdict::Drop);
+        let state = match (view.as_ref().map(|view| view.state), is_dropped) {
             // Even if late spans are decided again because the journal no longer has the keep.
             _ if !stored.fragments.is_empty() => TraceState::Kept,
-            (Some(TraceState::Open), Some(_)) => TraceState::Dropped,
+            (Some(TraceState::Open) | None, true) => TraceState::Dropped,
             (Some(state), _) => state,
-            (None, Some(_)) => TraceState::Dropped,
-            (None, None) if !unopenable.is_empty() => {
-                let message = format!(
-                    "blocks of {} {ONLY_IN_BLOCKS}",
-                    counted(unopenable.len(), "bucket", "buckets")
-                );
-                return Err(PortError::new(
-                    ErrorClass::Corrupt,
-                    "block_damaged",
-                    message,
-                ));
-            }
-            (None, None) => return Ok(Err(unknown_since(storage.journal.covered_since()))),
+            (None, false) => return self.absence().map(Err),
         };
         let committed = storage.checkpoints.committed(shard);
         let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
@@ -208,7 +203,7 @@ impl Store {
         let seen = view.as_ref().map(|view| view.span_count);
 
         let (records, optional) = journal_records(view, record.as_ref(), overlooked);
-        let kept_before = dropped.is_some() && state == TraceState::Kept;
+        let kept_before = is_dropped && state == TraceState::Kept;
         let is_continued = |record: &VerdictRecord| {
             reserved_name(record.policy).is_some_and(only_adds_spans) && stored.summary.is_some()
         };
@@ -239,10 +234,8 @@ impl Store {
                 .fragments
                 .retain(|one| one.fragment.original() < before);
         }
-        for bucket in unopenable.iter().filter(|_| state != TraceState::Dropped) {
-            let hour =
-                bucket.start(storage.bucket_nanos)..=bucket.end(storage.bucket_nanos).minus(1);
-            self.note_in(Gap::Damaged, &hour, Some(shard));
+        if state != TraceState::Dropped {
+            self.note_unopenable(shard);
         }
         let span_count = stored.summary.map(|summary| summary.span_count).into_iter();
         let span_count = span_count
@@ -258,7 +251,10 @@ impl Store {
             extent,
             probability,
         };
-        head.may_miss_drop = self.may_miss_drop(shard, &head, has_root);
+        let has_peers = self.port.cluster.borrow().nodes.len() > 1;
+        head.may_miss_drop = head.may_follow_drop(has_root, &self.port)
+            && has_peers
+            && !self.port.lacking_terms(shard).is_empty();
         Ok(Ok(FoundPart {
             head,
             has_spans: trace.records.len() + trace.pages() > 0,
@@ -266,22 +262,36 @@ impl Store {
         }))
     }
 
-    /// Whether a trace seems to continue something, and this node may have missed its drop. Every replica has the latest verdicts.
-    fn may_miss_drop(&self, shard: ShardId, head: &TraceHead, has_root: bool) -> bool {
-        let keep = head
-            .decision
-            .as_ref()
-            .filter(|_| head.state == TraceState::Kept);
-        keep.is_some_and(|keep| {
-            let known_since = keep
-                .decided_at
-                .minus(REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI);
-            let has_peers = self.port.cluster.borrow().nodes.len() > 1;
-            has_peers
-                && (!has_root || head.extent.is_some_and(|extent| extent.start < known_since))
-                && self.port.is_within_window(keep.decided_at)
-                && !self.port.lacking_terms(shard).is_empty()
-        })
+    /// The hours whose blocks cannot be opened.
+    fn unopenable(&self) -> Vec<Bucket> {
+        let mut hours = self.shared.storage.blocks.unopenable();
+        hours.retain(|bucket| *bucket >= self.shared.hidden_before(&self.tenant));
+        hours
+    }
+
+    fn note_unopenable(&self, shard: ShardId) {
+        let nanos = self.shared.storage.bucket_nanos;
+        for bucket in self.unopenable() {
+            let hour = bucket.start(nanos)..=bucket.end(nanos).minus(1);
+            self.note_in(Gap::Damaged, &hour, Some(shard));
+        }
+    }
+
+    /// The answer for a trace that was not found. It fails if a block that may have it cannot be opened.
+    fn absence(&self) -> Result<TraceAbsence, PortError> {
+        let hours = self.unopenable().len();
+        if hours == 0 {
+            return Ok(unknown_since(self.shared.storage.journal.covered_since()));
+        }
+        let message = format!(
+            "blocks of {} {ONLY_IN_BLOCKS}",
+            counted(hours, "bucket", "buckets")
+        );
+        Err(PortError::new(
+            ErrorClass::Corrupt,
+            "block_damaged",
+            message,
+        ))
     }
 
     /// The decision that a fetch shows, and the probability with which it marks the spans.
