@@ -114,6 +114,9 @@ pub fn receipt_line(receipt: &Receipt) -> String {
         if receipt.store_unchecked {
             range += ", unless this node runs from a backup: it has not reached its cold store yet";
         }
+        if receipt.may_lack_drops {
+            range += ", except that a trace may lack spans that were dropped before a late one kept it, because a node is down or runs 0.2";
+        }
         return format!("complete from {range}\n");
     }
     let missing: Vec<String> = receipt

@@ -127,6 +127,15 @@ impl LateKeeps {
         keeps.filter(move |keep| keep.tenant == *tenant)
     }
 
+    /// The time of the newest keep of a tenant for which the primary waits for other nodes.
+    pub(crate) fn newest_pending(&self, tenant: &TenantId) -> Option<UnixNanos> {
+        let pending = self
+            .notes
+            .values()
+            .filter(|late| late.need == Need::Both && late.record.tenant == *tenant);
+        pending.map(|late| late.record.decided_at).max()
+    }
+
     /// The first record that a replay needs to find these traces again.
     pub(crate) fn low_water(&self) -> Option<Lsn> {
         self.notes

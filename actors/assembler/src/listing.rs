@@ -44,6 +44,8 @@ pub struct PartialTraces {
     pub traces: Vec<PartialTrace>,
     /// Until then, the shard has kept more of them than it can remember.
     pub overflowed_at: Option<UnixNanos>,
+    /// Until then, it has kept traces whose dropped spans may be on a node that has not answered.
+    pub doubted_at: Option<UnixNanos>,
     /// A node of 0.2 leads the shard, so the page of a keep after a drop may lack even the records that this replica has.
     pub has_older_primary: bool,
 }
@@ -85,6 +87,7 @@ impl ShardState {
         PartialTraces {
             traces: entries.map(partial).chain(recalled).collect(),
             overflowed_at: self.given_up().map(|keep| keep.decided_at),
+            doubted_at: self.late_keeps.newest_pending(tenant),
             has_older_primary: self.late_keeps.held_for.is_some(),
         }
     }

@@ -149,6 +149,8 @@ pub(crate) struct Coverage {
     pub(crate) frame_bytes: u64,
     /// As in a receipt.
     pub(crate) dropped_since: UnixNanos,
+    /// As in a receipt.
+    pub(crate) may_lack_drops: bool,
 }
 
 impl Coverage {
@@ -182,6 +184,7 @@ impl Coverage {
         let mut part = Part::of(value, Receipt::empty(from, to));
         (part.receipt.inspected_spans, part.receipt.inspected_bytes) = (self.spans, self.bytes);
         part.receipt.dropped_since = self.dropped_since;
+        part.receipt.may_lack_drops = self.may_lack_drops;
         for (gap, (starts, shards)) in self.gaps {
             let missing = MissingPart {
                 shards: shards.iter().flat_map(ShardSet::iter).collect(),

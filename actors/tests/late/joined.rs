@@ -110,6 +110,11 @@ async fn assert_whole(node: &TestNode, include_dropped: bool, what: &str) {
     assert_eq!(count.to_string(), TRACES.len().to_string(), "{what}");
 }
 
+async fn may_lack_drops(node: &TestNode) -> bool {
+    let answer = node.node.query().search(request(node, BOTH)).await;
+    answer.unwrap().receipt.may_lack_drops
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_dropped_trace_is_judged_by_its_spans_on_both_nodes() {
     let cluster = single_copies();
@@ -318,7 +323,7 @@ async fn the_next_primary_still_waits_for_the_only_node_that_can_know_a_drop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fetch_names_the_only_node_that_can_know_a_drop_until_it_is_back() {
+async fn answers_name_the_only_node_that_can_know_a_drop_until_it_is_back() {
     let (cluster, tenant) = (Cluster::new(), TenantId::default());
     let nodes = with_silent_drops(&cluster).await;
     let whole = Sent {
@@ -336,8 +341,10 @@ async fn a_fetch_names_the_only_node_that_can_know_a_drop_until_it_is_back() {
             .map(|part| (part.node, part.reason.contains("dropped")));
         assert_eq!(Vec::from_iter(named), [(NodeId(1), true)], "{missing:?}");
     }
+    assert!(may_lack_drops(&nodes[1]).await && may_lack_drops(&nodes[2]).await);
     cluster.network.heal(&address(1));
     pass(60).await;
+    assert!(!may_lack_drops(&nodes[2]).await);
     assert_whole(&nodes[2], false, "with the node back").await;
     stop_all(nodes.map(|one| one.node)).await;
 }
@@ -393,6 +400,7 @@ async fn a_fetch_names_no_node_whose_terms_had_no_records() {
         let found = nodes[2].find(&TenantId::default(), trace).await.unwrap();
         assert_eq!(found.missing, []);
     }
+    assert!(!may_lack_drops(&nodes[2]).await);
     cluster.network.heal(&address(2));
     stop_all(nodes.map(|one| one.node)).await;
 }

@@ -468,7 +468,7 @@ async fn statistics_name_a_primary_of_0_2_only_once_it_has_got_late_spans() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_series_warns_of_divided_traces_only_while_a_node_runs_0_2() {
+async fn a_series_and_a_search_warn_of_divided_traces_only_while_a_node_runs_0_2() {
     let cluster = cluster();
     let nodes = three(&cluster).await;
     send(&nodes[0], &[span(1, 1, 0)]).await;
@@ -482,6 +482,8 @@ async fn a_series_warns_of_divided_traces_only_while_a_node_runs_0_2() {
             .notes;
         let warns = notes.iter().any(|note| note.contains("older version"));
         assert_eq!(warns, is_mixed, "{notes:?}");
+        let answer = nodes[0].node.query().search(request(&nodes[0], "{}")).await;
+        assert_eq!(answer.unwrap().receipt.may_lack_drops, is_mixed);
     }
     stop_all(nodes.map(|one| one.node)).await;
 }

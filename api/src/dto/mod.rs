@@ -189,6 +189,9 @@ pub struct Receipt {
     /// The node has not reached its cold store since its start. If it runs from a backup, later hours may be missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub store_unchecked: bool,
+    /// A trace that a late span has kept may lack the spans that were dropped at first: a node is down or runs 0.2.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_lack_drops: bool,
 }
 
 /// `GET /v1/traces/{traceId}` without the spans.

@@ -97,8 +97,12 @@ impl Source {
             }
             cursor = page.next;
         }
-        let lacks = Lacks::from_iter(unread(&receipt));
+        let mut lacks = Lacks::from_iter(unread(&receipt));
         lacks.refuse_if(traces.is_empty(), "trace")?;
+        if receipt.may_lack_drops {
+            let sentence = "a trace may lack spans that were dropped before a late one kept it, because a node is down or runs 0.2";
+            lacks.add(None, sentence.to_owned());
+        }
         Ok((traces, lacks))
     }
 }

@@ -66,7 +66,7 @@ pub(super) async fn summaries(mut question: Question<V3Error>) -> Result<Respons
             }
         }
     }
-    lacks.refuse_if(summaries.is_empty(), "readable trace")?;
+    lacks.refuse_if(summaries.is_empty() && !ids.is_empty(), "readable trace")?;
     Ok(listed("summaries", &summaries, &lacks))
 }
 

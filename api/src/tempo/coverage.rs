@@ -59,7 +59,8 @@ impl Coverage {
 
     /// The completed jobs, and all jobs.
     fn jobs(&self) -> (u32, u32) {
-        let is_partial = self.has_more || !self.receipt.is_complete();
+        let is_partial =
+            self.has_more || !self.receipt.is_complete() || self.receipt.may_lack_drops;
         let completed = self.jobs.max(1);
         (completed, completed.saturating_add(is_partial.into()))
     }

@@ -250,6 +250,7 @@ fn receipts() -> impl Strategy<Value = Receipt> {
         dropped_since: UnixNanos(numbers[5]),
         cold: None,
         store_unchecked: false,
+        may_lack_drops: false,
     })
 }
 

@@ -68,6 +68,7 @@ impl Store {
             if partial.overflowed_at.is_some_and(matters) {
                 self.note_in(Gap::Unrecalled, &self.starts, Some(*shard));
             }
+            self.coverage.lock().may_lack_drops |= partial.doubted_at.is_some_and(matters);
         }
         self.step(move |store| {
             let mut naming = Naming::new(store, wanted);

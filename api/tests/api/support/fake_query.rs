@@ -86,6 +86,7 @@ impl Query for Fake {
             traces: vec![trace],
             receipt: Receipt {
                 dropped_since: self.dropped_since,
+                may_lack_drops: self.may_lack_drops,
                 ..receipt()
             },
         })

@@ -98,6 +98,7 @@ pub struct Fake {
     pub counts: FakeCounts,
     /// Dropped traces from before this instant are deleted.
     pub dropped_since: UnixNanos,
+    pub may_lack_drops: bool,
     pub access: Arc<FakeAccess>,
     /// The authors of changes.
     pub authors: Mutex<Vec<Author>>,
@@ -129,6 +130,7 @@ impl Default for Fake {
             cost: Mutex::default(),
             counts: FakeCounts::default(),
             dropped_since: UnixNanos(0),
+            may_lack_drops: false,
             access: Arc::default(),
             authors: Mutex::default(),
             settings: Mutex::default(),
@@ -177,6 +179,7 @@ pub fn receipt() -> Receipt {
         dropped_since: UnixNanos(0),
         cold: None,
         store_unchecked: false,
+        may_lack_drops: false,
     }
 }
 

@@ -4,6 +4,8 @@ import { counted, dayOf, timeOfDay, ZONE } from "./format.js";
 
 const STORE_UNCHECKED =
   "This node has not reached its cold store yet. If it runs from a backup, later hours may be missing.";
+const MAY_LACK_DROPS =
+  "A trace may lack spans that were dropped before a late one kept it, because a node is down or runs 0.2.";
 const DROPS_HAVE_EXPIRED =
   "dropped traces of this time are older than the recovery window, and are no longer known";
 
@@ -12,7 +14,13 @@ const DROPS_HAVE_EXPIRED =
  * @returns {string | null} `null` when nothing is missing
  */
 export function missing(receipt) {
-  if (receipt.complete) return receipt.storeUnchecked ? STORE_UNCHECKED : null;
+  if (receipt.complete) {
+    const doubts = [
+      receipt.storeUnchecked && STORE_UNCHECKED,
+      receipt.mayLackDrops && MAY_LACK_DROPS,
+    ];
+    return doubts.filter(Boolean).join(" ") || null;
+  }
   const today = dayOf(Date.now());
   // A reason is given once, however many nodes and hours it applies to.
   const reasons = receipt.missing.map((part) => part.reason);

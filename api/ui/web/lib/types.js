@@ -42,6 +42,7 @@
  * @property {MissingPart[]} missing
  * @property {{ archives: number }} [cold] the reads of the cold tier
  * @property {boolean} [storeUnchecked] the node has not reached its cold store since its start
+ * @property {boolean} [mayLackDrops] a kept trace may lack spans that were dropped at first
  */
 
 /**

@@ -99,7 +99,10 @@ impl ClusterQuery for Continuing<'_> {
                         .into_iter()
                         .zip(answer.starts.into_iter().map(UnixNanos))
                         .collect(),
-                    Receipt::default(),
+                    Receipt {
+                        may_lack_drops: answer.may_lack_drops,
+                        ..Receipt::default()
+                    },
                 )
             }),
             Err(PeerError::TooOld { .. }) => {
@@ -125,6 +128,7 @@ pub(crate) fn encode_continued(found: &Part<LatestStarts>) -> ContinuedAnswer {
         ids: encode_ids(&Vec::from_iter(found.value.keys().copied())),
         starts: found.value.values().map(|start| start.0).collect(),
         is_cut: found.damage.is_some() || !found.receipt.is_complete(),
+        may_lack_drops: found.receipt.may_lack_drops,
     }
 }
 
@@ -138,6 +142,8 @@ pub(crate) struct ContinuedTraces {
     pub(crate) matching: Vec<FoundTrace>,
     /// The holders that have not named all.
     missing: Vec<MissingPart>,
+    /// See [`Receipt::may_lack_drops`].
+    may_lack_drops: bool,
 }
 
 impl ContinuedTraces {
@@ -190,7 +196,7 @@ impl ContinuedTraces {
             return traces;
         }
         let mut holders = Holders::new(coordinator, None, question.range());
-        // Where a node of 0.2 leads, only its upgraded followers name the traces that it has kept after a drop.
+        // A primary of 0.2 does not name the traces that it has kept after a drop, so its upgraded followers are asked too.
         if question.wanted.include_dropped || coordinator.has_older_member() {
             holders.include_drops();
         }
@@ -212,6 +218,12 @@ impl ContinuedTraces {
         if traces.unjudged.extract_if(.., is_futile).count() > 0 {
             receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]);
         }
+        // The notes of a primary outlast its wait by a minute. Nodes of 0.2 neither ask nor tell about drops.
+        let is_waiting = receipt.may_lack_drops
+            && !(holders.status.silent.is_empty() && holders.status.late.is_empty());
+        let has_moved =
+            || local.is_within_window(to) && !local.window().scattered(&state).is_empty();
+        traces.may_lack_drops = is_waiting || (coordinator.has_older_member() && has_moved());
         for part in receipt.missing {
             traces.missing.push(MissingPart { from, to, ..part });
         }
@@ -296,6 +308,7 @@ impl ContinuedTraces {
 
     /// Says that some may be missing, unless the query has met the cause too.
     pub(crate) fn conclude(self, receipt: &mut Receipt) {
+        receipt.may_lack_drops |= self.may_lack_drops;
         if receipt.is_complete() {
             add_missing(&mut receipt.missing, self.missing);
         }
