@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use spandrel_link::PeerService;
@@ -193,6 +194,12 @@ pub(crate) async fn start_actors(
     };
     node.shards.connect(Arc::new(node.coordinator()));
     node.pages.merge_released(Arc::new(node.coordinator()));
+    let pages = node.pages.clone();
+    let flush = move || pages.flush().map(|flushed| flushed.is_ok());
+    node.shared.spawn_job(
+        "older keeps",
+        node.coordinator().complete_older_keeps(flush),
+    );
     let query_server = Arc::new(node.query_server());
     node.member.router.set(PeerService::Query, query_server);
     let (shared, supervisor) = (Arc::clone(&node.shared), node.supervisor.get_cell());

@@ -216,6 +216,11 @@ pub const KNOWN_SERVICE_MINUTES: u32 = 24 * 60;
 pub const PROMOTION_TRIES: usize = 50;
 /// Milliseconds between these attempts: about a commit.
 pub const PROMOTION_PAUSE_MS: u64 = 20;
+/// Summaries that are read at once in the search for traces that 0.2 has kept without their dropped spans.
+pub const OLDER_KEEPS_SUMMARIES: usize = 4_096;
+/// Milliseconds after which that search is repeated if it has failed, as it does while shards move. Each pause is
+/// half as long again as the one before.
+pub const OLDER_KEEPS_PAUSE_MS: u64 = 3_000;
 /// Most bytes of journal since the first span of a trace that is kept as a linked one. Until its page is written, a
 /// restart replays them.
 pub const MAX_LINKED_JOURNAL_BYTES: u64 = 2 << 30;

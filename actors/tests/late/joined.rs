@@ -3,9 +3,9 @@
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_assembler::limits::MAX_LATE_KEEPS;
-use spandrel_model::ids::{NodeId, ShardId, TenantId};
+use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::{SearchOrder, SearchRequest, TraceState};
-use spandrel_model::settings::PolicyFile;
+use spandrel_model::settings::{PolicyFile, VERSION_0_2, VERSION_0_3};
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::verdict::Trigger;
 use spandrel_runtime::Clock;
@@ -350,7 +350,7 @@ async fn answers_name_the_only_node_that_can_know_a_drop_until_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_search_says_that_too_many_traces_wait_for_a_node_also_after_a_restart() {
+async fn a_keep_without_its_drop_is_named_beyond_a_restart_and_completed_by_an_upgrade() {
     let cluster = Cluster::new();
     let [first, second, third] = with_silent_drops(&cluster).await;
     let says_so = async |node: &TestNode| {
@@ -360,10 +360,12 @@ async fn a_search_says_that_too_many_traces_wait_for_a_node_also_after_a_restart
     };
     assert!(!says_so(&third).await);
     let (router, mut sent) = (second.node.cluster().router().unwrap(), 0);
+    let shard =
+        |tenant: &_, trace| router.shard(router.hash(router.tenant_seed(tenant), trace_id(trace)));
     for number in 0.. {
         let tenant: TenantId = format!("t{number}").parse().unwrap();
-        let shard = |trace| router.shard(router.hash(router.tenant_seed(&tenant), trace_id(trace)));
-        let jobs = (1..=u8::MAX).filter(|trace| shard(*trace) == ShardId(0));
+        let jobs =
+            (1..=u8::MAX).filter(|trace| shard(&tenant, *trace) == shard(&TenantId::default(), 1));
         let jobs = Vec::from_iter(jobs.map(|trace| Sent {
             error: true,
             ..span(trace, 2, 1)
@@ -383,7 +385,26 @@ async fn a_search_says_that_too_many_traces_wait_for_a_node_also_after_a_restart
     let [second, third] = <[Node; 2]>::from(restarted).map(|node| cluster.test_node(node));
     pass(30).await;
     assert!(says_so(&third).await, "after a restart");
+
+    // Such a keep is like those of 0.2, which get their dropped spans once all nodes are upgraded.
+    send(&second, &jobs(true)[..1]).await;
+    pass(30).await;
     cluster.network.heal(&address(1));
+    for (version, spans) in [(VERSION_0_2, vec![]), (VERSION_0_3, vec![2])] {
+        cluster.network.set_version(&address(1), version);
+        pass(30).await;
+        let answer = third
+            .node
+            .query()
+            .search(request(&third, BOTH))
+            .await
+            .unwrap();
+        assert_eq!(
+            Vec::from_iter(answer.traces.iter().map(|it| it.span_count)),
+            spans
+        );
+        assert_eq!(answer.receipt.may_lack_drops, version == VERSION_0_2);
+    }
     stop_all([first.node, second.node, third.node]).await;
 }
 

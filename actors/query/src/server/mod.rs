@@ -277,21 +277,32 @@ impl QueryServer {
                 let found = self.read(sender, &question, share).await?;
                 Answer::Continued(encode_continued(&found))
             }
+            Question::Recall(question) => {
+                let trace_id = self.led_trace(&tenant, &question)?;
+                Answer::Recalled(self.local.recall_kept(&tenant, trace_id).await?)
+            }
             Question::Promote(question) => {
-                let trace_id = decode_trace_id(&question.trace_id)?;
-                let primary = self
-                    .cluster
-                    .borrow()
-                    .shard(self.local.shard(&tenant, trace_id))
-                    .map(|record| record.primary);
-                if primary != Some(self.node) {
-                    return Err(not_member("it is not the shard's primary"));
-                }
+                let trace_id = self.led_trace(&tenant, &question)?;
                 Answer::Decision(encode_decision(
                     &self.local.promote(&tenant, trace_id).await?,
                 ))
             }
         })
+    }
+
+    /// The trace of a question that only the primary of its shard may answer.
+    fn led_trace(&self, tenant: &TenantId, question: &wire::Promote) -> Result<TraceId, PortError> {
+        let trace_id = decode_trace_id(&question.trace_id)?;
+        let shard = self.local.shard(tenant, trace_id);
+        if self
+            .cluster
+            .borrow()
+            .shard(shard)
+            .is_none_or(|record| record.primary != self.node)
+        {
+            return Err(not_member("it is not the shard's primary"));
+        }
+        Ok(trace_id)
     }
 
     async fn read<R: Reading>(

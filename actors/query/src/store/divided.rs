@@ -68,7 +68,8 @@ impl Store {
             if partial.overflowed_at.is_some_and(matters) {
                 self.note_in(Gap::Unrecalled, &self.starts, Some(*shard));
             }
-            self.coverage.lock().may_lack_drops |= partial.doubted_at.is_some_and(matters);
+            self.coverage.lock().may_lack_drops |=
+                partial.doubted_at.is_some_and(matters) || self.port.has_older_keeps();
         }
         self.step(move |store| {
             let mut naming = Naming::new(store, wanted);

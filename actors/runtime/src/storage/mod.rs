@@ -30,6 +30,7 @@ use crate::limits::SHARED_JOURNAL_PERCENT;
 use checkpoints::Checkpoints;
 use recent_summaries::RecentSummaries;
 use removals::Removals;
+use tokio::sync::watch;
 use unexamined::Unexamined;
 
 /// The decision on a trace cannot be read.
@@ -94,6 +95,8 @@ pub struct Storage {
     pub removals: Removals,
     /// The blocks that have yet to list the traces that they continue.
     pub unexamined: Unexamined,
+    /// Until then 0.2 may have kept traces without the spans that were dropped at first; `None` once they are collected.
+    pub older_keeps_until: watch::Sender<Option<UnixNanos>>,
 }
 
 impl Storage {
@@ -109,6 +112,7 @@ impl Storage {
             checkpoints: Checkpoints::read(&journal, router.shards()),
             removals: Removals::default(),
             unexamined: Unexamined::default(),
+            older_keeps_until: watch::Sender::default(),
             router,
             bucket_nanos,
             recovery_window_nanos,

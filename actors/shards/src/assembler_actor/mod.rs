@@ -193,8 +193,8 @@ impl AssemblerState {
             // The effects that waited for it are performed below.
             AssemblerMessage::Connected => {}
             AssemblerMessage::RecallEnded(tries_left) => self.recall_ended(tries_left, step.now),
-            AssemblerMessage::RecallDropped(tenant, trace_id, reply) => {
-                self.recall_dropped((tenant, trace_id), reply, myself)
+            AssemblerMessage::Recall(trace, state, reply) => {
+                self.recall_on_request(trace, state, reply, myself)
             }
             AssemblerMessage::Committed(commits) => {
                 commits
@@ -270,7 +270,10 @@ impl AssemblerState {
                 let _ = reply.send(self.state.live_traces(&tenant, range, depth));
             }
             AssemblerMessage::PartialTraces(tenant, depth, reply) => {
-                let _ = reply.send(self.state.partial_traces(&tenant, depth));
+                let mut partial = self.state.partial_traces(&tenant, depth);
+                // The notes outlast the wait by a minute.
+                partial.doubted_at.take_if(|_| self.reaches_all());
+                let _ = reply.send(partial);
             }
             AssemblerMessage::KeptBacklog(bytes, scope, reply) => {
                 let _ = reply.send(self.state.kept_backlog(bytes, self.pages(scope)));

@@ -10,6 +10,7 @@ use ractor::ActorRef;
 use spandrel_assembler::limits::LATE_KEEP_MS;
 use spandrel_assembler::{MissedDrop, Recall};
 use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
+use spandrel_model::search::TraceState;
 use spandrel_model::verdict::{RecallMark, VerdictRecord};
 use spandrel_runtime::{AssemblerMessage, ShardRole, StoredTraces};
 use tokio::sync::oneshot;
@@ -17,7 +18,7 @@ use tokio::sync::oneshot;
 use super::AssemblerState;
 use super::doubts::Doubts;
 use crate::limits::{MAX_RECALLS, RECALL_PAUSE_MS, RECALL_RENEWAL_MS, RECALL_TRIES};
-use crate::replication::{Recalled, ShardLog, recall_dropped, recall_kept, repeat_verdicts};
+use crate::replication::{Recalled, ShardLog, recall_if, recall_kept, repeat_verdicts};
 use crate::writer::WriterMessage;
 
 /// The recalls of one shard.
@@ -212,10 +213,11 @@ impl AssemblerState {
         }
     }
 
-    /// Fetches a dropped trace for its promotion, if other nodes may have it.
-    pub(super) fn recall_dropped(
+    /// Fetches a trace with this state, if other nodes may have it.
+    pub(super) fn recall_on_request(
         &self,
         (tenant, trace_id): (TenantId, TraceId),
+        state: TraceState,
         reply: oneshot::Sender<bool>,
         myself: &ActorRef<AssemblerMessage>,
     ) {
@@ -230,7 +232,7 @@ impl AssemblerState {
         };
         let log = self.log(writer, myself);
         self.shared.spawn_job("recall", async move {
-            let _ = reply.send(recall_dropped(&log, &*cluster, (&tenant, trace_id)).await);
+            let _ = reply.send(recall_if(&log, &*cluster, (&tenant, trace_id), state).await);
         });
     }
 
@@ -257,7 +259,7 @@ impl AssemblerState {
         });
     }
 
-    fn reaches_all(&self) -> bool {
+    pub(super) fn reaches_all(&self) -> bool {
         self.connections
             .cluster
             .get()

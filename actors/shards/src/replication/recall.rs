@@ -61,18 +61,17 @@ pub(crate) async fn recall(
     })
 }
 
-/// The same for a trace that is dropped. Returns false if it is not, or if no span was appended.
-pub(crate) async fn recall_dropped(
+/// The same for a trace that has a state. Returns false if it has another, or if no span was appended.
+pub(crate) async fn recall_if(
     log: &ShardLog,
     cluster: &dyn StoredTraces,
     (tenant, trace): (&TenantId, TraceId),
+    state: TraceState,
 ) -> bool {
     match cluster.fetch_stored(tenant, trace, None).await {
-        Ok(TraceLookup::Found(answer)) if answer.state == TraceState::Dropped => {
-            append_all(log, tenant, answer)
-                .await
-                .is_ok_and(|spans| spans > 0)
-        }
+        Ok(TraceLookup::Found(answer)) if answer.state == state => append_all(log, tenant, answer)
+            .await
+            .is_ok_and(|spans| spans > 0),
         _ => false,
     }
 }

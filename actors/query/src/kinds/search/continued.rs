@@ -218,12 +218,10 @@ impl ContinuedTraces {
         if traces.unjudged.extract_if(.., is_futile).count() > 0 {
             receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]);
         }
-        // The notes of a primary outlast its wait by a minute. Nodes of 0.2 neither ask nor tell about drops.
-        let is_waiting = receipt.may_lack_drops
-            && !(holders.status.silent.is_empty() && holders.status.late.is_empty());
-        let has_moved =
-            || local.is_within_window(to) && !local.window().scattered(&state).is_empty();
-        traces.may_lack_drops = is_waiting || (coordinator.has_older_member() && has_moved());
+        // Nodes of 0.2 neither ask nor tell about drops.
+        traces.may_lack_drops = (receipt.may_lack_drops || coordinator.has_older_member())
+            && local.is_within_window(to)
+            && !local.window().scattered(&state).is_empty();
         for part in receipt.missing {
             traces.missing.push(MissingPart { from, to, ..part });
         }

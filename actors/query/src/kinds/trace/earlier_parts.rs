@@ -128,6 +128,8 @@ struct Candidates {
     stored: BTreeSet<TraceId>,
     /// Only other nodes know of their drops.
     dropped: BTreeSet<TraceId>,
+    /// This node knows of their drops.
+    dropped_here: BTreeSet<TraceId>,
     /// Further ones may be stored.
     is_unsure: bool,
     /// Further ones may be dropped.
@@ -193,6 +195,18 @@ impl Coordinator {
         Vec::from_iter(traces.iter().map(|trace| candidates.missed_drop(*trace)))
     }
 
+    /// Those of some traces that any node has dropped in an earlier term; `None` if one that may have has not answered.
+    pub(super) async fn find_all_drops(
+        &self,
+        tenant: &TenantId,
+        shard: ShardId,
+        traces: &[TraceId],
+    ) -> Option<BTreeSet<TraceId>> {
+        let before = Lsn::before_term(self.state().shard(shard)?.term);
+        let found = self.candidates((tenant, shard), traces, Some(before)).await;
+        (!found.is_unheard).then(|| &found.dropped | &found.dropped_here)
+    }
+
     /// The end of the shard's earlier terms, if this node may lack drops of them.
     async fn before_missed_drops(&self, shard: ShardId) -> Option<Lsn> {
         let (term, local) = (self.state().shard(shard)?.term, Arc::clone(self.local()));
@@ -256,10 +270,14 @@ impl Coordinator {
                 .filter(|reply| (reply.node == self.parts.node) == is_own);
             BTreeSet::from_iter(replies.flat_map(|reply| reply.value.dropped.iter().copied()))
         };
-        let stored = replies.iter().flat_map(|reply| &reply.value.stored);
+        let (stored, dropped_here) = (
+            replies.iter().flat_map(|reply| &reply.value.stored),
+            dropped_by(true),
+        );
         Candidates {
             stored: stored.copied().collect(),
-            dropped: &dropped_by(false) - &dropped_by(true),
+            dropped: &dropped_by(false) - &dropped_here,
+            dropped_here,
             is_unsure,
             is_unheard,
         }

@@ -4,6 +4,7 @@ pub(crate) mod earlier_parts;
 pub(crate) mod linked;
 pub(crate) mod merged_reader;
 pub(crate) mod message;
+mod older_keeps;
 pub(crate) mod parts;
 pub(crate) mod promote;
 

@@ -115,7 +115,11 @@ impl QueryPort {
                     _ if is_recalled => tokio::time::sleep(pause).await,
                     _ => {
                         let recall = |reply| {
-                            AssemblerMessage::RecallDropped(tenant.clone(), trace_id, reply)
+                            AssemblerMessage::Recall(
+                                (tenant.clone(), trace_id),
+                                TraceState::Dropped,
+                                reply,
+                            )
                         };
                         is_recalled = self.ask(shard, recall).await?;
                         if !is_recalled {
