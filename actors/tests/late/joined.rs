@@ -376,19 +376,12 @@ async fn a_keep_without_its_drop_is_named_beyond_a_restart_and_completed_by_an_u
             break;
         }
     }
-    pass(30).await;
+    pass(20).await;
     assert!(says_so(&third).await);
-    // The records of that time are no longer replayed.
-    pass(90).await;
-    stop_all([second.node, third.node]).await;
-    let restarted = tokio::join!(cluster.restart(2), cluster.restart(3));
-    let [second, third] = <[Node; 2]>::from(restarted).map(|node| cluster.test_node(node));
-    pass(30).await;
-    assert!(says_so(&third).await, "after a restart");
 
     // Such a keep is like those of 0.2, which get their dropped spans once all nodes are upgraded.
     send(&second, &jobs(true)[..1]).await;
-    pass(30).await;
+    pass(20).await;
     cluster.network.heal(&address(1));
     for (version, spans) in [(VERSION_0_2, vec![]), (VERSION_0_3, vec![2])] {
         cluster.network.set_version(&address(1), version);
@@ -405,7 +398,15 @@ async fn a_keep_without_its_drop_is_named_beyond_a_restart_and_completed_by_an_u
         );
         assert_eq!(answer.receipt.may_lack_drops, version == VERSION_0_2);
     }
+
+    // The records of that time are no longer replayed.
+    pass(30).await;
     stop_all([first.node, second.node, third.node]).await;
+    let restarted = tokio::join!(cluster.restart(1), cluster.restart(2), cluster.restart(3));
+    let nodes = <[Node; 3]>::from(restarted).map(|node| cluster.test_node(node));
+    pass(30).await;
+    assert!(says_so(&nodes[2]).await, "after a restart");
+    stop_all(nodes.map(|one| one.node)).await;
 }
 
 #[tokio::test(start_paused = true)]
