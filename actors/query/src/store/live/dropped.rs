@@ -328,7 +328,6 @@ fn current_drop(
 pub(crate) fn dropped_trace(store: &Store, record: &VerdictRecord) -> UnverifiedTrace {
     UnverifiedTrace {
         trace_id: record.trace_id,
-
         extent: (record.start, record.end),
         state: TraceState::Dropped,
         sampling: Sampling {

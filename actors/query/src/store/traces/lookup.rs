@@ -12,7 +12,6 @@ use spandrel_model::ports::{DecisionView, TraceAbsence, TraceExtent, TraceReader
 use spandrel_model::search::TraceState;
 use spandrel_model::summary::{SummaryDecision, TraceSummary};
 use spandrel_model::verdict::{CERTAIN, Trigger, Verdict, VerdictRecord, reserved_name};
-
 use spandrel_runtime::{AssemblerMessage, Stage};
 use spandrel_storage::block::FragmentLocation;
 
