@@ -2,33 +2,29 @@
 //! ones. Once all nodes are upgraded, each looks for such traces in its blocks, and has their primaries recall them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use spandrel_assembler::may_follow_drop;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId};
+use spandrel_model::ids::{ShardId, TenantId, TraceId};
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::TraceLookup;
 use spandrel_model::search::TraceState;
-use spandrel_model::summary::TraceSummary;
-use spandrel_model::verdict::Trigger;
 use spandrel_runtime::wire::Promote;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
-use spandrel_runtime::{AssemblerMessage, Stage, StoredTraces};
+use spandrel_runtime::{AssemblerMessage, StoredTraces};
 
 use super::Marks;
 use crate::coordinator::{Coordinator, lookup_deadline};
-use crate::limits::{OLDER_KEEPS_PAUSE_MS, OLDER_KEEPS_SUMMARIES};
-use crate::store::QueryPort;
+use crate::limits::OLDER_KEEPS_PAUSE_MS;
+use crate::store::{QueryPort, knows_drop};
 
 impl Coordinator {
     /// Runs until the node stops. `flush` writes the kept traces to blocks, and returns false if it fails.
     pub async fn complete_older_keeps<F: Future<Output = bool>>(self, flush: impl Fn() -> F) {
         let Some(link) = &self.parts.link else { return };
-        let until = &self.local().shared.storage.older_keeps_until;
+        let until = self.local().older_keeps_until();
         let (mut peers, mut cluster, mut due) =
             (link.peers(), self.parts.cluster.clone(), until.subscribe());
         let (mut was_mixed, mut pause_ms) = (false, OLDER_KEEPS_PAUSE_MS);
@@ -41,7 +37,7 @@ impl Coordinator {
             if !is_mixed && self.local().has_older_keeps() && self.reaches_all() {
                 let is_whole = self.has_no_peers()
                     || self.local().window().scattered(&self.state()).is_empty();
-                if is_whole || (flush().await && self.complete_blocks().await) {
+                if is_whole || (flush().await && self.complete_stored().await) {
                     until.send_replace(None);
                 } else {
                     tokio::time::sleep(Duration::from_millis(pause_ms)).await;
@@ -62,41 +58,19 @@ impl Coordinator {
     }
 
     /// Returns false if some trace of the recovery window could not be completed.
-    async fn complete_blocks(&self) -> bool {
-        let (shared, first) = (&self.local().shared, self.local().window().first);
-        let blocks = Arc::clone(&shared.storage.blocks);
-        let Ok(listed) = shared.block(Stage::Index, move || blocks.buckets()).await else {
+    async fn complete_stored(&self) -> bool {
+        let Ok(mut suspects) = self.local().suspect_keeps().await else {
             return false;
         };
         let mut is_done = true;
-        for block in listed.iter().filter(|block| block.bucket >= first) {
-            is_done &= self.complete_block(block.bucket, block.last_sequence).await;
-        }
-        is_done
-    }
-
-    async fn complete_block(&self, bucket: Bucket, last: u64) -> bool {
-        let (shared, mut after, mut is_done) = (&self.local().shared, 0, true);
-        while after < last {
-            let blocks = Arc::clone(&shared.storage.blocks);
-            let read = move || blocks.summaries(bucket, after, OLDER_KEEPS_SUMMARIES);
-            let Ok(read) = shared.block(Stage::Index, read).await else {
-                return false;
-            };
-            after = read.last().map_or(last, |(sequence, _)| *sequence);
-            let scattered = self.local().window().scattered(&self.state());
+        while let Some(read) = suspects.next(self.local()).await {
+            is_done &= read.is_ok();
             let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-            for (_, one) in read {
-                let kept_at = one.decision.decided_at;
-                if scattered.contains(one.shard)
-                    && self.local().is_within_window(kept_at)
-                    && (knows_drop(&one) || may_follow_drop(one.has_root(), one.start, kept_at))
-                {
-                    groups
-                        .entry((one.tenant.clone(), one.shard))
-                        .or_default()
-                        .push(one);
-                }
+            for one in read.into_iter().flatten() {
+                groups
+                    .entry((one.tenant.clone(), one.shard))
+                    .or_default()
+                    .push(one);
             }
             for ((tenant, shard), summaries) in groups {
                 let ids = Vec::from_iter(summaries.iter().map(|one| one.trace_id));
@@ -122,12 +96,13 @@ impl Coordinator {
         shard: ShardId,
         trace_id: TraceId,
     ) -> Option<bool> {
-        let (shared, owner) = (&self.local().shared, tenant.clone());
-        let blocks = Arc::clone(&shared.storage.blocks);
-        let stored = move || blocks.summary_of(&owner, shard, trace_id);
-        let stored = shared.block(Stage::Index, stored).await.ok()?;
+        let stored = self
+            .local()
+            .stored_spans(tenant, (shard, trace_id))
+            .await
+            .ok()?;
         let spans = self.fetched_spans(tenant, trace_id).await.ok()?;
-        if stored.is_none_or(|stored| stored.span_count >= spans) {
+        if stored.is_none_or(|stored| stored >= spans) {
             return Some(true);
         }
         let primary = self.state().shard(shard)?.primary;
@@ -156,21 +131,7 @@ impl Coordinator {
     }
 }
 
-/// Whether the primary has kept the trace after a drop that it knew. One of 0.2 does not wait for those spans.
-fn knows_drop(summary: &TraceSummary) -> bool {
-    matches!(
-        summary.decision.trigger,
-        Trigger::LateSpan | Trigger::Promoted
-    )
-}
-
 impl QueryPort {
-    /// Whether this node has yet to complete the traces that 0.2 has kept, and journals may still have their spans.
-    pub(crate) fn has_older_keeps(&self) -> bool {
-        let until = *self.shared.storage.older_keeps_until.borrow();
-        until.is_some_and(|until| self.is_within_window(until))
-    }
-
     /// Appends all spans of a kept trace to its shard, which is led here. Returns false if that has failed.
     pub(crate) async fn recall_kept(
         &self,
