@@ -101,7 +101,10 @@ impl LiveFrames {
             };
             let mut lists = store.ask_shards(shards, ask).await?;
             for (_, traces) in &mut lists {
-                traces.retain(|trace| trace.is_kept || selection.has_open_traces);
+                traces.retain(|trace| {
+                    (trace.is_kept || selection.has_open_traces)
+                        && !selection.left_out.contains(&trace.trace_id)
+                });
             }
             if let more @ 1.. = lists.iter().map(|(_, traces)| traces.len()).sum() {
                 task.state().pay(more)?;
