@@ -69,6 +69,11 @@ pub(crate) fn spans(number: u64) -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn page(numbers: impl IntoIterator<Item = u64>) -> EncodedPage {
+    later_page(numbers, 0)
+}
+
+/// Fragments of the same traces, this many records later.
+pub(crate) fn later_page(numbers: impl IntoIterator<Item = u64>, records: u64) -> EncodedPage {
     let contexts = contexts();
     let mut builder = PageBuilder::new();
     for number in numbers {
@@ -83,7 +88,7 @@ pub(crate) fn page(numbers: impl IntoIterator<Item = u64>) -> EncodedPage {
         let head = FragmentHead {
             shard: ShardId(number as u16 % 8),
             trace_id: trace(number),
-            fragment: Lsn(number + 1),
+            fragment: Lsn(number + 1 + records),
             received_at: UnixNanos(number),
         };
         builder.push(head, &spans).unwrap();

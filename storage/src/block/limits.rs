@@ -9,8 +9,6 @@ pub const FILTER_ROW_BYTES: usize = 62 * 64;
 /// Most locators in a leaf page of redb (4 KiB): each has a key of 28 bytes, a value of at least five, and an end
 /// offset.
 pub const LEAF_LOCATORS: usize = 4_096 / 37;
-/// A lookup of up to this many traces in a block checks a whole leaf on both sides of each.
-pub const FEW_LOCATORS: usize = 32;
 /// Most tenants in such a leaf page: each has a name of at least one byte, a number of two, and an end offset.
 pub const LEAF_TENANTS: usize = 4_096 / 7;
 /// Bits of the filter per trace: with seven bits set in one block of 512, one unknown trace in about 60 is looked up

@@ -10,7 +10,7 @@ use spandrel_model::ids::{Bucket, ShardId, TraceId, UnixNanos};
 use spandrel_model::predicate::Predicate;
 use spandrel_model::summary::TraceSummary;
 
-use super::block_test::{DIR, open, spans, tenant, trace, write};
+use super::block_test::{DIR, later_page, open, spans, tenant, trace, write};
 use super::*;
 use crate::disk::{Disk, SimulatedDisk};
 use redb::ReadableTable;
@@ -331,5 +331,57 @@ fn a_rotten_key_hides_no_fragment_from_a_lookup_of_many_traces() {
             );
         }
         std::mem::forget(store);
+    }
+}
+
+/// The rows beside such a trace's first fragment are in order if the wrong leaf has higher keys.
+#[test]
+fn a_misdirected_leaf_hides_no_later_fragment_from_a_lookup_of_many_traces() {
+    let (disk, records) = (SimulatedDisk::new(1), [0, 1_000, 2_000]);
+    let store = open(&disk, 1);
+    let pages = Vec::from(records.map(|records| later_page(0..200, records)));
+    store
+        .commit(&BlockWrite {
+            pages,
+            ..write(BUCKET.0, "a", 0..200)
+        })
+        .unwrap();
+    drop(store);
+    let path = Path::new(DIR).join("bucket-5.block");
+    let image = disk.read(&path).unwrap();
+    let key = |number: u64| (ShardId(u16::try_from(number % 8).unwrap()), trace(number));
+    let rows_in = |page: usize, number: u64| {
+        let id = [&key(number).0.0.to_be_bytes()[..], &trace(number).0].concat();
+        image[page * PAGE..][..PAGE]
+            .windows(id.len())
+            .filter(|bytes| *bytes == id)
+            .count()
+    };
+    let has_locators = |page: &usize| {
+        (0..200)
+            .step_by(3)
+            .any(|number| rows_in(*page, number) == records.len())
+    };
+    let leaves = Vec::from_iter((0..image.len() / PAGE).filter(has_locators));
+    assert!(leaves.len() > 3);
+    for &to in &leaves {
+        // Traces with a fragment in another leaf.
+        let keys = Vec::from_iter(
+            (0..200)
+                .filter(|number| rows_in(to, *number) < records.len())
+                .map(key),
+        );
+        for &from in leaves.iter().filter(|from| **from != to) {
+            let mut wrong = image.clone();
+            wrong.copy_within(from * PAGE..(from + 1) * PAGE, to * PAGE);
+            disk.write_atomically(&path, &wrong).unwrap();
+            let (store, any_time) = (open(&disk, 2), UnixNanos(0)..=UnixNanos(u64::MAX));
+            let found = store.fragments_of_all(Bucket(0), &tenant("a"), &keys, &any_time);
+            assert!(
+                found.is_err_and(|error| error.is_damage()),
+                "page {to} is as {from}"
+            );
+            std::mem::forget(store);
+        }
     }
 }

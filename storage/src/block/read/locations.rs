@@ -3,12 +3,13 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use redb::ReadableTableMetadata;
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 
 use super::{FragmentLocation, check_around, fragments_in};
 use crate::block::error::{BlockError, panic_as_damage};
 use crate::block::file::{BlockFile, Residency};
-use crate::block::limits::{FEW_LOCATORS, LEAF_LOCATORS};
+use crate::block::limits::LEAF_LOCATORS;
 use crate::block::schema::{LOCATOR, Meta};
 use crate::block::store::BlockStore;
 
@@ -55,9 +56,6 @@ impl BlockStore {
 
     /// The fragments of each trace, in the blocks from bucket `oldest` on that have spans with such starts.
     ///
-    /// Checking a whole leaf around each locator takes most of the time. So for many traces it checks only the nearest
-    /// neighbours of those that it finds. That shows a rotten key, but not always a wrong leaf between two fragments.
-    ///
     /// # Errors
     /// When a block cannot be read, or damage may hide a fragment.
     pub fn fragments_of_all(
@@ -86,16 +84,17 @@ impl BlockStore {
                 let Some(number) = view.tenant(tenant)? else {
                     continue;
                 };
-                let (locator, are_few) = (view.table(LOCATOR)?, possible.len() <= FEW_LOCATORS);
+                let locator = view.table(LOCATOR)?;
+                // One walk over the table may be shorter than a walk over a leaf on each side of each trace.
+                let all_rows = usize::try_from(locator.len()?).unwrap_or(usize::MAX);
+                let is_walked = all_rows <= possible.len() * 2 * LEAF_LOCATORS;
+                if is_walked {
+                    check_around(&locator, (0, ShardId(0), TraceId([0; 16])), all_rows)?;
+                }
                 for (trace, found) in possible {
                     let key = (number, trace.0, trace.1);
                     let located = fragments_in(&locator, key)?.into_iter();
-                    let rows = if are_few || located.len() == 0 {
-                        LEAF_LOCATORS
-                    } else {
-                        located.len() + 1
-                    };
-                    check_around(&locator, key, rows)?;
+                    check_around(&locator, key, if is_walked { 0 } else { LEAF_LOCATORS })?;
                     let place = (file.bucket, tenant);
                     found.extend(located.map(|one| FragmentLocation::new(place, trace, one)));
                 }

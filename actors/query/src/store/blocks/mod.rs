@@ -70,7 +70,7 @@ impl Store {
         }
     }
 
-    /// [`Self::fragments`] for many traces, in all blocks or in those with such starts. It is several times as fast.
+    /// [`Self::fragments`] for many traces, in all blocks or in those with such starts.
     pub(crate) fn fragments_of_all(
         &self,
         traces: &[TraceKey],
