@@ -1,6 +1,7 @@
 //! The bodies and errors of both versions. Jaeger has no receipt, so what an answer lacks stands beside its data.
 
 use axum::Json;
+use axum::http::StatusCode;
 use axum::http::header::RETRY_AFTER;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
@@ -69,6 +70,12 @@ impl Lacks {
         });
         (!self.0.is_empty()).then(|| warnings.collect())
     }
+
+    /// An object with one field and these warnings.
+    fn beside(&self, field: &str, value: Value) -> Json<Value> {
+        let warnings = self.warnings().map(|warnings| ("warnings", warnings));
+        Json([(field, value)].into_iter().chain(warnings).collect())
+    }
 }
 
 /// An answer of v1.
@@ -79,9 +86,13 @@ pub(super) fn envelope(data: &[impl Serialize], lacks: &Lacks) -> Json<Value> {
 
 /// An answer of v3 with a list in one field.
 pub(super) fn listed(field: &str, list: &[impl Serialize], lacks: &Lacks) -> Response {
-    let warnings = lacks.warnings().map(|warnings| ("warnings", warnings));
-    let fields = [(field, json!(list))].into_iter().chain(warnings);
-    Json(Value::from_iter(fields)).into_response()
+    lacks.beside(field, json!(list)).into_response()
+}
+
+/// The answer of v3 to a search that finds nothing. Clients of Jaeger compare its message.
+pub(super) fn none_found(lacks: &Lacks) -> Response {
+    let error = json!({"httpCode": StatusCode::NOT_FOUND.as_u16(), "message": "No traces found"});
+    (StatusCode::NOT_FOUND, lacks.beside("error", error)).into_response()
 }
 
 /// An error in the form of v1.

@@ -2,10 +2,10 @@
 
 use axum::extract::Path;
 use axum::response::Response;
-use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::error::PortError;
 use spandrel_model::ids::TraceId;
 
-use super::answer::{Lacks, V1Error, V3Error};
+use super::answer::{Lacks, V1Error, V3Error, none_found};
 use super::question::Question;
 use super::stream::{Form, TraceStream};
 use crate::analysis::budget::Budget;
@@ -104,8 +104,7 @@ async fn search<E>(
     let budget = Budget::new(JAEGER_TIMEOUT_MS);
     let (found, lacks) = question.source.find(search, budget).await?;
     if found.is_empty() && form == Form::V3 {
-        // Clients of Jaeger compare this text.
-        return Err(PortError::new(ErrorClass::NotFound, "not_found", "No traces found").into());
+        return Ok(none_found(&lacks));
     }
     let ids = found.into_iter().map(|trace| trace.trace_id).collect();
     TraceStream::new(question.source, form, budget, ids, lacks)

@@ -65,6 +65,7 @@ impl Query for Fake {
             let has_expired = request.include_dropped && request.filter.from < self.dropped_since;
             let mut answer = stock.search(request);
             answer.receipt.dropped_since = self.dropped_since;
+            answer.receipt.may_lack_drops = self.may_lack_drops;
             let reason = has_expired.then(|| DROPS_HAVE_EXPIRED.to_owned());
             answer
                 .receipt
