@@ -415,7 +415,7 @@ pub fn describe_metrics() {
     }
     let _ = histogram!("spandrel_credit_wait_seconds");
     for trigger in (0..=u8::MAX).map_while(Trigger::from_number) {
-        if !matches!(trigger, Trigger::LateSpan | Trigger::Promoted) {
+        if !trigger.follows_drop() {
             let _ = histogram!(DECISION_DELAY, "trigger" => trigger.as_str());
         }
         for verdict in ["keep", "drop"] {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use spandrel_link::PeerService;
 use spandrel_pages::{PageParts, Pages};
-use spandrel_query::ServedTerms;
+use spandrel_query::{ServedTerms, UpgradeNote};
 use spandrel_runtime::{Env, Shared, disk_hang};
 use spandrel_shards::{Recovered, ShardParts, Shards};
 
@@ -103,6 +103,7 @@ pub(crate) async fn start_actors(
             .await;
         shared.storage.checkpoints.lose_records();
     }
+    let upgrade_note = UpgradeNote::new(&options.data_dir, beginning.boot);
     let counts = CountsNode::start(Arc::clone(&shared), member.clone(), beginning).await;
     let parts = ShardParts {
         shared: Arc::clone(&shared),
@@ -196,10 +197,9 @@ pub(crate) async fn start_actors(
     node.pages.merge_released(Arc::new(node.coordinator()));
     let pages = node.pages.clone();
     let flush = move || pages.flush().map(|flushed| flushed.is_ok());
-    node.shared.spawn_job(
-        "older keeps",
-        node.coordinator().complete_older_keeps(flush),
-    );
+    node.coordinator()
+        .start_completing_older_keeps(upgrade_note, flush)
+        .await;
     let query_server = Arc::new(node.query_server());
     node.member.router.set(PeerService::Query, query_server);
     let (shared, supervisor) = (Arc::clone(&node.shared), node.supervisor.get_cell());

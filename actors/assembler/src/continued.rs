@@ -48,6 +48,12 @@ pub(crate) enum Check {
     Failed,
 }
 
+impl Check {
+    pub(crate) fn has_result(self) -> bool {
+        matches!(self, Self::Answered | Self::Found)
+    }
+}
+
 impl ShardState {
     /// Takes the traces to look for. [`Self::checked`] takes the results.
     pub fn take_unchecked(&mut self) -> Vec<(TenantId, TraceId)> {
@@ -64,7 +70,7 @@ impl ShardState {
         if let Some(entry) = &self.slots[slot as usize]
             && let Phase::Kept(kept) = &entry.phase
             && !entry.partial
-            && !matches!(entry.check, Check::Answered | Check::Found)
+            && !entry.check.has_result()
             && may_follow_drop(entry.has_root, entry.start, kept.record.decided_at)
         {
             self.doubted.push(Recall(kept.record.clone()));

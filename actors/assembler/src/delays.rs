@@ -1,7 +1,7 @@
 //! The time for which traces wait for their first verdict.
 
 use spandrel_model::ids::UnixNanos;
-use spandrel_model::verdict::{Trigger, VerdictRecord};
+use spandrel_model::verdict::VerdictRecord;
 
 use super::entry::Phase;
 use super::state::ShardState;
@@ -11,7 +11,7 @@ impl ShardState {
     /// `None` for a verdict that says nothing about the speed of decisions: a promotion, or one about late spans.
     #[must_use]
     pub fn waiting_since(&self, record: &VerdictRecord) -> Option<UnixNanos> {
-        if matches!(record.trigger, Trigger::LateSpan | Trigger::Promoted) {
+        if record.trigger.follows_drop() {
             return None;
         }
         Some(self.entry(&record.tenant, record.trace_id)?.received_at)
@@ -31,6 +31,8 @@ impl ShardState {
 
 #[cfg(test)]
 mod tests {
+    use spandrel_model::verdict::Trigger;
+
     use spandrel_model::ids::TenantId;
 
     use crate::test_shard::{ERRORS_ONLY, SECOND, TestShard, error_span, span, trace};

@@ -11,14 +11,22 @@ use spandrel_model::verdict::{RecallMark, Verdict, VerdictRecord};
 use super::state::Recall;
 use crate::limits::{LATE_KEEP_MS, MAX_LATE_KEEPS};
 
-/// What the next primary must do about a trace.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Need {
-    /// Copy its spans to all replicas.
-    Recall,
-    /// Ask whether another node has dropped earlier spans.
-    Question,
-    Both,
+/// The work that a trace leaves for the next primary.
+#[derive(Debug, Clone, Copy, Default)]
+struct Need {
+    /// It must copy the spans to all replicas.
+    recall: bool,
+    /// It must ask whether some node has dropped earlier spans.
+    question: bool,
+    /// A primary has repeated the keep, because it waits for other nodes.
+    is_pending: bool,
+}
+
+impl Need {
+    /// Whether it is only the doubt of a follower, which the primary has probably settled.
+    fn is_slight(self) -> bool {
+        !self.recall && !self.is_pending
+    }
 }
 
 /// A trace that was kept late.
@@ -34,7 +42,7 @@ struct LateKeep {
 impl LateKeep {
     /// Whether only journals may have its earlier spans. Those of other traces are in blocks.
     fn may_lose_spans(&self) -> bool {
-        self.need != Need::Recall || self.record.follows_drop()
+        self.need.question || self.record.follows_drop()
     }
 }
 
@@ -54,40 +62,46 @@ pub(crate) struct LateKeeps {
 impl LateKeeps {
     /// Notes a trace, or renews its note.
     pub(crate) fn add(&mut self, keep: &VerdictRecord, at: Lsn, now: UnixNanos) {
-        let need = keep.recall_mark().map_or(Need::Recall, |_| Need::Both);
+        let mark = keep.recall_mark();
+        let need = Need {
+            recall: mark != Some(RecallMark::Doubted),
+            question: mark.is_some(),
+            is_pending: mark.is_some(),
+        };
         self.insert(keep, Some(at), now, need);
     }
 
     pub(crate) fn add_doubt(&mut self, keep: &VerdictRecord, now: UnixNanos) {
-        self.insert(keep, None, now, Need::Question);
+        let need = Need {
+            question: true,
+            ..Need::default()
+        };
+        self.insert(keep, None, now, need);
     }
 
     fn insert(&mut self, keep: &VerdictRecord, at: Option<Lsn>, now: UnixNanos, need: Need) {
         let key = (keep.tenant.clone(), keep.trace_id);
         let known = self.notes.get(&key);
+        let before = known.map_or_else(Need::default, |known| known.need);
         let late = LateKeep {
             record: keep.marked(None),
             at: at.or(known.and_then(|known| known.at)),
             noted_at: now,
-            need: if known.is_none_or(|known| known.need == need) {
-                need
-            } else {
-                Need::Both
+            need: Need {
+                recall: need.recall || before.recall,
+                question: need.question || before.question,
+                is_pending: need.is_pending || before.is_pending,
             },
         };
         self.notes.insert(key, late);
         let worth = |(_, late): &(_, &LateKeep)| {
-            (
-                late.may_lose_spans(),
-                late.need != Need::Question,
-                late.noted_at,
-            )
+            (late.may_lose_spans(), !late.need.is_slight(), late.noted_at)
         };
         if self.notes.len() > MAX_LATE_KEEPS
             && let Some((least, _)) = self.notes.iter().min_by_key(worth)
             && let Some(least) = self.notes.remove(&least.clone())
         {
-            if least.need == Need::Question {
+            if least.need.is_slight() {
                 self.lost_doubt = Some(least);
             } else if least.may_lose_spans() {
                 self.give_up(&least.record, least.at, now);
@@ -113,7 +127,7 @@ impl LateKeeps {
                 record: keep.marked(None),
                 at,
                 noted_at: now,
-                need: Need::Both,
+                need: Need::default(),
             });
         }
     }
@@ -132,7 +146,7 @@ impl LateKeeps {
         let pending = self
             .notes
             .values()
-            .filter(|late| late.need == Need::Both && late.record.tenant == *tenant);
+            .filter(|late| late.need.is_pending && late.record.tenant == *tenant);
         pending.map(|late| late.record.decided_at).max()
     }
 
@@ -159,10 +173,10 @@ impl LateKeeps {
         }
         for late in self.notes.values() {
             let has_drop = late.record.follows_drop();
-            if late.need != Need::Question || has_drop {
+            if late.need.recall || has_drop {
                 recall.push(Recall(late.record.clone()));
             }
-            if late.need != Need::Recall && !has_drop {
+            if late.need.question && !has_drop {
                 doubted.push(Recall(late.record.clone()));
             }
         }
@@ -269,6 +283,18 @@ mod tests {
         let keep = keep.marked(Some(RecallMark::Pending));
         notes.add_repeated(&keep, keep.input_lsn, keep.decided_at);
         assert_eq!(resumed(&mut notes, keep.decided_at), (1, 1));
+    }
+
+    #[test]
+    fn the_next_primary_recalls_no_keep_that_is_only_doubted() {
+        let (keep, mut notes) = (keep(Trigger::EarlyKeep), LateKeeps::default());
+        notes.add_repeated(
+            &keep.marked(Some(RecallMark::Doubted)),
+            keep.input_lsn,
+            keep.decided_at,
+        );
+        assert_eq!(notes.newest_pending(&keep.tenant), Some(keep.decided_at));
+        assert_eq!(resumed(&mut notes, keep.decided_at), (0, 1));
     }
 
     #[test]

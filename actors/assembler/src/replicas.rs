@@ -1,7 +1,7 @@
 //! Replication of a shard's state: records that a resync repeats for joining replicas, and changes of the primary.
 
 use spandrel_model::ids::{Bucket, Lsn, TenantId, Term, TraceId, UnixNanos};
-use spandrel_model::verdict::{Trigger, Verdict, VerdictRecord};
+use spandrel_model::verdict::{Verdict, VerdictRecord};
 
 use super::entry::Phase;
 use super::repeated_late_spans::RepeatedLateSpans;
@@ -103,7 +103,7 @@ impl ShardState {
         // A replica that has the keep has all records of its term: none joins the in-sync set within a term.
         let first = keep.references.first();
         let is_of_one_term = first.is_some_and(|first| first.term() == at.term());
-        let is_late = matches!(keep.trigger, Trigger::LateSpan | Trigger::Promoted);
+        let is_late = keep.trigger.follows_drop();
         let may_lack = is_late && !is_of_one_term;
         if may_lack {
             self.late_keeps.add(keep, at, now);

@@ -30,4 +30,4 @@ pub use coordinator::{Coordinator, CoordinatorParts};
 pub use server::QueryServer;
 #[cfg(any(test, feature = "testing"))]
 pub use server::message_oracle::check_any;
-pub use store::{QueryPort, ServedTerms};
+pub use store::{QueryPort, ServedTerms, UpgradeNote};

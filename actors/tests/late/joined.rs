@@ -351,6 +351,15 @@ async fn answers_name_the_only_node_that_can_know_a_drop_until_it_is_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_keep_without_its_drop_is_named_beyond_a_restart_and_completed_by_an_upgrade() {
+    upgrade_after_too_many_doubts(false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upgrade_completes_a_keep_although_all_nodes_restart_with_the_last_one() {
+    upgrade_after_too_many_doubts(true).await;
+}
+
+async fn upgrade_after_too_many_doubts(all_restart: bool) {
     let cluster = Cluster::new();
     let [first, second, third] = with_silent_drops(&cluster).await;
     let says_so = async |node: &TestNode| {
@@ -383,29 +392,31 @@ async fn a_keep_without_its_drop_is_named_beyond_a_restart_and_completed_by_an_u
     send(&second, &jobs(true)[..1]).await;
     pass(20).await;
     cluster.network.heal(&address(1));
-    for (version, spans) in [(VERSION_0_2, vec![]), (VERSION_0_3, vec![2])] {
-        cluster.network.set_version(&address(1), version);
-        pass(30).await;
-        let answer = third
-            .node
-            .query()
-            .search(request(&third, BOTH))
-            .await
-            .unwrap();
-        assert_eq!(
+    let found = async |node: &TestNode| {
+        let answer = node.node.query().search(request(node, BOTH)).await.unwrap();
+        (
             Vec::from_iter(answer.traces.iter().map(|it| it.span_count)),
-            spans
-        );
-        assert_eq!(answer.receipt.may_lack_drops, version == VERSION_0_2);
+            answer.receipt.may_lack_drops,
+        )
+    };
+    cluster.network.set_version(&address(1), VERSION_0_2);
+    pass(30).await;
+    assert_eq!(found(&third).await, (vec![], true));
+    if !all_restart {
+        cluster.network.set_version(&address(1), VERSION_0_3);
+        pass(30).await;
+        assert_eq!(found(&third).await, (vec![2], false));
     }
 
     // The records of that time are no longer replayed.
     pass(30).await;
     stop_all([first.node, second.node, third.node]).await;
+    cluster.network.set_version(&address(1), VERSION_0_3);
     let restarted = tokio::join!(cluster.restart(1), cluster.restart(2), cluster.restart(3));
     let nodes = <[Node; 3]>::from(restarted).map(|node| cluster.test_node(node));
     pass(30).await;
     assert!(says_so(&nodes[2]).await, "after a restart");
+    assert_eq!(found(&nodes[2]).await, (vec![2], false));
     stop_all(nodes.map(|one| one.node)).await;
 }
 

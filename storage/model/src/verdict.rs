@@ -52,6 +52,12 @@ impl Trigger {
         }
     }
 
+    /// Whether its keeps replace a drop.
+    #[must_use]
+    pub fn follows_drop(self) -> bool {
+        matches!(self, Self::LateSpan | Self::Promoted)
+    }
+
     /// Decodes the number that is stored on disk.
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
@@ -126,8 +132,7 @@ impl VerdictRecord {
     /// Whether this is a drop, or a keep that replaced one.
     #[must_use]
     pub fn follows_drop(&self) -> bool {
-        self.verdict == Verdict::Drop
-            || matches!(self.trigger, Trigger::LateSpan | Trigger::Promoted)
+        self.verdict == Verdict::Drop || self.trigger.follows_drop()
     }
 
     /// Whether a policy keeps the trace, and the tenant's budget has dropped it.
@@ -165,6 +170,8 @@ pub enum RecallMark {
     Pending = 0,
     /// It has no room to wait for them, nor perhaps for those of earlier keeps.
     GivenUp = 1,
+    /// It has yet to learn whether there are any.
+    Doubted = 2,
 }
 
 impl VerdictRecord {
@@ -188,10 +195,10 @@ impl VerdictRecord {
             .limiters
             .iter()
             .find(|reading| reading.limiter == RECALL_READING)?;
-        Some(if reading.level == RecallMark::Pending as u64 {
-            RecallMark::Pending
-        } else {
-            RecallMark::GivenUp
+        Some(match reading.level {
+            0 => RecallMark::Pending,
+            2 => RecallMark::Doubted,
+            _ => RecallMark::GivenUp,
         })
     }
 }

@@ -102,15 +102,36 @@ impl VerdictReader<'_> {
         trace: TraceId,
         last: Lsn,
     ) -> Result<Option<(VerdictRecord, UnixNanos)>, JournalError> {
+        Ok(self.of_all(shard, tenant, &[trace], last)?.pop().flatten())
+    }
+
+    /// The same for each of some traces. It decodes each record once, however often their verdicts were repeated.
+    ///
+    /// # Errors
+    /// As [`Journal::verdict`].
+    pub fn of_all(
+        &mut self,
+        shard: ShardId,
+        tenant: &TenantId,
+        traces: &[TraceId],
+        last: Lsn,
+    ) -> Result<Vec<Option<(VerdictRecord, UnixNanos)>>, JournalError> {
         let journal = self.journal;
         // The journal may contain a repeated verdict after newer ones, so the newest is the one with the highest
         // `input_lsn`.
-        let mut newest: Option<(VerdictRecord, UnixNanos)> = None;
+        let mut all: Vec<Option<(VerdictRecord, UnixNanos)>> = vec![None; traces.len()];
         for slice in journal.held_slices().iter().rev() {
-            let hash = slice.hash(shard, tenant, trace);
-            let positions = slice.verdict_positions(shard, hash);
-            let positions = positions.map_err(|error| error.during("look a verdict up"))?;
-            for (id, index) in positions {
+            let mut places = Vec::new();
+            for (number, trace) in traces.iter().enumerate() {
+                let positions = slice.verdict_positions(shard, slice.hash(shard, tenant, *trace));
+                let positions = positions.map_err(|error| error.during("look a verdict up"))?;
+                places.extend(positions.into_iter().map(|position| (position, number)));
+            }
+            places.sort_unstable();
+            for ((id, index), number) in places.into_iter().rev() {
+                let (Some(trace), Some(newest)) = (traces.get(number), all.get_mut(number)) else {
+                    continue;
+                };
                 let frame = match journal.frame(id) {
                     Err(JournalError::Gone { .. }) => continue,
                     read => read?,
@@ -133,14 +154,14 @@ impl VerdictReader<'_> {
                 let known = newest.as_ref().map(|(newest, _)| newest.input_lsn);
                 let found = verdicts.get(index).filter(|verdict| {
                     verdict.tenant == *tenant
-                        && verdict.trace_id == trace
+                        && verdict.trace_id == *trace
                         && known < Some(verdict.input_lsn)
                 });
                 let dated = |it: &VerdictRecord| (it.clone(), slice.state.read().first_commit);
-                newest = found.map(dated).or(newest);
+                *newest = found.map(dated).or(newest.take());
             }
         }
-        Ok(newest)
+        Ok(all)
     }
 
     fn decoded(

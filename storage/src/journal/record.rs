@@ -1,7 +1,7 @@
 //! Names for the records and frames of the journal.
 
 use spandrel_model::ids::{Lsn, ShardId, Term, UnixNanos};
-use spandrel_model::verdict::{Trigger, VerdictRecord};
+use spandrel_model::verdict::VerdictRecord;
 
 /// The content of a record. The numbers are stored on disk: never reuse one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,8 +46,7 @@ impl RecordKind {
     /// Whether a verdict in such a record may follow another one about its trace.
     #[must_use]
     pub fn may_replace(self, verdict: &VerdictRecord) -> bool {
-        self == Self::RepeatedVerdicts
-            || matches!(verdict.trigger, Trigger::LateSpan | Trigger::Promoted)
+        self == Self::RepeatedVerdicts || verdict.trigger.follows_drop()
     }
 
     /// The bit of this kind in a frame's set of kinds: spans, verdicts or pages.

@@ -166,7 +166,7 @@ impl ShardState {
             summary,
             stored: kept.stored,
             has_earlier: kept.stored || entry.check == Check::Found,
-            is_unchecked: !matches!(entry.check, Check::Answered | Check::Found),
+            is_unchecked: !entry.check.has_result(),
         };
         if let Some(Phase::Kept(kept)) = self.slots[slot as usize]
             .as_mut()

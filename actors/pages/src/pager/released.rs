@@ -33,14 +33,7 @@ pub(crate) async fn merge_released(shared: Arc<Shared>, cluster: Arc<dyn StoredT
         });
         all
     };
-    let released = shared.block(Stage::Index, list).await;
-    if !released.is_empty() {
-        shared
-            .storage
-            .older_keeps_until
-            .send_replace(Some(shared.env.now()));
-    }
-    for block in released.into_iter().rev() {
+    for block in shared.block(Stage::Index, list).await.into_iter().rev() {
         shared.storage.unexamined.set(Some(block.bucket));
         let mut pause = Duration::from_millis(EARLIER_PARTS_PAUSE_MS);
         while let Err(error) = examine(&shared, &*cluster, &block).await {

@@ -50,7 +50,7 @@ pub(crate) use self::candidates::{Candidate, Candidates, Origin};
 pub(crate) use self::census::TraceSink;
 pub(crate) use self::divided::{LatestStarts, WantedDivided};
 pub(crate) use self::names::NameSink;
-pub(crate) use self::older_keeps::knows_drop;
+pub use self::older_keeps::UpgradeNote;
 pub(crate) use self::scan::{SpanSelection, SpanSink, Weights};
 pub(crate) use self::task::Task;
 pub(crate) use self::traces::first_keep::FirstKeep;

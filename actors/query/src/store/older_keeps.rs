@@ -1,17 +1,63 @@
 //! Lists the stored traces that 0.2 may have kept without their dropped spans (`kinds/trace/older_keeps.rs`).
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use spandrel_assembler::may_follow_drop;
 use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
-use spandrel_model::verdict::Trigger;
 use spandrel_runtime::Stage;
 use spandrel_storage::block::{BlockError, BlockInfo};
-use tokio::sync::watch;
 
 use super::port::QueryPort;
 use crate::limits::OLDER_KEEPS_SUMMARIES;
+
+/// The file `upgraded`, with the number of the node's last start if it had completed these traces then, and otherwise 0.
+/// The starts of 0.2 are counted too, so a rollback outdates the file.
+pub struct UpgradeNote {
+    path: PathBuf,
+    boot: u64,
+    /// The number that this process has written.
+    written: Option<u64>,
+}
+
+impl UpgradeNote {
+    /// `boot` is the number of this start.
+    #[must_use]
+    pub fn new(data_dir: &Path, boot: u64) -> Self {
+        Self {
+            path: data_dir.join("upgraded"),
+            boot,
+            written: None,
+        }
+    }
+
+    /// Whether the previous process has left no trace to complete.
+    pub(crate) async fn was_done(&self, port: &QueryPort) -> bool {
+        let (disk, path) = (Arc::clone(&port.shared.env.disk), self.path.clone());
+        let read = port.shared.env.block(move || disk.read(&path)).await;
+        let boot = read
+            .ok()
+            .and_then(|text| String::from_utf8(text).ok()?.parse::<u64>().ok());
+        boot.is_some_and(|boot| boot > 0 && Some(boot) == self.boot.checked_sub(1))
+    }
+
+    /// Notes until when 0.2 may have kept such traces, or that they are whole. After a failed write the next call tries again.
+    pub(crate) async fn set(&mut self, port: &QueryPort, until: Option<UnixNanos>) {
+        *port.shared.storage.older_keeps_until.lock() = until;
+        let boot = if until.is_none() { self.boot } else { 0 };
+        if self.written == Some(boot) {
+            return;
+        }
+        let (disk, path) = (Arc::clone(&port.shared.env.disk), self.path.clone());
+        let write = move || disk.write_atomically(&path, boot.to_string().as_bytes());
+        let written = port.shared.env.block(write).await;
+        if let Err(error) = &written {
+            tracing::warn!(path = %self.path.display(), %error, "the progress of an upgrade cannot be noted on disk");
+        }
+        self.written = written.ok().map(|()| boot);
+    }
+}
 
 /// A walk over the summaries in the blocks of the recovery window.
 pub(crate) struct SuspectKeeps {
@@ -39,7 +85,8 @@ impl SuspectKeeps {
             let kept_at = one.decision.decided_at;
             scattered.contains(one.shard)
                 && port.is_within_window(kept_at)
-                && (knows_drop(one) || may_follow_drop(one.has_root(), one.start, kept_at))
+                && (one.decision.trigger.follows_drop()
+                    || may_follow_drop(one.has_root(), one.start, kept_at))
         };
         Some(read.map(|read| {
             read.into_iter()
@@ -50,23 +97,10 @@ impl SuspectKeeps {
     }
 }
 
-/// Whether the primary has kept the trace after a drop that it knew. One of 0.2 does not wait for those spans.
-pub(crate) fn knows_drop(summary: &TraceSummary) -> bool {
-    matches!(
-        summary.decision.trigger,
-        Trigger::LateSpan | Trigger::Promoted
-    )
-}
-
 impl QueryPort {
-    /// Until when 0.2 may have kept such traces; `None` once they are whole.
-    pub(crate) fn older_keeps_until(&self) -> &watch::Sender<Option<UnixNanos>> {
-        &self.shared.storage.older_keeps_until
-    }
-
-    /// Whether this node has yet to complete them, and journals may still have their spans.
+    /// Whether this node has yet to complete such traces, and journals may still have their spans.
     pub(crate) fn has_older_keeps(&self) -> bool {
-        let until = *self.older_keeps_until().borrow();
+        let until = *self.shared.storage.older_keeps_until.lock();
         until.is_some_and(|until| self.is_within_window(until))
     }
 

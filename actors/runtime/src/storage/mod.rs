@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use spandrel_assembler::EarlierVerdict;
 use spandrel_assembler::limits::REPEATED_VERDICTS_MS;
+use spandrel_assembler::{EarlierVerdict, may_follow_drop};
 use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::routing::ShardRouter;
@@ -30,7 +30,6 @@ use crate::limits::SHARED_JOURNAL_PERCENT;
 use checkpoints::Checkpoints;
 use recent_summaries::RecentSummaries;
 use removals::Removals;
-use tokio::sync::watch;
 use unexamined::Unexamined;
 
 /// The decision on a trace cannot be read.
@@ -73,7 +72,12 @@ impl KnownVerdicts {
     /// Whether the spans of a summary may have been taken for a new trace although they continue a stored one.
     #[must_use]
     pub fn may_continue(self, summary: &TraceSummary) -> bool {
-        !summary.has_root() || summary.start < self.since(summary.decision.decided_at)
+        summary.start < self.covered_since
+            || may_follow_drop(
+                summary.has_root(),
+                summary.start,
+                summary.decision.decided_at,
+            )
     }
 }
 
@@ -96,7 +100,7 @@ pub struct Storage {
     /// The blocks that have yet to list the traces that they continue.
     pub unexamined: Unexamined,
     /// Until then 0.2 may have kept traces without the spans that were dropped at first; `None` once they are collected.
-    pub older_keeps_until: watch::Sender<Option<UnixNanos>>,
+    pub older_keeps_until: Mutex<Option<UnixNanos>>,
 }
 
 impl Storage {
@@ -112,7 +116,7 @@ impl Storage {
             checkpoints: Checkpoints::read(&journal, router.shards()),
             removals: Removals::default(),
             unexamined: Unexamined::default(),
-            older_keeps_until: watch::Sender::default(),
+            older_keeps_until: Mutex::default(),
             router,
             bucket_nanos,
             recovery_window_nanos,

@@ -47,7 +47,7 @@ pub trait StoredTraces: Send + Sync {
         traces: &[TraceId],
     ) -> Vec<(EarlierPart, MissedDrop)>;
 
-    /// The same, but only among those drops. It fetches no trace.
+    /// Finds out whether any node has dropped kept traces in an earlier term. It fetches no trace.
     async fn missed_drops(
         &self,
         tenant: &TenantId,

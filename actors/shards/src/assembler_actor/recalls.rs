@@ -31,7 +31,7 @@ pub(super) struct Recalls {
     postponed: Vec<(Recall, UnixNanos)>,
     /// The traces that may need a recall. They hold up no handover either.
     doubts: Doubts,
-    /// The keeps to repeat next.
+    /// The marked keeps to repeat next.
     unrenewed: Vec<VerdictRecord>,
     renewed_at: UnixNanos,
 }
@@ -60,23 +60,31 @@ impl Recalls {
         given_up: Option<&VerdictRecord>,
         now: UnixNanos,
     ) -> Vec<VerdictRecord> {
-        let pending = |keep: &VerdictRecord| keep.marked(Some(RecallMark::Pending));
-        let mut keeps = Vec::from_iter(std::mem::take(&mut self.unrenewed).iter().map(pending));
+        let mut keeps = std::mem::take(&mut self.unrenewed);
         if now.since(self.renewed_at) >= RECALL_RENEWAL_MS * UnixNanos::PER_MILLI {
             let waiting = self.waiting.iter().map(|(wanted, _)| wanted);
             let postponed = self.postponed.iter().map(|(wanted, _)| wanted);
-            let all = self
-                .running
-                .iter()
-                .chain(waiting)
-                .chain(postponed)
-                .chain(self.doubts.all());
-            keeps.extend(all.map(|wanted| pending(&wanted.0)));
+            keeps.extend(
+                self.running
+                    .iter()
+                    .chain(waiting)
+                    .chain(postponed)
+                    .map(pending),
+            );
+            keeps.extend(self.doubts.all().map(doubted));
             keeps.extend(given_up.map(|keep| keep.marked(Some(RecallMark::GivenUp))));
             self.renewed_at = now;
         }
         keeps
     }
+}
+
+fn pending(Recall(keep): &Recall) -> VerdictRecord {
+    keep.marked(Some(RecallMark::Pending))
+}
+
+fn doubted(Recall(keep): &Recall) -> VerdictRecord {
+    keep.marked(Some(RecallMark::Doubted))
 }
 
 impl AssemblerState {
@@ -118,37 +126,51 @@ impl AssemblerState {
             let has_drop = wanted.0.follows_drop();
             self.queue_recall(wanted, has_drop, now);
         }
-        if self.role != ShardRole::Primary {
-            let recalls = &mut self.recalls;
-            for Recall(keep) in doubted.iter().chain(recalls.doubts.all()) {
-                self.state.note_doubt(keep, now);
-            }
-            recalls.waiting = VecDeque::new();
-            (recalls.postponed, recalls.unrenewed) = (Vec::new(), Vec::new());
-            recalls.doubts.clear();
-            return self.show_recalls();
+        if self.role == ShardRole::Primary {
+            self.lead_recalls(doubted, (self.log(writer, myself), cluster), now);
+        } else {
+            self.leave_recalls(&doubted, now);
         }
+        self.show_recalls();
+    }
+
+    /// A follower only notes its doubts, in case it leads the shard next.
+    fn leave_recalls(&mut self, doubted: &[Recall], now: UnixNanos) {
+        let recalls = &mut self.recalls;
+        for Recall(keep) in doubted.iter().chain(recalls.doubts.all()) {
+            self.state.note_doubt(keep, now);
+        }
+        recalls.waiting = VecDeque::new();
+        (recalls.postponed, recalls.unrenewed) = (Vec::new(), Vec::new());
+        recalls.doubts.clear();
+    }
+
+    /// The primary asks about its doubts, repeats the keeps that wait, and begins the next recall.
+    fn lead_recalls(
+        &mut self,
+        doubted: Vec<Recall>,
+        (log, cluster): (ShardLog, Arc<dyn StoredTraces>),
+        now: UnixNanos,
+    ) {
         for wanted in doubted {
             if let Some(excess) = self.recalls.doubts.add(wanted) {
                 self.give_up_recall(&excess, now);
             }
         }
-        self.show_recalls();
         if self.recalls.doubts.is_due(now) {
-            let log = self.log(writer, myself);
-            self.recalls.doubts.ask(log, Arc::clone(&cluster));
+            self.recalls.doubts.ask(log.clone(), Arc::clone(&cluster));
         }
         let given_up = self.given_up().cloned();
         let keeps = self.recalls.take_renewals(given_up.as_ref(), now);
         if !keeps.is_empty() {
-            let log = self.log(writer, myself);
+            let log = log.clone();
             // If this fails, the next renewal follows before the notes expire.
             self.shared.spawn_job("recall", async move {
                 drop(repeat_verdicts(&log, &keeps).await)
             });
         }
         if self.recalls.running.is_none() {
-            self.begin_recall(self.log(writer, myself), cluster);
+            self.begin_recall(log, cluster);
         }
     }
 
@@ -177,7 +199,7 @@ impl AssemblerState {
         if recalls.postponed.len() >= MAX_RECALLS {
             return self.give_up_recall(&wanted, self.shared.env.now());
         }
-        recalls.unrenewed.push(wanted.0.clone());
+        recalls.unrenewed.push(pending(&wanted));
         recalls.postponed.push((wanted, until));
     }
 
@@ -204,10 +226,11 @@ impl AssemblerState {
         now: UnixNanos,
     ) {
         let (dropped, unheard) = self.recalls.doubts.answered(answers);
-        let pending = unheard.iter().chain(&dropped);
-        self.recalls
-            .unrenewed
-            .extend(pending.map(|wanted| wanted.0.clone()));
+        let marked = unheard
+            .iter()
+            .map(doubted)
+            .chain(dropped.iter().map(pending));
+        self.recalls.unrenewed.extend(marked);
         for wanted in dropped {
             self.queue_recall(wanted, true, now);
         }

@@ -34,6 +34,7 @@ use crate::limits::{
 use crate::writer::{Append, AppendAnswer, Part, Ticket, WriterMessage};
 
 /// A shard whose open records are repeated.
+#[derive(Clone)]
 pub(crate) struct ShardLog {
     pub(crate) shared: Arc<Shared>,
     pub(crate) writer: ActorRef<WriterMessage>,

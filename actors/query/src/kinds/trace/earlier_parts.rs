@@ -181,30 +181,23 @@ impl Coordinator {
         results.buffered(EARLIER_FETCHES_AT_ONCE).collect().await
     }
 
-    /// The result for each trace.
+    /// The result for each kept trace. A drop that only this node knows counts too, because another may have made the keep.
     pub(crate) async fn find_missed_drops(
         &self,
         tenant: &TenantId,
         shard: ShardId,
         traces: &[TraceId],
     ) -> Vec<MissedDrop> {
-        let candidates = match self.before_missed_drops(shard).await {
+        let term = self.state().shard(shard).map(|record| record.term);
+        let mut found = match term
+            .filter(|_| self.is_scattered(shard))
+            .map(Lsn::before_term)
+        {
             None => Candidates::default(),
             before => self.candidates((tenant, shard), traces, before).await,
         };
-        Vec::from_iter(traces.iter().map(|trace| candidates.missed_drop(*trace)))
-    }
-
-    /// Those of some traces that any node has dropped in an earlier term; `None` if one that may have has not answered.
-    pub(super) async fn find_all_drops(
-        &self,
-        tenant: &TenantId,
-        shard: ShardId,
-        traces: &[TraceId],
-    ) -> Option<BTreeSet<TraceId>> {
-        let before = Lsn::before_term(self.state().shard(shard)?.term);
-        let found = self.candidates((tenant, shard), traces, Some(before)).await;
-        (!found.is_unheard).then(|| &found.dropped | &found.dropped_here)
+        found.dropped.append(&mut found.dropped_here);
+        Vec::from_iter(traces.iter().map(|trace| found.missed_drop(*trace)))
     }
 
     /// The end of the shard's earlier terms, if this node may lack drops of them.

@@ -2,14 +2,17 @@
 //! ones. Once all nodes are upgraded, each looks for such traces in its blocks, and has their primaries recall them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use spandrel_assembler::MissedDrop;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{ShardId, TenantId, TraceId};
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::TraceLookup;
 use spandrel_model::search::TraceState;
+use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::wire::Promote;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
@@ -17,28 +20,48 @@ use spandrel_runtime::{AssemblerMessage, StoredTraces};
 
 use super::Marks;
 use crate::coordinator::{Coordinator, lookup_deadline};
+use crate::coverage::ALL_TIMES;
 use crate::limits::OLDER_KEEPS_PAUSE_MS;
-use crate::store::{QueryPort, knows_drop};
+use crate::store::{QueryPort, UpgradeNote};
 
 impl Coordinator {
-    /// Runs until the node stops. `flush` writes the kept traces to blocks, and returns false if it fails.
-    pub async fn complete_older_keeps<F: Future<Output = bool>>(self, flush: impl Fn() -> F) {
+    /// Reads the note of the previous process, and starts the job. `flush` writes the kept traces to blocks, and returns
+    /// false if it fails.
+    pub async fn start_completing_older_keeps<F: Future<Output = bool> + Send + 'static>(
+        self,
+        mut note: UpgradeNote,
+        flush: impl Fn() -> F + Send + 'static,
+    ) {
+        let is_done = self.has_no_peers() || note.was_done(self.local()).await;
+        note.set(self.local(), (!is_done).then(|| self.now())).await;
+        let shared = Arc::clone(&self.local().shared);
+        shared.spawn_job("older keeps", self.complete_older_keeps(note, flush));
+    }
+
+    /// Runs until the node stops.
+    async fn complete_older_keeps<F: Future<Output = bool>>(
+        self,
+        mut note: UpgradeNote,
+        flush: impl Fn() -> F,
+    ) {
         let Some(link) = &self.parts.link else { return };
-        let until = self.local().older_keeps_until();
-        let (mut peers, mut cluster, mut due) =
-            (link.peers(), self.parts.cluster.clone(), until.subscribe());
+        let (mut peers, mut cluster) = (link.peers(), self.parts.cluster.clone());
         let (mut was_mixed, mut pause_ms) = (false, OLDER_KEEPS_PAUSE_MS);
         loop {
             let is_mixed = self.has_older_member();
-            if std::mem::replace(&mut was_mixed, is_mixed) != is_mixed {
-                until.send_replace(Some(self.now()));
+            if std::mem::replace(&mut was_mixed, is_mixed) || is_mixed {
+                note.set(self.local(), Some(self.now())).await;
                 pause_ms = OLDER_KEEPS_PAUSE_MS;
             }
-            if !is_mixed && self.local().has_older_keeps() && self.reaches_all() {
-                let is_whole = self.has_no_peers()
-                    || self.local().window().scattered(&self.state()).is_empty();
-                if is_whole || (flush().await && self.complete_stored().await) {
-                    until.send_replace(None);
+            if !is_mixed && !self.local().has_older_keeps() {
+                note.set(self.local(), None).await;
+            } else if !is_mixed && self.reaches_all() {
+                // An outdated map may not show that shards have moved.
+                let is_done = self.stale_map(ALL_TIMES).await.is_none()
+                    && (self.local().window().scattered(&self.state()).is_empty()
+                        || (flush().await && self.complete_stored().await));
+                if is_done {
+                    note.set(self.local(), None).await;
                 } else {
                     tokio::time::sleep(Duration::from_millis(pause_ms)).await;
                     pause_ms = pause_ms.saturating_add(pause_ms / 2);
@@ -49,7 +72,6 @@ impl Coordinator {
                 biased;
                 changed = peers.changed() => changed,
                 changed = cluster.changed() => changed,
-                changed = due.changed() => changed,
             };
             if changed.is_err() {
                 return;
@@ -74,13 +96,15 @@ impl Coordinator {
             }
             for ((tenant, shard), summaries) in groups {
                 let ids = Vec::from_iter(summaries.iter().map(|one| one.trace_id));
-                let Some(dropped) = self.find_all_drops(&tenant, shard, &ids).await else {
+                let drops = self.find_missed_drops(&tenant, shard, &ids).await;
+                if drops.contains(&MissedDrop::Unheard) {
                     return false;
+                }
+                // A primary of 0.2 does not wait for the spans of a drop that it knows.
+                let has_drop = |(one, missed): &(&TraceSummary, _)| {
+                    *missed == MissedDrop::Elsewhere || one.decision.trigger.follows_drop()
                 };
-                for one in summaries
-                    .iter()
-                    .filter(|one| knows_drop(one) || dropped.contains(&one.trace_id))
-                {
+                for (one, _) in summaries.iter().zip(drops).filter(has_drop) {
                     is_done &=
                         self.complete_trace(&tenant, shard, one.trace_id).await == Some(true);
                 }

@@ -342,24 +342,40 @@ pub(crate) fn dropped_trace(store: &Store, record: &VerdictRecord) -> Unverified
 }
 
 impl Store {
-    /// The traces among these that were dropped up to a record, and not kept in knowledge of that; also those whose verdicts
-    /// cannot be read.
+    /// Finds the traces that were dropped up to a record and not kept in knowledge of that, and those whose verdicts cannot be
+    /// read. All are of one shard.
     pub(crate) fn dropped_among(&self, ids: &[TraceId], last: Lsn) -> Vec<TraceId> {
         let journal = &self.shared.storage.journal;
-        let mut verdicts = journal.verdict_reader();
-        let mut drop_of =
-            |key: TraceKey| match verdicts.with_time(key.0, &self.tenant, key.1, last)? {
-                Some((keep, _)) if keep.verdict == Verdict::Keep => {
-                    self.overlooked_drop(key, &keep)
-                }
-                newest => Ok(newest.map(|(drop, _)| drop)),
-            };
-        let is_dropped = |id: &TraceId| {
-            let shard = self.shard(*id);
-            journal.maybe_decided(shard, &self.tenant, *id)
-                && !matches!(drop_of((shard, *id)), Ok(None))
+        let Some(shard) = ids.first().map(|id| self.shard(*id)) else {
+            return Vec::new();
         };
-        ids.iter().copied().filter(is_dropped).collect()
+        let ids = Vec::from_iter(
+            ids.iter()
+                .copied()
+                .filter(|id| journal.maybe_decided(shard, &self.tenant, *id)),
+        );
+        let verdicts = match journal
+            .verdict_reader()
+            .of_all(shard, &self.tenant, &ids, last)
+        {
+            Ok(verdicts) => verdicts,
+            // One damaged frame must not make all traces look dropped.
+            Err(_) if ids.len() > 1 => {
+                return ids
+                    .chunks(1)
+                    .flat_map(|one| self.dropped_among(one, last))
+                    .collect();
+            }
+            Err(_) => return ids,
+        };
+        let is_dropped = |id, (newest, _): (VerdictRecord, _)| {
+            newest.verdict == Verdict::Drop
+                || !matches!(self.overlooked_drop((shard, id), &newest), Ok(None))
+        };
+        let found = ids.into_iter().zip(verdicts);
+        found
+            .filter_map(|(id, newest)| is_dropped(id, newest?).then_some(id))
+            .collect()
     }
 
     /// The drop before a keep whose primary had joined too late to know of it.

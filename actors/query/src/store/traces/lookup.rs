@@ -58,8 +58,7 @@ impl TraceHead {
     /// Whether it is dropped, or was kept only by a late span or on request.
     pub(crate) fn may_have_been_dropped(&self) -> bool {
         let trigger = self.decision.as_ref().map(|decision| decision.trigger);
-        self.state == TraceState::Dropped
-            || matches!(trigger, Some(Trigger::LateSpan | Trigger::Promoted))
+        self.state == TraceState::Dropped || trigger.is_some_and(Trigger::follows_drop)
     }
 
     /// Whether it is kept, and seems to continue a trace whose drop another journal may still have.
@@ -367,7 +366,7 @@ fn journal_records(
         Some(drop) if drop.verdict == Verdict::Drop => all.extend(&drop.references),
         // This keep replaced a drop. The records of the drop are in a block by now, or missing on nodes that joined
         // later.
-        Some(keep) if matches!(keep.trigger, Trigger::LateSpan | Trigger::Promoted) => {
+        Some(keep) if keep.trigger.follows_drop() => {
             optional.extend(
                 keep.references
                     .iter()
