@@ -1,9 +1,12 @@
 //! Late spans reach a node that has joined after the first ones, which only the first node has.
 
+use std::time::Duration;
+
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_assembler::limits::MAX_LATE_KEEPS;
 use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::ports::TraceAnswer;
 use spandrel_model::search::{SearchOrder, SearchRequest, TraceState};
 use spandrel_model::settings::{PolicyFile, VERSION_0_2, VERSION_0_3};
 use spandrel_model::survey::SurveyRequest;
@@ -15,7 +18,7 @@ use crate::counts::{statistics, sums};
 use crate::flows::value;
 use crate::support::cold::{move_now, turn_on};
 use crate::support::members::{Cluster, address, stop_all};
-use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, trace_id};
+use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, spans_of, trace_id};
 
 const TRACES: std::ops::Range<u8> = 1..13;
 const BOTH: &str = "{ resource.service.name = `shop` } && { resource.service.name = `pay` }";
@@ -392,6 +395,17 @@ async fn upgrade_after_too_many_doubts(all_restart: bool) {
     send(&second, &jobs(true)[..1]).await;
     pass(20).await;
     cluster.network.heal(&address(1));
+    // The first node learns of the keep before it has a copy of the page.
+    for _ in 0..200 {
+        if let Some(answer) = third
+            .find(&TenantId::default(), 1)
+            .await
+            .filter(TraceAnswer::is_complete)
+        {
+            assert_eq!(spans_of(Some(answer), 1).await.len(), 2);
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     let found = async |node: &TestNode| {
         let answer = node.node.query().search(request(node, BOTH)).await.unwrap();
         (

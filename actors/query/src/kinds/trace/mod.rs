@@ -17,7 +17,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, TenantId, TraceId};
 use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
-use spandrel_model::search::{ColdReads, MissingPart, Receipt};
+use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
 use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::StoredTraces;
@@ -199,7 +199,8 @@ impl Coordinator {
         answers: Answers,
     ) -> Result<TraceAnswer, PortError> {
         let shard = self.local().shard(&fetch.tenant, fetch.trace_id);
-        let unread_journal = answers.unread_journal(&holders);
+        let mut unread_journal = answers.unread_journal(&holders);
+        let older_journal = answers.older_journal(self);
         let Answers {
             mut parts,
             absences,
@@ -211,6 +212,8 @@ impl Coordinator {
         match marks {
             Marks::Shown => {
                 missing.extend(missing_commit(&parts, shard));
+                unread_journal =
+                    unread_journal.or(older_journal.filter(|_| head.state == TraceState::Kept));
                 if head.may_miss_drop && missing.is_empty() {
                     missing = Box::pin(self.unheard_nodes(&fetch, &holders)).await;
                 }

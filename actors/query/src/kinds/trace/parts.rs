@@ -7,7 +7,9 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, ShardId, UnixNanos};
 use spandrel_model::ports::{DecisionView, TraceAbsence};
 use spandrel_model::search::{MissingPart, TraceState, add_missing};
+use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::verdict::CERTAIN;
+use spandrel_runtime::StoredTraces;
 
 use super::Marks;
 use crate::coordinator::{Coordinator, Holders, Reply, Scattered};
@@ -136,6 +138,16 @@ impl Answers {
             node,
             "spans of this dropped trace are in the journal of an earlier replica, which did not answer",
         ))
+    }
+
+    /// The missing part for a node of 0.2, which withholds the dropped spans of a trace once it knows the keep.
+    pub(crate) fn older_journal(&self, coordinator: &Coordinator) -> Option<MissingPart> {
+        let is_older = |node: &NodeId| coordinator.is_older(*node, VERSION_0_3);
+        let node = coordinator.state().nodes.keys().copied().find(is_older)?;
+        let reason = "spans that were dropped at first may be in the journal of a node that runs 0.2; they are added once all nodes are upgraded";
+        coordinator
+            .is_scattered(self.shard)
+            .then(|| missing_in(self.shard, node, reason))
     }
 
     /// Fails if what is missing leaves nothing to show, or only the state that late spans of a kept trace have got.

@@ -370,7 +370,8 @@ impl Store {
         };
         let is_dropped = |id, (newest, _): (VerdictRecord, _)| {
             newest.verdict == Verdict::Drop
-                || !matches!(self.overlooked_drop((shard, id), &newest), Ok(None))
+                || !(newest.follows_drop()
+                    || matches!(self.overlooked_drop((shard, id), &newest), Ok(None)))
         };
         let found = ids.into_iter().zip(verdicts);
         found
@@ -386,16 +387,23 @@ impl Store {
     ) -> Result<Option<VerdictRecord>, JournalError> {
         let state = Arc::clone(&self.port.cluster.borrow());
         let may_overlook = |_: &_| {
-            !keep.follows_drop()
+            keep.verdict == Verdict::Keep
                 && state.nodes.len() > 1
                 && self.port.window().scattered(&state).contains(shard)
         };
         let Some(first) = keep.references.first().filter(may_overlook) else {
             return Ok(None);
         };
-        let (journal, last) = (&self.shared.storage.journal, Lsn::before_term(first.term()));
-        let earlier = journal.verdict_up_to(shard, &self.tenant, trace_id, last)?;
-        Ok(earlier.filter(|earlier| earlier.verdict == Verdict::Drop))
+        let (journal, mut last) = (&self.shared.storage.journal, Lsn::before_term(first.term()));
+        loop {
+            match journal.verdict_up_to(shard, &self.tenant, trace_id, last)? {
+                // Several primaries may have kept the trace, each unaware of the verdicts before.
+                Some(earlier) if earlier.verdict == Verdict::Keep && earlier.input_lsn < last => {
+                    last = earlier.input_lsn;
+                }
+                earlier => return Ok(earlier.filter(|earlier| earlier.verdict == Verdict::Drop)),
+            }
+        }
     }
 
     /// Notes since when this node knows dropped traces, and the shards of which it may lack some of an earlier term.

@@ -188,11 +188,13 @@ impl Store {
         let is_dropped = record
             .as_ref()
             .is_some_and(|record| record.verdict == Verdict::Drop);
+        let has_dropped_spans = |keep| self.has_dropped_spans(shard, keep, overlooked.as_ref());
         let state = match (view.as_ref().map(|view| view.state), is_dropped) {
             // Even if late spans are decided again because the journal no longer has the keep.
             _ if !stored.fragments.is_empty() => TraceState::Kept,
             (Some(TraceState::Open) | None, true) => TraceState::Dropped,
             (Some(state), _) => state,
+            (None, false) if record.as_ref().is_some_and(has_dropped_spans) => TraceState::Kept,
             (None, false) => return self.absence().map(Err),
         };
         let committed = storage.checkpoints.committed(shard);
@@ -258,6 +260,25 @@ impl Store {
             has_spans: trace.records.len() + trace.pages() > 0,
             reader: Box::new(LocalReader::new(self, trace)),
         }))
+    }
+
+    /// Whether the journal has spans that were dropped in a term before a keep. A former replica may learn of that keep
+    /// without getting its page, and still be the only node with these spans.
+    fn has_dropped_spans(
+        &self,
+        shard: ShardId,
+        keep: &VerdictRecord,
+        overlooked: Option<&VerdictRecord>,
+    ) -> bool {
+        let drops = overlooked
+            .into_iter()
+            .chain(keep.follows_drop().then_some(keep));
+        let is_here =
+            |lsn: &Lsn| lsn.term() < keep.input_lsn.term() && self.has_record(shard, *lsn);
+        let has_peers = self.port.cluster.borrow().nodes.len() > 1;
+        has_peers
+            && keep.bucket >= self.shared.hidden_before(&self.tenant)
+            && drops.flat_map(|drop| &drop.references).any(is_here)
     }
 
     /// The hours whose blocks cannot be opened.
