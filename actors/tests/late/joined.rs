@@ -1,12 +1,9 @@
 //! Late spans reach a node that has joined after the first ones, which only the first node has.
 
-use std::time::Duration;
-
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_assembler::limits::MAX_LATE_KEEPS;
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::ports::TraceAnswer;
 use spandrel_model::search::{SearchOrder, SearchRequest, TraceState};
 use spandrel_model::settings::{PolicyFile, VERSION_0_2, VERSION_0_3};
 use spandrel_model::survey::SurveyRequest;
@@ -18,7 +15,7 @@ use crate::counts::{statistics, sums};
 use crate::flows::value;
 use crate::support::cold::{move_now, turn_on};
 use crate::support::members::{Cluster, address, stop_all};
-use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, spans_of, trace_id};
+use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, trace_id};
 
 const TRACES: std::ops::Range<u8> = 1..13;
 const BOTH: &str = "{ resource.service.name = `shop` } && { resource.service.name = `pay` }";
@@ -395,17 +392,6 @@ async fn upgrade_after_too_many_doubts(all_restart: bool) {
     send(&second, &jobs(true)[..1]).await;
     pass(20).await;
     cluster.network.heal(&address(1));
-    // The first node learns of the keep before it has a copy of the page.
-    for _ in 0..200 {
-        if let Some(answer) = third
-            .find(&TenantId::default(), 1)
-            .await
-            .filter(TraceAnswer::is_complete)
-        {
-            assert_eq!(spans_of(Some(answer), 1).await.len(), 2);
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
     let found = async |node: &TestNode| {
         let answer = node.node.query().search(request(node, BOTH)).await.unwrap();
         (
@@ -502,4 +488,36 @@ async fn a_series_weighs_a_sampled_trace_by_its_late_error_on_another_node() {
         }
     }
     stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// It may be the only node with these spans, as it is if a primary of 0.2 has given their recall up.
+#[tokio::test(start_paused = true)]
+async fn a_former_replica_serves_dropped_spans_although_it_has_learnt_of_their_keep() {
+    let cluster = Cluster {
+        replication: 2,
+        ..Cluster::new()
+    };
+    let (nodes, _) = grow(
+        &cluster,
+        first_with(&cluster, false, 8 * CREDIT_BYTES).await,
+    )
+    .await;
+    send(&nodes[1], &jobs(true)).await;
+    pass(15).await;
+    for node in &nodes {
+        node.flush().await;
+    }
+    // The first node replaces the second one, and gets the latest verdicts before it copies older pages.
+    let [first, second, third] = nodes;
+    let watch = async {
+        for tick in 0..1_000 {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            for trace in TRACES {
+                let own = first.spans_alone(&TenantId::default(), trace).await;
+                assert!(!own.is_empty(), "trace {trace} at tick {tick}");
+            }
+        }
+    };
+    tokio::join!(second.node.stop(), watch);
+    stop_all([first.node, third.node]).await;
 }

@@ -320,7 +320,7 @@ async fn find(query: &dyn Query, tenant: &TenantId, trace: u8) -> Option<TraceAn
     }
 }
 
-pub async fn spans_of(answer: Option<TraceAnswer>, trace: u8) -> BTreeSet<SpanId> {
+async fn spans_of(answer: Option<TraceAnswer>, trace: u8) -> BTreeSet<SpanId> {
     match answer {
         Some(answer) => read_spans(answer, trace).await.unwrap(),
         None => BTreeSet::new(),
