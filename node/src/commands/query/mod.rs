@@ -9,7 +9,7 @@ mod typed;
 use std::time::Duration;
 
 use spandrel_api::client::{Client, ClientError, NamesParameters, SearchOptions, SearchParameters};
-use spandrel_api::dto::{Decision, PromoteResponse, Receipt};
+use spandrel_api::dto::{Decision, ErrorDetail, PromoteResponse, Receipt};
 use spandrel_api::time::{format_second, now, parse_time};
 use spandrel_api::trace_id::parse_trace_id;
 use spandrel_model::batch::{SpanKind, StatusCode};
@@ -151,12 +151,14 @@ async fn promote(trace_id: &str, args: &ClientArgs) -> anyhow::Result<()> {
     Ok(print(&format!("trace {trace_id}\n{decision}\n"))?)
 }
 
+/// Whether a fetch was refused because the cluster has no span of the trace.
+pub(crate) fn is_absence(detail: &ErrorDetail) -> bool {
+    detail.code == "not_found" || detail.reason.is_some()
+}
+
 /// Adds to "not found" what may have happened to the trace.
 fn explain_absence(trace_id: &str, error: ClientError) -> anyhow::Error {
-    let Some(detail) = error
-        .refusal()
-        .filter(|detail| detail.code == "not_found" || detail.reason.is_some())
-    else {
+    let Some(detail) = error.refusal().filter(|detail| is_absence(detail)) else {
         return error.into();
     };
     if let Some(decision) = &detail.decision {

@@ -2,17 +2,20 @@
 //! seldom encoded as its SDK encoded it, so it would be stored and counted twice.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 
 use anyhow::Context;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use spandrel_api::client::Client;
+use spandrel_api::client::{Client, TraceReply};
 use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::{
-    RawContext, RawSpan, TracesDataWriter, marked_as_imported, service_of, visit_spans,
+    CUT_KEY, RawContext, RawSpan, TracesDataWriter, marked_as_imported, service_of,
+    visit_attributes, visit_spans,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::commands::query::is_absence;
 use crate::commands::transfer::limits::{PROMOTIONS_AT_ONCE, REMEMBERED_SPANS, ROUNDED_NANOS};
 use crate::commands::transfer::retry::Retries;
 use crate::commands::transfer::trace_id;
@@ -21,7 +24,8 @@ use crate::commands::transfer::trace_id;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SpanKey {
     trace: TraceId,
-    /// A hash of its id, kind, service and name. Some tracers give both sides of a call the same id.
+    /// A hash of its id, kind, service and name. Some tracers give both sides of a call the same id. A placeholder has another
+    /// hash than the span that it stands for.
     names: u64,
     start: u64,
     end: u64,
@@ -29,11 +33,15 @@ struct SpanKey {
 
 impl SpanKey {
     fn of(context: &RawContext<'_>, span: &[u8]) -> Option<Self> {
+        let mut is_placeholder = false;
+        // The node reports a malformed span.
+        let _ = visit_attributes(span, &mut |key, _| is_placeholder |= key == CUT_KEY);
         let span = RawSpan::read(span);
         let names = [
             span.span_id,
             service_of(context.resource).as_bytes(),
             span.name,
+            &[is_placeholder.into()],
         ];
         Some(Self {
             trace: trace_id(span.trace_id)?,
@@ -46,6 +54,12 @@ impl SpanKey {
     }
 }
 
+fn unread(trace: impl Display, cause: impl Display) -> String {
+    format!(
+        "the trace {trace} was not read whole, so some of its spans may now be there twice; {cause}"
+    )
+}
+
 /// The spans that the cluster has of the latest traces of an import, including those that the import has sent.
 #[derive(Default)]
 pub(super) struct KnownSpans {
@@ -54,14 +68,14 @@ pub(super) struct KnownSpans {
 }
 
 impl KnownSpans {
-    /// Fetches the traces that it does not know. Those that a limit has cut are passed over, because their placeholders
-    /// look like spans.
+    /// Fetches the traces that it does not know. Returns a warning for each that was not read whole.
     pub(super) async fn look_up(
         &mut self,
         client: &Client,
         retries: &Retries,
         mut traces: BTreeSet<TraceId>,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Vec<String>> {
+        let mut warnings = Vec::new();
         if self.spans.len() > REMEMBERED_SPANS {
             self.traces.retain(|id| traces.contains(id));
             self.spans.retain(|key| traces.contains(&key.trace));
@@ -74,20 +88,30 @@ impl KnownSpans {
         let mut fetches = fetches.buffer_unordered(PROMOTIONS_AT_ONCE);
         while let Some((id, fetched)) = fetches.next().await {
             match fetched {
-                Ok(trace) if trace.head.cut_by.is_empty() => {
-                    visit_spans(&trace.traces_data, &mut |context, span| {
-                        self.spans.extend(SpanKey::of(context, span))
-                    })?;
-                }
+                Ok(trace) => warnings.extend(self.add(&trace)?),
                 Err(error) if error.is_retryable() || error.refusal().is_none() => {
                     return Err(error).with_context(|| {
                         format!("it is unknown whether the cluster has the trace {id}")
                     });
                 }
-                _ => {}
+                Err(error) if error.refusal().is_some_and(is_absence) => {}
+                Err(error) => warnings.push(unread(id, error)),
             }
         }
-        Ok(())
+        Ok(warnings)
+    }
+
+    fn add(&mut self, trace: &TraceReply) -> anyhow::Result<Option<String>> {
+        visit_spans(&trace.traces_data, &mut |context, span| {
+            self.spans.extend(SpanKey::of(context, span))
+        })?;
+        let part = trace.head.missing.first();
+        Ok(part.map(|part| {
+            unread(
+                &trace.head.trace_id,
+                format!("node {}: {}", part.node, part.reason),
+            )
+        }))
     }
 
     /// Whether it knows a span with these names, whose times differ only by rounding. Jaeger rounds the duration and not the end.
@@ -144,9 +168,33 @@ impl KnownSpans {
 #[cfg(test)]
 mod tests {
     use opentelemetry_proto::tonic::trace::v1::Span;
-    use spandrel_test_spans::{encoded, of_service};
+    use spandrel_test_spans::{encoded, of_service, text};
 
     use super::*;
+
+    #[test]
+    fn a_placeholder_stands_only_for_itself_and_a_partial_trace_gets_a_warning() {
+        let span = |id, is_cut: bool| Span {
+            trace_id: vec![1; 16],
+            span_id: vec![id; 8],
+            attributes: Vec::from_iter(is_cut.then(|| text(CUT_KEY, "trace_spans"))),
+            ..Span::default()
+        };
+        let stored = [span(1, false), span(2, true)];
+        let part = serde_json::json!({"node": "2", "shards": [], "from": "2026-01-01T00:00:00Z", "to": "2026-01-01T00:00:00Z", "reason": "it is down"});
+        let head = serde_json::json!({"traceId": "01", "state": "kept", "complete": false, "missing": [part], "cutBy": ["trace_spans"]});
+        let trace = TraceReply {
+            head: serde_json::from_value(head).unwrap(),
+            traces_data: encoded([of_service("shop", stored)]).into(),
+        };
+        let mut known = KnownSpans::default();
+        let warning = known.add(&trace).unwrap().unwrap();
+        assert!(warning.ends_with("twice; node 2: it is down"), "{warning}");
+        for (id, is_cut, is_known) in [(1, false, true), (2, true, true), (2, false, false)] {
+            let request = encoded([of_service("shop", [span(id, is_cut)])]);
+            assert_eq!(known.remove_from(&request).unwrap().0.is_empty(), is_known);
+        }
+    }
 
     #[test]
     fn a_span_is_known_despite_rounded_times_but_not_with_another_name_or_kind() {
