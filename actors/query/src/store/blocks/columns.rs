@@ -11,7 +11,7 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{ShardId, TraceId};
 use spandrel_model::predicate::Answer;
 use spandrel_model::search::{Cursor, SearchOrder};
-use spandrel_storage::block::{BlockError, BlockInfo, FoundFragment};
+use spandrel_storage::block::{BlockInfo, FoundFragment};
 use tokio::time::Instant;
 
 use super::pages::PageWalk;
@@ -21,7 +21,6 @@ use crate::limits::{COMMON_PAGE_TRACES, INDEX_LED_ROUNDS, MAX_STORED_CANDIDATES}
 use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate};
-use crate::store::port::block_error;
 use crate::store::traces::TraceKey;
 
 /// The state of the stored candidates of a round.
@@ -197,27 +196,12 @@ pub(crate) fn candidates_among(
     mut traces: Vec<TraceKey>,
 ) -> Result<Vec<Candidate>, PortError> {
     traces.retain(|(shard, _)| store.share.part.stored.contains(*shard));
-    let fragments = match store.fragments_of_all(&traces, None) {
-        // One damaged locator must not hide all traces.
-        Err(error) if error.is_damage() => traces
-            .into_iter()
-            .map(|key| store.readable_fragments(key))
-            .collect::<Result<_, _>>()?,
-        found => found.map_err(block_error)?,
-    };
-    let mut candidates = Vec::new();
-    for summary in store.shared.storage.blocks.newest_summaries(&fragments) {
-        let summary = match summary {
-            Err(BlockError::Corrupt { .. }) => {
-                store.note(Gap::Damaged);
-                continue;
-            }
-            summary => summary.map_err(block_error)?,
-        };
-        let summary = summary.filter(|one| judge_summary(one, &request.plan) != Answer::No);
-        candidates.extend(summary.map(|summary| Candidate::stored(&summary, request)));
-    }
-    Ok(candidates)
+    let summaries = store.stored_summaries(traces.into_iter().map(|(_, id)| id))?;
+    let matching = summaries.into_iter().flatten();
+    let matching = matching.filter(|one| judge_summary(one, &request.plan) != Answer::No);
+    Ok(matching
+        .map(|one| Candidate::stored(&one, request))
+        .collect())
 }
 
 fn is_ready(candidate: &Candidate, cursor: Option<Cursor>, bound: Option<Cursor>) -> bool {

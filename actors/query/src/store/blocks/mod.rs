@@ -88,22 +88,31 @@ impl Store {
         )
     }
 
-    /// The newest summary of each trace; `None` for one that has none that can be read.
+    /// The newest summary of each trace, if it has one. Damage is noted, and hides only the traces that it concerns.
     pub(crate) fn stored_summaries(
         &self,
         traces: impl Iterator<Item = TraceId>,
-    ) -> Vec<Option<TraceSummary>> {
+    ) -> Result<Vec<Option<TraceSummary>>, PortError> {
         let traces = Vec::from_iter(traces.map(|id| (self.shard(id), id)));
-        let Ok(fragments) = self.fragments_of_all(&traces, None) else {
-            return vec![None; traces.len()];
+        let fragments = match self.fragments_of_all(&traces, None) {
+            Err(error) if error.is_damage() => {
+                let each = traces.iter().map(|key| self.readable_fragments(*key));
+                each.collect::<Result<_, _>>()?
+            }
+            found => found.map_err(block_error)?,
         };
-        let summaries = self
-            .shared
-            .storage
-            .blocks
-            .newest_summaries(&fragments)
-            .into_iter();
-        summaries.map(Result::unwrap_or_default).collect()
+        let summaries = self.shared.storage.blocks.newest_summaries(&fragments);
+        let noted = summaries
+            .into_iter()
+            .zip(traces)
+            .map(|(summary, key)| match summary {
+                Err(error) if error.is_damage() => {
+                    self.note_in(Gap::damaged(error), &self.starts, Some(key.0));
+                    Ok(None)
+                }
+                summary => summary.map_err(block_error),
+            });
+        noted.collect()
     }
 
     /// A snapshot without blocks.

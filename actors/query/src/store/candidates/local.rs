@@ -200,7 +200,7 @@ impl LocalCandidates {
         merged.retain(|one| {
             one.live().is_some() || outdated.binary_search(&one.key.trace_id).is_err()
         });
-        merged.extend(self.placed(store, unplaced, bound));
+        merged.extend(self.placed(store, unplaced, bound)?);
         merged.retain(|one| {
             bound.is_none_or(|bound| one.key <= bound) && one.key.is_after(self.cursor)
         });
@@ -221,7 +221,7 @@ impl LocalCandidates {
         store: &Store,
         mut traces: Vec<UnverifiedTrace>,
         bound: Option<Cursor>,
-    ) -> Vec<Candidate> {
+    ) -> Result<Vec<Candidate>, PortError> {
         let (plan, order) = (&self.request.plan, self.request.order);
         // Stored spans can only make a start earlier.
         traces.retain(|trace| {
@@ -229,7 +229,7 @@ impl LocalCandidates {
                 && bound.is_none_or(|bound| order.before(trace.extent.0) <= bound)
         });
         for traces in traces.chunks_mut(STEP_TRACES) {
-            let summaries = store.stored_summaries(traces.iter().map(|one| one.trace_id));
+            let summaries = store.stored_summaries(traces.iter().map(|one| one.trace_id))?;
             for (trace, stored) in traces.iter_mut().zip(summaries) {
                 let (start, end) = trace.extent;
                 trace.extent =
@@ -237,10 +237,10 @@ impl LocalCandidates {
             }
         }
         traces.retain(|trace| plan.admits_start(trace.extent.0));
-        traces
-            .into_iter()
+        let placed = traces.into_iter();
+        Ok(placed
             .map(|trace| Candidate::unverified(trace, order))
-            .collect()
+            .collect())
     }
 
     /// Adds the candidates of the blocks: from their summaries, their index, or a scan of their columns.

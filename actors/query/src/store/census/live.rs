@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use spandrel_assembler::{ShardSurvey, SurveyedEntry};
+use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId};
 use spandrel_model::predicate::Answer;
 use spandrel_model::search::{SearchOrder, TraceState};
@@ -99,12 +100,12 @@ impl<Sink: TraceSink> Count<Sink> {
     }
 
     /// Counts some entries with late spans, together with the summaries of their traces. Returns whether more are left.
-    pub(crate) fn add_late(&mut self) -> bool {
+    pub(crate) fn add_late(&mut self) -> Result<bool, PortError> {
         let entries = self
             .late
             .split_off(self.late.len().saturating_sub(STEP_TRACES));
         let ids = entries.iter().map(|entry| entry.trace.trace_id);
-        let summaries = self.store.stored_summaries(ids);
+        let summaries = self.store.stored_summaries(ids)?;
         for (entry, stored) in entries.into_iter().zip(summaries) {
             let candidate = || Candidate::unverified(entry.spans, SearchOrder::Newest);
             let Some((stored, late)) = stored.zip(entry.late) else {
@@ -127,7 +128,7 @@ impl<Sink: TraceSink> Count<Sink> {
                 candidate,
             );
         }
-        !self.late.is_empty()
+        Ok(!self.late.is_empty())
     }
 
     /// Whether a trace matches, by its summary and by the scans.

@@ -127,7 +127,7 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
         optional(scanning.match_journal().await)?;
         let in_effect = self.count_live().await?;
         optional(scanning.match_blocks().await)?;
-        self.walk(|count| Ok(count.add_late())).await?;
+        self.walk(Count::add_late).await?;
         if self.store.archives.get().is_some() {
             let divided = self
                 .store
