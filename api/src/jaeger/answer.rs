@@ -91,7 +91,7 @@ pub(super) fn listed(field: &str, list: &[impl Serialize], lacks: &Lacks) -> Res
 
 /// The answer of v3 to a search that finds nothing. Clients of Jaeger compare its message.
 pub(super) fn none_found(lacks: &Lacks) -> Response {
-    let error = json!({"httpCode": StatusCode::NOT_FOUND.as_u16(), "message": "No traces found"});
+    let error = v3_error(StatusCode::NOT_FOUND, "No traces found");
     (StatusCode::NOT_FOUND, lacks.beside("error", error)).into_response()
 }
 
@@ -125,9 +125,13 @@ impl IntoResponse for V1Error {
 
 impl IntoResponse for V3Error {
     fn into_response(self) -> Response {
-        let error = json!({"httpCode": self.0.status.as_u16(), "message": self.0.detail.message});
+        let error = v3_error(self.0.status, &self.0.detail.message);
         refusal(&self.0, json!({"error": error}))
     }
+}
+
+fn v3_error(status: StatusCode, message: &str) -> Value {
+    json!({"httpCode": status.as_u16(), "message": message})
 }
 
 fn refusal(error: &ApiError, body: Value) -> Response {
