@@ -228,10 +228,16 @@ fn seems_late(entry: &Entry, known_since: UnixNanos) -> bool {
     !entry.has_root || entry.start < known_since
 }
 
-/// Whether a kept trace may continue one whose drop was not repeated for a joining replica.
+/// Whether a trace may continue one whose drop was not repeated for a joining replica.
 #[must_use]
-pub fn may_follow_drop(has_root: bool, start: UnixNanos, kept_at: UnixNanos) -> bool {
-    !has_root || kept_at.since(start) > REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI
+pub fn may_follow_drop(has_root: bool, start: UnixNanos, decided_at: UnixNanos) -> bool {
+    !has_root || decided_at.since(start) > REPEATED_VERDICTS_MS * UnixNanos::PER_MILLI
+}
+
+/// The same for a drop. Only a trace with a root is decided for being idle.
+#[must_use]
+pub fn may_continue_drop(drop: &VerdictRecord) -> bool {
+    may_follow_drop(drop.trigger == Trigger::Idle, drop.start, drop.decided_at)
 }
 
 /// Makes a verdict, and so the summary of its fragment, cover the times of the earlier spans.
@@ -300,6 +306,8 @@ mod tests {
                 shard.state.traces(),
                 usize::from(record.verdict == Verdict::Keep)
             );
+            let is_marked = earlier == (EarlierPart::None, MissedDrop::Unheard);
+            assert_eq!(record.recall_mark().is_some(), is_marked);
             let is_doubted = earlier == (EarlierPart::Unknown, MissedDrop::Unheard);
             assert_eq!(shard.state.take_doubted().len(), usize::from(is_doubted));
             // Queries must not take a trace for whole whose lookup has failed.
@@ -333,6 +341,20 @@ mod tests {
                 (shard.state.traces(), shard.state.take_doubted().len()),
                 (0, doubts)
             );
+        }
+    }
+
+    #[test]
+    fn a_keep_is_doubted_if_the_drop_that_it_replaces_may_have_continued_another() {
+        for (parent, doubts) in [(0, 0), (1, 1)] {
+            let mut shard = TestShard::new(ERRORS_ONLY);
+            shard.send(1, &[span(2, parent)]);
+            shard.wait(if parent == 0 { 20 } else { 600 });
+            let drop = shard.commit().remove(0);
+            shard.state.reopen_traces();
+            shard.step(|state, step, effects| state.promote_dropped(drop, step, effects));
+            assert_eq!(shard.commit()[0].verdict, Verdict::Keep);
+            assert_eq!(shard.state.take_doubted().len(), doubts);
         }
     }
 

@@ -112,6 +112,7 @@ impl LateKeeps {
     /// Notes a repeated verdict if it has a mark, or if a primary of 0.2 may have given its recall up.
     pub(crate) fn add_repeated(&mut self, record: &VerdictRecord, at: Lsn, now: UnixNanos) {
         match record.recall_mark() {
+            _ if record.verdict == Verdict::Drop => {}
             Some(RecallMark::GivenUp) => self.give_up(record, Some(at), now),
             None if !is_held(record, self.held_for, now) => {}
             _ => self.add(record, at, now),
@@ -136,8 +137,10 @@ impl LateKeeps {
         self.given_up.as_ref().map(|late| &late.record)
     }
 
-    pub(crate) fn of(&self, tenant: &TenantId) -> impl Iterator<Item = &VerdictRecord> {
-        let keeps = self.notes.values().map(|late| &late.record);
+    /// The keeps of a tenant whose spans are being recalled.
+    pub(crate) fn recalled(&self, tenant: &TenantId) -> impl Iterator<Item = &VerdictRecord> {
+        let recalled = self.notes.values().filter(|late| late.need.recall);
+        let keeps = recalled.map(|late| &late.record);
         keeps.filter(move |keep| keep.tenant == *tenant)
     }
 
@@ -172,11 +175,11 @@ impl LateKeeps {
             self.give_up(&lost.record, None, now);
         }
         for late in self.notes.values() {
-            let has_drop = late.record.follows_drop();
-            if late.need.recall || has_drop {
+            if late.need.recall {
                 recall.push(Recall(late.record.clone()));
             }
-            if late.need.question && !has_drop {
+            // The recall of a keep after a drop waits for every node that may have further spans.
+            if late.need.question && !(late.need.recall && late.record.follows_drop()) {
                 doubted.push(Recall(late.record.clone()));
             }
         }
@@ -215,7 +218,6 @@ impl LateKeeps {
 fn is_held(keep: &VerdictRecord, held_for: Option<u64>, now: UnixNanos) -> bool {
     let first = keep.references.first();
     held_for.is_some_and(|age| now.since(keep.decided_at) < age)
-        && keep.verdict == Verdict::Keep
         && keep.follows_drop()
         && first.is_some_and(|first| first.term() < keep.input_lsn.term())
 }
@@ -287,14 +289,24 @@ mod tests {
 
     #[test]
     fn the_next_primary_recalls_no_keep_that_is_only_doubted() {
-        let (keep, mut notes) = (keep(Trigger::EarlyKeep), LateKeeps::default());
-        notes.add_repeated(
-            &keep.marked(Some(RecallMark::Doubted)),
-            keep.input_lsn,
-            keep.decided_at,
-        );
-        assert_eq!(notes.newest_pending(&keep.tenant), Some(keep.decided_at));
-        assert_eq!(resumed(&mut notes, keep.decided_at), (0, 1));
+        for trigger in [Trigger::EarlyKeep, Trigger::LateSpan] {
+            let keep = keep(trigger).marked(Some(RecallMark::Doubted));
+            let mut notes = LateKeeps::default();
+            notes.add_repeated(&keep, keep.input_lsn, keep.decided_at);
+            assert_eq!(notes.newest_pending(&keep.tenant), Some(keep.decided_at));
+            assert_eq!(resumed(&mut notes, keep.decided_at), (0, 1));
+        }
+    }
+
+    #[test]
+    fn a_doubted_drop_leaves_no_work() {
+        let drop = VerdictRecord {
+            verdict: Verdict::Drop,
+            ..keep(Trigger::MaxAge).marked(Some(RecallMark::Doubted))
+        };
+        let mut notes = LateKeeps::default();
+        notes.add_repeated(&drop, drop.input_lsn, drop.decided_at);
+        assert_eq!(resumed(&mut notes, drop.decided_at), (0, 0));
     }
 
     #[test]

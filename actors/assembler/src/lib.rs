@@ -33,7 +33,7 @@ mod state;
 mod symbols;
 mod view;
 
-pub use continued::{EarlierPart, MissedDrop, may_follow_drop};
+pub use continued::{EarlierPart, MissedDrop, may_continue_drop, may_follow_drop};
 pub use decide::Promotion;
 pub use dry_run::{Comparison, DryRun, DryRunOptions, OperationCounts};
 pub use entry::EntrySize;

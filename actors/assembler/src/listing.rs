@@ -76,7 +76,7 @@ impl ShardState {
         // A page may be built before the dropped spans of a late keep are recalled.
         let recalled = self
             .late_keeps
-            .of(tenant)
+            .recalled(tenant)
             .filter(|keep| keep.follows_drop());
         let recalled = recalled.map(|keep| PartialTrace {
             trace_id: keep.trace_id,

@@ -5,9 +5,7 @@ use spandrel_assembler::{EarlierPart, MissedDrop};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, Query, TraceLookup};
-use spandrel_model::search::{
-    ColdReads, NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest,
-};
+use spandrel_model::search::{NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest};
 use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesRequest};
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
@@ -19,7 +17,7 @@ use spandrel_model::tenancy::Limit;
 use spandrel_runtime::StoredTraces;
 
 use crate::coordinator::{Coordinator, Weight};
-use crate::kinds::trace::{Fetch, Marks};
+use crate::kinds::trace::{Fetch, Gathered, Marks};
 use crate::limits::{LOOKUP_TIMEOUT_MS, QUERY_QUEUE_MS};
 use crate::plan::lacking_cells;
 use crate::store::Reading;
@@ -29,7 +27,16 @@ impl Query for Coordinator {
     async fn trace(&self, tenant: &TenantId, trace_id: TraceId) -> Result<TraceLookup, PortError> {
         self.check_not_deleted(tenant)?;
         let _timer = self.timer("trace");
-        self.fetch(tenant, trace_id, Marks::Shown).await
+        let fetched = self.fetch_all(Fetch::whole(tenant, trace_id), Marks::Shown);
+        let Gathered {
+            mut lookup, unread, ..
+        } = fetched.await?;
+        if let TraceLookup::Found(found) = &mut lookup
+            && found.is_complete()
+        {
+            found.missing = unread;
+        }
+        Ok(lookup)
     }
 
     async fn search(&self, mut request: SearchRequest) -> Result<SearchAnswer, PortError> {
@@ -188,22 +195,18 @@ impl StoredTraces for Coordinator {
         tenant: &TenantId,
         trace_id: TraceId,
         before: Option<Lsn>,
-    ) -> Result<TraceLookup, PortError> {
+    ) -> Result<(TraceLookup, bool), PortError> {
         if before.is_some() && self.has_older_member() {
             return Err(PortError::internal(
                 "a node of 0.2 cannot tell earlier spans from later ones",
             ));
         }
-        self.fetch_counting(
-            Fetch {
-                tenant: tenant.clone(),
-                trace_id,
-                before,
-            },
-            Marks::None,
-            &mut ColdReads::default(),
-        )
-        .await
+        let fetch = Fetch {
+            before,
+            ..Fetch::whole(tenant, trace_id)
+        };
+        let Gathered { lookup, unread, .. } = self.fetch_all(fetch, Marks::None).await?;
+        Ok((lookup, !unread.is_empty()))
     }
 
     async fn earlier_parts(

@@ -2,10 +2,9 @@
 
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
-use spandrel_assembler::limits::MAX_LATE_KEEPS;
 use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::search::{SearchOrder, SearchRequest, TraceState};
-use spandrel_model::settings::{PolicyFile, VERSION_0_2, VERSION_0_3};
+use spandrel_model::settings::PolicyFile;
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::verdict::Trigger;
 use spandrel_runtime::Clock;
@@ -17,11 +16,12 @@ use crate::support::cold::{move_now, turn_on};
 use crate::support::members::{Cluster, address, stop_all};
 use crate::support::{ERRORS_ONLY, HOUR, Sent, TestNode, apply, pass, span, trace_id};
 
-const TRACES: std::ops::Range<u8> = 1..13;
-const BOTH: &str = "{ resource.service.name = `shop` } && { resource.service.name = `pay` }";
-const CREDIT_BYTES: u64 = 8 << 20;
+pub(super) const TRACES: std::ops::Range<u8> = 1..13;
+pub(super) const BOTH: &str =
+    "{ resource.service.name = `shop` } && { resource.service.name = `pay` }";
+pub(super) const CREDIT_BYTES: u64 = 8 << 20;
 
-fn roots(error: bool) -> Vec<Sent> {
+pub(super) fn roots(error: bool) -> Vec<Sent> {
     TRACES
         .map(|trace| Sent {
             error,
@@ -30,7 +30,7 @@ fn roots(error: bool) -> Vec<Sent> {
         .collect()
 }
 
-fn jobs(error: bool) -> Vec<Sent> {
+pub(super) fn jobs(error: bool) -> Vec<Sent> {
     TRACES
         .map(|trace| Sent {
             error,
@@ -41,7 +41,7 @@ fn jobs(error: bool) -> Vec<Sent> {
 }
 
 /// A cluster in which a shard leaves its earlier hours behind when it moves.
-fn single_copies() -> Cluster {
+pub(super) fn single_copies() -> Cluster {
     Cluster {
         replication: 1,
         ..Cluster::new()
@@ -54,7 +54,7 @@ async fn first(cluster: &Cluster, has_failed: bool) -> TestNode {
 }
 
 /// Starts the first node, or starts it again.
-async fn start_first(cluster: &Cluster, credit_bytes: u64) -> TestNode {
+pub(super) async fn start_first(cluster: &Cluster, credit_bytes: u64) -> TestNode {
     let options = NodeOptions {
         credit_bytes,
         recovery_window_seconds: 6 * 3_600,
@@ -83,7 +83,7 @@ async fn grow(cluster: &Cluster, first: TestNode) -> ([TestNode; 3], Vec<u8>) {
 }
 
 /// Asserts that a search for both services finds and counts each trace with its two spans.
-async fn assert_whole(node: &TestNode, include_dropped: bool, what: &str) {
+pub(super) async fn assert_whole(node: &TestNode, include_dropped: bool, what: &str) {
     let request = SearchRequest {
         include_dropped,
         ..request(node, BOTH)
@@ -110,9 +110,10 @@ async fn assert_whole(node: &TestNode, include_dropped: bool, what: &str) {
     assert_eq!(count.to_string(), TRACES.len().to_string(), "{what}");
 }
 
-async fn may_lack_drops(node: &TestNode) -> bool {
-    let answer = node.node.query().search(request(node, BOTH)).await;
-    answer.unwrap().receipt.may_lack_drops
+pub(super) async fn restart_later_nodes(cluster: &Cluster, nodes: [TestNode; 2]) -> [TestNode; 2] {
+    stop_all(nodes.map(|one| one.node)).await;
+    let restarted = tokio::join!(cluster.restart(2), cluster.restart(3));
+    <[Node; 2]>::from(restarted).map(|node| cluster.test_node(node))
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,7 +151,7 @@ async fn a_kept_trace_is_whole_before_its_late_spans_have_a_page_and_after_a_sud
 }
 
 /// Three nodes, of which only the first knows that the roots were dropped.
-async fn with_unknown_drops(cluster: &Cluster) -> ([TestNode; 3], Vec<u8>) {
+pub(super) async fn with_unknown_drops(cluster: &Cluster) -> ([TestNode; 3], Vec<u8>) {
     let first = first_with(cluster, false, CREDIT_BYTES).await;
     // A joining node gets the verdicts of as much journal as the first one has credit.
     while first.node.admin().status().await.journal_bytes < 2 * CREDIT_BYTES {
@@ -223,9 +224,7 @@ async fn a_late_keep_gets_the_spans_of_a_node_that_was_down_although_its_primary
         pass(150).await;
         let part = second.find(&TenantId::default(), moved[0]).await.unwrap();
         assert!(!part.is_complete(), "its root is on the node that is down");
-        stop_all([second.node, third.node]).await;
-        let restarted = tokio::join!(cluster.restart(2), cluster.restart(3));
-        let [second, third] = <[Node; 2]>::from(restarted).map(|node| cluster.test_node(node));
+        let [second, third] = restart_later_nodes(&cluster, [second, third]).await;
         cluster.network.heal(&address(1));
         pass(30).await;
         send(&second, &later).await;
@@ -293,151 +292,6 @@ async fn a_trace_is_promoted_although_only_its_former_primary_has_it() {
     }
 }
 
-/// Three replicas, of which only the first knows that the roots were dropped. It is cut off.
-async fn with_silent_drops(cluster: &Cluster) -> [TestNode; 3] {
-    let ([first, second, third], _) = with_unknown_drops(cluster).await;
-    // With more memory, the first node lets the others copy its kept traces.
-    first.node.stop().await;
-    let nodes = [start_first(cluster, 8 * CREDIT_BYTES).await, second, third];
-    pass(120).await;
-    cluster.network.cut_off(&address(1));
-    pass(15).await;
-    nodes
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_next_primary_still_waits_for_the_only_node_that_can_know_a_drop() {
-    let cluster = Cluster::new();
-    let [first, second, third] = with_silent_drops(&cluster).await;
-    send(&second, &jobs(true)).await;
-    pass(30).await;
-    stop_all([second.node, third.node]).await;
-    let restarted = tokio::join!(cluster.restart(2), cluster.restart(3));
-    let [second, third] = <[Node; 2]>::from(restarted).map(|node| cluster.test_node(node));
-    // The notes of the former primaries expire meanwhile.
-    pass(150).await;
-    cluster.network.heal(&address(1));
-    pass(60).await;
-    assert_whole(&third, false, "with the node back").await;
-    stop_all([first.node, second.node, third.node]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn answers_name_the_only_node_that_can_know_a_drop_until_it_is_back() {
-    let (cluster, tenant) = (Cluster::new(), TenantId::default());
-    let nodes = with_silent_drops(&cluster).await;
-    let whole = Sent {
-        error: true,
-        ..span(99, 1, 0)
-    };
-    send(&nodes[1], &jobs(true)).await;
-    nodes[1].send(&tenant, &[whole]).await;
-    pass(30).await;
-    assert_eq!(nodes[2].find(&tenant, 99).await.unwrap().missing, []);
-    for trace in TRACES {
-        let missing = nodes[2].find(&tenant, trace).await.unwrap().missing;
-        let named = missing
-            .iter()
-            .map(|part| (part.node, part.reason.contains("dropped")));
-        assert_eq!(Vec::from_iter(named), [(NodeId(1), true)], "{missing:?}");
-    }
-    assert!(may_lack_drops(&nodes[1]).await && may_lack_drops(&nodes[2]).await);
-    cluster.network.heal(&address(1));
-    pass(60).await;
-    assert!(!may_lack_drops(&nodes[2]).await);
-    assert_whole(&nodes[2], false, "with the node back").await;
-    stop_all(nodes.map(|one| one.node)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_keep_without_its_drop_is_named_beyond_a_restart_and_completed_by_an_upgrade() {
-    upgrade_after_too_many_doubts(false).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_upgrade_completes_a_keep_although_all_nodes_restart_with_the_last_one() {
-    upgrade_after_too_many_doubts(true).await;
-}
-
-async fn upgrade_after_too_many_doubts(all_restart: bool) {
-    let cluster = Cluster::new();
-    let [first, second, third] = with_silent_drops(&cluster).await;
-    let says_so = async |node: &TestNode| {
-        let answer = node.node.query().search(request(node, BOTH)).await.unwrap();
-        let mut missing = answer.receipt.missing.iter();
-        missing.any(|part| part.reason.starts_with("too many traces were kept"))
-    };
-    assert!(!says_so(&third).await);
-    let (router, mut sent) = (second.node.cluster().router().unwrap(), 0);
-    let shard =
-        |tenant: &_, trace| router.shard(router.hash(router.tenant_seed(tenant), trace_id(trace)));
-    for number in 0.. {
-        let tenant: TenantId = format!("t{number}").parse().unwrap();
-        let jobs =
-            (1..=u8::MAX).filter(|trace| shard(&tenant, *trace) == shard(&TenantId::default(), 1));
-        let jobs = Vec::from_iter(jobs.map(|trace| Sent {
-            error: true,
-            ..span(trace, 2, 1)
-        }));
-        second.send(&tenant, &jobs).await;
-        sent += jobs.len();
-        if sent > MAX_LATE_KEEPS {
-            break;
-        }
-    }
-    pass(20).await;
-    assert!(says_so(&third).await);
-
-    // Such a keep is like those of 0.2, which get their dropped spans once all nodes are upgraded.
-    send(&second, &jobs(true)[..1]).await;
-    pass(20).await;
-    cluster.network.heal(&address(1));
-    let found = async |node: &TestNode| {
-        let answer = node.node.query().search(request(node, BOTH)).await.unwrap();
-        (
-            Vec::from_iter(answer.traces.iter().map(|it| it.span_count)),
-            answer.receipt.may_lack_drops,
-        )
-    };
-    cluster.network.set_version(&address(1), VERSION_0_2);
-    pass(30).await;
-    assert_eq!(found(&third).await, (vec![], true));
-    if !all_restart {
-        cluster.network.set_version(&address(1), VERSION_0_3);
-        pass(30).await;
-        assert_eq!(found(&third).await, (vec![2], false));
-    }
-
-    // The records of that time are no longer replayed.
-    pass(30).await;
-    stop_all([first.node, second.node, third.node]).await;
-    cluster.network.set_version(&address(1), VERSION_0_3);
-    let restarted = tokio::join!(cluster.restart(1), cluster.restart(2), cluster.restart(3));
-    let nodes = <[Node; 3]>::from(restarted).map(|node| cluster.test_node(node));
-    pass(30).await;
-    assert!(says_so(&nodes[2]).await, "after a restart");
-    assert_eq!(found(&nodes[2]).await, (vec![2], false));
-    stop_all(nodes.map(|one| one.node)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_fetch_names_no_node_whose_terms_had_no_records() {
-    let cluster = Cluster::new();
-    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
-    pass(60).await;
-    cluster.network.cut_off(&address(2));
-    pass(15).await;
-    send(&nodes[0], &jobs(true)).await;
-    pass(30).await;
-    for trace in TRACES {
-        let found = nodes[2].find(&TenantId::default(), trace).await.unwrap();
-        assert_eq!(found.missing, []);
-    }
-    assert!(!may_lack_drops(&nodes[2]).await);
-    cluster.network.heal(&address(2));
-    stop_all(nodes.map(|one| one.node)).await;
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_series_weighs_a_sampled_trace_by_its_late_error_on_another_node() {
     let cluster = single_copies();
@@ -497,11 +351,7 @@ async fn a_former_replica_serves_dropped_spans_although_it_has_learnt_of_their_k
         replication: 2,
         ..Cluster::new()
     };
-    let (nodes, _) = grow(
-        &cluster,
-        first_with(&cluster, false, 8 * CREDIT_BYTES).await,
-    )
-    .await;
+    let (nodes, _) = grow(&cluster, first(&cluster, false).await).await;
     send(&nodes[1], &jobs(true)).await;
     pass(15).await;
     for node in &nodes {

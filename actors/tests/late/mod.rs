@@ -3,6 +3,7 @@
 mod damaged;
 mod joined;
 mod rates;
+mod unheard;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
 //! Decides traces, and applies durable verdicts.
 
+mod promote;
 #[cfg(test)]
 mod sampling_test;
 mod weights;
@@ -10,27 +11,16 @@ use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
 use spandrel_model::policy::{Decision, LeafBits, PolicySet, SamplingKey, TraceFacts, Upstream};
 use spandrel_model::tenancy::Limit;
 use spandrel_model::verdict::{
-    CONTINUED_POLICY, PROMOTED_POLICY, Trigger, UNCHECKED_POLICY, Verdict, VerdictRecord,
+    CONTINUED_POLICY, PROMOTED_POLICY, RecallMark, Trigger, UNCHECKED_POLICY, Verdict,
+    VerdictRecord,
 };
 
+pub use self::promote::Promotion;
 use self::weights::promoted_probability;
-use super::continued::{Check, widen};
+use super::continued::{Check, may_continue_drop, widen};
 use super::entry::{Deciding, Entry, Kept, Phase};
 use super::state::{EarlierVerdict, Effects, Recall, ShardState, Step, Waited};
 use crate::limits::ASSUMED_SPAN_BYTES;
-
-/// Result of a promotion.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Promotion {
-    /// The keep is in the effects.
-    Decided,
-    /// The trace was kept before.
-    AlreadyKept(Box<VerdictRecord>),
-    /// A verdict about the trace is not durable yet: try again later.
-    Busy,
-    /// The shard has no entry for it: search the journal and call [`ShardState::promote_dropped`].
-    Absent,
-}
 
 impl ShardState {
     pub(crate) fn late_phase(earlier: EarlierVerdict) -> Phase {
@@ -249,11 +239,19 @@ impl ShardState {
         }
     }
 
-    fn submit(&mut self, slot: u32, record: VerdictRecord, effects: &mut Effects) {
-        effects.verdicts.push(record.clone());
+    fn submit(&mut self, slot: u32, mut record: VerdictRecord, effects: &mut Effects) {
         let Some(entry) = self.slots[slot as usize].as_ref() else {
             return;
         };
+        // Nobody asks again about a drop, so its mark makes searches and histories fetch the trace.
+        let was_doubted = entry
+            .dropped_by()
+            .is_some_and(|drop| drop.recall_mark().is_some());
+        let is_doubted = (entry.is_doubted || was_doubted) && record.verdict == Verdict::Drop;
+        if is_doubted || record.recall_mark().is_some() {
+            record = record.marked(is_doubted.then_some(RecallMark::Doubted));
+        }
+        effects.verdicts.push(record.clone());
         let earlier = entry.dropped_by().cloned();
         self.set_phase(
             slot,
@@ -408,7 +406,8 @@ impl ShardState {
             let Some(entry) = self.slots[slot as usize].as_ref() else {
                 continue;
             };
-            let is_doubted = entry.is_doubted;
+            let is_doubted = entry.is_doubted
+                || (self.reopened.is_on && entry.dropped_by().is_some_and(may_continue_drop));
             let has_later_spans = entry
                 .references
                 .last()
@@ -512,61 +511,6 @@ impl ShardState {
         };
         self.set_phase(slot, phase);
         self.decide_at_once(slot, step, effects);
-    }
-
-    /// Keeps a trace of the shard at the request of a user.
-    pub fn promote(
-        &mut self,
-        tenant: &TenantId,
-        trace_id: TraceId,
-        step: &Step<'_>,
-        effects: &mut Effects,
-    ) -> Promotion {
-        let Some(slot) = self.find(tenant, trace_id) else {
-            return Promotion::Absent;
-        };
-        let Some(entry) = self.slots[slot as usize].as_ref() else {
-            return Promotion::Absent;
-        };
-        match &entry.phase {
-            Phase::Kept(kept) => Promotion::AlreadyKept(Box::new(kept.record.clone())),
-            // Only the primary of the shard decides.
-            _ if !step.decides => Promotion::Busy,
-            Phase::Deciding(_) | Phase::Unconfirmed(_) => Promotion::Busy,
-            Phase::Open => {
-                self.decide(slot, Trigger::Promoted, step, effects);
-                Promotion::Decided
-            }
-            Phase::LateDropped(drop) => {
-                self.keep_on_request(
-                    slot,
-                    (PROMOTED_POLICY, promoted_probability(drop)),
-                    step,
-                    effects,
-                );
-                Promotion::Decided
-            }
-        }
-    }
-
-    /// Keeps a trace that `earlier`, its newest verdict in the journal, dropped.
-    pub fn promote_dropped(
-        &mut self,
-        earlier: VerdictRecord,
-        step: &Step<'_>,
-        effects: &mut Effects,
-    ) -> Promotion {
-        if earlier.verdict == Verdict::Keep {
-            return Promotion::AlreadyKept(Box::new(earlier));
-        }
-        let (tenant, trace_id) = (earlier.tenant.clone(), earlier.trace_id);
-        if !step.decides {
-            return Promotion::Busy;
-        }
-        if self.find(&tenant, trace_id).is_none() {
-            self.insert_dropped(earlier, step);
-        }
-        self.promote(&tenant, trace_id, step, effects)
     }
 
     /// Adds an entry for a trace without any of its spans: the record refers to those in the journal.

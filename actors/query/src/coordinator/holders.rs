@@ -187,7 +187,7 @@ impl Holders {
         scattered
     }
 
-    /// The nodes that may have dropped traces of a shard's ended terms, and have not answered for it.
+    /// The former holders that have not answered for a shard.
     pub(crate) fn unasked(&self, shard: ShardId) -> BTreeSet<NodeId> {
         let has_answered = |node: &NodeId| {
             self.status
@@ -201,7 +201,8 @@ impl Holders {
             .collect()
     }
 
-    fn former_holders(&self, shard: ShardId) -> Vec<NodeId> {
+    /// The nodes that may have dropped traces of a shard's ended terms.
+    pub(crate) fn former_holders(&self, shard: ShardId) -> Vec<NodeId> {
         let state = self.coordinator.state();
         let is_scattered = self
             .coordinator

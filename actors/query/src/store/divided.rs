@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use spandrel_assembler::PartialTraces;
+use spandrel_assembler::{PartialTraces, may_continue_drop};
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TraceId, UnixNanos};
 use spandrel_model::verdict::{Trigger, Verdict};
 use spandrel_runtime::AssemblerMessage;
@@ -227,7 +227,8 @@ impl<'a> Naming<'a> {
         Ok(())
     }
 
-    /// Adds the dropped traces that have got late spans here, and their first ones before this node joined the shard.
+    /// Adds the dropped traces that have got late spans here, and their first ones before this node joined the shard. A
+    /// primary may not have known of these, if a node was down or ran 0.2.
     fn add_dropped(&mut self) -> Result<(), Fault> {
         let store = self.store;
         let has_peers = store.port.cluster.borrow().nodes.len() > 1;
@@ -236,16 +237,24 @@ impl<'a> Naming<'a> {
             .iter()
             .filter(|shard| has_peers && store.share.part.stored.contains(*shard));
         let shards = BTreeMap::from_iter(lacking.map(|shard| (shard, Lsn(u64::MAX))));
+        let older_until = store.shared.storage.upgrade.lock().older_until;
         let mut frames = store.shared.storage.journal.walk_drops_back();
         while let Some(frame) = frames.next().filter(|_| !shards.is_empty()) {
             store.check_time()?;
             visit_verdicts(store, frame, &shards, |head, verdict| {
-                if (verdict.verdict, verdict.trigger) == (Verdict::Drop, Trigger::LateSpan)
+                let is_divided = |first| {
+                    verdict.recall_mark().is_some()
+                        || (verdict.decided_at <= older_until && may_continue_drop(verdict))
+                        || (verdict.trigger == Trigger::LateSpan
+                            && store.is_elsewhere(head.shard, first))
+                };
+                if verdict.verdict == Verdict::Drop
                     && verdict.tenant == store.tenant
                     && verdict.end >= *store.starts.start()
-                    && let [first, .., last] = verdict.references[..]
-                    && store.is_elsewhere(head.shard, first)
-                    && store.has_record(head.shard, last)
+                    && let Some((first, last)) =
+                        verdict.references.first().zip(verdict.references.last())
+                    && is_divided(*first)
+                    && store.has_record(head.shard, *last)
                 {
                     self.add(verdict.trace_id, verdict.start);
                 }

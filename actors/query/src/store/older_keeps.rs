@@ -13,7 +13,7 @@ use super::port::QueryPort;
 use crate::limits::OLDER_KEEPS_SUMMARIES;
 
 /// The file `upgraded`, with the number of the node's last start if it had completed these traces then, and otherwise 0.
-/// The starts of 0.2 are counted too, so a rollback outdates the file.
+/// The starts of 0.2 are counted too, so a rollback outdates the file. The time until which 0.2 may have run follows.
 pub struct UpgradeNote {
     path: PathBuf,
     boot: u64,
@@ -32,25 +32,32 @@ impl UpgradeNote {
         }
     }
 
-    /// Whether the previous process has left no trace to complete.
-    pub(crate) async fn was_done(&self, port: &QueryPort) -> bool {
+    /// Returns whether the previous process has left no trace to complete.
+    pub(crate) async fn read(&self, port: &QueryPort) -> bool {
         let (disk, path) = (Arc::clone(&port.shared.env.disk), self.path.clone());
         let read = port.shared.env.block(move || disk.read(&path)).await;
-        let boot = read
-            .ok()
-            .and_then(|text| String::from_utf8(text).ok()?.parse::<u64>().ok());
-        boot.is_some_and(|boot| boot > 0 && Some(boot) == self.boot.checked_sub(1))
+        let text = String::from_utf8(read.unwrap_or_default()).unwrap_or_default();
+        let mut numbers = text.split(' ').map(|number| number.parse().unwrap_or(0));
+        let boot = numbers.next().unwrap_or(0);
+        port.shared.storage.upgrade.lock().older_until = UnixNanos(numbers.next().unwrap_or(0));
+        boot > 0 && Some(boot) == self.boot.checked_sub(1)
     }
 
     /// Notes until when 0.2 may have kept such traces, or that they are whole. After a failed write the next call tries again.
     pub(crate) async fn set(&mut self, port: &QueryPort, until: Option<UnixNanos>) {
-        *port.shared.storage.older_keeps_until.lock() = until;
+        let older_until = {
+            let mut upgrade = port.shared.storage.upgrade.lock();
+            upgrade.has_older_keeps = until.is_some();
+            upgrade.older_until = until.unwrap_or(upgrade.older_until);
+            upgrade.older_until.0
+        };
         let boot = if until.is_none() { self.boot } else { 0 };
         if self.written == Some(boot) {
             return;
         }
         let (disk, path) = (Arc::clone(&port.shared.env.disk), self.path.clone());
-        let write = move || disk.write_atomically(&path, boot.to_string().as_bytes());
+        let write =
+            move || disk.write_atomically(&path, format!("{boot} {older_until}").as_bytes());
         let written = port.shared.env.block(write).await;
         if let Err(error) = &written {
             tracing::warn!(path = %self.path.display(), %error, "the progress of an upgrade cannot be noted on disk");
@@ -100,8 +107,8 @@ impl SuspectKeeps {
 impl QueryPort {
     /// Whether this node has yet to complete such traces, and journals may still have their spans.
     pub(crate) fn has_older_keeps(&self) -> bool {
-        let until = *self.shared.storage.older_keeps_until.lock();
-        until.is_some_and(|until| self.is_within_window(until))
+        let upgrade = *self.shared.storage.upgrade.lock();
+        upgrade.has_older_keeps && self.is_within_window(upgrade.older_until)
     }
 
     pub(crate) async fn suspect_keeps(&self) -> Result<SuspectKeeps, BlockError> {

@@ -27,16 +27,17 @@ pub trait StoredTraces: Send + Sync {
     fn moved_before(&self) -> Bucket;
 
     /// Fetches a trace with its stored spans from every node that may have some; with `before`, only those that came before
-    /// that record. A node of 0.2 cannot tell them apart, so that fails while the cluster has one.
+    /// that record. A node of 0.2 cannot tell them apart, so that fails while the cluster has one. Also returns whether a node
+    /// that has not answered may have dropped further spans.
     ///
     /// # Errors
-    /// When one of these nodes cannot be reached. Data that a node cannot read is listed as missing in the result.
+    /// When no holder of some data can be reached. Data that a node cannot read is listed as missing in the result.
     async fn fetch_stored(
         &self,
         tenant: &TenantId,
         trace_id: TraceId,
         before: Option<Lsn>,
-    ) -> Result<TraceLookup, PortError>;
+    ) -> Result<(TraceLookup, bool), PortError>;
 
     /// Looks for each of these traces of a shard in the blocks of all holders, in the archives, and among the drops that
     /// this replica has missed.

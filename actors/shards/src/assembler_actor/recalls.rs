@@ -271,6 +271,7 @@ impl AssemblerState {
             let tries_left = match recall_kept(&log, &*cluster, wanted, tries <= 1).await {
                 Recalled::All => None,
                 Recalled::Part => (!cluster.reaches_all()).then_some(0),
+                Recalled::Unheard => Some(0),
                 Recalled::Nothing => {
                     tokio::time::sleep(pause).await;
                     Some(tries.saturating_sub(1))

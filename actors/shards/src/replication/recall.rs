@@ -24,6 +24,8 @@ pub(crate) enum Recalled {
     All,
     /// The nodes that have answered lack some of the spans that the verdict counts.
     Part,
+    /// A node that has not answered may have dropped further spans.
+    Unheard,
     /// It should be tried again, for example because a holder is down.
     Nothing,
 }
@@ -61,7 +63,8 @@ pub(crate) async fn recall(
     })
 }
 
-/// The same for a trace that has a state. Returns false if it has another, or if no span was appended.
+/// The same for a trace that has a state. Returns false if it has another, if no span was appended, or if a kept one may
+/// have further spans.
 pub(crate) async fn recall_if(
     log: &ShardLog,
     cluster: &dyn StoredTraces,
@@ -69,9 +72,10 @@ pub(crate) async fn recall_if(
     state: TraceState,
 ) -> bool {
     match cluster.fetch_stored(tenant, trace, None).await {
-        Ok(TraceLookup::Found(answer)) if answer.state == state => append_all(log, tenant, answer)
-            .await
-            .is_ok_and(|spans| spans > 0),
+        Ok((TraceLookup::Found(answer), is_unheard)) if answer.state == state => {
+            let appended = append_all(log, tenant, answer).await;
+            appended.is_ok_and(|spans| spans > 0) && !(is_unheard && state == TraceState::Kept)
+        }
         _ => false,
     }
 }
@@ -82,7 +86,9 @@ async fn try_recall(
     (tenant, trace): (&TenantId, TraceId),
     is_last: bool,
 ) -> Result<Recalled, ReplicationError> {
-    let TraceLookup::Found(answer) = cluster.fetch_stored(tenant, trace, None).await? else {
+    let (TraceLookup::Found(answer), is_unheard) =
+        cluster.fetch_stored(tenant, trace, None).await?
+    else {
         return Ok(Recalled::All);
     };
     // A holder may be able to read these spans in a moment. If they are damaged, the last attempt takes the rest.
@@ -92,10 +98,10 @@ async fn try_recall(
     let shard = log.shard.0;
     tracing::debug!(shard, %trace, spans = answer.span_count, "recalling earlier spans of a trace");
     let counted = answer.span_count as usize;
-    Ok(if append_all(log, tenant, answer).await? < counted {
-        Recalled::Part
-    } else {
-        Recalled::All
+    Ok(match append_all(log, tenant, answer).await? {
+        _ if is_unheard => Recalled::Unheard,
+        spans if spans < counted => Recalled::Part,
+        _ => Recalled::All,
     })
 }
 

@@ -163,7 +163,7 @@ impl Fetching<'_> {
         let fetched =
             self.coordinator
                 .fetch_counting(Fetch::whole(self.tenant, trace_id), self.marks, reads);
-        let TraceLookup::Found(mut answer) = fetched.await? else {
+        let TraceLookup::Found(mut answer) = fetched.await?.lookup else {
             return Ok(None);
         };
         let (mut whole, mut paid) = (

@@ -1,7 +1,7 @@
 //! Finds out which of a shard's traces were decided long ago. The holders nominate candidates for a whole batch, which usually
 //! has none. A fetch then reads the decision of each candidate.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use futures_util::{StreamExt, stream};
 use spandrel_assembler::{EarlierPart, MissedDrop};
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId};
-use spandrel_model::ports::{TraceAnswer, TraceLookup};
-use spandrel_model::search::{Receipt, TraceState};
+use spandrel_model::ids::{Lsn, NodeId, ShardId, TenantId, Term, TraceId};
+use spandrel_model::ports::TraceLookup;
+use spandrel_model::search::{MissingPart, Receipt, TraceState};
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::wire::TraceIds;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -21,7 +21,6 @@ use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::{Stage, StoredTraces};
 use tokio::time::Instant;
 
-use super::Marks;
 use crate::coordinator::{
     ClusterQuery, Coordinator, Holders, Peer, PeerError, Scattered, WRONG_ANSWER, lookup_deadline,
 };
@@ -134,6 +133,15 @@ struct Candidates {
     is_unsure: bool,
     /// Further ones may be dropped.
     is_unheard: bool,
+    /// The ended terms of which each node that tells so may lack drops.
+    lacking_terms: BTreeMap<NodeId, Vec<Term>>,
+}
+
+/// Whether some of these nodes has the drops of each term.
+fn have_all_drops(lacking_terms: &BTreeMap<NodeId, Vec<Term>>) -> bool {
+    let is_lacked = |term| lacking_terms.values().all(|terms| terms.contains(term));
+    let first = lacking_terms.values().next();
+    first.is_some_and(|terms| !terms.iter().any(is_lacked))
 }
 
 impl Candidates {
@@ -170,10 +178,13 @@ impl Coordinator {
                     missed,
                 );
             }
-            let fetch = self.fetch(tenant, trace, Marks::Shown);
+            let fetch = self.fetch(tenant, trace);
             match tokio::time::timeout_at(deadline, Box::pin(fetch)).await {
-                Ok(Ok(TraceLookup::Found(found))) => (part_of(&found), missed),
-                Ok(Ok(TraceLookup::Absent(_))) => (EarlierPart::None, missed),
+                // Nodes of 0.2 tell of their drops only in this way.
+                Ok(Ok(found)) if found.has_unknown_drop => {
+                    (part_of(&found.lookup), MissedDrop::Elsewhere)
+                }
+                Ok(Ok(found)) => (part_of(&found.lookup), missed),
                 _ => (EarlierPart::Unknown, missed),
             }
         });
@@ -188,16 +199,40 @@ impl Coordinator {
         shard: ShardId,
         traces: &[TraceId],
     ) -> Vec<MissedDrop> {
+        let mut found = self.ask_for_drops((tenant, shard), traces).await;
+        found.dropped.append(&mut found.dropped_here);
+        Vec::from_iter(traces.iter().map(|trace| found.missed_drop(*trace)))
+    }
+
+    /// Whether the journals that were not read have no drop in the shard of a trace that the other nodes lack.
+    pub(super) async fn others_have_all_drops(
+        &self,
+        tenant: &TenantId,
+        trace: TraceId,
+        unread: &[MissingPart],
+    ) -> bool {
+        let shard = self.local().shard(tenant, trace);
+        let mut told = self
+            .ask_for_drops((tenant, shard), &[trace])
+            .await
+            .lacking_terms;
+        told.retain(|node, _| unread.iter().all(|part| part.node != *node));
+        have_all_drops(&told)
+    }
+
+    async fn ask_for_drops(
+        &self,
+        (tenant, shard): (&TenantId, ShardId),
+        traces: &[TraceId],
+    ) -> Candidates {
         let term = self.state().shard(shard).map(|record| record.term);
-        let mut found = match term
+        match term
             .filter(|_| self.is_scattered(shard))
             .map(Lsn::before_term)
         {
             None => Candidates::default(),
             before => self.candidates((tenant, shard), traces, before).await,
-        };
-        found.dropped.append(&mut found.dropped_here);
-        Vec::from_iter(traces.iter().map(|trace| found.missed_drop(*trace)))
+        }
     }
 
     /// The end of the shard's earlier terms, if this node may lack drops of them.
@@ -247,16 +282,12 @@ impl Coordinator {
         let is_unsure = (!missing.is_empty()
             && unread.any(|node| self.state().nodes.contains_key(node)))
             || !replies.iter().all(|reply| reply.receipt.is_complete());
-        let told = replies
-            .iter()
-            .filter_map(|reply| reply.value.lacking_terms.clone());
-        let lacked_by_all = told.reduce(|mut all, other| {
-            all.retain(|term| other.contains(term));
-            all
-        });
-        let is_unheard = lacks_drops
-            && !holders.unasked(shard).is_empty()
-            && lacked_by_all.is_none_or(|terms| !terms.is_empty());
+        let told = replies.iter();
+        let lacking_terms = BTreeMap::from_iter(
+            told.filter_map(|reply| Some((reply.node, reply.value.lacking_terms.clone()?))),
+        );
+        let is_unheard =
+            lacks_drops && !holders.unasked(shard).is_empty() && !have_all_drops(&lacking_terms);
         let dropped_by = |is_own| {
             let replies = replies
                 .iter()
@@ -273,12 +304,16 @@ impl Coordinator {
             dropped_here,
             is_unsure,
             is_unheard,
+            lacking_terms,
         }
     }
 }
 
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)] // a fraction of 2^32, which a double holds exactly
-fn part_of(found: &TraceAnswer) -> EarlierPart {
+fn part_of(lookup: &TraceLookup) -> EarlierPart {
+    let TraceLookup::Found(found) = lookup else {
+        return EarlierPart::None;
+    };
     match (found.state, &found.decision) {
         (TraceState::Kept, Some(keep)) => EarlierPart::Kept {
             decided_at: keep.decided_at,

@@ -11,7 +11,6 @@ pub(crate) mod promote;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use spandrel_assembler::MissedDrop;
 use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, TenantId, TraceId};
@@ -28,7 +27,8 @@ use spandrel_runtime::wire::query_request::Question;
 use self::merged_reader::MergedReader;
 use self::message::{OpenedTrace, decode_trace};
 use self::parts::{
-    Answers, merge_absences, merged_head, missing_commit, missing_in, overrule_outdated_decisions,
+    Answers, merge_absences, merged_head, missing_commit, overrule_outdated_decisions,
+    removed_journal, unread_journals,
 };
 use crate::coordinator::{
     ClusterQuery, Coordinator, Holders, Peer, PeerError, RemoteReader, WRONG_ANSWER,
@@ -38,8 +38,6 @@ use crate::coverage::{ALL_TIMES, Part, Times};
 use crate::message::encode_part;
 use crate::plan::HolderChoice;
 use crate::store::{FoundPart, Reading, Store, TracePart};
-
-const UNHEARD: &str = "earlier spans of this trace may have been dropped by a node that did not answer; they are added if it is back within the recovery window";
 
 /// The question for a trace.
 #[derive(Clone)]
@@ -139,28 +137,50 @@ fn shows_root(bytes: &[u8]) -> bool {
     has_root
 }
 
+/// The result of a fetch.
+pub(crate) struct Gathered {
+    pub(crate) lookup: TraceLookup,
+    /// The journals that were not read, if they may have dropped spans of the trace.
+    pub(crate) unread: Vec<MissingPart>,
+    /// The trace is open, although some node has dropped it.
+    pub(crate) has_unknown_drop: bool,
+}
+
 impl Coordinator {
     pub(crate) async fn fetch(
         &self,
         tenant: &TenantId,
         trace_id: TraceId,
-        marks: Marks,
-    ) -> Result<TraceLookup, PortError> {
-        self.fetch_counting(
-            Fetch::whole(tenant, trace_id),
-            marks,
-            &mut ColdReads::default(),
-        )
-        .await
+    ) -> Result<Gathered, PortError> {
+        let (fetch, reads) = (Fetch::whole(tenant, trace_id), &mut ColdReads::default());
+        self.fetch_counting(fetch, Marks::Shown, reads).await
     }
 
-    /// The same, and sets `reads` to its use of the cold store.
+    /// Fetches a trace, and names the unread journals only if they have drops that all others lack.
+    pub(crate) async fn fetch_all(
+        &self,
+        fetch: Fetch,
+        marks: Marks,
+    ) -> Result<Gathered, PortError> {
+        let (tenant, trace_id) = (fetch.tenant.clone(), fetch.trace_id);
+        let mut found = self
+            .fetch_counting(fetch, marks, &mut ColdReads::default())
+            .await?;
+        if !found.unread.is_empty()
+            && Box::pin(self.others_have_all_drops(&tenant, trace_id, &found.unread)).await
+        {
+            found.unread.clear();
+        }
+        Ok(found)
+    }
+
+    /// Fetches a trace, and sets `reads` to its use of the cold store.
     pub(crate) async fn fetch_counting(
         &self,
         fetch: Fetch,
         marks: Marks,
         reads: &mut ColdReads,
-    ) -> Result<TraceLookup, PortError> {
+    ) -> Result<Gathered, PortError> {
         let (deadline, stale_map) = (lookup_deadline(), self.stale_map(ALL_TIMES).await);
         let shard = self.local().shard(&fetch.tenant, fetch.trace_id);
         let (mut holders, mut answers) = (
@@ -181,14 +201,14 @@ impl Coordinator {
             .check(&holders, marks)
             .map_err(|error| error.with_tenant(&fetch.tenant))?;
         if answers.parts.is_empty() {
-            return Ok(TraceLookup::Absent(merge_absences(
-                answers.absences,
-                self.local().is_store_unchecked(),
-            )));
+            let absence = merge_absences(answers.absences, self.local().is_store_unchecked());
+            return Ok(Gathered {
+                lookup: TraceLookup::Absent(absence),
+                unread: Vec::new(),
+                has_unknown_drop: false,
+            });
         }
-        self.merge_parts((fetch, marks), holders, answers)
-            .await
-            .map(TraceLookup::Found)
+        self.merge_parts((fetch, marks), holders, answers).await
     }
 
     /// Makes one trace of the parts that the holders have.
@@ -197,10 +217,8 @@ impl Coordinator {
         (fetch, marks): (Fetch, Marks),
         holders: Holders,
         answers: Answers,
-    ) -> Result<TraceAnswer, PortError> {
+    ) -> Result<Gathered, PortError> {
         let shard = self.local().shard(&fetch.tenant, fetch.trace_id);
-        let mut unread_journal = answers.unread_journal(&holders);
-        let older_journal = answers.older_journal(self);
         let Answers {
             mut parts,
             absences,
@@ -210,38 +228,46 @@ impl Coordinator {
         overrule_outdated_decisions(&mut parts, absences);
         let mut head = merged_head(&mut parts);
         match marks {
-            Marks::Shown => {
-                missing.extend(missing_commit(&parts, shard));
-                unread_journal =
-                    unread_journal.or(older_journal.filter(|_| head.state == TraceState::Kept));
-                if head.may_miss_drop && missing.is_empty() {
-                    missing = Box::pin(self.unheard_nodes(&fetch, &holders)).await;
-                }
-            }
+            Marks::Shown => missing.extend(missing_commit(&parts, shard)),
             Marks::None => head.probability = CERTAIN,
         }
+        // Waiting does not help against 0.2: the upgrade completes its traces.
+        let with_older = marks == Marks::Shown && head.state != TraceState::Open;
+        let mut unread = if head.may_miss_drop || head.may_have_been_dropped() {
+            unread_journals(&holders, shard, with_older)
+        } else {
+            Vec::new()
+        };
+        let cause = (unread.first().cloned())
+            .or_else(|| removed_journal(&holders, shard))
+            .filter(|_| head.may_have_been_dropped());
         parts.retain(|part| part.found.has_spans);
+        let has_unknown_drop = head.state == TraceState::Open
+            && parts
+                .iter()
+                .any(|part| part.found.head.state == TraceState::Dropped);
         let is_cold = parts.iter().any(|part| part.is_shared);
         // No holder has counted all spans if some had moved before others arrived.
-        let is_counted = ((is_cold || head.may_miss_drop) && parts.len() > 1)
-            || (head.may_have_been_dropped() && unread_journal.is_some());
+        let is_counted = (is_cold && parts.len() > 1) || head.may_miss_drop || cause.is_some();
         let is_simple = self.has_no_peers()
             && !self.local().can_move()
             && head.probability == CERTAIN
             && !is_counted;
+        let mut is_short = false;
         let reader = if let Some(only) = parts.pop_if(|_| is_simple) {
             only.found.reader
         } else {
             let mut reader = MergedReader::new((fetch, holders), parts, &head);
             if is_counted {
                 let spans = reader.read_ahead().await?;
-                let is_short = head.may_have_been_dropped() && spans < head.span_count;
-                missing.extend(unread_journal.filter(|_| is_short));
+                is_short = spans < head.span_count;
                 head.span_count = head.span_count.max(spans);
             }
             Box::new(reader)
         };
-        Ok(TraceAnswer {
+        missing.extend(cause.filter(|_| is_short));
+        unread.retain(|_| is_short || head.may_miss_drop);
+        let answer = TraceAnswer {
             state: head.state,
             missing,
             decision: head.decision,
@@ -249,23 +275,11 @@ impl Coordinator {
             extent: head.extent,
             reader,
             is_cold,
+        };
+        Ok(Gathered {
+            lookup: TraceLookup::Found(answer),
+            unread,
+            has_unknown_drop,
         })
-    }
-
-    /// The nodes that have not answered, if only they can know whether a trace was dropped at first.
-    async fn unheard_nodes(&self, fetch: &Fetch, holders: &Holders) -> Vec<MissingPart> {
-        let (tenant, traces) = (&fetch.tenant, [fetch.trace_id]);
-        let shard = self.local().shard(tenant, fetch.trace_id);
-        let unasked = holders.unasked(shard);
-        if unasked.is_empty()
-            || self.find_missed_drops(tenant, shard, &traces).await != [MissedDrop::Unheard]
-        {
-            return Vec::new();
-        }
-        Vec::from_iter(
-            unasked
-                .into_iter()
-                .map(|node| missing_in(shard, node, UNHEARD)),
-        )
     }
 }

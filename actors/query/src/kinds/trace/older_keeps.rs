@@ -18,7 +18,6 @@ use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::{AssemblerMessage, StoredTraces};
 
-use super::Marks;
 use crate::coordinator::{Coordinator, lookup_deadline};
 use crate::coverage::ALL_TIMES;
 use crate::limits::OLDER_KEEPS_PAUSE_MS;
@@ -32,7 +31,7 @@ impl Coordinator {
         mut note: UpgradeNote,
         flush: impl Fn() -> F + Send + 'static,
     ) {
-        let is_done = self.has_no_peers() || note.was_done(self.local()).await;
+        let is_done = note.read(self.local()).await || self.has_no_peers();
         note.set(self.local(), (!is_done).then(|| self.now())).await;
         let shared = Arc::clone(&self.local().shared);
         shared.spawn_job("older keeps", self.complete_older_keeps(note, flush));
@@ -125,7 +124,7 @@ impl Coordinator {
             .stored_spans(tenant, (shard, trace_id))
             .await
             .ok()?;
-        let spans = self.fetched_spans(tenant, trace_id).await.ok()?;
+        let spans = self.fetched_spans(tenant, trace_id).await?;
         if stored.is_none_or(|stored| stored >= spans) {
             return Some(true);
         }
@@ -140,18 +139,19 @@ impl Coordinator {
         Some(peer.call(LinkClass::Bulk, question).await.ok()? == Answer::Recalled(true))
     }
 
-    /// The distinct spans of a kept trace on all nodes.
-    async fn fetched_spans(&self, tenant: &TenantId, trace_id: TraceId) -> Result<u32, PortError> {
+    /// The distinct spans of a kept trace on all nodes; `None` if one of them does not answer.
+    async fn fetched_spans(&self, tenant: &TenantId, trace_id: TraceId) -> Option<u32> {
+        let (lookup, is_unheard) = self.fetch_stored(tenant, trace_id, None).await.ok()?;
         let mut spans = 0;
-        if let TraceLookup::Found(mut found) = self.fetch(tenant, trace_id, Marks::None).await?
+        if let TraceLookup::Found(mut found) = lookup
             && found.state == TraceState::Kept
         {
-            while let Some(piece) = found.reader.next().await? {
+            while let Some(piece) = found.reader.next().await.ok()? {
                 // The reader has built the piece.
                 let _ = visit_spans(&piece, &mut |_, _| spans += 1);
             }
         }
-        Ok(spans)
+        (!is_unheard).then_some(spans)
     }
 }
 

@@ -9,13 +9,15 @@ use spandrel_model::ports::{DecisionView, TraceAbsence};
 use spandrel_model::search::{MissingPart, TraceState, add_missing};
 use spandrel_model::settings::VERSION_0_3;
 use spandrel_model::verdict::CERTAIN;
-use spandrel_runtime::StoredTraces;
 
 use super::Marks;
 use crate::coordinator::{Coordinator, Holders, Reply, Scattered};
 use crate::coverage::{ALL_TIMES, missing_part};
 use crate::limits::HOLDERS_RETRY_MS;
 use crate::store::{FirstKeep, FoundPart, ONLY_IN_BLOCKS, TraceHead, TracePart};
+
+const SILENT_JOURNAL: &str = "spans of this trace that were dropped may be in the journal of an earlier replica, which did not answer";
+const OLDER_JOURNAL: &str = "spans of this trace that were dropped may be in the journal of a node that runs 0.2; they are added once all nodes are upgraded";
 
 /// One holder's part of a trace.
 pub(crate) struct HolderPart {
@@ -41,7 +43,7 @@ pub(crate) struct Answers {
     failure: Option<PortError>,
 }
 
-pub(super) fn missing_in(shard: ShardId, node: NodeId, reason: &str) -> MissingPart {
+fn missing_in(shard: ShardId, node: NodeId, reason: &str) -> MissingPart {
     MissingPart {
         shards: vec![shard],
         ..missing_part(node, ALL_TIMES, reason)
@@ -107,47 +109,11 @@ impl Answers {
 
     /// Whether the trace is kept, and was never dropped. Otherwise only the journal of an earlier replica may have some spans.
     pub(crate) fn is_kept_at_once(&self) -> bool {
-        let mut heads = self.parts.iter().map(|part| &part.found.head);
-        heads.any(|head| {
-            head.state == TraceState::Kept
-                && !head.is_in_doubt
-                && !head.may_have_been_dropped()
-                && !head.may_miss_drop
-        })
-    }
-
-    /// The missing part for a journal that may have spans of a dropped trace, and was not read.
-    pub(crate) fn unread_journal(&self, holders: &Holders) -> Option<MissingPart> {
-        let removed = holders
-            .has_lost_a_member()
-            .then_some(holders.coordinator.parts.node);
-        let may_have = |node: &NodeId| {
-            !holders
-                .status
-                .failed
-                .get(node)
-                .is_some_and(|error| error.contains(ONLY_IN_BLOCKS))
-        };
-        let node = holders
-            .unasked(self.shard)
-            .into_iter()
-            .find(may_have)
-            .or(removed)?;
-        Some(missing_in(
-            self.shard,
-            node,
-            "spans of this dropped trace are in the journal of an earlier replica, which did not answer",
-        ))
-    }
-
-    /// The missing part for a node of 0.2, which withholds the dropped spans of a trace once it knows the keep.
-    pub(crate) fn older_journal(&self, coordinator: &Coordinator) -> Option<MissingPart> {
-        let is_older = |node: &NodeId| coordinator.is_older(*node, VERSION_0_3);
-        let node = coordinator.state().nodes.keys().copied().find(is_older)?;
-        let reason = "spans that were dropped at first may be in the journal of a node that runs 0.2; they are added once all nodes are upgraded";
-        coordinator
-            .is_scattered(self.shard)
-            .then(|| missing_in(self.shard, node, reason))
+        let heads = || self.parts.iter().map(|part| &part.found.head);
+        !heads().any(|head| head.may_miss_drop)
+            && heads().any(|head| {
+                head.state == TraceState::Kept && !head.is_in_doubt && !head.may_have_been_dropped()
+            })
     }
 
     /// Fails if what is missing leaves nothing to show, or only the state that late spans of a kept trace have got.
@@ -181,7 +147,9 @@ impl Answers {
             );
             let is_recoverable = |one: &TraceAbsence| matches!(one, TraceAbsence::Dropped(drop) if drop.recoverable_until > Some(holders.coordinator.now()));
             if self.absences.iter().any(is_recoverable) && !holders.unasked(self.shard).is_empty() {
-                self.missing.extend(self.unread_journal(holders));
+                let unread = unread_journals(holders, self.shard, false).into_iter();
+                self.missing
+                    .extend(unread.chain(removed_journal(holders, self.shard)).take(1));
             }
         }
         let is_needed = self.parts.is_empty() || (marks == Marks::None && self.is_unreached);
@@ -205,6 +173,36 @@ impl Answers {
             PortError::unavailable("holders_unreachable", message, HOLDERS_RETRY_MS)
         }))
     }
+}
+
+/// The missing parts for the nodes that may have dropped spans in a shard, and have not answered. `with_older` adds those of
+/// 0.2, which withhold the spans of a drop once they know a later verdict.
+pub(crate) fn unread_journals(
+    holders: &Holders,
+    shard: ShardId,
+    with_older: bool,
+) -> Vec<MissingPart> {
+    let (coordinator, unasked) = (&holders.coordinator, holders.unasked(shard));
+    let lacks_only_blocks = |node| {
+        let error = holders.status.failed.get(&node);
+        error.is_some_and(|error| error.contains(ONLY_IN_BLOCKS))
+    };
+    let reason = |node| match () {
+        () if unasked.contains(&node) && !lacks_only_blocks(node) => Some(SILENT_JOURNAL),
+        () if with_older && coordinator.is_older(node, VERSION_0_3) => Some(OLDER_JOURNAL),
+        () => None,
+    };
+    let nodes = holders.former_holders(shard).into_iter();
+    let mut unread =
+        Vec::from_iter(nodes.filter_map(|node| Some(missing_in(shard, node, reason(node)?))));
+    unread.sort_by_key(|part| part.reason != SILENT_JOURNAL);
+    unread
+}
+
+/// The missing part for the journal of a node that has left the cluster.
+pub(crate) fn removed_journal(holders: &Holders, shard: ShardId) -> Option<MissingPart> {
+    let own = holders.coordinator.parts.node;
+    (holders.has_lost_a_member()).then(|| missing_in(shard, own, SILENT_JOURNAL))
 }
 
 /// Merges the responses of nodes without the trace: the newest drop, or else the latest of the times since which they

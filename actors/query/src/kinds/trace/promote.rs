@@ -13,7 +13,6 @@ use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::{AssemblerMessage, CheckedDrop};
 
-use super::Marks;
 use super::message::decode_decision;
 use crate::coordinator::{Coordinator, PeerError, WRONG_ANSWER, lookup_deadline};
 use crate::limits::{HOLDERS_RETRY_MS, PROMOTION_PAUSE_MS, PROMOTION_TRIES};
@@ -26,7 +25,7 @@ impl Coordinator {
         tenant: &TenantId,
         trace_id: TraceId,
     ) -> Result<Option<DecisionView>, PortError> {
-        Ok(match self.fetch(tenant, trace_id, Marks::Shown).await? {
+        Ok(match self.fetch(tenant, trace_id).await?.lookup {
             TraceLookup::Found(found) if found.state == TraceState::Kept => found.decision,
             _ => None,
         })

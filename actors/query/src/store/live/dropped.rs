@@ -370,8 +370,9 @@ impl Store {
         };
         let is_dropped = |id, (newest, _): (VerdictRecord, _)| {
             newest.verdict == Verdict::Drop
-                || !(newest.follows_drop()
-                    || matches!(self.overlooked_drop((shard, id), &newest), Ok(None)))
+                || !self
+                    .overlooked_drops((shard, id), &newest)
+                    .is_ok_and(|drops| drops.is_empty())
         };
         let found = ids.into_iter().zip(verdicts);
         found
@@ -379,31 +380,34 @@ impl Store {
             .collect()
     }
 
-    /// The drop before a keep whose primary had joined too late to know of it.
-    pub(crate) fn overlooked_drop(
+    /// The drops before a verdict whose primary had joined too late to know of them.
+    pub(crate) fn overlooked_drops(
         &self,
         (shard, trace_id): TraceKey,
-        keep: &VerdictRecord,
-    ) -> Result<Option<VerdictRecord>, JournalError> {
-        let state = Arc::clone(&self.port.cluster.borrow());
-        let may_overlook = |_: &_| {
-            keep.verdict == Verdict::Keep
-                && state.nodes.len() > 1
-                && self.port.window().scattered(&state).contains(shard)
-        };
-        let Some(first) = keep.references.first().filter(may_overlook) else {
-            return Ok(None);
-        };
-        let (journal, mut last) = (&self.shared.storage.journal, Lsn::before_term(first.term()));
-        loop {
-            match journal.verdict_up_to(shard, &self.tenant, trace_id, last)? {
-                // Several primaries may have kept the trace, each unaware of the verdicts before.
-                Some(earlier) if earlier.verdict == Verdict::Keep && earlier.input_lsn < last => {
-                    last = earlier.input_lsn;
-                }
-                earlier => return Ok(earlier.filter(|earlier| earlier.verdict == Verdict::Drop)),
-            }
+        newest: &VerdictRecord,
+    ) -> Result<Vec<VerdictRecord>, JournalError> {
+        let (state, mut drops) = (Arc::clone(&self.port.cluster.borrow()), Vec::new());
+        if state.nodes.len() < 2 || !self.port.window().scattered(&state).contains(shard) {
+            return Ok(drops);
         }
+        let before = |verdict: &VerdictRecord| {
+            let first = verdict.references.first();
+            first.map_or(Lsn(0), |first| Lsn::before_term(first.term()))
+        };
+        let (journal, mut last) = (&self.shared.storage.journal, before(newest));
+        // Several primaries may have decided the trace, each unaware of the verdicts before.
+        while let Some(earlier) = journal.verdict_up_to(shard, &self.tenant, trace_id, last)? {
+            let next = match earlier.verdict {
+                Verdict::Keep => earlier.input_lsn,
+                Verdict::Drop => before(&earlier),
+            };
+            drops.extend((earlier.verdict == Verdict::Drop).then_some(earlier));
+            if next >= last {
+                break;
+            }
+            last = next;
+        }
+        Ok(drops)
     }
 
     /// Notes since when this node knows dropped traces, and the shards of which it may lack some of an earlier term.

@@ -45,7 +45,7 @@ pub(crate) struct TraceHead {
     pub(crate) decision: Option<DecisionView>,
     /// It is kept by a verdict that may never have been committed.
     pub(crate) is_in_doubt: bool,
-    /// Another node may have dropped earlier spans of it without the knowledge of this holder.
+    /// Earlier spans of it may have been dropped without the knowledge of the primary that has the later ones.
     pub(crate) may_miss_drop: bool,
     pub(crate) span_count: u32,
     /// `None` from nodes of version 0.1.
@@ -61,17 +61,14 @@ impl TraceHead {
         self.state == TraceState::Dropped || trigger.is_some_and(Trigger::follows_drop)
     }
 
-    /// Whether it is kept, and seems to continue a trace whose drop another journal may still have.
+    /// Whether it seems to continue a trace whose drop another journal may still have.
     pub(crate) fn may_follow_drop(&self, has_root: bool, port: &QueryPort) -> bool {
-        let keep = self
-            .decision
-            .as_ref()
-            .filter(|_| self.state == TraceState::Kept);
-        keep.is_some_and(|keep| {
-            let start = self.extent.map_or(keep.decided_at, |extent| extent.start);
-            may_follow_drop(has_root, start, keep.decided_at)
-                && port.is_within_window(keep.decided_at)
-        })
+        let (at, is_idle) = match &self.decision {
+            Some(decision) => (decision.decided_at, decision.trigger == Trigger::Idle),
+            None => (port.shared.env.now(), false),
+        };
+        let start = self.extent.map_or(at, |extent| extent.start);
+        may_follow_drop(has_root || is_idle, start, at) && port.is_within_window(at)
     }
 }
 
@@ -173,10 +170,12 @@ impl Store {
             .as_ref()
             .and_then(|view| view.record.clone())
             .or(stored.verdict.take());
-        let overlooked = record.as_ref().and_then(|keep| {
+        let overlooked = record.as_ref().and_then(|newest| {
             let unread = |error| self.note_in(Gap::damaged(error), &self.starts, Some(key.0));
-            self.overlooked_drop(key, keep).map_err(unread).ok()?
+            self.overlooked_drops(key, newest).map_err(unread).ok()
         });
+        let overlooked = overlooked.unwrap_or_default();
+        let (records, optional) = journal_records(view.as_ref(), record.as_ref(), &overlooked);
         let extent = extent(
             view.as_ref(),
             record.iter().chain(&overlooked),
@@ -188,7 +187,7 @@ impl Store {
         let is_dropped = record
             .as_ref()
             .is_some_and(|record| record.verdict == Verdict::Drop);
-        let has_dropped_spans = |keep| self.has_dropped_spans(shard, keep, overlooked.as_ref());
+        let has_dropped_spans = |keep| self.has_dropped_spans(shard, keep, &records);
         let state = match (view.as_ref().map(|view| view.state), is_dropped) {
             // Even if late spans are decided again because the journal no longer has the keep.
             _ if !stored.fragments.is_empty() => TraceState::Kept,
@@ -201,8 +200,6 @@ impl Store {
         let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
         let is_in_doubt = stored.fragments.is_empty() && replayed_keep > Some(committed);
         let seen = view.as_ref().map(|view| view.span_count);
-
-        let (records, optional) = journal_records(view, record.as_ref(), overlooked);
         let kept_before = is_dropped && state == TraceState::Kept;
         let is_continued = |record: &VerdictRecord| {
             reserved_name(record.policy).is_some_and(only_adds_spans) && stored.summary.is_some()
@@ -227,6 +224,9 @@ impl Store {
         {
             return Ok(Err(TraceAbsence::Dropped(drop.clone())));
         }
+        // Their spans must not stand in for lost ones.
+        let further: u32 = overlooked.iter().map(|drop| drop.span_count).sum();
+        let expected = expected.map(|(last, spans)| (last, spans.saturating_add(further)));
         self.remove_unreadable(&mut trace, &optional, expected);
         if let Some(before) = before {
             trace.records.retain(|lsn| *lsn < before);
@@ -252,9 +252,10 @@ impl Store {
             probability,
         };
         let has_peers = self.port.cluster.borrow().nodes.len() > 1;
-        head.may_miss_drop = head.may_follow_drop(has_root, &self.port)
-            && has_peers
-            && !self.port.lacking_terms(shard).is_empty();
+        head.may_miss_drop = !overlooked.is_empty()
+            || (has_peers
+                && head.may_follow_drop(has_root, &self.port)
+                && !self.port.lacking_terms(shard).is_empty());
         Ok(Ok(FoundPart {
             head,
             has_spans: trace.records.len() + trace.pages() > 0,
@@ -264,21 +265,13 @@ impl Store {
 
     /// Whether the journal has spans that were dropped in a term before a keep. A former replica may learn of that keep
     /// without getting its page, and still be the only node with these spans.
-    fn has_dropped_spans(
-        &self,
-        shard: ShardId,
-        keep: &VerdictRecord,
-        overlooked: Option<&VerdictRecord>,
-    ) -> bool {
-        let drops = overlooked
-            .into_iter()
-            .chain(keep.follows_drop().then_some(keep));
+    fn has_dropped_spans(&self, shard: ShardId, keep: &VerdictRecord, records: &[Lsn]) -> bool {
         let is_here =
             |lsn: &Lsn| lsn.term() < keep.input_lsn.term() && self.has_record(shard, *lsn);
         let has_peers = self.port.cluster.borrow().nodes.len() > 1;
         has_peers
             && keep.bucket >= self.shared.hidden_before(&self.tenant)
-            && drops.flat_map(|drop| &drop.references).any(is_here)
+            && records.iter().any(is_here)
     }
 
     /// The hours whose blocks cannot be opened.
@@ -376,12 +369,12 @@ impl Store {
 
 /// The records with spans of a trace, in order, and those among them that may be absent.
 fn journal_records(
-    view: Option<EntryView>,
+    view: Option<&EntryView>,
     record: Option<&VerdictRecord>,
-    overlooked: Option<VerdictRecord>,
+    overlooked: &[VerdictRecord],
 ) -> (Vec<Lsn>, BTreeSet<Lsn>) {
-    let mut all = BTreeSet::from_iter(view.into_iter().flat_map(|view| view.references));
-    let overlooked = overlooked.into_iter().flat_map(|drop| drop.references);
+    let mut all = BTreeSet::from_iter(view.into_iter().flat_map(|view| &view.references).copied());
+    let overlooked = overlooked.iter().flat_map(|drop| &drop.references).copied();
     let mut optional = BTreeSet::from_iter(overlooked.filter(|lsn| all.insert(*lsn)));
     match record {
         Some(drop) if drop.verdict == Verdict::Drop => all.extend(&drop.references),

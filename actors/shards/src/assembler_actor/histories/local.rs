@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use spandrel_assembler::{CompiledSettings, Reach};
+use spandrel_assembler::{CompiledSettings, Reach, may_continue_drop};
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::{Bucket, Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::verdict::Verdict;
+use spandrel_model::verdict::{Verdict, VerdictRecord};
 use spandrel_runtime::{Shared, Stage, StoredTraces, TraceSpans};
 use spandrel_storage::block::BlockError;
 use spandrel_storage::journal::JournalError;
@@ -67,6 +67,20 @@ impl LocalReader {
         *took = began.elapsed();
         answer.await.unwrap_or_default()
     }
+}
+
+/// Whether other nodes may have spans from before a record that a verdict does not count.
+fn may_miss_spans(verdict: &VerdictRecord, before: Lsn) -> bool {
+    let is_earlier = |lsn: &Lsn| lsn.term() < before.term();
+    verdict.recall_mark().is_some()
+        || match verdict.verdict {
+            // It does not count the spans that came after it, and this replica may have missed some.
+            Verdict::Keep => is_earlier(&verdict.input_lsn),
+            // A primary of 0.2 does not mark its doubts.
+            Verdict::Drop => {
+                may_continue_drop(verdict) && verdict.references.first().is_some_and(is_earlier)
+            }
+        }
 }
 
 /// One read.
@@ -181,11 +195,11 @@ impl<'a> Read<'a> {
             match found {
                 Ok(Some((verdict, _))) => {
                     one.expected = verdict.span_count;
+                    if self.has_peers && may_miss_spans(&verdict, request.before) {
+                        one.lack = Lack::Spans;
+                    }
                     if verdict.verdict == Verdict::Drop {
                         request.references.extend(verdict.references);
-                    } else if self.has_peers && verdict.input_lsn.term() < request.before.term() {
-                        // A keep does not count the spans that came after it, and this replica may have missed some.
-                        one.lack = Lack::Spans;
                     }
                 }
                 Ok(None) if self.has_peers && request.reach == Reach::Cluster => {

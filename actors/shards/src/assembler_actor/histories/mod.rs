@@ -223,7 +223,7 @@ impl Job {
         let found =
             self.cluster
                 .fetch_stored(&request.tenant, request.trace_id, Some(request.before));
-        if let TraceLookup::Found(mut answer) = found.await? {
+        if let (TraceLookup::Found(mut answer), is_unheard) = found.await? {
             while let Some(piece) = answer.reader.next().await? {
                 // A piece is an encoded `TracesData`, which has the same encoding as an export request.
                 let scanned = scan_request(
@@ -239,7 +239,8 @@ impl Job {
                 one.history
                     .read(&batch, &rows, &settings, request.policy_version);
             }
-            if !answer.is_complete() && one.history.counts().0 < one.expected.max(1) {
+            if is_unheard || (!answer.is_complete() && one.history.counts().0 < one.expected.max(1))
+            {
                 return Ok(());
             }
         }

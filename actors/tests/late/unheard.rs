@@ -1,0 +1,284 @@
+//! The only node that can know a drop is down, or runs 0.2.
+
+use spandrel_actors::Node;
+use spandrel_assembler::limits::MAX_LATE_KEEPS;
+use spandrel_model::ids::{NodeId, TenantId};
+use spandrel_model::search::SearchOrder;
+use spandrel_model::settings::{VERSION_0_2, VERSION_0_3};
+
+use super::joined::{
+    BOTH, CREDIT_BYTES, TRACES, assert_whole, jobs, restart_later_nodes, roots, single_copies,
+    start_first, with_unknown_drops,
+};
+use super::{primary_of, request, send};
+use crate::counts::{statistics, sums};
+use crate::support::members::{Cluster, address, stop_all};
+use crate::support::{Sent, TestNode, pass, span, trace_id};
+
+async fn may_lack_drops(node: &TestNode) -> bool {
+    let answer = node.node.query().search(request(node, BOTH)).await;
+    answer.unwrap().receipt.may_lack_drops
+}
+
+/// Three replicas, of which only the first knows that the roots were dropped. It is cut off.
+async fn with_silent_drops(cluster: &Cluster) -> [TestNode; 3] {
+    let ([first, second, third], _) = with_unknown_drops(cluster).await;
+    // With more memory, the first node lets the others copy its kept traces.
+    first.node.stop().await;
+    let nodes = [start_first(cluster, 8 * CREDIT_BYTES).await, second, third];
+    pass(120).await;
+    cluster.network.cut_off(&address(1));
+    pass(15).await;
+    nodes
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_primary_still_waits_for_the_only_node_that_can_know_a_drop() {
+    let cluster = Cluster::new();
+    let [first, second, third] = with_silent_drops(&cluster).await;
+    send(&second, &jobs(true)).await;
+    pass(30).await;
+    let [second, third] = restart_later_nodes(&cluster, [second, third]).await;
+    // The notes of the former primaries expire meanwhile.
+    pass(150).await;
+    cluster.network.heal(&address(1));
+    pass(60).await;
+    assert_whole(&third, false, "with the node back").await;
+    stop_all([first.node, second.node, third.node]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn answers_name_the_only_node_that_can_know_a_drop_until_it_is_back() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let nodes = with_silent_drops(&cluster).await;
+    let whole = Sent {
+        error: true,
+        ..span(99, 1, 0)
+    };
+    send(&nodes[1], &jobs(true)).await;
+    nodes[1].send(&tenant, &[whole]).await;
+    pass(30).await;
+    assert_eq!(nodes[2].find(&tenant, 99).await.unwrap().missing, []);
+    assert_first_is_named(&nodes[2], &Vec::from_iter(TRACES), "dropped").await;
+    assert!(may_lack_drops(&nodes[1]).await && may_lack_drops(&nodes[2]).await);
+    cluster.network.heal(&address(1));
+    pass(60).await;
+    assert!(!may_lack_drops(&nodes[2]).await);
+    assert_whole(&nodes[2], false, "with the node back").await;
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// Asserts that a fetch of each trace names only the first node, for a reason with these words.
+async fn assert_first_is_named(node: &TestNode, traces: &[u8], words: &str) {
+    for trace in traces {
+        let found = node.find(&TenantId::default(), *trace).await.unwrap();
+        let named = found.missing.iter();
+        let named = named.map(|part| (part.node, part.reason.contains(words)));
+        assert_eq!(
+            Vec::from_iter(named),
+            [(NodeId(1), true)],
+            "{:?}",
+            found.missing
+        );
+    }
+}
+
+/// Asserts that each trace is fetched with so many spans, and that nothing is said to be missing.
+async fn assert_fetched(node: &TestNode, spans: u32) {
+    for trace in TRACES {
+        let found = node.find(&TenantId::default(), trace).await.unwrap();
+        assert_eq!((found.span_count, found.missing), (spans, vec![]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_drops_that_did_not_know_each_other_are_one_trace() {
+    let cluster = Cluster::new();
+    let nodes = with_silent_drops(&cluster).await;
+    send(&nodes[1], &jobs(false)).await;
+    for seconds in [1, 90] {
+        pass(seconds).await;
+        assert_first_is_named(&nodes[2], &Vec::from_iter(TRACES), "did not answer").await;
+    }
+    // The first node learns the second drops.
+    cluster.network.heal(&address(1));
+    pass(60).await;
+    for node in &nodes {
+        assert_fetched(node, 2).await;
+        assert_whole(node, true, "with the node back").await;
+    }
+    send(&nodes[1], &roots(false)).await;
+    pass(30).await;
+    assert_eq!(
+        sums(&statistics(&nodes[2], &TenantId::default()).await),
+        [("pay", 12, 0), ("shop", 12, 0)]
+    );
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keep_after_two_such_drops_gets_the_spans_of_both() {
+    for (restarts_before, restarts_after) in [(false, false), (true, false), (false, true)] {
+        let cluster = Cluster::new();
+        let [first, second, third] = with_silent_drops(&cluster).await;
+        let mut later = [second, third];
+        send(&later[0], &jobs(false)).await;
+        pass(90).await;
+        if restarts_before {
+            later = restart_later_nodes(&cluster, later).await;
+            pass(30).await;
+        }
+        let errors = TRACES.map(|trace| Sent {
+            error: true,
+            ..span(trace, 3, 2)
+        });
+        send(&later[0], &Vec::from_iter(errors)).await;
+        pass(30).await;
+        if restarts_after {
+            later = restart_later_nodes(&cluster, later).await;
+        }
+        pass(150).await;
+        let what = format!("restarts before: {restarts_before}; after: {restarts_after}");
+        assert!(may_lack_drops(&later[1]).await, "{what}");
+        cluster.network.heal(&address(1));
+        pass(60).await;
+        let listed = super::found(&later[1], BOTH, SearchOrder::Newest).await;
+        assert_eq!(
+            Vec::from_iter(listed.iter().map(|(trace, spans, ..)| (*trace, *spans))),
+            Vec::from_iter(TRACES.map(|trace| (trace, 3))),
+            "{what}"
+        );
+        let [second, third] = later;
+        stop_all([first.node, second.node, third.node]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_names_an_older_node_that_may_withhold_a_drop_until_it_is_upgraded() {
+    for is_kept in [true, false] {
+        let cluster = Cluster::new();
+        let [first, second, third] = with_silent_drops(&cluster).await;
+        cluster.network.set_version(&address(1), VERSION_0_2);
+        cluster.network.heal(&address(1));
+        pass(30).await;
+        let led = Vec::from_iter(TRACES.filter(|trace| primary_of(&second, *trace) != NodeId(1)));
+        assert!(!led.is_empty());
+        send(&second, &jobs(is_kept)).await;
+        pass(90).await;
+        assert_first_is_named(&third, &led, "runs 0.2").await;
+        cluster.network.set_version(&address(1), VERSION_0_3);
+        pass(30).await;
+        let [second, third] = restart_later_nodes(&cluster, [second, third]).await;
+        pass(30).await;
+        assert_fetched(&third, 2).await;
+        assert_whole(&third, !is_kept, &format!("kept: {is_kept}")).await;
+        stop_all([first.node, second.node, third.node]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn spans_that_an_older_node_has_dropped_join_the_late_ones_before_these_are_decided() {
+    let cluster = single_copies();
+    let (nodes, moved) = with_unknown_drops(&cluster).await;
+    cluster.network.set_version(&address(1), VERSION_0_2);
+    pass(30).await;
+    send(&nodes[1], &jobs(false)).await;
+    pass(90).await;
+    for trace in moved {
+        let primary = &nodes[usize::try_from(primary_of(&nodes[1], trace).0).unwrap() - 1];
+        assert_eq!(
+            primary.spans_alone(&TenantId::default(), trace).await.len(),
+            2
+        );
+    }
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keep_without_its_drop_is_named_beyond_a_restart_and_completed_by_an_upgrade() {
+    upgrade_after_too_many_doubts(false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upgrade_completes_a_keep_although_all_nodes_restart_with_the_last_one() {
+    upgrade_after_too_many_doubts(true).await;
+}
+
+async fn upgrade_after_too_many_doubts(all_restart: bool) {
+    let cluster = Cluster::new();
+    let [first, second, third] = with_silent_drops(&cluster).await;
+    let says_so = async |node: &TestNode| {
+        let answer = node.node.query().search(request(node, BOTH)).await.unwrap();
+        let mut missing = answer.receipt.missing.iter();
+        missing.any(|part| part.reason.starts_with("too many traces were kept"))
+    };
+    assert!(!says_so(&third).await);
+    let (router, mut sent) = (second.node.cluster().router().unwrap(), 0);
+    let shard =
+        |tenant: &_, trace| router.shard(router.hash(router.tenant_seed(tenant), trace_id(trace)));
+    for number in 0.. {
+        let tenant: TenantId = format!("t{number}").parse().unwrap();
+        let jobs =
+            (1..=u8::MAX).filter(|trace| shard(&tenant, *trace) == shard(&TenantId::default(), 1));
+        let jobs = Vec::from_iter(jobs.map(|trace| Sent {
+            error: true,
+            ..span(trace, 2, 1)
+        }));
+        second.send(&tenant, &jobs).await;
+        sent += jobs.len();
+        if sent > MAX_LATE_KEEPS {
+            break;
+        }
+    }
+    pass(20).await;
+    assert!(says_so(&third).await);
+
+    // Such a keep is like those of 0.2, which get their dropped spans once all nodes are upgraded.
+    send(&second, &jobs(true)[..1]).await;
+    pass(20).await;
+    cluster.network.heal(&address(1));
+    let found = async |node: &TestNode| {
+        let answer = node.node.query().search(request(node, BOTH)).await.unwrap();
+        (
+            Vec::from_iter(answer.traces.iter().map(|it| it.span_count)),
+            answer.receipt.may_lack_drops,
+        )
+    };
+    cluster.network.set_version(&address(1), VERSION_0_2);
+    pass(30).await;
+    assert_eq!(found(&third).await, (vec![], true));
+    if !all_restart {
+        cluster.network.set_version(&address(1), VERSION_0_3);
+        pass(30).await;
+        assert_eq!(found(&third).await, (vec![2], false));
+    }
+
+    // The records of that time are no longer replayed.
+    pass(30).await;
+    stop_all([first.node, second.node, third.node]).await;
+    cluster.network.set_version(&address(1), VERSION_0_3);
+    let restarted = tokio::join!(cluster.restart(1), cluster.restart(2), cluster.restart(3));
+    let nodes = <[Node; 3]>::from(restarted).map(|node| cluster.test_node(node));
+    pass(30).await;
+    assert!(says_so(&nodes[2]).await, "after a restart");
+    assert_eq!(found(&nodes[2]).await, (vec![2], false));
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_names_no_node_whose_terms_had_no_records() {
+    let cluster = Cluster::new();
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    pass(60).await;
+    cluster.network.cut_off(&address(2));
+    pass(15).await;
+    send(&nodes[0], &jobs(true)).await;
+    pass(30).await;
+    for trace in TRACES {
+        let found = nodes[2].find(&TenantId::default(), trace).await.unwrap();
+        assert_eq!(found.missing, []);
+    }
+    assert!(!may_lack_drops(&nodes[2]).await);
+    cluster.network.heal(&address(2));
+    stop_all(nodes.map(|one| one.node)).await;
+}
