@@ -1,8 +1,7 @@
 //! Leaves out the spans that the cluster has already. A node merges only equal bytes, and a span that has been JSON is
 //! seldom encoded as its SDK encoded it, so it would be stored and counted twice.
 
-use std::collections::BTreeSet;
-use std::fmt::Display;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -54,30 +53,28 @@ impl SpanKey {
     }
 }
 
-fn unread(trace: impl Display, cause: impl Display) -> String {
-    format!(
-        "the trace {trace} was not read whole, so some of its spans may now be there twice; {cause}"
-    )
-}
-
 /// The spans that the cluster has of the latest traces of an import, including those that the import has sent.
 #[derive(Default)]
 pub(super) struct KnownSpans {
     traces: BTreeSet<TraceId>,
     spans: BTreeSet<SpanKey>,
+    /// The traces that were not read whole, each with the cause.
+    unread: BTreeMap<TraceId, String>,
+    /// One for each of these traces of which spans are sent. The caller takes them.
+    pub(super) warnings: Vec<String>,
 }
 
 impl KnownSpans {
-    /// Fetches the traces that it does not know. Returns a warning for each that was not read whole.
+    /// Fetches the traces that it does not know.
     pub(super) async fn look_up(
         &mut self,
         client: &Client,
         retries: &Retries,
         mut traces: BTreeSet<TraceId>,
-    ) -> anyhow::Result<Vec<String>> {
-        let mut warnings = Vec::new();
+    ) -> anyhow::Result<()> {
         if self.spans.len() > REMEMBERED_SPANS {
             self.traces.retain(|id| traces.contains(id));
+            self.unread.retain(|id, _| traces.contains(id));
             self.spans.retain(|key| traces.contains(&key.trace));
         }
         traces.retain(|id| self.traces.insert(*id));
@@ -88,30 +85,28 @@ impl KnownSpans {
         let mut fetches = fetches.buffer_unordered(PROMOTIONS_AT_ONCE);
         while let Some((id, fetched)) = fetches.next().await {
             match fetched {
-                Ok(trace) => warnings.extend(self.add(&trace)?),
+                Ok(trace) => self.add(id, &trace)?,
                 Err(error) if error.is_retryable() || error.refusal().is_none() => {
                     return Err(error).with_context(|| {
                         format!("it is unknown whether the cluster has the trace {id}")
                     });
                 }
                 Err(error) if error.refusal().is_some_and(is_absence) => {}
-                Err(error) => warnings.push(unread(id, error)),
+                Err(error) => drop(self.unread.insert(id, error.to_string())),
             }
         }
-        Ok(warnings)
+        Ok(())
     }
 
-    fn add(&mut self, trace: &TraceReply) -> anyhow::Result<Option<String>> {
+    fn add(&mut self, id: TraceId, trace: &TraceReply) -> anyhow::Result<()> {
         visit_spans(&trace.traces_data, &mut |context, span| {
             self.spans.extend(SpanKey::of(context, span))
         })?;
-        let part = trace.head.missing.first();
-        Ok(part.map(|part| {
-            unread(
-                &trace.head.trace_id,
-                format!("node {}: {}", part.node, part.reason),
-            )
-        }))
+        if let Some(part) = trace.head.missing.first() {
+            self.unread
+                .insert(id, format!("node {}: {}", part.node, part.reason));
+        }
+        Ok(())
     }
 
     /// Whether it knows a span with these names, whose times differ only by rounding. Jaeger rounds the duration and not the end.
@@ -150,6 +145,13 @@ impl KnownSpans {
                 Some(key) if self.has(key) => known.push(Some(key.trace)),
                 key => {
                     self.spans.extend(key);
+                    if let Some((id, cause)) =
+                        key.and_then(|key| self.unread.remove_entry(&key.trace))
+                    {
+                        self.warnings.push(format!(
+                            "the trace {id} was not read whole, so some of its spans may now be there twice; {cause}"
+                        ));
+                    }
                     let resource = &marked_as_imported(context.resource);
                     new.push(
                         &RawContext {
@@ -188,12 +190,13 @@ mod tests {
             traces_data: encoded([of_service("shop", stored)]).into(),
         };
         let mut known = KnownSpans::default();
-        let warning = known.add(&trace).unwrap().unwrap();
-        assert!(warning.ends_with("twice; node 2: it is down"), "{warning}");
+        known.add(TraceId([1; 16]), &trace).unwrap();
         for (id, is_cut, is_known) in [(1, false, true), (2, true, true), (2, false, false)] {
             let request = encoded([of_service("shop", [span(id, is_cut)])]);
             assert_eq!(known.remove_from(&request).unwrap().0.is_empty(), is_known);
+            assert_eq!(known.warnings.len(), usize::from(!is_known));
         }
+        assert!(known.warnings[0].ends_with("twice; node 2: it is down"));
     }
 
     #[test]

@@ -65,11 +65,13 @@ impl Sender {
     /// Sends a request, in smaller ones if the node demands that.
     pub(super) async fn send(&mut self, request: Bytes, report: &mut Report) -> anyhow::Result<()> {
         let traces = trace_ids(&request)?.into_iter().flatten().collect();
-        let lookup = self.known.look_up(&self.queries, &self.retries, traces);
-        for warning in lookup.await? {
+        self.known
+            .look_up(&self.queries, &self.retries, traces)
+            .await?;
+        let (request, known) = self.known.remove_from(&request)?;
+        for warning in self.known.warnings.drain(..) {
             report.warn(warning);
         }
-        let (request, known) = self.known.remove_from(&request)?;
         if !known.is_empty() {
             // They are promoted all the same, because their trace may be open or dropped.
             self.note_sent(&known, 0);
