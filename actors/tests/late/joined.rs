@@ -49,7 +49,7 @@ pub(super) fn single_copies() -> Cluster {
 }
 
 /// A node that has decided the roots.
-async fn first(cluster: &Cluster, has_failed: bool) -> TestNode {
+pub(super) async fn first(cluster: &Cluster, has_failed: bool) -> TestNode {
     first_with(cluster, has_failed, 8 * CREDIT_BYTES).await
 }
 
@@ -73,7 +73,7 @@ async fn first_with(cluster: &Cluster, has_failed: bool, credit_bytes: u64) -> T
 }
 
 /// Adds two nodes. Returns all, and the traces that these lead.
-async fn grow(cluster: &Cluster, first: TestNode) -> ([TestNode; 3], Vec<u8>) {
+pub(super) async fn grow(cluster: &Cluster, first: TestNode) -> ([TestNode; 3], Vec<u8>) {
     let [second, third] =
         [cluster.join(2).await, cluster.join(3).await].map(|node| cluster.test_node(node));
     pass(20).await;

@@ -7,8 +7,8 @@ use spandrel_model::search::SearchOrder;
 use spandrel_model::settings::{VERSION_0_2, VERSION_0_3};
 
 use super::joined::{
-    BOTH, CREDIT_BYTES, TRACES, assert_whole, jobs, restart_later_nodes, roots, single_copies,
-    start_first, with_unknown_drops,
+    BOTH, CREDIT_BYTES, TRACES, assert_whole, first, grow, jobs, restart_later_nodes, roots,
+    single_copies, start_first, with_unknown_drops,
 };
 use super::{primary_of, request, send};
 use crate::counts::{statistics, sums};
@@ -280,5 +280,29 @@ async fn a_fetch_names_no_node_whose_terms_had_no_records() {
     }
     assert!(!may_lack_drops(&nodes[2]).await);
     cluster.network.heal(&address(2));
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn spans_that_were_repeated_while_their_node_was_down_count_once_in_a_fetch() {
+    let cluster = single_copies();
+    let (nodes, moved) = grow(&cluster, first(&cluster, false).await).await;
+    let (tenant, trace) = (TenantId::default(), moved[0]);
+    cluster.network.cut_off(&address(1));
+    pass(5).await;
+    let mut again = [roots(false), jobs(true)].concat();
+    again.retain(|sent| sent.trace == trace);
+    send(&nodes[1], &again).await;
+    pass(30).await;
+    let answer = nodes[1].node.query().search(request(&nodes[1], BOTH)).await;
+    let missing = answer.unwrap().receipt.missing;
+    assert!(
+        missing.iter().all(|part| part.node == NodeId(1)),
+        "{missing:?}"
+    );
+    cluster.network.heal(&address(1));
+    pass(30).await;
+    let found = nodes[2].find(&tenant, trace).await.unwrap();
+    assert_eq!((found.span_count, found.missing), (2, vec![]));
     stop_all(nodes.map(|one| one.node)).await;
 }

@@ -8,11 +8,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use prost::Message;
 use spandrel_link::{
     Caller, IncomingCall, Link, LinkClass, LinkError, LinkFactory, LinkIdentity, LinkStartError,
     MAX_LINK_MESSAGE_BYTES, NEWEST_VERSION, PeerHandler, PeerService, Peers, Reachability,
 };
 use spandrel_model::ids::NodeId;
+use spandrel_model::settings::VERSION_0_2;
+use spandrel_runtime::wire::QueryRequest;
+use spandrel_runtime::wire::query_request::Question;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -133,6 +137,17 @@ impl Network {
     }
 }
 
+/// A node of 0.2 does not know the question which traces are stored.
+fn as_read_by_0_2(request: Bytes) -> Bytes {
+    let Ok(mut query) = QueryRequest::decode(request.clone()) else {
+        return request;
+    };
+    query
+        .question
+        .take_if(|question| matches!(question, Question::Stored(_)));
+    query.encode_to_vec().into()
+}
+
 struct MemoryLinks {
     network: Arc<Network>,
     address: String,
@@ -239,6 +254,11 @@ impl Inner {
         }
         self.network.record(service, &request);
         let from = self.identity.node.map_or(Caller::Joining, Caller::Node);
+        let is_older = self.network.common_version([address; 2]) <= VERSION_0_2;
+        let request = match service {
+            PeerService::Query if is_older => as_read_by_0_2(request),
+            _ => request,
+        };
         let answer = peer.deliver(from, service, class, request);
         let no_answer = |reason: &str| LinkError::NoAnswer {
             to,

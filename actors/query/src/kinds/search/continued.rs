@@ -209,14 +209,14 @@ impl ContinuedTraces {
             Ok(replies) => traces
                 .unjudged
                 .extend(replies.into_iter().flat_map(|reply| reply.value)),
-            Err(_) => receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]),
+            Err(_) => coordinator.note_unfetched(&mut receipt),
         }
         // Such a fetch would be incomplete, and each page would try it again.
         let unreached = holders.unreached_shards(local.shared.hidden_before(question.tenant));
         let is_futile =
             |id: &TraceId, _: &mut _| unreached.contains(local.shard(question.tenant, *id));
         if traces.unjudged.extract_if(.., is_futile).count() > 0 {
-            receipt.add_reasons(coordinator.parts.node, [NOT_FETCHED.to_owned()]);
+            coordinator.note_unfetched(&mut receipt);
         }
         // Nodes of 0.2 neither ask nor tell about drops.
         traces.may_lack_drops = (receipt.may_lack_drops || coordinator.has_older_member())

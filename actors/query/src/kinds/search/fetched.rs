@@ -24,6 +24,14 @@ use crate::store::{PlannedSearch, WholeTrace};
 
 pub(crate) const NOT_FETCHED: &str = "some traces have spans in several places that were not read together, so they may be missing, count twice or have the figures of one part: if all nodes are up, allow more time or ask for a shorter range";
 
+impl Coordinator {
+    /// Says that some divided traces were not fetched. It names a silent node as the likely cause, or else this one.
+    pub(crate) fn note_unfetched(&self, receipt: &mut Receipt) {
+        let silent = self.status(&self.state()).silent.first().copied();
+        receipt.add_reasons(silent.unwrap_or(self.parts.node), [NOT_FETCHED.to_owned()]);
+    }
+}
+
 /// A trace with all its spans.
 pub(crate) struct Fetched {
     pub(crate) spans: TraceSpans,
@@ -148,7 +156,7 @@ impl Fetching<'_> {
                 Ok(found) => take(trace_id, found),
                 Err(error) => {
                     tracing::debug!(trace = %trace_id, %error, "a divided trace was not fetched");
-                    receipt.add_reasons(self.coordinator.parts.node, [NOT_FETCHED.to_owned()]);
+                    self.coordinator.note_unfetched(receipt);
                 }
             }
         }

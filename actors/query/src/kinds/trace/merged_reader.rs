@@ -93,13 +93,14 @@ impl MergedReader {
         }
     }
 
-    /// Reads all spans, as far as there is credit for them, and returns their number.
-    pub(crate) async fn read_ahead(&mut self) -> Result<u32, PortError> {
+    /// Reads all spans, as far as there is credit for them, and returns their number and whether these are all.
+    pub(crate) async fn read_ahead(&mut self) -> Result<(u32, bool), PortError> {
         let mut bytes = 0;
         while !self.sources.is_empty() && self.paid.covers(bytes) {
             bytes += self.read_piece().await?;
         }
-        Ok(u32::try_from(self.seen.len()).unwrap_or(u32::MAX))
+        let spans = u32::try_from(self.seen.len()).unwrap_or(u32::MAX);
+        Ok((spans, self.sources.is_empty()))
     }
 
     /// Reads the next piece of the first source, and returns its bytes.

@@ -18,7 +18,7 @@ use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
 use spandrel_model::settings::VERSION_0_3;
-use spandrel_model::verdict::CERTAIN;
+use spandrel_model::verdict::{CERTAIN, Trigger};
 use spandrel_runtime::StoredTraces;
 use spandrel_runtime::wire::OpenTrace;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -247,8 +247,17 @@ impl Coordinator {
                 .iter()
                 .any(|part| part.found.head.state == TraceState::Dropped);
         let is_cold = parts.iter().any(|part| part.is_shared);
+        // A verdict on late spans takes them all for new ones if the earlier spans cannot be read.
+        let is_guessed = head
+            .decision
+            .as_ref()
+            .is_some_and(|decision| match decision.trigger {
+                Trigger::Promoted => self.local().is_within_window(decision.decided_at),
+                trigger => trigger == Trigger::LateSpan,
+            });
         // No holder has counted all spans if some had moved before others arrived.
-        let is_counted = (is_cold && parts.len() > 1) || head.may_miss_drop || cause.is_some();
+        let is_counted =
+            (is_cold && parts.len() > 1) || head.may_miss_drop || is_guessed || cause.is_some();
         let is_simple = self.has_no_peers()
             && !self.local().can_move()
             && head.probability == CERTAIN
@@ -259,13 +268,15 @@ impl Coordinator {
         } else {
             let mut reader = MergedReader::new((fetch, holders), parts, &head);
             if is_counted {
-                let spans = reader.read_ahead().await?;
+                let (spans, is_all) = reader.read_ahead().await?;
                 is_short = spans < head.span_count;
-                head.span_count = head.span_count.max(spans);
+                missing.extend(cause.filter(|_| is_short));
+                if !is_short || (is_guessed && is_all && missing.is_empty()) {
+                    head.span_count = spans;
+                }
             }
             Box::new(reader)
         };
-        missing.extend(cause.filter(|_| is_short));
         unread.retain(|_| is_short || head.may_miss_drop);
         let answer = TraceAnswer {
             state: head.state,
