@@ -10,8 +10,9 @@ use crate::pressure::{LOOK_MS, MEMORY, MEMORY_BYTES, POLICY, Totals, push};
 use spandrel_chaos::cluster_process::{ClusterOptions, ClusterProcess, Wiring};
 use spandrel_chaos::history::History;
 use spandrel_chaos::http::Metrics;
+use spandrel_chaos::limits::DECIDED_DEADLINE;
 use spandrel_chaos::node_process::MachineOptions;
-use spandrel_chaos::observe::fetch_all;
+use spandrel_chaos::observe::{fetch_all, wait_until_decided};
 use spandrel_chaos::oracle::{Stage, judge_traces};
 use spandrel_chaos::workload::Padding;
 
@@ -123,7 +124,10 @@ async fn memory_of_every_node_stays_bounded_while_one_catches_up() {
         "nothing was decided early: the test proves nothing"
     );
 
-    // and: every trace with an error is kept
+    // and: every trace with an error is kept. A verdict follows the acknowledgement, but long before the trace is idle.
+    let answers = fetch_all(&client, &errors).await.unwrap();
+    let decided = wait_until_decided(&client, &answers, DECIDED_DEADLINE);
+    decided.await.unwrap();
     let answers = fetch_all(&client, &errors).await.unwrap();
     let violations = judge_traces(&errors, &answers, Stage::Decided);
     assert_eq!(violations, [], "of {} traces", errors.traces().count());
