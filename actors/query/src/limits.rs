@@ -162,6 +162,9 @@ pub const SURVEYED_PARTS: usize = 256;
 pub const MAX_DROPPED_PLACES: usize = 8_192;
 /// Milliseconds after which a reader that another node does not use is closed: the client is slow or gone.
 pub const PEER_READER_IDLE_MS: u64 = 30_000;
+/// Bytes of a trace that a fetch holds while it counts the spans. The rest is read twice, so that a slow client cannot tie up
+/// the memory of other queries.
+pub const READ_AHEAD_BYTES: usize = 16 << 20;
 /// Bytes of a piece of a streamed trace. With one more span of the usual size it still fits one message between nodes,
 /// which has 1 MiB at most.
 pub const TRACE_PIECE_BYTES: usize = (1 << 20) - (64 << 10);

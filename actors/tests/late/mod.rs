@@ -1,5 +1,6 @@
 //! Answers do not depend on when or how often a span arrives.
 
+mod counted;
 mod damaged;
 mod joined;
 mod rates;

@@ -315,7 +315,10 @@ pub async fn pass(seconds: u64) {
 
 async fn find(query: &dyn Query, tenant: &TenantId, trace: u8) -> Option<TraceAnswer> {
     match query.trace(tenant, trace_id(trace)).await.unwrap() {
-        TraceLookup::Found(answer) => Some(answer),
+        TraceLookup::Found(mut answer) => {
+            answer.count_spans().await.unwrap();
+            Some(answer)
+        }
         TraceLookup::Absent(_) => None,
     }
 }

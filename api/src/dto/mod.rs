@@ -208,7 +208,7 @@ pub struct TraceHead {
     pub missing: Vec<MissingPart>,
     /// Null while open.
     pub decision: Option<Decision>,
-    /// Spans at the time of the decision, without duplicates; absent before it.
+    /// The spans in the response. An incomplete one has the greater number if some node knows of more.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub span_count: u32,
     /// The limits that have cut the trace, such as `trace_spans`: spans of it were rejected. Absent if there are none.

@@ -98,7 +98,8 @@ impl Queries {
     ) -> Result<ReplyStream<proto::GetTraceResponse>, ApiError> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
         let trace_id = parse_id(&request.get_ref().trace_id)?;
-        let answer = lookup(self.ports.query.as_ref(), &tenant, trace_id).await?;
+        let mut answer = lookup(self.ports.query.as_ref(), &tenant, trace_id).await?;
+        answer.count_spans().await?;
         let head = proto::TraceHead {
             trace_id: trace_id.to_string(),
             state: state_to_proto(answer.state).into(),

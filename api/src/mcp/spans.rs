@@ -26,8 +26,9 @@ pub(super) async fn spans(
         let message = format!("`span` must list 1 to {MAX_MCP_SPANS} ids, as get_trace shows them");
         return Err(ApiError::invalid("span", message));
     }
-    let (trace_id, trace) = named_trace(&mcp, &tenant, &mut parameters, "traceId").await?;
+    let (trace_id, mut trace) = named_trace(&mcp, &tenant, &mut parameters, "traceId").await?;
     parameters.finish()?;
+    trace.count_spans().await?;
     let mut answer = Answer::new(head_of(trace_id, &trace));
     let mut absent: Vec<String> = ids.iter().map(|id| SpanId(*id).to_string()).collect();
     let answer = move |found: &[u8]| {

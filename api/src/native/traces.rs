@@ -25,19 +25,23 @@ pub(super) async fn trace(
 ) -> Result<Response, ApiError> {
     parameters.finish()?;
     let trace_id = parse_id(&trace_id)?;
-    let answer = lookup(native.ports.query.as_ref(), &tenant, trace_id).await?;
-    let head = head_of(trace_id, &answer);
+    let mut answer = lookup(native.ports.query.as_ref(), &tenant, trace_id).await?;
     let (rendering, content_type) = if wants_protobuf(&headers) {
         (Rendering::raw(), "application/protobuf")
     } else {
-        let start = trace_document_start(&head);
+        answer.count_spans().await?;
+        let start = trace_document_start(&head_of(trace_id, &answer));
         (
             Rendering::json(Mapping::Otlp, start, trace_document_end),
             "application/json",
         )
     };
+    let complete = if answer.is_complete() {
+        "true"
+    } else {
+        "false"
+    };
     let pieces = Pieces::open(answer.reader, rendering).await?;
-    let complete = if head.complete { "true" } else { "false" };
     let headers = [
         ("content-type", HeaderValue::from_static(content_type)),
         (

@@ -158,6 +158,7 @@ pub(crate) async fn observe(
             observation.decision = Some(seen(&decision))
         }
         TraceLookup::Found(mut answer) => {
+            answer.count_spans().await?;
             let mut bytes = Vec::new();
             while let Some(piece) = answer.reader.next().await? {
                 bytes.extend_from_slice(&piece);

@@ -25,7 +25,7 @@ pub(crate) struct Needed {
     pub(crate) all: bool,
 }
 
-/// Checks that every returned span was sent, and is returned once. `after`: the clients' record after the query.
+/// Checks that every returned span was sent, and is returned and counted once. `after`: the clients' record after the query.
 pub(crate) fn nothing_else(after: &TraceRecord, observed: &Observation) -> Result<(), String> {
     let mut returned = BTreeSet::new();
     for span in &observed.spans {
@@ -45,6 +45,10 @@ pub(crate) fn nothing_else(after: &TraceRecord, observed: &Observation) -> Resul
         if !returned.insert(span.fingerprint) {
             return Err(format!("span `{}` is returned twice", span.name));
         }
+    }
+    let (stated, spans) = (observed.span_count as usize, returned.len());
+    if stated < spans || (stated > spans && observed.complete) {
+        return Err(format!("{spans} spans are returned as {stated}"));
     }
     Ok(())
 }
@@ -157,7 +161,7 @@ mod tests {
                 policy: String::new(),
                 until: UnixNanos(80 * SECOND),
             }),
-            span_count: 0,
+            span_count: u32::try_from(spans.len()).unwrap(),
             spans: spans.iter().map(span).collect(),
         }
     }

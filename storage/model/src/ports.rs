@@ -166,6 +166,14 @@ pub trait TraceReader: Send {
     /// # Errors
     /// `Corrupt` or `Unavailable` when the rest cannot be read.
     async fn next(&mut self) -> Result<Option<Bytes>, PortError>;
+
+    /// The number of spans in all pieces; `None` from a reader that cannot look ahead.
+    ///
+    /// # Errors
+    /// As for [`Self::next`].
+    async fn count(&mut self) -> Result<Option<u32>, PortError> {
+        Ok(None)
+    }
 }
 
 /// The earliest start and the latest end of a trace, as decisions and searches count them. For these, a time that is
@@ -197,7 +205,7 @@ pub struct TraceAnswer {
     pub missing: Vec<MissingPart>,
     /// The decision; `None` while the trace is open.
     pub decision: Option<DecisionView>,
-    /// Number of spans, without duplicates.
+    /// The most spans that some holder knows of, until [`Self::count_spans`] has read them.
     pub span_count: u32,
     /// Its times; `None` if a node of version 0.1 holds a part of it.
     pub extent: Option<TraceExtent>,
@@ -212,6 +220,19 @@ impl TraceAnswer {
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.missing.is_empty()
+    }
+
+    /// Sets `span_count` to the spans that the reader returns. An incomplete trace keeps a greater number.
+    ///
+    /// # Errors
+    /// Those of the reader.
+    pub async fn count_spans(&mut self) -> Result<(), PortError> {
+        if let Some(read) = self.reader.count().await?
+            && (self.is_complete() || read > self.span_count)
+        {
+            self.span_count = read;
+        }
+        Ok(())
     }
 }
 

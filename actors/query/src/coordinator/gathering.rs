@@ -49,6 +49,7 @@ impl<Sums> Counted<Sums> {
     /// Adds what the fetches of divided traces have read and left out.
     pub(crate) fn add_fetched(&mut self, fetched: Receipt) {
         add_missing(&mut self.receipt.missing, fetched.missing);
+        self.receipt.may_lack_drops |= fetched.may_lack_drops;
         let reads = self.receipt.cold.into_iter().chain(fetched.cold);
         self.receipt.cold = reads.reduce(ColdReads::plus);
     }

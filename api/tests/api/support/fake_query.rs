@@ -17,6 +17,7 @@ impl Query for Fake {
                 reader: Box::new(FakeReader {
                     pieces: stored.pieces().into_iter(),
                     breaks: false,
+                    count: None,
                 }),
                 is_cold: false,
             }));
@@ -48,11 +49,13 @@ impl Query for Fake {
                 receipt().missing
             },
             decision: Some(decision()),
-            span_count: 2,
+            // The second span is late.
+            span_count: 1,
             extent: None,
             reader: Box::new(FakeReader {
                 pieces: pieces.clone().into_iter(),
                 breaks: id == BROKEN,
+                count: Some(2),
             }),
             is_cold: false,
         }))

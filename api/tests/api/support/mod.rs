@@ -327,6 +327,7 @@ impl Fake {
 struct FakeReader {
     pieces: std::vec::IntoIter<Bytes>,
     breaks: bool,
+    count: Option<u32>,
 }
 
 #[async_trait]
@@ -336,6 +337,10 @@ impl TraceReader for FakeReader {
             None if self.breaks => Err(PortError::internal("the disk is gone")),
             next => Ok(next),
         }
+    }
+
+    async fn count(&mut self) -> Result<Option<u32>, PortError> {
+        Ok(self.count)
     }
 }
 

@@ -54,6 +54,7 @@ impl Web {
             extent: None,
             is_cold: self.cold.contains(&trace_id),
             reader: Box::new(FakeReader {
+                count: None,
                 pieces: vec![trace.clone()].into_iter(),
                 breaks: false,
             }),

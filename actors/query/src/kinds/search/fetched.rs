@@ -9,7 +9,7 @@ use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::{DecisionView, TraceExtent, TraceLookup};
 use spandrel_model::search::{ColdReads, FoundTrace, Receipt, SearchRequest, TraceState};
-use spandrel_runtime::{Shared, Stage, StoredTraces, TraceSpans, describe};
+use spandrel_runtime::{Shared, Stage, TraceSpans, describe};
 use tokio::time::{Instant, timeout_at};
 
 use super::evaluation::left_of;
@@ -38,6 +38,8 @@ pub(crate) struct Fetched {
     pub(crate) state: TraceState,
     pub(crate) decision: Option<DecisionView>,
     extent: Option<TraceExtent>,
+    /// A journal that was not read may have further spans.
+    may_lack_drops: bool,
     _paid: Paid,
 }
 
@@ -124,7 +126,8 @@ impl Fetching<'_> {
             .max(Instant::now() + Duration::from_millis(COLD_BESIDE_HOT_MS));
         let work = Arc::new(work);
         let fetches = traces.into_iter().map(|(trace_id, spans)| {
-            let (work, mut reads) = (Arc::clone(&work), ColdReads::default());
+            let work = Arc::clone(&work);
+            let (mut reads, mut may_lack_drops) = (ColdReads::default(), false);
             async move {
                 let done = async {
                     (Instant::now() < deadline).then_some(()).ok_or(Gap::Time)?;
@@ -133,17 +136,19 @@ impl Fetching<'_> {
                     let Some(trace) = fetched.await.map_err(|_| Gap::Time)?? else {
                         return Ok(None);
                     };
+                    may_lack_drops = trace.may_lack_drops;
                     let shared = &self.coordinator.local().shared;
                     shared
                         .block(Stage::Query, move || work(trace_id, &trace).map(Some))
                         .await
                 };
                 let done: Result<_, Fault> = done.await;
-                (trace_id, done, reads)
+                (trace_id, done, reads, may_lack_drops)
             }
         });
         let mut fetches = stream::iter(Vec::from_iter(fetches)).buffered(DIVIDED_FETCHES_AT_ONCE);
-        while let Some((trace_id, judged, reads)) = fetches.next().await {
+        while let Some((trace_id, judged, reads, may_lack_drops)) = fetches.next().await {
+            receipt.may_lack_drops |= may_lack_drops;
             if reads.requests > 0 {
                 // The query has counted these archives.
                 let reads = ColdReads {
@@ -168,10 +173,9 @@ impl Fetching<'_> {
         known_spans: u32,
         reads: &mut ColdReads,
     ) -> Result<Option<Fetched>, Fault> {
-        let fetched =
-            self.coordinator
-                .fetch_counting(Fetch::whole(self.tenant, trace_id), self.marks, reads);
-        let TraceLookup::Found(mut answer) = fetched.await?.lookup else {
+        let fetch = Fetch::whole(self.tenant, trace_id);
+        let found = self.coordinator.fetch(fetch, self.marks, reads).await?;
+        let TraceLookup::Found(mut answer) = found.lookup else {
             return Ok(None);
         };
         let (mut whole, mut paid) = (
@@ -187,11 +191,7 @@ impl Fetching<'_> {
             }
         }
         let spans = whole.spans;
-        // A late keep lacks the spans in the journal of a node that is down.
-        let is_short = spans.len() < answer.span_count as usize
-            && answer.state == TraceState::Kept
-            && !self.coordinator.reaches_all();
-        if is_short || (!answer.is_complete() && spans.len() < known_spans as usize) {
+        if !answer.is_complete() && spans.len() < known_spans.max(answer.span_count) as usize {
             return Err(Gap::Damaged.into());
         }
         Ok(Some(Fetched {
@@ -199,6 +199,7 @@ impl Fetching<'_> {
             state: answer.state,
             decision: answer.decision,
             extent: answer.extent,
+            may_lack_drops: !found.unread.is_empty(),
             _paid: paid,
         }))
     }

@@ -18,13 +18,26 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::Fetch;
 use super::parts::HolderPart;
 use crate::coordinator::{Holders, lookup_deadline};
+use crate::limits::{HOLDERS_RETRY_MS, READ_AHEAD_BYTES};
 use crate::paid::Paid;
 use crate::store::{BLOCK_REMOVED, PieceWriter, TraceHead};
+
+/// What a reader does with the spans that it gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    /// It returns each new one.
+    First,
+    /// It only remembers each new one, because it cannot hold more.
+    Counting,
+    /// It returns those that it has only remembered.
+    Second,
+}
 
 /// Reads the sources one after the other. If a node fails midway, the next holder is read from the start, and spans
 /// that were read already are skipped.
 ///
-/// Memory: one piece that was read, one that is being built, and 8 bytes per span.
+/// Memory: one piece that was read, one that is being built, and a hash for each span. A count holds further pieces, and pays
+/// for them.
 pub(crate) struct MergedReader {
     fetch: Fetch,
     holders: Holders,
@@ -33,7 +46,10 @@ pub(crate) struct MergedReader {
     probability: u64,
     /// Its sampler has gone by the randomness of earlier ones.
     is_unsalted: bool,
+    pass: Pass,
     seen: HashSet<u64, FixedState>,
+    /// The spans among these that are left for the second pass.
+    unsent: HashSet<u64, FixedState>,
     pieces: PieceWriter,
     /// The credit for the pieces that were read ahead.
     paid: Paid,
@@ -67,14 +83,23 @@ impl MergedReader {
                 .map(|part| (part.node, part.found.reader))
                 .collect(),
             probability: head.probability,
+            pass: Pass::First,
             seen: HashSet::default(),
+            unsent: HashSet::default(),
             pieces: PieceWriter::default(),
         }
     }
 
     fn add(&mut self, piece: &[u8]) -> Result<(), PortError> {
         let walked = visit_spans(piece, &mut |context, span| {
-            if self.seen.insert(xxh3_64(span)) {
+            let hash = xxh3_64(span);
+            let is_due = match self.pass {
+                Pass::First | Pass::Counting => self.seen.insert(hash),
+                Pass::Second => self.unsent.remove(&hash),
+            };
+            if is_due && self.pass == Pass::Counting {
+                self.unsent.insert(hash);
+            } else if is_due {
                 let marked = with_sampling_threshold(span, self.probability_of(span));
                 self.pieces.push(context, &marked);
             }
@@ -93,14 +118,16 @@ impl MergedReader {
         }
     }
 
-    /// Reads all spans, as far as there is credit for them, and returns their number and whether these are all.
-    pub(crate) async fn read_ahead(&mut self) -> Result<(u32, bool), PortError> {
+    /// Counts all spans. It holds as many as it can pay for, and reads the others again when they are wanted.
+    pub(crate) async fn read_ahead(&mut self) -> Result<u32, PortError> {
         let mut bytes = 0;
-        while !self.sources.is_empty() && self.paid.covers(bytes) {
+        while !self.sources.is_empty() && self.pass != Pass::Second {
+            if self.pass == Pass::First && (bytes > READ_AHEAD_BYTES || !self.paid.covers(bytes)) {
+                self.pass = Pass::Counting;
+            }
             bytes += self.read_piece().await?;
         }
-        let spans = u32::try_from(self.seen.len()).unwrap_or(u32::MAX);
-        Ok((spans, self.sources.is_empty()))
+        Ok(u32::try_from(self.seen.len()).unwrap_or(u32::MAX))
     }
 
     /// Reads the next piece of the first source, and returns its bytes.
@@ -137,18 +164,30 @@ impl MergedReader {
             status.answered.remove(&node);
             status.failed.insert(node, error.to_string());
         }
+        self.ask_holders().await?.then_some(()).ok_or(error)
+    }
+
+    /// Adds the holders that have not answered to the sources, and returns whether they have all the data.
+    async fn ask_holders(&mut self) -> Result<bool, PortError> {
         let mut receipt = Receipt::default();
-        let replies = self
-            .holders
-            .ask(&self.fetch, lookup_deadline())
-            .await?
-            .add_to(&mut receipt)?;
-        self.sources.extend(
-            replies
-                .into_iter()
-                .filter_map(|reply| Some((reply.node, reply.value.ok()?.reader))),
-        );
-        receipt.is_complete().then_some(()).ok_or(error)
+        let asked = self.holders.ask(&self.fetch, lookup_deadline()).await?;
+        let replies = asked.add_to(&mut receipt)?.into_iter();
+        self.sources
+            .extend(replies.filter_map(|reply| Some((reply.node, reply.value.ok()?.reader))));
+        Ok(receipt.is_complete())
+    }
+
+    async fn begin_second_pass(&mut self) -> Result<(), PortError> {
+        if std::mem::replace(&mut self.pass, Pass::Second) == Pass::Second {
+            let message = "spans of this trace expired or became unreachable while it was read";
+            return Err(PortError::unavailable(
+                "holders_unreachable",
+                message,
+                HOLDERS_RETRY_MS,
+            ));
+        }
+        self.holders.status.answered.clear();
+        self.ask_holders().await.map(drop)
     }
 }
 
@@ -156,11 +195,18 @@ impl MergedReader {
 impl TraceReader for MergedReader {
     async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
         while !self.pieces.has_piece() {
-            if self.sources.is_empty() {
+            if !self.sources.is_empty() {
+                self.read_piece().await?;
+            } else if self.unsent.is_empty() {
                 return Ok(self.pieces.rest());
+            } else {
+                Box::pin(self.begin_second_pass()).await?;
             }
-            self.read_piece().await?;
         }
         Ok(self.pieces.next())
+    }
+
+    async fn count(&mut self) -> Result<Option<u32>, PortError> {
+        self.read_ahead().await.map(Some)
     }
 }

@@ -18,7 +18,7 @@ use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
 use spandrel_model::settings::VERSION_0_3;
-use spandrel_model::verdict::{CERTAIN, Trigger};
+use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::StoredTraces;
 use spandrel_runtime::wire::OpenTrace;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -147,25 +147,15 @@ pub(crate) struct Gathered {
 }
 
 impl Coordinator {
+    /// Fetches a trace, and sets `reads` to its use of the cold store.
     pub(crate) async fn fetch(
-        &self,
-        tenant: &TenantId,
-        trace_id: TraceId,
-    ) -> Result<Gathered, PortError> {
-        let (fetch, reads) = (Fetch::whole(tenant, trace_id), &mut ColdReads::default());
-        self.fetch_counting(fetch, Marks::Shown, reads).await
-    }
-
-    /// Fetches a trace, and names the unread journals only if they have drops that all others lack.
-    pub(crate) async fn fetch_all(
         &self,
         fetch: Fetch,
         marks: Marks,
+        reads: &mut ColdReads,
     ) -> Result<Gathered, PortError> {
         let (tenant, trace_id) = (fetch.tenant.clone(), fetch.trace_id);
-        let mut found = self
-            .fetch_counting(fetch, marks, &mut ColdReads::default())
-            .await?;
+        let mut found = self.gather_parts(fetch, marks, reads).await?;
         if !found.unread.is_empty()
             && Box::pin(self.others_have_all_drops(&tenant, trace_id, &found.unread)).await
         {
@@ -174,8 +164,8 @@ impl Coordinator {
         Ok(found)
     }
 
-    /// Fetches a trace, and sets `reads` to its use of the cold store.
-    pub(crate) async fn fetch_counting(
+    /// The same with fewer questions: it also names unread journals whose drops other nodes have.
+    async fn gather_parts(
         &self,
         fetch: Fetch,
         marks: Marks,
@@ -247,36 +237,9 @@ impl Coordinator {
                 .iter()
                 .any(|part| part.found.head.state == TraceState::Dropped);
         let is_cold = parts.iter().any(|part| part.is_shared);
-        // A verdict on late spans takes them all for new ones if the earlier spans cannot be read.
-        let is_guessed = head
-            .decision
-            .as_ref()
-            .is_some_and(|decision| match decision.trigger {
-                Trigger::Promoted => self.local().is_within_window(decision.decided_at),
-                trigger => trigger == Trigger::LateSpan,
-            });
-        // No holder has counted all spans if some had moved before others arrived.
-        let is_counted =
-            (is_cold && parts.len() > 1) || head.may_miss_drop || is_guessed || cause.is_some();
-        let is_simple = self.has_no_peers()
-            && !self.local().can_move()
-            && head.probability == CERTAIN
-            && !is_counted;
-        let mut is_short = false;
-        let reader = if let Some(only) = parts.pop_if(|_| is_simple) {
-            only.found.reader
-        } else {
-            let mut reader = MergedReader::new((fetch, holders), parts, &head);
-            if is_counted {
-                let (spans, is_all) = reader.read_ahead().await?;
-                is_short = spans < head.span_count;
-                missing.extend(cause.filter(|_| is_short));
-                if !is_short || (is_guessed && is_all && missing.is_empty()) {
-                    head.span_count = spans;
-                }
-            }
-            Box::new(reader)
-        };
+        let mut reader = MergedReader::new((fetch, holders), parts, &head);
+        let is_short = cause.is_some() && reader.read_ahead().await? < head.span_count;
+        missing.extend(cause.filter(|_| is_short));
         unread.retain(|_| is_short || head.may_miss_drop);
         let answer = TraceAnswer {
             state: head.state,
@@ -284,7 +247,7 @@ impl Coordinator {
             decision: head.decision,
             span_count: head.span_count,
             extent: head.extent,
-            reader,
+            reader: Box::new(reader),
             is_cold,
         };
         Ok(Gathered {

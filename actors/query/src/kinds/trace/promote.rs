@@ -5,7 +5,7 @@ use spandrel_link::LinkClass;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::{DecisionView, TraceLookup};
-use spandrel_model::search::TraceState;
+use spandrel_model::search::{ColdReads, TraceState};
 use spandrel_model::verdict::Verdict;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::wire::Promote;
@@ -14,6 +14,7 @@ use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::{AssemblerMessage, CheckedDrop};
 
 use super::message::decode_decision;
+use super::{Fetch, Marks};
 use crate::coordinator::{Coordinator, PeerError, WRONG_ANSWER, lookup_deadline};
 use crate::limits::{HOLDERS_RETRY_MS, PROMOTION_PAUSE_MS, PROMOTION_TRIES};
 use crate::store::QueryPort;
@@ -25,10 +26,13 @@ impl Coordinator {
         tenant: &TenantId,
         trace_id: TraceId,
     ) -> Result<Option<DecisionView>, PortError> {
-        Ok(match self.fetch(tenant, trace_id).await?.lookup {
-            TraceLookup::Found(found) if found.state == TraceState::Kept => found.decision,
-            _ => None,
-        })
+        let (fetch, reads) = (Fetch::whole(tenant, trace_id), &mut ColdReads::default());
+        Ok(
+            match self.gather_parts(fetch, Marks::Shown, reads).await?.lookup {
+                TraceLookup::Found(found) if found.state == TraceState::Kept => found.decision,
+                _ => None,
+            },
+        )
     }
 
     /// Sends the request to the primary, and to the next one if the shard gets another primary meanwhile.

@@ -81,6 +81,14 @@ struct Stored {
     verdict: Option<VerdictRecord>,
 }
 
+impl Stored {
+    /// Whether the trace was kept before a verdict, which then only concerns its late spans.
+    fn outranks(&self, record: &VerdictRecord, state: TraceState) -> bool {
+        (record.verdict == Verdict::Drop && state == TraceState::Kept)
+            || (self.summary.is_some() && reserved_name(record.policy).is_some_and(only_adds_spans))
+    }
+}
+
 /// The answer of a holder that would know a trace acknowledged since then.
 pub(crate) fn unknown_since(retained_since: UnixNanos) -> TraceAbsence {
     TraceAbsence::Unknown {
@@ -183,39 +191,21 @@ impl Store {
         );
         let has_root = view.as_ref().is_some_and(|view| view.has_root)
             || stored.summary.as_ref().is_some_and(TraceSummary::has_root);
-        let (storage, shard) = (&self.shared.storage, key.0);
-        let is_dropped = record
-            .as_ref()
-            .is_some_and(|record| record.verdict == Verdict::Drop);
-        let has_dropped_spans = |keep| self.has_dropped_spans(shard, keep, &records);
-        let state = match (view.as_ref().map(|view| view.state), is_dropped) {
-            // Even if late spans are decided again because the journal no longer has the keep.
-            _ if !stored.fragments.is_empty() => TraceState::Kept,
-            (Some(TraceState::Open) | None, true) => TraceState::Dropped,
-            (Some(state), _) => state,
-            (None, false) if record.as_ref().is_some_and(has_dropped_spans) => TraceState::Kept,
-            (None, false) => return self.absence().map(Err),
+        let shard = key.0;
+        let Some(state) = self.state_of(shard, (view.as_ref(), record.as_ref()), &stored, &records)
+        else {
+            return self.absence().map(Err);
         };
-        let committed = storage.checkpoints.committed(shard);
+        let committed = self.shared.storage.checkpoints.committed(shard);
         let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
         let is_in_doubt = stored.fragments.is_empty() && replayed_keep > Some(committed);
         let seen = view.as_ref().map(|view| view.span_count);
-        let kept_before = is_dropped && state == TraceState::Kept;
-        let is_continued = |record: &VerdictRecord| {
-            reserved_name(record.policy).is_some_and(only_adds_spans) && stored.summary.is_some()
-        };
-        let record = record.filter(|record| !kept_before && !is_continued(record));
+        let record = record.filter(|record| !stored.outranks(record, state));
         let (decision, probability) = self.shown_decision(state, record.as_ref(), &stored);
         let mut trace = Located {
             records,
             fragments: stored.fragments,
             ..Located::new(key)
-        };
-        let decided = record.as_ref().map(|record| record.span_count);
-        let expected = match (seen, &record) {
-            (Some(seen), _) => Some((Lsn(u64::MAX), decided.unwrap_or(0).max(seen))),
-            (None, Some(record)) => Some((record.input_lsn, record.span_count)),
-            (None, None) => None,
         };
         let is_gone = |lsn: &Lsn| !self.has_record(shard, *lsn);
         if let Some(drop) = decision
@@ -224,9 +214,7 @@ impl Store {
         {
             return Ok(Err(TraceAbsence::Dropped(drop.clone())));
         }
-        // Their spans must not stand in for lost ones.
-        let further: u32 = overlooked.iter().map(|drop| drop.span_count).sum();
-        let expected = expected.map(|(last, spans)| (last, spans.saturating_add(further)));
+        let expected = expected_spans(seen, record.as_ref(), &overlooked);
         self.remove_unreadable(&mut trace, &optional, expected);
         if let Some(before) = before {
             trace.records.retain(|lsn| *lsn < before);
@@ -261,6 +249,26 @@ impl Store {
             has_spans: trace.records.len() + trace.pages() > 0,
             reader: Box::new(LocalReader::new(self, trace)),
         }))
+    }
+
+    /// `None` if this node has nothing of the trace.
+    fn state_of(
+        &self,
+        shard: ShardId,
+        (view, record): (Option<&EntryView>, Option<&VerdictRecord>),
+        stored: &Stored,
+        records: &[Lsn],
+    ) -> Option<TraceState> {
+        let is_dropped = record.is_some_and(|record| record.verdict == Verdict::Drop);
+        match (view.map(|view| view.state), is_dropped) {
+            // Even if late spans are decided again because the journal no longer has the keep.
+            _ if !stored.fragments.is_empty() => Some(TraceState::Kept),
+            (Some(TraceState::Open) | None, true) => Some(TraceState::Dropped),
+            (Some(state), _) => Some(state),
+            (None, false) => record
+                .filter(|keep| self.has_dropped_spans(shard, keep, records))
+                .map(|_| TraceState::Kept),
+        }
     }
 
     /// Whether the journal has spans that were dropped in a term before a keep. A former replica may learn of that keep
@@ -346,7 +354,7 @@ impl Store {
 
     /// Removes the records that cannot be read, and notes them unless they are optional. Nothing is missing if the other
     /// records have all `expected` spans, given as a record number and the count of spans up to it: a replica that has
-    /// joined lacks older records, but has others that repeat their spans (`replication/refill.rs`).
+    /// joined lacks older records, but has others that repeat their spans (`replication/resync.rs`).
     fn remove_unreadable(
         &self,
         trace: &mut Located,
@@ -391,6 +399,22 @@ fn journal_records(
         _ => {}
     }
     (all.into_iter().collect(), optional)
+}
+
+/// A record number, and how many spans the records up to it should have. `seen` are those of the entry.
+fn expected_spans(
+    seen: Option<u32>,
+    record: Option<&VerdictRecord>,
+    overlooked: &[VerdictRecord],
+) -> Option<(Lsn, u32)> {
+    let decided = record.map(|record| (record.input_lsn, record.span_count));
+    let (last, spans) = match seen {
+        Some(seen) => (Lsn(u64::MAX), decided.map_or(seen, |one| one.1.max(seen))),
+        None => decided?,
+    };
+    // Their spans must not stand in for lost ones.
+    let further: u32 = overlooked.iter().map(|drop| drop.span_count).sum();
+    Some((last, spans.saturating_add(further)))
 }
 
 /// The times of a trace. Each source knows those of some of its spans.
