@@ -5,6 +5,7 @@ use spandrel_model::policy::{KEEP_ALL_POLICY, PolicySet};
 use spandrel_model::search::{SearchFilter, TraceState};
 use spandrel_model::verdict::{Trigger, Verdict};
 
+use super::counting::Arrival;
 use super::test_shard::{
     ERRORS_ONLY, EVERYTHING, READY, TestShard, TestSpan, error_span, search_of, span, trace,
 };
@@ -491,6 +492,27 @@ fn the_next_primary_copies_late_keeps_to_all_replicas() {
     assert!(shard.state.low_water() > renewed_at);
     shard.step(ShardState::begin_deciding);
     assert_eq!(shard.effects.recall, []);
+}
+
+/// The spans of each recall arrived after their trace had got its page, and caused the next recall. The shard always had a
+/// trace without a page, so no other node could copy its earlier terms.
+#[test]
+fn repeated_spans_of_a_kept_trace_cause_no_recall() {
+    for (arrival, recalls) in [(Arrival::Other, 1), (Arrival::Repeated, 0)] {
+        let mut shard = TestShard::new(ERRORS_ONLY);
+        shard.send(1, &[error_span(1, 0)]);
+        shard.commit();
+        let taken = shard
+            .state
+            .collect_kept(UnixNanos(u64::MAX), EVERYTHING, &|_| "p".into());
+        shard.state.paged(&[taken[0].paged()]);
+        shard.next_lsn = Lsn::before_term(Term(2)).next();
+        shard.send_as(arrival, 1, &[span(2, 1)]);
+        shard.confirm();
+        assert_eq!(std::mem::take(&mut shard.effects.recall).len(), recalls);
+        shard.step(ShardState::begin_deciding);
+        assert_eq!(shard.effects.recall.len(), recalls, "by the next primary");
+    }
 }
 
 /// A primary failed before the keep of a trace with an error was committed. The next primary had the spans, but waited

@@ -68,6 +68,22 @@ async fn answers_name_the_only_node_that_can_know_a_drop_until_it_is_back() {
     stop_all(nodes.map(|one| one.node)).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_search_warns_before_the_replicas_have_a_note_of_the_doubt() {
+    let cluster = Cluster::new();
+    let nodes = with_silent_drops(&cluster).await;
+    send(&nodes[1], &jobs(true)).await;
+    pass(1).await;
+    // The page cannot wait for the lookup.
+    tokio::join!(nodes[1].flush(), nodes[2].flush());
+    for seconds in 0..4 {
+        assert!(may_lack_drops(&nodes[2]).await, "round {seconds}");
+        pass(seconds).await;
+    }
+    cluster.network.heal(&address(1));
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
 /// Asserts that a fetch of each trace names only the first node, for a reason with these words.
 async fn assert_first_is_named(node: &TestNode, traces: &[u8], words: &str) {
     for trace in traces {

@@ -503,7 +503,11 @@ impl ShardState {
                     entry.partial = true;
                     late = entry.references.first().copied();
                 }
-                if self.note_earlier_keep(late, &earlier, step.now) && step.decides {
+                // Whoever repeats spans repeats their keep too. A recall that caused the next one might never end.
+                if !self.is_repeated_only(slot)
+                    && self.note_earlier_keep(late, &earlier, step.now)
+                    && step.decides
+                {
                     effects.recall.push(Recall(earlier.record.clone()));
                 }
                 Self::late_phase(earlier)

@@ -421,12 +421,16 @@ impl ShardState {
                     let prior = step.decided.prior(shard, &batch.tenant, trace_id, lsn);
                     let is_late =
                         repeated && self.repeated_late_spans.contains(&batch.tenant, trace_id);
-                    if repeated && !is_late && is_dropped(&prior) {
+                    let repeated_only = repeated && !is_late;
+                    if repeated_only && is_dropped(&prior) {
                         continue;
+                    }
+                    if !repeated_only && let PriorVerdict::Decided(earlier) = &prior {
+                        self.note_earlier_keep(None, earlier, step.now);
                     }
                     let slot = self.open(tenant_number, trace_id, batch, prior, step, effects);
                     if let Some(entry) = self.slots[slot as usize].as_mut() {
-                        entry.repeated_only = repeated && !is_late;
+                        entry.repeated_only = repeated_only;
                     }
                     slot
                 }
@@ -502,10 +506,7 @@ impl ShardState {
                 effects.confirm.push((batch.tenant.clone(), trace_id));
                 Phase::Unconfirmed(None)
             }
-            PriorVerdict::Decided(earlier) => {
-                self.note_earlier_keep(None, &earlier, step.now);
-                Self::late_phase(*earlier)
-            }
+            PriorVerdict::Decided(earlier) => Self::late_phase(*earlier),
         };
         let partial = matches!(phase, Phase::Kept(_) | Phase::LateDropped(_));
         let kept = matches!(phase, Phase::Kept(_));

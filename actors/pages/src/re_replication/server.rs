@@ -237,13 +237,13 @@ impl CopyServer {
         Ok(())
     }
 
-    /// Flushes the pager, because the requesting node should not wait until pages are full. Not under pressure: then
-    /// pages are written soon anyway, and flushing small ones would use resources that this node lacks. A node that
+    /// Flushes the pager, because the requesting node should not wait until pages are full. Not under high pressure: then
+    /// all kept traces are written soon anyway, and flushing small ones would use resources that this node lacks. A node that
     /// leaves the cluster always flushes.
     fn flush_pager(&self, state: &ClusterState) {
         let record = state.nodes.get(&self.shared.node);
         let leaves = record.is_some_and(|record| record.state == NodeState::Draining);
-        if leaves || self.shared.pressure.level() == 0 {
+        if leaves || self.shared.pressure.level() < 2 {
             let (reply, _) = oneshot::channel();
             let _ = self.pager.cast(PagerMessage::Flush(reply));
         }

@@ -138,7 +138,6 @@ async fn check(
             if missed == MissedDrop::Elsewhere && leads {
                 match recall(log, cluster, (&tenant, trace_id), is_last).await {
                     Recalled::All => missed = MissedDrop::None,
-                    Recalled::Part if cluster.reaches_all() => missed = MissedDrop::None,
                     Recalled::Unheard => missed = MissedDrop::Unheard,
                     _ if earlier == EarlierPart::None => earlier = EarlierPart::Unknown,
                     _ => {}

@@ -49,6 +49,12 @@ impl Recalls {
             && self.doubts.is_empty()
     }
 
+    /// The time of a tenant's newest keep that is in doubt, even if no replica has a note of it yet.
+    pub(super) fn newest_doubt(&self, tenant: &TenantId) -> Option<UnixNanos> {
+        let own = self.doubts.all().filter(|one| one.0.tenant == *tenant);
+        own.map(|Recall(keep)| keep.decided_at).max()
+    }
+
     /// The first record that a replay needs for them.
     pub(super) fn low_water(&self) -> Option<Lsn> {
         self.doubts.low_water()
@@ -270,8 +276,7 @@ impl AssemblerState {
         self.shared.spawn_job("recall", async move {
             let tries_left = match recall_kept(&log, &*cluster, wanted, tries <= 1).await {
                 Recalled::All => None,
-                Recalled::Part => (!cluster.reaches_all()).then_some(0),
-                Recalled::Unheard => Some(0),
+                Recalled::Part | Recalled::Unheard => Some(0),
                 Recalled::Nothing => {
                     tokio::time::sleep(pause).await;
                     Some(tries.saturating_sub(1))

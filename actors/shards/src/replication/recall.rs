@@ -5,14 +5,16 @@
 //! The query goes to every node that was ever in sync with the shard: nodes that copied the kept data later have no
 //! spans of a dropped trace. Spans on a node that stays down during all tries, some ten seconds, are fetched when it is back.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use spandrel_assembler::Recall;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::scan_request;
 use spandrel_model::ports::{TraceAnswer, TraceLookup};
 use spandrel_model::search::TraceState;
-use spandrel_model::verdict::VerdictRecord;
-use spandrel_runtime::StoredTraces;
+use spandrel_model::verdict::{Verdict, VerdictRecord};
+use spandrel_runtime::{Stage, StoredTraces};
 
 use super::resync::{ShardLog, acknowledged, append_repeated, send_verdicts, spans_acknowledged};
 use crate::error::ReplicationError;
@@ -22,7 +24,7 @@ use crate::limits::RECORD_VERDICTS;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Recalled {
     All,
-    /// The nodes that have answered lack some of the spans that the verdict counts.
+    /// A node is down, and the others lack some of the spans that the verdict counts.
     Part,
     /// A node that has not answered may have dropped further spans.
     Unheard,
@@ -74,10 +76,25 @@ pub(crate) async fn recall_if(
     match cluster.fetch_stored(tenant, trace, None).await {
         Ok((TraceLookup::Found(answer), is_unheard)) if answer.state == state => {
             let appended = append_all(log, tenant, answer).await;
-            appended.is_ok_and(|spans| spans > 0) && !(is_unheard && state == TraceState::Kept)
+            appended.is_ok_and(|spans| spans > 0)
+                && (state != TraceState::Kept
+                    || (repeat_known_keep(log, tenant, trace).await.is_ok() && !is_unheard))
         }
         _ => false,
     }
+}
+
+/// Repeats the keep of a trace if this journal has it. Otherwise the primary decides the recalled spans anew.
+async fn repeat_known_keep(
+    log: &ShardLog,
+    tenant: &TenantId,
+    trace: TraceId,
+) -> Result<(), ReplicationError> {
+    let (shared, shard, tenant) = (Arc::clone(&log.shared), log.shard, tenant.clone());
+    let find = move || shared.storage.journal.verdict(shard, &tenant, trace);
+    let verdict = log.shared.block(Stage::Frame, find).await?;
+    let keep = verdict.filter(|one| one.verdict == Verdict::Keep);
+    repeat_verdicts(log, &Vec::from_iter(keep.map(|one| one.marked(None)))).await
 }
 
 async fn try_recall(
@@ -100,7 +117,7 @@ async fn try_recall(
     let counted = answer.span_count as usize;
     Ok(match append_all(log, tenant, answer).await? {
         _ if is_unheard => Recalled::Unheard,
-        spans if spans < counted => Recalled::Part,
+        spans if spans < counted && !cluster.reaches_all() => Recalled::Part,
         _ => Recalled::All,
     })
 }
