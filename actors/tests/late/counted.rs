@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use futures_util::FutureExt;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::TraceAnswer;
@@ -60,7 +61,9 @@ async fn a_trace_that_is_too_large_to_hold_is_counted_and_then_read() {
     }
 
     // A span that arrives between the two passes belongs to the next fetch.
-    let answer = fetch(&nodes[0], trace).await;
+    let mut answer = fetch(&nodes[0], trace).await;
+    let at_once = answer.reader.next().now_or_never();
+    assert!(at_once.is_none(), "other tasks get a turn between pieces");
     nodes[0].send(&tenant, &[span(trace, 252, 1)]).await;
     assert_eq!(counts(answer).await, (spans, spans));
     assert_eq!(fetch(&nodes[0], trace).await.span_count as usize, spans + 1);

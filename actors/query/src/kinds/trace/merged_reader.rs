@@ -194,6 +194,7 @@ impl MergedReader {
 #[async_trait]
 impl TraceReader for MergedReader {
     async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
+        self.pieces.pause_if_ready().await;
         while !self.pieces.has_piece() {
             if !self.sources.is_empty() {
                 self.read_piece().await?;

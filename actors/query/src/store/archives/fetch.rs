@@ -45,6 +45,7 @@ struct ArchivedTrace {
 #[async_trait]
 impl TraceReader for ArchivedTrace {
     async fn next(&mut self) -> Result<Option<Bytes>, PortError> {
+        self.pieces.pause_if_ready().await;
         Ok(self.pieces.rest())
     }
 }

@@ -28,6 +28,14 @@ impl PieceWriter {
         !self.ready.is_empty()
     }
 
+    /// Lets other tasks run if a piece is ready. A caller that renders many pieces in a row would otherwise keep the node
+    /// from answering its peers.
+    pub(crate) async fn pause_if_ready(&self) {
+        if self.has_piece() {
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// The next full piece.
     pub(crate) fn next(&mut self) -> Option<Bytes> {
         self.ready.pop_front()
