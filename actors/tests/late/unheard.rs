@@ -69,12 +69,11 @@ async fn answers_name_the_only_node_that_can_know_a_drop_until_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_search_warns_before_the_replicas_have_a_note_of_the_doubt() {
+async fn a_search_warns_at_once_if_the_page_could_not_wait_for_the_lookup() {
     let cluster = Cluster::new();
     let nodes = with_silent_drops(&cluster).await;
     send(&nodes[1], &jobs(true)).await;
     pass(1).await;
-    // The page cannot wait for the lookup.
     tokio::join!(nodes[1].flush(), nodes[2].flush());
     for seconds in 0..4 {
         assert!(may_lack_drops(&nodes[2]).await, "round {seconds}");

@@ -271,7 +271,6 @@ impl AssemblerState {
             }
             AssemblerMessage::PartialTraces(tenant, depth, reply) => {
                 let mut partial = self.state.partial_traces(&tenant, depth);
-                partial.doubted_at = partial.doubted_at.max(self.recalls.newest_doubt(&tenant));
                 // The notes outlast the wait by a minute.
                 partial.doubted_at.take_if(|_| self.reaches_all());
                 let _ = reply.send(partial);

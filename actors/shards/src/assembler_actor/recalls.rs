@@ -49,12 +49,6 @@ impl Recalls {
             && self.doubts.is_empty()
     }
 
-    /// The time of a tenant's newest keep that is in doubt, even if no replica has a note of it yet.
-    pub(super) fn newest_doubt(&self, tenant: &TenantId) -> Option<UnixNanos> {
-        let own = self.doubts.all().filter(|one| one.0.tenant == *tenant);
-        own.map(|Recall(keep)| keep.decided_at).max()
-    }
-
     /// The first record that a replay needs for them.
     pub(super) fn low_water(&self) -> Option<Lsn> {
         self.doubts.low_water()
