@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use spandrel_actors::Node;
 use spandrel_model::error::ErrorClass;
-use spandrel_model::ids::TenantId;
+use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::otlp::visit_placeholders;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::Test;
@@ -13,6 +13,8 @@ use spandrel_model::tenancy::{Author, Consent, Limit, LimitsFile, Tenants};
 use spandrel_runtime::Clock;
 use tokio::time::timeout;
 
+use crate::counts::{BEGIN, statistics, sums};
+use crate::flows::value;
 use crate::support::members::{Cluster, address, move_shards, stop_all, until};
 use crate::support::{
     HOUR, Sent, TestClock, TestNode, environment, options, pass, span, start, trace_id,
@@ -165,6 +167,63 @@ async fn a_trace_at_its_limit_gets_no_more_spans_from_any_node() {
         );
     }
     stop_all(others.map(|node| node.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_span_that_is_sent_again_counts_once_beside_its_placeholder() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let nodes = cluster.three().await.map(|node| cluster.test_node(node));
+    let set_limit = async |limit: u32| {
+        let file = format!("tenants: {{{tenant}: {{trace_spans: {limit}}}}}");
+        apply(nodes[0].node.tenants().as_ref(), &file).await;
+        pass(2).await;
+    };
+    // The root fails, so that the trace is kept.
+    let spans = Vec::from_iter((1..=200).map(|id| Sent {
+        error: id == 1,
+        ..span(1, id, u8::from(id > 1))
+    }));
+    let send_all = async || {
+        let mut rejected = 0;
+        for some in spans.chunks(20) {
+            let before_ms = nodes[0].clock.now().since(BEGIN) / UnixNanos::PER_MILLI;
+            let some = Vec::from_iter(some.iter().map(|sent| Sent {
+                before_ms,
+                ..sent.clone()
+            }));
+            rejected += nodes[0].try_send(&tenant, &some).await.unwrap().rejected;
+            pass(1).await;
+        }
+        rejected
+    };
+    let assert_counted = async |spans: u64, what: &str| {
+        for (text, expected) in [
+            ("{} | count_over_time() by (name)", spans),
+            ("{ status = error } > {} | count_over_time()", spans - 1),
+            ("{} | count() > 1 | count_over_time()", spans),
+            ("{ span.spandrel.cut != nil } | count_over_time()", 1),
+        ] {
+            let counted = value(&nodes[1], text).await;
+            assert_eq!(counted.to_string(), expected.to_string(), "{what}: {text}");
+        }
+        let calls = sums(&statistics(&nodes[1], &tenant).await)[0].1;
+        assert_eq!(calls, spans, "{what}");
+    };
+    set_limit(100).await;
+    let rejected = send_all().await;
+    assert!(rejected > 0);
+    pass(30).await;
+    assert_counted(200 - rejected, "cut").await;
+
+    set_limit(1_000).await;
+    assert_eq!(send_all().await, 0);
+    pass(30).await;
+    assert_counted(200, "sent again").await;
+    assert_eq!(
+        placeholders(&nodes[2], &tenant, 1).await,
+        [Limit::TraceSpans]
+    );
+    stop_all(nodes.map(|one| one.node)).await;
 }
 
 /// An export failed for its placeholder after its other spans had been committed.

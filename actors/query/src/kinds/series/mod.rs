@@ -16,9 +16,10 @@ use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::limits::MAX_EXEMPLARS;
 use spandrel_model::search::add_missing;
 use spandrel_model::series::{CostAnswer, CostBy, CostRequest, SeriesAnswer, SeriesRequest};
+use spandrel_runtime::history::size_limits;
 use spandrel_runtime::{Shared, Stage};
 
-use self::selection::{needs_traces, selections};
+use self::selection::{leave_out_placeholders, needs_traces, selections};
 use self::sums::{Adder, Sums};
 use crate::coordinator::{Admitted, CellQuery, Coordinator, Counted, Weight};
 use crate::coverage::Times;
@@ -26,8 +27,14 @@ use crate::limits::{MAX_SERIES_FRAME_BYTES, SERIES_ANSWER_FACTOR};
 use crate::store::{Reading, Store};
 
 impl Coordinator {
-    pub(crate) async fn compute(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
+    pub(crate) async fn compute(
+        &self,
+        mut request: SeriesRequest,
+    ) -> Result<SeriesAnswer, PortError> {
         check_series(&request.query, request.steps)?;
+        if !size_limits(&self.local().shared, &self.state(), &request.tenant).is_empty() {
+            leave_out_placeholders(&mut request.query);
+        }
         let (request, counted, query) = self.count_in_turn(request).await?;
         let mut answer = self.answer_series(request, counted).await?;
         query.conclude(&mut answer.receipt, None);

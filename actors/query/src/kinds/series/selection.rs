@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 
 use spandrel_model::evaluate::{Condition, Projection, TraceQuery};
-use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::query::{Aggregation, Field, Function, Join, MetricsQuery, Sides, Spansets};
+use spandrel_model::otlp::CUT_KEY;
+use spandrel_model::predicate::{Check, Predicate, Test};
+use spandrel_model::query::{
+    Aggregation, Field, Function, Join, Metrics, MetricsQuery, Scope, Sides, Spansets,
+};
 use spandrel_model::search::SearchFilter;
 use spandrel_model::search_plan::SearchPlan;
 
@@ -57,6 +60,31 @@ pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) 
         left_out: BTreeSet::new(),
     };
     (selection, all)
+}
+
+/// Makes a query count no placeholders, unless it names their attribute. A placeholder only marks a cut: its span was rejected,
+/// and counts by itself if it is sent again.
+pub(crate) fn leave_out_placeholders(query: &mut MetricsQuery) {
+    if query.to_string().contains(CUT_KEY) {
+        return;
+    }
+    let key = Field::Attribute(Scope::Span, CUT_KEY.to_owned());
+    let is_span = Predicate::Not(Box::new(Test::Field(key, Check::Present).into()));
+    let mut open = vec![&mut query.metrics];
+    while let Some(metrics) = open.pop() {
+        match metrics {
+            Metrics::Aggregation(aggregation) => {
+                let last = Spansets::Filter(is_span.clone());
+                match &mut aggregation.spans {
+                    Spansets::Pipeline(stages) => stages.push(last),
+                    spans => *spans = Spansets::Pipeline(vec![spans.clone(), last]),
+                }
+            }
+            Metrics::Constant(_) => {}
+            Metrics::Arithmetic(left, _, right) => open.extend([&mut **left, &mut **right]),
+            Metrics::Rank(inner, ..) | Metrics::Filter(inner, ..) => open.push(inner),
+        }
+    }
 }
 
 fn projection(query: &MetricsQuery) -> Option<Projection> {

@@ -9,7 +9,8 @@ use futures_util::{StreamExt, stream};
 use spandrel_api::client::{Client, TraceReply};
 use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::{
-    RawContext, RawSpan, TracesDataWriter, marked_as_imported, service_of, visit_spans,
+    CUT_KEY, RawContext, RawSpan, TracesDataWriter, marked_as_imported, service_of,
+    visit_attributes, visit_spans,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -22,7 +23,8 @@ use crate::commands::transfer::trace_id;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct SpanKey {
     trace: TraceId,
-    /// A hash of its id, kind, service and name. Some tracers give both sides of a call the same id.
+    /// A hash of its id, kind, service and name. Some tracers give both sides of a call the same id. A placeholder has another
+    /// hash than the span that it stands for.
     names: u64,
     start: u64,
     end: u64,
@@ -30,11 +32,15 @@ struct SpanKey {
 
 impl SpanKey {
     fn of(context: &RawContext<'_>, span: &[u8]) -> Option<Self> {
+        let mut is_placeholder = false;
+        // The node reports a malformed span.
+        let _ = visit_attributes(span, &mut |key, _| is_placeholder |= key == CUT_KEY);
         let span = RawSpan::read(span);
         let names = [
             span.span_id,
             service_of(context.resource).as_bytes(),
             span.name,
+            &[is_placeholder.into()],
         ];
         Some(Self {
             trace: trace_id(span.trace_id)?,
@@ -54,7 +60,7 @@ pub(super) struct KnownSpans {
     spans: BTreeSet<SpanKey>,
     /// The traces that were not read whole, each with the cause.
     unread: BTreeMap<TraceId, String>,
-    /// One for each of these traces of which spans are sent, and for each cut trace. The caller takes them.
+    /// One for each of these traces of which spans are sent. The caller takes them.
     pub(super) warnings: Vec<String>,
 }
 
@@ -100,9 +106,6 @@ impl KnownSpans {
             self.unread
                 .insert(id, format!("node {}: {}", part.node, part.reason));
         }
-        self.warnings.extend(trace.head.cut_by.first().map(|limit| {
-            format!("the trace {id} was cut by {limit}: its placeholders stay, and the spans that they stand for are not added")
-        }));
         Ok(())
     }
 
@@ -167,36 +170,33 @@ impl KnownSpans {
 #[cfg(test)]
 mod tests {
     use opentelemetry_proto::tonic::trace::v1::Span;
-    use serde_json::json;
-    use spandrel_model::otlp::CUT_KEY;
     use spandrel_test_spans::{encoded, of_service, text};
 
     use super::*;
 
-    /// A placeholder counts as a span, so the one that it stands for would count a second time.
     #[test]
-    fn a_cut_or_partial_trace_gets_only_new_spans_and_a_warning() {
+    fn a_placeholder_stands_only_for_itself_and_a_partial_trace_gets_a_warning() {
         let span = |id, is_cut: bool| Span {
             trace_id: vec![1; 16],
             span_id: vec![id; 8],
             attributes: Vec::from_iter(is_cut.then(|| text(CUT_KEY, "trace_spans"))),
             ..Span::default()
         };
-        let part = json!({"node": "2", "shards": [], "from": "2026-01-01T00:00:00Z", "to": "2026-01-01T00:00:00Z", "reason": "it is down"});
-        let head = json!({"traceId": "01", "state": "kept", "complete": false, "missing": [part], "cutBy": ["trace_spans"]});
+        let stored = [span(1, false), span(2, true)];
+        let part = serde_json::json!({"node": "2", "shards": [], "from": "2026-01-01T00:00:00Z", "to": "2026-01-01T00:00:00Z", "reason": "it is down"});
+        let head = serde_json::json!({"traceId": "01", "state": "kept", "complete": false, "missing": [part], "cutBy": ["trace_spans"]});
         let trace = TraceReply {
             head: serde_json::from_value(head).unwrap(),
-            traces_data: encoded([of_service("shop", [span(1, false), span(2, true)])]).into(),
+            traces_data: encoded([of_service("shop", stored)]).into(),
         };
         let mut known = KnownSpans::default();
         known.add(TraceId([1; 16]), &trace).unwrap();
-        for (id, is_cut) in [(1, false), (1, true), (2, true), (2, false), (3, false)] {
+        for (id, is_cut, is_known) in [(1, false, true), (2, true, true), (2, false, false)] {
             let request = encoded([of_service("shop", [span(id, is_cut)])]);
-            assert_eq!(known.remove_from(&request).unwrap().0.is_empty(), id < 3);
-            assert_eq!(known.warnings.len(), 1 + usize::from(id == 3));
+            assert_eq!(known.remove_from(&request).unwrap().0.is_empty(), is_known);
+            assert_eq!(known.warnings.len(), usize::from(!is_known));
         }
-        assert!(known.warnings[0].contains("cut by trace_spans: its placeholders stay"));
-        assert!(known.warnings[1].ends_with("twice; node 2: it is down"));
+        assert!(known.warnings[0].ends_with("twice; node 2: it is down"));
     }
 
     #[test]
