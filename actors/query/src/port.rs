@@ -5,9 +5,7 @@ use spandrel_assembler::{EarlierPart, MissedDrop};
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{Bucket, Lsn, NodeId, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{DecisionView, Query, TraceLookup};
-use spandrel_model::search::{
-    ColdReads, NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest,
-};
+use spandrel_model::search::{NamesAnswer, NamesRequest, SearchAnswer, SearchOrder, SearchRequest};
 use spandrel_model::series::{CostAnswer, CostRequest, SeriesAnswer, SeriesRequest};
 use spandrel_model::services::{
     MapAnswer, MapRequest, ServiceTotals, StatisticsAnswer, StatisticsRequest,
@@ -29,8 +27,7 @@ impl Query for Coordinator {
     async fn trace(&self, tenant: &TenantId, trace_id: TraceId) -> Result<TraceLookup, PortError> {
         self.check_not_deleted(tenant)?;
         let _timer = self.timer("trace");
-        let reads = &mut ColdReads::default();
-        let fetched = self.fetch(Fetch::whole(tenant, trace_id), Marks::Shown, reads);
+        let fetched = self.fetch(Fetch::whole(tenant, trace_id), Marks::Shown);
         let Gathered {
             mut lookup, unread, ..
         } = fetched.await?;
@@ -208,8 +205,7 @@ impl StoredTraces for Coordinator {
             before,
             ..Fetch::whole(tenant, trace_id)
         };
-        let reads = &mut ColdReads::default();
-        let Gathered { lookup, unread, .. } = self.fetch(fetch, Marks::None, reads).await?;
+        let Gathered { lookup, unread, .. } = self.fetch(fetch, Marks::None).await?;
         Ok((lookup, !unread.is_empty()))
     }
 

@@ -225,7 +225,7 @@ impl TraceAnswer {
     /// Sets `span_count` to the spans that the reader returns. An incomplete trace keeps a greater number.
     ///
     /// # Errors
-    /// Those of the reader.
+    /// `Corrupt` or `Unavailable` when some spans cannot be read.
     pub async fn count_spans(&mut self) -> Result<(), PortError> {
         if let Some(read) = self.reader.count().await?
             && (self.is_complete() || read > self.span_count)

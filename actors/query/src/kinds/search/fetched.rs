@@ -174,7 +174,8 @@ impl Fetching<'_> {
         reads: &mut ColdReads,
     ) -> Result<Option<Fetched>, Fault> {
         let fetch = Fetch::whole(self.tenant, trace_id);
-        let found = self.coordinator.fetch(fetch, self.marks, reads).await?;
+        let found = self.coordinator.fetch(fetch, self.marks).await?;
+        *reads = found.reads;
         let TraceLookup::Found(mut answer) = found.lookup else {
             return Ok(None);
         };

@@ -13,7 +13,7 @@ use spandrel_link::LinkClass;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, NodeId, ShardId, TenantId, Term, TraceId};
 use spandrel_model::ports::TraceLookup;
-use spandrel_model::search::{ColdReads, MissingPart, Receipt, TraceState};
+use spandrel_model::search::{MissingPart, Receipt, TraceState};
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::wire::TraceIds;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -179,8 +179,7 @@ impl Coordinator {
                     missed,
                 );
             }
-            let reads = &mut ColdReads::default();
-            let fetch = self.gather_parts(Fetch::whole(tenant, trace), Marks::Shown, reads);
+            let fetch = self.gather_parts(Fetch::whole(tenant, trace), Marks::Shown);
             match tokio::time::timeout_at(deadline, Box::pin(fetch)).await {
                 // Nodes of 0.2 tell of their drops only in this way.
                 Ok(Ok(found)) if found.has_unknown_drop => {

@@ -22,14 +22,14 @@ use crate::limits::{HOLDERS_RETRY_MS, READ_AHEAD_BYTES};
 use crate::paid::Paid;
 use crate::store::{BLOCK_REMOVED, PieceWriter, TraceHead};
 
-/// What a reader does with the spans that it gets.
+/// The stages of reading a trace. Only one that is counted first, and too large to hold, gets beyond the first.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
-    /// It returns each new one.
+    /// New spans are returned.
     First,
-    /// It only remembers each new one, because it cannot hold more.
+    /// Only the hashes of new spans are stored.
     Counting,
-    /// It returns those that it has only remembered.
+    /// The sources are read again for the spans with these hashes.
     Second,
 }
 

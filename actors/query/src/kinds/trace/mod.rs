@@ -144,18 +144,15 @@ pub(crate) struct Gathered {
     pub(crate) unread: Vec<MissingPart>,
     /// The trace is open, although some node has dropped it.
     pub(crate) has_unknown_drop: bool,
+    /// The use of the cold store.
+    pub(crate) reads: ColdReads,
 }
 
 impl Coordinator {
-    /// Fetches a trace, and sets `reads` to its use of the cold store.
-    pub(crate) async fn fetch(
-        &self,
-        fetch: Fetch,
-        marks: Marks,
-        reads: &mut ColdReads,
-    ) -> Result<Gathered, PortError> {
+    /// Fetches a trace from all nodes and archives that may have spans of it.
+    pub(crate) async fn fetch(&self, fetch: Fetch, marks: Marks) -> Result<Gathered, PortError> {
         let (tenant, trace_id) = (fetch.tenant.clone(), fetch.trace_id);
-        let mut found = self.gather_parts(fetch, marks, reads).await?;
+        let mut found = self.gather_parts(fetch, marks).await?;
         if !found.unread.is_empty()
             && Box::pin(self.others_have_all_drops(&tenant, trace_id, &found.unread)).await
         {
@@ -165,12 +162,7 @@ impl Coordinator {
     }
 
     /// The same with fewer questions: it also names unread journals whose drops other nodes have.
-    async fn gather_parts(
-        &self,
-        fetch: Fetch,
-        marks: Marks,
-        reads: &mut ColdReads,
-    ) -> Result<Gathered, PortError> {
+    async fn gather_parts(&self, fetch: Fetch, marks: Marks) -> Result<Gathered, PortError> {
         let (deadline, stale_map) = (lookup_deadline(), self.stale_map(ALL_TIMES).await);
         let shard = self.local().shard(&fetch.tenant, fetch.trace_id);
         let (mut holders, mut answers) = (
@@ -186,7 +178,6 @@ impl Coordinator {
             holders.include_drops();
             answers.add(holders.ask(&fetch, deadline).await?);
         }
-        *reads = holders.reads;
         answers
             .check(&holders, marks)
             .map_err(|error| error.with_tenant(&fetch.tenant))?;
@@ -196,6 +187,7 @@ impl Coordinator {
                 lookup: TraceLookup::Absent(absence),
                 unread: Vec::new(),
                 has_unknown_drop: false,
+                reads: holders.reads,
             });
         }
         self.merge_parts((fetch, marks), holders, answers).await
@@ -236,7 +228,7 @@ impl Coordinator {
             && parts
                 .iter()
                 .any(|part| part.found.head.state == TraceState::Dropped);
-        let is_cold = parts.iter().any(|part| part.is_shared);
+        let (is_cold, reads) = (parts.iter().any(|part| part.is_shared), holders.reads);
         let mut reader = MergedReader::new((fetch, holders), parts, &head);
         let is_short = cause.is_some() && reader.read_ahead().await? < head.span_count;
         missing.extend(cause.filter(|_| is_short));
@@ -254,6 +246,7 @@ impl Coordinator {
             lookup: TraceLookup::Found(answer),
             unread,
             has_unknown_drop,
+            reads,
         })
     }
 }

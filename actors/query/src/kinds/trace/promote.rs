@@ -5,7 +5,7 @@ use spandrel_link::LinkClass;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::{DecisionView, TraceLookup};
-use spandrel_model::search::{ColdReads, TraceState};
+use spandrel_model::search::TraceState;
 use spandrel_model::verdict::Verdict;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::wire::Promote;
@@ -26,13 +26,11 @@ impl Coordinator {
         tenant: &TenantId,
         trace_id: TraceId,
     ) -> Result<Option<DecisionView>, PortError> {
-        let (fetch, reads) = (Fetch::whole(tenant, trace_id), &mut ColdReads::default());
-        Ok(
-            match self.gather_parts(fetch, Marks::Shown, reads).await?.lookup {
-                TraceLookup::Found(found) if found.state == TraceState::Kept => found.decision,
-                _ => None,
-            },
-        )
+        let fetch = Fetch::whole(tenant, trace_id);
+        Ok(match self.gather_parts(fetch, Marks::Shown).await?.lookup {
+            TraceLookup::Found(found) if found.state == TraceState::Kept => found.decision,
+            _ => None,
+        })
     }
 
     /// Sends the request to the primary, and to the next one if the shard gets another primary meanwhile.
