@@ -84,6 +84,14 @@ impl ShardState {
         seems_late(entry, self.known_since) && !is_answered && is_whole(entry)
     }
 
+    /// The last answer about a drop of an entry's trace, unless a new root has arrived since.
+    pub(crate) fn missed_drop(&self, entry: &Entry) -> MissedDrop {
+        match entry.missed {
+            MissedDrop::Unheard if !seems_late(entry, self.known_since) => MissedDrop::None,
+            missed => missed,
+        }
+    }
+
     /// Asks at once for the searches that a query over a range depends on. Returns false if there are none.
     pub fn check_now(
         &mut self,
@@ -153,14 +161,19 @@ impl ShardState {
             step.waited(entry.policy_version, entry.opened_at, entry.last_at),
         );
         let decides = step.decides && matches!(entry.phase, Phase::Open | Phase::LateDropped(_));
+        let can_wait = match entry.phase {
+            Phase::Open => !step.decides || due.is_none(),
+            Phase::Kept(_) | Phase::Deciding(_) => !waited.is_idle && !waited.is_old,
+            _ => false,
+        };
+        let is_unanswered = earlier == EarlierPart::Unknown
+            || (earlier, missed) == (EarlierPart::None, MissedDrop::Unheard);
+        entry.missed = missed;
+        // Before the decision is due, a silent node may answer, or a new root may arrive.
+        if is_unanswered && can_wait {
+            return;
+        }
         entry.check = match (earlier, &mut entry.phase) {
-            // A holder that is silent now may answer before the decision is due.
-            (EarlierPart::Unknown, Phase::Open) if !step.decides || due.is_none() => return,
-            (EarlierPart::Unknown, Phase::Kept(_) | Phase::Deciding(_))
-                if !waited.is_idle && !waited.is_old =>
-            {
-                return;
-            }
             (EarlierPart::Unknown, _) => Check::Failed,
             // The search finds this very keep if a replica has stored it meanwhile.
             (EarlierPart::Kept { decided_at, .. }, Phase::Kept(kept))

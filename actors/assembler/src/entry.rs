@@ -8,7 +8,7 @@ use spandrel_model::limits::MAX_SUMMARY_CLASSES;
 use spandrel_model::policy::{LeafBits, Upstream, ValueKeys};
 use spandrel_model::verdict::{Verdict, VerdictRecord};
 
-use super::continued::Check;
+use super::continued::{Check, MissedDrop};
 use super::counting::Calls;
 use super::flows::FlowFacts;
 
@@ -150,7 +150,9 @@ pub(crate) struct Entry {
     pub(crate) check: Check,
     /// A resync has repeated all of its spans for a joining replica; none arrived otherwise.
     pub(crate) repeated_only: bool,
-    /// Another node may have dropped earlier spans of it, which were not recalled.
+    /// What other nodes last answered about a drop of earlier spans.
+    pub(crate) missed: MissedDrop,
+    /// Its decision has gone ahead although another node may have dropped earlier spans, which were not recalled.
     pub(crate) is_doubted: bool,
     /// Some classes or values of standard keys did not fit.
     pub(crate) truncated: bool,
@@ -203,6 +205,7 @@ impl Entry {
             partial: false,
             check: Check::Unasked,
             repeated_only: false,
+            missed: MissedDrop::None,
             is_doubted: false,
             truncated: false,
             flow: FlowFacts::default(),

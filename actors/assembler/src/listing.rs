@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::CERTAIN;
 
-use super::continued::Check;
+use super::continued::{Check, MissedDrop};
 use super::entry::{Entry, Phase};
 use super::state::ShardState;
 use super::view::{Depth, is_whole};
@@ -36,6 +36,8 @@ pub struct PartialTrace {
     pub is_dropped: bool,
     /// If it was dropped, even if only at first: the first record with its spans.
     pub dropped_from: Option<Lsn>,
+    /// Only another node knows of a drop, and has its spans.
+    pub has_missed_drop: bool,
 }
 
 /// The traces of a tenant that have further spans, or may have.
@@ -46,6 +48,8 @@ pub struct PartialTraces {
     pub overflowed_at: Option<UnixNanos>,
     /// Until then, it has kept traces whose dropped spans may be on a node that has not answered.
     pub doubted_at: Option<UnixNanos>,
+    /// The last arrival of a span whose live trace may have such a drop.
+    pub unheard_at: Option<UnixNanos>,
     /// A node of 0.2 leads the shard, so the page of a keep after a drop may lack even the records that this replica has.
     pub has_older_primary: bool,
 }
@@ -55,11 +59,13 @@ impl ShardState {
     #[must_use]
     pub fn partial_traces(&self, tenant: &TenantId, depth: Depth) -> PartialTraces {
         let number = self.tenants.iter().position(|known| known == tenant);
-        let entries = self.entries().filter(|entry| {
+        let own = |entry: &&Entry| Some(entry.tenant as usize) == number && depth.includes(entry);
+        let entries = self.entries().filter(own).filter(|entry| {
             let is_unchecked = entry.check == Check::Failed && self.may_continue(entry);
-            Some(entry.tenant as usize) == number
-                && depth.includes(entry)
-                && (is_unchecked || !is_whole(entry))
+            is_unchecked || !is_whole(entry) || entry.missed == MissedDrop::Elsewhere
+        });
+        let unheard = self.entries().filter(own).filter(|entry| {
+            self.missed_drop(entry) == MissedDrop::Unheard && entry.dropped_by().is_none()
         });
         let partial = |entry: &Entry| {
             let is_stored = matches!(&entry.phase, Phase::Kept(kept) if kept.stored);
@@ -71,6 +77,7 @@ impl ShardState {
                 start: entry.earliest(),
                 is_dropped: entry.dropped_by().is_some(),
                 dropped_from: drop.and_then(|drop| drop.references.first().copied()),
+                has_missed_drop: entry.missed == MissedDrop::Elsewhere,
             }
         };
         // A page may be built before the dropped spans of a late keep are recalled.
@@ -83,11 +90,13 @@ impl ShardState {
             start: keep.start,
             is_dropped: false,
             dropped_from: keep.references.first().copied(),
+            has_missed_drop: false,
         });
         PartialTraces {
             traces: entries.map(partial).chain(recalled).collect(),
             overflowed_at: self.given_up().map(|keep| keep.decided_at),
             doubted_at: self.late_keeps.newest_pending(tenant),
+            unheard_at: unheard.map(|entry| entry.last_at).max(),
             has_older_primary: self.late_keeps.held_for.is_some(),
         }
     }

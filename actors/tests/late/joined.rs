@@ -206,6 +206,32 @@ async fn a_drop_that_was_not_repeated_for_a_new_node_is_found_by_a_late_error() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn such_a_drop_is_searched_and_counted_before_the_late_spans_are_idle() {
+    for (is_kept, replication) in [(true, 1), (false, 1), (true, 3), (false, 3)] {
+        let cluster = Cluster {
+            replication,
+            ..Cluster::new()
+        };
+        let ([first, second, third], _) = with_unknown_drops(&cluster).await;
+        // With more memory, the first node lets the others copy its kept traces.
+        first.node.stop().await;
+        let nodes = [start_first(&cluster, 8 * CREDIT_BYTES).await, second, third];
+        pass(120).await;
+        send(&nodes[1], &jobs(is_kept)).await;
+        pass(1).await;
+        for node in nodes.iter().rev() {
+            let what = format!("kept: {is_kept}; {replication} replicas");
+            assert_whole(node, !is_kept, &what).await;
+            if is_kept {
+                let spans = value(node, "{} | count_over_time()").await;
+                assert_eq!(spans.to_string(), (2 * TRACES.len()).to_string(), "{what}");
+            }
+        }
+        stop_all(nodes.map(|one| one.node)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_late_keep_gets_the_spans_of_a_node_that_was_down_although_its_primary_restarts() {
     for knows_drop in [true, false] {
         let cluster = single_copies();

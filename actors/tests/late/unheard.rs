@@ -3,7 +3,7 @@
 use spandrel_actors::Node;
 use spandrel_assembler::limits::MAX_LATE_KEEPS;
 use spandrel_model::ids::{NodeId, TenantId};
-use spandrel_model::search::SearchOrder;
+use spandrel_model::search::{SearchOrder, SearchRequest};
 use spandrel_model::settings::{VERSION_0_2, VERSION_0_3};
 
 use super::joined::{
@@ -66,6 +66,85 @@ async fn answers_name_the_only_node_that_can_know_a_drop_until_it_is_back() {
     assert!(!may_lack_drops(&nodes[2]).await);
     assert_whole(&nodes[2], false, "with the node back").await;
     stop_all(nodes.map(|one| one.node)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_warns_before_the_late_spans_are_idle() {
+    for is_kept in [true, false] {
+        let cluster = Cluster::new();
+        let nodes = with_silent_drops(&cluster).await;
+        send(&nodes[1], &jobs(is_kept)).await;
+        for node in &nodes[1..] {
+            assert!(may_lack_drops(node).await, "kept: {is_kept}");
+        }
+        cluster.network.heal(&address(1));
+        stop_all(nodes.map(|one| one.node)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_leaves_no_doubt_about_new_traces_whose_roots_follow() {
+    let (cluster, tenant) = (Cluster::new(), TenantId::default());
+    let nodes = with_silent_drops(&cluster).await;
+    let renamed = |sent: Sent| Sent {
+        trace: sent.trace + 100,
+        ..sent
+    };
+    let [jobs, roots] =
+        [jobs(true), roots(false)].map(|spans| Vec::from_iter(spans.into_iter().map(renamed)));
+    nodes[1].send(&tenant, &jobs).await;
+    assert!(may_lack_drops(&nodes[2]).await);
+    nodes[1].send(&tenant, &roots).await;
+    for seconds in [1, 30] {
+        pass(seconds).await;
+        assert!(!may_lack_drops(&nodes[2]).await, "after {seconds} s");
+    }
+    cluster.network.heal(&address(1));
+    stop_all(nodes.map(|one| one.node)).await;
+}
+
+/// The late spans outnumber those of each verdict, so no count shows that the first ones are missing.
+#[tokio::test(start_paused = true)]
+async fn a_known_drop_on_a_silent_node_is_named_however_many_spans_follow() {
+    for is_kept in [true, false] {
+        let cluster = Cluster::new();
+        let first = first(&cluster, false).await;
+        let (nodes, _) = grow(&cluster, first).await;
+        pass(30).await;
+        cluster.network.cut_off(&address(1));
+        pass(15).await;
+        for (round, seconds) in (1..).zip([1, 30, 1, 150, 1]) {
+            // Each of these looks like a root, so that the trace does not seem to continue anything.
+            let late = TRACES.flat_map(|trace| {
+                (0..2 * round).map(move |id| Sent {
+                    error: is_kept,
+                    service: "pay",
+                    ..span(trace, 10 * round + id, 0)
+                })
+            });
+            send(&nodes[1], &Vec::from_iter(late)).await;
+            pass(seconds).await;
+            if round > 2 {
+                tokio::join!(nodes[1].flush(), nodes[2].flush());
+            }
+            let what = format!("kept: {is_kept}; round {round}");
+            for trace in TRACES {
+                let found = nodes[2].find(&TenantId::default(), trace).await.unwrap();
+                let named = Vec::from_iter(found.missing.iter().map(|part| part.node));
+                assert_eq!(named, [NodeId(1)], "{what}");
+            }
+            let request = SearchRequest {
+                include_dropped: !is_kept || round == 1,
+                ..request(&nodes[2], BOTH)
+            };
+            let receipt = nodes[2].node.query().search(request).await.unwrap().receipt;
+            assert!(!receipt.is_complete() || receipt.may_lack_drops, "{what}");
+        }
+        cluster.network.heal(&address(1));
+        pass(90).await;
+        assert_fetched(&nodes[2], 1 + 2 * (1..=5).sum::<u32>()).await;
+        stop_all(nodes.map(|one| one.node)).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

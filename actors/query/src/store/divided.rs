@@ -56,7 +56,7 @@ impl Store {
         wanted: WantedDivided,
     ) -> Result<LatestStarts, Fault> {
         self.await_lists().await;
-        self.await_checks(wanted.checked_to).await;
+        self.await_checks(wanted.checked_to).await?;
         // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
         let ask = |depth, reply| AssemblerMessage::PartialTraces(self.tenant.clone(), depth, reply);
         let mut live = self.ask_shards(&self.shards(), ask).await?;
@@ -68,8 +68,9 @@ impl Store {
             if partial.overflowed_at.is_some_and(matters) {
                 self.note_in(Gap::Unrecalled, &self.starts, Some(*shard));
             }
+            let doubted_at = partial.doubted_at.max(partial.unheard_at);
             self.coverage.lock().may_lack_drops |=
-                partial.doubted_at.is_some_and(matters) || self.port.has_older_keeps();
+                doubted_at.is_some_and(matters) || self.port.has_older_keeps();
         }
         self.step(move |store| {
             let mut naming = Naming::new(store, wanted);
@@ -150,7 +151,10 @@ impl<'a> Naming<'a> {
                     None => self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)),
                 };
                 let was_dropped = trace.dropped_from.is_some() && !trace.is_dropped;
-                if is_elsewhere || (was_dropped && partial.has_older_primary) {
+                if is_elsewhere
+                    || trace.has_missed_drop
+                    || (was_dropped && partial.has_older_primary)
+                {
                     self.add(trace.trace_id, trace.start);
                 }
                 all.push(((*shard, trace.trace_id), trace.start));

@@ -11,7 +11,7 @@ use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::AssemblerMessage;
 use tokio::time::{Instant, timeout_at};
 
-use crate::coverage::Gap;
+use crate::coverage::{Fault, Gap};
 use crate::limits::EARLY_CHECKS_MS;
 use crate::plan::lacking_cells;
 use crate::store::Store;
@@ -71,23 +71,29 @@ impl Store {
         found
     }
 
-    /// Makes the shards look up their new spans that start before a time, if only other nodes have some earlier hours.
-    pub(crate) async fn await_checks(&self, to: UnixNanos) {
+    /// Makes the shards look up their new spans that start before a time, if only other nodes have some of their earlier hours
+    /// or drops.
+    pub(crate) async fn await_checks(self: &Arc<Self>, to: UnixNanos) -> Result<(), Fault> {
         let (state, from) = (
             Arc::clone(&self.port.cluster.borrow()),
             *self.starts.start(),
         );
-        let lacking = lacking_cells(
+        if state.nodes.len() == 1 || to <= from {
+            return Ok(());
+        }
+        let without_drops = self.step(|store| Ok(store.port.lacking_drops())).await?;
+        let without_hours = lacking_cells(
             &state,
             self.shared.node,
             self.shared.hidden_before(&self.tenant),
         );
-        let live = lacking
+        let lacking = without_hours
             .map(|(shard, _)| shard)
-            .filter(|shard| self.share.part.live.contains(*shard));
-        let shards = ShardSet::from_iter(live);
-        if shards.is_empty() || to <= from {
-            return;
+            .chain(without_drops.iter());
+        let shards =
+            ShardSet::from_iter(lacking.filter(|shard| self.share.part.live.contains(*shard)));
+        if shards.is_empty() {
+            return Ok(());
         }
         let ask = |_, reply| AssemblerMessage::CheckNow(self.tenant.clone(), (from, to), reply);
         let mut until = self.after_percent(25);
@@ -100,5 +106,6 @@ impl Store {
         ) {
             self.note(Gap::Unchecked);
         }
+        Ok(())
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct TraceHead {
     pub(crate) decision: Option<DecisionView>,
     /// It is kept by a verdict that may never have been committed.
     pub(crate) is_in_doubt: bool,
-    /// Earlier spans of it may have been dropped without the knowledge of the primary that has the later ones.
+    /// Another journal may have dropped spans of it, although the spans that are read reach `span_count`.
     pub(crate) may_miss_drop: bool,
     pub(crate) span_count: u32,
     /// `None` from nodes of version 0.1.
@@ -178,11 +178,7 @@ impl Store {
             .as_ref()
             .and_then(|view| view.record.clone())
             .or(stored.verdict.take());
-        let overlooked = record.as_ref().and_then(|newest| {
-            let unread = |error| self.note_in(Gap::damaged(error), &self.starts, Some(key.0));
-            self.overlooked_drops(key, newest).map_err(unread).ok()
-        });
-        let overlooked = overlooked.unwrap_or_default();
+        let overlooked = self.readable_overlooked_drops(key, record.as_ref());
         let (records, optional) = journal_records(view.as_ref(), record.as_ref(), &overlooked);
         let extent = extent(
             view.as_ref(),
@@ -196,6 +192,9 @@ impl Store {
         else {
             return self.absence().map(Err);
         };
+        let lacks_spans = record
+            .as_ref()
+            .is_some_and(|record| self.lacks_uncounted_drop(shard, record, view.as_ref()));
         let committed = self.shared.storage.checkpoints.committed(shard);
         let replayed_keep = view.as_ref().and_then(|view| view.replayed_keep);
         let is_in_doubt = stored.fragments.is_empty() && replayed_keep > Some(committed);
@@ -217,10 +216,7 @@ impl Store {
         let expected = expected_spans(seen, record.as_ref(), &overlooked);
         self.remove_unreadable(&mut trace, &optional, expected);
         if let Some(before) = before {
-            trace.records.retain(|lsn| *lsn < before);
-            trace
-                .fragments
-                .retain(|one| one.fragment.original() < before);
+            remove_from(&mut trace, before);
         }
         if state != TraceState::Dropped {
             self.note_unopenable(shard);
@@ -239,16 +235,46 @@ impl Store {
             extent,
             probability,
         };
-        let has_peers = self.port.cluster.borrow().nodes.len() > 1;
-        head.may_miss_drop = !overlooked.is_empty()
-            || (has_peers
-                && head.may_follow_drop(has_root, &self.port)
-                && !self.port.lacking_terms(shard).is_empty());
+        head.may_miss_drop =
+            lacks_spans || !overlooked.is_empty() || self.may_lack_drop(shard, &head, has_root);
         Ok(Ok(FoundPart {
             head,
             has_spans: trace.records.len() + trace.pages() > 0,
             reader: Box::new(LocalReader::new(self, trace)),
         }))
+    }
+
+    /// The drops that the newest verdict did not know of. It notes a journal that cannot be read.
+    fn readable_overlooked_drops(
+        &self,
+        key: TraceKey,
+        newest: Option<&VerdictRecord>,
+    ) -> Vec<VerdictRecord> {
+        let unread = |error| self.note_in(Gap::damaged(error), &self.starts, Some(key.0));
+        let found = newest.and_then(|one| self.overlooked_drops(key, one).map_err(unread).ok());
+        found.unwrap_or_default()
+    }
+
+    /// Whether only other nodes have the dropped spans of a trace, while later ones may hide that in the count of its verdict.
+    fn lacks_uncounted_drop(
+        &self,
+        shard: ShardId,
+        record: &VerdictRecord,
+        view: Option<&EntryView>,
+    ) -> bool {
+        let last = view.and_then(|view| view.references.iter().max());
+        let is_elsewhere = |first: &Lsn| self.is_elsewhere(shard, *first);
+        (last > Some(&record.input_lsn) || record.recall_mark().is_some())
+            && record.follows_drop()
+            && record.references.first().is_some_and(is_elsewhere)
+    }
+
+    /// Whether a trace may continue one that was dropped in a term whose drops only other nodes have.
+    fn may_lack_drop(&self, shard: ShardId, head: &TraceHead, has_root: bool) -> bool {
+        let has_peers = self.port.cluster.borrow().nodes.len() > 1;
+        has_peers
+            && head.may_follow_drop(has_root, &self.port)
+            && !self.port.lacking_terms(shard).is_empty()
     }
 
     /// `None` if this node has nothing of the trace.
@@ -373,6 +399,14 @@ impl Store {
             self.note_of(Gap::Damaged, trace);
         }
     }
+}
+
+/// Removes the records and fragments from `first` on.
+fn remove_from(trace: &mut Located, first: Lsn) {
+    trace.records.retain(|lsn| *lsn < first);
+    trace
+        .fragments
+        .retain(|one| one.fragment.original() < first);
 }
 
 /// The records with spans of a trace, in order, and those among them that may be absent.
