@@ -134,7 +134,7 @@ async fn a_known_drop_on_a_silent_node_is_named_however_many_spans_follow() {
                 assert_eq!(named, [NodeId(1)], "{what}");
             }
             let request = SearchRequest {
-                include_dropped: !is_kept || round == 1,
+                include_dropped: !is_kept,
                 ..request(&nodes[2], BOTH)
             };
             let receipt = nodes[2].node.query().search(request).await.unwrap().receipt;

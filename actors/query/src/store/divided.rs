@@ -59,11 +59,8 @@ impl Store {
         self.await_checks(wanted.checked_to).await?;
         // The shards come first: an entry leaves only when its fragment is in a block, or its verdict in the journal.
         let ask = |depth, reply| AssemblerMessage::PartialTraces(self.tenant.clone(), depth, reply);
-        let mut live = self.ask_shards(&self.shards(), ask).await?;
-        for (shard, partial) in &mut live {
-            partial
-                .traces
-                .retain(|trace| wanted.include_dropped || !trace.is_dropped);
+        let live = self.ask_shards(&self.shards(), ask).await?;
+        for (shard, partial) in &live {
             let matters = |at| at >= *self.starts.start() && self.port.is_within_window(at);
             if partial.overflowed_at.is_some_and(matters) {
                 self.note_in(Gap::Unrecalled, &self.starts, Some(*shard));
@@ -143,13 +140,18 @@ impl<'a> Naming<'a> {
     }
 
     fn add_live(&mut self, live: &[(ShardId, PartialTraces)]) -> Result<(), Gap> {
-        let mut all = Vec::new();
+        let (mut all, is_any_down) = (Vec::new(), self.store.port.is_any_node_down());
         for (shard, partial) in live {
             for trace in &partial.traces {
                 let is_elsewhere = match trace.dropped_from {
                     Some(first) => self.store.is_elsewhere(*shard, first),
                     None => self.lacks(*shard, (trace.start, trace.start), Bucket(u32::MAX)),
                 };
+                if trace.is_dropped && !self.wanted.include_dropped {
+                    // Its late spans may get it kept, and that decision waits for the earlier ones.
+                    self.store.coverage.lock().may_lack_drops |= is_elsewhere && is_any_down;
+                    continue;
+                }
                 let was_dropped = trace.dropped_from.is_some() && !trace.is_dropped;
                 if is_elsewhere
                     || trace.has_missed_drop

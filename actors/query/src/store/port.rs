@@ -34,6 +34,11 @@ pub struct QueryPort {
 }
 
 impl QueryPort {
+    pub(crate) fn is_any_node_down(&self) -> bool {
+        let state = self.cluster.borrow();
+        state.nodes.keys().any(|node| state.is_down(*node))
+    }
+
     /// Reads a share, and again if data has moved meanwhile.
     pub(crate) async fn read<R: Reading>(
         &self,

@@ -97,7 +97,7 @@ impl Store {
         }
         let ask = |_, reply| AssemblerMessage::CheckNow(self.tenant.clone(), (from, to), reply);
         let mut until = self.after_percent(25);
-        if state.nodes.keys().any(|node| state.is_down(*node)) {
+        if self.port.is_any_node_down() {
             until = until.min(Instant::now() + Duration::from_millis(EARLY_CHECKS_MS));
         }
         if !matches!(
