@@ -8,7 +8,7 @@ use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::otlp::visit_placeholders;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::predicate::Test;
-use spandrel_model::search::SearchFilter;
+use spandrel_model::search::{SearchFilter, SearchOrder};
 use spandrel_model::tenancy::{Author, Consent, Limit, LimitsFile, Tenants};
 use spandrel_runtime::Clock;
 use tokio::time::timeout;
@@ -178,10 +178,11 @@ async fn a_rejected_span_that_is_sent_again_counts_once_beside_its_placeholder()
         apply(nodes[0].node.tenants().as_ref(), &file).await;
         pass(2).await;
     };
-    // The root fails, so that the trace is kept.
+    // The first span that is rejected has the later ones as its children.
     let spans = Vec::from_iter((1..=200).map(|id| Sent {
         error: id == 1,
-        ..span(1, id, u8::from(id > 1))
+        note: if id == 101 { "parent" } else { "" },
+        ..span(1, id, if id > 101 { 101 } else { u8::from(id > 1) })
     }));
     let send_all = async || {
         let mut rejected = 0;
@@ -199,8 +200,17 @@ async fn a_rejected_span_that_is_sent_again_counts_once_beside_its_placeholder()
     let assert_counted = async |spans: u64, what: &str| {
         for (text, expected) in [
             ("{} | count_over_time() by (name)", spans),
-            ("{ status = error } > {} | count_over_time()", spans - 1),
-            ("{} | count() > 1 | count_over_time()", spans),
+            ("{ name != `spandrel.cut` } | count_over_time()", spans),
+            ("{ status = error } >> {} | count_over_time()", spans - 1),
+            (
+                "{ span.shop.note = `parent` } > {} | count_over_time()",
+                spans.saturating_sub(101),
+            ),
+            (
+                &format!("{{}} | count() = {spans} | count_over_time()"),
+                spans,
+            ),
+            ("{} > { span.spandrel.cut != nil } | count_over_time()", 1),
             ("{ span.spandrel.cut != nil } | count_over_time()", 1),
         ] {
             let counted = value(&nodes[1], text).await;
@@ -211,14 +221,22 @@ async fn a_rejected_span_that_is_sent_again_counts_once_beside_its_placeholder()
     };
     set_limit(100).await;
     let rejected = send_all().await;
-    assert!(rejected > 0);
+    assert_eq!(rejected, 100);
     pass(30).await;
-    assert_counted(200 - rejected, "cut").await;
+    assert_counted(100, "cut").await;
 
     set_limit(1_000).await;
     assert_eq!(send_all().await, 0);
     pass(30).await;
     assert_counted(200, "sent again").await;
+    for text in [
+        "{ span.shop.note = `parent` } > {} | count() = 99",
+        "{} | count() = 200",
+        "{} > { span.spandrel.cut != nil }",
+    ] {
+        let found = crate::late::found(&nodes[2], text, SearchOrder::Newest).await;
+        assert_eq!(found.len(), 1, "{text}");
+    }
     assert_eq!(
         placeholders(&nodes[2], &tenant, 1).await,
         [Limit::TraceSpans]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_SEARCH_LIMIT;
-use spandrel_model::otlp::{CUT_KEY, visit_placeholders};
+use spandrel_model::otlp::{CUT_KEY, may_have_placeholders, visit_placeholders};
 use spandrel_model::ports::Query;
 use spandrel_model::predicate::Test;
 use spandrel_model::search::{FoundTrace, SearchFilter, SearchOrder, SearchRequest};
@@ -18,8 +18,7 @@ pub(crate) struct Cuts(BTreeSet<&'static str>);
 impl Cuts {
     /// Reads an encoded `TracesData`.
     pub(crate) fn add(&mut self, traces_data: &[u8]) {
-        // Nearly no trace has a placeholder, and a search for its key is much faster than a walk over all attributes.
-        if memchr::memmem::find(traces_data, CUT_KEY.as_bytes()).is_some() {
+        if may_have_placeholders(traces_data) {
             visit_placeholders(traces_data, &mut |limit| {
                 self.0.insert(limit.name());
             });

@@ -36,11 +36,17 @@ pub(super) struct ServiceSpans {
     pub(super) errors: u64,
 }
 
-/// The id of a span, that of its parent, its start and its kind. They identify it when the trace is read again.
-type SpanKey = (u64, u64, u64, SpanKind);
+/// The id of a span, that of its parent, its start, its kind, and whether it is a placeholder. They identify it when the trace is read again.
+type SpanKey = (u64, u64, u64, SpanKind, bool);
 
 fn key(span: &TreeSpan) -> SpanKey {
-    (span.id, span.parent_id, span.start, span.kind)
+    (
+        span.id,
+        span.parent_id,
+        span.start,
+        span.kind,
+        span.is_placeholder,
+    )
 }
 
 fn placed(span: &RawSpan<'_>, service: usize) -> TreeSpan {
@@ -51,6 +57,7 @@ fn placed(span: &RawSpan<'_>, service: usize) -> TreeSpan {
         start: span.start,
         service,
         kind: span.kind,
+        is_placeholder: span.is_placeholder,
     }
 }
 

@@ -53,6 +53,11 @@ impl SpanArena {
         self.buffer.reserve_exact(bytes);
     }
 
+    /// False if none of its spans is a placeholder.
+    pub(super) fn may_have_placeholders(&self) -> bool {
+        spandrel_model::otlp::may_have_placeholders(&self.buffer)
+    }
+
     fn store(&mut self, bytes: &[u8]) -> Slice {
         // A job holds some megabytes. An offset beyond 32 bits would yield an empty slice.
         let place = (u32::try_from(self.buffer.len()), u32::try_from(bytes.len()));

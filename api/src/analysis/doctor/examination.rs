@@ -231,6 +231,8 @@ fn tree_span(span: &Facts) -> TreeSpan {
         start: span.start,
         service: span.service,
         kind: span.kind,
+        // The structure of a cut trace is not examined.
+        is_placeholder: false,
     }
 }
 

@@ -2,6 +2,8 @@
 //! keeps it. The children must be below the span of their own service, and the server span below the client span.
 
 use opentelemetry_proto::tonic::trace::v1::Span;
+use spandrel_model::otlp::CUT_KEY;
+use spandrel_test_spans::text;
 
 use super::compare::compare;
 use super::test_support::{drawn, of_kind, outline, path, span, spans};
@@ -37,6 +39,18 @@ GET /
     // The order of arrival does not matter.
     let reversed: Vec<_> = call().into_iter().rev().collect();
     assert_eq!(drawn(&outline(&reversed)), expected);
+}
+
+#[test]
+fn a_placeholder_has_children_only_until_its_span_arrives() {
+    let placeholder = Span {
+        attributes: vec![text(CUT_KEY, "trace_spans")],
+        ..span(1, 0, "placeholder", 0, 100)
+    };
+    let mut sent = vec![("shop", placeholder), ("shop", span(2, 1, "work", 30, 70))];
+    assert_eq!(drawn(&outline(&sent)), "placeholder\n  work\n");
+    sent.push(("shop", span(1, 0, "GET /", 0, 100)));
+    assert_eq!(drawn(&outline(&sent)), "GET /\n  work\nplaceholder\n");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use prost::Message;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::limits::UNKNOWN_SERVICE;
-use spandrel_model::otlp::visit_spans;
+use spandrel_model::otlp::{RawSpan, visit_spans};
 
 use super::fault::Fault;
 use super::wire::{ResourceMessage, SpanMessage, text_of};
@@ -54,6 +54,7 @@ pub(super) struct Facts {
     pub(super) is_error: bool,
     pub(super) has_events: bool,
     pub(super) has_links: bool,
+    pub(super) is_placeholder: bool,
     /// The reasons of a failed span.
     pub(super) fault: Option<Box<Fault>>,
 }
@@ -133,6 +134,7 @@ impl Facts {
             is_error,
             has_events: !span.events.is_empty(),
             has_links: !span.links.is_empty(),
+            is_placeholder: RawSpan::read(encoded).is_placeholder,
             fault: is_error.then(|| Box::new(Fault::of(span, encoded))),
         }
     }

@@ -36,6 +36,7 @@ impl Tree {
             start: span.start,
             service: span.service,
             kind: SpanKind::from_wire(span.kind.into()),
+            is_placeholder: span.is_placeholder,
         });
         let start = spans.iter().map(|span| span.start).min().unwrap_or(0);
         let since_start = |time: u64| i64::try_from(time.saturating_sub(start)).unwrap_or(i64::MAX);

@@ -1,5 +1,6 @@
 //! The parts of spans that a query reads, so that a page need not rebuild the others.
 
+use crate::otlp::CUT_KEY;
 use crate::predicate::{Predicate, Test};
 use crate::query::{Field, Scope, Spansets};
 
@@ -25,12 +26,18 @@ impl Projection {
     }
 
     /// Whether the query may read the span attribute with this key. Either key may continue the other: a map has longer
-    /// keys inside, and a `tag` can mean a longer one.
+    /// keys inside, and a `tag` can mean a longer one. Every query must be able to tell placeholders from spans.
     #[must_use]
     pub fn has_attribute(&self, key: &[u8]) -> bool {
         let is_related =
             |wanted: &String| wanted.bytes().zip(key).all(|(one, other)| one == *other);
-        self.has_all_keys || self.keys.iter().any(is_related)
+        self.has_all_keys || key == CUT_KEY.as_bytes() || self.keys.iter().any(is_related)
+    }
+
+    /// Whether the query asks for placeholders by their attribute.
+    #[must_use]
+    pub fn names_placeholders(&self) -> bool {
+        self.keys.iter().any(|key| key == CUT_KEY)
     }
 
     fn add_field(&mut self, field: &Field) {

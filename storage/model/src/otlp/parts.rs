@@ -2,6 +2,7 @@
 //! valid. Reading stops at the first malformed field, which messages that passed the scanner do not have.
 
 use super::number;
+use super::placeholder::is_cut_attribute;
 use super::value::{RawValue, Value, walk_key_value};
 use super::walk::parse_trace_id;
 use super::wire::{Field, Reader, low_i32, put_bytes_field};
@@ -32,6 +33,8 @@ pub struct RawSpan<'a> {
     pub status: StatusCode,
     /// `status.message`
     pub status_message: &'a [u8],
+    /// It stands for a span that a limit has rejected.
+    pub is_placeholder: bool,
 }
 
 impl<'a> RawSpan<'a> {
@@ -49,6 +52,7 @@ impl<'a> RawSpan<'a> {
                 (6, Field::Varint(kind)) => raw.kind = SpanKind::from_wire(low_i32(kind)),
                 (7, Field::Fixed64(start)) => raw.start = start,
                 (8, Field::Fixed64(end)) => raw.end = end,
+                (9, Field::Bytes(pair)) => raw.is_placeholder |= is_cut_attribute(pair.rest()),
                 (15, Field::Bytes(status)) => raw.merge_status(status.rest()),
                 _ => {}
             }

@@ -3,6 +3,10 @@
 //! A placeholder is an ordinary span: the header of a rejected one, with a single attribute that names the limit. So the
 //! fact that a trace was cut is replicated, stored and deleted with the trace, and nodes of every version can read it.
 
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
+
 use super::number;
 use super::rewrite::put_attribute;
 use super::value::RawValue;
@@ -42,6 +46,19 @@ pub fn placeholder(batch: &SpanBatch, span: &SpanHeader, limit: Limit) -> Vec<u8
         put_bytes_field(&mut out, number::SPAN_STATUS, &status);
     }
     out
+}
+
+/// Whether a `KeyValue` message begins with the key of a placeholder.
+#[inline]
+pub(super) fn is_cut_attribute(pair: &[u8]) -> bool {
+    matches!(pair, [0x0a, len, key @ ..] if usize::from(*len) == CUT_KEY.len() && key.starts_with(CUT_KEY.as_bytes()))
+}
+
+/// False if some encoded spans certainly have no placeholder. This is much faster than a walk over their attributes.
+#[must_use]
+pub fn may_have_placeholders(spans: &[u8]) -> bool {
+    static KEY: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(CUT_KEY));
+    KEY.find(spans).is_some()
 }
 
 /// Calls `visit` with the limit of each placeholder in a `TracesData`. Malformed messages have none.

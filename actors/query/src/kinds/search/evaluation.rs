@@ -142,7 +142,12 @@ pub(crate) fn left_of(
     spans: &TraceSpans,
     known: Option<&FoundTrace>,
 ) -> Result<Option<Left>, RowsError> {
-    let (query, plan, mut rows) = (request.query(), &request.plan, spans.rows());
+    let (query, plan) = (request.query(), &request.plan);
+    let mut rows = if query.projection().names_placeholders() {
+        spans.rows()
+    } else {
+        spans.distinct_rows()
+    };
     if let Some(found) = known {
         let values = [
             Value::Duration(i64::try_from(found.duration).unwrap_or(i64::MAX)),

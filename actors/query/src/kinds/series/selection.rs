@@ -18,8 +18,16 @@ use crate::store::SpanSelection;
 pub(crate) struct Aggregations {
     /// Those that need one span at a time, so that they run on columns.
     pub(crate) of_spans: Vec<usize>,
-    /// Those that need whole traces, each with its query and the fields that it reads.
-    pub(crate) of_traces: Vec<(usize, TraceQuery, Vec<Field>)>,
+    pub(crate) of_traces: Vec<TraceAggregation>,
+}
+
+/// An aggregation that needs whole traces.
+pub(crate) struct TraceAggregation {
+    pub(crate) number: usize,
+    pub(crate) query: TraceQuery,
+    /// The fields that it reads.
+    pub(crate) fields: Vec<Field>,
+    pub(crate) counts_placeholders: bool,
 }
 
 pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) {
@@ -38,11 +46,12 @@ pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) 
                 Condition::new(&candidates),
                 needed.map(|one| Condition::new(&one)).collect(),
             ));
-            all.of_traces.push((
+            all.of_traces.push(TraceAggregation {
                 number,
-                TraceQuery::new(&aggregation.spans),
-                aggregation.fields(),
-            ));
+                query: TraceQuery::new(&aggregation.spans),
+                fields: aggregation.fields(),
+                counts_placeholders: counts_placeholders(aggregation),
+            });
         } else {
             of_spans.push(Condition::new(&candidates));
             all.of_spans.push(number);
@@ -62,17 +71,22 @@ pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) 
     (selection, all)
 }
 
-/// Makes a query count no placeholders, unless it names their attribute. A placeholder only marks a cut: its span was rejected,
-/// and counts by itself if it is sent again.
+/// Whether an aggregation asks for placeholders by their attribute. Others count none: a placeholder only marks a cut, and its
+/// span counts by itself if it is sent again.
+fn counts_placeholders(aggregation: &Aggregation) -> bool {
+    let fields = Spansets::Select(aggregation.fields());
+    Projection::of(&Spansets::Pipeline(vec![aggregation.spans.clone(), fields]))
+        .names_placeholders()
+}
+
+/// Makes the aggregations that run on columns skip placeholders. The others get their traces without them.
 pub(crate) fn leave_out_placeholders(query: &mut MetricsQuery) {
-    if query.to_string().contains(CUT_KEY) {
-        return;
-    }
     let key = Field::Attribute(Scope::Span, CUT_KEY.to_owned());
     let is_span = Predicate::Not(Box::new(Test::Field(key, Check::Present).into()));
     let mut open = vec![&mut query.metrics];
     while let Some(metrics) = open.pop() {
         match metrics {
+            Metrics::Aggregation(one) if needs_traces(one) || counts_placeholders(one) => {}
             Metrics::Aggregation(aggregation) => {
                 let last = Spansets::Filter(is_span.clone());
                 match &mut aggregation.spans {

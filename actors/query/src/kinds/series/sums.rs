@@ -221,10 +221,13 @@ impl SpanSink for Adder {
         trace_id: TraceId,
         weight: f64,
     ) -> Result<(), Fault> {
-        let (aggregations, mut rows) = (Arc::clone(&self.aggregations), spans.rows());
-        for (number, query, fields) in &aggregations.of_traces {
-            let _sets = Paid::for_scan(&self.shared, spans.len() * query.bytes_per_span())?;
-            let sets = query.evaluate(&mut rows)?;
+        let (aggregations, mut all) = (Arc::clone(&self.aggregations), spans.rows());
+        let mut sent = spans.rows_without_placeholders();
+        for one in &aggregations.of_traces {
+            let rows = sent.as_mut().filter(|_| !one.counts_placeholders);
+            let rows = rows.unwrap_or(&mut all);
+            let _sets = Paid::for_scan(&self.shared, spans.len() * one.query.bytes_per_span())?;
+            let sets = one.query.evaluate(rows)?;
             if sets.is_empty() {
                 continue;
             }
@@ -234,13 +237,13 @@ impl SpanSink for Adder {
                     *is_selected = true;
                 }
             }
-            add_trace_columns(&mut rows, fields)?;
+            add_trace_columns(rows, &one.fields)?;
             let weights = Weights {
                 of_rows: vec![weight; rows.len()],
                 factor: 1.0,
                 traces: &|_| trace_id,
             };
-            self.add(&mut rows, (&[*number], &[selected]), weights)?;
+            self.add(rows, (&[one.number], &[selected]), weights)?;
         }
         Ok(())
     }

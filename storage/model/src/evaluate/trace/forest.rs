@@ -96,6 +96,8 @@ fn tree_spans(rows: &mut dyn SpanRows) -> Result<Vec<TreeSpan>, RowsError> {
             Value::Kind(kind) => *kind,
             _ => SpanKind::Unspecified,
         },
+        // The rows have none beside its span, unless the query asks for them.
+        is_placeholder: false,
     });
     Ok(spans.collect())
 }
