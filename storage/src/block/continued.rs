@@ -19,6 +19,8 @@ pub(crate) const CONTINUED: TableDefinition<'_, (&str, &[u8; 16]), &[u8]> =
     TableDefinition::new("continued");
 /// The key of a row of [`META`] which says that the list is whole. Blocks of 0.2 get it once they are examined.
 pub(crate) const LISTED_KEY: &str = "continued";
+/// The value of that row: the version of the list.
+const LIST_VERSION: &[u8] = &[1];
 
 const DIVIDED: u8 = 1;
 const REWEIGHED: u8 = 2;
@@ -151,7 +153,10 @@ impl BlockStore {
     /// # Errors
     /// When the block cannot be read.
     pub fn has_listed_continued(&self, bucket: Bucket) -> Result<bool, BlockError> {
-        panic_as_damage(|| Ok(self.view(bucket)?.table(META)?.get(LISTED_KEY)?.is_some()))
+        panic_as_damage(|| {
+            let row = self.view(bucket)?.table(META)?.get(LISTED_KEY)?;
+            Ok(row.is_some_and(|row| row.value() == LIST_VERSION))
+        })
     }
 
     /// Notes that the list of a block of 0.2 is whole.
@@ -182,7 +187,7 @@ impl BlockStore {
 pub(crate) fn note_listed(transaction: &WriteTransaction) -> Result<(), BlockError> {
     transaction
         .open_table(META)?
-        .insert(LISTED_KEY, [].as_slice())?;
+        .insert(LISTED_KEY, LIST_VERSION)?;
     Ok(())
 }
 

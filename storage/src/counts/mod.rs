@@ -11,6 +11,7 @@
 
 mod copy;
 mod expire;
+mod extension;
 mod origin;
 mod read;
 mod save;

@@ -4,7 +4,7 @@ use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::NewOrigin;
+use super::{NewOrigin, extension};
 use crate::limits::MAX_COUNT_GAPS;
 use crate::wire::Wire;
 
@@ -125,13 +125,10 @@ impl Origin {
                 put_varint(&mut out, number);
             }
         }
-        // The places of the gaps whose cause 0.2 does not know follow where it does not read.
-        for (place, _) in (0..)
+        let unread = (0..)
             .zip(&self.gaps)
-            .filter(|(_, gap)| gap.cause == GapCause::Unread)
-        {
-            put_varint(&mut out, place);
-        }
+            .filter_map(|(place, gap)| (gap.cause == GapCause::Unread).then_some(place));
+        extension::put(&mut out, &Vec::from_iter(unread));
         out.extend_from_slice(&xxh3_64(&out).to_le_bytes());
         out
     }
@@ -150,11 +147,9 @@ impl Origin {
         let boot = reader.fitting_varint()?;
         let gaps = (0..reader.count(MIN_GAP_BYTES)?).map(|_| read_gap(&mut reader));
         let mut gaps: Vec<Gap> = gaps.collect::<Option<_>>()?;
-        while !reader.is_empty() {
-            let place = usize::try_from(reader.fitting_varint()?).ok()?;
-            gaps.get_mut(place)?.cause = GapCause::Unread;
+        for place in extension::read(&mut reader)? {
+            gaps.get_mut(usize::try_from(place).ok()?)?.cause = GapCause::Unread;
         }
-
         Some(Self {
             node,
             began: UnixNanos(began),
@@ -210,7 +205,7 @@ mod tests {
         let [new, released] = [GapCause::Unread, GapCause::Disk].map(|cause| with(cause).encode());
         assert_eq!(
             new[..new.len() - 8],
-            [&released[..released.len() - 8], &[1]].concat()
+            [&released[..released.len() - 8], &[2, 1, 1]].concat()
         );
         assert_eq!(Origin::decode(&new), Some(with(GapCause::Unread)));
     }

@@ -7,6 +7,7 @@ use spandrel_model::services::{CallCounts, Minute, RowKey, Rows, Subject};
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::extension;
 use crate::compression::decompress;
 use crate::journal::wire::put_varint_wide;
 use crate::limits::{MAX_SHEET_BYTES, SHEET_LEVEL};
@@ -16,7 +17,7 @@ use crate::wire::{Wire, put_bytes};
 const TAG: [u8; 2] = [b'S', 1];
 
 /// The last bucket of durations that 0.2 knows, which has all longer ones there. The counts from this bucket on follow
-/// the tally a second time, each apart, where 0.2 does not read.
+/// the tally a second time, each apart, as its [extension](super::extension).
 const LAST_RELEASED: u8 = 127;
 
 /// The name of a sheet within its tenant.
@@ -112,10 +113,11 @@ fn put_tally(out: &mut Vec<u8>, tally: &CallCounts) {
     });
     out.push(first.min(LAST_RELEASED));
     put_varint(out, short.len() as u64 + u64::from(longer.is_some()));
-    let empty = std::iter::repeat_n(&0, first.saturating_sub(LAST_RELEASED).into());
-    for count in short.iter().chain(&longer).chain(empty).chain(long) {
+    for count in short.iter().chain(&longer) {
         put_varint(out, *count);
     }
+    let empty = std::iter::repeat_n(0, first.saturating_sub(LAST_RELEASED).into());
+    extension::put(out, &Vec::from_iter(empty.chain(long.iter().copied())));
 }
 
 /// A record whose name is intact.
@@ -208,15 +210,13 @@ impl StoredCallCounts<'_> {
         room.restore(sums, first, (0..len).map(|_| reader.fitting_varint()))?;
         if usize::from(first) + len == usize::from(LAST_RELEASED) + 1 {
             let mut counts = room.window().1.to_vec();
-            let longer = counts.pop()?;
-            if reader.is_empty() {
+            let (longer, apart) = (counts.pop()?, extension::read(&mut reader)?);
+            if apart.is_empty() {
                 let bucket = mean_bucket(room.nanos(), first, &counts, longer);
                 counts.resize(usize::from(bucket - first), 0);
                 counts.push(longer);
             }
-            while !reader.is_empty() && counts.len() < CallCounts::BUCKETS {
-                counts.push(reader.fitting_varint()?);
-            }
+            counts.extend(apart);
             let (calls, empty) = (room.calls(), counts.iter().position(|count| *count > 0)?);
             let first = first.checked_add(empty.try_into().ok()?)?;
             room.restore(sums, first, counts.into_iter().skip(empty).map(Some))?;
@@ -285,7 +285,7 @@ mod tests {
         released.extend([127, 1, 2]);
         assert_eq!(
             stored(&tally),
-            [&released[..], &[0, 0, 0, 0, 0, 0, 0, 2]].concat()
+            [&released[..], &[2, 8], &[0, 0, 0, 0, 0, 0, 0, 2]].concat()
         );
         assert_eq!(
             StoredCallCounts(&released).read(&mut CallCounts::default()),

@@ -370,3 +370,34 @@ fn records_of_version_1_are_read_and_every_damaged_byte_is_noticed() {
         }
     }
 }
+
+#[test]
+fn records_of_version_2_are_read() {
+    let (store, mut expected) = (new_store(1), CallCounts::default());
+    let durations = [1, 180, 1_200].map(|minutes| minutes * 60 * 1_000_000_000);
+    for nanos in durations {
+        expected.record(nanos, false);
+    }
+    let spans = durations.map(|nanos| (5, "job".to_owned(), nanos));
+    try_save(&store, "a", 6, &spans).unwrap();
+    let copied = store
+        .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
+        .unwrap();
+    let sheet = golden("counts-sheet-2.bin", &copied.pieces[0].bytes);
+    let mut read = CallCounts::default();
+    let rows = SheetRows::decode(&sheet).unwrap();
+    rows.visit(|_, tally| tally.read(&mut read).map(drop))
+        .unwrap();
+    assert_eq!(read, expected);
+
+    let mut header = store.overview().origins[&1].clone();
+    header.gaps = Vec::from([GapCause::Disk, GapCause::Unread].map(|cause| Gap {
+        node: NodeId(4),
+        from: at(1),
+        to: at(2),
+        cause,
+    }));
+    let origin = golden("counts-origin-2.bin", &header.encode());
+    assert_eq!(header.encode(), origin);
+    assert_eq!(Origin::decode(&origin), Some(header));
+}
