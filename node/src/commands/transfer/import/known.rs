@@ -9,8 +9,7 @@ use futures_util::{StreamExt, stream};
 use spandrel_api::client::{Client, TraceReply};
 use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::{
-    CUT_KEY, RawContext, RawSpan, TracesDataWriter, marked_as_imported, service_of,
-    visit_attributes, visit_spans,
+    RawContext, RawSpan, TracesDataWriter, marked_as_imported, service_of, visit_spans,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -32,15 +31,12 @@ struct SpanKey {
 
 impl SpanKey {
     fn of(context: &RawContext<'_>, span: &[u8]) -> Option<Self> {
-        let mut is_placeholder = false;
-        // The node reports a malformed span.
-        let _ = visit_attributes(span, &mut |key, _| is_placeholder |= key == CUT_KEY);
         let span = RawSpan::read(span);
         let names = [
             span.span_id,
             service_of(context.resource).as_bytes(),
             span.name,
-            &[is_placeholder.into()],
+            &[span.is_placeholder.into()],
         ];
         Some(Self {
             trace: trace_id(span.trace_id)?,
@@ -170,6 +166,7 @@ impl KnownSpans {
 #[cfg(test)]
 mod tests {
     use opentelemetry_proto::tonic::trace::v1::Span;
+    use spandrel_model::otlp::CUT_KEY;
     use spandrel_test_spans::{encoded, of_service, text};
 
     use super::*;
