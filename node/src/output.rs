@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use spandrel_api::dto::Receipt;
+use spandrel_api::dto::{MAY_LACK_DROPS, Receipt};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::{counted, format_rounded_size};
 
@@ -115,7 +115,7 @@ pub fn receipt_line(receipt: &Receipt) -> String {
             range += ", unless this node runs from a backup: it has not reached its cold store yet";
         }
         if receipt.may_lack_drops {
-            range += ", except that a trace may lack spans that were dropped before a late one kept it, because a node is down or runs 0.2";
+            range += &format!(", except that {MAY_LACK_DROPS}");
         }
         return format!("complete from {range}\n");
     }

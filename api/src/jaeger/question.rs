@@ -18,6 +18,7 @@ use super::answer::Lacks;
 use crate::analysis::budget::{Budget, in_time};
 use crate::analysis::search::{run_out, unread};
 use crate::analysis::slots::AnalysisSlots;
+use crate::dto::MAY_LACK_DROPS;
 use crate::input::jaeger::JaegerSearch;
 use crate::input::parameters::Parameters;
 use crate::limits::JAEGER_FINDING_PERCENT;
@@ -100,8 +101,7 @@ impl Source {
         let mut lacks = Lacks::from_iter(unread(&receipt));
         lacks.refuse_if(traces.is_empty(), "trace")?;
         if receipt.may_lack_drops {
-            let sentence = "a trace may lack spans that were dropped before a late one kept it, because a node is down or runs 0.2";
-            lacks.add(None, sentence.to_owned());
+            lacks.add(None, MAY_LACK_DROPS.to_owned());
         }
         Ok((traces, lacks))
     }

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use spandrel_api::client::{
     Client, SearchOptions, SearchParameters, TraceReply, is_complete_up_to_cursor,
 };
-use spandrel_api::dto::{FoundTrace, MissingPart, SearchResponse};
+use spandrel_api::dto::{FoundTrace, MAY_LACK_DROPS, MissingPart, SearchResponse};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
 use spandrel_model::ids::{TraceId, UnixNanos};
@@ -35,9 +35,10 @@ pub(super) async fn export(
 ) -> anyhow::Result<()> {
     let mut source = Source::new(client, args, range);
     // A trace that gains an earlier span moves to a later page.
-    let (mut seen, mut open) = (BTreeSet::new(), 0_u64);
+    let (mut seen, mut open, mut may_lack_drops) = (BTreeSet::new(), 0_u64, false);
     loop {
         let page = source.page().await?;
+        may_lack_drops |= page.receipt.may_lack_drops;
         let mut new = Vec::new();
         for found in &page.traces {
             new.extend(
@@ -62,6 +63,11 @@ pub(super) async fn export(
             break;
         }
         source.search.cursor = page.next_cursor;
+    }
+    if may_lack_drops {
+        output.line.clear();
+        let warning = format!("the search may have missed traces: {MAY_LACK_DROPS}");
+        remark("warning", &[warning]);
     }
     if open > 0 {
         output.line.clear();
