@@ -3,6 +3,7 @@
 mod counted;
 mod damaged;
 mod joined;
+mod large;
 mod rates;
 mod unheard;
 

@@ -147,6 +147,7 @@ impl Fetching<'_> {
             }
         });
         let mut fetches = stream::iter(Vec::from_iter(fetches)).buffered(DIVIDED_FETCHES_AT_ONCE);
+        let mut too_large = None;
         while let Some((trace_id, judged, reads, may_lack_drops)) = fetches.next().await {
             receipt.may_lack_drops |= may_lack_drops;
             if reads.requests > 0 {
@@ -159,12 +160,14 @@ impl Fetching<'_> {
             }
             match judged {
                 Ok(found) => take(trace_id, found),
+                Err(Fault::Gap(gap @ Gap::TooLarge(_))) => too_large = Some(gap.to_string()),
                 Err(error) => {
                     tracing::debug!(trace = %trace_id, %error, "a divided trace was not fetched");
                     self.coordinator.note_unfetched(receipt);
                 }
             }
         }
+        receipt.add_reasons(self.coordinator.parts.node, too_large);
     }
 
     async fn one(

@@ -113,8 +113,7 @@ fn add(
         _ => 1.0,
     };
     let mut rows = trace.spans.rows();
-    let selected = selection.of_spans.iter().map(|one| one.rows(&mut rows));
-    let selected = selected.collect::<Result<Vec<_>, _>>()?;
+    let selected = selection.select(&mut rows)?;
     let weights = Weights {
         of_rows: vec![weight; trace.spans.len()],
         factor: 1.0,

@@ -217,7 +217,7 @@ impl<Sink: SpanSink> JournalScan<Sink> {
         if !scan.selection.of_spans.is_empty() {
             let stored = Vec::from_iter(traces.iter().filter(|one| one.located.pages() > 0));
             self.counter
-                .count_unstored(&stored, self.factor.unwrap_or(1.0), |_, _| true)?;
+                .count_unstored(&stored, self.factor.unwrap_or(1.0))?;
         }
         if !scan.selection.of_traces.is_empty() {
             let keys = Vec::from_iter(traces.iter().map(|one| one.located.key()));

@@ -5,7 +5,7 @@
 //!    every span is in at least one of the three.
 //! 3. A span of the journal counts unless the snapshot has it (`journal`).
 //! 4. A span of a page counts in the first place that has it (`page`): the journal and the blocks, then the archives,
-//!    newest first. Within an archive originals come first, and the other fragments in the order of their rows.
+//!    newest first. Within an archive originals come first, and the other fragments in the order of their rows (`repeats`).
 //!
 //! A trace that is needed whole counts where it is first met, with the spans of all its places (`counter`). These are
 //! looked for in the blocks and the catalogue as they are, so the read is repeated if a move changes them meanwhile.
@@ -15,6 +15,7 @@ mod frames;
 mod journal;
 mod page;
 mod pages;
+mod repeats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -25,7 +26,7 @@ use futures_util::future::try_join_all;
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use spandrel_model::error::PortError;
-use spandrel_model::evaluate::{Condition, Projection, SpanRows};
+use spandrel_model::evaluate::{Condition, Projection, RowsError, SpanRows};
 use spandrel_model::ids::{Bucket, ShardId, TraceId};
 use spandrel_model::policy::fraction;
 use spandrel_model::predicate::Predicate;
@@ -33,7 +34,7 @@ use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::TraceSpans;
 use spandrel_storage::block::{BlockInfo, BlockSnapshot, ListedPage};
 
-use self::counter::Counter;
+use self::counter::{Counter, Waiting};
 use self::frames::LiveFrames;
 use self::journal::{JournalScan, LiveSpans};
 use super::Store;
@@ -63,6 +64,11 @@ pub(crate) struct SpanSelection {
 }
 
 impl SpanSelection {
+    /// The rows that meet each of the conditions on single spans.
+    pub(crate) fn select(&self, rows: &mut dyn SpanRows) -> Result<Vec<Vec<bool>>, RowsError> {
+        self.of_spans.iter().map(|one| one.rows(rows)).collect()
+    }
+
     /// The number of traces that one stands for if it was kept with this probability.
     pub(crate) fn weight(&self, probability: f64) -> f64 {
         match () {
@@ -250,6 +256,22 @@ impl Scan {
         let (traces, memory) = &mut *self.claimed.lock();
         let is_first = traces.insert(trace_id);
         memory.resize(traces.allocation_size()).map(|()| is_first)
+    }
+
+    /// The hashes of the spans that some traces have in the snapshot.
+    fn stored_hashes<'a>(
+        &self,
+        traces: impl IntoIterator<Item = &'a Waiting>,
+    ) -> Result<HashSet<u64, FixedState>, Gap> {
+        let fragments = traces
+            .into_iter()
+            .flat_map(|one| one.located.fragments.clone());
+        let hashes = self.snapshot.span_hashes(&Vec::from_iter(fragments));
+        Ok(hashes
+            .map_err(Gap::damaged)?
+            .into_iter()
+            .flatten()
+            .collect())
     }
 
     /// The pages of each trace.

@@ -14,7 +14,8 @@ use spandrel_storage::page::{
     Contexts, EncodedPage, FragmentMark, PageReader, PageRows, PlacedFragment,
 };
 
-use super::counter::{Counter, Waiting, order_of};
+use super::counter::{Counter, Waiting};
+use super::repeats::HeldFragment;
 use super::{Scan, SpanSink, Weights};
 use crate::coverage::{Fault, Gap, Starts, hull, overlap};
 use crate::limits::{SERIES_ROW_BYTES, STEP_PAGE_SPANS, STEP_PAGES};
@@ -174,8 +175,7 @@ impl<Sink: SpanSink> Counter<Sink> {
         if fragments.is_empty() {
             return Ok(());
         }
-        let bytes = reader.raw_bytes() + reader.span_count() as usize * SERIES_ROW_BYTES;
-        let _memory = Paid::for_scan(&self.scan.store.shared, bytes)?;
+        let _memory = self.scan.pay_for(reader)?;
         let mut rows = PageRows::new(reader, contexts);
         self.count_columns(source, fragments, &mut rows)?;
         self.add_traces(source, fragments, &mut rows)?;
@@ -192,13 +192,7 @@ impl<Sink: SpanSink> Counter<Sink> {
         fragments: &[Marked],
         rows: &mut dyn SpanRows,
     ) -> Result<(), Fault> {
-        let selected = self
-            .scan
-            .selection
-            .of_spans
-            .iter()
-            .map(|one| one.rows(rows));
-        let selected = selected.collect::<Result<Vec<_>, _>>()?;
+        let selected = self.scan.selection.select(rows)?;
         let mut wanted = fragments.to_vec();
         wanted.retain(|(fragment, _)| selected.iter().any(|rows| has_any(rows, fragment)));
         if wanted.is_empty() {
@@ -208,6 +202,30 @@ impl<Sink: SpanSink> Counter<Sink> {
         if let Source::Archive(place, page) = source {
             counting.repeated = self.hold_back((place, page), &wanted, rows.starts()?)?;
         }
+        self.add_rows((rows, &selected), &wanted, counting)
+    }
+
+    /// Counts the fragments of an archived page that were held back, now that their repeated rows are known.
+    pub(super) fn count_held(
+        &mut self,
+        page: &EncodedPage,
+        fragments: &[Marked],
+        counting: Counting,
+    ) -> Result<(), Fault> {
+        let mut reader = PageReader::open(&page.bytes).map_err(Gap::unreadable)?;
+        let (_memory, mut contexts) = (self.scan.pay_for(&reader)?, page.open_contexts());
+        let mut rows = PageRows::new(&mut reader, &mut contexts);
+        let selected = self.scan.selection.select(&mut rows)?;
+        self.add_rows((&mut rows, &selected), fragments, counting)
+    }
+
+    /// Adds the selected rows of some fragments, which must be in the order of their rows.
+    fn add_rows(
+        &mut self,
+        (rows, selected): (&mut dyn SpanRows, &[Vec<bool>]),
+        wanted: &[Marked],
+        counting: Counting,
+    ) -> Result<(), Fault> {
         let mut of_rows = vec![0.0; rows.len()];
         for ((fragment, _), probability) in wanted.iter().zip(counting.probabilities) {
             of_rows
@@ -228,7 +246,7 @@ impl<Sink: SpanSink> Counter<Sink> {
         };
         self.sink.add_spans(
             rows,
-            &selected,
+            selected,
             Weights {
                 of_rows,
                 factor: 1.0,
@@ -297,7 +315,11 @@ impl<Sink: SpanSink> Counter<Sink> {
                 trace.parts.push(own.clone());
                 rows.extend(fragment.first_row..fragment.first_row + fragment.rows);
                 self.waiting.push(Waiting {
-                    fragment: Some(order_of(own, fragment, mark.is_original)),
+                    fragment: Some(HeldFragment {
+                        place: own.clone(),
+                        fragment: *fragment,
+                        is_original: mark.is_original,
+                    }),
                     ..Waiting::new(trace, mark.probability)
                 });
             }
@@ -351,6 +373,12 @@ impl<Sink: SpanSink> Counter<Sink> {
 }
 
 impl Scan {
+    /// Takes the credit for the columns of a page.
+    fn pay_for(&self, page: &PageReader<'_>) -> Result<Paid, PortError> {
+        let bytes = page.raw_bytes() + page.span_count() as usize * SERIES_ROW_BYTES;
+        Paid::for_scan(&self.store.shared, bytes)
+    }
+
     /// The shards and starts of the parts in earlier archives that may repeat spans of this one. Equal spans start at the
     /// same time, so there are few except at the end of an hour.
     fn rivals(&self, place: &Place) -> Result<Vec<(&ShardSet, Starts)>, Gap> {
