@@ -3,9 +3,6 @@
 //! search finds every trace of the shards that it does not report as missing. A survey that calls itself complete and
 //! exact counts as many traces.
 //!
-//! A trace with spans in both tiers, and a dropped trace with late spans in a cluster, must be found by conditions on one
-//! span, but may be listed for each of its parts.
-//!
 //! Not verified: traces whose retention has passed, open traces, conditions on dropped traces, and the figures of the
 //! receipt.
 
