@@ -84,6 +84,23 @@ pub(crate) fn uneven_shards(state: &ClusterState) -> ShardSet {
     uneven.map(|(key, _)| key.shard).collect()
 }
 
+/// The shards whose hours from `first` on several nodes must count, because no in-sync replica holds them all.
+pub(crate) fn split_shards(state: &ClusterState, first: Bucket) -> ShardSet {
+    let lacking = BTreeMap::from_iter(state.nodes.keys().map(|node| {
+        let shards = lacking_cells(state, *node, first).map(|(shard, _)| shard);
+        (node, ShardSet::from_iter(shards))
+    }));
+    let is_split = |shard: &ShardId| {
+        let mut replicas = state.shard(*shard).into_iter().flat_map(|one| &one.isr);
+        replicas.all(|node| lacking.get(node).is_none_or(|some| some.contains(*shard)))
+    };
+    lacking
+        .values()
+        .flat_map(ShardSet::iter)
+        .filter(is_split)
+        .collect()
+}
+
 /// The buckets of the recovery window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Window {

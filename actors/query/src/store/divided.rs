@@ -69,10 +69,18 @@ impl Store {
             self.coverage.lock().may_lack_drops |=
                 doubted_at.is_some_and(matters) || self.port.has_older_keeps();
         }
+        let split = if wanted.is_of_series {
+            self.traces_of_split_shards(wanted.checked_to).await?
+        } else {
+            LatestStarts::new()
+        };
         self.step(move |store| {
             let mut naming = Naming::new(store, wanted);
             naming.add_live(&live)?;
             naming.add_stored()?;
+            for (trace_id, start) in split {
+                naming.add(trace_id, start);
+            }
             if wanted.include_dropped {
                 naming.add_dropped()?;
             }

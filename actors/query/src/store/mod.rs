@@ -22,6 +22,7 @@ mod names;
 mod older_keeps;
 mod port;
 mod scan;
+mod split;
 mod task;
 mod traces;
 

@@ -26,7 +26,7 @@ use crate::coordinator::{
 use crate::coverage::{ALL_TIMES, Part, Times, missing_part};
 use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
 use crate::message::encode_part;
-use crate::plan::{first_bucket, lacking_cells, uneven_shards};
+use crate::plan::{HolderChoice, first_bucket, lacking_cells, split_shards, uneven_shards};
 use crate::store::{LatestStarts, Reading, Store, WantedDivided};
 
 /// The question for those with a part that may start from a time on.
@@ -132,6 +132,14 @@ pub(crate) fn encode_continued(found: &Part<LatestStarts>) -> ContinuedAnswer {
     }
 }
 
+impl Coordinator {
+    /// Whether former replicas may have dropped spans of a range that ends at this time.
+    pub(crate) fn has_scattered_drops(&self, to: UnixNanos) -> bool {
+        let local = self.local();
+        local.is_within_window(to) && !local.window().scattered(&self.state()).is_empty()
+    }
+}
+
 /// The continued traces of one query.
 #[derive(Default)]
 pub(crate) struct ContinuedTraces {
@@ -190,15 +198,18 @@ impl ContinuedTraces {
             (coordinator.local(), coordinator.state(), Self::default());
         let is_scattered =
             || !uneven_shards(&state).is_empty() || !local.window().scattered(&state).is_empty();
-        if !local.has_moved(first_bucket(first, local.bucket_nanos()))
-            && (coordinator.has_no_peers() || !is_scattered())
-        {
+        let first_hour = first_bucket(first, local.bucket_nanos());
+        if !local.has_moved(first_hour) && (coordinator.has_no_peers() || !is_scattered()) {
             return traces;
         }
         let mut holders = Holders::new(coordinator, None, question.range());
         // A primary of 0.2 does not name the traces that it has kept after a drop, so its upgraded followers are asked too.
         if question.wanted.include_dropped || coordinator.has_older_member() {
             holders.include_drops();
+        }
+        // Any replica may count a split shard, and they differ in their entries.
+        if question.wanted.is_of_series && !split_shards(&state, first_hour).is_empty() {
+            holders.choice = HolderChoice::All;
         }
         let mut receipt = Receipt::empty(from, to);
         match holders
@@ -220,8 +231,7 @@ impl ContinuedTraces {
         }
         // Nodes of 0.2 neither ask nor tell about drops.
         traces.may_lack_drops = (receipt.may_lack_drops || coordinator.has_older_member())
-            && local.is_within_window(to)
-            && !local.window().scattered(&state).is_empty();
+            && coordinator.has_scattered_drops(to);
         for part in receipt.missing {
             traces.missing.push(MissingPart { from, to, ..part });
         }
