@@ -167,6 +167,7 @@ pub struct Sent {
     pub has_event: bool,
     /// Milliseconds from its start until now.
     pub before_ms: u64,
+    pub duration_ms: u64,
     pub trace_state: &'static str,
 }
 
@@ -182,6 +183,7 @@ pub fn span(trace: u8, id: u8, parent: u8) -> Sent {
         note: "plain",
         has_event: false,
         before_ms: 0,
+        duration_ms: 5,
         trace_state: "",
     }
 }
@@ -217,7 +219,7 @@ impl TestNode {
                 trace_state: sent.trace_state.to_owned(),
                 kind: 2 * i32::from(sent.is_server),
                 start_time_unix_nano: start(sent),
-                end_time_unix_nano: start(sent) + 5_000_000,
+                end_time_unix_nano: start(sent) + sent.duration_ms * UnixNanos::PER_MILLI,
                 attributes: if sent.has_event {
                     vec![route]
                 } else {

@@ -25,7 +25,7 @@ fn reason(cause: GapCause) -> &'static str {
         GapCause::OldVersion => "the node ran version 0.1, which does not count",
         GapCause::Removed => "the node was removed before its last counts were copied",
         GapCause::Unread => {
-            "the node could not read the earlier spans of some traces, or ran version 0.2, so late and repeated spans may count twice"
+            "the node could not read the earlier spans of some traces, or ran version 0.2, so late and repeated spans may count twice, and under 0.2 long and old ones at another time"
         }
     }
 }

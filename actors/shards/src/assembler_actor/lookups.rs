@@ -98,8 +98,7 @@ impl AssemblerState {
 
     pub(super) fn looked_up(&mut self, results: LookedUp, step: &Step<'_>) {
         self.lookups.end(results.unreadable);
-        let cluster = self.connections.cluster.get();
-        let older = cluster.and_then(|cluster| cluster.older_primary(self.shard));
+        let older = self.older_primary();
         for (tenant, trace_id, found) in results.answers {
             let node = self.shared.node.0;
             tracing::trace!(node, trace = %trace_id, ?found, "looked up an earlier verdict");

@@ -6,6 +6,7 @@ mod dropped;
 mod effects;
 mod histories;
 mod lookups;
+mod older_primary;
 mod recalls;
 
 use std::sync::atomic::Ordering;
@@ -453,6 +454,9 @@ impl AssemblerState {
             for span in spans {
                 tracing::trace!(node, trace = %span.trace_id, repeated, lsn = lsn.0, "span committed");
             }
+        }
+        if own.is_none() && !repeated {
+            self.note_misplaced_counts(batch, rows);
         }
         let (state, effects) = (&mut self.state, &mut self.effects);
         let applied = if repeated {

@@ -325,8 +325,7 @@ impl AssemblerState {
 
     /// A primary of 0.2 gives its recalls up, so this replica remembers them for queries and for the next primary.
     pub(super) fn hold_late_keeps(&mut self) {
-        let cluster = self.connections.cluster.get();
-        let older = cluster.and_then(|cluster| cluster.older_primary(self.shard));
+        let older = self.older_primary();
         self.state
             .hold_late_keeps(older.map(|_| self.shared.storage.recovery_window_nanos));
     }
