@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use prost::Message;
+use bytes::Bytes;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{SpanId, TraceId};
-use spandrel_model::otlp::{TracesDataWriter, visit_spans};
+use spandrel_model::otlp::{RawSpan, TracesDataWriter, replaced_placeholders, visit_spans};
 use spandrel_model::ports::{TraceAnswer, TraceReader};
 
-use super::outline::{self, Spans, UnreadableSpans};
+use super::outline::{self, Spans, UnreadableSpans, id_number};
 use super::slots::AnalysisSlots;
 use crate::dto::TraceComparison;
 
@@ -54,7 +54,7 @@ pub(crate) async fn whole_spans<T: Send + 'static>(
     let found = TracesDataWriter::new();
     let analysis = slots.begin(SelectedSpans { ids, found }).await?;
     let analysis = analysis.read(reader, |selected, piece| selected.gather(&piece));
-    let answer = move |selected: SelectedSpans| answer(&selected.found.finish());
+    let answer = move |selected: SelectedSpans| answer(&without_replaced(&selected.found.finish()));
     analysis.await?.finish(answer).await
 }
 
@@ -64,21 +64,31 @@ struct SelectedSpans {
     found: TracesDataWriter,
 }
 
-/// A `Span` decoded only for its id.
-#[derive(Clone, PartialEq, Message)]
-struct SpanWithId {
-    #[prost(bytes = "vec", tag = "2")]
-    span_id: Vec<u8>,
-}
-
 impl SelectedSpans {
     fn gather(&mut self, piece: &[u8]) -> Result<(), PortError> {
         let visited = visit_spans(piece, &mut |context, span| {
-            let id = SpanWithId::decode(span).unwrap_or_default().span_id;
-            if self.ids.contains(id.as_slice()) {
+            if self.ids.contains(RawSpan::read(span).span_id) {
                 self.found.push(context, span);
             }
         });
         Ok(visited.map_err(UnreadableSpans::because)?)
     }
+}
+
+/// The same `TracesData` without the placeholders whose spans it has too.
+fn without_replaced(traces_data: &[u8]) -> Bytes {
+    let read = |span: &[u8]| {
+        let span = RawSpan::read(span);
+        ((id_number(span.span_id), span.kind), span.is_placeholder)
+    };
+    let (mut all, mut shown) = (Vec::new(), TracesDataWriter::new());
+    // These spans have been read before, so neither visit fails.
+    let _ = visit_spans(traces_data, &mut |_, span| all.push(read(span)));
+    let replaced = replaced_placeholders(|| all.iter().copied());
+    let _ = visit_spans(traces_data, &mut |context, span| {
+        if !matches!(read(span), (key, true) if replaced.contains(&key)) {
+            shown.push(context, span);
+        }
+    });
+    shown.finish()
 }

@@ -56,6 +56,21 @@ test("a trace that a limit has cut names the limit, also in a comparison", () =>
     await page.getByText("cut by trace_bytes").first().waitFor();
   }));
 
+test("a rejected span that was sent again has one row, with its own attributes", () =>
+  stage.withPage(async (page) => {
+    const traceId = newTraceId();
+    const span = { traceId, spanId: "34".repeat(8), name: "import", startMs: Date.now() - 5_000 };
+    const spans = [{ "spandrel.cut": "trace_spans" }, { file: "orders.csv" }].map((attributes) => ({
+      ...span,
+      attributes,
+    }));
+    await open(page, { traceId, spans });
+    assert.equal(await rows(page).count(), 1);
+    await rows(page).click();
+    await page.getByText("orders.csv").waitFor();
+    await page.getByText("Cut by the limit trace_spans").waitFor();
+  }));
+
 test("on a phone the details leave the selected row in view", () =>
   stage.withPage(
     async (page) => {

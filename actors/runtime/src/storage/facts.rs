@@ -1,15 +1,13 @@
 //! Derives the facts of a trace from its spans again: for entries that know only some facts, and for results that
 //! have neither an entry nor a summary.
 
-use std::collections::BTreeSet;
-
 use spandrel_assembler::{
     CompiledSettings, Effects, PriorVerdict, ShardOptions, ShardState, Step, VerdictHistory,
 };
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::evaluate::MessageRows;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::otlp::{RawContext, RawSpan};
+use spandrel_model::otlp::{RawContext, RawSpan, replaced_placeholders};
 use spandrel_model::search::FoundTrace;
 
 use super::arena::{SpanArena, SpanList};
@@ -65,15 +63,13 @@ impl TraceSpans {
         if !self.arena.may_have_placeholders() {
             return self.rows();
         }
-        let all = || self.iter().map(|(_, span)| RawSpan::read(span));
-        let placeholders = all().filter(|span| span.is_placeholder);
-        let mut absent = BTreeSet::from_iter(placeholders.map(|span| (span.span_id, span.kind)));
-        for span in all().filter(|span| !span.is_placeholder) {
-            absent.remove(&(span.span_id, span.kind));
-        }
+        let replaced = replaced_placeholders(|| {
+            let all = self.iter().map(|(_, span)| RawSpan::read(span));
+            all.map(|span| ((span.span_id, span.kind), span.is_placeholder))
+        });
         self.rows_where(|span| {
             let span = RawSpan::read(span);
-            !span.is_placeholder || absent.contains(&(span.span_id, span.kind))
+            !span.is_placeholder || !replaced.contains(&(span.span_id, span.kind))
         })
     }
 

@@ -45,12 +45,7 @@ impl Spans {
 
 /// For each node, whether it or a span below it failed.
 pub(super) fn failed_nodes(tree: &Tree, spans: &[Facts]) -> Vec<bool> {
-    let is_error = |subject| matches!(subject, Subject::Span(at) if spans[at].is_error);
-    let mut failed: Vec<bool> = tree
-        .nodes
-        .iter()
-        .map(|node| is_error(node.subject))
-        .collect();
+    let mut failed = Vec::from_iter(tree.nodes.iter().map(|node| node.is_error(spans)));
     tree.mark_ancestors(&mut failed);
     failed
 }

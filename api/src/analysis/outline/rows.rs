@@ -183,7 +183,11 @@ impl Outline {
             gaps: gaps(&tree, &spans, &aligned, &row_of),
             critical_path: path.map(|path| segments(&path, &rows, &row_of)),
             rows,
-            error_count: facts.iter().filter(|span| span.is_error).count(),
+            error_count: tree
+                .nodes
+                .iter()
+                .filter(|node| node.is_error(facts))
+                .count(),
             left_out_spans: spans.left_out,
             spans_ahead: facts.iter().filter(|span| span.is_ahead).count(),
             cut_by: spans.cuts.names(),

@@ -42,7 +42,7 @@ GET /
 }
 
 #[test]
-fn a_placeholder_has_children_only_until_its_span_arrives() {
+fn a_placeholder_is_drawn_only_until_its_span_arrives() {
     let placeholder = Span {
         attributes: vec![text(CUT_KEY, "trace_spans")],
         ..span(1, 0, "placeholder", 0, 100)
@@ -50,7 +50,7 @@ fn a_placeholder_has_children_only_until_its_span_arrives() {
     let mut sent = vec![("shop", placeholder), ("shop", span(2, 1, "work", 30, 70))];
     assert_eq!(drawn(&outline(&sent)), "placeholder\n  work\n");
     sent.push(("shop", span(1, 0, "GET /", 0, 100)));
-    assert_eq!(drawn(&outline(&sent)), "GET /\n  work\nplaceholder\n");
+    assert_eq!(drawn(&outline(&sent)), "GET /\n  work\n");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The tree of spans with their times.
 
 use spandrel_model::batch::SpanKind;
+use spandrel_model::otlp::replaced_placeholders;
 pub(super) use spandrel_model::span_tree::Subject;
 use spandrel_model::span_tree::{TreeNode, TreeSpan, span_tree};
 
@@ -19,9 +20,16 @@ pub(super) struct Node {
     pub(super) is_cycle: bool,
 }
 
+impl Node {
+    pub(super) fn is_error(&self, spans: &[Facts]) -> bool {
+        matches!(self.subject, Subject::Span(at) if spans[at].is_error)
+    }
+}
+
 /// The spans of a trace in display order.
 ///
-/// Invariants: each span is one node; a parent precedes its children; the descendants of a node follow it directly.
+/// Invariants: each span is one node, except a placeholder beside its span; a parent precedes its children;
+/// the descendants of a node follow it directly.
 pub(super) struct Tree {
     pub(super) nodes: Vec<Node>,
     /// Start of the earliest span, in nanoseconds since 1970.
@@ -30,7 +38,12 @@ pub(super) struct Tree {
 
 impl Tree {
     pub(super) fn new(spans: &[Facts]) -> Self {
-        let placed = spans.iter().map(|span| TreeSpan {
+        let key = |span: &Facts| (span.id, span.kind);
+        let replaced =
+            replaced_placeholders(|| spans.iter().map(|span| (key(span), span.is_placeholder)));
+        let is_shown = |span: &Facts| !span.is_placeholder || !replaced.contains(&key(span));
+        let shown = Vec::from_iter((0..spans.len()).filter(|at| is_shown(&spans[*at])));
+        let placed = shown.iter().map(|at| &spans[*at]).map(|span| TreeSpan {
             id: span.id,
             parent_id: span.parent_id,
             start: span.start,
@@ -41,12 +54,12 @@ impl Tree {
         let start = spans.iter().map(|span| span.start).min().unwrap_or(0);
         let since_start = |time: u64| i64::try_from(time.saturating_sub(start)).unwrap_or(i64::MAX);
         let node = |node: TreeNode| {
-            let span = match node.subject {
-                Subject::Span(at) => spans.get(at),
-                Subject::Missing(_) => None,
+            let (subject, span) = match node.subject {
+                Subject::Span(at) => (Subject::Span(shown[at]), spans.get(shown[at])),
+                Subject::Missing(_) => (node.subject, None),
             };
             Node {
-                subject: node.subject,
+                subject,
                 parent: node.parent,
                 start: span.map_or(i64::MAX, |span| since_start(span.start)),
                 end: span.map_or(0, |span| since_start(span.end.max(span.start))),

@@ -39,7 +39,9 @@ pub use parts::{
     RawSpan, bare_links, link_target, link_targets, linked_span, linked_traces, links_of,
     service_of,
 };
-pub use placeholder::{CUT_KEY, may_have_placeholders, placeholder, visit_placeholders};
+pub use placeholder::{
+    CUT_KEY, may_have_placeholders, placeholder, replaced_placeholders, visit_placeholders,
+};
 pub use report::{ChangeReason, ChangedSpans, InvalidRequest, RejectReason, RejectedSpans};
 pub use rescan::rescan;
 pub use rewrite::CHANGED_KEY;

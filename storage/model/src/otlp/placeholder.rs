@@ -3,6 +3,7 @@
 //! A placeholder is an ordinary span: the header of a rejected one, with a single attribute that names the limit. So the
 //! fact that a trace was cut is replicated, stored and deleted with the trace, and nodes of every version can read it.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
@@ -59,6 +60,20 @@ pub(super) fn is_cut_attribute(pair: &[u8]) -> bool {
 pub fn may_have_placeholders(spans: &[u8]) -> bool {
     static KEY: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(CUT_KEY));
     KEY.find(spans).is_some()
+}
+
+/// The placeholders whose spans have arrived after all. `spans` gives the id and the kind of each span of a trace, and whether
+/// it is a placeholder.
+pub fn replaced_placeholders<Key: Ord, Spans: Iterator<Item = (Key, bool)>>(
+    spans: impl Fn() -> Spans,
+) -> BTreeSet<Key> {
+    let only = |wanted| {
+        spans().filter_map(move |(key, is_placeholder)| (is_placeholder == wanted).then_some(key))
+    };
+    let placeholders = BTreeSet::from_iter(only(true));
+    only(false)
+        .filter(|key| placeholders.contains(key))
+        .collect()
 }
 
 /// Calls `visit` with the limit of each placeholder in a `TracesData`. Malformed messages have none.
