@@ -229,13 +229,26 @@ async fn a_rejected_span_that_is_sent_again_counts_once_beside_its_placeholder()
     assert_eq!(send_all().await, 0);
     pass(30).await;
     assert_counted(200, "sent again").await;
-    for text in [
-        "{ span.shop.note = `parent` } > {} | count() = 99",
-        "{} | count() = 200",
-        "{} > { span.spandrel.cut != nil }",
-    ] {
-        let found = crate::late::found(&nodes[2], text, SearchOrder::Newest).await;
-        assert_eq!(found.len(), 1, "{text}");
+    for place in ["memory", "blocks"] {
+        for (text, traces) in [
+            ("{ span.shop.note = `parent` } > {} | count() = 99", 1),
+            (
+                "{ span.shop.note = `parent` } > { span.absent = nil } | count() = 99",
+                1,
+            ),
+            ("{} | count() = 200", 1),
+            ("{} > { span.spandrel.cut != nil }", 1),
+            ("{ span.spandrel.cut != nil && span.http.route = nil }", 1),
+            ("{ span.absent = nil }", 1),
+            ("{ span.http.route = nil }", 0),
+            ("{ name = `absent` || !(.http.route =~ `/items.*`) }", 0),
+        ] {
+            for node in &nodes {
+                let found = crate::late::found(node, text, SearchOrder::Newest).await;
+                assert_eq!(found.len(), traces, "{text} in {place}");
+            }
+        }
+        tokio::join!(nodes[0].flush(), nodes[1].flush(), nodes[2].flush());
     }
     assert_eq!(
         placeholders(&nodes[2], &tenant, 1).await,

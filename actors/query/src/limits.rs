@@ -13,6 +13,9 @@ pub const EVALUATION_BYTES_PER_BYTE: usize = 3;
 pub const EVALUATION_BYTES_PER_SPAN: usize = 512;
 /// Memory in bytes for traces that are read together: some thousand spans, as many as a page has.
 pub const MAX_GROUP_BYTES: usize = 8 << 20;
+/// Bytes of a trace in several parts that a query holds as they are. Further spans lose what it does not read, which takes a
+/// walk over their attributes.
+pub const UNREDUCED_TRACE_BYTES: usize = 64 << 10;
 /// Memory in bytes for one trace that is evaluated whole. Late spans can make a trace many times larger than the 5 MB
 /// at which it is decided.
 pub const MAX_EVALUATION_BYTES: usize = 512 << 20;

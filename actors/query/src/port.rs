@@ -48,7 +48,7 @@ impl Query for Coordinator {
                 request.timeout_ms,
             )
             .await?;
-        request.filter.query = query.with_hashes(request.filter.query);
+        request.filter.query = query.prepare_search(request.filter.query);
         let mut answer = self.find(request, query.deadline).await?;
         let page_end = answer.next.filter(|_| order == SearchOrder::Newest);
         query.conclude(&mut answer.receipt, page_end.map(|end| UnixNanos(end.rank)));
@@ -63,7 +63,7 @@ impl Query for Coordinator {
                 request.timeout_ms,
             )
             .await?;
-        request.filter.query = query.with_hashes(request.filter.query);
+        request.filter.query = query.prepare_search(request.filter.query);
         let mut answer = self.count_traces(&request, query.deadline).await?;
         query.conclude(&mut answer.receipt, None);
         Ok(answer)

@@ -116,7 +116,12 @@ pub(crate) async fn found(
         "{text}: {:?}",
         counted.receipt
     );
-    assert_eq!(count.to_string(), traces.len().to_string(), "{text}");
+    // An empty sum is -0.
+    assert_eq!(
+        (count + 0.0).to_string(),
+        traces.len().to_string(),
+        "{text}"
+    );
     traces
 }
 
@@ -472,6 +477,36 @@ async fn statistics_name_a_primary_of_0_2_only_once_it_has_got_late_spans() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn statistics_name_a_primary_of_0_2_that_counts_a_span_at_another_time() {
+    // The minutes since the span began, and those that it took.
+    for (age, took, is_named) in [(20, 0, false), (20, 20, true), (180, 0, true)] {
+        let (cluster, tenant) = (cluster(), TenantId::default());
+        let nodes = three(&cluster).await;
+        cluster.clock.jump(5 * HOUR);
+        cluster.network.set_version(&address(3), VERSION_0_2);
+        pass(70).await;
+        let trace = (1..=u8::MAX).find(|trace| primary_of(&nodes[0], *trace) == NodeId(3));
+        let job = Sent {
+            before_ms: age * 60_000,
+            duration_ms: took * 60_000,
+            ..span(trace.unwrap(), 1, 0)
+        };
+        nodes[0].send(&tenant, &[job]).await;
+        pass(30).await;
+        let mut request = crate::counts::request(&nodes[0], &tenant);
+        request.from = cluster.clock.now().minus(HOUR / 4);
+        let answer = nodes[0].node.query().statistics(request).await.unwrap();
+        let named = BTreeSet::from_iter(answer.receipt.missing.iter().map(|part| part.node));
+        assert_eq!(
+            named,
+            BTreeSet::from_iter(is_named.then_some(NodeId(3))),
+            "{age}, {took}"
+        );
+        stop_all(nodes.map(|one| one.node)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_series_and_a_search_warn_of_divided_traces_only_while_a_node_runs_0_2() {
     let cluster = cluster();
     let nodes = three(&cluster).await;
@@ -481,9 +516,9 @@ async fn a_series_and_a_search_warn_of_divided_traces_only_while_a_node_runs_0_2
             cluster.network.set_version(&address(3), VERSION_0_2);
         }
         pass(15).await;
-        let notes = crate::flows::series(&nodes[0], "{} | count_over_time()")
-            .await
-            .notes;
+        let series = crate::flows::series(&nodes[0], "{} | count_over_time()").await;
+        assert_eq!(series.receipt.may_lack_drops, is_mixed);
+        let notes = series.notes;
         let warns = notes.iter().any(|note| note.contains("older version"));
         assert_eq!(warns, is_mixed, "{notes:?}");
         let answer = nodes[0].node.query().search(request(&nodes[0], "{}")).await;

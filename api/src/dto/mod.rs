@@ -195,7 +195,7 @@ pub struct Receipt {
 }
 
 /// The words for [`Receipt::may_lack_drops`], where an answer has no such field.
-pub const MAY_LACK_DROPS: &str = "a trace may lack spans that were dropped before a late one kept it, because a node is down or runs 0.2";
+pub const MAY_LACK_DROPS: &str = "a trace may lack spans that were dropped before a late one kept it, because a node has not answered or runs 0.2";
 
 /// `GET /v1/traces/{traceId}` without the spans.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -7,7 +7,9 @@ use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::otlp::Filters;
+use spandrel_model::query::Spansets;
 use spandrel_model::search::{DROPS_HAVE_EXPIRED, MissingPart, Receipt, add_missing};
+use spandrel_model::settings::VERSION_0_2;
 use spandrel_model::settings::{ClusterSetting, ColdOrigin};
 use spandrel_model::tenancy::{DeletedTenant, Limit};
 use tokio::sync::OwnedSemaphorePermit;
@@ -136,6 +138,17 @@ impl Coordinator {
 }
 
 impl Admitted<'_> {
+    /// The query of a search or a survey as the holders get it.
+    pub(crate) fn prepare_search(&mut self, query: Spansets) -> Spansets {
+        let mut query = self.with_hashes(query);
+        // A node of 0.1 would refuse the added condition.
+        let is_first_version = |node: &_| self.coordinator.is_older(*node, VERSION_0_2);
+        if !self.coordinator.state().nodes.keys().any(is_first_version) {
+            query.guard_against_placeholders();
+        }
+        query
+    }
+
     /// The query, which also finds hashed values by their clear text. In a cluster that was founded from a store it cannot
     /// find those of the earlier cluster, which had another secret.
     pub(crate) fn with_hashes<Query: Filters + Clone + PartialEq>(

@@ -121,7 +121,9 @@ impl Peer<'_> {
 /// A way in which the answers of 0.2 and 0.1 can be wrong without saying so.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(crate) enum OlderFault {
-    #[error("files a trace whose first span came late under a later time")]
+    #[error(
+        "files a trace whose first span came late under a later time, and may count its parts apart"
+    )]
     Starts,
     #[error("does not look for this key on events, links and scopes")]
     Scopes,

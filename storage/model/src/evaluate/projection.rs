@@ -1,6 +1,7 @@
 //! The parts of spans that a query reads, so that a page need not rebuild the others.
 
-use crate::otlp::CUT_KEY;
+use crate::otlp::parts::{RawPair, reduced};
+use crate::otlp::{CUT_KEY, number};
 use crate::predicate::{Predicate, Test};
 use crate::query::{Field, Scope, Spansets};
 
@@ -38,6 +39,21 @@ impl Projection {
     #[must_use]
     pub fn names_placeholders(&self) -> bool {
         self.keys.iter().any(|key| key == CUT_KEY)
+    }
+
+    /// A `Span` message without the parts that the query does not read; `None` if it reads all. Spans that differ only in
+    /// those parts still differ.
+    #[must_use]
+    pub fn reduce(&self, span: &[u8]) -> Option<Vec<u8>> {
+        let is_read = |field, content: &[u8]| match field {
+            number::SPAN_ATTRIBUTES => {
+                RawPair::read(content).is_none_or(|pair| self.has_attribute(pair.key))
+            }
+            number::SPAN_EVENTS => self.has_events,
+            number::SPAN_LINKS => self.has_links,
+            _ => true,
+        };
+        (!self.has_all_keys).then(|| reduced(span, is_read))
     }
 
     fn add_field(&mut self, field: &Field) {
@@ -82,6 +98,13 @@ impl Projection {
         let test = match predicate {
             Predicate::All(parts) | Predicate::Any(parts) => {
                 return parts.iter().for_each(|part| self.add_tests(part));
+            }
+            // This asks for none, and their key is always read.
+            Predicate::Not(_) if *predicate == Predicate::no_placeholder() => {
+                if let Some(at) = self.keys.iter().position(|key| key == CUT_KEY) {
+                    self.keys.remove(at);
+                }
+                return;
             }
             Predicate::Not(part) => return self.add_tests(part),
             Predicate::Test(test) => test,

@@ -5,7 +5,7 @@ use super::number;
 use super::placeholder::is_cut_attribute;
 use super::value::{RawValue, Value, walk_key_value};
 use super::walk::parse_trace_id;
-use super::wire::{Field, Reader, low_i32, put_bytes_field};
+use super::wire::{Field, Reader, low_i32, put_bytes_field, put_fixed64_field};
 use crate::batch::{SpanKind, StatusCode};
 use crate::ids::TraceId;
 use crate::limits::UNKNOWN_SERVICE;
@@ -110,6 +110,26 @@ fn fields(message: &[u8]) -> impl Iterator<Item = (u32, Field<'_>)> {
 #[inline]
 pub(crate) fn delimited(message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     fields(message).filter_map(|(number, field)| Some((number, field.bytes().ok()?.rest())))
+}
+
+/// A message without the string, bytes and message fields that are not wanted. A hash of the whole message stands for them, in
+/// a field that OTLP does not have.
+pub(crate) fn reduced(message: &[u8], is_wanted: impl Fn(u32, &[u8]) -> bool) -> Vec<u8> {
+    const HASH: u32 = 2_046;
+    let (mut out, mut reader, mut unread) = (Vec::new(), Reader::new(message, 0), message);
+    while let Ok((number, field)) = reader.field() {
+        let (whole, rest) = unread.split_at(unread.len() - reader.len());
+        if field
+            .bytes()
+            .ok()
+            .is_none_or(|content| is_wanted(number, content.rest()))
+        {
+            out.extend_from_slice(whole);
+        }
+        unread = rest;
+    }
+    put_fixed64_field(&mut out, HASH, xxhash_rust::xxh3::xxh3_64(message));
+    out
 }
 
 /// The contents of a repeated field.

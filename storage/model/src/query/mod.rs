@@ -8,6 +8,7 @@ mod expression;
 mod field;
 mod metrics;
 mod pattern;
+mod placeholders;
 mod spansets;
 mod value;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use spandrel_model::error::PortError;
+use spandrel_model::evaluate::Projection;
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::otlp::visit_spans;
 use spandrel_model::ports::{DecisionView, TraceExtent, TraceLookup};
@@ -51,6 +52,8 @@ pub(crate) struct Fetching<'a> {
     pub(crate) marks: Marks,
     /// The memory that the query needs for each span, beside the span itself.
     pub(crate) span_bytes: usize,
+    /// The parts of spans that it reads; `None` for all.
+    pub(crate) projection: Option<&'a Projection>,
     pub(crate) deadline: Instant,
 }
 
@@ -70,11 +73,13 @@ pub(crate) async fn judge_all(
         PlannedSearch::new(request.clone()),
         Arc::clone(&coordinator.local().shared),
     );
+    let projection = search.query().projection().clone();
     let fetching = Fetching {
         coordinator,
         tenant: &request.tenant,
         marks: Marks::Shown,
         span_bytes: search.query().bytes_per_span(),
+        projection: Some(&projection),
         deadline,
     };
     let judge = move |_, trace: &Fetched| judge(&shared, &search, trace);
@@ -187,8 +192,10 @@ impl Fetching<'_> {
             Paid::new(&self.coordinator.local().shared.pool),
         );
         while let Some(piece) = answer.reader.next().await? {
-            visit_spans(&piece, &mut |context, span| whole.push(context, span))
-                .map_err(|error| PortError::internal(error.to_string()))?;
+            visit_spans(&piece, &mut |context, span| {
+                whole.push(context, span, self.projection)
+            })
+            .map_err(|error| PortError::internal(error.to_string()))?;
             let bytes = whole.memory_bytes(EVALUATION_BYTES_PER_SPAN + self.span_bytes);
             if bytes > MAX_EVALUATION_BYTES || !paid.covers(bytes) {
                 return Err(Gap::TooLarge(trace_id).into());

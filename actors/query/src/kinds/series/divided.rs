@@ -11,7 +11,7 @@ use spandrel_model::search::{Receipt, TraceState};
 use spandrel_model::series::SeriesRequest;
 use tokio::time::Instant;
 
-use super::selection::selections;
+use super::selection::{projection, selections};
 use super::sums::{Adder, Sums};
 use super::{Summing, range_of};
 use crate::coordinator::{Coordinator, Counted};
@@ -31,15 +31,14 @@ impl Coordinator {
         let mut judged = BTreeSet::new();
         // A single node has all parts, and one of 0.2 would leave no trace out.
         if self.has_no_peers() || self.has_older_member() {
-            return self
-                .count(
-                    &Summing {
-                        request,
-                        judged: &judged,
-                    },
-                    deadline,
-                )
-                .await;
+            let question = Summing {
+                request,
+                judged: &judged,
+            };
+            let mut counted = self.count(&question, deadline).await?;
+            counted.receipt.may_lack_drops =
+                self.has_older_member() && self.has_scattered_drops(range_of(request).1);
+            return Ok(counted);
         }
         let (range, third) = (
             range_of(request),
@@ -71,11 +70,13 @@ impl Coordinator {
             &Arc::new(aggregations),
         )?));
         let (own, mut receipt) = (Arc::clone(&adder), Receipt::empty(range.0, range.1));
+        let projection = projection(&request.query, |_| true);
         let fetching = Fetching {
             coordinator: self,
             tenant: &request.tenant,
             marks: Marks::None,
             span_bytes: 0,
+            projection: projection.as_ref(),
             deadline: deadline - 2 * third,
         };
         let add = move |id, trace: &Fetched| add(&mut own.lock(), &selection, id, trace);

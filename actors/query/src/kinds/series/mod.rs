@@ -16,7 +16,6 @@ use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::limits::MAX_EXEMPLARS;
 use spandrel_model::search::add_missing;
 use spandrel_model::series::{CostAnswer, CostBy, CostRequest, SeriesAnswer, SeriesRequest};
-use spandrel_runtime::history::size_limits;
 use spandrel_runtime::{Shared, Stage};
 
 use self::selection::{leave_out_placeholders, needs_traces, selections};
@@ -27,14 +26,8 @@ use crate::limits::{MAX_SERIES_FRAME_BYTES, SERIES_ANSWER_FACTOR};
 use crate::store::{Reading, Store};
 
 impl Coordinator {
-    pub(crate) async fn compute(
-        &self,
-        mut request: SeriesRequest,
-    ) -> Result<SeriesAnswer, PortError> {
+    pub(crate) async fn compute(&self, request: SeriesRequest) -> Result<SeriesAnswer, PortError> {
         check_series(&request.query, request.steps)?;
-        if !size_limits(&self.local().shared, &self.state(), &request.tenant).is_empty() {
-            leave_out_placeholders(&mut request.query);
-        }
         let (request, counted, query) = self.count_in_turn(request).await?;
         let mut answer = self.answer_series(request, counted).await?;
         query.conclude(&mut answer.receipt, None);
@@ -79,7 +72,7 @@ impl Coordinator {
             )
             .await?;
         let exemplars = request.exemplars.min(MAX_EXEMPLARS);
-        let request = SeriesRequest {
+        let mut request = SeriesRequest {
             exemplars: if request.query.exemplars {
                 exemplars
             } else {
@@ -88,6 +81,7 @@ impl Coordinator {
             query: turn.with_hashes(request.query),
             ..request
         };
+        leave_out_placeholders(&mut request.query);
         let mut counted = self.count_spans(&request, turn.deadline).await?;
         add_missing(&mut counted.receipt.missing, counted.lacking.drain(..));
         Ok((request, counted, turn))

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use spandrel_model::evaluate::{Condition, Projection, TraceQuery};
-use spandrel_model::otlp::CUT_KEY;
-use spandrel_model::predicate::{Check, Predicate, Test};
+use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::query::{
-    Aggregation, Field, Function, Join, Metrics, MetricsQuery, Scope, Sides, Spansets,
+    Aggregation, Field, Function, Join, Metrics, MetricsQuery, Sides, Spansets,
 };
 use spandrel_model::search::SearchFilter;
 use spandrel_model::search_plan::SearchPlan;
@@ -62,7 +61,7 @@ pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) 
         of_spans,
         of_traces,
         any: Predicate::Any(any).normalized(),
-        projection: projection(query),
+        projection: projection(query, needs_traces),
         // Open traces have no cost yet, because most of them may be dropped.
         has_open_traces: (query.aggregations().iter()).all(|it| it.function != Function::Cost),
         is_weighted: query.extrapolate,
@@ -71,24 +70,23 @@ pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) 
     (selection, all)
 }
 
-/// Whether an aggregation asks for placeholders by their attribute. Others count none: a placeholder only marks a cut, and its
-/// span counts by itself if it is sent again.
+/// Whether an aggregation asks for placeholders by their attribute, or for all that is stored. Others count none: a
+/// placeholder only marks a cut, and its span counts by itself if it is sent again.
 fn counts_placeholders(aggregation: &Aggregation) -> bool {
     let fields = Spansets::Select(aggregation.fields());
-    Projection::of(&Spansets::Pipeline(vec![aggregation.spans.clone(), fields]))
-        .names_placeholders()
+    aggregation.function == Function::Cost
+        || Projection::of(&Spansets::Pipeline(vec![aggregation.spans.clone(), fields]))
+            .names_placeholders()
 }
 
 /// Makes the aggregations that run on columns skip placeholders. The others get their traces without them.
 pub(crate) fn leave_out_placeholders(query: &mut MetricsQuery) {
-    let key = Field::Attribute(Scope::Span, CUT_KEY.to_owned());
-    let is_span = Predicate::Not(Box::new(Test::Field(key, Check::Present).into()));
     let mut open = vec![&mut query.metrics];
     while let Some(metrics) = open.pop() {
         match metrics {
             Metrics::Aggregation(one) if needs_traces(one) || counts_placeholders(one) => {}
             Metrics::Aggregation(aggregation) => {
-                let last = Spansets::Filter(is_span.clone());
+                let last = Spansets::Filter(Predicate::no_placeholder());
                 match &mut aggregation.spans {
                     Spansets::Pipeline(stages) => stages.push(last),
                     spans => *spans = Spansets::Pipeline(vec![spans.clone(), last]),
@@ -101,15 +99,19 @@ pub(crate) fn leave_out_placeholders(query: &mut MetricsQuery) {
     }
 }
 
-fn projection(query: &MetricsQuery) -> Option<Projection> {
+/// The parts of spans that some of the aggregations read; `None` for all.
+pub(super) fn projection(
+    query: &MetricsQuery,
+    is_wanted: fn(&Aggregation) -> bool,
+) -> Option<Projection> {
     let mut stages = Vec::new();
     for aggregation in query
         .aggregations()
         .into_iter()
-        .filter(|one| needs_traces(one))
+        .filter(|one| is_wanted(one))
     {
-        // It reports every attribute.
-        if matches!(aggregation.function, Function::Compare(_)) {
+        // These read every attribute.
+        if matches!(aggregation.function, Function::Compare(_) | Function::Cost) {
             return None;
         }
         stages.extend([

@@ -206,7 +206,7 @@ impl<Sink: SpanSink> JournalScan<Sink> {
                 .or_insert_with(|| Waiting::new(located, trace.probability))
                 .whole;
             self.held_bytes -= whole.memory_bytes(EVALUATION_BYTES_PER_SPAN);
-            whole.push(&span.context, span.bytes);
+            whole.push(&span.context, span.bytes, None);
             self.held_bytes += whole.memory_bytes(EVALUATION_BYTES_PER_SPAN);
         }
         Ok((!is_stored).then_some(trace.probability))

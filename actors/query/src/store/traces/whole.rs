@@ -16,7 +16,7 @@ use super::{Located, by_part};
 use crate::coverage::Gap;
 use crate::limits::{
     EVALUATION_BYTES_PER_BYTE, EVALUATION_BYTES_PER_SPAN, MAX_EVALUATION_BYTES, MAX_GROUP_BYTES,
-    SEARCH_GROUP,
+    SEARCH_GROUP, UNREDUCED_TRACE_BYTES,
 };
 use crate::paid::Paid;
 use crate::store::Store;
@@ -32,16 +32,18 @@ pub(crate) struct WholeTrace {
 }
 
 impl WholeTrace {
-    /// Adds a span unless it has it.
-    pub(crate) fn push(&mut self, context: &RawContext<'_>, span: &[u8]) {
-        if self.is_new(span) {
-            self.spans.push(context, span);
+    /// Adds a span unless it has it. Once the trace is large, it takes only the parts that the query reads.
+    pub(crate) fn push(
+        &mut self,
+        context: &RawContext<'_>,
+        span: &[u8],
+        read: Option<&Projection>,
+    ) {
+        if self.seen.insert(xxh3_64(span)) {
+            let read = read.filter(|_| self.spans.bytes() > UNREDUCED_TRACE_BYTES);
+            let reduced = read.and_then(|read| read.reduce(span));
+            self.spans.push(context, reduced.as_deref().unwrap_or(span));
         }
-    }
-
-    /// Returns true the first time that it sees a span.
-    fn is_new(&mut self, span: &[u8]) -> bool {
-        self.seen.insert(xxh3_64(span))
     }
 
     /// Its memory, with the unused half of a buffer that grows, and with so many bytes for evaluating each span.
@@ -128,6 +130,8 @@ pub(crate) struct Group<'a> {
     span_bytes: usize,
     most_bytes: usize,
     paid: &'a mut Paid,
+    /// The parts of spans that the query reads; `None` for all.
+    projection: Option<&'a Projection>,
     /// False once a span was left out for lack of memory.
     fits: bool,
 }
@@ -148,6 +152,7 @@ impl<'a> Group<'a> {
             span_bytes,
             most_bytes,
             paid,
+            projection: None,
             fits: true,
         }
     }
@@ -157,8 +162,9 @@ impl<'a> Group<'a> {
     pub(crate) fn read(
         mut self,
         loaded: &Loaded,
-        projection: Option<&Projection>,
+        projection: Option<&'a Projection>,
     ) -> Option<Vec<WholeTrace>> {
+        self.projection = projection;
         let store = self.store;
         for (at, trace) in self.located.iter().enumerate() {
             for &lsn in &trace.records {
@@ -263,9 +269,12 @@ impl<'a> Group<'a> {
         span: &[u8],
     ) {
         let trace = &mut self.traces[at];
-        if self.fits && (projection.is_some() || trace.is_new(span)) {
+        if self.fits {
             let before = trace.memory_bytes(self.span_bytes);
-            trace.spans.push(context, span);
+            match projection {
+                Some(_) => trace.spans.push(context, span),
+                None => trace.push(context, span, self.projection),
+            }
             self.bytes += trace.memory_bytes(self.span_bytes) - before;
             self.fits = self.bytes <= self.most_bytes && self.paid.covers(self.bytes);
         }

@@ -1,0 +1,46 @@
+//! Keeps the placeholders of cut traces from matching by what they lack.
+
+use super::{Field, Scope, Spansets};
+use crate::evaluate::Projection;
+use crate::otlp::{CUT_KEY, Filters};
+use crate::predicate::{Check, Predicate, Test};
+
+impl Predicate {
+    /// The condition that a span is no placeholder.
+    #[must_use]
+    pub fn no_placeholder() -> Self {
+        let key = Field::Attribute(Scope::Span, CUT_KEY.to_owned());
+        Self::Not(Box::new(Test::Field(key, Check::Present).into()))
+    }
+}
+
+impl Spansets {
+    /// Lets no placeholder meet a condition such as `span.user = nil`, which its span may not meet. A query that asks for
+    /// placeholders stays as it is.
+    pub fn guard_against_placeholders(&mut self) {
+        if !Projection::of(self).names_placeholders() {
+            self.visit_filters(&mut guard);
+        }
+    }
+}
+
+fn guard(predicate: &mut Predicate) {
+    let holds_by_absence = match predicate {
+        Predicate::All(parts) | Predicate::Any(parts) => return parts.iter_mut().for_each(guard),
+        Predicate::Not(_) => true,
+        Predicate::Test(test) => matches!(
+            test,
+            Test::Computed(_) | Test::Field(Field::StatusMessage | Field::Size, _)
+        ),
+    };
+    if holds_by_absence && reads_beyond_header(predicate) {
+        *predicate = Predicate::All(vec![std::mem::take(predicate), Predicate::no_placeholder()]);
+    }
+}
+
+/// Whether it reads a part of spans that placeholders do not have.
+fn reads_beyond_header(predicate: &Predicate) -> bool {
+    let mut reads_message = false;
+    predicate.visit_fields(&mut |field| reads_message |= *field == Field::StatusMessage);
+    reads_message || Projection::of(&Spansets::Filter(predicate.clone())) != Projection::default()
+}
