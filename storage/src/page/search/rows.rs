@@ -26,6 +26,7 @@ pub struct PageRows<'r, 'a> {
     hashes: Option<Vec<Option<ContextHash>>>,
     span_ids: Option<Vec<SpanId>>,
     parent_ids: Option<Vec<SpanId>>,
+    tells_start_range: bool,
 }
 
 /// The spans that are stored as raw bytes. Of the columns they have only contexts, times and span ids.
@@ -58,7 +59,16 @@ impl<'r, 'a> PageRows<'r, 'a> {
             hashes: None,
             span_ids: None,
             parent_ids: None,
+            tells_start_range: true,
         }
+    }
+
+    /// The same rows for a second pass over the page. They tell no [range of starts](SpanRows::start_range), by which a series
+    /// would take its exemplars from the first pass alone.
+    #[must_use]
+    pub fn for_second_pass(mut self) -> Self {
+        self.tells_start_range = false;
+        self
     }
 
     /// The reader, for the fragments and for whole spans.
@@ -171,7 +181,7 @@ impl SpanRows for PageRows<'_, '_> {
 
     fn start_range(&self) -> Option<(u64, u64)> {
         let (earliest, latest) = self.reader.starts();
-        Some((earliest.0, latest.0))
+        self.tells_start_range.then_some((earliest.0, latest.0))
     }
 
     fn starts(&mut self) -> Result<&[u64], RowsError> {

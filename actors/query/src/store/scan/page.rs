@@ -214,7 +214,7 @@ impl<Sink: SpanSink> Counter<Sink> {
     ) -> Result<(), Fault> {
         let mut reader = PageReader::open(&page.bytes).map_err(Gap::unreadable)?;
         let (_memory, mut contexts) = (self.scan.pay_for(&reader)?, page.open_contexts());
-        let mut rows = PageRows::new(&mut reader, &mut contexts);
+        let mut rows = PageRows::new(&mut reader, &mut contexts).for_second_pass();
         let selected = self.scan.selection.select(&mut rows)?;
         self.add_rows((&mut rows, &selected), fragments, counting)
     }
