@@ -13,7 +13,7 @@ use crate::coverage::{Fault, Gap};
 use crate::plan::{lacking_cells, split_shards};
 
 impl Store {
-    /// Those of these traces that start before a time.
+    /// Lists the traces that start before `to`, and whose hours different nodes may count.
     pub(super) async fn traces_of_split_shards(
         self: &Arc<Self>,
         to: UnixNanos,

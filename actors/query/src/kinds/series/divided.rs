@@ -28,22 +28,19 @@ impl Coordinator {
         request: &SeriesRequest,
         deadline: Instant,
     ) -> Result<Counted<Sums>, PortError> {
-        let mut judged = BTreeSet::new();
+        let range = range_of(request);
+        let count_others = |judged| async move {
+            let judged = &judged;
+            self.count(&Summing { request, judged }, deadline).await
+        };
         // A single node has all parts, and one of 0.2 would leave no trace out.
         if self.has_no_peers() || self.has_older_member() {
-            let question = Summing {
-                request,
-                judged: &judged,
-            };
-            let mut counted = self.count(&question, deadline).await?;
+            let mut counted = count_others(BTreeSet::new()).await?;
             counted.receipt.may_lack_drops =
-                self.has_older_member() && self.has_scattered_drops(range_of(request).1);
+                self.has_older_member() && self.has_scattered_drops(range.1);
             return Ok(counted);
         }
-        let (range, third) = (
-            range_of(request),
-            deadline.saturating_duration_since(Instant::now()) / 3,
-        );
+        let fetched_by = deadline - deadline.saturating_duration_since(Instant::now()) / 3 * 2;
         let question = Continuing {
             tenant: &request.tenant,
             from: range.0,
@@ -55,21 +52,27 @@ impl Coordinator {
             needs_parts: true,
         };
         let mut continued =
-            ContinuedTraces::ask_with(self, &question, (range.0, range), deadline - 2 * third)
-                .await;
-        let traces = Vec::from_iter(
-            std::mem::take(&mut continued.unjudged)
-                .into_keys()
-                .map(|id| (id, u32::MAX)),
-        );
-        let (shared, (selection, aggregations)) =
-            (&self.local().shared, selections(&request.query));
-        let adder = Arc::new(Mutex::new(Adder::new(
-            self.local(),
-            request,
-            &Arc::new(aggregations),
-        )?));
-        let (own, mut receipt) = (Arc::clone(&adder), Receipt::empty(range.0, range.1));
+            ContinuedTraces::ask_with(self, &question, (range.0, range), fetched_by).await;
+        let traces = std::mem::take(&mut continued.unjudged).into_keys();
+        let fetched = self.count_fetched(request, traces.collect(), fetched_by);
+        let (sums, judged, receipt) = fetched.await?;
+        let mut counted = count_others(judged).await?;
+        counted.sums.merge(sums)?;
+        counted.add_fetched(receipt);
+        continued.conclude(&mut counted.receipt);
+        Ok(counted)
+    }
+
+    /// Fetches and counts traces. Also returns those that could be read.
+    async fn count_fetched(
+        &self,
+        request: &SeriesRequest,
+        traces: Vec<TraceId>,
+        deadline: Instant,
+    ) -> Result<(Sums, BTreeSet<TraceId>, Receipt), PortError> {
+        let (selection, aggregations) = selections(&request.query);
+        let adder = Adder::new(self.local(), request, &Arc::new(aggregations))?;
+        let adder = Arc::new(Mutex::new(adder));
         let projection = projection(&request.query, |_| true);
         let fetching = Fetching {
             coordinator: self,
@@ -77,27 +80,18 @@ impl Coordinator {
             marks: Marks::None,
             span_bytes: 0,
             projection: projection.as_ref(),
-            deadline: deadline - 2 * third,
+            deadline,
         };
+        let ((from, to), own) = (range_of(request), Arc::clone(&adder));
+        let (mut judged, mut receipt) = (BTreeSet::new(), Receipt::empty(from, to));
+        let traces = Vec::from_iter(traces.into_iter().map(|id| (id, u32::MAX)));
         let add = move |id, trace: &Fetched| add(&mut own.lock(), &selection, id, trace);
         fetching
             .all(traces, &mut receipt, add, |id, _| judged.extend([id]))
             .await;
-
-        let mut counted = self
-            .count(
-                &Summing {
-                    request,
-                    judged: &judged,
-                },
-                deadline,
-            )
-            .await?;
-        let own = std::mem::replace(&mut adder.lock().sums, Sums::new(shared, request)?);
-        counted.sums.merge(own)?;
-        counted.add_fetched(receipt);
-        continued.conclude(&mut counted.receipt);
-        Ok(counted)
+        let empty = Sums::new(&self.local().shared, request)?;
+        let sums = std::mem::replace(&mut adder.lock().sums, empty);
+        Ok((sums, judged, receipt))
     }
 }
 
