@@ -1,4 +1,4 @@
-//! What a follower notes about the counts of a primary that runs 0.2.
+//! Notes, on a follower, the minutes that a primary of 0.2 counts wrongly.
 
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::NodeId;
@@ -15,6 +15,9 @@ impl AssemblerState {
     /// Notes a gap if such a primary counts some of these spans in a wrong minute: it goes by their start, but at most an hour
     /// back.
     pub(super) fn note_misplaced_counts(&self, batch: &SpanBatch, rows: &[u32]) {
+        let Some(primary) = self.older_primary() else {
+            return;
+        };
         let received = Minute::containing(batch.received_at);
         let spans = rows.iter().filter_map(|row| batch.spans.get(*row as usize));
         let minutes = spans.map(|span| {
@@ -25,9 +28,7 @@ impl AssemblerState {
         });
         let misplaced = minutes.filter(|[counted, own]| counted != own).flatten();
         // The first minute stands for spans that are too old to count.
-        if let Some(first) = misplaced.filter(|minute| *minute > Minute(0)).min()
-            && let Some(primary) = self.older_primary()
-        {
+        if let Some(first) = misplaced.filter(|minute| *minute > Minute(0)).min() {
             self.shared
                 .counts
                 .losses
