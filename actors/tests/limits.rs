@@ -206,8 +206,9 @@ async fn a_rejected_span_that_is_sent_again_counts_once_beside_its_placeholder()
                 "{ span.shop.note = `parent` } > {} | count_over_time()",
                 spans.saturating_sub(101),
             ),
+            // As in a search, the placeholder is among the spans of the trace until its span arrives.
             (
-                &format!("{{}} | count() = {spans} | count_over_time()"),
+                &format!("{{}} | count() = {} | count_over_time()", spans.max(101)),
                 spans,
             ),
             ("{} > { span.spandrel.cut != nil } | count_over_time()", 1),

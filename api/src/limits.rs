@@ -386,6 +386,9 @@ pub const MCP_EXEMPLARS: u64 = 5;
 /// Most rows of an outline; further spans are only counted. A row has about 50 bytes in the response. A trace of 5 MB
 /// has far fewer.
 pub const MAX_OUTLINE_SPANS: usize = 250_000;
+/// Bytes of the placeholders that wait for the end of their trace. Each node stores one, so only a client that sets their
+/// attribute itself reaches this; further ones are taken for spans.
+pub const MAX_HELD_PLACEHOLDER_BYTES: usize = 1 << 20;
 /// A time that lies further behind the extent of its trace, in nanoseconds, is one that searches have replaced. These lie
 /// at least a day behind their receipt. Half a day leaves room for late spans that the extent does not include.
 pub const MAX_BEYOND_EXTENT_NANOS: u64 = spandrel_model::limits::MAX_TIME_AHEAD_NANOS / 2;

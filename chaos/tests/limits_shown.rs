@@ -2,8 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::Event;
+use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use prost::Message;
 use serde_json::{Value as Json, json};
 use spandrel_chaos::http;
@@ -231,4 +231,100 @@ async fn all_views_agree_on_traces_at_the_limits() {
         check_time_ahead(&node).await;
         check_conversation(&node).await;
     }
+}
+
+/// Checks the trace of a root, a failed step 2, and its 200 children. That step has been rejected once.
+async fn check_rejected_parent(node: &NodeProcess, has_arrived: bool) {
+    let (id, arrived) = (id(MANY_SPANS), u32::from(has_arrived));
+    let asked = |query: &str| String::from_iter(query.bytes().map(|byte| format!("%{byte:02x}")));
+    for (spans, expected) in [
+        ("{ name = `step 1` } >> { name != `step 2` }", 200),
+        ("{ name = `step 1` } >> {}", 200 + arrived),
+        ("{ name = `step 1` } !>> { name != `step 1` }", 0),
+        ("{ status = error } > {}", 200),
+        ("{ status = error && span.job = nil } > {}", 0),
+        ("{ span.job = `sync` } > {}", 200 * arrived),
+        (
+            "{ span.job = `sync` } > { span.spandrel.cut = nil }",
+            200 * arrived,
+        ),
+        ("{ span.spandrel.cut != nil } > {}", 200 - 200 * arrived),
+        ("{ name = `step 1` && span:childCount = 1 }", 1),
+    ] {
+        let query = asked(&format!("{spans} | count_over_time()"));
+        let answer = get(node, &format!("/v1/query/series?instant=true&q={query}")).await;
+        let counted = &answer["series"][0]["samples"][0]["value"];
+        assert_eq!(
+            counted.as_f64().unwrap_or(0.0),
+            f64::from(expected),
+            "{spans}: {answer}"
+        );
+        let found = found(node, &format!("q={}", asked(spans))).await;
+        assert_eq!(found.len(), usize::from(expected > 0), "{spans}");
+    }
+    let cut = asked("{ span.spandrel.cut != nil }");
+    let times = "query.startTimeMin=2020-01-01T00:00:00Z&query.startTimeMax=2100-01-01T00:00:00Z";
+    for (path, place, errors) in [
+        ("/v1/traces/search".to_owned(), "/traces/0", "errorCount"),
+        (format!("/v1/traces/{id}/outline"), "", "errorCount"),
+        (
+            format!("/v1/traces/compare?a={id}&b={id}"),
+            "/a",
+            "errorCount",
+        ),
+        (
+            format!("/api/search?q={cut}"),
+            "/traces/0/serviceStats/unknown_service",
+            "errorCount",
+        ),
+        (
+            format!("/jaeger/api/v3/trace-summaries?{times}"),
+            "/summaries/0",
+            "errorSpanCount",
+        ),
+    ] {
+        let answer = get(node, &path).await;
+        let counts = answer
+            .pointer(place)
+            .map(|it| (&it["spanCount"], &it[errors]));
+        assert_eq!(counts, Some((&json!(202), &json!(1))), "{path}");
+    }
+    let flow = get(node, &format!("/v1/traces/{id}/flow")).await;
+    assert_eq!(flow["traces"][0]["errorCount"], 1);
+    let jaeger = &get(node, &format!("/jaeger/api/traces/{id}")).await["data"][0];
+    assert_eq!(jaeger["spans"].as_array().unwrap().len(), 202);
+    assert!(jaeger.to_string().contains("the limit trace_spans"));
+    check_cut(node, MANY_SPANS, Some("trace_spans"), 202).await;
+}
+
+#[tokio::test]
+async fn a_placeholder_stands_for_its_span_in_all_views_until_that_arrives() {
+    let _turn = crate::turn::beside_others().await;
+    let node = NodeProcess::start(&["--memory=368MiB"], Some(POLICY));
+    let node = node.await.unwrap();
+    let client = node.client().await.unwrap();
+    client.apply_limits(LIMITS.to_owned(), false).await.unwrap();
+    let children = (3..=202).map(|number| Span {
+        parent_span_id: vec![2; 8],
+        ..span(MANY_SPANS, number)
+    });
+    assert_eq!(send(&node, children.chain([span(MANY_SPANS, 1)])).await, 0);
+    get(&node, &format!("/v1/traces/{}", id(MANY_SPANS))).await;
+    let parent = Span {
+        attributes: vec![text("job", "sync")],
+        status: Some(Status {
+            code: 2,
+            ..Status::default()
+        }),
+        ..span(MANY_SPANS, 2)
+    };
+    assert_eq!(send(&node, [parent.clone()]).await, 1);
+    check_rejected_parent(&node, false).await;
+
+    let raised = LIMITS.replace("100", "1000");
+    client.apply_limits(raised, false).await.unwrap();
+    assert_eq!(send(&node, [parent]).await, 0);
+    check_rejected_parent(&node, true).await;
+    client.flush().await.unwrap();
+    check_rejected_parent(&node, true).await;
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{SpanId, TraceId};
-use spandrel_model::otlp::{RawSpan, TracesDataWriter, replaced_placeholders, visit_spans};
+use spandrel_model::otlp::{RawSpan, TracesDataWriter, visit_spans};
 use spandrel_model::ports::{TraceAnswer, TraceReader};
 
-use super::outline::{self, Spans, UnreadableSpans, id_number};
+use super::distinct::DistinctReader;
+use super::outline::{self, Spans, UnreadableSpans};
 use super::slots::AnalysisSlots;
 use crate::dto::TraceComparison;
 
@@ -16,15 +16,15 @@ use crate::dto::TraceComparison;
 pub(crate) async fn compare<T: Send + 'static>(
     slots: &AnalysisSlots,
     ids: [TraceId; 2],
-    [a, b]: [TraceAnswer; 2],
+    [mut a, mut b]: [TraceAnswer; 2],
     answer: impl FnOnce(TraceComparison) -> T + Send + 'static,
 ) -> Result<T, PortError> {
     let extents = [a.extent, b.extent].map(|extent| extent.map(Into::into));
     let analysis = slots.begin((Spans::default(), Spans::default())).await?;
-    let analysis = analysis.read(a.reader, |(spans, _), piece| Ok(spans.add(&piece)?));
+    let analysis = analysis.read(&mut *a.reader, |(spans, _), piece| Ok(spans.add(&piece)?));
     let analysis = analysis
         .await?
-        .read(b.reader, |(_, spans), piece| Ok(spans.add(&piece)?));
+        .read(&mut *b.reader, |(_, spans), piece| Ok(spans.add(&piece)?));
     let compared = move |(a, b): (Spans, Spans)| {
         let (a, b) = (a.placed_within(extents[0]), b.placed_within(extents[1]));
         let mut compared = outline::compare(&a, &b);
@@ -53,8 +53,9 @@ pub(crate) async fn whole_spans<T: Send + 'static>(
 ) -> Result<T, PortError> {
     let found = TracesDataWriter::new();
     let analysis = slots.begin(SelectedSpans { ids, found }).await?;
-    let analysis = analysis.read(reader, |selected, piece| selected.gather(&piece));
-    let answer = move |selected: SelectedSpans| answer(&without_replaced(&selected.found.finish()));
+    let mut reader = DistinctReader::new(reader);
+    let analysis = analysis.read(&mut reader, |selected, piece| selected.gather(&piece));
+    let answer = move |selected: SelectedSpans| answer(&selected.found.finish());
     analysis.await?.finish(answer).await
 }
 
@@ -73,22 +74,4 @@ impl SelectedSpans {
         });
         Ok(visited.map_err(UnreadableSpans::because)?)
     }
-}
-
-/// The same `TracesData` without the placeholders whose spans it has too.
-fn without_replaced(traces_data: &[u8]) -> Bytes {
-    let read = |span: &[u8]| {
-        let span = RawSpan::read(span);
-        ((id_number(span.span_id), span.kind), span.is_placeholder)
-    };
-    let (mut all, mut shown) = (Vec::new(), TracesDataWriter::new());
-    // These spans have been read before, so neither visit fails.
-    let _ = visit_spans(traces_data, &mut |_, span| all.push(read(span)));
-    let replaced = replaced_placeholders(|| all.iter().copied());
-    let _ = visit_spans(traces_data, &mut |context, span| {
-        if !matches!(read(span), (key, true) if replaced.contains(&key)) {
-            shown.push(context, span);
-        }
-    });
-    shown.finish()
 }

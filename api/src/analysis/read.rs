@@ -6,9 +6,10 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, TraceId};
-use spandrel_model::ports::{Query, TraceAbsence, TraceAnswer, TraceLookup};
+use spandrel_model::ports::{Query, TraceAbsence, TraceAnswer, TraceLookup, TraceReader};
 
 use super::budget::{Budget, in_time};
+use super::distinct::DistinctReader;
 use crate::dto::TraceHead;
 use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, MAX_SURVEYED_TRACE_BYTES, TRACES_READ_AT_ONCE};
 
@@ -106,7 +107,7 @@ async fn pieces_of(
     trace_id: TraceId,
 ) -> Result<Vec<Bytes>, PortError> {
     let mut reader = match lookup(query, tenant, trace_id).await {
-        Ok(answer) => answer.reader,
+        Ok(answer) => DistinctReader::new(answer.reader),
         Err(LookupError::Absent(..)) => return Ok(Vec::new()),
         Err(LookupError::Port(error)) => return Err(error),
     };

@@ -8,7 +8,7 @@ use spandrel_model::search::{
 };
 
 use super::budget::{Budget, in_time};
-use super::cuts::CutResults;
+use super::cut_results::CutResults;
 use super::hints::{self, Found, Hints};
 
 use super::survey::Selection;
@@ -33,7 +33,6 @@ impl ResultPage {
     pub(crate) async fn search(
         query: &dyn Query,
         request: &SearchRequest,
-
         budget: Budget,
     ) -> Result<Self, PortError> {
         let answer = in_time(request.timeout_ms, query.search(request.clone())).await?;
@@ -53,12 +52,12 @@ impl ResultPage {
         let mut hints = Hints::default();
         let drops = hints::deleted_drops(request, &answer.receipt);
         hints.sentences.extend(drops.into_iter().chain(cuts.hint()));
-        let marked = |trace| {
-            let cut_by = cuts.of(&trace);
-            (trace, cut_by)
-        };
         Self {
-            traces: answer.traces.into_iter().map(marked).collect(),
+            traces: answer
+                .traces
+                .into_iter()
+                .map(|trace| cuts.mark(trace))
+                .collect(),
             next_cursor,
             hints,
             receipt: up_to_now(answer.receipt),

@@ -68,7 +68,7 @@ impl<S: Send + 'static> Analysis<S> {
     /// Passes each piece of the trace to `gather`.
     pub(crate) async fn read(
         mut self,
-        mut reader: Box<dyn TraceReader>,
+        reader: &mut dyn TraceReader,
         gather: fn(&mut S, Bytes) -> Result<(), PortError>,
     ) -> Result<Self, PortError> {
         while let Some(piece) = in_time(DEFAULT_QUERY_TIMEOUT_MS, reader.next()).await? {

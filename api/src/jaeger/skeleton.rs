@@ -13,6 +13,7 @@ use spandrel_model::ports::TraceReader;
 use spandrel_model::span_tree::{Subject, TreeNode, TreeSpan, span_tree};
 
 use crate::analysis::cuts::Cuts;
+use crate::analysis::distinct::DistinctReader;
 use crate::analysis::outline::UnreadableSpans;
 use crate::analysis::slots::AnalysisSlots;
 use crate::limits::{JAEGER_HELD_TRACE_BYTES, MAX_OUTLINE_SPANS};
@@ -36,17 +37,11 @@ pub(super) struct ServiceSpans {
     pub(super) errors: u64,
 }
 
-/// The id of a span, that of its parent, its start, its kind, and whether it is a placeholder. They identify it when the trace is read again.
-type SpanKey = (u64, u64, u64, SpanKind, bool);
+/// The id of a span, that of its parent, its start and its kind. They identify it when the trace is read again.
+type SpanKey = (u64, u64, u64, SpanKind);
 
 fn key(span: &TreeSpan) -> SpanKey {
-    (
-        span.id,
-        span.parent_id,
-        span.start,
-        span.kind,
-        span.is_placeholder,
-    )
+    (span.id, span.parent_id, span.start, span.kind)
 }
 
 fn placed(span: &RawSpan<'_>, service: usize) -> TreeSpan {
@@ -57,7 +52,6 @@ fn placed(span: &RawSpan<'_>, service: usize) -> TreeSpan {
         start: span.start,
         service,
         kind: span.kind,
-        is_placeholder: span.is_placeholder,
     }
 }
 
@@ -69,15 +63,13 @@ impl Skeleton {
         compute: impl FnOnce(Self) -> T + Send + 'static,
     ) -> Result<T, PortError> {
         let analysis = slots.begin(Self::default()).await?;
-        analysis
-            .read(reader, Self::add)
-            .await?
-            .finish(compute)
-            .await
+        let mut reader = DistinctReader::new(reader);
+        let analysis = analysis.read(&mut reader, Self::add).await?;
+        let cuts = reader.into_cuts();
+        analysis.finish(|read| compute(Self { cuts, ..read })).await
     }
 
     fn add(&mut self, piece: Bytes) -> Result<(), PortError> {
-        self.cuts.add(&piece);
         // Consecutive spans often share a resource.
         let mut of_last: (&[u8], &str) = (&[], service_of(&[]));
         let visited = visit_spans(&piece, &mut |context, span| {

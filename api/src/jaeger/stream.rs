@@ -20,6 +20,7 @@ use super::skeleton::{ShownIds, Skeleton};
 use super::trace_json::TraceJson;
 use crate::analysis::budget::Budget;
 use crate::analysis::cuts::Cuts;
+use crate::analysis::distinct::DistinctReader;
 use crate::analysis::read::{LookupError, lookup, what_lacks};
 use crate::analysis::slots::offloaded;
 use crate::limits::MAX_OUTLINE_SPANS;
@@ -215,21 +216,22 @@ async fn open(source: &Source, form: Form, id: TraceId) -> Result<OpenTrace, Loo
         };
         (
             ids,
-            skeleton.cuts.names(),
+            skeleton.cuts.clone(),
             skeleton.is_too_large,
             skeleton.into_pieces(),
         )
     };
-    let (ids, cut_by, is_too_large, pieces) =
-        Skeleton::read(&source.slots, reader, prepare).await?;
+    let (ids, cuts, is_too_large, pieces) = Skeleton::read(&source.slots, reader, prepare).await?;
     match pieces {
         Some(pieces) => trace.held = pieces.into(),
         None => {
             let again = fetch().await?;
-            (trace.is_complete, trace.reader) = (again.is_complete(), Some(again.reader));
+            trace.is_complete = again.is_complete();
+            trace.reader = Some(Box::new(DistinctReader::new(again.reader)));
         }
     }
-    let mut warnings = Vec::from_iter(what_lacks(trace.is_complete, &cut_by));
+    let mut warnings = Vec::from_iter(what_lacks(trace.is_complete, &cuts.names()));
+    trace.cuts = cuts;
     if is_too_large && !is_raw {
         warnings.push(format!(
             "spans after the first {MAX_OUTLINE_SPANS} may share their ids"

@@ -32,11 +32,11 @@ pub(super) async fn outline(
     mut parameters: Parameters,
 ) -> Result<Answer, ApiError> {
     let below = parameters.number("below")?;
-    let (trace_id, trace) = named_trace(&mcp, &tenant, &mut parameters, "traceId").await?;
+    let (trace_id, mut trace) = named_trace(&mcp, &tenant, &mut parameters, "traceId").await?;
     parameters.finish()?;
     let head = head_of(trace_id, &trace);
     let analysis = mcp.analysis_slots.begin(Spans::default()).await?;
-    let analysis = analysis.read(trace.reader, |spans, piece| Ok(spans.add(&piece)?));
+    let analysis = analysis.read(&mut *trace.reader, |spans, piece| Ok(spans.add(&piece)?));
     let outlined = move |spans: Spans| {
         let outline = Outline::of(spans.placed_within(head.extent));
         let rows = subtree(&outline.rows, below)?;

@@ -5,6 +5,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 
 use super::{Native, Question, to_json};
+use crate::analysis::distinct::DistinctReader;
 use crate::analysis::find::SpanSearch;
 use crate::analysis::read::lookup;
 use crate::input::trace_id::parse_id;
@@ -30,7 +31,8 @@ pub(super) async fn find(
     let answer = JsonAnswer::to(&request);
     let search = SpanSearch::new(native.ports.query.as_ref(), &tenant, &text);
     let analysis = native.analysis_slots.begin(search).await?;
-    let analysis = analysis.read(trace.reader, |search, piece| Ok(search.add(piece)?));
+    let mut reader = DistinctReader::new(trace.reader);
+    let analysis = analysis.read(&mut reader, |search, piece| Ok(search.add(piece)?));
     let found = move |search: SpanSearch| Ok(answer.response(to_json(&search.answer())?));
     analysis.await?.finish(found).await?
 }

@@ -19,11 +19,11 @@ pub(super) async fn outline(
 ) -> Result<Response, ApiError> {
     parameters.finish()?;
     let trace_id = parse_id(&trace_id)?;
-    let trace = lookup(native.ports.query.as_ref(), &tenant, trace_id).await?;
+    let mut trace = lookup(native.ports.query.as_ref(), &tenant, trace_id).await?;
     let head = head_of(trace_id, &trace);
     let answer = JsonAnswer::to(&request);
     let analysis = native.analysis_slots.begin(Spans::default()).await?;
-    let analysis = analysis.read(trace.reader, |spans, piece| Ok(spans.add(&piece)?));
+    let analysis = analysis.read(&mut *trace.reader, |spans, piece| Ok(spans.add(&piece)?));
     let outlined = move |spans: Spans| {
         let outline = Outline::of(spans.placed_within(head.extent)).into_columns(head);
         Ok(answer.response(to_json(&outline)?))

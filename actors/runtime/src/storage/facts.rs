@@ -1,13 +1,15 @@
 //! Derives the facts of a trace from its spans again: for entries that know only some facts, and for results that
 //! have neither an entry nor a summary.
 
+use std::collections::BTreeSet;
+
 use spandrel_assembler::{
     CompiledSettings, Effects, PriorVerdict, ShardOptions, ShardState, Step, VerdictHistory,
 };
 use spandrel_model::batch::SpanBatch;
 use spandrel_model::evaluate::MessageRows;
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
-use spandrel_model::otlp::{RawContext, RawSpan, replaced_placeholders};
+use spandrel_model::otlp::RawContext;
 use spandrel_model::search::FoundTrace;
 
 use super::arena::{SpanArena, SpanList};
@@ -49,34 +51,25 @@ impl TraceSpans {
 
     /// The spans as the input of a query.
     pub fn rows(&self) -> MessageRows<'_> {
-        self.rows_where(|_| true)
+        self.rows_without(&BTreeSet::new())
     }
 
-    /// The same without placeholders; `None` if it has none.
-    pub fn rows_without_placeholders(&self) -> Option<MessageRows<'_>> {
-        let rows = || self.rows_where(|span| !RawSpan::read(span).is_placeholder);
-        self.arena.may_have_placeholders().then(rows)
-    }
-
-    /// The same with each span once: a placeholder is left out if its span has arrived after all.
-    pub fn distinct_rows(&self) -> MessageRows<'_> {
-        if !self.arena.may_have_placeholders() {
-            return self.rows();
+    /// The input of a query that judges the whole trace. Unless the query asks for placeholders, it sees one only until its
+    /// span arrives.
+    pub fn trace_rows(&self, wants_placeholders: bool) -> MessageRows<'_> {
+        let rows = self.rows();
+        if wants_placeholders || !self.arena.may_have_placeholders() {
+            return rows;
         }
-        let replaced = replaced_placeholders(|| {
-            let all = self.iter().map(|(_, span)| RawSpan::read(span));
-            all.map(|span| ((span.span_id, span.kind), span.is_placeholder))
-        });
-        self.rows_where(|span| {
-            let span = RawSpan::read(span);
-            !span.is_placeholder || !replaced.contains(&(span.span_id, span.kind))
-        })
+        self.rows_without(&rows.replaced_placeholders())
     }
 
-    fn rows_where<'a>(&'a self, is_wanted: impl Fn(&'a [u8]) -> bool) -> MessageRows<'a> {
+    fn rows_without(&self, left_out: &BTreeSet<usize>) -> MessageRows<'_> {
         let mut rows = MessageRows::default();
-        for (context, span) in self.iter().filter(|(_, span)| is_wanted(span)) {
-            rows.push(&context, span);
+        for (position, (context, span)) in self.iter().enumerate() {
+            if !left_out.contains(&position) {
+                rows.push(&context, span);
+            }
         }
         rows
     }

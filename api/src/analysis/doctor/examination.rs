@@ -232,7 +232,6 @@ fn tree_span(span: &Facts) -> TreeSpan {
         service: span.service,
         kind: span.kind,
         // The structure of a cut trace is not examined.
-        is_placeholder: false,
     }
 }
 

@@ -4,13 +4,14 @@ use futures_util::stream::{self, StreamExt};
 use spandrel_model::amount::counted;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::TraceId;
-use spandrel_model::ports::{Admin, Query, TraceLookup};
+use spandrel_model::ports::{Admin, Query, TraceLookup, TraceReader};
 use spandrel_model::search::{MissingPart, Receipt, TraceState, add_missing};
 
 use super::examination::Examination;
 use super::listing::Listing;
 use super::spans::TraceSpans;
 use crate::analysis::budget::Budget;
+use crate::analysis::distinct::DistinctReader;
 use crate::analysis::hints::deleted_drops;
 use crate::analysis::outline::UnreadableSpans;
 use crate::analysis::slots::{Analysis, AnalysisSlots, offloaded};
@@ -168,7 +169,7 @@ async fn fetch(
     trace_id: TraceId,
 ) -> Result<Fetched, PortError> {
     let tenant = &request.search.tenant;
-    let TraceLookup::Found(mut answer) = query.trace(tenant, trace_id).await? else {
+    let TraceLookup::Found(answer) = query.trace(tenant, trace_id).await? else {
         return Ok(Fetched::Deleted);
     };
     if !answer.is_complete() {
@@ -178,8 +179,9 @@ async fn fetch(
         return Ok(Fetched::Open);
     }
     let mut trace = TraceSpans::new(trace_id);
+    let mut reader = DistinctReader::new(answer.reader);
     while !trace.is_too_large
-        && let Some(piece) = answer.reader.next().await?
+        && let Some(piece) = reader.next().await?
     {
         let tenant = tenant.clone();
         trace = offloaded(move || {
@@ -188,5 +190,6 @@ async fn fetch(
         })
         .await?;
     }
+    trace.is_cut |= !reader.into_cuts().names().is_empty();
     Ok(Fetched::Whole(trace))
 }

@@ -8,9 +8,10 @@ use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::otlp::{RawSpan, link_target, linked_span, links_of, service_of, visit_spans};
-use spandrel_model::ports::{TraceAnswer, TraceExtent};
+use spandrel_model::ports::{TraceAnswer, TraceExtent, TraceReader};
 use spandrel_model::search::{Receipt, TraceState};
 
+use crate::analysis::distinct::DistinctReader;
 use crate::analysis::outline::{Names, UnreadableSpans, id_number};
 use crate::analysis::queue::queue_of;
 use crate::analysis::slots::offloaded;
@@ -104,7 +105,7 @@ impl Digester {
     /// Reads a trace off the network threads. Returns it with the receipt of its fetch.
     pub(super) async fn read(
         trace_id: TraceId,
-        mut answer: TraceAnswer,
+        answer: TraceAnswer,
         wanted: Arc<BTreeSet<TraceId>>,
         allowance: Allowance,
     ) -> Result<(Digest, Receipt), PortError> {
@@ -135,7 +136,8 @@ impl Digester {
                 ..Receipt::empty(never, never)
             },
         };
-        while let Some(piece) = answer.reader.next().await? {
+        let mut reader = DistinctReader::new(answer.reader);
+        while let Some(piece) = reader.next().await? {
             digester = offloaded(move || digester.add(&piece).map(|()| digester)).await?;
         }
         let extent = answer.extent;

@@ -99,8 +99,11 @@ impl Merged {
         let mut trace = ComparedTrace {
             start_time: Instant(UnixNanos(tree.start)),
             duration_nanos: tree.nodes.iter().map(|node| node.end).max().unwrap_or(0),
-            span_count: spans.facts.len() + spans.left_out,
-            error_count: spans.facts.iter().filter(|span| span.is_error).count(),
+            span_count: tree.spans(&spans.facts).count() + spans.left_out,
+            error_count: tree
+                .spans(&spans.facts)
+                .filter(|span| span.is_error)
+                .count(),
             cut_by: spans.cuts.names(),
             failed_in: spans
                 .first_failure_in(&tree, &aligned)

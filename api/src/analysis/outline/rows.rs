@@ -183,13 +183,9 @@ impl Outline {
             gaps: gaps(&tree, &spans, &aligned, &row_of),
             critical_path: path.map(|path| segments(&path, &rows, &row_of)),
             rows,
-            error_count: tree
-                .nodes
-                .iter()
-                .filter(|node| node.is_error(facts))
-                .count(),
+            error_count: tree.spans(facts).filter(|span| span.is_error).count(),
             left_out_spans: spans.left_out,
-            spans_ahead: facts.iter().filter(|span| span.is_ahead).count(),
+            spans_ahead: tree.spans(facts).filter(|span| span.is_ahead).count(),
             cut_by: spans.cuts.names(),
             first_error,
             services: spans.services.into_texts(),

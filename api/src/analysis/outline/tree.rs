@@ -38,18 +38,15 @@ pub(super) struct Tree {
 
 impl Tree {
     pub(super) fn new(spans: &[Facts]) -> Self {
-        let key = |span: &Facts| (span.id, span.kind);
-        let replaced =
-            replaced_placeholders(|| spans.iter().map(|span| (key(span), span.is_placeholder)));
-        let is_shown = |span: &Facts| !span.is_placeholder || !replaced.contains(&key(span));
-        let shown = Vec::from_iter((0..spans.len()).filter(|at| is_shown(&spans[*at])));
+        let key = |span: &Facts| ((span.id, span.kind), span.is_placeholder);
+        let replaced = replaced_placeholders(spans.iter().map(key));
+        let shown = Vec::from_iter((0..spans.len()).filter(|at| !replaced.contains(at)));
         let placed = shown.iter().map(|at| &spans[*at]).map(|span| TreeSpan {
             id: span.id,
             parent_id: span.parent_id,
             start: span.start,
             service: span.service,
             kind: SpanKind::from_wire(span.kind.into()),
-            is_placeholder: span.is_placeholder,
         });
         let start = spans.iter().map(|span| span.start).min().unwrap_or(0);
         let since_start = |time: u64| i64::try_from(time.saturating_sub(start)).unwrap_or(i64::MAX);
@@ -70,6 +67,14 @@ impl Tree {
         let mut nodes: Vec<Node> = tree.into_iter().map(node).collect();
         stretch_missing(&mut nodes);
         Self { nodes, start }
+    }
+
+    /// The spans that it shows.
+    pub(super) fn spans<'a>(&self, spans: &'a [Facts]) -> impl Iterator<Item = &'a Facts> {
+        self.nodes.iter().filter_map(|node| match node.subject {
+            Subject::Span(at) => spans.get(at),
+            Subject::Missing(_) => None,
+        })
     }
 
     /// Marks all ancestors of marked nodes.

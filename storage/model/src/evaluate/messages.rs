@@ -1,5 +1,7 @@
 //! Span messages as rows.
 
+use std::collections::BTreeSet;
+
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
@@ -10,7 +12,7 @@ use super::probe::{Message, Probe};
 use super::rows::{RowsError, SpanRows};
 use crate::ids::SpanId;
 use crate::otlp::parts::pairs;
-use crate::otlp::{RawContext, number};
+use crate::otlp::{RawContext, number, replaced_placeholders};
 use crate::query::{Field, Scope, Value};
 
 /// `Span` messages with their contexts. Only what a query asks for is read.
@@ -56,6 +58,13 @@ impl<'a> MessageRows<'a> {
     /// Whether [`Self::set_column`] has supplied a field.
     pub(super) fn is_given(&self, field: &Field) -> bool {
         self.given.iter().any(|(known, _)| known == field)
+    }
+
+    /// The rows of a trace that are placeholders beside their spans.
+    #[must_use]
+    pub fn replaced_placeholders(&self) -> BTreeSet<usize> {
+        let spans = self.spans.iter().map(Message::head);
+        replaced_placeholders(spans.map(|span| ((span.span_id, span.kind), span.is_placeholder)))
     }
 
     fn of_spans(&self, value: impl Fn(&Message<'a>) -> Value) -> Column {

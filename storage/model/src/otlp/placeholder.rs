@@ -3,7 +3,7 @@
 //! A placeholder is an ordinary span: the header of a rejected one, with a single attribute that names the limit. So the
 //! fact that a trace was cut is replicated, stored and deleted with the trace, and nodes of every version can read it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
@@ -62,18 +62,20 @@ pub fn may_have_placeholders(spans: &[u8]) -> bool {
     KEY.find(spans).is_some()
 }
 
-/// The placeholders whose spans have arrived after all. `spans` gives the id and the kind of each span of a trace, and whether
-/// it is a placeholder.
-pub fn replaced_placeholders<Key: Ord, Spans: Iterator<Item = (Key, bool)>>(
-    spans: impl Fn() -> Spans,
-) -> BTreeSet<Key> {
-    let only = |wanted| {
-        spans().filter_map(move |(key, is_placeholder)| (is_placeholder == wanted).then_some(key))
-    };
-    let placeholders = BTreeSet::from_iter(only(true));
-    only(false)
-        .filter(|key| placeholders.contains(key))
-        .collect()
+/// The positions of the placeholders that stand for no missing span: it has arrived after all, or another limit has rejected
+/// it too. `spans` gives the id and the kind of each span of a trace, and whether it is a placeholder.
+pub fn replaced_placeholders<Key: Ord>(
+    spans: impl Iterator<Item = (Key, bool)> + Clone,
+) -> BTreeSet<usize> {
+    let (mut standing, mut replaced) = (BTreeMap::new(), BTreeSet::new());
+    for (position, (key, is_placeholder)) in spans.clone().enumerate() {
+        if is_placeholder {
+            replaced.extend(standing.insert(key, position));
+        }
+    }
+    let arrived = spans.filter(|(_, is_placeholder)| !is_placeholder);
+    replaced.extend(arrived.filter_map(|(key, _)| standing.remove(&key)));
+    replaced
 }
 
 /// Calls `visit` with the limit of each placeholder in a `TracesData`. Malformed messages have none.

@@ -32,11 +32,7 @@ impl<'a> Ids<'a> {
     pub(super) fn new(spans: &'a [TreeSpan], by_start: &[usize]) -> Self {
         let mut first = HashMap::with_capacity_and_hasher(spans.len(), FixedState::default());
         let mut shared: HashMap<u64, Shared> = HashMap::default();
-        let only = |is_placeholder| {
-            let all = by_start.iter().copied();
-            all.filter(move |at| spans[*at].is_placeholder == is_placeholder)
-        };
-        for at in only(false).chain(only(true)) {
+        for &at in by_start {
             let id = spans[at].id;
             match first.entry(id) {
                 Entry::Vacant(entry) => {

@@ -23,8 +23,6 @@ pub struct TreeSpan {
     pub service: usize,
     /// Its kind.
     pub kind: SpanKind,
-    /// It is the placeholder of a rejected span, and gets children only until that span arrives.
-    pub is_placeholder: bool,
 }
 
 /// The span of a node, or a parent that was not received.
@@ -53,10 +51,7 @@ pub struct TreeNode {
 #[must_use]
 pub fn span_tree(spans: &[TreeSpan]) -> Vec<TreeNode> {
     let mut order: Vec<usize> = (0..spans.len()).collect();
-    order.sort_unstable_by_key(|at| {
-        let span = &spans[*at];
-        (span.start, span.id, span.is_placeholder, *at)
-    });
+    order.sort_unstable_by_key(|at| (spans[*at].start, spans[*at].id, *at));
     let mut links = Links::new(spans, &order);
     let cycles = links.break_cycles(&order);
     let mut is_cycle = vec![false; links.parents.len()];

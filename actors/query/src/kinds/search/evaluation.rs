@@ -143,11 +143,7 @@ pub(crate) fn left_of(
     known: Option<&FoundTrace>,
 ) -> Result<Option<Left>, RowsError> {
     let (query, plan) = (request.query(), &request.plan);
-    let mut rows = if query.projection().names_placeholders() {
-        spans.rows()
-    } else {
-        spans.distinct_rows()
-    };
+    let mut rows = spans.trace_rows(query.projection().names_placeholders());
     if let Some(found) = known {
         let values = [
             Value::Duration(i64::try_from(found.duration).unwrap_or(i64::MAX)),

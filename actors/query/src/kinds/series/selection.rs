@@ -79,13 +79,16 @@ fn counts_placeholders(aggregation: &Aggregation) -> bool {
             .names_placeholders()
 }
 
-/// Makes the aggregations that run on columns skip placeholders. The others get their traces without them.
+/// Makes aggregations count the spans that a search selects, except placeholders. These still connect their relatives.
 pub(crate) fn leave_out_placeholders(query: &mut MetricsQuery) {
     let mut open = vec![&mut query.metrics];
     while let Some(metrics) = open.pop() {
         match metrics {
-            Metrics::Aggregation(one) if needs_traces(one) || counts_placeholders(one) => {}
+            Metrics::Aggregation(one) if counts_placeholders(one) => {}
             Metrics::Aggregation(aggregation) => {
+                if !is_filter(&aggregation.spans) {
+                    aggregation.spans.guard_against_placeholders();
+                }
                 let last = Spansets::Filter(Predicate::no_placeholder());
                 match &mut aggregation.spans {
                     Spansets::Pipeline(stages) => stages.push(last),

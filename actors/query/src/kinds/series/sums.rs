@@ -221,11 +221,8 @@ impl SpanSink for Adder {
         trace_id: TraceId,
         weight: f64,
     ) -> Result<(), Fault> {
-        let (aggregations, mut all) = (Arc::clone(&self.aggregations), spans.rows());
-        let mut sent = spans.rows_without_placeholders();
-        for one in &aggregations.of_traces {
-            let rows = sent.as_mut().filter(|_| !one.counts_placeholders);
-            let rows = rows.unwrap_or(&mut all);
+        for one in &Arc::clone(&self.aggregations).of_traces {
+            let rows = &mut spans.trace_rows(one.counts_placeholders);
             let _sets = Paid::for_scan(&self.shared, spans.len() * one.query.bytes_per_span())?;
             let sets = one.query.evaluate(rows)?;
             if sets.is_empty() {

@@ -1,6 +1,6 @@
 //! Describes the spans of a result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Spanset, TraceQuery};
 use crate::batch::StatusCode;
@@ -74,7 +74,7 @@ impl TraceQuery {
         });
         Ok(SpanDetails {
             spansets: spansets.collect(),
-            services: service_counts(&services, &statuses),
+            services: service_counts(&services, &statuses, &rows.replaced_placeholders()),
         })
     }
 }
@@ -105,9 +105,13 @@ fn within(value: &Value, room: &mut usize) -> Value {
     }
 }
 
-fn service_counts(services: &Column, statuses: &Column) -> Vec<ServiceCount> {
+fn service_counts(
+    services: &Column,
+    statuses: &Column,
+    left_out: &BTreeSet<usize>,
+) -> Vec<ServiceCount> {
     let mut counts: BTreeMap<&str, (u32, u32)> = BTreeMap::new();
-    for row in 0..services.indexes.len() {
+    for row in (0..services.indexes.len()).filter(|row| !left_out.contains(row)) {
         let (spans, errors) = counts.entry(service(services, row)).or_default();
         *spans += 1;
         *errors += u32::from(status(statuses, row) == StatusCode::Error);

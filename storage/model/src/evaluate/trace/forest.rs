@@ -1,7 +1,7 @@
 //! The places of a trace's spans in their tree, as nested sets.
 
 use crate::batch::SpanKind;
-use crate::evaluate::{RowsError, SpanRows};
+use crate::evaluate::{MessageRows, RowsError, SpanRows};
 use crate::query::{Field, Value};
 use crate::span_tree::{Subject, TreeNode, TreeSpan, span_tree};
 
@@ -27,7 +27,7 @@ impl Forest {
     /// The forest in `slot`, which is built on first use.
     pub(super) fn in_slot<'f>(
         slot: &'f mut Option<Self>,
-        rows: &mut dyn SpanRows,
+        rows: &mut MessageRows<'_>,
     ) -> Result<&'f Self, RowsError> {
         Ok(match slot {
             Some(forest) => forest,
@@ -78,7 +78,7 @@ impl Forest {
     }
 }
 
-fn tree_spans(rows: &mut dyn SpanRows) -> Result<Vec<TreeSpan>, RowsError> {
+fn tree_spans(rows: &mut MessageRows<'_>) -> Result<Vec<TreeSpan>, RowsError> {
     let (services, kinds) = (rows.column(&Field::service())?, rows.column(&Field::Kind)?);
     // Values of a column may repeat, so its indexes do not identify a service.
     let mut distinct: Vec<&Value> = services.values.iter().collect();
@@ -96,8 +96,11 @@ fn tree_spans(rows: &mut dyn SpanRows) -> Result<Vec<TreeSpan>, RowsError> {
             Value::Kind(kind) => *kind,
             _ => SpanKind::Unspecified,
         },
-        // The rows have none beside its span, unless the query asks for them.
-        is_placeholder: false,
     });
-    Ok(spans.collect())
+    let mut spans = Vec::from_iter(spans);
+    // Only a query that asks for placeholders has such rows. Without an id and a kind, they take no children from their spans.
+    for row in rows.replaced_placeholders() {
+        (spans[row].id, spans[row].kind) = (0, SpanKind::Unspecified);
+    }
+    Ok(spans)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Spanset;
 use super::forest::Forest;
 use super::structure::union;
-use crate::evaluate::{Column, Condition, RowsError, SpanRows};
+use crate::evaluate::{Column, Condition, MessageRows, RowsError};
 use crate::predicate::Comparison;
 use crate::query::{Aggregate, Expression, Join, Spansets, Statistic, Value};
 
@@ -24,8 +24,8 @@ pub(super) enum Stage {
 }
 
 /// The trace that is being evaluated.
-pub(super) struct Trace<'a> {
-    pub(super) rows: &'a mut dyn SpanRows,
+pub(super) struct Trace<'a, 'spans> {
+    pub(super) rows: &'a mut MessageRows<'spans>,
     pub(super) forest: Option<Forest>,
 }
 
@@ -96,7 +96,7 @@ impl Stage {
 
     pub(super) fn apply(
         &self,
-        trace: &mut Trace<'_>,
+        trace: &mut Trace<'_, '_>,
         mut sets: Vec<Set>,
     ) -> Result<Vec<Set>, RowsError> {
         if sets.is_empty() {
@@ -145,7 +145,7 @@ impl Stage {
 
 /// Applies both sides to each set. The result of a set keeps its attributes.
 fn joined(
-    trace: &mut Trace<'_>,
+    trace: &mut Trace<'_, '_>,
     (left, join, right): (&Stage, Join, &Stage),
     mut sets: Vec<Set>,
 ) -> Result<Vec<Set>, RowsError> {
