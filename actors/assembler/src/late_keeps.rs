@@ -162,6 +162,12 @@ impl LateKeeps {
             .min()
     }
 
+    /// Removes the keeps from before a time for which a primary has waited. A replay brings them back, however old they are.
+    pub(crate) fn forget_pending(&mut self, before: UnixNanos) {
+        self.notes
+            .retain(|_, late| !late.need.is_pending || late.record.decided_at >= before);
+    }
+
     /// A new primary copies the spans of these traces to all replicas. Its predecessor may have waited for a node to tell
     /// whether it has dropped some.
     pub(crate) fn resume(

@@ -150,6 +150,11 @@ impl ShardState {
         self.late_keeps.given_up()
     }
 
+    /// Stops waiting for the spans of keeps from before the recovery window, which no journal has any more.
+    pub fn forget_pending_keeps(&mut self, window_start: UnixNanos) {
+        self.late_keeps.forget_pending(window_start);
+    }
+
     /// This node becomes the primary. It continues what the previous primary may not have finished: keeps that no later
     /// span can change, and missing spans that must be copied to all replicas.
     pub fn begin_deciding(&mut self, step: &Step<'_>, effects: &mut Effects) {

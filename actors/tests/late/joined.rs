@@ -261,6 +261,41 @@ async fn a_late_keep_gets_the_spans_of_a_node_that_was_down_although_its_primary
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_recall_that_has_waited_beyond_the_recovery_window_stores_nothing() {
+    let cluster = single_copies();
+    let first = first(&cluster, false).await;
+    let ([first, second, third], moved) = grow(&cluster, first).await;
+    cluster.network.cut_off(&address(1));
+    pass(5).await;
+    let mut job = jobs(true);
+    job.retain(|job| job.trace == moved[0]);
+    send(&second, &job).await;
+    pass(150).await;
+    let blocks = || {
+        [2, 3].map(|node| {
+            std::fs::read_dir(cluster.data_dir(node).join("blocks"))
+                .unwrap()
+                .count()
+        })
+    };
+    tokio::join!(second.flush(), third.flush());
+    let before = blocks();
+    stop_all([second.node, third.node]).await;
+    cluster.clock.jump(8 * HOUR);
+    cluster.network.heal(&address(1));
+    let restarted = tokio::join!(cluster.restart(2), cluster.restart(3));
+    let [second, third] = <[Node; 2]>::from(restarted).map(|node| cluster.test_node(node));
+    pass(90).await;
+    tokio::join!(second.flush(), third.flush());
+    assert_eq!(
+        blocks(),
+        before,
+        "a block of this hour would outlast the retention of the trace"
+    );
+    stop_all([first.node, second.node, third.node]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_drop_is_recalled_although_the_page_could_not_wait_for_the_lookup() {
     let cluster = single_copies();
     let (nodes, _) = with_unknown_drops(&cluster).await;

@@ -359,6 +359,8 @@ impl AssemblerState {
             self.effects.verdicts.clear();
         }
         if role == ShardRole::Primary && self.role != role {
+            let window = self.shared.storage.recovery_window_nanos;
+            self.state.forget_pending_keeps(step.now.minus(window));
             self.state.begin_deciding(step, &mut self.effects);
         }
         self.lost_at = None;

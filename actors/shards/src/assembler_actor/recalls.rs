@@ -311,14 +311,15 @@ impl AssemblerState {
         }
         let window = self.shared.storage.recovery_window_nanos;
         let has_turn = self.recalls.waiting.is_empty() && self.reaches_all();
-        let is_due = |(_, until): &mut (_, UnixNanos)| {
-            (has_turn && now >= *until) || now.since(*until) > window
-        };
-        for (wanted, _) in Vec::from_iter(self.recalls.postponed.extract_if(.., is_due)) {
-            if has_turn {
-                self.recalls.waiting.push_back((wanted, RECALL_TRIES));
-            } else {
+        let has_expired = |until| now.since(until) > window;
+        let is_due =
+            |(_, until): &mut (_, UnixNanos)| (has_turn && now >= *until) || has_expired(*until);
+        for (wanted, until) in Vec::from_iter(self.recalls.postponed.extract_if(.., is_due)) {
+            // It would only store the kept spans again, in an hour that expires later.
+            if has_expired(until) {
                 self.log_failed_recall(&wanted);
+            } else {
+                self.recalls.waiting.push_back((wanted, RECALL_TRIES));
             }
         }
     }
