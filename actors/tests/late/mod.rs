@@ -5,6 +5,7 @@ mod damaged;
 mod joined;
 mod large;
 mod rates;
+mod undownloaded;
 mod unheard;
 
 use std::collections::{BTreeMap, BTreeSet};

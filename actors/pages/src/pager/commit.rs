@@ -105,6 +105,7 @@ fn split_traces(
     let (known, mut split_traces) = (shared.storage.known_verdicts(), Vec::new());
     let hour = write.bucket.start(shared.storage.bucket_nanos);
     let has_archives = !shared.cold.catalogue.hours().is_empty();
+    let has_unknown_archives = shared.last_unknown_hour(&write.tenant).is_some();
     for (key @ (shard, trace), numbers) in traces {
         let own = || numbers.iter().filter_map(|&at| write.summaries.get(at));
         // The archive of a copy's own hour has the same spans, so only the mark of the other node tells.
@@ -153,6 +154,7 @@ fn split_traces(
             is_divided: false,
         };
         split.is_divided = (has_earlier && split.others.is_empty())
+            || (may_be_divided && has_unknown_archives)
             || (may_be_divided && has_archives && split.has_moved_part(shared, &write.tenant));
         if !split.others.is_empty() || numbers.len() > 1 || split.is_divided {
             split_traces.push(Split {

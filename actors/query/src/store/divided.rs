@@ -211,9 +211,16 @@ impl<'a> Naming<'a> {
             )
     }
 
-    /// Adds the traces that archives of moved hours have too.
+    /// Adds the traces that archives of moved hours have too, or all if this node cannot tell.
     fn add_moved(&mut self, traces: &[(TraceKey, UnixNanos)]) -> Result<(), Gap> {
         if self.moved.is_empty() || traces.is_empty() {
+            return Ok(());
+        }
+        let first = self.store.first_bucket(*self.store.starts.start());
+        if self.store.shared.last_unknown_hour(&self.store.tenant) >= Some(first) {
+            traces
+                .iter()
+                .for_each(|(key, start)| self.add(key.1, *start));
             return Ok(());
         }
         let (store, keys) = (

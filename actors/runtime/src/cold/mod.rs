@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use spandrel_model::ids::Bucket;
+use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_model::settings::{
     ClusterSetting, ColdDay, ColdOrigin, ColdRevision, ColdTier, OwnRevisions,
 };
@@ -230,6 +230,28 @@ pub struct ReadPieces {
 }
 
 impl Shared {
+    /// The newest moved hour of a tenant whose traces the catalogue may not know, because a download has failed or is still
+    /// to come. A trace that it does not find may then be archived nevertheless.
+    pub fn last_unknown_hour(&self, tenant: &TenantId) -> Option<Bucket> {
+        let (cold, settings) = (&self.cold, self.cold.settings.last());
+        let moved = self.hidden_before(tenant)..settings.moved_before();
+        if moved.is_empty() {
+            return None;
+        }
+        let Ok(lacking) = cold.catalogue.lacking(Some(tenant)) else {
+            return Some(Bucket(moved.end.0 - 1));
+        };
+        let (known, lagging) = (cold.catalogue.hours(), cold.lagging(&settings));
+        // Each move replaces manifests. For the moment of their download, the block or the earlier manifest stands in.
+        let has_stand_in = |hour: &Bucket| {
+            !*cold.download_fails.borrow()
+                && (known.contains_key(hour) || self.storage.blocks.has_file(*hour))
+        };
+        let unknown = lagging.iter().copied().filter(|hour| !has_stand_in(hour));
+        let unknown = unknown.chain(lacking.iter().map(|id| id.bucket));
+        unknown.filter(|hour| moved.contains(hour)).max()
+    }
+
     /// Reads pieces of an archive for a query: from a restored copy, or else with one request to the store.
     pub async fn read_archive(
         self: &Arc<Self>,

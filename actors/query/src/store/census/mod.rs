@@ -113,6 +113,15 @@ impl Store {
         self.tolerate(task.count_all().await, &self.starts)?;
         Ok(task.into_state()?.sink)
     }
+
+    /// If the catalogue lacks the ids of an archive, its traces may count here and again on the coordinator.
+    fn note_unknown_archives(&self) -> Result<(), Gap> {
+        let archives = self.archives()?;
+        if (archives.lacking()?.iter()).any(|id| archives.needed().contains(&id.bucket)) {
+            self.note(Gap::Unarchived);
+        }
+        Ok(())
+    }
 }
 
 impl<Sink: TraceSink> Task<Count<Sink>> {
@@ -131,7 +140,10 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
         if self.store.archives.get().is_some() {
             let divided = self
                 .store
-                .step(|store| Ok(store.continued_in_blocks(|_| true, |_, trace| trace.is_divided)?))
+                .step(|store| {
+                    store.note_unknown_archives()?;
+                    Ok(store.continued_in_blocks(|_| true, |_, trace| trace.is_divided)?)
+                })
                 .await?;
             let count = &mut *self.state();
             count

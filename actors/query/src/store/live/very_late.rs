@@ -56,6 +56,9 @@ impl Store {
         let moved =
             self.shared.hidden_before(&self.tenant)..self.port.cold_settings().moved_before();
         if !moved.is_empty() {
+            if self.shared.last_unknown_hour(&self.tenant).is_some() {
+                self.note(Gap::Lagging);
+            }
             let archived = self
                 .shared
                 .cold

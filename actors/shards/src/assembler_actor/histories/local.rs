@@ -135,6 +135,7 @@ impl<'a> Read<'a> {
                 .filter(|one| one.request.reach != Reach::Entry);
             let keys = Vec::from_iter(wanted.map(|one| (one.shard, one.request.trace_id)));
             let is_read = self.read_blocks(&tenant, &keys).is_ok();
+            let has_unknown_hours = self.shared.last_unknown_hour(&tenant).is_some();
             let moved = (moved_before > Bucket(0)).then(|| {
                 self.shared
                     .cold
@@ -153,10 +154,12 @@ impl<'a> Read<'a> {
                 }
             }
             let has_peers = self.has_peers;
-            for one in self
-                .of(&tenant)
-                .filter(|one| has_peers && one.history.counts().0 < one.expected)
-            {
+            let may_lack = |one: &Reading| {
+                let is_short = one.history.counts().0 < one.expected;
+                (has_peers && is_short)
+                    || (has_unknown_hours && (is_short || one.request.reach == Reach::Cluster))
+            };
+            for one in self.of(&tenant).filter(|one| may_lack(one)) {
                 one.lack = Lack::Spans;
             }
         }
