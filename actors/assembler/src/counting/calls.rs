@@ -1,6 +1,6 @@
 //! The calls of a trace whose edges depend on other spans, and their settling.
 //!
-//! A server's caller is the service of its parent. A client calls an external peer only if no span answers it, and a
+//! A server's caller is usually its parent. A client calls an external peer only if no span answers it, and a
 //! consumer counts only if no consumer below it does. Spans arrive in any order, so these wait in their entry until the
 //! trace has ended. A verdict would be too early, because an error keeps a trace before its other spans arrive.
 //!
@@ -15,10 +15,11 @@ use smallvec::SmallVec;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::services::limits::MAX_COUNTED_NAME_BYTES;
 use spandrel_model::services::{
-    CountedAt, EdgeKind, OTHER, PropagationCheck, RowKey, Subject, TenantCounter,
+    CountedAt, EdgeKind, PropagationCheck, RowKey, Subject, TenantCounter,
 };
 use spandrel_model::summary::SpanClass;
 
+use super::Halves;
 use crate::entry::Entry;
 use crate::reopened::OpenCall;
 use crate::state::{ShardState, Step, Waited};
@@ -90,12 +91,16 @@ pub(crate) struct Call {
     /// False for a span that is listed only for the edges of others.
     pub(crate) has_edge: bool,
     pub(crate) is_error: bool,
-    /// Settling has found the parent of this server.
+    /// Settling has found the caller of this server.
     pub(crate) has_caller: bool,
 }
 
 impl Call {
     pub(crate) const NO_NAME: u32 = u32::MAX;
+
+    fn is_called_server(&self) -> bool {
+        self.kind == SpanKind::Server && self.has_edge
+    }
 
     fn key(&self) -> (u64, SpanKind) {
         (u64::from_ne_bytes(self.parent), self.kind)
@@ -262,51 +267,42 @@ impl<'a> Settling<'a, '_> {
         is_child.then_some(first)
     }
 
-    /// Counts the servers whose parents the entry has.
+    /// Counts the servers whose callers the entry has.
     fn count_callers(&mut self, calls: &mut [Call]) {
-        if !calls.iter().any(|call| call.kind == SpanKind::Server) {
+        let rows = &self.entry.rows;
+        let id_of = |row: u32| u64::from_ne_bytes(rows[row as usize].span_id);
+        let ends = |call: &Call| [id_of(call.row), u64::from_ne_bytes(call.parent)];
+        let servers = calls.iter().filter(|call| call.is_called_server());
+        let mut ids: SmallVec<[u64; 16]> = servers.flat_map(ends).collect();
+        if ids.is_empty() {
             return;
         }
-        for at in 0..calls.len() {
-            let parent = calls[at];
-            if parent.service != Call::NO_NAME {
-                let has_failed = parent.kind == SpanKind::Client && parent.is_error;
-                self.count_servers(calls, parent.row, |this| {
-                    (this.name(parent.service), has_failed)
-                });
+        ids.sort_unstable();
+        ids.dedup();
+        let mut halves: SmallVec<[Halves<&[u8]>; 16]> =
+            SmallVec::from_elem(Halves::default(), ids.len());
+        for row in 0..self.entry.span_count() {
+            if let Ok(at) = ids.binary_search(&id_of(row))
+                && let Some(class) = self.class(row)
+            {
+                halves[at].add(
+                    class.service.as_bytes(),
+                    class.kind,
+                    class.status == StatusCode::Error,
+                );
             }
         }
-        for row in 0..self.entry.span_count() {
-            self.count_servers(calls, row, |this| match this.class(row) {
-                Some(class) => {
-                    let shape = (class.kind, class.status);
-                    let has_failed = shape == (SpanKind::Client, StatusCode::Error);
-                    (RowKey::service(class.service.as_bytes()), has_failed)
-                }
-                None => (OTHER.as_bytes(), false),
-            });
+        // The rows without a class are listed.
+        for call in calls.iter().filter(|call| call.service != Call::NO_NAME) {
+            if let Ok(at) = ids.binary_search(&id_of(call.row)) {
+                halves[at].add(self.name(call.service), call.kind, call.is_error);
+            }
         }
-    }
-
-    /// Counts the servers below a row, unless a row with the same id has. `caller` gives the row's service, and whether
-    /// it is a failed client.
-    fn count_servers(
-        &mut self,
-        calls: &mut [Call],
-        row: u32,
-        caller: impl FnOnce(&Self) -> (&'a [u8], bool),
-    ) {
-        let first = self.child(calls, row, SpanKind::Server);
-        let Some(first) = first.filter(|first| !calls[*first].has_caller) else {
-            return;
-        };
-        let (key, (service, has_failed)) = (calls[first].key(), caller(self));
-        for call in calls[first..]
-            .iter_mut()
-            .take_while(|call| call.key() == key)
-        {
-            call.has_caller = true;
-            if call.has_edge {
+        for call in calls.iter_mut().filter(|call| call.is_called_server()) {
+            let [own, parent] = ends(call).map(|id| &halves[ids.partition_point(|it| *it < id)]);
+            if let Some((service, has_failed)) = own.caller(parent) {
+                call.has_caller = true;
+                let service = RowKey::service(service);
                 self.count(call, EdgeKind::FromService, service, has_failed);
             }
         }
@@ -318,7 +314,7 @@ impl<'a> Settling<'a, '_> {
         // Zipkin's libraries give a server span the id of its client span, instead of making it the child.
         let id_of = |call: &Call| u64::from_ne_bytes(entry.rows[call.row as usize].span_id);
         let server_ids = LazyCell::new(|| {
-            let servers = calls.iter().filter(|call| call.kind == SpanKind::Server);
+            let servers = calls.iter().filter(|call| call.is_called_server());
             let mut ids: SmallVec<[u64; 16]> = servers.map(id_of).collect();
             ids.sort_unstable();
             ids

@@ -446,20 +446,27 @@ fn a_client_that_arrives_after_its_server_was_settled_is_no_external_call() {
 }
 
 #[test]
-fn a_placeholder_is_not_counted() {
-    let mut shard = CountingShard::new();
-    let attribute = Some((CUT_KEY, "trace_spans"));
+fn a_call_counts_once_although_its_server_is_rejected_at_first() {
+    let (client, server) = (sent(2, 0, "shop", Client), sent(3, 2, "pay", Server));
     let placeholder = Sent {
-        attribute,
-        ..sent(3, 2, "pay", Server)
+        attribute: Some((CUT_KEY, "trace_spans")),
+        ..server.clone()
     };
-    shard.apply(&[sent(2, 0, "shop", Client), placeholder], true);
-    shard.wait(IDLE_SECONDS);
-    let (spans, edges) = shard.sums();
-    assert_eq!(
-        (Vec::from_iter(spans.into_keys()), edges),
-        (vec!["shop".to_owned()], Sums::new())
-    );
+    for pause in [0, IDLE_SECONDS] {
+        let mut shard = CountingShard::new();
+        for (span, pause) in [
+            (&client, pause),
+            (&placeholder, IDLE_SECONDS),
+            (&server, IDLE_SECONDS),
+        ] {
+            assert!(!shard.sums().0.contains_key("pay"));
+            shard.apply(std::slice::from_ref(span), true);
+            shard.wait(pause);
+        }
+        let (spans, edges) = shard.sums();
+        assert_eq!(spans["pay"], (1, 0, 3));
+        assert_eq!(edges, [("shop > psp".to_owned(), (1, 0, 2))].into());
+    }
 }
 
 #[test]
@@ -513,14 +520,29 @@ fn propagation_is_checked_in_traces_that_have_ended() {
 }
 
 #[test]
-fn both_halves_of_a_shared_span_are_one_call() {
-    let mut shard = CountingShard::new();
-    let spans = [
-        sent(1, 0, "shop", Internal),
-        sent(2, 1, "shop", Client),
+fn both_halves_of_a_shared_span_are_one_call_in_any_order() {
+    let failed = Sent {
+        is_error: true,
+        ..sent(2, 1, "shop", Client)
+    };
+    let halves = [
+        failed,
         sent(2, 1, "pay", Server),
+        sent(3, 2, "pay", Client),
+        sent(3, 2, "mail", Server),
     ];
-    shard.apply(&spans, true);
-    shard.wait(IDLE_SECONDS);
-    assert_eq!(Vec::from_iter(shard.sums().1.into_keys()), ["shop > pay"]);
+    // After a root that another node has counted, the calls go by the history.
+    for (order, is_own) in (0..24).flat_map(|order| [(order, true), (order, false)]) {
+        let (mut shard, mut left, mut choice) = (CountingShard::new(), halves.to_vec(), order);
+        shard.apply(&[sent(1, 0, "shop", Internal)], is_own);
+        for count in (1..=halves.len()).rev() {
+            shard.apply(&[left.remove(choice % count)], true);
+            shard.wait(1);
+            choice /= count;
+        }
+        shard.wait(IDLE_SECONDS);
+        let expected = [("shop > pay", (1, 1, 2)), ("pay > mail", (1, 0, 3))];
+        let expected = expected.map(|(edge, sums)| (edge.to_owned(), sums));
+        assert_eq!(shard.sums().1, expected.into(), "{order}, {is_own}");
+    }
 }

@@ -1,5 +1,6 @@
 //! Counts the new spans of records that this process has numbered, before any decision about their traces.
 
+mod caller;
 mod calls;
 #[cfg(test)]
 mod calls_test;
@@ -17,6 +18,7 @@ use super::state::{Applied, Effects, ShardState, Step};
 use super::symbols::Symbols;
 use calls::Call;
 
+pub(crate) use self::caller::Halves;
 pub(crate) use calls::{Calls, Ending, Name};
 pub(crate) use named::{HeldSpan, Named, Role};
 

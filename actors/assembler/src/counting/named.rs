@@ -85,16 +85,14 @@ impl<'a> Named<'a> {
     pub(crate) fn role(&self) -> Role {
         let (span, has_parent) = (self.span, !self.span.parent_span_id.is_zero());
         let (has_edge, is_child) = match span.kind {
+            _ if span.target.is_placeholder => (false, false),
             SpanKind::Server => (has_parent, has_parent),
             SpanKind::Client if span.target.kind == TargetKind::Database => (false, false),
             SpanKind::Client => (span.target.kind == TargetKind::Peer, has_parent),
             SpanKind::Consumer => (!span.target.is_poll, has_parent),
             _ => (false, false),
         };
-        Role {
-            has_edge: has_edge && !span.target.is_placeholder,
-            is_child,
-        }
+        Role { has_edge, is_child }
     }
 
     pub(crate) fn held(&self) -> HeldSpan {

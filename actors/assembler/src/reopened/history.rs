@@ -7,7 +7,7 @@ use spandrel_model::ids::UnixNanos;
 use spandrel_model::policy::{LeafBits, TraceFacts, Upstream};
 use spandrel_model::services::{CountedAt, EdgeKind, OTHER, RowKey, Subject, TenantCounter};
 
-use crate::counting::{Name, Named, Role};
+use crate::counting::{Halves, Name, Named, Role};
 use crate::limits::MAX_HISTORY_SERVICES;
 use crate::settings::CompiledSettings;
 
@@ -27,9 +27,8 @@ enum Edge {
 /// The known relatives of a span id.
 #[derive(Debug, Clone, Copy, Default)]
 struct Relative {
-    /// The place of its service in the list; `None` while only children of it have come.
-    service: Option<u16>,
-    is_failed_client: bool,
+    /// The places of its services in the list. It has none while only children of it have come.
+    halves: Halves<u16>,
     call: Edge,
     message: Edge,
 }
@@ -160,12 +159,7 @@ impl History {
         }
         let service = self.service_number(named.service);
         let own = self.relatives.entry(span.span_id.0).or_default();
-        if own.service.is_none() {
-            (own.service, own.is_failed_client) = (
-                Some(service),
-                span.kind == SpanKind::Client && named.is_error(),
-            );
-        }
+        own.halves.add(service, span.kind, named.is_error());
         if has_edge && span.kind != SpanKind::Server && *own.edge(span.kind) == Edge::None {
             *own.edge(span.kind) = if counts { Edge::Waiting } else { Edge::Counted };
         }
@@ -190,7 +184,7 @@ impl History {
         }
     }
 
-    /// Counts a call if its other end has come, or if it is due. Returns false if it goes on waiting.
+    /// Counts a call if it is due and no child has taken it. Returns false if it goes on waiting.
     pub(super) fn settle(
         &mut self,
         call: &OpenCall,
@@ -198,20 +192,16 @@ impl History {
         counter: &mut TenantCounter<'_>,
     ) -> bool {
         if call.kind == SpanKind::Server {
-            let parent = self
-                .relatives
-                .get(&call.parent)
-                .copied()
-                .unwrap_or_default();
-            if let Some(service) = parent.service {
-                let caller = self.services.get(usize::from(service));
-                let caller = caller.map_or(OTHER.as_bytes(), |name| RowKey::service(name));
-                call.count(
-                    EdgeKind::FromService,
-                    caller,
-                    parent.is_failed_client,
-                    counter,
-                );
+            // A span that shares its id or that of its parent may still come.
+            if !is_due {
+                return false;
+            }
+            let halves = |id| self.relatives.get(id).copied().unwrap_or_default().halves;
+            let caller = halves(&call.id).caller(&halves(&call.parent));
+            if let Some((service, has_failed)) = caller {
+                let service = self.services.get(usize::from(service));
+                let service = service.map_or(OTHER.as_bytes(), |name| RowKey::service(name));
+                call.count(EdgeKind::FromService, service, has_failed, counter);
                 return true;
             }
         } else if let Some(own) = self.relatives.get_mut(&call.id) {

@@ -146,7 +146,7 @@ impl ReopenedTrace {
         self.history.complete(facts);
     }
 
-    /// Counts the calls whose other ends have come, and those that have waited long enough. Without a step, all have.
+    /// Counts the calls that have waited long enough. Without a step, all have.
     pub(super) fn settle(&mut self, step: Option<&Step<'_>>, counter: &mut TenantCounter<'_>) {
         let version = self.policy_version;
         // A node that is short of memory waits for no call.
