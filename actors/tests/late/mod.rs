@@ -5,6 +5,7 @@ mod damaged;
 mod joined;
 mod large;
 mod rates;
+mod twins;
 mod undownloaded;
 mod unheard;
 

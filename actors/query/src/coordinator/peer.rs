@@ -13,6 +13,7 @@ use spandrel_model::ids::{NodeId, TenantId};
 use spandrel_model::predicate::Test;
 use spandrel_model::settings::VERSION_0_3;
 use spandrel_raft::ClusterState;
+use spandrel_runtime::history::size_limits;
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::wire::{QueryAnswer, QueryRequest};
@@ -109,6 +110,16 @@ impl Peer<'_> {
         }
     }
 
+    /// Doubts an older node that has judged whole traces, if a limit may have cut some.
+    pub(crate) fn doubt_cut_traces<T>(&self, part: &mut Part<T>, range: Times) {
+        let (shared, state) = (&self.coordinator.local().shared, self.coordinator.state());
+        if self.coordinator.is_older(self.node, VERSION_0_3)
+            && !size_limits(shared, &state, self.tenant).is_empty()
+        {
+            self.doubt(part, OlderFault::Placeholders, range);
+        }
+    }
+
     /// Counts the answer of an older node as damaged, so that another holder is asked or the receipt names it.
     pub(crate) fn doubt<T>(&self, part: &mut Part<T>, fault: OlderFault, range: Times) {
         if self.coordinator.is_older(self.node, VERSION_0_3) {
@@ -131,6 +142,8 @@ pub(crate) enum OlderFault {
     Names,
     #[error("misses a trace whose matching spans lie in different places")]
     Parts,
+    #[error("takes a rejected span that was sent again for two")]
+    Placeholders,
 }
 
 impl OlderFault {

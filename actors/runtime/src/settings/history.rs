@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::otlp::SIZE_LIMITS;
 use spandrel_model::otlp::{Rule, RulesFile};
 use spandrel_model::settings::{ClusterSetting, ColdOrigin, Kind, StoredSettings};
 use spandrel_model::tenancy::Limit;
@@ -83,7 +84,7 @@ pub fn size_limits(shared: &Shared, state: &ClusterState, tenant: &TenantId) -> 
     let oldest = shared
         .hidden_before(tenant)
         .start(shared.storage.bucket_nanos);
-    let mut sizes = vec![Limit::TraceBytes, Limit::TraceSpans];
+    let mut sizes = SIZE_LIMITS.to_vec();
     sizes.retain(|size| {
         limits.of(tenant).value(*size).is_some() || may_have_had(state, tenant, *size, oldest)
     });

@@ -1,7 +1,7 @@
 //! The parts of spans that a query reads, so that a page need not rebuild the others.
 
 use crate::otlp::parts::{RawPair, reduced};
-use crate::otlp::{CUT_KEY, number};
+use crate::otlp::{CUT_KEY, SIZE_LIMITS, number};
 use crate::predicate::{Predicate, Test};
 use crate::query::{Field, Scope, Spansets};
 
@@ -114,6 +114,10 @@ impl Projection {
             Test::Exists(key) => self.add_anywhere(Some(key)),
             Test::Number(condition) => self.add_anywhere(Some(&condition.key)),
             Test::Pattern(key, _) => self.add_anywhere(key.as_ref()),
+            Test::Value(text) if SIZE_LIMITS.iter().any(|limit| limit.name() == text) => {
+                self.keys.push(CUT_KEY.to_owned());
+                self.add_anywhere(None);
+            }
             Test::Value(_) | Test::Contains(_) => self.add_anywhere(None),
             Test::Service(_)
             | Test::Operation(_)

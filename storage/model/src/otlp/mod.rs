@@ -40,7 +40,8 @@ pub use parts::{
     service_of,
 };
 pub use placeholder::{
-    CUT_KEY, may_have_placeholders, placeholder, replaced_placeholders, visit_placeholders,
+    CUT_KEY, SIZE_LIMITS, may_have_placeholders, placeholder, replaced_placeholders,
+    visit_placeholders,
 };
 pub use report::{ChangeReason, ChangedSpans, InvalidRequest, RejectReason, RejectedSpans};
 pub use rescan::rescan;

@@ -19,6 +19,9 @@ use crate::tenancy::Limit;
 /// The attribute of a placeholder. Its value is the name of the limit.
 pub const CUT_KEY: &str = "spandrel.cut";
 
+/// The limits that can cut a trace.
+pub const SIZE_LIMITS: [Limit; 2] = [Limit::TraceBytes, Limit::TraceSpans];
+
 /// Field numbers that only a placeholder needs.
 const SPAN_ID: u32 = 2;
 const PARENT_SPAN_ID: u32 = 4;

@@ -1,8 +1,8 @@
-//! Keeps the placeholders of cut traces from matching by what they lack.
+//! Keeps the placeholders of cut traces from matching by what they lack, or by the name of their limit.
 
 use super::{Field, Scope, Spansets};
 use crate::evaluate::Projection;
-use crate::otlp::{CUT_KEY, Filters};
+use crate::otlp::{CUT_KEY, Filters, SIZE_LIMITS};
 use crate::predicate::{Check, Predicate, Test};
 
 impl Predicate {
@@ -15,7 +15,7 @@ impl Predicate {
 }
 
 impl Spansets {
-    /// Lets no placeholder meet a condition such as `span.user = nil`, which its span may not meet. A query that asks for
+    /// Lets no placeholder meet a condition such as `span.user = nil` or `contains("span")`, which its span may not meet. A query that asks for
     /// placeholders stays as it is.
     pub fn guard_against_placeholders(&mut self) {
         if !Projection::of(self).names_placeholders() {
@@ -25,15 +25,20 @@ impl Spansets {
 }
 
 fn guard(predicate: &mut Predicate) {
-    let holds_by_absence = match predicate {
+    let mut limits = SIZE_LIMITS.iter().map(|limit| limit.name());
+    let may_differ = match predicate {
         Predicate::All(parts) | Predicate::Any(parts) => return parts.iter_mut().for_each(guard),
         Predicate::Not(_) => true,
+        Predicate::Test(Test::Contains(text)) => {
+            limits.any(|name| name.contains(&text.to_lowercase()))
+        }
+        Predicate::Test(Test::Pattern(None, pattern)) => limits.any(|name| pattern.matches(name)),
         Predicate::Test(test) => matches!(
             test,
             Test::Computed(_) | Test::Field(Field::StatusMessage | Field::Size, _)
         ),
     };
-    if holds_by_absence && reads_beyond_header(predicate) {
+    if may_differ && reads_beyond_header(predicate) {
         *predicate = Predicate::All(vec![std::mem::take(predicate), Predicate::no_placeholder()]);
     }
 }

@@ -25,6 +25,7 @@ use spandrel_model::ids::{ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::search::{
     Cursor, FoundTrace, Receipt, SearchAnswer, SearchOrder, SearchRequest, add_missing,
 };
+use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::settings::VERSION_0_2;
 use spandrel_runtime::limits::PRESSURE_RETRY_MS;
 use spandrel_runtime::wire::query_answer::Answer;
@@ -95,6 +96,9 @@ impl ClusterQuery for SearchRound {
             }
             found => found?,
         };
+        if !SearchPlan::new(&request.filter).is_whole {
+            peer.doubt_cut_traces(&mut part, self.range());
+        }
         if let Some(fault) = OlderFault::of_tests(&request.filter.query.tests()) {
             peer.doubt(&mut part, fault, self.range());
         }

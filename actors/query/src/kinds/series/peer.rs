@@ -17,6 +17,7 @@ use super::Summing;
 use super::message::{
     CellsRequest, OpenedSums, decode_series, decode_sums, encode_series_request, encode_sums,
 };
+use super::selection::needs_traces;
 use super::sums::Sums;
 use crate::coordinator::{ClusterQuery, OlderFault, Peer, PeerError, RemoteReader, WRONG_ANSWER};
 use crate::coverage::Part;
@@ -48,6 +49,15 @@ impl ClusterQuery for Summing<'_> {
             return Err(WRONG_ANSWER);
         };
         let (opened, mut part) = decode_series(answer, self.request)?.replace(());
+        if self
+            .request
+            .query
+            .aggregations()
+            .into_iter()
+            .any(needs_traces)
+        {
+            peer.doubt_cut_traces(&mut part, self.range());
+        }
         if let Some(fault) = OlderFault::of_tests(&self.request.query.tests()) {
             peer.doubt(&mut part, fault, self.range());
         }

@@ -11,7 +11,8 @@ use spandrel_model::limits::MAX_MATCHED_SPANS;
 use spandrel_model::predicate::Predicate;
 use spandrel_model::summary::TraceSummary;
 use spandrel_storage::block::BlockError;
-use spandrel_storage::page::PageReader;
+use spandrel_storage::page::{EncodedPage, PageReader};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Located, by_part};
 use crate::coverage::{Fault, Gap};
@@ -71,18 +72,19 @@ impl Described {
 
     /// Whether it covers the whole trace, whose spans are loaded if that is in doubt.
     pub(crate) fn is_whole(&self, trace: &Located, loaded: &Loaded) -> bool {
-        let mut ids = BTreeSet::new();
+        // Different spans can have the same id.
+        let mut hashes = BTreeSet::new();
         let parts = trace.parts.iter().filter(|_| self.is_in_doubt(trace));
-        for page in parts.filter_map(|place| loaded.page(place).ok()) {
-            if let Ok(mut reader) = PageReader::open(&page.bytes) {
-                ids.extend(
-                    page.fragments_of(trace.key())
-                        .iter()
-                        .flat_map(|one| reader.ids_of(one).unwrap_or_default()),
-                );
-            }
-        }
-        self.covers_others && ids.len() <= self.summary.span_count as usize
+        let mut pages = parts.filter_map(|place| loaded.page(place).ok());
+        let add = |page: &EncodedPage| {
+            let fragments = Vec::from_iter(page.fragments_of(trace.key()));
+            PageReader::open(&page.bytes)?.visit_all(&fragments, &mut |_, span| {
+                hashes.extend([xxh3_64(span.span)])
+            })
+        };
+        self.covers_others
+            && pages.try_for_each(add).is_ok()
+            && hashes.len() <= self.summary.span_count as usize
     }
 }
 

@@ -1,5 +1,8 @@
 //! The places of a trace's spans in their tree, as nested sets.
 
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+
 use crate::batch::SpanKind;
 use crate::evaluate::{MessageRows, RowsError, SpanRows};
 use crate::query::{Field, Value};
@@ -16,6 +19,8 @@ pub(super) struct Place {
     /// Spans with the same number are siblings, also under a missing parent. `None` for a root.
     pub(super) family: Option<usize>,
     pub(super) children: usize,
+    /// The row that has its children in the tree, if that is another version of the same span.
+    pub(super) twin: Option<u32>,
     pub(super) has_parent_id: bool,
 }
 
@@ -70,11 +75,34 @@ impl Forest {
         while let Some(finished) = open.pop() {
             places[finished].right = next();
         }
+        share_children(spans, &mut places);
         Self(places)
+    }
+
+    /// The row below which the children of a row are.
+    pub(super) fn as_parent(&self, row: u32) -> u32 {
+        self.place(row).twin.unwrap_or(row)
     }
 
     pub(super) fn place(&self, row: u32) -> Place {
         self.0.get(row as usize).copied().unwrap_or_default()
+    }
+}
+
+/// Makes all versions of a span the parents of its children. The tree has them below the one that happened to come first.
+fn share_children(spans: &[TreeSpan], places: &mut [Place]) {
+    let key = |span: &TreeSpan| (span.id, span.parent_id, span.service, span.kind as u8);
+    let all = spans.iter().zip(&*places).zip(0..);
+    let parents: HashMap<_, _, FixedState> = all
+        .filter(|((_, place), _)| place.children > 0)
+        .map(|((span, place), row)| (key(span), (row, place.children)))
+        .collect();
+    for (span, place) in spans.iter().zip(places) {
+        if place.children == 0
+            && let Some((row, children)) = parents.get(&key(span))
+        {
+            (place.twin, place.children) = (Some(*row), *children);
+        }
     }
 }
 

@@ -39,18 +39,22 @@ impl Forest {
     /// Prepares the test whether a row is in the relation to one of the others.
     fn test<'a>(&'a self, relation: Relation, others: &'a [u32]) -> Box<dyn Fn(u32) -> bool + 'a> {
         let places = others.iter().map(|row| self.place(*row));
+        let as_parents = others.iter().map(|row| self.as_parent(*row));
         match relation {
-            Relation::Child => Box::new(move |row| {
-                let is_other = |parent| others.binary_search_by_key(&parent, |row| *row as usize);
-                self.place(row)
-                    .parent
-                    .is_some_and(|parent| is_other(parent).is_ok())
-            }),
+            Relation::Child => {
+                let parents = sorted(as_parents.map(|row| Some(row as usize)));
+                Box::new(move |row| parents.binary_search(&self.place(row).parent).is_ok())
+            }
             Relation::Parent => {
                 let parents = sorted(places.filter_map(|place| place.parent));
-                Box::new(move |row| parents.binary_search(&(row as usize)).is_ok())
+                Box::new(move |row| {
+                    parents
+                        .binary_search(&(self.as_parent(row) as usize))
+                        .is_ok()
+                })
             }
             Relation::Descendant => {
+                let places = as_parents.map(|row| self.place(row));
                 let mut outermost = sorted(places.map(|place| (place.left, place.right)));
                 outermost.dedup_by(|inner, outer| inner.0 < outer.1);
                 Box::new(move |row| {
@@ -64,7 +68,7 @@ impl Forest {
             Relation::Ancestor => {
                 let lefts = sorted(places.map(|place| place.left));
                 Box::new(move |row| {
-                    let place = self.place(row);
+                    let place = self.place(self.as_parent(row));
                     let next = lefts.get(lefts.partition_point(|left| *left <= place.left));
                     next.is_some_and(|left| *left < place.right)
                 })
