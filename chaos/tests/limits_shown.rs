@@ -242,6 +242,7 @@ async fn check_rejected_parent(node: &NodeProcess, has_arrived: bool) {
         ("{ name = `step 1` } >> {}", 200 + arrived),
         ("{ name = `step 1` } !>> { name != `step 1` }", 0),
         ("{ status = error } > {}", 200),
+        ("{ contains(`Spans`) }", 0),
         ("{ status = error && span.job = nil } > {}", 0),
         ("{ span.job = `sync` } > {}", 200 * arrived),
         (
@@ -291,6 +292,9 @@ async fn check_rejected_parent(node: &NodeProcess, has_arrived: bool) {
     }
     let flow = get(node, &format!("/v1/traces/{id}/flow")).await;
     assert_eq!(flow["traces"][0]["errorCount"], 1);
+    assert!(flow["receipt"].to_string().contains("trace_spans"));
+    assert_eq!(found(node, "value=trace_spans").await.len(), 1);
+    assert!(drawn(node, MANY_SPANS).await.contains("  202 spans"));
     let jaeger = &get(node, &format!("/jaeger/api/traces/{id}")).await["data"][0];
     assert_eq!(jaeger["spans"].as_array().unwrap().len(), 202);
     assert!(jaeger.to_string().contains("the limit trace_spans"));

@@ -105,7 +105,7 @@ impl<'a> CutResults<'a> {
         let Some((first, last)) = starts.values().min().zip(starts.values().max()) else {
             return Vec::new();
         };
-        let search = SearchRequest {
+        let mut search = SearchRequest {
             tenant: self.request.tenant.clone(),
             filter: SearchFilter {
                 query,
@@ -120,16 +120,22 @@ impl<'a> CutResults<'a> {
             spans_per_set: 0,
             timeout_ms: self.budget.left_ms(),
         };
-        let Ok(mut answer) = in_time(search.timeout_ms, self.query.search(search)).await else {
-            self.is_incomplete = true;
-            return Vec::new();
-        };
-        answer.receipt.accept_expired_drops();
-        self.is_incomplete |= !answer.receipt.is_complete() || answer.next.is_some();
-        answer
-            .traces
-            .retain(|trace| starts.contains_key(&trace.trace_id));
-        answer.traces
+        let mut found = Vec::new();
+        while !self.budget.is_over()
+            && let Ok(mut answer) =
+                in_time(search.timeout_ms, self.query.search(search.clone())).await
+        {
+            answer.receipt.accept_expired_drops();
+            self.is_incomplete |= !answer.receipt.is_complete();
+            let traces = answer.traces.into_iter();
+            found.extend(traces.filter(|trace| starts.contains_key(&trace.trace_id)));
+            if answer.next.is_none() || found.len() >= starts.len() {
+                return found;
+            }
+            (search.cursor, search.timeout_ms) = (answer.next, self.budget.left_ms());
+        }
+        self.is_incomplete = true;
+        found
     }
 
     /// The spans and errors of a trace; `None` if it cannot be read whole.

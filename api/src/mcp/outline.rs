@@ -62,9 +62,7 @@ fn subtree(rows: &[Row], top: Option<usize>) -> Result<Range<usize>, ApiError> {
 }
 
 fn answer(outline: &Outline, rows: Range<usize>, mut head: TraceHead) -> Answer {
-    let is_span = |row: &&Row| matches!(row.content, Content::Span { .. });
-    let spans = outline.rows.iter().filter(is_span).count() + outline.left_out_spans;
-    head.span_count = u32::try_from(spans).unwrap_or(u32::MAX);
+    head.span_count = outline.span_count();
     head.cut_by.clone_from(&outline.cut_by);
     let mut answer = Answer::new(head);
     let first_error = outline.first_error.as_ref();

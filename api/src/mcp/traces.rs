@@ -56,12 +56,17 @@ pub(super) async fn compare(
     let (a_id, a) = named_trace(&mcp, &tenant, &mut parameters, "a").await?;
     let (b_id, b) = named_trace(&mcp, &tenant, &mut parameters, "b").await?;
     parameters.finish()?;
-    let answer = Answer::new(json!({
+    let mut heads = json!({
         "complete": a.is_complete() && b.is_complete(),
         "a": head_of(a_id, &a),
         "b": head_of(b_id, &b),
-    }));
-    let answer = move |compared| comparison(answer, compared);
+    });
+    let answer = move |compared: TraceComparison| {
+        // The holders' numbers are from before the spans were read.
+        heads["a"]["spanCount"] = compared.a.span_count.into();
+        heads["b"]["spanCount"] = compared.b.span_count.into();
+        comparison(Answer::new(heads), compared)
+    };
     Ok(chosen::compare(&mcp.analysis_slots, [a_id, b_id], [a, b], answer).await?)
 }
 

@@ -125,7 +125,7 @@ pub fn draw(heading: &Heading, trace: &TracesData, drawing: &Drawing) -> String 
     debug_assert!(added.is_ok(), "{added:?}");
     let outline = Outline::of(given.placed_within(heading.extent));
     let mut canvas = Canvas::new(&outline, drawing);
-    canvas.heading(heading, spans.len());
+    canvas.heading(heading);
     if spans.is_empty() {
         canvas.line("no spans");
         return canvas.out;
@@ -178,7 +178,7 @@ impl<'d> Canvas<'d> {
         }
     }
 
-    fn heading(&mut self, heading: &Heading, spans: usize) {
+    fn heading(&mut self, heading: &Heading) {
         let id = self.paint(Style::Strong, &escape(&heading.trace_id));
         let _ = writeln!(self.out, "trace {id}");
         let request = self
@@ -191,7 +191,7 @@ impl<'d> Canvas<'d> {
             "{}  {}{request}  {}  {}  {}",
             escape(&heading.state),
             format_duration(self.outline.duration_nanos.into()),
-            counted(spans, "span", "spans"),
+            counted(self.outline.span_count(), "span", "spans"),
             counted(self.outline.services.len(), "service", "services"),
             counted(self.outline.error_count, "error", "errors"),
         );

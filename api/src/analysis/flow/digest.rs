@@ -78,6 +78,8 @@ pub(super) struct Digest {
     pub(super) texts: Names,
     /// Spans or links were left out. The fields before `spans` still count them.
     pub(super) is_cut: bool,
+    /// The limits that have rejected spans of it, with their links.
+    pub(super) cut_by: Vec<String>,
 }
 
 impl Digest {
@@ -128,6 +130,7 @@ impl Digester {
                 links: Vec::new(),
                 texts: Names::default(),
                 is_cut: false,
+                cut_by: Vec::new(),
             },
             root: None,
             extent: None,
@@ -140,6 +143,7 @@ impl Digester {
         while let Some(piece) = reader.next().await? {
             digester = offloaded(move || digester.add(&piece).map(|()| digester)).await?;
         }
+        digester.digest.cut_by = reader.into_cuts().names();
         let extent = answer.extent;
         offloaded(move || Ok(digester.finish(extent))).await
     }

@@ -274,6 +274,11 @@ impl<'a> Walk<'a> {
     fn add(&mut self, trace_id: TraceId, distance: i32, read: Option<(Digest, Receipt)>) {
         let digest = read.map(|(digest, receipt)| {
             self.walked.is_cut |= digest.is_cut;
+            self.failures.extend(digest.cut_by.iter().map(|limit| {
+                format!(
+                    "links may be missing, because the limit {limit} has rejected spans of a trace"
+                )
+            }));
             self.walked.receipt.add(receipt);
             digest
         });

@@ -7,12 +7,18 @@ use crate::dto::{
 use crate::input::time::Instant;
 
 impl Outline {
+    /// The number of its spans, including those that are left out.
+    #[must_use]
+    pub fn span_count(&self) -> u32 {
+        let is_span = |row: &&Row| matches!(row.content, Content::Span { .. });
+        let spans = self.rows.iter().filter(is_span).count() + self.left_out_spans;
+        u32::try_from(spans).unwrap_or(u32::MAX)
+    }
+
     /// The response for the trace with this head.
     #[must_use]
     pub fn into_columns(self, mut head: TraceHead) -> TraceOutline {
-        let is_span = |row: &&Row| matches!(row.content, Content::Span { .. });
-        let spans = self.rows.iter().filter(is_span).count() + self.left_out_spans;
-        head.span_count = u32::try_from(spans).unwrap_or(u32::MAX);
+        head.span_count = self.span_count();
         head.cut_by = self.cut_by;
         let (path, no_critical_path) = match self.critical_path {
             Ok(path) => (path, None),

@@ -9,7 +9,8 @@ use futures_util::{StreamExt, stream};
 use spandrel_api::client::{Client, TraceReply};
 use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::{
-    RawContext, RawSpan, TracesDataWriter, marked_as_imported, service_of, visit_spans,
+    RawContext, RawSpan, TracesDataWriter, marked_as_imported, may_have_placeholders, service_of,
+    visit_placeholders, visit_spans,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -56,8 +57,9 @@ pub(super) struct KnownSpans {
     spans: BTreeSet<SpanKey>,
     /// The traces that were not read whole, each with the cause.
     unread: BTreeMap<TraceId, String>,
-    /// One for each of these traces of which spans are sent. The caller takes them.
+    /// One for each of these traces of which spans are sent, and one for the first placeholder. The caller takes them.
     pub(super) warnings: Vec<String>,
+    has_sent_placeholder: bool,
 }
 
 impl KnownSpans {
@@ -159,7 +161,18 @@ impl KnownSpans {
                 }
             },
         )?;
-        Ok((new.finish(), known))
+        let new = new.finish();
+        if may_have_placeholders(&new) {
+            visit_placeholders(&new, &mut |limit| {
+                if !std::mem::replace(&mut self.has_sent_placeholder, true) {
+                    self.warnings.push(format!(
+                        "the limit {} has cut some traces: set it for this tenant too, or search results do not mark them",
+                        limit.name()
+                    ));
+                }
+            });
+        }
+        Ok((new, known))
     }
 }
 
@@ -194,6 +207,9 @@ mod tests {
             assert_eq!(known.warnings.len(), usize::from(!is_known));
         }
         assert!(known.warnings[0].ends_with("twice; node 2: it is down"));
+        let cut = encoded([of_service("shop", [span(3, true), span(4, true)])]);
+        known.remove_from(&cut).unwrap();
+        assert!(matches!(&known.warnings[1..], [only] if only.contains("trace_spans")));
     }
 
     #[test]
