@@ -151,7 +151,11 @@ impl ShardState {
     }
 
     /// Stops waiting for the spans of keeps from before the recovery window, which no journal has any more.
-    pub fn forget_pending_keeps(&mut self, window_start: UnixNanos) {
+    pub fn forget_pending_keeps(&mut self, window_start: UnixNanos, effects: &mut Effects) {
+        // A replay asks again for the recalls of its keeps.
+        effects
+            .recall
+            .retain(|wanted| wanted.0.decided_at >= window_start);
         self.late_keeps.forget_pending(window_start);
     }
 

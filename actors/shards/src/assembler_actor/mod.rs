@@ -359,8 +359,9 @@ impl AssemblerState {
             self.effects.verdicts.clear();
         }
         if role == ShardRole::Primary && self.role != role {
-            let window = self.shared.storage.recovery_window_nanos;
-            self.state.forget_pending_keeps(step.now.minus(window));
+            let window_start = step.now.minus(self.shared.storage.recovery_window_nanos);
+            self.state
+                .forget_pending_keeps(window_start, &mut self.effects);
             self.state.begin_deciding(step, &mut self.effects);
         }
         self.lost_at = None;

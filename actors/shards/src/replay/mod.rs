@@ -345,7 +345,10 @@ fn read_verdicts(
 ) -> Result<Content, ReplayError> {
     let (mut open, mut settled) = (Vec::new(), Vec::new());
     for record in frame.verdicts(number)? {
+        // The block lacks the spans that a marked repetition waits for.
+        let waits = head.kind == RecordKind::RepeatedVerdicts && record.recall_mark().is_some();
         let is_settled = record.verdict == Verdict::Keep
+            && !waits
             && window.is_settled(head.shard, &record.tenant, record.trace_id, head.lsn)?;
         if is_settled {
             settled.push(record)
