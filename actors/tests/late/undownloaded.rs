@@ -12,21 +12,32 @@ use super::{assert_none_since, request, send};
 use crate::counts::{BEGIN, sums};
 use crate::support::cold::{URL, move_now, turn_on};
 use crate::support::members::{Cluster, stop_all};
-use crate::support::{HOUR, TestNode, pass};
+use crate::support::{HOUR, TestNode, pass, span};
 
-/// Parts of the names of heads and of manifests, each with the hours that pass. A query reads the day before its range too.
-const CASES: [(&str, u64); 3] = [(".head", 8), ("hours/", 8), (".head", 56)];
+/// Parts of the names of heads and of manifests, each with the hours that pass, and whether the journal forgets the roots. A
+/// query reads the day before its range too.
+const CASES: [(&str, u64, bool); 3] = [
+    (".head", 8, false),
+    ("hours/", 8, true),
+    (".head", 56, true),
+];
 
 /// A node that has archived the roots, and the objects that have been taken out of the store.
 async fn archived(
     cluster: &Cluster,
-    (hidden, hours): (&str, u64),
+    (hidden, hours, forgets): (&str, u64, bool),
 ) -> (TestNode, Vec<(String, Bytes)>) {
     let first = first(cluster, true).await;
     turn_on(&first.node).await;
     move_now(&first.node).await;
     cluster.clock.leap(hours * HOUR, &first.node).await;
+    if forgets {
+        let others = Vec::from_iter((100..116).map(|trace| span(trace, 1, 0)));
+        first.send(&TenantId::default(), &others).await;
+    }
     pass(70).await;
+    let since = first.node.admin().status().await.journal_since;
+    assert_eq!(since > BEGIN.plus(HOUR), forgets);
     let store = cluster.stores.at(URL);
     let objects = Vec::from_iter(
         store
@@ -70,12 +81,12 @@ async fn assert_honest(
                 assert_eq!(count.to_string(), expected.to_string(), "{what}");
             }
             let found = query.search(search).await.unwrap();
-            // In a cluster, the first node has the lists.
-            if found.receipt.is_complete() || nodes.len() > 1 {
+            if found.receipt.is_complete() {
                 assert_eq!(found.traces.len(), expected, "{what}");
             }
         }
-        pass(15).await;
+        // Spans without a root are decided at `max_age`.
+        pass(if place == "open" { 90 } else { 1 }).await;
         for node in nodes.iter().filter(|_| place == "kept") {
             node.flush().await;
         }

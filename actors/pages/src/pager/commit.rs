@@ -153,8 +153,8 @@ fn split_traces(
             is_compared,
             is_divided: false,
         };
-        split.is_divided = (has_earlier && split.others.is_empty())
-            || (may_be_divided && has_unknown_archives)
+        let may_lack_earlier = has_earlier || (may_be_divided && has_unknown_archives);
+        split.is_divided = (may_lack_earlier && split.others.is_empty())
             || (may_be_divided && has_archives && split.has_moved_part(shared, &write.tenant));
         if !split.others.is_empty() || numbers.len() > 1 || split.is_divided {
             split_traces.push(Split {

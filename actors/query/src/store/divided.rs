@@ -97,6 +97,8 @@ struct Naming<'a> {
     /// The hours of shards that other nodes hold in place of this one.
     lacking: BTreeSet<(ShardId, Bucket)>,
     moved: Range<Bucket>,
+    /// The newest of the moved hours whose traces the catalogue may not know.
+    unknown_hour: Option<Bucket>,
     found: LatestStarts,
 }
 
@@ -115,6 +117,7 @@ impl<'a> Naming<'a> {
                 .filter(|cell| has_peers && held.contains(cell.0))
                 .collect(),
             moved: first..store.port.cold_settings().moved_before(),
+            unknown_hour: store.shared.last_unknown_hour(&store.tenant),
             found: LatestStarts::new(),
         }
     }
@@ -187,7 +190,10 @@ impl<'a> Naming<'a> {
         };
         let mut moved = Vec::new();
         for (bucket, trace) in self.store.continued_in_blocks(|_| true, is_wanted)? {
-            if self.is_among_nodes(bucket, &trace) {
+            let may_start_earlier = trace.is_divided && self.store.starts.contains(&trace.start);
+            if self.is_among_nodes(bucket, &trace)
+                || (may_start_earlier && self.unknown_hour.is_some())
+            {
                 self.add(trace.trace_id, trace.start);
             }
             moved.extend(
@@ -217,7 +223,7 @@ impl<'a> Naming<'a> {
             return Ok(());
         }
         let first = self.store.first_bucket(*self.store.starts.start());
-        if self.store.shared.last_unknown_hour(&self.store.tenant) >= Some(first) {
+        if self.unknown_hour >= Some(first) {
             traces
                 .iter()
                 .for_each(|(key, start)| self.add(key.1, *start));
@@ -241,7 +247,11 @@ impl<'a> Naming<'a> {
             }
             let parts = archives.into_iter().flat_map(Place::all_in);
             let latest = Vec::from_iter(parts.map(|place| *place.facts().starts().end()));
-            if latest.iter().max() >= Some(store.starts.start()) {
+            // After a failed lookup, the late part has a start of its own, which may lie in the range.
+            if latest
+                .iter()
+                .any(|one| one.max(start) >= store.starts.start())
+            {
                 self.add(key.1, latest.into_iter().fold(*start, UnixNanos::min));
             }
         }

@@ -199,7 +199,10 @@ impl ContinuedTraces {
         let is_scattered =
             || !uneven_shards(&state).is_empty() || !local.window().scattered(&state).is_empty();
         let first_hour = first_bucket(first, local.bucket_nanos());
-        if !local.has_moved(first_hour) && (coordinator.has_no_peers() || !is_scattered()) {
+        // Late spans whose lookup has failed may continue a trace of any hour. Nodes of 0.2 make no lookups.
+        let has_moved = local.has_moved(first_hour)
+            || (local.has_moved(Bucket(0)) && !coordinator.has_older_member());
+        if !has_moved && (coordinator.has_no_peers() || !is_scattered()) {
             return traces;
         }
         let mut holders = Holders::new(coordinator, None, question.range());
