@@ -6,7 +6,7 @@ use spandrel_model::batch::SpanKind;
 /// it the child.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Halves<Service> {
-    client: Option<Service>,
+    pub(crate) client: Option<Service>,
     has_client_failed: bool,
     other: Option<Service>,
 }

@@ -546,3 +546,24 @@ fn both_halves_of_a_shared_span_are_one_call_in_any_order() {
         assert_eq!(shard.sums().1, expected.into(), "{order}, {is_own}");
     }
 }
+
+#[test]
+fn a_late_service_with_shared_ids_adds_only_its_own_calls() {
+    let mut late = [
+        sent(3, 2, "mail", Server),
+        sent(3, 2, "pay", Client),
+        sent(2, 1, "pay", Server),
+    ];
+    for order in 0..6 {
+        late.swap(order % 2, 2);
+        let mut shard = CountingShard::new();
+        shard.apply(
+            &[sent(1, 0, "shop", Internal), sent(2, 1, "shop", Client)],
+            true,
+        );
+        shard.wait(IDLE_SECONDS);
+        shard.apply(&late, true);
+        shard.wait(IDLE_SECONDS);
+        assert_eq!(shard.edges(), ["pay > mail", "shop > psp"], "{late:?}");
+    }
+}

@@ -139,7 +139,7 @@ impl History {
     /// Relates a new span to the others. Returns whether this process has its edge to count.
     pub(super) fn relate(&mut self, named: &Named<'_>, is_own: bool) -> bool {
         let (span, Role { has_edge, is_child }) = (named.span, named.role());
-        let mut counts = is_own;
+        let (mut counts, service) = (is_own, self.service_number(named.service));
         // Zipkin's libraries give a server span the id of its client span, instead of making it the child.
         let shared = (span.kind == SpanKind::Server).then_some(span.span_id);
         for id in shared
@@ -147,17 +147,23 @@ impl History {
             .chain([span.parent_span_id])
             .filter(|_| is_child)
         {
-            match std::mem::replace(
-                self.relatives.entry(id.0).or_default().edge(span.kind),
-                Edge::Taken,
-            ) {
+            let relative = self.relatives.entry(id.0).or_default();
+            // A server that shares the parent's id may follow, and is then the call that was counted. Settling tells.
+            let may_be_further_call = match span.kind {
+                SpanKind::Server => Some(id) != shared,
+                SpanKind::Client => relative.halves.client != Some(service),
+                _ => false,
+            };
+            if is_own && may_be_further_call && relative.call == Edge::Counted {
+                continue;
+            }
+            match std::mem::replace(relative.edge(span.kind), Edge::Taken) {
                 Edge::Counted => counts = false,
                 // The node that has numbered it leaves the call to this one.
                 Edge::Waiting => counts = true,
                 Edge::None | Edge::Taken => {}
             }
         }
-        let service = self.service_number(named.service);
         let own = self.relatives.entry(span.span_id.0).or_default();
         own.halves.add(service, span.kind, named.is_error());
         if has_edge && span.kind != SpanKind::Server && *own.edge(span.kind) == Edge::None {
@@ -191,35 +197,39 @@ impl History {
         is_due: bool,
         counter: &mut TenantCounter<'_>,
     ) -> bool {
-        if call.kind == SpanKind::Server {
-            // A span that shares its id or that of its parent may still come.
-            if !is_due {
-                return false;
-            }
-            let halves = |id| self.relatives.get(id).copied().unwrap_or_default().halves;
-            let caller = halves(&call.id).caller(&halves(&call.parent));
-            if let Some((service, has_failed)) = caller {
-                let service = self.services.get(usize::from(service));
-                let service = service.map_or(OTHER.as_bytes(), |name| RowKey::service(name));
-                call.count(EdgeKind::FromService, service, has_failed, counter);
-                return true;
-            }
-        } else if let Some(own) = self.relatives.get_mut(&call.id) {
+        if call.kind != SpanKind::Server
+            && let Some(own) = self.relatives.get_mut(&call.id)
+        {
             match own.edge(call.kind) {
                 Edge::Taken => return true,
                 edge if is_due => *edge = Edge::Counted,
                 _ => {}
             }
         }
-        if is_due {
-            let kind = match call.kind {
-                SpanKind::Server => EdgeKind::FromUnknown,
-                SpanKind::Consumer => EdgeKind::FromQueue,
-                _ => EdgeKind::ToExternal,
-            };
-            call.count(kind, &call.names[1], false, counter);
+        // Even a server with a parent waits, because a span that shares one of their ids may still come.
+        if !is_due {
+            return false;
         }
-        is_due
+        if let Some(parent) = self.relatives.get_mut(&call.parent)
+            && *parent.edge(call.kind) == Edge::Counted
+        {
+            *parent.edge(call.kind) = Edge::Taken;
+            return true;
+        }
+        let halves = |id| self.relatives.get(id).copied().unwrap_or_default().halves;
+        let (kind, other, has_failed) =
+            match (call.kind, halves(&call.id).caller(&halves(&call.parent))) {
+                (SpanKind::Server, Some((service, has_failed))) => {
+                    let service = self.services.get(usize::from(service));
+                    let service = service.map_or(OTHER.as_bytes(), |name| RowKey::service(name));
+                    (EdgeKind::FromService, service, has_failed)
+                }
+                (SpanKind::Server, None) => (EdgeKind::FromUnknown, &*call.names[1], false),
+                (SpanKind::Consumer, _) => (EdgeKind::FromQueue, &*call.names[1], false),
+                _ => (EdgeKind::ToExternal, &*call.names[1], false),
+            };
+        call.count(kind, other, has_failed, counter);
+        true
     }
 }
 
