@@ -8,8 +8,8 @@ use spandrel_model::ids::{SpanId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_MATCHED_SPANS, MAX_QUERY_CONDITIONS, MAX_SEARCH_LIMIT};
 use spandrel_model::otlp::{CUT_KEY, RawSpan, visit_spans};
 use spandrel_model::ports::{Query, TraceReader};
-use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
-use spandrel_model::query::{Field, Spansets, Value};
+use spandrel_model::predicate::{Predicate, Test};
+use spandrel_model::query::{Field, Spansets};
 use spandrel_model::search::{FoundTrace, SearchFilter, SearchOrder, SearchRequest};
 use tokio::time::timeout_at;
 
@@ -86,8 +86,8 @@ impl<'a> CutResults<'a> {
         }
         for some in rejected.chunks(MAX_QUERY_CONDITIONS / 4) {
             let query = Spansets::Filter(Predicate::All(vec![
-                one_of(&Field::TraceId, some.iter().map(|ids| ids.0)),
-                one_of(&Field::SpanId, some.iter().map(|ids| ids.1)),
+                Predicate::one_of(&Field::TraceId, some.iter().map(|ids| ids.0)),
+                Predicate::one_of(&Field::SpanId, some.iter().map(|ids| ids.1)),
                 Predicate::no_placeholder(),
             ]));
             let found = self.search_among(&starts, query).await;
@@ -175,13 +175,4 @@ impl<'a> CutResults<'a> {
                 .to_owned()
         })
     }
-}
-
-fn one_of(field: &Field, ids: impl Iterator<Item = impl ToString>) -> Predicate {
-    let checks = ids.map(|id| Check::Compare(Comparison::Equal, Value::Text(id.to_string())));
-    Predicate::Any(
-        checks
-            .map(|check| Test::Field(field.clone(), check).into())
-            .collect(),
-    )
 }

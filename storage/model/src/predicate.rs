@@ -149,6 +149,21 @@ impl FromIterator<Test> for Predicate {
 }
 
 impl Predicate {
+    /// The condition that a field has one of these ids.
+    pub fn one_of(field: &Field, ids: impl IntoIterator<Item = impl ToString>) -> Self {
+        let test = |id| {
+            Test::Field(
+                field.clone(),
+                Check::Compare(Comparison::Equal, Value::Text(id)),
+            )
+        };
+        Self::Any(
+            ids.into_iter()
+                .map(|id| test(id.to_string()).into())
+                .collect(),
+        )
+    }
+
     /// True when every span meets it, whatever it is.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -231,7 +231,6 @@ fn tree_span(span: &Facts) -> TreeSpan {
         start: span.start,
         service: span.service,
         kind: span.kind,
-        // The structure of a cut trace is not examined.
     }
 }
 

@@ -15,8 +15,8 @@ impl Predicate {
 }
 
 impl Spansets {
-    /// Lets no placeholder meet a condition such as `span.user = nil` or `contains("span")`, which its span may not meet. A query that asks for
-    /// placeholders stays as it is.
+    /// Lets no placeholder meet a condition such as `span.user = nil` or `contains("span")`, which its span may not meet.
+    /// A query that asks for placeholders stays as it is.
     pub fn guard_against_placeholders(&mut self) {
         if !Projection::of(self).names_placeholders() {
             self.visit_filters(&mut guard);

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use spandrel_model::ids::TraceId;
 use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
-use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
-use spandrel_model::query::{Field, Spansets, Value};
+use spandrel_model::predicate::Predicate;
+use spandrel_model::query::{Field, Spansets};
 use spandrel_model::search::{
     FoundTrace, Receipt, SearchFilter, SearchOrder, SearchRequest, TraceState,
 };
@@ -185,11 +185,7 @@ impl Comparing<'_> {
     }
 
     fn search_among(&self, ids: &[TraceId], filter: &SearchFilter) -> SearchRequest {
-        let has_id = |id: &TraceId| {
-            let check = Check::Compare(Comparison::Equal, Value::Text(id.to_string()));
-            Test::Field(Field::TraceId, check).into()
-        };
-        let among = Spansets::from(Predicate::Any(ids.iter().map(has_id).collect()));
+        let among = Spansets::from(Predicate::one_of(&Field::TraceId, ids));
         let query = if filter.query.is_everything() {
             among
         } else {
