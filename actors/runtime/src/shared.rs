@@ -119,6 +119,12 @@ impl Shared {
         expired.max(self.quotas.kept_from(tenant))
     }
 
+    /// The start of the recovery window. Like the trimming of journals, it does not follow a leap of the clock.
+    pub fn window_start(&self) -> UnixNanos {
+        let now = self.env.expiry_time();
+        now.minus(self.storage.recovery_window_nanos)
+    }
+
     /// Whether the policy in force gives a tenant, or else its tier, the priority `low`.
     pub fn has_low_priority(&self, tenant: &TenantId) -> bool {
         let (settings, limits) = (self.settings.load(), self.quotas.last_limits());

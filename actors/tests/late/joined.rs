@@ -233,7 +233,7 @@ async fn such_a_drop_is_searched_and_counted_before_the_late_spans_are_idle() {
 
 #[tokio::test(start_paused = true)]
 async fn a_late_keep_gets_the_spans_of_a_node_that_was_down_although_its_primary_restarts() {
-    for knows_drop in [true, false] {
+    for (knows_drop, leap) in [(true, 0), (false, 0), (true, 48 * HOUR), (false, 48 * HOUR)] {
         let cluster = single_copies();
         let ([first, second, third], moved) = if knows_drop {
             let first = first(&cluster, false).await;
@@ -250,12 +250,18 @@ async fn a_late_keep_gets_the_spans_of_a_node_that_was_down_although_its_primary
         pass(150).await;
         let part = second.find(&TenantId::default(), moved[0]).await.unwrap();
         assert!(!part.is_complete(), "its root is on the node that is down");
+        // All clocks are wrong for a while, which trims no journal.
+        cluster.clock.jump(leap);
+        pass(30).await;
         let [second, third] = restart_later_nodes(&cluster, [second, third]).await;
+        pass(if leap > 0 { 30 } else { 0 }).await;
+        cluster.clock.jump_back(leap);
         cluster.network.heal(&address(1));
         pass(30).await;
         send(&second, &later).await;
         pass(20).await;
-        assert_whole(&third, false, &format!("knows the drop: {knows_drop}")).await;
+        let what = format!("knows the drop: {knows_drop}; leap: {leap}");
+        assert_whole(&third, false, &what).await;
         stop_all([first.node, second.node, third.node]).await;
     }
 }

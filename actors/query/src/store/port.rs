@@ -118,13 +118,7 @@ impl QueryPort {
     }
 
     pub(crate) fn window(&self) -> Window {
-        let first = Bucket::containing(
-            self.shared
-                .env
-                .now()
-                .minus(self.shared.storage.recovery_window_nanos),
-            self.bucket_nanos(),
-        );
+        let first = Bucket::containing(self.shared.window_start(), self.bucket_nanos());
         Window {
             first,
             has_moved: first < self.cold_settings().moved_before(),
@@ -133,7 +127,7 @@ impl QueryPort {
 
     /// Whether the journals still have the records of that time, unless they have grown too large.
     pub(crate) fn is_within_window(&self, at: UnixNanos) -> bool {
-        self.shared.env.now().since(at) < self.shared.storage.recovery_window_nanos
+        at > self.shared.window_start()
     }
 
     pub(crate) fn bucket_nanos(&self) -> u64 {

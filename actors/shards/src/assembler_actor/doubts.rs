@@ -66,13 +66,10 @@ impl Doubts {
 
     /// Asks about the new traces, and about the others if all nodes are up. It forgets those whose spans no journal has.
     pub(super) fn ask(&mut self, log: ShardLog, cluster: Arc<dyn StoredTraces>) {
-        let (now, window) = (
-            log.shared.env.now(),
-            log.shared.storage.recovery_window_nanos,
-        );
-        self.asked_at = now;
+        self.asked_at = log.shared.env.now();
+        let window_start = log.shared.window_start();
         self.open
-            .retain(|_, doubt| now.since(doubt.wanted.0.decided_at) <= window);
+            .retain(|_, doubt| doubt.wanted.0.decided_at >= window_start);
         let reaches_all = cluster.reaches_all();
         let due = self
             .open
@@ -98,7 +95,7 @@ impl Doubts {
     pub(super) fn is_due(&self, now: UnixNanos) -> bool {
         !self.is_empty()
             && !self.is_asking
-            && now.since(self.asked_at) >= RECALL_PAUSE_MS * UnixNanos::PER_MILLI
+            && now.0.abs_diff(self.asked_at.0) >= RECALL_PAUSE_MS * UnixNanos::PER_MILLI
     }
 
     /// Takes the answers. Returns the traces to recall, and those that have begun to wait for a node.

@@ -193,7 +193,7 @@ impl AssemblerState {
         match message {
             // The effects that waited for it are performed below.
             AssemblerMessage::Connected => {}
-            AssemblerMessage::RecallEnded(tries_left) => self.recall_ended(tries_left, step.now),
+            AssemblerMessage::RecallEnded(tries_left) => self.recall_ended(tries_left),
             AssemblerMessage::Recall(trace, state, reply) => {
                 self.recall_on_request(trace, state, reply, myself)
             }
@@ -205,7 +205,7 @@ impl AssemblerState {
             AssemblerMessage::CommittedUpTo(lsn) => self.state.commit_up_to(lsn),
             AssemblerMessage::LookedUp(results) => self.looked_up(*results, &step),
             AssemblerMessage::Checked(checked) => self.checked(checked, &step),
-            AssemblerMessage::DoubtsAnswered(answers) => self.doubts_answered(answers, step.now),
+            AssemblerMessage::DoubtsAnswered(answers) => self.doubts_answered(answers),
             AssemblerMessage::CheckNow(tenant, range, reply) => {
                 self.check_now(&tenant, range, reply, &step)
             }
@@ -359,9 +359,8 @@ impl AssemblerState {
             self.effects.verdicts.clear();
         }
         if role == ShardRole::Primary && self.role != role {
-            let window_start = step.now.minus(self.shared.storage.recovery_window_nanos);
             self.state
-                .forget_pending_keeps(window_start, &mut self.effects);
+                .forget_pending_keeps(self.shared.window_start(), &mut self.effects);
             self.state.begin_deciding(step, &mut self.effects);
         }
         self.lost_at = None;
@@ -513,7 +512,7 @@ impl AssemblerState {
 
     fn tick(&mut self, step: &Step<'_>) {
         self.known_verdicts = self.shared.storage.known_verdicts();
-        self.resume_recalls(step.now);
+        self.resume_recalls();
         self.hold_late_keeps();
         self.state.tick(step, &mut self.effects);
         self.state.limit_open_traces(step, &mut self.effects);

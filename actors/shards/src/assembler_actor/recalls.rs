@@ -27,7 +27,8 @@ pub(super) struct Recalls {
     running: Option<Recall>,
     /// The recalls that wait for their turn, with the attempts that each has left.
     waiting: VecDeque<(Recall, u32)>,
-    /// The recalls that wait until all nodes are up, each with its earliest time. Unlike the others, they hold up no handover.
+    /// The recalls that wait until all nodes are up, each with its earliest time by the clock of expiry.
+    /// Unlike the others, they hold up no handover.
     postponed: Vec<(Recall, UnixNanos)>,
     /// The traces that may need a recall. They hold up no handover either.
     doubts: Doubts,
@@ -61,7 +62,7 @@ impl Recalls {
         now: UnixNanos,
     ) -> Vec<VerdictRecord> {
         let mut keeps = std::mem::take(&mut self.unrenewed);
-        if now.since(self.renewed_at) >= RECALL_RENEWAL_MS * UnixNanos::PER_MILLI {
+        if now.0.abs_diff(self.renewed_at.0) >= RECALL_RENEWAL_MS * UnixNanos::PER_MILLI {
             let waiting = self.waiting.iter().map(|(wanted, _)| wanted);
             let postponed = self.postponed.iter().map(|(wanted, _)| wanted);
             keeps.extend(
@@ -124,7 +125,7 @@ impl AssemblerState {
         }
         for wanted in std::mem::take(&mut self.effects.recall) {
             let has_drop = wanted.0.follows_drop();
-            self.queue_recall(wanted, has_drop, now);
+            self.queue_recall(wanted, has_drop);
         }
         if self.role == ShardRole::Primary {
             self.lead_recalls(doubted, (self.log(writer, myself), cluster), now);
@@ -182,18 +183,23 @@ impl AssemblerState {
     }
 
     /// With `has_drop`, only a journal has the earlier spans, so the recall is postponed if the queue is full.
-    fn queue_recall(&mut self, wanted: Recall, has_drop: bool, now: UnixNanos) {
+    fn queue_recall(&mut self, wanted: Recall, has_drop: bool) {
         let waiting = &mut self.recalls.waiting;
         match () {
             // Further late spans of a trace cause no further recall.
             () if waiting.iter().any(|(known, _)| *known == wanted) => {}
             () if waiting.len() < MAX_RECALLS => waiting.push_back((wanted, RECALL_TRIES)),
-            () if has_drop => self.postpone_recall(wanted, now),
+            () if has_drop => self.postpone_recall(wanted, 0),
             () => self.log_failed_recall(&wanted),
         }
     }
 
-    fn postpone_recall(&mut self, wanted: Recall, until: UnixNanos) {
+    fn postpone_recall(&mut self, wanted: Recall, pause_ms: u64) {
+        let until = self
+            .shared
+            .env
+            .expiry_time()
+            .plus(pause_ms * UnixNanos::PER_MILLI);
         let recalls = &mut self.recalls;
         recalls.postponed.retain(|(known, _)| *known != wanted);
         if recalls.postponed.len() >= MAX_RECALLS {
@@ -214,17 +220,11 @@ impl AssemblerState {
 
     /// The newest keep whose recall was given up, while a journal may have its spans.
     fn given_up(&self) -> Option<&VerdictRecord> {
-        let (env, window) = (&self.shared.env, self.shared.storage.recovery_window_nanos);
-        self.state
-            .given_up()
-            .filter(|keep| env.now().since(keep.decided_at) <= window)
+        let keep = self.state.given_up();
+        keep.filter(|keep| keep.decided_at >= self.shared.window_start())
     }
 
-    pub(super) fn doubts_answered(
-        &mut self,
-        answers: Vec<((TenantId, TraceId), MissedDrop)>,
-        now: UnixNanos,
-    ) {
+    pub(super) fn doubts_answered(&mut self, answers: Vec<((TenantId, TraceId), MissedDrop)>) {
         let (dropped, unheard) = self.recalls.doubts.answered(answers);
         let marked = unheard
             .iter()
@@ -232,7 +232,7 @@ impl AssemblerState {
             .chain(dropped.iter().map(pending));
         self.recalls.unrenewed.extend(marked);
         for wanted in dropped {
-            self.queue_recall(wanted, true, now);
+            self.queue_recall(wanted, true);
         }
     }
 
@@ -291,12 +291,11 @@ impl AssemblerState {
 
     /// Puts a failed recall at the end of the queue. Once its attempts are used up, it waits for the nodes that are down, or
     /// for a while if they are only busy.
-    pub(super) fn recall_ended(&mut self, tries_left: Option<u32>, now: UnixNanos) {
-        let window = self.shared.storage.recovery_window_nanos;
+    pub(super) fn recall_ended(&mut self, tries_left: Option<u32>) {
         match self.recalls.running.take().zip(tries_left) {
-            Some((wanted, 0)) if !self.reaches_all() => self.postpone_recall(wanted, now),
-            Some((wanted, 0)) if now.since(wanted.0.decided_at) <= window => {
-                self.postpone_recall(wanted, now.plus(LATE_KEEP_MS * UnixNanos::PER_MILLI));
+            Some((wanted, 0)) if !self.reaches_all() => self.postpone_recall(wanted, 0),
+            Some((wanted, 0)) if wanted.0.decided_at >= self.shared.window_start() => {
+                self.postpone_recall(wanted, LATE_KEEP_MS);
             }
             Some((wanted, 0)) => self.log_failed_recall(&wanted),
             Some(failed) => self.recalls.waiting.push_back(failed),
@@ -305,13 +304,13 @@ impl AssemblerState {
     }
 
     /// Resumes the postponed recalls if all nodes are up. Gives up those whose spans the journals no longer have.
-    pub(super) fn resume_recalls(&mut self, now: UnixNanos) {
+    pub(super) fn resume_recalls(&mut self) {
         if self.recalls.postponed.is_empty() {
             return;
         }
-        let window = self.shared.storage.recovery_window_nanos;
+        let (now, window_start) = (self.shared.env.expiry_time(), self.shared.window_start());
         let has_turn = self.recalls.waiting.is_empty() && self.reaches_all();
-        let has_expired = |until| now.since(until) > window;
+        let has_expired = |until| until < window_start;
         let is_due =
             |(_, until): &mut (_, UnixNanos)| (has_turn && now >= *until) || has_expired(*until);
         for (wanted, until) in Vec::from_iter(self.recalls.postponed.extract_if(.., is_due)) {
