@@ -36,5 +36,3 @@ pub(crate) const SLOT_SURPLUS: usize = 4;
 pub(crate) const HISTORY_MS_PER_SPAN: u64 = 250;
 /// The most milliseconds for which it stays.
 pub(crate) const MAX_HISTORY_MS: u64 = 600_000;
-/// Services that a history tells apart as callers. Each span compares their names.
-pub(crate) const MAX_HISTORY_SERVICES: usize = 256;

@@ -567,3 +567,49 @@ fn a_late_service_with_shared_ids_adds_only_its_own_calls() {
         assert_eq!(shard.edges(), ["pay > mail", "shop > psp"], "{late:?}");
     }
 }
+
+#[test]
+fn a_call_fails_once_if_either_end_does_however_late_that_comes() {
+    for seed in 0..300 {
+        let mut state = seed;
+        let mut random = |bound: u64| usize::try_from(splitmix::next(&mut state) % bound).unwrap();
+        let (mut ends, mut failures) = (Vec::new(), 0);
+        for id in [10, 20, 30, 40] {
+            let mut pair = match random(3) {
+                0 => [sent(id, 1, "shop", Client), sent(id + 1, id, "pay", Server)],
+                1 => [sent(id, 1, "shop", Client), sent(id, 1, "pay", Server)],
+                _ => [
+                    sent(id, 1, "mail", Consumer),
+                    sent(id + 1, id, "mail", Consumer),
+                ],
+            };
+            // Only the inner consumer tells whether a message has failed.
+            pair[0].is_error = pair[0].kind == Client && random(2) == 0;
+            pair[1].is_error = random(2) == 0;
+            failures += u64::from(pair[0].is_error || pair[1].is_error);
+            ends.extend(pair);
+        }
+        ends.extend_from_within(random(8)..);
+        for at in 1..ends.len() {
+            ends.swap(at, random(at as u64 + 1));
+        }
+        let mut shard = CountingShard::new();
+        shard.apply(&[sent(1, 0, "shop", Internal)], true);
+        for record in ends.chunks(1 + random(4)) {
+            shard.apply(record, true);
+            shard.wait([1, IDLE_SECONDS, 600][random(3)]);
+            match random(4) {
+                0 => shard.flush(),
+                1 => shard.shard.step(|state, _, _| state.settle_all()),
+                _ => {}
+            }
+        }
+        shard.wait(3_600);
+        let (edges, mut all) = (shard.sums().1, (0, 0));
+        for (calls, errors, _) in edges.values() {
+            assert!(errors <= calls, "seed {seed}: {edges:?}");
+            all = (all.0 + calls, all.1 + errors);
+        }
+        assert_eq!(all, (4, failures), "seed {seed}: {edges:?}");
+    }
+}

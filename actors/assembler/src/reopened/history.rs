@@ -5,11 +5,12 @@ use hashbrown::{HashMap, HashSet};
 use spandrel_model::batch::{SpanBatch, SpanKind};
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::policy::{LeafBits, TraceFacts, Upstream};
-use spandrel_model::services::{CountedAt, EdgeKind, OTHER, RowKey, Subject, TenantCounter};
+use spandrel_model::services::{CountedAt, EdgeKind, RowKey, Subject, TenantCounter};
 
+use super::healthy::{CountedCall, End, HealthyCalls};
 use crate::counting::{Halves, Name, Named, Role};
-use crate::limits::MAX_HISTORY_SERVICES;
 use crate::settings::CompiledSettings;
+use crate::symbols::{Symbol, Symbols};
 
 /// The state of the edge of a client or a consumer, which a child takes over.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -27,8 +28,8 @@ enum Edge {
 /// The known relatives of a span id.
 #[derive(Debug, Clone, Copy, Default)]
 struct Relative {
-    /// The places of its services in the list. It has none while only children of it have come.
-    halves: Halves<u16>,
+    /// The numbers of its services. It has none while only children of it have come.
+    halves: Halves<u32>,
     call: Edge,
     message: Edge,
 }
@@ -42,14 +43,18 @@ impl Relative {
     }
 }
 
-/// The spans of a trace, each once, in about 40 bytes.
+/// The spans of a trace, each once, in about 60 bytes, and as many again for each call.
 #[derive(Debug, Default)]
 pub struct History {
     /// It may lack spans, because a node, a block or an archive could not be read.
     pub is_cut: bool,
     hashes: HashSet<u64, FixedState>,
     relatives: HashMap<[u8; 8], Relative, FixedState>,
-    services: Vec<Box<[u8]>>,
+    /// Services, queues and peers. None is ever released.
+    names: Symbols<Name>,
+    healthy: HealthyCalls,
+    /// The successful calls of earlier spans, until all of these are read and tell the callers.
+    earlier: Vec<(End, CountedCall)>,
     /// Spans that a verdict or a summary counts, and that cannot be read.
     unread: u32,
     errors: u32,
@@ -76,7 +81,7 @@ impl History {
             if let Some(named) = Named::of(batch, span, &mut room)
                 && self.insert(&named)
             {
-                self.relate(&named, false);
+                self.relate(&named, None);
                 let sampled = Upstream::read(batch.bytes(span.trace_state), span.trace_id);
                 self.upstream = Upstream::of_trace(self.upstream, sampled);
                 self.bits |= if is_observed {
@@ -106,11 +111,11 @@ impl History {
     /// Its memory in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        let names = self
-            .services
-            .iter()
-            .map(|name| name.len() + 2 * size_of::<Box<[u8]>>());
-        self.hashes.allocation_size() + self.relatives.allocation_size() + names.sum::<usize>()
+        self.hashes.allocation_size()
+            + self.relatives.allocation_size()
+            + usize::try_from(self.names.bytes()).unwrap_or_default()
+            + self.healthy.memory_bytes()
+            + self.earlier.capacity() * size_of::<(End, CountedCall)>()
     }
 
     /// Makes the facts of some of its spans those of all.
@@ -136,10 +141,16 @@ impl History {
         true
     }
 
-    /// Relates a new span to the others. Returns whether this process has its edge to count.
-    pub(super) fn relate(&mut self, named: &Named<'_>, is_own: bool) -> bool {
+    /// Relates a new span to the others. It has a counter if this process has numbered it. Returns whether this process has
+    /// its edge to count.
+    pub(super) fn relate(
+        &mut self,
+        named: &Named<'_>,
+        counter: Option<&mut TenantCounter<'_>>,
+    ) -> bool {
         let (span, Role { has_edge, is_child }) = (named.span, named.role());
-        let (mut counts, service) = (is_own, self.service_number(named.service));
+        let (is_own, end) = (counter.is_some(), (span.span_id.0, span.kind));
+        let (mut counts, service) = (is_own, self.number(named.service));
         // Zipkin's libraries give a server span the id of its client span, instead of making it the child.
         let shared = (span.kind == SpanKind::Server).then_some(span.span_id);
         for id in shared
@@ -158,7 +169,10 @@ impl History {
                 continue;
             }
             match std::mem::replace(relative.edge(span.kind), Edge::Taken) {
-                Edge::Counted => counts = false,
+                Edge::Counted => {
+                    counts = false;
+                    self.healthy.pass_on(id.0, end);
+                }
                 // The node that has numbered it leaves the call to this one.
                 Edge::Waiting => counts = true,
                 Edge::None | Edge::Taken => {}
@@ -169,21 +183,121 @@ impl History {
         if has_edge && span.kind != SpanKind::Server && *own.edge(span.kind) == Edge::None {
             *own.edge(span.kind) = if counts { Edge::Waiting } else { Edge::Counted };
         }
+        match counter {
+            Some(counter) if named.is_error() => {
+                if !counts {
+                    self.count_failure(end, named.at, counter);
+                }
+                if span.kind == SpanKind::Client {
+                    self.fail_servers(end.0, named.at, counter);
+                }
+            }
+            None if has_edge && !counts && !named.is_error() => {
+                let call = self.without_other_end(
+                    span.kind,
+                    span.parent_span_id.0,
+                    [named.service, named.target],
+                    named.at,
+                );
+                self.earlier.push((end, call));
+            }
+            _ => {}
+        }
         counts && has_edge
     }
 
-    fn service_number(&mut self, service: &[u8]) -> u16 {
-        let service = Name::cut(service);
-        let place = self.services.iter().position(|known| **known == *service);
-        let place = place.unwrap_or(self.services.len());
-        if place == self.services.len() && place < MAX_HISTORY_SERVICES {
-            self.services.push(service.into());
+    fn number(&mut self, name: &[u8]) -> u32 {
+        self.names.intern(Name::cut(name), &())
+    }
+
+    /// The place of a call whose other end is not known.
+    fn without_other_end(
+        &mut self,
+        kind: SpanKind,
+        parent: [u8; 8],
+        [service, target]: [&[u8]; 2],
+        at: CountedAt,
+    ) -> CountedCall {
+        let (kind, other) = match kind {
+            SpanKind::Server => (EdgeKind::FromUnknown, &[][..]),
+            SpanKind::Consumer => (EdgeKind::FromQueue, target),
+            _ => (EdgeKind::ToExternal, target),
+        };
+        let names = [service, other].map(|name| self.number(name));
+        CountedCall {
+            parent,
+            kind,
+            names,
+            at,
         }
-        u16::try_from(place).unwrap_or(u16::MAX)
+    }
+
+    /// The service that has called a server, and whether it saw a failure.
+    fn caller(&self, id: [u8; 8], parent: [u8; 8]) -> Option<(u32, bool)> {
+        let halves = |id| self.relatives.get(id).copied().unwrap_or_default().halves;
+        halves(&id).caller(&halves(&parent))
+    }
+
+    /// Gives the call of a server its caller. Returns whether that has failed.
+    fn name_caller(&self, (id, kind): End, call: &mut CountedCall) -> bool {
+        let caller = self.caller(id, call.parent);
+        let Some((service, has_failed)) = caller.filter(|_| kind == SpanKind::Server) else {
+            return false;
+        };
+        (call.kind, call.names[1]) = (EdgeKind::FromService, service);
+        has_failed
+    }
+
+    fn key(&self, call: &CountedCall) -> RowKey<'_> {
+        let name = |number| self.names.get(number).map_or(&[][..], Symbol::borrow);
+        let [service, other] = call.names.map(name);
+        match call.kind {
+            EdgeKind::FromService => RowKey::of_edge(service, call.kind, RowKey::service(other)),
+            _ => RowKey::of_edge(service, call.kind, other),
+        }
+    }
+
+    /// Adds an error to a call that was counted as successful. `late` is the time of the span that has failed.
+    fn count_failure(&mut self, end: End, late: CountedAt, counter: &mut TenantCounter<'_>) {
+        if let Some(mut call) = self.healthy.take(end) {
+            call.at.is_current &= late.is_current;
+            counter.count(
+                (Subject::Edges, call.at),
+                self.key(&call).of_late_failures(),
+                0,
+                true,
+            );
+        }
+    }
+
+    /// Adds the failure of a client to the calls that were counted at its servers.
+    fn fail_servers(&mut self, client: [u8; 8], late: CountedAt, counter: &mut TenantCounter<'_>) {
+        for server in self
+            .healthy
+            .take_orphans(client)
+            .into_iter()
+            .chain([client])
+        {
+            if matches!(self.caller(server, client), Some((_, true))) {
+                self.count_failure((server, SpanKind::Server), late, counter);
+            }
+        }
+    }
+
+    /// Notes where the calls of the earlier spans count.
+    pub(super) fn place_earlier(&mut self) {
+        for (end @ (id, kind), mut call) in std::mem::take(&mut self.earlier) {
+            let edge = *self.relatives.entry(id).or_default().edge(kind);
+            let is_counted = kind == SpanKind::Server || edge == Edge::Counted;
+            if is_counted && !self.name_caller(end, &mut call) {
+                self.healthy.insert(end, call);
+            }
+        }
     }
 
     /// Notes that this process has not counted the edge of an earlier span yet.
     pub(super) fn resume(&mut self, call: &OpenCall) {
+        self.healthy.take((call.id, call.kind));
         let edge = self.relatives.entry(call.id).or_default().edge(call.kind);
         if call.kind != SpanKind::Server && *edge != Edge::Taken {
             *edge = Edge::Waiting;
@@ -210,25 +324,28 @@ impl History {
         if !is_due {
             return false;
         }
+        let (end, names) = ((call.id, call.kind), [&*call.names[0], &*call.names[1]]);
         if let Some(parent) = self.relatives.get_mut(&call.parent)
             && *parent.edge(call.kind) == Edge::Counted
         {
             *parent.edge(call.kind) = Edge::Taken;
+            self.healthy.pass_on(call.parent, end);
+            if call.is_error {
+                self.count_failure(end, call.at, counter);
+            }
             return true;
         }
-        let halves = |id| self.relatives.get(id).copied().unwrap_or_default().halves;
-        let (kind, other, has_failed) =
-            match (call.kind, halves(&call.id).caller(&halves(&call.parent))) {
-                (SpanKind::Server, Some((service, has_failed))) => {
-                    let service = self.services.get(usize::from(service));
-                    let service = service.map_or(OTHER.as_bytes(), |name| RowKey::service(name));
-                    (EdgeKind::FromService, service, has_failed)
-                }
-                (SpanKind::Server, None) => (EdgeKind::FromUnknown, &*call.names[1], false),
-                (SpanKind::Consumer, _) => (EdgeKind::FromQueue, &*call.names[1], false),
-                _ => (EdgeKind::ToExternal, &*call.names[1], false),
-            };
-        call.count(kind, other, has_failed, counter);
+        let mut counted = self.without_other_end(call.kind, call.parent, names, call.at);
+        let is_error = self.name_caller(end, &mut counted) || call.is_error;
+        counter.count(
+            (Subject::Edges, call.at),
+            self.key(&counted),
+            call.nanos,
+            is_error,
+        );
+        if !is_error {
+            self.healthy.insert(end, counted);
+        }
         true
     }
 }
@@ -251,16 +368,11 @@ pub(crate) struct OpenCall {
 impl OpenCall {
     pub(super) fn of(named: &Named<'_>, now: UnixNanos) -> Self {
         let span = named.span;
-        let target = if span.kind == SpanKind::Server {
-            &[]
-        } else {
-            named.target
-        };
         Self {
             id: span.span_id.0,
             parent: span.parent_span_id.0,
             kind: span.kind,
-            names: [named.service, target].map(|name| Name::cut(name).into()),
+            names: [named.service, named.target].map(|name| Name::cut(name).into()),
             at: named.at,
             nanos: span.end.since(span.start),
             is_error: named.is_error(),
@@ -270,21 +382,5 @@ impl OpenCall {
 
     pub(super) fn text_bytes(&self) -> usize {
         self.names[0].len() + self.names[1].len()
-    }
-
-    fn count(
-        &self,
-        kind: EdgeKind,
-        other: &[u8],
-        has_failed: bool,
-        counter: &mut TenantCounter<'_>,
-    ) {
-        let key = RowKey::of_edge(&self.names[0], kind, other);
-        counter.count(
-            (Subject::Edges, self.at),
-            key,
-            self.nanos,
-            self.is_error || has_failed,
-        );
     }
 }

@@ -4,6 +4,7 @@
 //! The history lies beside the entry, and not in it. An entry must come and go alike on all replicas, while only the one
 //! that counts or decides needs a history, and keeps it from one entry to the next.
 
+mod healthy;
 mod history;
 mod trace;
 

@@ -87,21 +87,24 @@ impl ReopenedTrace {
     }
 
     /// Adds a span that is new to the entry. It has a counter if this process has numbered it.
-    pub(super) fn add(&mut self, named: &Named<'_>, counter: Option<&mut TenantCounter<'_>>) {
+    pub(super) fn add(&mut self, named: &Named<'_>, mut counter: Option<&mut TenantCounter<'_>>) {
         let is_own = counter.is_some();
         if let Stage::Reading(_, held) = &mut self.stage {
             let span = named.held();
             self.text_bytes += span.text_bytes();
             held.push((span, is_own));
         } else if self.history.insert(named) {
-            if let Some(counter) = counter {
+            if let Some(counter) = &mut counter {
                 named.count(counter);
                 let doubted = Some(named.span.start.max(named.at.minute.start()))
                     .filter(|_| self.history.is_cut);
                 self.unread_since = self.unread_since.into_iter().chain(doubted).min();
             }
-            if self.history.relate(named, is_own) {
+            if self.history.relate(named, counter) {
                 self.add_calls([OpenCall::of(named, self.last_at)]);
+            }
+            if !is_own {
+                self.history.place_earlier();
             }
         }
     }
@@ -129,6 +132,7 @@ impl ReopenedTrace {
         };
         self.has_root |= history.has_root;
         self.history = history;
+        self.history.place_earlier();
         self.calls.iter().for_each(|call| self.history.resume(call));
         for (span, is_own) in held {
             self.text_bytes -= span.text_bytes();

@@ -46,6 +46,12 @@ struct Slot<S> {
     references: u32,
 }
 
+impl<S: Symbol> Default for Symbols<S> {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
 impl<S: Symbol> Symbols<S> {
     pub(crate) fn new(seed: u64) -> Self {
         Self {

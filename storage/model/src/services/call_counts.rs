@@ -63,6 +63,7 @@ impl CallCounts {
 
     /// Adds the spans of another tally.
     pub fn add(&mut self, other: &Self) {
+        self.add_errors(other);
         if other.counts.is_empty() {
             return;
         }
@@ -71,8 +72,25 @@ impl CallCounts {
             *own = own.saturating_add(*other);
         }
         self.calls = self.calls.saturating_add(other.calls);
-        self.errors = self.errors.saturating_add(other.errors);
         self.nanos = self.nanos.saturating_add(other.nanos);
+    }
+
+    /// Adds a row of an edge. Its late failures add only errors, because their calls are in its other row.
+    pub(super) fn add_row(&mut self, row: &Self, is_late_failure: bool) {
+        if is_late_failure {
+            self.add_errors(row);
+        } else {
+            self.add(row);
+        }
+    }
+
+    fn add_errors(&mut self, other: &Self) {
+        self.errors = self.errors.saturating_add(other.errors);
+    }
+
+    /// Removes the late failures of calls that a gap has lost.
+    pub(super) fn limit_errors(&mut self) {
+        self.errors = self.errors.min(self.calls);
     }
 
     /// Makes room for `len` buckets from `first` on, and returns them.

@@ -12,6 +12,8 @@ const KIND: u8 = 0b111;
 const STATUS_SHIFT: u8 = 3;
 const STATUS: u8 = 0b11 << STATUS_SHIFT;
 const ENTRY: u8 = 1 << 5;
+/// Nodes of 0.2 store and copy the edges with this flag, and leave them out of their answers.
+const LATE_FAILURE: u8 = 1 << 3;
 
 /// The things that rows count. The numbers are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +21,7 @@ const ENTRY: u8 = 1 << 5;
 pub enum Subject {
     /// The names are service, operation and version. The flags are kind, status, and the mark of entry spans.
     Spans = 0,
-    /// The names are the span's service and the other end. The flags are an [`EdgeKind`].
+    /// The names are the span's service and the other end. The flags are an [`EdgeKind`], and the mark of late failures.
     Edges = 1,
 }
 
@@ -85,6 +87,19 @@ impl<'a> RowKey<'a> {
             names: [Self::service(service), other, b""],
             flags: kind as u8,
         }
+    }
+
+    /// The key for those calls of an edge that were counted as successful, and whose late other end has failed.
+    #[must_use]
+    pub fn of_late_failures(self) -> Self {
+        let flags = self.flags | LATE_FAILURE;
+        Self { flags, ..self }
+    }
+
+    /// The key of an edge's calls, and whether this is the row of its late failures.
+    pub(super) fn edge(self) -> (Self, bool) {
+        let flags = self.flags & !LATE_FAILURE;
+        (Self { flags, ..self }, flags != self.flags)
     }
 
     pub(super) fn kind(self) -> SpanKind {

@@ -29,7 +29,9 @@ impl EdgeSums {
 
     /// Adds a row.
     pub fn add(&mut self, key: RowKey<'_>, tally: &CallCounts) {
-        self.edges.update(key, Detail::Full, |sum| sum.add(tally));
+        let (key, is_late_failure) = key.edge();
+        let add = |sum: &mut CallCounts| sum.add_row(tally, is_late_failure);
+        self.edges.update(key, Detail::Full, add);
     }
 
     /// Ends the adding. Returns whether there are external peers that are no services of these edges: earlier rows may
@@ -77,7 +79,8 @@ impl EdgeSums {
             }
             sums.entry((from, to)).or_default().add(&row.value);
         }
-        let edges = sums.into_iter();
+        sums.values_mut().for_each(CallCounts::limit_errors);
+        let edges = sums.into_iter().filter(|(_, tally)| tally.calls() > 0);
         let edges = edges.map(|((from, to), tally)| MapEdge { from, to, tally });
         let mut edges: Vec<MapEdge> = edges.collect();
         if let Some(service) = service {
@@ -161,6 +164,23 @@ mod tests {
             "orders service:mail 1",
         ];
         assert_eq!(map(None), expected);
+    }
+
+    #[test]
+    fn a_late_failure_adds_an_error_and_no_call() {
+        let (mut healthy, mut failed) = (CallCounts::default(), CallCounts::default());
+        healthy.record(5, false);
+        failed.record(0, true);
+        let [edge, lost] = ["pay", "mail"].map(|name| key(name, EdgeKind::FromUnknown, ""));
+        assert_eq!(edge.of_late_failures().flags, 10, "the number is stored");
+        let mut sums = EdgeSums::new(1);
+        sums.add(edge.of_late_failures(), &failed);
+        sums.add(lost.of_late_failures(), &failed);
+        sums.add(edge, &healthy);
+        sums.add(edge, &healthy);
+        let edges = sums.finish(None, Receipt::default()).edges;
+        healthy.record(5, true);
+        assert_eq!(Vec::from_iter(edges.iter().map(|it| &it.tally)), [&healthy]);
     }
 
     #[test]

@@ -60,13 +60,13 @@ impl Totals {
         let empty = || std::array::from_fn(|_| Rows::new(MINUTE_BOUNDS, seed));
         let totals = self.tenants.entry(tenant.clone()).or_insert_with(empty);
         for row in counted.rows.rows() {
-            let key = match counted.subject {
-                Subject::Spans => row.key().of_total(),
-                Subject::Edges => row.key(),
+            let (key, is_late_failure) = match counted.subject {
+                Subject::Spans => (row.key().of_total(), false),
+                Subject::Edges => row.key().edge(),
             };
             let detail = self.budget.detail(memory_of(totals), tenants);
             self.budget.used += totals[counted.subject as usize].update(key, detail, |total| {
-                total.tally.add(&row.value);
+                total.tally.add_row(&row.value, is_late_failure);
                 total.changed_at = now;
             });
         }
