@@ -19,10 +19,17 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The end of the hang, if there is one.
 #[derive(Clone, Default)]
-struct Disk(Arc<Mutex<Option<Instant>>>);
+pub(crate) struct Disk(Arc<Mutex<Option<Instant>>>);
 
 impl Disk {
-    fn hang(&self) -> Instant {
+    pub(crate) fn give_to(&self, cluster: &mut Cluster, node: u64) {
+        let disk = self.clone();
+        cluster
+            .disk_times
+            .insert(node, Arc::new(move || disk.takes()));
+    }
+
+    pub(crate) fn hang(&self) -> Instant {
         let end = Instant::now() + HANG;
         *self.0.lock() = Some(end);
         end
@@ -53,10 +60,7 @@ async fn send(node: &TestNode, trace: u8) {
 async fn cluster_continues_without(hung: u64) {
     let (mut cluster, disk) = (Cluster::new(), Disk::default());
     cluster.replication = 2;
-    let takes = disk.clone();
-    cluster
-        .disk_times
-        .insert(hung, Arc::new(move || takes.takes()));
+    disk.give_to(&mut cluster, hung);
     let testing = |node: Node| cluster.test_node(node);
     let nodes = cluster.three().await.map(testing);
     let at = usize::try_from(hung).unwrap() - 1;

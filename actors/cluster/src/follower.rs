@@ -108,9 +108,10 @@ impl<R> FollowerShard<R> {
         self.applied = RESYNC_REQUIRED;
     }
 
-    /// Whether the assembler's state matches the records here.
-    pub fn is_consistent(&self) -> bool {
-        self.applied != RESYNC_REQUIRED
+    /// Whether it gains by waiting for the shard's return: it can resume, or it learns which of the records that it has
+    /// numbered as the primary are committed. No other node counts their spans.
+    pub fn gains_by_standby(&self) -> bool {
+        self.applied != RESYNC_REQUIRED || !self.pending.is_empty()
     }
 
     /// Takes the uncommitted records that this node had as the primary before. If there are any, it needs a resync.

@@ -26,6 +26,8 @@ pub(super) struct SaverState {
     origin: Option<u64>,
     /// The time at which the table was last emptied.
     taken_at: UnixNanos,
+    /// The time before which all records were counted then.
+    counted_until: UnixNanos,
     written_at: Option<Instant>,
     is_failing: bool,
     has_stopped: bool,
@@ -49,6 +51,7 @@ impl SaverState {
             has_past,
             origin: None,
             taken_at: now,
+            counted_until: now,
             written_at: None,
             is_failing: false,
             has_stopped: false,
@@ -115,7 +118,7 @@ impl CountsNode {
 
     /// Saves, and closes the origin if nothing can be missing. Otherwise the next start notes a gap.
     pub(super) async fn save_last(&self, is_settled: bool) -> Result<(), CountsError> {
-        let is_whole = is_settled && !self.shared.counts.losses.has_uncounted();
+        let is_whole = is_settled && self.shared.counts.losses.uncounted_since().is_none();
         let occasion = if is_whole {
             Occasion::CleanStop
         } else {
@@ -214,6 +217,9 @@ fn save(
     open(shared, state)?;
     let (counts, at) = (&shared.counts, shared.env.now());
     let since = std::mem::replace(&mut state.taken_at, at);
+    // A primary that is cut off may hold records for long, and the gap of a crash must reach back to them.
+    let uncounted_since = counts.losses.uncounted_since().unwrap_or(at);
+    state.counted_until = state.counted_until.max(uncounted_since).min(at);
     let (propagation, mut taken) = {
         let mut table = counts.table.lock();
         let results = table.propagation();
@@ -243,7 +249,7 @@ fn save(
         let saved = counts.store.save(Save {
             counts: &taken,
             gaps: &gaps,
-            at,
+            at: state.counted_until,
             boot: state.boot,
             closes,
         });

@@ -121,7 +121,7 @@ impl World {
             }
             let process = self.nodes[node].process.as_ref();
             if process.is_some_and(
-                |process| matches!(&process.sides[shard].role, Role::Follower(it) if it.is_consistent()),
+                |process| matches!(&process.sides[shard].role, Role::Follower(it) if it.gains_by_standby()),
             ) {
                 return;
             }

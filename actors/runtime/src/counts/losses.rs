@@ -1,5 +1,7 @@
 //! The losses of counts that a node has noticed and not saved yet.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -12,33 +14,45 @@ struct Noted {
     node: NodeId,
     clock: Arc<dyn Clock>,
     gaps: Mutex<Vec<Gap>>,
+    /// The number of [`OwnRecord`]s for each time of receipt.
+    uncounted: Mutex<BTreeMap<UnixNanos, u32>>,
 }
 
-/// Invariant: every other reference to its content is an [`OwnRecord`].
+/// The gaps that are not saved yet, and the records that may become gaps.
 pub struct Losses(Arc<Noted>);
 
 /// The duty to count a record of spans, which the process that numbered it has. Other replicas may commit the record
 /// without this node, and none of them counts it. So dropping the duty notes a gap.
 pub struct OwnRecord {
-    noted: Option<Arc<Noted>>,
+    noted: Arc<Noted>,
+    is_counted: bool,
     received_at: UnixNanos,
 }
 
 impl Losses {
     pub(super) fn new(node: NodeId, clock: Arc<dyn Clock>) -> Self {
-        let gaps = Mutex::default();
-        Self(Arc::new(Noted { node, clock, gaps }))
+        let (gaps, uncounted) = Default::default();
+        Self(Arc::new(Noted {
+            node,
+            clock,
+            gaps,
+            uncounted,
+        }))
     }
 
     /// The duty for a record that this process numbers.
     pub fn own(&self, received_at: UnixNanos) -> OwnRecord {
-        let noted = Some(Arc::clone(&self.0));
-        OwnRecord { noted, received_at }
+        *self.0.uncounted.lock().entry(received_at).or_default() += 1;
+        OwnRecord {
+            noted: Arc::clone(&self.0),
+            is_counted: false,
+            received_at,
+        }
     }
 
-    /// Whether a numbered record has yet to be counted.
-    pub fn has_uncounted(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
+    /// The receipt of the oldest numbered record that has yet to be counted.
+    pub fn uncounted_since(&self) -> Option<UnixNanos> {
+        self.0.uncounted.lock().keys().next().copied()
     }
 
     pub fn note(&self, gap: Gap) {
@@ -70,13 +84,14 @@ impl Losses {
 impl OwnRecord {
     /// The record has been counted.
     pub fn counted(mut self) {
-        self.noted = None;
+        self.is_counted = true;
     }
 }
 
 impl Drop for OwnRecord {
     fn drop(&mut self) {
-        if let Some(noted) = &self.noted {
+        let noted = &self.noted;
+        if !self.is_counted {
             let gap = Gap {
                 node: noted.node,
                 from: self.received_at,
@@ -84,6 +99,12 @@ impl Drop for OwnRecord {
                 cause: GapCause::LostShard,
             };
             gap.add_to(&mut noted.gaps.lock());
+        }
+        if let Entry::Occupied(mut records) = noted.uncounted.lock().entry(self.received_at) {
+            *records.get_mut() -= 1;
+            if *records.get() == 0 {
+                records.remove();
+            }
         }
     }
 }

@@ -85,7 +85,7 @@ impl WriterState {
                 None => self.follow(id, record),
             }
             let follower = self.shards.followed_mut(id);
-            if follower.is_some_and(|follower| follower.is_consistent()) {
+            if follower.is_some_and(|follower| follower.gains_by_standby()) {
                 return;
             }
         }
