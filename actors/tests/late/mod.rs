@@ -12,11 +12,12 @@ mod unheard;
 use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_actors::archive_scan::ArchiveScan;
+use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
 use spandrel_model::otlp::{RawSpan, visit_spans};
 use spandrel_model::query::Statement;
 use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
-use spandrel_model::services::{MapRequest, StatisticsRequest};
+use spandrel_model::services::{MapAnswer, MapRequest, StatisticsRequest};
 use spandrel_model::settings::{PolicyFile, VERSION_0_2};
 use spandrel_model::survey::SurveyRequest;
 use spandrel_model::{splitmix, traceql};
@@ -127,6 +128,23 @@ pub(crate) async fn found(
     traces
 }
 
+async fn map_of(node: &TestNode, tenant: TenantId) -> MapAnswer {
+    let StatisticsRequest {
+        from,
+        to,
+        timeout_ms,
+        ..
+    } = crate::counts::request(node, &tenant);
+    let request = MapRequest {
+        tenant,
+        from,
+        to,
+        service: None,
+        timeout_ms,
+    };
+    node.node.query().service_map(request).await.unwrap()
+}
+
 /// Compares all answers with the spans that were sent.
 async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
     let tenant = TenantId::default();
@@ -200,24 +218,7 @@ async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
     counted.sort_unstable();
     assert_eq!(counted, SERVICES.map(of), "{what}");
     assert!(answer.receipt.is_complete(), "{what}: {:?}", answer.receipt);
-    let StatisticsRequest {
-        from,
-        to,
-        timeout_ms,
-        ..
-    } = crate::counts::request(node, &tenant);
-    let map = node
-        .node
-        .query()
-        .service_map(MapRequest {
-            tenant,
-            from,
-            to,
-            service: None,
-            timeout_ms,
-        })
-        .await
-        .unwrap();
+    let map = map_of(node, tenant).await;
     assert!(map.receipt.is_complete(), "{what}: {:?}", map.receipt);
     // Each call counts once: from its caller, or from `unknown` if that had not arrived.
     let caller = |span: &Sent| {
@@ -258,7 +259,7 @@ async fn any_order_batching_and_repetition_gives_the_same_answers() {
                 sent.push(Sent {
                     service: SERVICES[random(3)],
                     error: random(6) == 0,
-                    is_server: true,
+                    kind: SpanKind::Server,
                     ..span(trace, id, id / 2)
                 });
             }
@@ -582,4 +583,38 @@ async fn a_search_and_a_count_name_a_keep_that_no_other_replica_has_confirmed() 
         usize::from(TRACES)
     );
     stop_all([first.node, second, third]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_map_adds_a_late_failure_and_names_one_that_it_cannot_take_back() {
+    let cluster = cluster();
+    let node = cluster.test_node(cluster.found().await);
+    // A consumer and its child handle one message. In each tenant another one fails.
+    let tenants = ["outer", "inner"].map(|name| name.parse::<TenantId>().unwrap());
+    for id in [1, 2] {
+        for (failed, tenant) in (1..).zip(&tenants) {
+            let consumer = Sent {
+                kind: SpanKind::Consumer,
+                error: id == failed,
+                ..span(1, id, id - 1)
+            };
+            node.send(tenant, &[consumer]).await;
+        }
+        pass(70).await;
+        node.flush().await;
+    }
+    for (tenant, named) in tenants
+        .into_iter()
+        .zip([vec![(BEGIN, BEGIN.plus(HOUR / 60))], vec![]])
+    {
+        let map = map_of(&node, tenant).await;
+        let edges = map
+            .edges
+            .iter()
+            .map(|it| (it.tally.calls(), it.tally.errors()));
+        assert_eq!(Vec::from_iter(edges), [(1, 1)]);
+        let missing = map.receipt.missing.iter().map(|it| (it.from, it.to));
+        assert_eq!(Vec::from_iter(missing), named);
+    }
+    node.node.stop().await;
 }

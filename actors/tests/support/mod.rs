@@ -27,6 +27,7 @@ use prost::Message;
 use spandrel_actors::membership::NodeStart;
 use spandrel_actors::{Node, NodeOptions};
 use spandrel_link::NoLinks;
+use spandrel_model::batch::SpanKind;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{SpanId, TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::{ExportOutcome, Query, TraceAnswer, TraceLookup};
@@ -160,8 +161,7 @@ pub struct Sent {
     pub service: &'static str,
     pub name: &'static str,
     pub error: bool,
-    /// Otherwise it has no kind.
-    pub is_server: bool,
+    pub kind: SpanKind,
     pub note: &'static str,
     /// The note is an attribute of an event, not of the span itself.
     pub has_event: bool,
@@ -179,7 +179,7 @@ pub fn span(trace: u8, id: u8, parent: u8) -> Sent {
         service: "shop",
         name: "GET /",
         error: false,
-        is_server: false,
+        kind: SpanKind::Unspecified,
         note: "plain",
         has_event: false,
         before_ms: 0,
@@ -217,7 +217,7 @@ impl TestNode {
                 },
                 name: sent.name.to_owned(),
                 trace_state: sent.trace_state.to_owned(),
-                kind: 2 * i32::from(sent.is_server),
+                kind: sent.kind as i32,
                 start_time_unix_nano: start(sent),
                 end_time_unix_nano: start(sent) + sent.duration_ms * UnixNanos::PER_MILLI,
                 attributes: if sent.has_event {

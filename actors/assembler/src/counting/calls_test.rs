@@ -15,7 +15,7 @@ use spandrel_model::splitmix;
 use spandrel_test_spans::{encoded, of_service, text};
 
 use crate::test_shard::{ERRORS_ONLY, EVERYTHING, TestShard};
-use crate::{EarlierPart, History, MissedDrop, Reach};
+use crate::{EarlierPart, History, MISCOUNTED_CALLS, MissedDrop, Reach};
 
 /// Longer than the default `idle`, and shorter than `max_age`.
 const IDLE_SECONDS: u64 = 15;
@@ -59,6 +59,8 @@ struct CountingShard {
     read_spans: usize,
     /// The histories lack all spans.
     is_unreadable: bool,
+    /// The sums so far say that they have miscounted calls.
+    is_miscounted: bool,
 }
 
 impl CountingShard {
@@ -74,6 +76,7 @@ impl CountingShard {
             journal: Vec::new(),
             read_spans: 0,
             is_unreadable: false,
+            is_miscounted: false,
         }
     }
 
@@ -180,6 +183,11 @@ impl CountingShard {
             for mut counted in sheets {
                 // Totals would leave out the spans that come over ten minutes late.
                 counted.at.is_current = true;
+                self.is_miscounted |= counted
+                    .rows
+                    .rows()
+                    .iter()
+                    .any(|row| row.key() == MISCOUNTED_CALLS);
                 self.totals.add(&tenant, &counted, self.shard.now);
             }
         }
@@ -208,6 +216,14 @@ impl CountingShard {
 fn add(sums: &mut Sums, name: String, (calls, errors, nanos): (u64, u64, u128)) {
     let sum = sums.entry(name).or_default();
     *sum = (sum.0 + calls, sum.1 + errors, sum.2 + nanos);
+}
+
+/// The totals of all edges. Panics if an error is on another edge than its call.
+fn calls_and_errors(edges: &Sums) -> (u64, u64) {
+    assert!(edges.values().all(|it| it.1 <= it.0), "{edges:?}");
+    edges
+        .values()
+        .fold((0, 0), |all, it| (all.0 + it.0, all.1 + it.1))
 }
 
 /// The table of the manual, span by span.
@@ -301,6 +317,7 @@ fn spans_in_any_order_and_with_repeats_count_as_a_naive_evaluation_does() {
         shard.wait(3_600);
         let ((spans, edges), expected) = (shard.sums(), naive(&trace));
         assert_eq!(spans, expected.0, "seed {seed}");
+        assert!(is_late || !shard.is_miscounted, "seed {seed}");
         // A call that is counted before its other end comes keeps the names that it had then.
         assert!(
             is_late || edges == expected.1,
@@ -565,6 +582,28 @@ fn a_late_service_with_shared_ids_adds_only_its_own_calls() {
         shard.apply(&late, true);
         shard.wait(IDLE_SECONDS);
         assert_eq!(shard.edges(), ["pay > mail", "shop > psp"], "{late:?}");
+        assert!(!shard.is_miscounted, "{late:?}");
+    }
+}
+
+#[test]
+fn an_edge_that_skips_a_late_service_with_shared_ids_is_named() {
+    for pause in [1, IDLE_SECONDS] {
+        let mut shard = CountingShard::new();
+        shard.apply(
+            &[sent(1, 0, "shop", Internal), sent(2, 1, "shop", Client)],
+            true,
+        );
+        shard.wait(pause);
+        shard.apply(&[sent(3, 2, "mail", Server)], true);
+        shard.wait(IDLE_SECONDS);
+        shard.apply(
+            &[sent(2, 1, "pay", Server), sent(3, 2, "pay", Client)],
+            true,
+        );
+        shard.wait(IDLE_SECONDS);
+        assert_eq!(calls_and_errors(&shard.sums().1), (2, 0));
+        assert!(shard.is_miscounted, "{pause}");
     }
 }
 
@@ -605,11 +644,88 @@ fn a_call_fails_once_if_either_end_does_however_late_that_comes() {
             }
         }
         shard.wait(3_600);
-        let (edges, mut all) = (shard.sums().1, (0, 0));
-        for (calls, errors, _) in edges.values() {
-            assert!(errors <= calls, "seed {seed}: {edges:?}");
-            all = (all.0 + calls, all.1 + errors);
-        }
-        assert_eq!(all, (4, failures), "seed {seed}: {edges:?}");
+        let edges = shard.sums().1;
+        assert_eq!(
+            calls_and_errors(&edges),
+            (4, failures),
+            "seed {seed}: {edges:?}"
+        );
+        assert!(!shard.is_miscounted, "seed {seed}");
     }
+}
+
+#[test]
+fn a_call_that_a_handover_divides_fails_once() {
+    for case in 0..32 {
+        let is = |bit: u8| case >> bit & 1 == 1;
+        let (id, parent) = if is(0) { (2, 1) } else { (3, 2) };
+        let mut ends = [sent(2, 1, "shop", Client), sent(id, parent, "pay", Server)];
+        (ends[0].is_error, ends[1].is_error) = (is(1), is(2));
+        ends.rotate_left(is(3).into());
+        let mut edges = Sums::new();
+        for is_former in [true, false] {
+            let mut shard = CountingShard::new();
+            shard.apply(&[sent(1, 0, "shop", Internal), ends[0].clone()], is_former);
+            shard.wait(if is(4) { IDLE_SECONDS } else { 1 });
+            shard.apply(&ends[1..], !is_former);
+            shard.wait(3_600);
+            for (name, sums) in shard.sums().1 {
+                add(&mut edges, name, sums);
+            }
+        }
+        assert_eq!(
+            calls_and_errors(&edges),
+            (1, u64::from(is(1) || is(2))),
+            "{ends:?}"
+        );
+    }
+}
+
+#[test]
+fn nested_spans_in_any_order_count_rightly_or_say_that_they_do_not() {
+    for seed in 0..3_000 {
+        let mut state = seed;
+        let mut random = |bound: u64| usize::try_from(splitmix::next(&mut state) % bound).unwrap();
+        let kind = [Client, Consumer][random(2)];
+        let mut chain = Vec::from_iter(
+            (2..)
+                .take(2 + random(3))
+                .map(|id| sent(id, id - 1, "shop", kind)),
+        );
+        if kind == Client && random(2) == 0 {
+            let last = chain.last_mut().unwrap();
+            *last = sent(last.id, last.parent, "pay", Server);
+        }
+        for at in 0..chain.len() {
+            chain[at].is_error = random(3) == 0;
+            chain.swap(at, random(at as u64 + 1));
+        }
+        let mut shard = CountingShard::new();
+        shard.apply(&[sent(1, 0, "shop", Internal)], true);
+        let pauses = Vec::from_iter(chain.iter().map(|_| [1, IDLE_SECONDS][random(2)]));
+        for (span, pause) in chain.iter().zip(&pauses) {
+            shard.apply(std::slice::from_ref(span), true);
+            shard.wait(*pause);
+        }
+        shard.wait(3_600);
+        let (edges, expected) = (shard.sums().1, naive(&chain).1);
+        assert!(
+            shard.is_miscounted || calls_and_errors(&edges) == calls_and_errors(&expected),
+            "seed {seed}: {edges:?} of {chain:?} with pauses {pauses:?}"
+        );
+    }
+}
+
+#[test]
+fn late_nested_spans_that_come_together_add_no_call() {
+    let mut shard = CountingShard::new();
+    shard.apply(&[sent(1, 0, "mail", Consumer)], true);
+    shard.wait(IDLE_SECONDS);
+    shard.apply(
+        &[sent(3, 2, "mail", Consumer), sent(2, 1, "mail", Consumer)],
+        true,
+    );
+    shard.wait(IDLE_SECONDS);
+    assert_eq!(shard.calls(), ["(unnamed) > mail: 1"]);
+    assert!(!shard.is_miscounted);
 }

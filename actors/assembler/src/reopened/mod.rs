@@ -4,7 +4,8 @@
 //! The history lies beside the entry, and not in it. An entry must come and go alike on all replicas, while only the one
 //! that counts or decides needs a history, and keeps it from one entry to the next.
 
-mod healthy;
+mod counted;
+mod edges;
 mod history;
 mod trace;
 
@@ -21,8 +22,9 @@ use crate::state::{Effects, ShardState, Step};
 use crate::view::references_of;
 use trace::{ReopenedTrace, Stage};
 
+pub use counted::MISCOUNTED_CALLS;
+pub(crate) use edges::OpenCall;
 pub use history::History;
-pub(crate) use history::OpenCall;
 
 /// The places in which a trace may have earlier spans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -286,17 +288,9 @@ impl ShardState {
         rows: &[u32],
         may_be_older: bool,
     ) {
-        let table = self
-            .counting
-            .table
-            .as_ref()
-            .filter(|_| arrival == Arrival::Own);
-        if rows.is_empty()
-            || (table.is_none()
-                && !self
-                    .reopened
-                    .note_entry((entry.tenant, entry.trace_id), true))
-        {
+        let (table, key) = (self.counting.table.as_ref(), (entry.tenant, entry.trace_id));
+        let arrival = table.map_or(Arrival::Tried, |_| arrival);
+        if rows.is_empty() || (arrival != Arrival::Own && !self.reopened.note_entry(key, true)) {
             return;
         }
         let reach = match entry.phase {
@@ -305,11 +299,15 @@ impl ShardState {
             _ => Reach::Entry,
         };
         let (mut table, mut room) = (table.map(|table| table.lock()), Vec::new());
-        let mut counter = table.as_mut().map(|table| table.of(&batch.tenant));
+        let mut unused = CountTable::new(0, 0);
+        let mut counter = table
+            .as_deref_mut()
+            .unwrap_or(&mut unused)
+            .of(&batch.tenant);
         self.reopened.change(entry, Some((lsn, reach)), |trace| {
             for span in rows.iter().filter_map(|row| batch.spans.get(*row as usize)) {
                 if let Some(named) = Named::of(batch, span, &mut room) {
-                    trace.add(&named, counter.as_mut());
+                    trace.add(&named, arrival, &mut counter);
                 }
             }
         });

@@ -4,8 +4,9 @@ use spandrel_model::ids::{Lsn, UnixNanos};
 use spandrel_model::policy::{LeafBits, TraceFacts};
 use spandrel_model::services::TenantCounter;
 
-use super::history::{History, OpenCall};
-use crate::counting::{HeldSpan, Named};
+use super::edges::OpenCall;
+use super::history::History;
+use crate::counting::{Arrival, HeldSpan, Named};
 use crate::entry::Entry;
 use crate::limits::{HISTORY_MS_PER_SPAN, MAX_HISTORY_MS};
 use crate::state::Step;
@@ -15,8 +16,8 @@ use crate::state::Step;
 pub(super) enum Stage {
     /// Nothing, because no span has needed it yet. Only calls wait.
     Unread,
-    /// The records before this one are being read. The spans of later ones wait, each with whether this process counts it.
-    Reading(Lsn, Vec<(HeldSpan, bool)>),
+    /// The records before this one are being read. The spans of later ones wait.
+    Reading(Lsn, Vec<(HeldSpan, Arrival)>),
     Read,
 }
 
@@ -61,7 +62,7 @@ impl ReopenedTrace {
 
     pub(super) fn memory_bytes(&self) -> u64 {
         let held = match &self.stage {
-            Stage::Reading(_, held) => held.capacity() * size_of::<(HeldSpan, bool)>(),
+            Stage::Reading(_, held) => held.capacity() * size_of::<(HeldSpan, Arrival)>(),
             Stage::Unread | Stage::Read => 0,
         };
         let calls = self.calls.capacity() * size_of::<OpenCall>();
@@ -86,32 +87,40 @@ impl ReopenedTrace {
         }
     }
 
-    /// Adds a span that is new to the entry. It has a counter if this process has numbered it.
-    pub(super) fn add(&mut self, named: &Named<'_>, mut counter: Option<&mut TenantCounter<'_>>) {
-        let is_own = counter.is_some();
+    /// Adds a span that is new to the entry.
+    pub(super) fn add(
+        &mut self,
+        named: &Named<'_>,
+        arrival: Arrival,
+        counter: &mut TenantCounter<'_>,
+    ) {
+        let is_own = arrival == Arrival::Own;
         if let Stage::Reading(_, held) = &mut self.stage {
             let span = named.held();
             self.text_bytes += span.text_bytes();
-            held.push((span, is_own));
+            held.push((span, arrival));
         } else if self.history.insert(named) {
-            if let Some(counter) = &mut counter {
+            if is_own {
                 named.count(counter);
                 let doubted = Some(named.span.start.max(named.at.minute.start()))
                     .filter(|_| self.history.is_cut);
                 self.unread_since = self.unread_since.into_iter().chain(doubted).min();
+            } else if arrival == Arrival::Other && named.is_error() {
+                // The new primary adds this failure to the call as it stands now.
+                self.settle(None, counter);
             }
-            if self.history.relate(named, counter) {
+            if self.history.edges.relate(named, is_own.then_some(counter)) {
                 self.add_calls([OpenCall::of(named, self.last_at)]);
             }
             if !is_own {
-                self.history.place_earlier();
+                self.history.edges.place_earlier();
             }
         }
     }
 
     /// Whether this process has nothing of it to count.
     pub(super) fn is_counted(&self) -> bool {
-        let has_own = matches!(&self.stage, Stage::Reading(_, held) if held.iter().any(|(_, is_own)| *is_own));
+        let has_own = matches!(&self.stage, Stage::Reading(_, held) if held.iter().any(|one| one.1 == Arrival::Own));
         self.calls.is_empty() && !has_own
     }
 
@@ -132,11 +141,13 @@ impl ReopenedTrace {
         };
         self.has_root |= history.has_root;
         self.history = history;
-        self.history.place_earlier();
-        self.calls.iter().for_each(|call| self.history.resume(call));
-        for (span, is_own) in held {
+        self.history.edges.place_earlier();
+        self.calls
+            .iter()
+            .for_each(|call| self.history.edges.resume(call));
+        for (span, arrival) in held {
             self.text_bytes -= span.text_bytes();
-            self.add(&span.named(), is_own.then_some(&mut *counter));
+            self.add(&span.named(), arrival, counter);
         }
     }
 
@@ -158,13 +169,14 @@ impl ReopenedTrace {
             let waited = step.waited(version, self.opened_at, self.last_at);
             step.pressure < 2 && !(waited.is_idle && (self.has_root || waited.is_old))
         });
-        self.calls.retain(|call| {
-            let is_due =
-                step.is_none_or(|step| step.waited(version, call.since, call.since).is_old);
-            let is_settled = self.history.settle(call, is_due, counter);
-            self.text_bytes -= usize::from(is_settled) * call.text_bytes();
-            !is_settled
-        });
+        // Even a server with a parent waits, because a span that shares one of their ids may still come.
+        let is_due = |call: &mut OpenCall| {
+            step.is_none_or(|step| step.waited(version, call.since, call.since).is_old)
+        };
+        for call in self.calls.extract_if(.., is_due) {
+            self.history.edges.settle(&call, counter);
+            self.text_bytes -= call.text_bytes();
+        }
         if self.calls.is_empty() {
             self.calls = Vec::new();
         }

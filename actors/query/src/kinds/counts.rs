@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use spandrel_assembler::MISCOUNTED_CALLS;
 use spandrel_model::amount::format_period;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
@@ -25,6 +26,8 @@ use crate::paid::Paid;
 const DAMAGED: &str = "a sheet of counts on this node is damaged: ask another node";
 const FOLDED: &str =
     "some spans were counted as `(other)`, because there were too many names; they may belong here";
+const MISCOUNTED: &str =
+    "late spans show that some calls or errors may count too often, or on a wrong edge";
 
 /// The sums of a query, which take the rows of sheets.
 trait Sums: Send + 'static {
@@ -59,20 +62,27 @@ impl Sums for StatisticsSums {
     }
 }
 
-impl Sums for EdgeSums {
+/// The edges of a map, with the first and the last sheet that have miscounted calls.
+struct Edges(EdgeSums, Option<(Minute, Minute)>);
+
+impl Sums for Edges {
     fn take(
         &mut self,
-        _: Minute,
+        minute: Minute,
         key: RowKey<'_>,
         tally: StoredCallCounts<'_>,
         room: &mut CallCounts,
     ) -> Option<()> {
-        self.add(key, tally.read(room)?);
+        if key == MISCOUNTED_CALLS {
+            self.1.get_or_insert((minute, minute)).1 = minute;
+        } else {
+            self.0.add(key, tally.read(room)?);
+        }
         Some(())
     }
 
     fn bytes(&self) -> usize {
-        self.memory_bytes()
+        self.0.memory_bytes()
     }
 }
 
@@ -108,14 +118,7 @@ impl Coordinator {
         let mut reading = self.reading(&request.tenant, range, deadline)?;
         let sums = StatisticsSums::new(&request, range, reading.shared.counts.seed);
         let sums = reading.add_up(Subject::Spans, range, sums).await?;
-        if let Some((first, last)) = sums.folded() {
-            let last_end = if range.takes_sum_of(last) {
-                last.plus(Minute::PER_HOUR)
-            } else {
-                last.plus(1)
-            };
-            reading.note_missing((first, last_end), FOLDED);
-        }
+        reading.note_sheets(range, sums.folded(), FOLDED);
         Ok(sums.finish(reading.receipt))
     }
 
@@ -126,8 +129,9 @@ impl Coordinator {
     ) -> Result<MapAnswer, PortError> {
         let range = self.count_range((request.from, request.to), None);
         let mut reading = self.reading(&request.tenant, range, deadline)?;
-        let sums = EdgeSums::new(reading.shared.counts.seed);
-        let mut sums = reading.add_up(Subject::Edges, range, sums).await?;
+        let sums = Edges(EdgeSums::new(reading.shared.counts.seed), None);
+        let Edges(mut sums, miscounted) = reading.add_up(Subject::Edges, range, sums).await?;
+        reading.note_sheets(range, miscounted, MISCOUNTED);
         if request.service.is_some() && sums.has_lost_services() {
             reading.note_missing((range.from, range.to), FOLDED);
         }
@@ -289,6 +293,18 @@ impl Reading {
             let message = format!("{error}; try again, or ask another node");
             PortError::unavailable("counts", message, PRESSURE_RETRY_MS)
         })
+    }
+
+    /// Names the time from a first to a last sheet.
+    fn note_sheets(&mut self, range: CountRange, sheets: Option<(Minute, Minute)>, reason: &str) {
+        if let Some((first, last)) = sheets {
+            let minutes = if range.takes_sum_of(last) {
+                Minute::PER_HOUR
+            } else {
+                1
+            };
+            self.note_missing((first, last.plus(minutes)), reason);
+        }
     }
 
     fn note_missing(&mut self, (from, to): (Minute, Minute), reason: &str) {
