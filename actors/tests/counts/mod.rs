@@ -1,5 +1,7 @@
 //! The counts of services: every node answers for all, and the receipt names what may be missing.
 
+mod in_flight;
+
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -18,7 +20,6 @@ use spandrel_storage::disk::SimulatedDisk;
 use spandrel_test_spans::{encoded, of_service};
 use tempfile::TempDir;
 
-use crate::hung_disk::Disk;
 use crate::limits::apply;
 use crate::support::members::{Cluster, address, state_of_node, stop_all, until};
 use crate::support::{ERRORS_ONLY, HOUR, Sent, TestClock, TestNode, pass, span, start};
@@ -358,38 +359,6 @@ async fn a_clean_stop_says_nothing_about_the_next_start() {
     pass(SILENT_S).await;
     assert_eq!(nodes_of(&gaps_beside(&second, 30).await), [3]);
     stop_all([first.node, second.node]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_replaced_primary_counts_its_spans_in_flight_when_it_is_back() {
-    let (mut cluster, disk) = (cluster(), Disk::default());
-    disk.give_to(&mut cluster, 3);
-    let nodes = three(&cluster).await;
-    // The other replicas store its records, and take over before its own write ends.
-    let end = disk.hang();
-    send(&nodes[0], 1..=30).await;
-    assert!(tokio::time::Instant::now() < end);
-    tokio::time::sleep_until(end).await;
-    settle(&nodes[0], &[1, 2, 3]).await;
-    pass(SHARED_S).await;
-    assert_complete(&nodes, 30).await;
-    stop_all(nodes.map(|node| node.node)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_gap_of_a_crash_reaches_back_to_spans_that_have_long_been_in_flight() {
-    let (cluster, tenant) = (cluster(), TenantId::default());
-    let [first, second, third] = three(&cluster).await;
-    cluster.network.cut_off(&address(3));
-    let sent_at = cluster.clock.now();
-    assert!(third.try_send(&tenant, &traces(1..=30)).await.is_err());
-    pass(150).await;
-    crash(&cluster, 3, third).await;
-    let third = cluster.restart(3).await;
-    pass(SILENT_S).await;
-    let gaps = statistics(&first, &tenant).await.receipt.missing;
-    assert!(gaps.iter().any(|gap| gap.from <= sent_at), "{gaps:?}");
-    stop_all([first.node, second.node, third]).await;
 }
 
 #[tokio::test(start_paused = true)]
