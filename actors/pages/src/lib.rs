@@ -25,5 +25,5 @@ mod value_indexer;
 pub use error::WriteError;
 #[cfg(any(test, feature = "testing"))]
 pub use pager::check_any;
-pub use pager::{SpansFrom, commit_pages};
+pub use pager::{Compared, SpansFrom, commit_pages};
 pub use pages::{FlushError, PageParts, Pages};

@@ -3,6 +3,7 @@
 mod agreement;
 mod cluster;
 mod cold;
+mod copied_meanwhile;
 mod cost;
 mod drops;
 mod generated;

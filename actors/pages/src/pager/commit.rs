@@ -1,9 +1,10 @@
 //! Commits pages to their block, with summaries that cover the earlier fragments of their traces too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use spandrel_model::ids::{Bucket, TenantId, TraceId};
+use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::{Shared, ignore_damage};
 use spandrel_storage::block::{BlockError, BlockWrite};
@@ -11,12 +12,31 @@ use spandrel_storage::block::{BlockError, BlockWrite};
 use super::merge::{Merged, Split, may_have_earlier, merge_summaries};
 use crate::error::WriteError;
 
+/// The stored fragments that the late spans of a trace were compared with.
+#[derive(Clone)]
+pub struct Compared {
+    /// Only blocks with spans that start then were read.
+    pub starts: RangeInclusive<UnixNanos>,
+    /// The number of the trace's fragments in these.
+    pub fragments: usize,
+}
+
+impl Compared {
+    /// Whether no fragment has come since. The pager compares without the lock, while a copy may bring the same spans.
+    fn still_holds(&self, shared: &Shared, tenant: &TenantId, split: &Split) -> bool {
+        let blocks = &shared.storage.blocks;
+        let stored = || blocks.fragments_of_all(Bucket(0), tenant, &[split.key], &self.starts);
+        split.others.len() == self.fragments
+            || stored().is_ok_and(|found| found[0].len() == self.fragments)
+    }
+}
+
 /// Origin of the spans in a write.
 pub enum SpansFrom {
     /// This node's journal.
     Journal {
         /// The traces whose spans were compared with those in blocks.
-        compared: BTreeSet<TraceId>,
+        compared: BTreeMap<TraceId, Compared>,
         /// The traces that have further spans, or must be taken to.
         continuing: BTreeSet<TraceId>,
     },
@@ -109,23 +129,22 @@ fn split_traces(
     for (key @ (shard, trace), numbers) in traces {
         let own = || numbers.iter().filter_map(|&at| write.summaries.get(at));
         // The archive of a copy's own hour has the same spans, so only the mark of the other node tells.
-        let (is_compared, may_be_divided, has_earlier) = match from {
+        let (compared, may_be_divided, has_earlier) = match from {
             SpansFrom::Journal {
                 compared,
                 continuing,
             } => {
-                let (is_compared, has_earlier) =
-                    (compared.contains(&trace), continuing.contains(&trace));
+                let (compared, has_earlier) = (compared.get(&trace), continuing.contains(&trace));
                 (
-                    is_compared,
-                    is_compared || has_earlier || own().any(|own| known.may_continue(own)),
+                    compared,
+                    compared.is_some() || has_earlier || own().any(|own| known.may_continue(own)),
                     has_earlier,
                 )
             }
             SpansFrom::Node { .. } => {
                 let is_marked = own().any(|own| own.truncated);
                 (
-                    false,
+                    None,
                     is_marked,
                     is_marked && own().any(|own| may_have_earlier(own, hour)),
                 )
@@ -150,9 +169,11 @@ fn split_traces(
             key,
             own: Vec::new(),
             others,
-            is_compared,
+            is_compared: false,
             is_divided: false,
         };
+        split.is_compared =
+            compared.is_some_and(|it| it.still_holds(shared, &write.tenant, &split));
         let may_lack_earlier = has_earlier || (may_be_divided && has_unknown_archives);
         split.is_divided = (may_lack_earlier && split.others.is_empty())
             || (may_be_divided && has_archives && split.has_moved_part(shared, &write.tenant));

@@ -16,6 +16,7 @@ use spandrel_storage::block::FragmentLocation;
 use spandrel_storage::journal::Frame;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::commit::Compared;
 use crate::error::WriteError;
 
 /// Approximate size of the contexts of a job in bytes.
@@ -33,7 +34,7 @@ pub(super) struct TraceWithSpans {
     pub(super) hash_sum: u64,
     pub(super) spans: SpanList,
     /// It may have spans in blocks, and none of those is among `spans`.
-    pub(super) is_compared: bool,
+    pub(super) compared: Option<Compared>,
 }
 
 impl TraceWithSpans {
@@ -98,7 +99,7 @@ pub(super) fn gather(
             hashes: Hashes::default(),
             hash_sum: 0,
             spans: SpanList::with_capacity(counted as usize),
-            is_compared: false,
+            compared: None,
         });
     }
     let (mut frames, records) = (0u32, wanted.len());
@@ -211,7 +212,7 @@ fn remove_stored_spans(
     let (mut late, known) = (Vec::new(), shared.storage.known_verdicts());
     for one in gathered.iter_mut() {
         let kept = &one.kept;
-        one.is_compared = kept.has_earlier
+        let is_compared = kept.has_earlier
             || kept
                 .summary
                 .as_ref()
@@ -219,7 +220,7 @@ fn remove_stored_spans(
         // Equal spans start at the same time. So a long trace is compared only with its latest hours.
         let starts = arena
             .iter(&one.spans)
-            .filter(|_| one.is_compared)
+            .filter(|_| is_compared)
             .map(|(_, span)| UnixNanos(RawSpan::read(span).start));
         let Some((first, last)) = starts
             .map(|at| (at, at))
@@ -234,6 +235,10 @@ fn remove_stored_spans(
                 .blocks
                 .fragments_of_all(Bucket(0), &kept.tenant, &key, &(first..=last));
         let fragments = ignore_damage(kept.trace_id, found)?.concat();
+        one.compared = Some(Compared {
+            starts: first..=last,
+            fragments: fragments.len(),
+        });
         late.extend((!fragments.is_empty()).then_some((one, fragments)));
     }
     let located = |late: &[(&mut TraceWithSpans, Vec<FragmentLocation>)]| {

@@ -24,7 +24,7 @@ use spandrel_runtime::limits::PAGE_MAX_AGE_MS;
 use spandrel_runtime::{AssemblerMessage, Gauges, Shared, Site, Stage};
 use tokio::sync::{oneshot, watch};
 
-pub use self::commit::{SpansFrom, commit_pages};
+pub use self::commit::{Compared, SpansFrom, commit_pages};
 pub(crate) use self::receive::PageReceiver;
 pub(crate) use self::released::merge_released;
 #[cfg(any(test, feature = "testing"))]

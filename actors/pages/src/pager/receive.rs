@@ -5,7 +5,7 @@
 //! covers the spans that the primary read; the columns of the page are not read again. This node always uses its own
 //! summaries and index.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -176,7 +176,7 @@ impl Receiver {
         }
         let shared = Arc::clone(&self.shared);
         let from = SpansFrom::Journal {
-            compared: BTreeSet::new(),
+            compared: BTreeMap::new(),
             continuing,
         };
         let commit = move || commit_pages(&shared, write, &from);

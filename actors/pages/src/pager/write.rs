@@ -95,7 +95,7 @@ fn write_group(
     let mut described: BTreeMap<(ShardId, TraceId), ShippedTrace> = BTreeMap::new();
     let mut pages: Vec<EncodedPage> = Vec::new();
     let mut summaries: Vec<TraceSummary> = Vec::with_capacity(group.len());
-    let (mut compared, mut continuing) = (BTreeSet::new(), BTreeSet::new());
+    let (mut compared, mut continuing) = (BTreeMap::new(), BTreeSet::new());
     for (one, _) in group {
         if one.spans.is_empty() {
             continue;
@@ -118,7 +118,7 @@ fn write_group(
             described.insert((one.shard, one.kept.trace_id), one.shipped());
         }
         summaries.extend(summarise(shared, arena, one)?);
-        compared.extend(one.is_compared.then_some(head.trace_id));
+        compared.extend(one.compared.clone().map(|it| (head.trace_id, it)));
         // A late keep lacks the spans in the journal of a node that is down.
         let lacks_spans = one.spans.len() < one.kept.record.span_count as usize;
         continuing.extend((one.kept.has_earlier || lacks_spans).then_some(head.trace_id));
