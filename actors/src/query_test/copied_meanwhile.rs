@@ -1,6 +1,6 @@
 //! A copy brings a span after the pager has looked for it in the blocks, and before it commits its page.
 
-use spandrel_model::ids::{NodeId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, NodeId, UnixNanos};
 use spandrel_model::search::SearchFilter;
 use spandrel_pages::{Compared, SpansFrom, commit_pages};
 use spandrel_storage::block::PagePlace;
@@ -26,7 +26,8 @@ async fn its_summary_counts_the_span_once() {
 
     let compared = Compared {
         starts: UnixNanos(0)..=UnixNanos(u64::MAX),
-        fragments: 0,
+        // As many as there are after the copy: this one has left meanwhile.
+        fragments: [(Bucket(0), Lsn(1))].into(),
     };
     cluster.copy_blocks(1, 3);
     let (blocks, node) = (&cluster.storage(2).blocks, &cluster.nodes[&3]);

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use spandrel_model::ids::{Bucket, TenantId, TraceId, UnixNanos};
+use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::summary::TraceSummary;
 use spandrel_runtime::{Shared, ignore_damage};
-use spandrel_storage::block::{BlockError, BlockWrite};
+use spandrel_storage::block::{BlockError, BlockWrite, FragmentLocation};
 
 use super::merge::{Merged, Split, may_have_earlier, merge_summaries};
 use crate::error::WriteError;
@@ -17,8 +17,8 @@ use crate::error::WriteError;
 pub struct Compared {
     /// Only blocks with spans that start then were read.
     pub starts: RangeInclusive<UnixNanos>,
-    /// The number of the trace's fragments in these.
-    pub fragments: usize,
+    /// The trace's fragments in these.
+    pub fragments: BTreeSet<(Bucket, Lsn)>,
 }
 
 impl Compared {
@@ -26,8 +26,13 @@ impl Compared {
     fn still_holds(&self, shared: &Shared, tenant: &TenantId, split: &Split) -> bool {
         let blocks = &shared.storage.blocks;
         let stored = || blocks.fragments_of_all(Bucket(0), tenant, &[split.key], &self.starts);
-        split.others.len() == self.fragments
-            || stored().is_ok_and(|found| found[0].len() == self.fragments)
+        let are_same = |found: &[FragmentLocation]| {
+            found.len() == self.fragments.len()
+                && found
+                    .iter()
+                    .all(|one| self.fragments.contains(&(one.bucket, one.fragment)))
+        };
+        are_same(&split.others) || stored().is_ok_and(|found| are_same(&found[0]))
     }
 }
 

@@ -237,7 +237,10 @@ fn remove_stored_spans(
         let fragments = ignore_damage(kept.trace_id, found)?.concat();
         one.compared = Some(Compared {
             starts: first..=last,
-            fragments: fragments.len(),
+            fragments: fragments
+                .iter()
+                .map(|one| (one.bucket, one.fragment))
+                .collect(),
         });
         late.extend((!fragments.is_empty()).then_some((one, fragments)));
     }
