@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
+use std::collections::BTreeSet;
+
 use smallvec::SmallVec;
-use spandrel_model::batch::{AttributeValue, Run, Slice, SpanBatch, SpanKind, StatusCode};
-use spandrel_model::ids::Lsn;
+use spandrel_model::batch::{
+    AttributeValue, Run, Slice, SpanBatch, SpanHeader, SpanKind, StatusCode,
+};
+use spandrel_model::ids::{Lsn, TraceId};
 use spandrel_model::interest::Listing;
 use spandrel_model::limits::{
     MAX_ADDED_VALUES, MAX_INDEXED_VALUE_BYTES, MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES,
@@ -24,26 +28,38 @@ use crate::symbols::SharedTexts;
 const UNRESERVED_CLASSES: usize = MAX_SUMMARY_CLASSES - RESERVED_SERVICE_CLASSES;
 const _: () = assert!(MAX_ADDED_VALUES <= u8::MAX as usize);
 
+/// The traces of a record that may repeat spans which the journal has forgotten. A span has ended before it is sent, so only
+/// one that ended before all known verdicts can.
+pub(super) fn older_traces(batch: &SpanBatch, rows: &[u32], step: &Step<'_>) -> BTreeSet<TraceId> {
+    let (known_since, mut traces) = (step.decided.known_since(batch.received_at), BTreeSet::new());
+    for &row in rows {
+        if let Some(span) = batch.spans.get(row as usize)
+            && span.end < known_since
+        {
+            traces.insert(span.trace_id);
+        }
+    }
+    traces
+}
+
 impl ShardState {
-    /// Adds the spans `rows` of `batch` to an entry, without duplicates.
+    /// Adds the spans `rows` of `batch` to an entry, without duplicates. See [`older_traces`] for `may_be_older`.
     pub(super) fn add(
         &mut self,
         slot: u32,
         (lsn, arrival): (Lsn, Arrival),
         batch: &SpanBatch,
         rows: &[u32],
+        may_be_older: bool,
         step: &Step<'_>,
     ) -> Applied {
         let settings = step.settings;
         let mut applied = Applied::default();
-        // A span has ended before it is sent. So only one that ended before all known verdicts can repeat a forgotten one.
-        let may_be_older = arrival == Arrival::Own && {
-            let known_since = step.decided.known_since(batch.received_at);
-            let mut spans = rows.iter().filter_map(|row| batch.spans.get(*row as usize));
-            spans.any(|span| span.end < known_since)
-        };
-        if may_be_older || matches!(arrival, Arrival::Other | Arrival::Repeated) {
-            self.mark_continued(slot);
+        let is_partial = self.slots[slot as usize]
+            .as_ref()
+            .is_some_and(|entry| entry.partial);
+        if may_be_older || is_partial || matches!(arrival, Arrival::Other | Arrival::Repeated) {
+            self.mark_continued(slot, lsn);
         }
         let Some(mut entry) = self.slots[slot as usize].take() else {
             return applied;
@@ -70,8 +86,8 @@ impl ShardState {
             };
             let context = batch.context(span);
             let service = batch.service(&context);
-            let class = (service, batch.bytes(span.name), span.kind, span.status);
-            let class = self.class_position(&mut entry, class, &settings.texts);
+            let names = (service, batch.bytes(span.name), span.kind, span.status);
+            let class = self.class_position(&mut entry, names, &settings.texts);
             match entry.insert_row(Row::new(span.span_id, span.hash, class)) {
                 RowInsertion::Duplicate => {
                     applied.duplicates += 1;
@@ -98,13 +114,17 @@ impl ShardState {
             entry.bytes += u64::from(span.span.len);
             entry.error_count += u32::from(span.status == StatusCode::Error);
             entry.flow.note(span);
-            let is_root = span.parent_span_id.is_zero();
-            let earlier = span.start < entry.root_start;
-            // A span without a parent takes precedence over one with a parent, then the earlier start.
-            if (is_root && !entry.has_root) || (is_root == entry.has_root && earlier) {
-                entry.root_row = entry.span_count() - 1;
-                entry.root_start = span.start;
-                entry.has_root |= is_root;
+            if self.is_new_root(&entry, span, service) {
+                (entry.root_row, entry.root_start) = (entry.span_count() - 1, span.start);
+                entry.has_root = span.parent_span_id.is_zero();
+                if let Some(former) = entry.unlisted_root.take() {
+                    self.classes.release(former);
+                }
+                if class == NO_CLASS {
+                    let number = self.classes.intern(names, &settings.texts);
+                    self.classes.retain(number);
+                    entry.unlisted_root = Some(number);
+                }
             }
             if !batch.bytes(span.trace_state).is_empty() {
                 let sampled = Upstream::read(batch.bytes(span.trace_state), entry.trace_id);
@@ -153,6 +173,19 @@ impl ShardState {
         self.entry_bytes = self.entry_bytes + entry.memory_bytes() - before;
         self.slots[slot as usize] = Some(entry);
         applied
+    }
+
+    /// A span without a parent takes precedence, then the earlier start, and then the lesser id and service.
+    fn is_new_root(&self, entry: &Entry, span: &SpanHeader, service: &[u8]) -> bool {
+        if span.parent_span_id.is_zero() != entry.has_root {
+            return !entry.has_root;
+        }
+        if span.start != entry.root_start {
+            return span.start < entry.root_start;
+        }
+        let id = entry.rows[entry.root_row as usize].span_id;
+        let root = entry.root_class().and_then(|class| self.classes.get(class));
+        root.is_none_or(|root| (span.span_id.0, service) < (id, root.service.as_bytes()))
     }
 
     fn class_position(

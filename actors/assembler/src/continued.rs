@@ -84,12 +84,11 @@ impl ShardState {
         seems_late(entry, self.known_since) && !is_answered && is_whole(entry)
     }
 
-    /// The last answer about a drop of an entry's trace, unless a new root has arrived since.
-    pub(crate) fn missed_drop(&self, entry: &Entry) -> MissedDrop {
-        match entry.missed {
-            MissedDrop::Unheard if !seems_late(entry, self.known_since) => MissedDrop::None,
-            missed => missed,
-        }
+    /// Whether a node has left open if it has dropped the trace of a live entry, and no new root has arrived since.
+    pub(crate) fn is_unheard(&self, entry: &Entry) -> bool {
+        entry.missed == MissedDrop::Unheard
+            && seems_late(entry, self.known_since)
+            && entry.dropped_by().is_none()
     }
 
     /// Asks at once for the searches that a query over a range depends on. Returns false if there are none.
@@ -101,12 +100,21 @@ impl ShardState {
     ) -> bool {
         let mut is_waiting = false;
         for slot in (0..).take(self.slots.len()) {
-            let is_wanted = self.slots[slot as usize].as_ref().is_some_and(|entry| {
-                entry.start < to
-                    && entry.end >= from
-                    && self.may_continue(entry)
-                    && self.tenants[entry.tenant as usize] == *tenant
-            });
+            let entry = self.slots[slot as usize].as_ref();
+            let Some(entry) = entry.filter(|entry| self.tenants[entry.tenant as usize] == *tenant)
+            else {
+                continue;
+            };
+            // The silent node may be back. What it has dropped may lie in any range.
+            let asks_again = self.is_unheard(entry) && can_ask_again(entry);
+            let is_wanted =
+                asks_again || (entry.start < to && entry.end >= from && self.may_continue(entry));
+            if let Some(entry) = &mut self.slots[slot as usize]
+                && asks_again
+                && entry.check == Check::Answered
+            {
+                entry.check = Check::Unasked;
+            }
             is_waiting |= is_wanted && !self.is_checked(slot, None, step);
         }
         is_waiting
@@ -241,6 +249,16 @@ fn seems_late(entry: &Entry, known_since: UnixNanos) -> bool {
     !entry.has_root || entry.start < known_since
 }
 
+/// Whether queries repeat the search for an entry. They fetch the traces of the others.
+pub(crate) fn can_ask_again(entry: &Entry) -> bool {
+    is_whole(entry) && !matches!(entry.check, Check::Found | Check::Failed)
+}
+
+/// Whether an entry seems to continue something, and no search has had a result.
+pub(crate) fn lacks_lookup(entry: &Entry) -> bool {
+    seems_late(entry, entry.known_since) && !entry.check.has_result()
+}
+
 /// Whether a trace may continue one whose drop was not repeated for a joining replica.
 #[must_use]
 pub fn may_follow_drop(has_root: bool, start: UnixNanos, decided_at: UnixNanos) -> bool {
@@ -368,6 +386,33 @@ mod tests {
             shard.step(|state, step, effects| state.promote_dropped(drop, step, effects));
             assert_eq!(shard.commit()[0].verdict, Verdict::Keep);
             assert_eq!(shard.state.take_doubted().len(), doubts);
+        }
+    }
+
+    #[test]
+    fn a_query_asks_again_about_a_kept_trace_until_the_silent_node_answers() {
+        let (mut shard, tenant) = (TestShard::new(ERRORS_ONLY), TenantId::default());
+        shard.state.reopen_traces();
+        shard.send(1, &[error_span(2, 1)]);
+        shard.commit();
+        shard.wait(15);
+        for missed in [MissedDrop::Unheard, MissedDrop::Unheard, MissedDrop::None] {
+            assert_eq!(shard.state.take_unchecked().len(), 1);
+            shard.step(|state, step, effects| {
+                state.checked(
+                    &tenant,
+                    trace(1),
+                    (EarlierPart::None, missed),
+                    step,
+                    effects,
+                );
+                let warns = state
+                    .partial_traces(&tenant, Depth::Live)
+                    .unheard_at
+                    .is_some();
+                let asks = state.check_now(&tenant, (UnixNanos(0), UnixNanos(1)), step);
+                assert_eq!([warns, asks], [missed == MissedDrop::Unheard; 2]);
+            });
         }
     }
 

@@ -31,7 +31,7 @@ const ENTRY_BASE_BYTES: u64 = size_of::<Entry>() as u64 + 56;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Row {
     pub(crate) span_id: [u8; 8],
-    hash: [u8; 8],
+    pub(crate) hash: [u8; 8],
     /// Position in [`Entry::classes`], or [`NO_CLASS`].
     pub(crate) class: u8,
 }
@@ -143,9 +143,13 @@ pub(crate) struct Entry {
     /// Row of the root: the earliest span without a parent, else the earliest span.
     pub(crate) root_row: u32,
     pub(crate) root_start: UnixNanos,
+    /// The class of the root if its row has none, as when it comes last in a large trace. It holds a reference to the symbol.
+    pub(crate) unlisted_root: Option<u32>,
     pub(crate) has_root: bool,
     /// The facts cover only some of the spans: earlier ones were part of a previous decision.
     pub(crate) partial: bool,
+    /// When it was opened, this replica knew all verdicts from this time on.
+    pub(crate) known_since: UnixNanos,
     /// The search for an earlier part that the journal has forgotten.
     pub(crate) check: Check,
     /// A resync has repeated all of its spans for a joining replica; none arrived otherwise.
@@ -201,8 +205,10 @@ impl Entry {
             error_count: 0,
             root_row: 0,
             root_start: UnixNanos(u64::MAX),
+            unlisted_root: None,
             has_root: false,
             partial: false,
+            known_since: UnixNanos(0),
             check: Check::Unasked,
             repeated_only: false,
             missed: MissedDrop::None,
@@ -333,6 +339,15 @@ impl Entry {
             }
             None => {}
         }
+    }
+
+    /// The number of the root's class.
+    pub(crate) fn root_class(&self) -> Option<u32> {
+        let row = self.rows.get(self.root_row as usize)?;
+        self.classes()
+            .get(usize::from(row.class))
+            .copied()
+            .or(self.unlisted_root)
     }
 
     /// Numbers of the distinct classes of its spans, at most `MAX_SUMMARY_CLASSES`.

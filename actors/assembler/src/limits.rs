@@ -36,3 +36,5 @@ pub(crate) const SLOT_SURPLUS: usize = 4;
 pub(crate) const HISTORY_MS_PER_SPAN: u64 = 250;
 /// The most milliseconds for which it stays.
 pub(crate) const MAX_HISTORY_MS: u64 = 600_000;
+/// Spans above a late one that are searched for the call as which the counters for Prometheus have it already.
+pub const MAX_NESTED_CALLS: usize = 16;

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::verdict::CERTAIN;
 
-use super::continued::{Check, MissedDrop};
+use super::continued::{Check, MissedDrop, can_ask_again};
 use super::entry::{Entry, Phase};
 use super::state::ShardState;
 use super::view::{Depth, is_whole};
@@ -48,7 +48,7 @@ pub struct PartialTraces {
     pub overflowed_at: Option<UnixNanos>,
     /// Until then, it has kept traces whose dropped spans may be on a node that has not answered.
     pub doubted_at: Option<UnixNanos>,
-    /// The last arrival of a span whose live trace may have such a drop.
+    /// The last arrival of a span whose live trace may have such a drop, as the search for this query has found.
     pub unheard_at: Option<UnixNanos>,
     /// A node of 0.2 leads the shard, so the page of a keep after a drop may lack even the records that this replica has.
     pub has_older_primary: bool,
@@ -64,9 +64,13 @@ impl ShardState {
             let is_unchecked = entry.check == Check::Failed && self.may_continue(entry);
             is_unchecked || !is_whole(entry) || entry.missed == MissedDrop::Elsewhere
         });
-        let unheard = self.entries().filter(own).filter(|entry| {
-            self.missed_drop(entry) == MissedDrop::Unheard && entry.dropped_by().is_none()
-        });
+        let unheard_at = |asks_again| {
+            let unheard = self
+                .entries()
+                .filter(own)
+                .filter(|entry| self.is_unheard(entry) && can_ask_again(entry) == asks_again);
+            unheard.map(|entry| entry.last_at).max()
+        };
         let partial = |entry: &Entry| {
             let is_stored = matches!(&entry.phase, Phase::Kept(kept) if kept.stored);
             let drop = entry
@@ -95,9 +99,12 @@ impl ShardState {
         PartialTraces {
             traces: entries.map(partial).chain(recalled).collect(),
             overflowed_at: self.given_up().map(|keep| keep.decided_at),
-            doubted_at: self.late_keeps.newest_pending(tenant),
-            unheard_at: unheard.map(|entry| entry.last_at).max(),
-            has_older_primary: self.late_keeps.held_for.is_some(),
+            doubted_at: self
+                .late_keeps
+                .newest_pending(tenant)
+                .max(unheard_at(false)),
+            unheard_at: unheard_at(true),
+            has_older_primary: self.late_keeps.held_after.is_some(),
         }
     }
 

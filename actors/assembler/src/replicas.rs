@@ -129,9 +129,10 @@ impl ShardState {
         may_lack
     }
 
-    /// Sets for how many nanoseconds keeps after a drop stay noted: the recovery window while a node of 0.2 leads the shard.
-    pub fn hold_late_keeps(&mut self, nanos: Option<u64>) {
-        self.late_keeps.held_for = nanos;
+    /// Sets the time after which keeps that replace a drop stay noted: the start of the recovery window, while a node of 0.2
+    /// leads the shard.
+    pub fn hold_late_keeps(&mut self, after: Option<UnixNanos>) {
+        self.late_keeps.held_after = after;
     }
 
     /// Remembers a doubt of a follower, in case it leads the shard next.

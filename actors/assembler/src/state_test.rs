@@ -448,3 +448,32 @@ fn the_backlog_counts_the_records_that_a_restart_must_replay() {
     shard.step(|state, _, _| state.paged(&paged));
     assert_eq!(shard.state.backlog().1, PagingBacklog::default());
 }
+
+#[test]
+fn the_root_is_the_same_in_any_order_and_beyond_the_bound_of_classes() {
+    let named = |id: u64| TestSpan {
+        name: id.to_string().leak(),
+        ..span(id, 1)
+    };
+    let of = |id, service| TestSpan {
+        service,
+        name: service,
+        ..span(id, 0)
+    };
+    let mut spans = Vec::from_iter((10..200).map(named));
+    spans.extend([of(2, "cart"), of(1, "web"), of(1, "shop")]);
+    for _ in 0..4 {
+        let mut shard = TestShard::new(KEEP_ALL_POLICY);
+        shard.send(1, &spans);
+        shard.wait(15);
+        shard.commit();
+        let kept = shard
+            .state
+            .collect_kept(END_OF_TIME, EVERYTHING, &|_| "".into());
+        let root = kept[0].summary.clone().unwrap().root.unwrap();
+        assert_eq!((&*root.service, &*root.operation), ("shop", "shop"));
+        shard.state.paged(&[kept[0].paged()]);
+        assert_eq!(shard.state.classes.iter().count(), 0);
+        spans.rotate_right(1);
+    }
+}

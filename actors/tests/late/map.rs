@@ -2,36 +2,65 @@
 
 use super::*;
 
+const ERRORS_ONLY: &str = "policies: [{name: errors, type: status_code, status_codes: [ERROR]}]";
+
 #[tokio::test(start_paused = true)]
-async fn the_map_adds_a_late_failure_and_names_one_that_it_cannot_take_back() {
-    let cluster = cluster();
-    let node = cluster.test_node(cluster.found().await);
-    // A consumer and its child handle one message. In each tenant another one fails.
-    let tenants = ["outer", "inner"].map(|name| name.parse::<TenantId>().unwrap());
-    for id in [1, 2] {
-        for (failed, tenant) in (1..).zip(&tenants) {
-            let consumer = Sent {
-                kind: SpanKind::Consumer,
-                error: id == failed,
-                ..span(1, id, id - 1)
-            };
-            node.send(tenant, &[consumer]).await;
-        }
+async fn the_map_follows_a_new_span_of_an_old_trace_whatever_comes_before_its_lookup() {
+    let cases = ["nothing", "flush", "restart"].map(|then| [(0, then), (3, then)]);
+    for (hours, then) in cases.into_iter().flatten() {
+        let (cluster, tenant) = (cluster(), TenantId::default());
+        let mut node = cluster.test_node(cluster.found().await);
+        apply::<PolicyFile>(&node.node, ERRORS_ONLY).await.unwrap();
+        // A consumer and its child handle one message, and only the child tells whether that has failed.
+        let consumer = |trace, id, error| Sent {
+            kind: SpanKind::Consumer,
+            error,
+            ..span(trace, id, id - 1)
+        };
+        let orphan = Sent {
+            kind: SpanKind::Server,
+            service: "pay",
+            error: true,
+            ..span(3, 3, 2)
+        };
+        let early = [
+            consumer(1, 1, true),
+            consumer(2, 1, true),
+            span(3, 1, 0),
+            orphan,
+        ];
+        node.send(&tenant, &early).await;
         pass(70).await;
         node.flush().await;
-    }
-    for (tenant, named) in tenants
-        .into_iter()
-        .zip([vec![(BEGIN, BEGIN.plus(HOUR / 60))], vec![]])
-    {
+        node.clock.jump(hours * HOUR);
+        pass(70).await;
+        node.send(
+            &tenant,
+            &[consumer(1, 2, false), consumer(2, 2, true), span(3, 2, 1)],
+        )
+        .await;
+        pass(1).await;
+        match then {
+            "flush" => node.flush().await,
+            "restart" => {
+                node.node.stop().await;
+                node = cluster.test_node(cluster.restart(1).await);
+            }
+            _ => {}
+        }
+        pass(140).await;
         let map = map_of(&node, tenant).await;
         let edges = map
             .edges
             .iter()
-            .map(|it| (it.tally.calls(), it.tally.errors()));
-        assert_eq!(Vec::from_iter(edges), [(1, 1)]);
-        let missing = map.receipt.missing.iter().map(|it| (it.from, it.to));
-        assert_eq!(Vec::from_iter(missing), named);
+            .map(|it| (&*it.from.name, it.tally.calls(), it.tally.errors()));
+        let what = format!("{hours} hours, {then}");
+        assert_eq!(
+            Vec::from_iter(edges),
+            [("(unnamed)", 2, 1), ("shop", 1, 1)],
+            "{what}"
+        );
+        assert_eq!(map.receipt.missing, [], "{what}");
+        node.node.stop().await;
     }
-    node.node.stop().await;
 }

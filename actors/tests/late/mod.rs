@@ -221,7 +221,7 @@ async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
     assert!(answer.receipt.is_complete(), "{what}: {:?}", answer.receipt);
     let map = map_of(node, tenant).await;
     assert!(map.receipt.is_complete(), "{what}: {:?}", map.receipt);
-    // Each call counts once: from its caller, or from `unknown` if that had not arrived.
+    // Each call counts once, and from its caller.
     let caller = |span: &Sent| {
         sent.iter()
             .find(|it| (it.trace, it.id) == (span.trace, span.parent))
@@ -234,11 +234,11 @@ async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
             of(service).1,
             "{what}: {edges:?}"
         );
-        for edge in edges.iter().filter(|edge| edge.from.name != "unknown") {
-            let most = count(&all, &|it| {
+        for edge in edges {
+            let calls = count(&all, &|it| {
                 it.service == service && caller(it) == edge.from.name
             });
-            assert!(edge.tally.calls() <= most.into(), "{what}: {edge:?}");
+            assert_eq!(edge.tally.calls(), u64::from(calls), "{what}: {edge:?}");
         }
     }
     assert_eq!(

@@ -80,7 +80,10 @@ impl Bounds<'_> {
                 .as_ref()
                 .and_then(|(id, _)| arrivals.get(&(span.trace, id)));
             let is_certain = !by_caller
-                || parent.is_some_and(|parent| self.finds(parent, attempts, forgotten_at));
+                || parent.is_some_and(|parent| {
+                    self.finds(parent, attempts, forgotten_at)
+                        || self.is_found_by(parent, attempts, forgotten_at)
+                });
             (self.least(attempts) * u64::from(is_certain))..=self.most(attempts, forgotten_at)
         });
         bounds.collect()
@@ -96,6 +99,17 @@ impl Bounds<'_> {
             && acked.next().is_some_and(|one| {
                 stored_by(one) < forgotten_at
                     && !self.is_doubted(child[0].sent_at, stored_by(one).plus(self.delay))
+            })
+    }
+
+    /// Whether a parent has certainly corrected the edge of its child, if it came later: both count, and neither was forgotten
+    /// or unread.
+    fn is_found_by(&self, parent: &[Attempt], child: &[Attempt], forgotten_at: UnixNanos) -> bool {
+        let stored = |attempts: &[Attempt]| attempts.iter().map(stored_by).min();
+        let first = parent[0].sent_at.min(child[0].sent_at);
+        self.least(parent) == 1
+            && stored(parent).max(stored(child)).is_some_and(|last| {
+                last < forgotten_at && !self.is_doubted(first, last.plus(self.delay))
             })
     }
 

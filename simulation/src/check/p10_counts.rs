@@ -277,7 +277,7 @@ fn facets(tally: &CallCounts) -> impl Iterator<Item = (Facet, u64)> + '_ {
 /// The differences between the two answers.
 struct Subject<'a> {
     name: &'static str,
-    /// Its rows are those of a caller, so a span whose parent came too late is in none.
+    /// Its rows are those of a caller, so a span whose parent is missing is in none.
     by_caller: bool,
     /// Milliseconds after its commit within which a span is counted.
     delay_ms: u64,

@@ -199,10 +199,14 @@ impl TraceSummary {
     #[must_use]
     pub fn merged(mut self, later: Self) -> Self {
         self.decision.raise_to(&later.decision);
-        // A span without a parent always replaces a stand-in; between equals the earlier span wins.
+        // A span without a parent always replaces a stand-in; between equals the earlier span wins, then the lesser id and
+        // service. Only the start of each part is known, which is that of its root unless clocks are wrong.
         let rank = |summary: &Self| {
             let root = summary.root.as_ref()?;
-            Some((root.parentless, Reverse(summary.start)))
+            Some((
+                root.parentless,
+                Reverse((summary.start, root.span_id, Arc::clone(&root.service))),
+            ))
         };
         let root = if rank(&self) >= rank(&later) {
             self.root
@@ -288,7 +292,8 @@ mod tests {
                 summary(3, Some(("earlier", false))),
                 "earlier",
             ),
-            (many.clone(), summary(5, Some(("other", false))), "worker"),
+            (many.clone(), summary(5, Some(("other", false))), "other"),
+            (summary(5, Some(("other", false))), many.clone(), "other"),
             (many, summary(3, None), "worker"),
         ] {
             let merged = first.merged(later).root.unwrap();

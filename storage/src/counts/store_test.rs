@@ -3,7 +3,10 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use spandrel_model::ids::TenantId;
-use spandrel_model::services::{CallCounts, CountRange, CountTable, RowKey, Subject};
+use spandrel_model::search::Receipt;
+use spandrel_model::services::{
+    CallCounts, Correction, CountRange, CountTable, EdgeKind, EdgeSums, RowKey, Subject,
+};
 
 use super::*;
 use crate::disk::SimulatedDisk;
@@ -400,4 +403,43 @@ fn records_of_version_2_are_read() {
     let origin = golden("counts-origin-2.bin", &header.encode());
     assert_eq!(header.encode(), origin);
     assert_eq!(Origin::decode(&origin), Some(header));
+}
+
+#[test]
+fn corrections_of_version_2_are_read() {
+    let (store, mut table) = (new_store(1), CountTable::new(1, 1 << 20));
+    let wrong = RowKey::of_edge(b"pay", EdgeKind::FromUnknown, b"");
+    let right = RowKey::of_edge(b"pay", EdgeKind::FromService, b"shop");
+    for (key, is_error) in [
+        (wrong, false),
+        (wrong.corrected(Correction::Withdrawn), false),
+        (wrong.corrected(Correction::Failed), true),
+        (right.corrected(Correction::Recounted), true),
+    ] {
+        table
+            .of(&tenant("a"))
+            .count((Subject::Edges, Minute(DAY)), key, 5, is_error);
+    }
+    let save = Save {
+        counts: &table.take(),
+        gaps: &[],
+        at: at(1),
+        boot: 1,
+        closes: false,
+    };
+    store.save(save).unwrap();
+    let copied = store
+        .records_after(&BTreeMap::new(), ((0, 0), 0), 1 << 20)
+        .unwrap();
+    let sheet = golden("counts-corrections-2.bin", &copied.pieces[0].bytes);
+
+    let (mut sums, mut room) = (EdgeSums::new(1), CallCounts::default());
+    let rows = SheetRows::decode(&sheet).unwrap();
+    rows.visit(|key, tally| tally.read(&mut room).map(|it| sums.add(key, it)))
+        .unwrap();
+    let edges = sums.finish(None, Receipt::default()).edges;
+    let edges = edges
+        .iter()
+        .map(|it| (&*it.from.name, it.tally.calls(), it.tally.errors()));
+    assert_eq!(Vec::from_iter(edges), [("shop", 1, 1)]);
 }

@@ -13,15 +13,16 @@ use std::hash::Hasher;
 use foldhash::fast::FoldHasher;
 use smallvec::SmallVec;
 use spandrel_model::batch::{SpanKind, StatusCode};
+use spandrel_model::ids::Lsn;
 use spandrel_model::services::limits::MAX_COUNTED_NAME_BYTES;
 use spandrel_model::services::{
-    CountedAt, EdgeKind, PropagationCheck, RowKey, Subject, TenantCounter,
+    CountedAt, EdgeKind, Minute, PropagationCheck, RowKey, Subject, TenantCounter,
 };
 use spandrel_model::summary::SpanClass;
 
-use super::Halves;
+use super::{Halves, MapSpan, Role};
+use crate::continued::lacks_lookup;
 use crate::entry::Entry;
-use crate::reopened::OpenCall;
 use crate::state::{ShardState, Step, Waited};
 use crate::symbols::{Symbol, Symbols};
 
@@ -130,6 +131,7 @@ pub(crate) enum Ending {
 impl Calls {
     /// Adds a call, and returns the growth of the memory in bytes.
     pub(crate) fn push(&mut self, call: Call) -> u64 {
+        debug_assert!(!self.is_continued);
         let before = self.memory_bytes();
         if self.list.len() == self.list.capacity() && self.list.len() < MANY_CALLS {
             self.list.reserve_exact(CALLS_STEP);
@@ -172,9 +174,9 @@ impl ShardState {
         }
     }
 
-    /// Makes the further spans of an entry go by the history of its trace.
-    pub(crate) fn mark_continued(&mut self, slot: u32) {
-        self.settle(slot, Ending::Open);
+    /// Makes the spans of an entry go by the history of its trace, from the record `next` on.
+    pub(crate) fn mark_continued(&mut self, slot: u32, next: Lsn) {
+        self.settle_before(next, slot, Ending::Open);
         if let Some(entry) = self.slots[slot as usize].as_mut() {
             entry.calls.is_continued = true;
         }
@@ -190,10 +192,20 @@ impl ShardState {
 
     /// Counts the edges of an entry's calls, and empties the list.
     pub(crate) fn settle(&mut self, slot: u32, ending: Ending) {
+        self.settle_before(self.applied.next(), slot, ending);
+    }
+
+    fn settle_before(&mut self, next: Lsn, slot: u32, ending: Ending) {
         let entry = self.slots[slot as usize].as_mut();
-        let Some(entry) = entry.filter(|entry| !entry.calls.list.is_empty()) else {
+        let Some(entry) = entry.filter(|entry| !entry.calls.is_continued && !entry.rows.is_empty())
+        else {
             return;
         };
+        let may_have_earlier = entry.partial || lacks_lookup(entry);
+        // Even a span without a call may be the caller of an earlier one.
+        if entry.calls.list.is_empty() && !may_have_earlier {
+            return;
+        }
         self.entry_bytes -= entry.calls.memory_bytes();
         let mut calls = std::mem::take(&mut entry.calls.list);
         entry.calls.is_continued = true;
@@ -206,13 +218,16 @@ impl ShardState {
                 names: &self.counting.names,
                 counter: table.of(&self.tenants[entry.tenant as usize]),
             };
-            settling.count_callers(&mut calls);
-            let open = settling.count_rest(&calls, ending);
-            if ending == Ending::Ended && entry.has_root {
-                settling.check_propagation(&calls);
-            }
-            if !open.is_empty() {
-                self.reopened.add_calls(entry, open, self.applied.next());
+            if may_have_earlier {
+                let spans = settling.all_spans(&calls);
+                self.reopened.add_unrelated(entry, spans, next, ending);
+            } else {
+                settling.count_callers(&mut calls);
+                let open = settling.count_rest(&calls, ending);
+                if ending == Ending::Ended && entry.has_root {
+                    settling.check_propagation(&calls);
+                }
+                self.reopened.add_open_calls(entry, open);
             }
         }
         let names = calls.iter().flat_map(|call| [call.service, call.target]);
@@ -309,7 +324,7 @@ impl<'a> Settling<'a, '_> {
     }
 
     /// Counts consumers, external peers, and servers without a parent, or returns them if further spans may change them.
-    fn count_rest(&mut self, calls: &[Call], ending: Ending) -> Vec<OpenCall> {
+    fn count_rest(&mut self, calls: &[Call], ending: Ending) -> Vec<MapSpan<Box<[u8]>>> {
         let (entry, mut open) = (self.entry, Vec::new());
         // Zipkin's libraries give a server span the id of its client span, instead of making it the child.
         let id_of = |call: &Call| u64::from_ne_bytes(entry.rows[call.row as usize].span_id);
@@ -333,23 +348,51 @@ impl<'a> Settling<'a, '_> {
                 }
                 _ => continue,
             };
-            if ending != Ending::Open {
+            if ending == Ending::Open {
+                open.push(self.for_map(call));
+            } else {
                 self.count(call, kind, self.name(call.target), false);
-                continue;
             }
-            open.push(OpenCall {
-                id: entry.rows[call.row as usize].span_id,
-                parent: call.parent,
-                kind: call.kind,
-                names: [self.service(call), self.name(call.target)]
-                    .map(|name| Name::cut(name).into()),
-                at: call.at,
-                nanos: call.nanos,
-                is_error: call.is_error,
-                since: entry.last_at,
-            });
         }
         open
+    }
+
+    /// The calls, and each row as a possible caller.
+    fn all_spans(&self, calls: &[Call]) -> Vec<MapSpan<Box<[u8]>>> {
+        let rows = (0..self.entry.span_count()).filter_map(|row| {
+            let class = self.class(row)?;
+            Some(Call {
+                parent: [0; 8],
+                nanos: 0,
+                row,
+                at: Minute(0).into(),
+                service: Call::NO_NAME,
+                target: Call::NO_NAME,
+                kind: class.kind,
+                has_edge: false,
+                is_error: class.status == StatusCode::Error,
+                has_caller: false,
+            })
+        });
+        let all = calls.iter().copied().chain(rows);
+        all.map(|call| self.for_map(&call)).collect()
+    }
+
+    fn for_map(&self, call: &Call) -> MapSpan<Box<[u8]>> {
+        MapSpan {
+            id: self.entry.rows[call.row as usize].span_id,
+            parent: call.parent,
+            kind: call.kind,
+            role: Role {
+                has_edge: call.has_edge,
+                is_child: call.parent != [0; 8],
+            },
+            service: Name::cut(self.service(call)).into(),
+            target: self.name(call.target).into(),
+            at: call.at,
+            nanos: call.nanos,
+            is_error: call.is_error,
+        }
     }
 
     /// Checks the servers and the root of a trace that has ended. An unfinished one would look broken.

@@ -12,12 +12,15 @@ use spandrel_model::batch::SpanBatch;
 use spandrel_model::batch::SpanKind::{self, Client, Consumer, Internal, Producer, Server};
 use spandrel_model::ids::Lsn;
 use spandrel_model::otlp::{CUT_KEY, scan_request};
-use spandrel_model::services::{CountTable, PropagationCheck, Totals};
+use spandrel_model::search::Receipt;
+use spandrel_model::services::{
+    CountTable, Counted, EdgeSums, MapEdge, PropagationCheck, Subject, Totals,
+};
 use spandrel_model::splitmix;
 use spandrel_test_spans::{encoded, of_service, text};
 
 use crate::test_shard::{ERRORS_ONLY, EVERYTHING, TestShard};
-use crate::{EarlierPart, History, MISCOUNTED_CALLS, MissedDrop, Reach};
+use crate::{EarlierPart, History, MissedDrop, Reach};
 
 /// Longer than the default `idle`, and shorter than `max_age`.
 const IDLE_SECONDS: u64 = 15;
@@ -61,8 +64,7 @@ struct CountingShard {
     read_spans: usize,
     /// The histories lack all spans.
     is_unreadable: bool,
-    /// The sums so far say that they have miscounted calls.
-    is_miscounted: bool,
+    sheets_of_edges: Vec<Counted>,
 }
 
 impl CountingShard {
@@ -78,7 +80,7 @@ impl CountingShard {
             journal: Vec::new(),
             read_spans: 0,
             is_unreadable: false,
-            is_miscounted: false,
+            sheets_of_edges: Vec::new(),
         }
     }
 
@@ -141,7 +143,7 @@ impl CountingShard {
             });
         }
         for request in shard.state.take_reopened() {
-            let mut history = History::default();
+            let mut history = History::new(&request);
             history.is_cut = self.is_unreadable;
             let is_reached =
                 |lsn: &Lsn| request.reach != Reach::Entry || request.references.contains(lsn);
@@ -168,6 +170,7 @@ impl CountingShard {
         let (state, now) = (&mut self.shard.state, self.shard.now);
         let kept = state.collect_kept(now, EVERYTHING, &|_| "".into());
         state.paged(&Vec::from_iter(kept.iter().map(|one| one.paged())));
+        self.answer();
     }
 
     /// The calls of each edge.
@@ -179,22 +182,19 @@ impl CountingShard {
             .collect()
     }
 
-    /// The spans and the edges so far.
+    /// The spans and the edges so far, as Prometheus has them.
     fn sums(&mut self) -> (Sums, Sums) {
         for (tenant, sheets) in self.table.lock().take() {
             for mut counted in sheets {
                 // Totals would leave out the spans that come over ten minutes late.
                 counted.at.is_current = true;
-                self.is_miscounted |= counted
-                    .rows
-                    .rows()
-                    .iter()
-                    .any(|row| row.key() == MISCOUNTED_CALLS);
                 self.totals.add(&tenant, &counted, self.shard.now);
+                self.sheets_of_edges
+                    .extend((counted.subject == Subject::Edges).then_some(counted));
             }
         }
         let totals = self.totals.of(&self.shard.tenant);
-        let (mut spans, mut edges) = (Sums::new(), Sums::new());
+        let mut spans = Sums::new();
         for span in totals.spans {
             let it = span.tally;
             add(
@@ -203,16 +203,33 @@ impl CountingShard {
                 (it.calls(), it.errors(), it.nanos()),
             );
         }
-        for edge in totals.edges {
-            let (it, name) = (edge.tally, format!("{} > {}", edge.from.name, edge.to.name));
-            add(&mut edges, name, (it.calls(), it.errors(), it.nanos()));
-        }
-        (spans, edges)
+        (spans, by_name(totals.edges))
     }
 
     fn edges(&mut self) -> Vec<String> {
         self.sums().1.into_keys().collect()
     }
+}
+
+fn by_name(edges: Vec<MapEdge>) -> Sums {
+    let mut sums = Sums::new();
+    for edge in edges {
+        let (it, name) = (edge.tally, format!("{} > {}", edge.from.name, edge.to.name));
+        add(&mut sums, name, (it.calls(), it.errors(), it.nanos()));
+    }
+    sums
+}
+
+/// The map of all that some replicas have counted.
+fn map_of<'a>(shards: impl IntoIterator<Item = &'a mut CountingShard>) -> Sums {
+    let mut sums = EdgeSums::new(1);
+    for shard in shards {
+        shard.sums();
+        for row in shard.sheets_of_edges.iter().flat_map(|it| it.rows.rows()) {
+            sums.add(row.key(), &row.value);
+        }
+    }
+    by_name(sums.finish(None, Receipt::default()).edges)
 }
 
 fn add(sums: &mut Sums, name: String, (calls, errors, nanos): (u64, u64, u128)) {
@@ -319,8 +336,8 @@ fn spans_in_any_order_and_with_repeats_count_as_a_naive_evaluation_does() {
         shard.wait(3_600);
         let ((spans, edges), expected) = (shard.sums(), naive(&trace));
         assert_eq!(spans, expected.0, "seed {seed}");
-        assert!(is_late || !shard.is_miscounted, "seed {seed}");
-        // A call that is counted before its other end comes keeps the names that it had then.
+        assert_eq!(map_of([&mut shard]), expected.1, "seed {seed}");
+        // For Prometheus, a call keeps the names that it had at first.
         assert!(
             is_late || edges == expected.1,
             "seed {seed}: {edges:?} {expected:?}"
@@ -365,6 +382,7 @@ fn a_stop_counts_the_calls_that_wait() {
     shard.wait(1);
     assert_eq!(shard.edges(), [""; 0]);
     shard.shard.step(|state, _, _| state.settle_all());
+    shard.answer();
     assert_eq!(shard.edges(), ["pay > psp", "unknown > pay"]);
 }
 

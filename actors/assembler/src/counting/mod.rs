@@ -20,7 +20,7 @@ use calls::Call;
 
 pub(crate) use self::caller::Halves;
 pub(crate) use calls::{Calls, Ending, Name};
-pub(crate) use named::{HeldSpan, Named, Role};
+pub(crate) use named::{HeldSpan, MapSpan, Named, Role};
 
 /// The way in which a record of spans has come to this replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,12 +22,50 @@ pub(crate) struct Named<'a> {
 }
 
 /// The part of a span in edges that depend on other spans.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Role {
     /// It has such an edge.
     pub(crate) has_edge: bool,
     /// It takes the edge of its parent.
     pub(crate) is_child: bool,
+}
+
+/// A span as far as the map needs it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MapSpan<Text> {
+    pub(crate) id: [u8; 8],
+    pub(crate) parent: [u8; 8],
+    pub(crate) kind: SpanKind,
+    pub(crate) role: Role,
+    pub(crate) service: Text,
+    /// The queue or the peer, if its edge depends on other spans.
+    pub(crate) target: Text,
+    pub(crate) at: CountedAt,
+    pub(crate) nanos: u64,
+    pub(crate) is_error: bool,
+}
+
+impl<Text> MapSpan<Text> {
+    /// Tells it from the other spans of its trace.
+    pub(crate) fn key(&self) -> ([u8; 8], SpanKind, u64) {
+        (self.id, self.kind, self.nanos)
+    }
+}
+
+impl<Text: AsRef<[u8]>> MapSpan<Text> {
+    pub(crate) fn with_names<New>(&self, mut new: impl FnMut(&[u8]) -> New) -> MapSpan<New> {
+        MapSpan {
+            id: self.id,
+            parent: self.parent,
+            kind: self.kind,
+            role: self.role,
+            service: new(Name::cut(self.service.as_ref())),
+            target: new(Name::cut(self.target.as_ref())),
+            at: self.at,
+            nanos: self.nanos,
+            is_error: self.is_error,
+        }
+    }
 }
 
 impl<'a> Named<'a> {
@@ -93,6 +131,22 @@ impl<'a> Named<'a> {
             _ => (false, false),
         };
         Role { has_edge, is_child }
+    }
+
+    pub(crate) fn for_map(&self) -> MapSpan<&'a [u8]> {
+        let (span, role) = (self.span, self.role());
+        let has_target = role.has_edge && span.kind != SpanKind::Server;
+        MapSpan {
+            id: span.span_id.0,
+            parent: span.parent_span_id.0,
+            kind: span.kind,
+            role,
+            service: self.service,
+            target: if has_target { self.target } else { &[] },
+            at: self.at,
+            nanos: span.end.since(span.start),
+            is_error: self.is_error(),
+        }
     }
 
     pub(crate) fn held(&self) -> HeldSpan {

@@ -6,17 +6,20 @@ use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::policy::{LeafBits, TraceFacts, Upstream};
 
+use super::Reopen;
 use super::edges::Edges;
 use crate::counting::Named;
 use crate::settings::CompiledSettings;
 
-/// The spans of a trace, each once, in about 60 bytes, and as many again for each call.
+/// The spans of a trace, each once, in about 60 bytes, and twice that for each call.
 #[derive(Debug, Default)]
 pub struct History {
     /// It may lack spans, because a node, a block or an archive could not be read.
     pub is_cut: bool,
     hashes: HashSet<u64, FixedState>,
     pub(super) edges: Edges,
+    /// See [`Reopen::unrelated`].
+    pub(super) unrelated: Vec<u64>,
     /// Spans that a verdict or a summary counts, and that cannot be read.
     unread: u32,
     errors: u32,
@@ -29,6 +32,15 @@ pub struct History {
 }
 
 impl History {
+    /// The answer to a request, before any span is read.
+    #[must_use]
+    pub fn new(request: &Reopen) -> Self {
+        Self {
+            unrelated: request.unrelated.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Adds earlier spans, which were scanned with these settings.
     pub fn read(
         &mut self,
@@ -43,7 +55,9 @@ impl History {
             if let Some(named) = Named::of(batch, span, &mut room)
                 && self.insert(&named)
             {
-                self.edges.relate(&named, None);
+                if self.unrelated.binary_search(&span.hash).is_err() {
+                    self.edges.add(&named.for_map(), UnixNanos(0));
+                }
                 let sampled = Upstream::read(batch.bytes(span.trace_state), span.trace_id);
                 self.upstream = Upstream::of_trace(self.upstream, sampled);
                 self.bits |= if is_observed {

@@ -4,9 +4,9 @@
 //! The history lies beside the entry, and not in it. An entry must come and go alike on all replicas, while only the one
 //! that counts or decides needs a history, and keeps it from one entry to the next.
 
-mod counted;
 mod edges;
 mod history;
+mod relatives;
 mod trace;
 
 use foldhash::fast::FixedState;
@@ -16,14 +16,13 @@ use spandrel_model::ids::{Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::policy::TraceFacts;
 use spandrel_model::services::CountTable;
 
-use crate::counting::{Arrival, Named};
+use crate::continued::lacks_lookup;
+use crate::counting::{Arrival, Ending, MapSpan, Named};
 use crate::entry::{Entry, Phase};
 use crate::state::{Effects, ShardState, Step};
 use crate::view::references_of;
 use trace::{ReopenedTrace, Stage};
 
-pub use counted::MISCOUNTED_CALLS;
-pub(crate) use edges::OpenCall;
 pub use history::History;
 
 /// The places in which a trace may have earlier spans.
@@ -31,7 +30,7 @@ pub use history::History;
 pub enum Reach {
     /// Only the records of its entry.
     Entry,
-    /// Also those of a verdict in the journal, if it has one.
+    /// Also those of a verdict in the journal, if it has one, and what this node has stored.
     Journal,
     /// Anywhere, even without a verdict.
     Cluster,
@@ -48,6 +47,8 @@ pub struct Reopen {
     pub reach: Reach,
     /// The policy whose conditions are wanted.
     pub policy_version: u32,
+    /// The sorted hashes of the spans whose edges are not counted yet. They are related to the others afterwards.
+    pub unrelated: Vec<u64>,
 }
 
 /// The number of a tenant, and a trace.
@@ -143,6 +144,7 @@ impl Reopened {
                     references,
                     reach,
                     policy_version,
+                    unrelated: Vec::new(),
                 },
             ));
         }
@@ -156,11 +158,38 @@ impl Reopened {
         self.bytes += trace.memory_bytes();
     }
 
-    /// Lets the calls of an entry wait. `next` is the next record of the shard.
-    pub(crate) fn add_calls(&mut self, entry: &Entry, calls: Vec<OpenCall>, next: Lsn) {
-        // Their other ends may be among the earlier spans.
-        let wanted = entry.partial.then_some((next, Reach::Cluster));
-        self.change(entry, wanted, |trace| trace.add_calls(calls));
+    /// Lets the calls of an entry wait for their other ends.
+    pub(crate) fn add_open_calls(&mut self, entry: &Entry, calls: Vec<MapSpan<Box<[u8]>>>) {
+        if !calls.is_empty() {
+            self.change(entry, None, |trace| trace.take_over(calls, false));
+        }
+    }
+
+    /// Lets all spans of an entry wait for the earlier ones of its trace. `next` is the next record of the shard.
+    pub(crate) fn add_unrelated(
+        &mut self,
+        entry: &Entry,
+        spans: Vec<MapSpan<Box<[u8]>>>,
+        next: Lsn,
+        ending: Ending,
+    ) {
+        // Most of these traces only lack their root so far. A stop must neither read them again nor wait for other nodes.
+        let is_brief = ending == Ending::Forced && !entry.partial && entry.verdict().is_none();
+        let reach = if is_brief {
+            Reach::Journal
+        } else {
+            Reach::Cluster
+        };
+        self.change(entry, Some((next, reach)), |trace| {
+            trace.take_over(spans, true)
+        });
+        if let Some((_, request)) = self.requests.last_mut() {
+            request
+                .unrelated
+                .extend(entry.rows.iter().map(|row| u64::from_le_bytes(row.hash)));
+            request.unrelated.sort_unstable();
+            request.references.retain(|_| !is_brief);
+        }
     }
 
     /// Changes each trace, and removes those for which `stays` then returns false.
@@ -270,7 +299,7 @@ impl ShardState {
         {
             return true;
         }
-        self.mark_continued(slot);
+        self.mark_continued(slot, self.applied.next());
         if let Some(entry) = self.slots[slot as usize].as_ref() {
             self.reopened
                 .change(entry, Some((self.applied.next(), Reach::Cluster)), |_| {});
@@ -296,6 +325,7 @@ impl ShardState {
         let reach = match entry.phase {
             _ if entry.partial || may_be_older => Reach::Cluster,
             Phase::Unconfirmed(_) => Reach::Journal,
+            _ if lacks_lookup(entry) => Reach::Journal,
             _ => Reach::Entry,
         };
         let (mut table, mut room) = (table.map(|table| table.lock()), Vec::new());
@@ -317,7 +347,7 @@ impl ShardState {
     pub(crate) fn age_histories(&mut self, step: &Step<'_>) {
         let (table, tenants) = (self.counting.table.as_ref(), &self.tenants);
         self.reopened.retain(|tenant, trace| {
-            let has_work = !trace.calls.is_empty() && !matches!(trace.stage, Stage::Reading(..));
+            let has_work = !trace.is_settled() && !matches!(trace.stage, Stage::Reading(..));
             if let Some(table) = table.filter(|_| has_work) {
                 trace.settle(Some(step), &mut table.lock().of(&tenants[tenant as usize]));
             }

@@ -4,9 +4,8 @@ use spandrel_model::ids::{Lsn, UnixNanos};
 use spandrel_model::policy::{LeafBits, TraceFacts};
 use spandrel_model::services::TenantCounter;
 
-use super::edges::OpenCall;
 use super::history::History;
-use crate::counting::{Arrival, HeldSpan, Named};
+use crate::counting::{Arrival, HeldSpan, MapSpan, Named};
 use crate::entry::Entry;
 use crate::limits::{HISTORY_MS_PER_SPAN, MAX_HISTORY_MS};
 use crate::state::Step;
@@ -21,11 +20,22 @@ pub(super) enum Stage {
     Read,
 }
 
+/// The spans whose edges an entry has left to count.
+#[derive(Debug, Default)]
+struct Left {
+    spans: Vec<MapSpan<Box<[u8]>>>,
+    /// These are all of its spans, and may change the edges of earlier ones. Otherwise they are calls without another end.
+    is_unrelated: bool,
+    since: UnixNanos,
+    bytes: usize,
+}
+
 #[derive(Debug)]
 pub(super) struct ReopenedTrace {
     pub(super) stage: Stage,
     pub(super) history: History,
-    pub(super) calls: Vec<OpenCall>,
+    /// Empty once the history is read.
+    left: Left,
     /// The shard has an entry of the trace.
     pub(super) has_entry: bool,
     /// The replica may have missed records since, so the trace goes as soon as its spans are counted.
@@ -38,7 +48,7 @@ pub(super) struct ReopenedTrace {
     has_root: bool,
     opened_at: UnixNanos,
     last_at: UnixNanos,
-    /// The bytes of the names in the spans and calls that wait.
+    /// The bytes of the names in the spans that wait for the history.
     text_bytes: usize,
 }
 
@@ -47,7 +57,7 @@ impl ReopenedTrace {
         Self {
             stage: Stage::Unread,
             history: History::default(),
-            calls: Vec::new(),
+            left: Left::default(),
             has_entry: true,
             is_outdated: false,
             unread_since: None,
@@ -65,8 +75,8 @@ impl ReopenedTrace {
             Stage::Reading(_, held) => held.capacity() * size_of::<(HeldSpan, Arrival)>(),
             Stage::Unread | Stage::Read => 0,
         };
-        let calls = self.calls.capacity() * size_of::<OpenCall>();
-        (size_of::<Self>() + held + calls + self.text_bytes + self.history.memory_bytes()) as u64
+        (size_of::<Self>() + held + self.left.bytes + self.text_bytes + self.history.memory_bytes())
+            as u64
     }
 
     /// Takes over the facts of its entry, which may leave before it.
@@ -80,10 +90,30 @@ impl ReopenedTrace {
         (self.last_at, self.has_entry) = (self.last_at.max(entry.last_at), true);
     }
 
-    pub(super) fn add_calls(&mut self, calls: impl IntoIterator<Item = OpenCall>) {
-        for call in calls {
-            self.text_bytes += call.text_bytes();
-            self.calls.push(call);
+    /// Takes the spans of the entry with which it begins.
+    pub(super) fn take_over(&mut self, spans: Vec<MapSpan<Box<[u8]>>>, is_unrelated: bool) {
+        debug_assert!(self.is_settled() && !matches!(self.stage, Stage::Read));
+        let texts = spans
+            .iter()
+            .map(|span| span.service.len() + span.target.len());
+        self.left = Left {
+            bytes: spans.capacity() * size_of::<MapSpan<Box<[u8]>>>() + texts.sum::<usize>(),
+            spans,
+            is_unrelated,
+            since: self.last_at,
+        };
+    }
+
+    /// Adds these spans to the history, whose other edges are counted.
+    fn relate_left(&mut self) {
+        let (left, edges) = (std::mem::take(&mut self.left), &mut self.history.edges);
+        self.history.unrelated = Vec::new();
+        if !left.is_unrelated {
+            return edges.assume_counted_except(&left.spans, left.since);
+        }
+        edges.assume_counted();
+        for span in &left.spans {
+            edges.add(span, left.since);
         }
     }
 
@@ -94,26 +124,22 @@ impl ReopenedTrace {
         arrival: Arrival,
         counter: &mut TenantCounter<'_>,
     ) {
-        let is_own = arrival == Arrival::Own;
         if let Stage::Reading(_, held) = &mut self.stage {
             let span = named.held();
             self.text_bytes += span.text_bytes();
             held.push((span, arrival));
         } else if self.history.insert(named) {
-            if is_own {
+            if arrival == Arrival::Own {
                 named.count(counter);
                 let doubted = Some(named.span.start.max(named.at.minute.start()))
                     .filter(|_| self.history.is_cut);
                 self.unread_since = self.unread_since.into_iter().chain(doubted).min();
-            } else if arrival == Arrival::Other && named.is_error() {
-                // The new primary adds this failure to the call as it stands now.
+                self.history.edges.add(&named.for_map(), self.last_at);
+            } else {
+                // The node that has numbered it takes all earlier spans for counted.
                 self.settle(None, counter);
-            }
-            if self.history.edges.relate(named, is_own.then_some(counter)) {
-                self.add_calls([OpenCall::of(named, self.last_at)]);
-            }
-            if !is_own {
-                self.history.edges.place_earlier();
+                self.history.edges.add(&named.for_map(), self.last_at);
+                self.history.edges.assume_counted();
             }
         }
     }
@@ -121,7 +147,12 @@ impl ReopenedTrace {
     /// Whether this process has nothing of it to count.
     pub(super) fn is_counted(&self) -> bool {
         let has_own = matches!(&self.stage, Stage::Reading(_, held) if held.iter().any(|one| one.1 == Arrival::Own));
-        self.calls.is_empty() && !has_own
+        self.is_settled() && !has_own
+    }
+
+    /// Whether no edge waits.
+    pub(super) fn is_settled(&self) -> bool {
+        self.left.spans.is_empty() && self.history.edges.is_settled()
     }
 
     /// Takes the history, which was read for this version of the policy, and adds the spans that have waited.
@@ -141,10 +172,11 @@ impl ReopenedTrace {
         };
         self.has_root |= history.has_root;
         self.history = history;
-        self.history.edges.place_earlier();
-        self.calls
-            .iter()
-            .for_each(|call| self.history.edges.resume(call));
+        if self.history.is_cut && self.left.is_unrelated {
+            let calls = self.left.spans.iter().filter(|span| span.role.has_edge);
+            self.unread_since = calls.map(|span| span.at.minute.start()).min();
+        }
+        self.relate_left();
         for (span, arrival) in held {
             self.text_bytes -= span.text_bytes();
             self.add(&span.named(), arrival, counter);
@@ -170,16 +202,11 @@ impl ReopenedTrace {
             step.pressure < 2 && !(waited.is_idle && (self.has_root || waited.is_old))
         });
         // Even a server with a parent waits, because a span that shares one of their ids may still come.
-        let is_due = |call: &mut OpenCall| {
-            step.is_none_or(|step| step.waited(version, call.since, call.since).is_old)
-        };
-        for call in self.calls.extract_if(.., is_due) {
-            self.history.edges.settle(&call, counter);
-            self.text_bytes -= call.text_bytes();
+        let is_due = |since| step.is_none_or(|step| step.waited(version, since, since).is_old);
+        if !self.left.spans.is_empty() && is_due(self.left.since) {
+            self.relate_left();
         }
-        if self.calls.is_empty() {
-            self.calls = Vec::new();
-        }
+        self.history.edges.settle(is_due, Some(counter));
     }
 
     /// Whether it is still needed, or worth its memory.
@@ -188,9 +215,9 @@ impl ReopenedTrace {
         let is_recent = step.now.0.abs_diff(self.last_at.0) < ms * UnixNanos::PER_MILLI;
         match self.stage {
             Stage::Reading(..) => true,
-            Stage::Unread => !self.calls.is_empty(),
+            Stage::Unread => !self.is_settled(),
             Stage::Read => {
-                !self.calls.is_empty() || self.has_entry || (is_recent && step.pressure == 0)
+                !self.is_settled() || self.has_entry || (is_recent && step.pressure == 0)
             }
         }
     }

@@ -13,6 +13,7 @@ use spandrel_model::routing::ShardRouter;
 use spandrel_model::summary::{AttributeText, SpanClass};
 use spandrel_model::verdict::Verdict;
 
+use super::collect::older_traces;
 use super::counting::{Arrival, Counting, Ending};
 use super::entry::{Entry, EntrySize, Phase};
 use super::flows::FlowNews;
@@ -301,6 +302,7 @@ impl ShardState {
         entry
             .classes()
             .iter()
+            .chain(&entry.unlisted_root)
             .for_each(|&class| self.classes.release(class));
         entry
             .attributes()
@@ -399,6 +401,7 @@ impl ShardState {
         }
         let tenant_number = self.tenant_number(&batch.tenant);
         let seed = self.options.router.tenant_seed(&batch.tenant);
+        let older = (arrival == Arrival::Own).then(|| older_traces(batch, rows, step));
         let mut rest = rows;
         while let Some(&first) = rest.first() {
             let Some(trace_id) = batch.spans.get(first as usize).map(|span| span.trace_id) else {
@@ -440,7 +443,10 @@ impl ShardState {
             } else if let Some(entry) = self.slots[slot as usize].as_mut() {
                 entry.repeated_only = false;
             }
-            let outcome = self.add(slot, (lsn, arrival), batch, mine, step);
+            let may_be_older = older
+                .as_ref()
+                .is_some_and(|older| older.contains(&trace_id));
+            let outcome = self.add(slot, (lsn, arrival), batch, mine, may_be_older, step);
             applied.spans += outcome.spans;
             applied.duplicates += outcome.duplicates;
             applied.conflicts += outcome.conflicts;
@@ -485,7 +491,7 @@ impl ShardState {
                 )
             });
             let record = (self.applied.next(), Arrival::Other);
-            self.add(slot, record, batch, &[row], step);
+            self.add(slot, record, batch, &[row], false, step);
         }
     }
 
@@ -512,6 +518,7 @@ impl ShardState {
         let kept = matches!(phase, Phase::Kept(_));
         let mut entry = Entry::new(trace_id, tenant_number, version, phase, step.now, bucket);
         entry.received_at = batch.received_at;
+        entry.known_since = step.decided.known_since(batch.received_at);
         entry.partial = partial;
         entry.calls.is_continued =
             self.reopened.note_entry((tenant_number, trace_id), true) || entry.phase != Phase::Open;

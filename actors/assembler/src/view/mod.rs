@@ -144,13 +144,8 @@ impl KnownTrace for SearchedEntry<'_> {
     }
 
     fn root_answer(&self) -> Answer {
-        let entry = self.entry;
-        let row = entry
-            .rows
-            .get(entry.root_row as usize)
-            .filter(|_| entry.has_root);
-        let class = row.and_then(|row| entry.classes().get(usize::from(row.class)));
-        let answer = class.and_then(|class| self.resolved.root.get(*class as usize));
+        let class = self.entry.root_class().filter(|_| self.entry.has_root);
+        let answer = class.and_then(|class| self.resolved.root.get(class as usize));
         answer.copied().unwrap_or(Answer::Perhaps)
     }
 
@@ -320,8 +315,7 @@ impl ShardState {
 
     fn root(&self, entry: &Entry) -> Option<RootSpan> {
         let row = entry.rows.get(entry.root_row as usize)?;
-        let class = entry.classes().get(usize::from(row.class))?;
-        let class = self.classes.get(*class)?;
+        let class = self.classes.get(entry.root_class()?)?;
         Some(RootSpan {
             span_id: SpanId(row.span_id),
             service: Arc::clone(&class.service),
@@ -367,9 +361,8 @@ impl ShardState {
 
     fn found(&self, entry: &Entry, matched: &[bool], policy_name: PolicyName<'_>) -> FoundTrace {
         let class_of = |class: u8| entry.classes().get(usize::from(class)).copied();
-        let root_class = entry.rows.get(entry.root_row as usize).map(|row| row.class);
-        let root_status = root_class
-            .and_then(class_of)
+        let root_status = entry
+            .root_class()
             .and_then(|class| self.classes.get(class))
             .map_or(StatusCode::Unset, |class| class.status);
         let matches = |class: u8| {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use spandrel_assembler::MISCOUNTED_CALLS;
 use spandrel_model::amount::format_period;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
@@ -26,8 +25,6 @@ use crate::paid::Paid;
 const DAMAGED: &str = "a sheet of counts on this node is damaged: ask another node";
 const FOLDED: &str =
     "some spans were counted as `(other)`, because there were too many names; they may belong here";
-const MISCOUNTED: &str =
-    "late spans show that some calls or errors may count too often, or on a wrong edge";
 
 /// The sums of a query, which take the rows of sheets.
 trait Sums: Send + 'static {
@@ -62,27 +59,20 @@ impl Sums for StatisticsSums {
     }
 }
 
-/// The edges of a map, with the first and the last sheet that have miscounted calls.
-struct Edges(EdgeSums, Option<(Minute, Minute)>);
-
-impl Sums for Edges {
+impl Sums for EdgeSums {
     fn take(
         &mut self,
-        minute: Minute,
+        _: Minute,
         key: RowKey<'_>,
         tally: StoredCallCounts<'_>,
         room: &mut CallCounts,
     ) -> Option<()> {
-        if key == MISCOUNTED_CALLS {
-            self.1.get_or_insert((minute, minute)).1 = minute;
-        } else {
-            self.0.add(key, tally.read(room)?);
-        }
+        self.add(key, tally.read(room)?);
         Some(())
     }
 
     fn bytes(&self) -> usize {
-        self.0.memory_bytes()
+        self.memory_bytes()
     }
 }
 
@@ -129,9 +119,8 @@ impl Coordinator {
     ) -> Result<MapAnswer, PortError> {
         let range = self.count_range((request.from, request.to), None);
         let mut reading = self.reading(&request.tenant, range, deadline)?;
-        let sums = Edges(EdgeSums::new(reading.shared.counts.seed), None);
-        let Edges(mut sums, miscounted) = reading.add_up(Subject::Edges, range, sums).await?;
-        reading.note_sheets(range, miscounted, MISCOUNTED);
+        let sums = EdgeSums::new(reading.shared.counts.seed);
+        let mut sums = reading.add_up(Subject::Edges, range, sums).await?;
         if request.service.is_some() && sums.has_lost_services() {
             reading.note_missing((range.from, range.to), FOLDED);
         }

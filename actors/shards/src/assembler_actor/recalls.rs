@@ -327,7 +327,7 @@ impl AssemblerState {
     pub(super) fn hold_late_keeps(&mut self) {
         let older = self.older_primary();
         self.state
-            .hold_late_keeps(older.map(|_| self.shared.storage.recovery_window_nanos));
+            .hold_late_keeps(older.map(|_| self.shared.window_start()));
     }
 
     fn log_failed_recall(&self, Recall(keep): &Recall) {

@@ -97,8 +97,8 @@ pub(super) struct Digester {
     wanted: Arc<BTreeSet<TraceId>>,
     allowance: Allowance,
     digest: Digest,
-    /// Whether the span that stands for the root has a parent, and its start.
-    root: Option<(bool, u64)>,
+    /// Whether the span that stands for the root has a parent, its start and its id.
+    root: Option<(bool, u64, u64)>,
     extent: Option<TraceExtent>,
     receipt: Receipt,
 }
@@ -176,8 +176,11 @@ impl Digester {
         };
         self.extent = Some(self.extent.map_or(own, |extent| extent.joined(own)));
         let has_parent = id_number(span.parent_id) != 0;
-        let rank = (has_parent, span.start);
-        if self.root.is_none_or(|root| rank < root) {
+        let rank = (has_parent, span.start, id_number(span.span_id));
+        if self
+            .root
+            .is_none_or(|root| (rank, service) < (root, &*digest.root_service))
+        {
             self.root = Some(rank);
             service.clone_into(&mut digest.root_service);
             digest.root_operation = String::from_utf8_lossy(span.name).into_owned();

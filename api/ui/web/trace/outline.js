@@ -56,7 +56,8 @@ export class Outline {
     let earliest = -1;
     for (let row = 0; row < this.length; row += 1) {
       if (this.has(row, MISSING | FOLD)) continue;
-      if (earliest < 0 || this.start[row] < this.start[earliest]) earliest = row;
+      const lead = earliest < 0 ? 1 : this.start[earliest] - this.start[row];
+      if (lead > 0 || (lead === 0 && this.id(row) < this.id(earliest))) earliest = row;
     }
     return Math.max(0, earliest);
   }

@@ -75,22 +75,45 @@ impl CallCounts {
         self.nanos = self.nanos.saturating_add(other.nanos);
     }
 
-    /// Adds a row of an edge. Its late failures add only errors, because their calls are in its other row.
-    pub(super) fn add_row(&mut self, row: &Self, is_late_failure: bool) {
-        if is_late_failure {
-            self.add_errors(row);
-        } else {
-            self.add(row);
-        }
-    }
-
-    fn add_errors(&mut self, other: &Self) {
+    /// Adds only the errors of another tally.
+    pub(super) fn add_errors(&mut self, other: &Self) {
         self.errors = self.errors.saturating_add(other.errors);
     }
 
-    /// Removes the late failures of calls that a gap has lost.
-    pub(super) fn limit_errors(&mut self) {
-        self.errors = self.errors.min(self.calls);
+    /// Removes the spans that both tallies have from both, as far as buckets and errors tell.
+    pub(super) fn cancel(&mut self, other: &mut Self) {
+        let successes = |it: &Self| it.calls.saturating_sub(it.errors);
+        let errors = self.errors.min(other.errors);
+        let most = errors + successes(self).min(successes(other));
+        let mut calls = 0;
+        for (bucket, theirs) in (other.first..).zip(&mut other.counts) {
+            let place = bucket.checked_sub(self.first).map(usize::from);
+            if let Some(own) = place.and_then(|place| self.counts.get_mut(place)) {
+                let common = (*own).min(*theirs).min(most - calls);
+                (*own, *theirs, calls) = (*own - common, *theirs - common, calls + common);
+            }
+        }
+        // The sum is known if either tally is used up.
+        let nanos = match [&*other, &*self].iter().find(|it| it.calls == calls) {
+            Some(used_up) => used_up.nanos,
+            None => other.nanos / u128::from(other.calls) * u128::from(calls),
+        };
+        for tally in [self, other] {
+            tally.calls -= calls;
+            tally.errors -= errors.min(calls);
+            tally.nanos = tally.nanos.saturating_sub(nanos);
+            tally.trim();
+        }
+    }
+
+    /// Removes the empty buckets at both ends.
+    fn trim(&mut self) {
+        let Some((first, _)) = self.occupied().next() else {
+            return self.clear();
+        };
+        self.counts.drain(..usize::from(first - self.first));
+        self.first = first;
+        while self.counts.pop_if(|count| *count == 0).is_some() {}
     }
 
     /// Makes room for `len` buckets from `first` on, and returns them.
@@ -270,6 +293,13 @@ mod tests {
             let mut sum = tally_of(&one);
             sum.add(&tally_of(&other));
             prop_assert_eq!(sum, tally_of(&[one, other].concat()));
+        }
+
+        #[test]
+        fn cancelling_a_part_leaves_the_rest(part in vec(duration(), 0..20), rest in vec(duration(), 0..20)) {
+            let (mut all, mut part) = (tally_of(&[&*part, &*rest].concat()), tally_of(&part));
+            all.cancel(&mut part);
+            prop_assert_eq!((all, part), (tally_of(&rest), CallCounts::default()));
         }
     }
 }

@@ -12,8 +12,7 @@ const KIND: u8 = 0b111;
 const STATUS_SHIFT: u8 = 3;
 const STATUS: u8 = 0b11 << STATUS_SHIFT;
 const ENTRY: u8 = 1 << 5;
-/// Nodes of 0.2 store and copy the edges with this flag, and leave them out of their answers.
-const LATE_FAILURE: u8 = 1 << 3;
+const CORRECTION_SHIFT: u8 = 3;
 
 /// The things that rows count. The numbers are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,7 +20,7 @@ const LATE_FAILURE: u8 = 1 << 3;
 pub enum Subject {
     /// The names are service, operation and version. The flags are kind, status, and the mark of entry spans.
     Spans = 0,
-    /// The names are the span's service and the other end. The flags are an [`EdgeKind`], and the mark of late failures.
+    /// The names are the span's service and the other end. The flags are an [`EdgeKind`], and perhaps a [`Correction`].
     Edges = 1,
 }
 
@@ -43,6 +42,19 @@ pub enum EdgeKind {
     ToDatabase = 5,
     /// It has called something that sent no span.
     ToExternal = 6,
+}
+
+/// A change that a late span makes to a call which is counted. Sheets only grow, so each has a row beside that of its edge.
+/// The numbers are stored. Nodes of 0.2 copy these rows, and leave them out of their answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Correction {
+    /// The call has failed. Only the counters for Prometheus take this, because they cannot take the other two.
+    Failed = 1,
+    /// The map takes the call back.
+    Withdrawn = 2,
+    /// The map counts the call anew.
+    Recounted = 3,
 }
 
 /// The key of a row. The first name is always a service, which a bound takes last.
@@ -89,17 +101,23 @@ impl<'a> RowKey<'a> {
         }
     }
 
-    /// The key for those calls of an edge that were counted as successful, and whose late other end has failed.
+    /// The key for a correction of an edge.
     #[must_use]
-    pub fn of_late_failures(self) -> Self {
-        let flags = self.flags | LATE_FAILURE;
+    pub fn corrected(self, correction: Correction) -> Self {
+        let flags = self.flags | (correction as u8) << CORRECTION_SHIFT;
         Self { flags, ..self }
     }
 
-    /// The key of an edge's calls, and whether this is the row of its late failures.
-    pub(super) fn edge(self) -> (Self, bool) {
-        let flags = self.flags & !LATE_FAILURE;
-        (Self { flags, ..self }, flags != self.flags)
+    /// The key of an edge, and the correction that this row makes to it.
+    pub(super) fn edge(self) -> (Self, Option<Correction>) {
+        let correction = match self.flags >> CORRECTION_SHIFT {
+            1 => Correction::Failed,
+            2 => Correction::Withdrawn,
+            3 => Correction::Recounted,
+            _ => return (self, None),
+        };
+        let flags = self.flags & KIND;
+        (Self { flags, ..self }, Some(correction))
     }
 
     pub(super) fn kind(self) -> SpanKind {

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::answers::{MapAnswer, MapEdge, MapNode, NodeType};
 use super::call_counts::CallCounts;
-use super::keys::{EdgeKind, OTHER, RowKey};
+use super::keys::{Correction, EdgeKind, OTHER, RowKey};
 use super::limits::{MAX_MAP_EDGES, QUERY_BOUNDS};
 use super::rows::{Detail, Rows, clean_name};
+use super::withdrawn::Remaining;
 use crate::search::Receipt;
 
 /// The edges of a request while its sheets are read.
@@ -29,9 +30,12 @@ impl EdgeSums {
 
     /// Adds a row.
     pub fn add(&mut self, key: RowKey<'_>, tally: &CallCounts) {
-        let (key, is_late_failure) = key.edge();
-        let add = |sum: &mut CallCounts| sum.add_row(tally, is_late_failure);
-        self.edges.update(key, Detail::Full, add);
+        let key = match key.edge() {
+            (_, Some(Correction::Failed)) => return,
+            (_, Some(Correction::Withdrawn)) => key,
+            (edge, None | Some(Correction::Recounted)) => edge,
+        };
+        self.edges.update(key, Detail::Full, |sum| sum.add(tally));
     }
 
     /// Ends the adding. Returns whether there are external peers that are no services of these edges: earlier rows may
@@ -68,18 +72,18 @@ impl EdgeSums {
     /// The busiest edges; with a service, only its own and those of its queues. It follows [`Self::has_strangers`].
     #[must_use]
     pub fn finish(self, service: Option<&str>, mut receipt: Receipt) -> MapAnswer {
-        let has_folded = self.edges.has_folded();
+        let remaining = Remaining::of(self.edges.rows());
+        let has_folded = self.edges.has_folded() || remaining.is_guessed;
         let mut sums: BTreeMap<(MapNode, MapNode), CallCounts> = BTreeMap::new();
-        for row in self.edges.into_rows() {
-            let Some((from, mut to)) = row.key().ends() else {
+        for (key, tally) in remaining.edges {
+            let Some((from, mut to)) = key.ends() else {
                 continue;
             };
             if to.node_type == NodeType::External && !self.strangers.contains(to.name.as_bytes()) {
                 to.node_type = NodeType::Service;
             }
-            sums.entry((from, to)).or_default().add(&row.value);
+            sums.entry((from, to)).or_default().add(&tally);
         }
-        sums.values_mut().for_each(CallCounts::limit_errors);
         let edges = sums.into_iter().filter(|(_, tally)| tally.calls() > 0);
         let edges = edges.map(|((from, to), tally)| MapEdge { from, to, tally });
         let mut edges: Vec<MapEdge> = edges.collect();
@@ -101,7 +105,7 @@ impl EdgeSums {
 
 /// Removes the services of an edge from the strangers. Folded peers are not the folded services.
 fn note_services(strangers: &mut BTreeSet<Vec<u8>>, key: RowKey<'_>) {
-    let services = if key.flags == EdgeKind::FromService as u8 {
+    let services = if key.edge().0.flags == EdgeKind::FromService as u8 {
         2
     } else {
         1
@@ -166,21 +170,47 @@ mod tests {
         assert_eq!(map(None), expected);
     }
 
+    /// The edges of rows that have one call each, and whether the map is cut.
+    fn of_calls(keys: &[RowKey<'_>]) -> (Vec<String>, bool) {
+        let (mut sums, mut tally) = (EdgeSums::new(1), CallCounts::default());
+        tally.record(5, true);
+        keys.iter().for_each(|key| sums.add(*key, &tally));
+        let line = |it: &MapEdge| format!("{} {} {}", it.from.name, it.to.name, it.tally.calls());
+        let answer = sums.finish(None, Receipt::default());
+        (answer.edges.iter().map(line).collect(), answer.is_cut)
+    }
+
     #[test]
-    fn a_late_failure_adds_an_error_and_no_call() {
-        let (mut healthy, mut failed) = (CallCounts::default(), CallCounts::default());
-        healthy.record(5, false);
-        failed.record(0, true);
-        let [edge, lost] = ["pay", "mail"].map(|name| key(name, EdgeKind::FromUnknown, ""));
-        assert_eq!(edge.of_late_failures().flags, 10, "the number is stored");
-        let mut sums = EdgeSums::new(1);
-        sums.add(edge.of_late_failures(), &failed);
-        sums.add(lost.of_late_failures(), &failed);
-        sums.add(edge, &healthy);
-        sums.add(edge, &healthy);
-        let edges = sums.finish(None, Receipt::default()).edges;
-        healthy.record(5, true);
-        assert_eq!(Vec::from_iter(edges.iter().map(|it| &it.tally)), [&healthy]);
+    fn corrections_move_a_call_even_if_a_crash_has_lost_it() {
+        let unknown = key("pay", EdgeKind::FromUnknown, "");
+        let rows = [
+            unknown.corrected(Correction::Failed),
+            unknown.corrected(Correction::Withdrawn),
+            key("pay", EdgeKind::FromService, "shop").corrected(Correction::Recounted),
+            unknown,
+            unknown,
+        ];
+        assert_eq!(of_calls(&rows).0, ["unknown pay 1", "shop pay 1"]);
+        assert_eq!(of_calls(&rows[..4]).0, ["shop pay 1"]);
+        assert_eq!(of_calls(&rows[..3]).0, ["shop pay 1"]);
+    }
+
+    #[test]
+    fn a_call_is_withdrawn_whichever_names_a_bound_has_taken() {
+        let forms =
+            [("shop", "psp"), ("shop", OTHER), (OTHER, OTHER)].map(|(service, peer)| RowKey {
+                names: [service, peer, ""].map(str::as_bytes),
+                flags: EdgeKind::ToExternal as u8,
+            });
+        for (counted, withdrawn) in (0..9).map(|case| (case / 3, case % 3)) {
+            let rows = [
+                key("shop", EdgeKind::ToQueue, "orders"),
+                forms[counted],
+                forms[withdrawn].corrected(Correction::Withdrawn),
+            ];
+            let expected = (vec!["shop orders 1".to_owned()], withdrawn > counted);
+            assert_eq!(of_calls(&rows), expected, "{counted}, {withdrawn}");
+        }
     }
 
     #[test]

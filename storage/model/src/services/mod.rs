@@ -17,13 +17,14 @@ mod statistics;
 mod table;
 mod target;
 mod totals;
+mod withdrawn;
 
 pub use answers::{
     Grouping, KindFilter, MapAnswer, MapEdge, MapNode, MapRequest, NodeType, ServiceTotals,
     SpanTotal, StatisticsAnswer, StatisticsRequest, StatisticsSeries, StepValues,
 };
 pub use call_counts::CallCounts;
-pub use keys::{EdgeKind, OTHER, RowKey, Subject, UNNAMED};
+pub use keys::{Correction, EdgeKind, OTHER, RowKey, Subject, UNNAMED};
 pub use map::EdgeSums;
 pub use propagation::{Propagation, PropagationCheck};
 pub use range::{CountRange, CountedAt, Minute};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::answers::{MapEdge, ServiceTotals, SpanTotal};
 use super::call_counts::CallCounts;
-use super::keys::Subject;
+use super::keys::{Correction, Subject};
 use super::limits::{IDLE_TOTAL_SECONDS, MINUTE_BOUNDS};
 use super::rows::{Cell, Row, Rows};
 use super::table::{Budget, Counted};
@@ -60,13 +60,18 @@ impl Totals {
         let empty = || std::array::from_fn(|_| Rows::new(MINUTE_BOUNDS, seed));
         let totals = self.tenants.entry(tenant.clone()).or_insert_with(empty);
         for row in counted.rows.rows() {
-            let (key, is_late_failure) = match counted.subject {
-                Subject::Spans => (row.key().of_total(), false),
+            let (key, correction) = match counted.subject {
+                Subject::Spans => (row.key().of_total(), None),
                 Subject::Edges => row.key().edge(),
+            };
+            let add = match correction {
+                None => CallCounts::add,
+                Some(Correction::Failed) => CallCounts::add_errors,
+                Some(Correction::Withdrawn | Correction::Recounted) => continue,
             };
             let detail = self.budget.detail(memory_of(totals), tenants);
             self.budget.used += totals[counted.subject as usize].update(key, detail, |total| {
-                total.tally.add_row(&row.value, is_late_failure);
+                add(&mut total.tally, &row.value);
                 total.changed_at = now;
             });
         }

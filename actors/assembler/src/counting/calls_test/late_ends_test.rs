@@ -2,6 +2,15 @@
 
 use super::*;
 
+/// The edges of the shared spans 2 and 3.
+fn through_pay() -> Sums {
+    [
+        ("shop > pay".into(), (1, 0, 2)),
+        ("pay > mail".into(), (1, 0, 3)),
+    ]
+    .into()
+}
+
 #[test]
 fn a_late_service_with_shared_ids_adds_only_its_own_calls() {
     let mut late = [
@@ -20,12 +29,12 @@ fn a_late_service_with_shared_ids_adds_only_its_own_calls() {
         shard.apply(&late, true);
         shard.wait(IDLE_SECONDS);
         assert_eq!(shard.edges(), ["pay > mail", "shop > psp"], "{late:?}");
-        assert!(!shard.is_miscounted, "{late:?}");
+        assert_eq!(map_of([&mut shard]), through_pay(), "{late:?}");
     }
 }
 
 #[test]
-fn an_edge_that_skips_a_late_service_with_shared_ids_is_named() {
+fn an_edge_that_skips_a_late_service_with_shared_ids_is_corrected() {
     for pause in [1, IDLE_SECONDS] {
         let mut shard = CountingShard::new();
         shard.apply(
@@ -41,7 +50,7 @@ fn an_edge_that_skips_a_late_service_with_shared_ids_is_named() {
         );
         shard.wait(IDLE_SECONDS);
         assert_eq!(calls_and_errors(&shard.sums().1), (2, 0));
-        assert!(shard.is_miscounted, "{pause}");
+        assert_eq!(map_of([&mut shard]), through_pay(), "{pause}");
     }
 }
 
@@ -88,7 +97,11 @@ fn a_call_fails_once_if_either_end_does_however_late_that_comes() {
             (4, failures),
             "seed {seed}: {edges:?}"
         );
-        assert!(!shard.is_miscounted, "seed {seed}");
+        assert_eq!(
+            calls_and_errors(&map_of([&mut shard])),
+            (4, failures),
+            "seed {seed}"
+        );
     }
 }
 
@@ -120,7 +133,7 @@ fn a_call_that_a_handover_divides_fails_once() {
 }
 
 #[test]
-fn nested_spans_in_any_order_count_rightly_or_say_that_they_do_not() {
+fn nested_spans_in_any_order_give_the_same_map() {
     for seed in 0..3_000 {
         let mut state = seed;
         let mut random = |bound: u64| usize::try_from(splitmix::next(&mut state) % bound).unwrap();
@@ -146,10 +159,10 @@ fn nested_spans_in_any_order_count_rightly_or_say_that_they_do_not() {
             shard.wait(*pause);
         }
         shard.wait(3_600);
-        let (edges, expected) = (shard.sums().1, naive(&chain).1);
-        assert!(
-            shard.is_miscounted || calls_and_errors(&edges) == calls_and_errors(&expected),
-            "seed {seed}: {edges:?} of {chain:?} with pauses {pauses:?}"
+        assert_eq!(
+            map_of([&mut shard]),
+            naive(&chain).1,
+            "seed {seed}: {chain:?} with pauses {pauses:?}"
         );
     }
 }
@@ -165,5 +178,86 @@ fn late_nested_spans_that_come_together_add_no_call() {
     );
     shard.wait(IDLE_SECONDS);
     assert_eq!(shard.calls(), ["(unnamed) > mail: 1"]);
-    assert!(!shard.is_miscounted);
+}
+
+#[test]
+fn primaries_that_take_turns_count_the_map_of_the_whole_trace() {
+    for seed in 0..200 {
+        let mut state = seed;
+        let mut random = |bound: u64| usize::try_from(splitmix::next(&mut state) % bound).unwrap();
+        let mut trace = generated(&mut random);
+        trace.truncate(40);
+        let mut expected = naive(&trace).1;
+        for halves in [
+            [
+                sent(102, 101, "web", Client),
+                sent(102, 101, "cart", Server),
+            ],
+            [
+                sent(103, 102, "cart", Client),
+                sent(103, 102, "stock", Server),
+            ],
+        ] {
+            let [client, server] = halves.map(|half| Sent {
+                is_error: random(3) == 0,
+                ..half
+            });
+            let sums = (
+                1,
+                (client.is_error || server.is_error).into(),
+                server.id.into(),
+            );
+            add(
+                &mut expected,
+                format!("{} > {}", client.service, server.service),
+                sums,
+            );
+            trace.extend([client, server]);
+        }
+        trace.extend_from_within(random(trace.len() as u64)..);
+        for at in 1..trace.len() {
+            trace.swap(at, random(at as u64 + 1));
+        }
+        let mut replicas = [CountingShard::new(), CountingShard::new()];
+        for record in trace.chunks(1 + random(8)) {
+            let (primary, pause) = (random(2), [1, 1, IDLE_SECONDS, 600][random(4)]);
+            for (number, shard) in replicas.iter_mut().enumerate() {
+                shard.apply(record, number == primary);
+                shard.wait(pause);
+                match random(5) {
+                    0 => shard.flush(),
+                    1 => shard.shard.step(|state, _, _| state.settle_all()),
+                    _ => {}
+                }
+                shard.answer();
+            }
+        }
+        replicas.iter_mut().for_each(|shard| shard.wait(3_600));
+        assert_eq!(map_of(&mut replicas), expected, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_parent_id_that_two_services_have_names_no_caller() {
+    let mut spans = [
+        sent(1, 0, "shop", Internal),
+        Sent {
+            name: 1,
+            ..sent(1, 0, "proxy", Internal)
+        },
+        sent(2, 1, "pay", Server),
+    ];
+    for order in 0..12 {
+        spans.swap(order % 2, 2);
+        let mut shard = CountingShard::new();
+        for span in spans.chunks(if order < 6 { 1 } else { 3 }) {
+            shard.apply(span, true);
+            shard.wait(600);
+        }
+        assert_eq!(
+            map_of([&mut shard]),
+            [("unknown > pay".into(), (1, 0, 2))].into(),
+            "{order}"
+        );
+    }
 }

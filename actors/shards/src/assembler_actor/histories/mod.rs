@@ -76,8 +76,8 @@ impl AssemblerState {
             .drain(..reopenings.waiting.len().min(HISTORY_TRACES));
         let batch = batch.map(|request| Reading {
             shard: self.shard,
+            history: History::new(&request),
             request,
-            history: History::default(),
             expected: 0,
             lack: Lack::Nothing,
         });
@@ -120,15 +120,17 @@ impl AssemblerState {
     }
 
     fn pass_barriers(&mut self) {
-        for (lsn, settles, reply) in std::mem::take(&mut self.reopenings.barriers) {
+        for (mut lsn, mut settles, reply) in std::mem::take(&mut self.reopenings.barriers) {
+            if settles && !self.state.waits_to_count(lsn) {
+                // That may ask for further histories.
+                self.state.settle_all();
+                (lsn, settles) = (self.state.applied(), false);
+            }
             if self.state.waits_to_count(lsn) {
                 self.reopenings.barriers.push((lsn, settles, reply));
-                continue;
+            } else {
+                let _ = reply.send(());
             }
-            if settles {
-                self.state.settle_all();
-            }
-            let _ = reply.send(());
         }
     }
 }

@@ -40,12 +40,21 @@ fn duration(rows: &mut dyn SpanRows) -> Result<Value, RowsError> {
     Ok(Value::Duration(i64::try_from(nanos).unwrap_or(i64::MAX)))
 }
 
-/// A field of the root span: the earliest without a parent id or, if there is none, the earliest.
+/// A field of the root span: the earliest without a parent id or, if there is none, the earliest. Of equal ones it is that
+/// with the least id and service.
 fn of_root(rows: &mut dyn SpanRows, field: &Field) -> Result<Value, RowsError> {
     let parents = rows.parent_ids()?.to_vec();
+    let (ids, services) = (rows.span_ids()?.to_vec(), rows.column(&Field::service())?);
     let (starts, _) = rows.times()?;
-    let ranks = parents.iter().map(|parent| !parent.is_zero()).zip(starts);
-    let root = ranks.zip(0..).min().map(|(_, row)| row);
+    let rank = |&row: &usize| {
+        (
+            !parents[row].is_zero(),
+            starts[row],
+            ids[row],
+            services.value(row),
+        )
+    };
+    let root = (0..starts.len()).min_by_key(rank);
     let column = rows.column(field)?;
     Ok(root.map_or(Value::Nil, |row| column.value(row).clone()))
 }
