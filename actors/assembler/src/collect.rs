@@ -1,8 +1,7 @@
 //! Adds spans to entries.
 
-use std::sync::Arc;
-
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use smallvec::SmallVec;
 use spandrel_model::batch::{

@@ -254,9 +254,10 @@ pub(crate) fn can_ask_again(entry: &Entry) -> bool {
     is_whole(entry) && !matches!(entry.check, Check::Found | Check::Failed)
 }
 
-/// Whether an entry seems to continue something, and no search has had a result.
+/// Whether an entry seems to continue something, and no search has settled that.
 pub(crate) fn lacks_lookup(entry: &Entry) -> bool {
-    seems_late(entry, entry.known_since) && !entry.check.has_result()
+    seems_late(entry, entry.known_since)
+        && !(entry.check.has_result() && entry.missed == MissedDrop::None)
 }
 
 /// Whether a trace may continue one whose drop was not repeated for a joining replica.

@@ -64,3 +64,39 @@ async fn the_map_follows_a_new_span_of_an_old_trace_whatever_comes_before_its_lo
         node.node.stop().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_stops_relates_new_spans_to_those_on_other_nodes() {
+    let (cluster, tenant) = (
+        Cluster {
+            replication: 1,
+            ..cluster()
+        },
+        TenantId::default(),
+    );
+    let first = cluster.test_node(cluster.found().await);
+    let consumers = |id| {
+        Vec::from_iter((1..=TRACES).map(|trace| Sent {
+            kind: SpanKind::Consumer,
+            ..span(trace, id, id - 1)
+        }))
+    };
+    first.send(&tenant, &consumers(1)).await;
+    pass(15).await;
+    first.flush().await;
+    first.clock.jump(3 * HOUR);
+    pass(70).await;
+    let second = cluster.join(2).await;
+    pass(20).await;
+    assert!((1..=TRACES).any(|trace| primary_of(&first, trace) == NodeId(2)));
+    first.send(&tenant, &consumers(2)).await;
+    second.stop().await;
+    let second = cluster.restart(2).await;
+    pass(140).await;
+    let receipt = map_of(&first, tenant).await.receipt;
+    assert_eq!(
+        (receipt.inspected_spans, receipt.missing),
+        (u64::from(TRACES), vec![])
+    );
+    stop_all([first.node, second]).await;
+}

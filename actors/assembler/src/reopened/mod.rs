@@ -173,14 +173,9 @@ impl Reopened {
         next: Lsn,
         ending: Ending,
     ) {
-        // Most of these traces only lack their root so far. A stop must neither read them again nor wait for other nodes.
+        // Most of these traces only lack their root so far. A stop need not read their own records again.
         let is_brief = ending == Ending::Forced && !entry.partial && entry.verdict().is_none();
-        let reach = if is_brief {
-            Reach::Journal
-        } else {
-            Reach::Cluster
-        };
-        self.change(entry, Some((next, reach)), |trace| {
+        self.change(entry, Some((next, Reach::Cluster)), |trace| {
             trace.take_over(spans, true)
         });
         if let Some((_, request)) = self.requests.last_mut() {
@@ -325,7 +320,7 @@ impl ShardState {
         let reach = match entry.phase {
             _ if entry.partial || may_be_older => Reach::Cluster,
             Phase::Unconfirmed(_) => Reach::Journal,
-            _ if lacks_lookup(entry) => Reach::Journal,
+            _ if lacks_lookup(entry) => Reach::Cluster,
             _ => Reach::Entry,
         };
         let (mut table, mut room) = (table.map(|table| table.lock()), Vec::new());
