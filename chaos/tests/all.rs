@@ -23,6 +23,7 @@ mod memory;
 mod monitoring;
 mod overload;
 mod pressure;
+mod recordings;
 mod released_client;
 mod s3;
 mod search_conditions;
