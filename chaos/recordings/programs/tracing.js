@@ -1,7 +1,6 @@
 // Node.js loads this before a program. Every instrumentation has its default settings.
-const { FastifyOtelInstrumentation } = process.env.NESTING
-  ? require("fastify-otel-nesting")
-  : require("@fastify/otel");
+/** @type {typeof import("@fastify/otel")} */
+const fastifyOtel = require(process.env.NESTING ? "fastify-otel-nesting" : "@fastify/otel");
 const { AmqplibInstrumentation } = require("@opentelemetry/instrumentation-amqplib");
 const { ExpressInstrumentation } = require("@opentelemetry/instrumentation-express");
 const { GraphQLInstrumentation } = require("@opentelemetry/instrumentation-graphql");
@@ -15,7 +14,7 @@ const sdk = new NodeSDK({
   instrumentations: [
     new AmqplibInstrumentation(),
     new ExpressInstrumentation(),
-    new FastifyOtelInstrumentation({ registerOnInitialization: true }),
+    new fastifyOtel.FastifyOtelInstrumentation({ registerOnInitialization: true }),
     new GraphQLInstrumentation(),
     new GrpcInstrumentation(),
     new HttpInstrumentation(),
