@@ -46,14 +46,20 @@ fn save_minute(store: &CountStore, services: &[String], minute: Minute, random: 
             let name = format!("GET /api/v1/{service}/items/{{id}}/{operation}");
             let names = [service.as_bytes(), name.as_bytes(), b"2.14.0"];
             let caller = &services[(number * 7 + operation) % services.len()];
-            let edge = RowKey::of_edge(names[0], EdgeKind::FromService, caller.as_bytes());
+            let edge = RowKey::of_edge(
+                [names[0], caller.as_bytes(), b"", b""],
+                EdgeKind::FromService,
+            );
             for _ in 0..CALLS {
                 let drawn = splitmix::next(random);
                 // From 1 to 64 ms.
                 let nanos = (1_000_000 + drawn % 1_000_000) << ((drawn >> 32) % 6);
                 counter.count(
                     (Subject::Spans, minute),
-                    RowKey { names, flags: 2 },
+                    RowKey {
+                        names: [names[0], names[1], names[2], b""],
+                        flags: 2,
+                    },
                     nanos,
                     false,
                 );
@@ -100,6 +106,7 @@ fn statistics(store: &CountStore, range: CountRange) -> u64 {
         services: Vec::new(),
         kinds: Vec::new(),
         operation: None,
+        scoping: Default::default(),
         by: Grouping::default(),
         step_minutes: range.step,
         limit: 2_000,
@@ -119,7 +126,7 @@ fn statistics(store: &CountStore, range: CountRange) -> u64 {
 }
 
 fn map(store: &CountStore, range: CountRange) -> u64 {
-    let mut sums = EdgeSums::new(1);
+    let mut sums = EdgeSums::new(&Default::default(), 1);
     read(store, (Subject::Edges, range), |_, key, tally, room| {
         sums.add(key, tally.read(room).unwrap())
     });

@@ -64,7 +64,7 @@ pub const SALVAGE_COMMIT_BYTES: usize = 8 << 20;
 pub const MAX_DECODED_VERDICT_RECORDS: usize = 8;
 /// Bytes of the page cache of the counts. Saves touch few pages, and the system caches the file for queries.
 pub const COUNTS_CACHE_BYTES: usize = 2 << 20;
-/// Bytes of a sheet of counts, compressed or not. Within the bounds of its rows it has less than half of that.
+/// Bytes of a sheet of counts, compressed or not. Within the bounds of its rows it has less.
 pub const MAX_SHEET_BYTES: usize = 32 << 20;
 /// The zstd level of sheets: the current ones are written again every few seconds.
 pub const SHEET_LEVEL: i32 = 1;

@@ -148,7 +148,7 @@ fn to_batch(tenant: &TenantId, received_at: UnixNanos, spans: &[PlainSpan]) -> S
             status: StatusCode::Unset,
             flags: 0,
             hash: 0,
-            target: Default::default(),
+            meaning: Default::default(),
             attributes: Run::default(),
         });
     }

@@ -46,11 +46,26 @@ fn plain(batch: &SpanBatch, span: &SpanHeader) -> String {
     let texts = [span.name, span.trace_state, context.service].map(|text| batch.text(text));
     let attributes = (texts_of(span.attributes), texts_of(context.attributes));
     let bytes = (span.span.len, span.hash, context.stored_bytes());
-    let it = span.target;
-    let names = [context.version, it.name, it.namespace].map(|text| batch.text(text));
+    let it = span.meaning;
+    let names = [
+        context.details.version,
+        context.details.namespace,
+        context.details.environment,
+        it.target,
+        it.namespace,
+        it.host,
+    ]
+    .map(|text| batch.text(text));
     let linked = link_targets(batch.bytes(it.links));
     let links = (it.links.is_empty(), Vec::from_iter(linked));
-    let target = (it.kind, it.is_poll, it.is_placeholder, names, links);
+    let marks = [
+        it.is_poll,
+        it.is_temporary,
+        it.is_placeholder,
+        it.is_untimed,
+        it.names_sampler,
+    ];
+    let target = (it.role, it.port, marks, names, links);
     format!("{ids:?} {times:?} {texts:?} {attributes:?} {bytes:?} {target:?}")
 }
 
@@ -315,7 +330,11 @@ fn a_scan_of_version_2_is_read_with_its_targets_and_links() {
         span(2, vec![text("http.route", "/orders")], &[]),
         span(
             3,
-            vec![text("db.system", "redis"), text("db.namespace", "carts")],
+            vec![
+                text("db.system", "redis"),
+                text("db.namespace", "carts"),
+                text("url.full", "redis://cache:6379"),
+            ],
             &[],
         ),
         span(
@@ -324,7 +343,12 @@ fn a_scan_of_version_2_is_read_with_its_targets_and_links() {
             &[&[7; 16], &[], &[8; 16]],
         ),
     ];
-    let resource = vec![text("service.name", "mail"), text("service.version", "1.4")];
+    let resource = vec![
+        text("service.name", "mail"),
+        text("service.version", "1.4"),
+        text("service.namespace", "shop"),
+        text("deployment.environment", "live"),
+    ];
     let batch = scan(
         encoded([of_resource(resource, spans)]).into(),
         "team-a",
@@ -338,7 +362,7 @@ fn a_scan_of_version_2_is_read_with_its_targets_and_links() {
     let written = builder.finish().unwrap();
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/tests/golden/journal-scan-2.bin"
+        "/tests/golden/journal-scan-3.bin"
     );
     #[allow(clippy::disallowed_methods)] // asks for a new golden file
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -354,7 +378,7 @@ fn a_scan_of_version_2_is_read_with_its_targets_and_links() {
     let frame = golden.split_to(length as usize);
 
     // The seal depends on the compressed bytes, which may change with zstd.
-    assert_eq!((golden[0], &golden[17..]), (2, &written.scan()[17..]));
+    assert_eq!((golden[0], &golden[17..]), (3, &written.scan()[17..]));
     let (_, read) = EncodedFrame::parse_scanned(frame, &golden, &interests)
         .unwrap()
         .unwrap();
@@ -362,9 +386,19 @@ fn a_scan_of_version_2_is_read_with_its_targets_and_links() {
     let plain_spans =
         |batch: &SpanBatch| Vec::from_iter(batch.spans.iter().map(|span| plain(batch, span)));
     assert_eq!(plain_spans(read), plain_spans(&batch));
-    let targets = link_targets(read.bytes(read.spans[2].target.links));
+    let targets = link_targets(read.bytes(read.spans[2].meaning.links));
     assert_eq!(
         Vec::from_iter(targets),
         [TraceId([7; 16]), TraceId([8; 16])]
+    );
+
+    // A node that gets the scan of 0.2 reads the frame itself.
+    let mut released = Bytes::from_static(include_bytes!("golden/journal-scan-2.bin"));
+    let length = u32::from_le_bytes(released.split_to(4)[..].try_into().unwrap());
+    let frame = released.split_to(length as usize);
+    assert!(
+        EncodedFrame::parse_scanned(frame, &released, &interests)
+            .unwrap()
+            .is_none()
     );
 }

@@ -23,7 +23,7 @@ impl FlowFacts {
     #[inline]
     pub(crate) fn note(&mut self, span: &SpanHeader) {
         let (has_links, is_producer) = (
-            !span.target.links.is_empty(),
+            !span.meaning.links.is_empty(),
             span.kind == SpanKind::Producer,
         );
         self.has_links |= has_links;
@@ -117,10 +117,10 @@ impl ShardState {
         let links = &mut self.flow_news.links;
         for new in &self.counting.new_spans {
             let span = &batch.spans[new.row_of_batch as usize];
-            if span.target.links.is_empty() {
+            if span.meaning.links.is_empty() {
                 continue;
             }
-            let targets = link_targets(batch.bytes(span.target.links));
+            let targets = link_targets(batch.bytes(span.meaning.links));
             for target in targets.filter(|target| *target != span.trace_id) {
                 let link = Link {
                     tenant: batch.tenant.clone(),

@@ -38,3 +38,8 @@ pub(crate) const HISTORY_MS_PER_SPAN: u64 = 250;
 pub(crate) const MAX_HISTORY_MS: u64 = 600_000;
 /// Spans above a late one that are searched for the call as which the counters for Prometheus have it already.
 pub const MAX_NESTED_CALLS: usize = 16;
+/// Spans with one id that are compared to find a parent. Zipkin's libraries send two, and more only for repeated attempts.
+pub(crate) const MAX_SPANS_OF_ID: usize = 16;
+/// A reopened trace is related as a whole, so it pauses for a second for each so many spans before the next time. That bounds its
+/// share of a processor, however slowly its spans come.
+pub(crate) const RELATED_SPANS_PER_SECOND: u64 = 10_000;

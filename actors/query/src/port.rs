@@ -118,7 +118,8 @@ impl Query for Coordinator {
 
     async fn service_totals(&self, tenant: &TenantId) -> Result<ServiceTotals, PortError> {
         let _turn = self.turn(tenant, QUERY_QUEUE_MS).await?;
-        Ok(self.local().shared.counts.totals.lock().of(tenant))
+        let now = self.now();
+        Ok(self.local().shared.counts.totals.lock().scrape(tenant, now))
     }
 
     fn stored_forms(&self, tenant: &TenantId, text: &str) -> Vec<String> {

@@ -56,6 +56,7 @@ pub(crate) fn request(node: &TestNode, tenant: &TenantId) -> StatisticsRequest {
         services: Vec::new(),
         kinds: Vec::new(),
         operation: None,
+        scoping: Default::default(),
         by: Grouping::default(),
         step_minutes: None,
         limit: MAX_STATISTICS_SERIES,

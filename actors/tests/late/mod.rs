@@ -141,6 +141,7 @@ async fn map_of(node: &TestNode, tenant: TenantId) -> MapAnswer {
         from,
         to,
         service: None,
+        scoping: Default::default(),
         timeout_ms,
     };
     node.node.query().service_map(request).await.unwrap()

@@ -76,6 +76,7 @@ async fn is_complete(node: &TestNode) -> bool {
         from: search.filter.from,
         to: search.filter.to,
         service: None,
+        scoping: Default::default(),
         timeout_ms: 5_000,
     };
     let missing = query.service_map(map).await.unwrap().receipt.missing;

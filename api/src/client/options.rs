@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::UnixNanos;
-use spandrel_model::services::KindFilter;
+use spandrel_model::services::{KindFilter, Scoping};
 
 /// How to reach a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,6 +149,8 @@ pub struct StatisticsParameters {
     pub by_kind: bool,
     /// One series for each `service.version`.
     pub by_version: bool,
+    /// The namespaces and environments that are selected or told apart.
+    pub scoping: Scoping,
     /// Adds the course of each series in steps of these whole minutes, at most 240 of them.
     pub step: Option<Duration>,
     /// Most series, 1 to 2,000; `None` is 200.
@@ -165,6 +167,8 @@ pub struct MapParameters {
     pub to: Option<UnixNanos>,
     /// Only the edges of this service, and those of its queues.
     pub service: Option<String>,
+    /// The namespaces and environments that are selected or told apart.
+    pub scoping: Scoping,
 }
 
 /// The range and prefix of the names to list. The default lists those of the last hour.

@@ -1,6 +1,7 @@
 //! Service statistics and the map, which count all spans before sampling.
 
 use spandrel_model::ids::UnixNanos;
+use spandrel_model::services::Scoping;
 
 use super::{Client, ClientError, MapParameters, StatisticsParameters};
 use crate::dto::{MapResponse, StatisticsResponse};
@@ -31,11 +32,13 @@ impl Client {
                 }
             }
             let end = end.ok_or_else(|| self.protocol(&"the answer has no receipt"))?;
+            self.check_scoping(&parameters.scoping, end.knows_scopes)?;
             Ok(StatisticsResponse {
                 series,
                 step_ms: end.step_ms,
                 running_from: end.running_from_unix_nano.map(UnixNanos).map(Instant),
                 is_cut: end.is_cut,
+                hints: end.hints,
                 receipt: end.receipt.unwrap_or_default().into(),
             })
         };
@@ -54,6 +57,9 @@ impl Client {
             from_unix_nano: parameters.from.unwrap_or_default().0,
             to_unix_nano: parameters.to.unwrap_or_default().0,
             service: parameters.service.clone(),
+            namespace: parameters.scoping.namespace.clone(),
+            environment: parameters.scoping.environment.clone(),
+            by: scope_words(&parameters.scoping).collect(),
             timeout_ms: self.query_timeout_ms(),
             tenant: String::new(),
         });
@@ -61,7 +67,20 @@ impl Client {
             let answer = self.queries().get_service_map(request).await;
             answer.map_err(|status| self.failure_to_count(&status))
         };
-        Ok(self.in_time(call).await?.into_inner().into())
+        let map = self.in_time(call).await?.into_inner();
+        self.check_scoping(&parameters.scoping, map.knows_scopes)?;
+        Ok(map.into())
+    }
+
+    /// Refuses the answer of a node that has ignored a part of the request.
+    fn check_scoping(&self, scoping: &Scoping, is_known: bool) -> Result<(), ClientError> {
+        if is_known || *scoping == Scoping::default() {
+            return Ok(());
+        }
+        Err(ClientError::Unsupported {
+            addr: self.addr.clone(),
+            feature: "counts by namespace or environment",
+        })
     }
 
     fn failure_to_count(&self, status: &tonic::Status) -> ClientError {
@@ -92,10 +111,25 @@ fn statistics_request(
         services: parameters.services.clone(),
         kinds: kinds.map(str::to_owned).collect(),
         operation: parameters.operation.clone(),
-        by: by.into_iter().flatten().map(str::to_owned).collect(),
+        namespace: parameters.scoping.namespace.clone(),
+        environment: parameters.scoping.environment.clone(),
+        by: by
+            .into_iter()
+            .flatten()
+            .map(str::to_owned)
+            .chain(scope_words(&parameters.scoping))
+            .collect(),
         step_nanos: parameters.step.map_or(0, nanos),
         limit: parameters.limit.unwrap_or(0),
         timeout_ms,
         tenant: String::new(),
     }
+}
+
+fn scope_words(scoping: &Scoping) -> impl Iterator<Item = String> {
+    let words = [
+        scoping.by_namespace.then_some("namespace"),
+        scoping.by_environment.then_some("environment"),
+    ];
+    words.into_iter().flatten().map(str::to_owned)
 }

@@ -23,6 +23,9 @@ pub struct StatisticsResponse {
     pub running_from: Option<Instant>,
     /// There were more series than the answer has.
     pub is_cut: bool,
+    /// Sentences about services that join several namespaces or environments, or whose spans were sampled before they were sent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hints: Vec<String>,
     /// The range that was read, and the periods that may lack counts.
     pub receipt: Receipt,
 }
@@ -43,6 +46,12 @@ pub struct StatisticsSeries {
     /// The `service.version` of their resource; empty if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// Its `service.namespace`, likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// Its `deployment.environment.name`, likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
     /// The number of spans, at least 1.
     pub calls: u64,
     /// The number of those that failed.
@@ -97,6 +106,9 @@ pub struct MapResponse {
     pub edges: Vec<MapEdge>,
     /// There were more edges than the answer has.
     pub is_cut: bool,
+    /// Sentences about services that join several namespaces or environments, or whose spans were sampled before they were sent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hints: Vec<String>,
     /// The range that was read, and the periods that may lack counts.
     pub receipt: Receipt,
 }
@@ -105,12 +117,21 @@ pub struct MapResponse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MapNode {
-    /// `user`, `unknown`, or the type, a colon and the name.
+    /// `user`, `unknown`, or the type, a colon and the name with all that tells it from others.
     pub id: String,
     /// `service`, `queue`, `database`, `external`, `user` or `unknown`.
     pub r#type: String,
     /// Its name.
     pub name: String,
+    /// The namespace of a service, if `by` names it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// The environment of a service or a queue, likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<String>,
+    /// The parts of its address that tell it from others of its name, such as `@cache.internal` or `:8443`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
     /// Its column in a drawing, from 0. A caller stands left of its callee, unless their edge closes a cycle.
     pub column: u32,
     /// Its place in the column, from 0 and without gaps.
@@ -136,4 +157,13 @@ pub struct MapEdge {
     pub p95_ms: f64,
     /// The same for the 99th percentile.
     pub p99_ms: f64,
+    /// The median duration that the caller saw, which includes the network; absent if it has no spans for these calls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller_p50_ms: Option<f64>,
+    /// The same for the 95th percentile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller_p95_ms: Option<f64>,
+    /// The same for the 99th percentile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller_p99_ms: Option<f64>,
 }

@@ -24,6 +24,8 @@ impl Queries {
             services: message.services,
             kinds: message.kinds,
             operation: message.operation,
+            namespace: message.namespace,
+            environment: message.environment,
             by: message.by,
             step: given(message.step_nanos),
             limit: given(message.limit.into()),
@@ -36,6 +38,8 @@ impl Queries {
             step_ms: response.step_ms,
             running_from_unix_nano: response.running_from.map(|from| from.0.0),
             is_cut: response.is_cut,
+            hints: response.hints,
+            knows_scopes: true,
             receipt,
         };
         let series = response.series.into_iter();
@@ -55,6 +59,9 @@ impl Queries {
         let input = MapInput {
             range: range(message.from_unix_nano, message.to_unix_nano),
             service: message.service,
+            namespace: message.namespace,
+            environment: message.environment,
+            by: message.by,
             timeout_ms: given(message.timeout_ms),
         };
         let found = services::map(self.ports.query.as_ref(), tenant, input).await?;
@@ -64,6 +71,8 @@ impl Queries {
             nodes: converted(response.nodes),
             edges: converted(response.edges),
             is_cut: response.is_cut,
+            hints: response.hints,
+            knows_scopes: true,
             receipt,
         })
     }

@@ -5,7 +5,9 @@ use spandrel_model::batch::SpanKind;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::services::limits::{DEFAULT_STATISTICS_SERIES, MAX_STATISTICS_SERIES};
-use spandrel_model::services::{Grouping, KindFilter, MapRequest, Minute, StatisticsRequest};
+use spandrel_model::services::{
+    Grouping, KindFilter, MapRequest, Minute, Scoping, StatisticsRequest,
+};
 
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, check_text, limit, timeout_ms};
@@ -28,6 +30,8 @@ pub(crate) struct StatisticsInput {
     pub(crate) services: Vec<String>,
     pub(crate) kinds: Vec<String>,
     pub(crate) operation: Option<String>,
+    pub(crate) namespace: Option<String>,
+    pub(crate) environment: Option<String>,
     pub(crate) by: Vec<String>,
     /// Nanoseconds of a step.
     pub(crate) step: Option<u64>,
@@ -43,6 +47,8 @@ impl StatisticsInput {
             services: parameters.many("service"),
             kinds: parameters.many("kind"),
             operation: parameters.one("operation")?,
+            namespace: parameters.one("namespace")?,
+            environment: parameters.one("environment")?,
             by: parameters.many("by"),
             step: parameters
                 .one("step")?
@@ -83,6 +89,7 @@ impl StatisticsInput {
             kinds: kinds.collect::<Result<_, _>>()?,
             operation: self.operation,
             by: grouping(&self.by)?,
+            scoping: scoping(self.namespace, self.environment, &self.by)?,
             step_minutes: step.transpose()?,
             limit: limit(self.limit, DEFAULT_STATISTICS_SERIES, MAX_STATISTICS_SERIES)?,
             timeout_ms: timeout_ms(self.timeout_ms)?,
@@ -114,14 +121,39 @@ fn grouping(words: &[String]) -> Result<Grouping, PortError> {
             "operation" => by.operation = true,
             "kind" => by.kind = true,
             "version" => by.version = true,
+            "namespace" | "environment" => {}
             _ => {
-                let message = "`by` must be operation, kind or version; repeat it for several. Series always differ by \
+                let message = "`by` must be operation, kind, version, namespace or environment; repeat it for several. Series always differ by \
                     service, and other fields need a TraceQL query such as `{} | rate() by (span.region)`";
                 return Err(PortError::invalid("by", message));
             }
         }
     }
     Ok(by)
+}
+
+fn scoping(
+    namespace: Option<String>,
+    environment: Option<String>,
+    by: &[String],
+) -> Result<Scoping, PortError> {
+    let stored = |field, name: Option<String>| {
+        name.iter().try_for_each(|name| check_text(field, name))?;
+        // Tables show an absent name in this way.
+        Ok::<_, PortError>(name.map(|name| {
+            if name == "(none)" {
+                String::new()
+            } else {
+                name
+            }
+        }))
+    };
+    Ok(Scoping {
+        namespace: stored("namespace", namespace)?,
+        environment: stored("environment", environment)?,
+        by_namespace: by.iter().any(|word| word == "namespace"),
+        by_environment: by.iter().any(|word| word == "environment"),
+    })
 }
 
 /// Converts a step from nanoseconds. The port checks the number of steps.
@@ -149,6 +181,9 @@ fn wrong_step() -> PortError {
 pub(crate) struct MapInput {
     pub(crate) range: RangeInput,
     pub(crate) service: Option<String>,
+    pub(crate) namespace: Option<String>,
+    pub(crate) environment: Option<String>,
+    pub(crate) by: Vec<String>,
     pub(crate) timeout_ms: Option<u64>,
 }
 
@@ -158,6 +193,9 @@ impl MapInput {
         Ok(Self {
             range: RangeInput::from_parameters(parameters)?,
             service: parameters.one("service")?,
+            namespace: parameters.one("namespace")?,
+            environment: parameters.one("environment")?,
+            by: parameters.many("by"),
             timeout_ms: parameters.number("timeoutMs")?,
         })
     }
@@ -168,6 +206,16 @@ impl MapInput {
         tenant: TenantId,
         now: UnixNanos,
     ) -> Result<MapRequest, PortError> {
+        if self
+            .by
+            .iter()
+            .any(|word| word != "namespace" && word != "environment")
+        {
+            return Err(PortError::invalid(
+                "by",
+                "`by` must be namespace or environment; repeat it for both",
+            ));
+        }
         if let Some(service) = &self.service {
             check_text("service", service)?;
         }
@@ -177,6 +225,7 @@ impl MapInput {
             from,
             to,
             service: self.service,
+            scoping: scoping(self.namespace, self.environment, &self.by)?,
             timeout_ms: timeout_ms(self.timeout_ms)?,
         })
     }

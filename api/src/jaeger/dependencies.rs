@@ -54,7 +54,7 @@ fn input(mut parameters: Parameters) -> Result<MapInput, PortError> {
             to,
         },
         service,
-        timeout_ms: None,
+        ..MapInput::default()
     })
 }
 
@@ -72,9 +72,12 @@ fn nanos(parameters: &mut Parameters, name: &str) -> Result<Option<u64>, PortErr
 /// Jaeger's nodes have no types, so edges between the same names become one.
 fn between_names(edges: Vec<MapEdge>) -> Vec<Dependency> {
     let mut sums: BTreeMap<(String, String), u64> = BTreeMap::new();
-    for MapEdge { from, to, tally } in edges {
+    for MapEdge {
+        from, to, tally, ..
+    } in edges
+    {
         if !matches!(from.node_type, NodeType::User | NodeType::Unknown) {
-            let sum = sums.entry((from.name, to.name)).or_default();
+            let sum = sums.entry((from.label(), to.label())).or_default();
             *sum = sum.saturating_add(tally.calls());
         }
     }

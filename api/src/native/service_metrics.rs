@@ -59,13 +59,27 @@ const OF_EDGES: &[Metric] = &[
     },
 ];
 
+const OF_CALLERS: &[Metric] = &[Metric {
+    name: "traces_service_graph_request_client_seconds",
+    kind: "histogram",
+    help: "Durations of the calls as their callers saw them",
+    lines: histogram,
+}];
+
 /// The text, one series at a time: 10,000 of them take some 30 MB.
 pub(super) fn text(totals: ServiceTotals) -> impl Iterator<Item = String> + Send {
     let spans = totals.spans.into_iter();
     let spans = merged(spans.map(|total| (span_labels(&total), total.tally)));
+    let calls = totals
+        .edges
+        .iter()
+        .filter(|edge| edge.from.node_type == NodeType::Service);
+    let calls = merged(calls.map(|edge| (edge_labels(edge), edge.of_caller.clone())));
     let edges = totals.edges.into_iter();
     let edges = merged(edges.map(|edge| (edge_labels(&edge), edge.tally)));
-    metrics(OF_SPANS, spans).chain(metrics(OF_EDGES, edges))
+    metrics(OF_SPANS, spans)
+        .chain(metrics(OF_EDGES, edges))
+        .chain(metrics(OF_CALLERS, calls))
 }
 
 /// Adds up series with equal labels, of which Prometheus would keep only one. Labels have bare names, and a queue may

@@ -23,8 +23,8 @@ macro_rules! same_fields {
 
 same_fields! {
     DurationBucket { up_to_ms, calls }
-    MapNode { id, r#type, name, column, row }
-    MapEdge { from, to, calls, errors, p50_ms, p95_ms, p99_ms }
+    MapNode { id, r#type, name, namespace, environment, address, column, row }
+    MapEdge { from, to, calls, errors, p50_ms, p95_ms, p99_ms, caller_p50_ms, caller_p95_ms, caller_p99_ms }
 }
 
 /// Converts a series in one direction.
@@ -37,6 +37,8 @@ macro_rules! series {
                     operation: series.operation,
                     kind: series.kind,
                     version: series.version,
+                    namespace: series.namespace,
+                    environment: series.environment,
                     calls: series.calls,
                     errors: series.errors,
                     mean_ms: series.mean_ms,
@@ -83,6 +85,7 @@ impl From<proto::GetServiceMapResponse> for dto::MapResponse {
             nodes: converted(map.nodes),
             edges: converted(map.edges),
             is_cut: map.is_cut,
+            hints: map.hints,
             receipt: map.receipt.unwrap_or_default().into(),
         }
     }

@@ -229,12 +229,15 @@ pub struct StatisticsArgs {
     /// Only spans with this name
     #[arg(long)]
     pub operation: Option<String>,
-    /// Only spans of this kind, where `entry` means servers, consumers and roots; repeatable
+    /// Only spans of this kind, where `entry` means one span for each request or message; repeatable
     #[arg(long, value_delimiter = ',')]
     pub kind: Vec<CountedKindChoice>,
     /// Split the row of a service by this field; repeatable
     #[arg(long, value_delimiter = ',', value_name = "FIELD")]
     pub by: Vec<GroupChoice>,
+    /// The namespace and the environment.
+    #[command(flatten)]
+    pub scope: ScopeArgs,
     /// Maximum number of rows, 1 to 2000 [default: 200]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=2000))]
     pub limit: Option<u32>,
@@ -246,10 +249,21 @@ pub struct StatisticsArgs {
     pub client: ClientArgs,
 }
 
+/// The namespace and the environment of counted services.
+#[derive(Debug, Clone, Args)]
+pub struct ScopeArgs {
+    /// Only services of this namespace, or `(none)`
+    #[arg(long)]
+    pub namespace: Option<String>,
+    /// Only services of this environment, or `(none)`
+    #[arg(long)]
+    pub environment: Option<String>,
+}
+
 /// A kind of counted spans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum CountedKindChoice {
-    /// A request or message that a service handles: a server, a consumer or a root.
+    /// A request or message that a service handles.
     Entry,
     /// Inside an application.
     Internal,
@@ -274,6 +288,10 @@ pub enum GroupChoice {
     Kind,
     /// The `service.version` of its resource.
     Version,
+    /// The namespace of the service.
+    Namespace,
+    /// The environment in which it is deployed.
+    Environment,
 }
 
 /// `spandrel query map`.
@@ -282,6 +300,12 @@ pub struct MapArgs {
     /// Only the calls of this service, and those of its queues
     #[arg(long)]
     pub service: Option<String>,
+    /// Tell services of one name apart by this field; repeatable
+    #[arg(long, value_delimiter = ',', value_name = "FIELD", value_parser = ["namespace", "environment"])]
+    pub by: Vec<String>,
+    /// The namespace and the environment.
+    #[command(flatten)]
+    pub scope: ScopeArgs,
     /// The time range.
     #[command(flatten)]
     pub range: RangeArgs,

@@ -149,6 +149,7 @@ async fn ask(world: &World, node: &HostedQuery, tenant: &TenantId) -> Result<Ans
         services: Vec::new(),
         kinds: Vec::new(),
         operation: None,
+        scoping: Default::default(),
         by: Grouping {
             operation: true,
             ..Grouping::default()
@@ -162,6 +163,7 @@ async fn ask(world: &World, node: &HostedQuery, tenant: &TenantId) -> Result<Ans
         from: from.hour().start(),
         to: to.next_whole_hour().start(),
         service: None,
+        scoping: Default::default(),
         timeout_ms: SEARCH_TIMEOUT_MS,
     };
     let query = Arc::clone(&node.query);

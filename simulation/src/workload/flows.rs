@@ -109,6 +109,8 @@ impl Generator<'_> {
             };
             if at > 0 {
                 span.parent_span_id = std::mem::replace(&mut span.span_id, self.span_id());
+                // The first byte chooses the service.
+                span.span_id[0] = root_id[0];
             }
             if at == linking {
                 span.links = member.targets.iter().map(link).collect();

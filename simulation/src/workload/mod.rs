@@ -344,6 +344,8 @@ impl Generator<'_> {
         Span {
             name: format!("operation {}", number % 5),
             kind: 2,
+            // Its parent is in another process, so it is a request even below a span of its own service.
+            flags: 0x301,
             start_time_unix_nano: start,
             end_time_unix_nano: start + length_ms * NANOS_PER_MILLI,
             attributes,

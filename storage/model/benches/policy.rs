@@ -60,7 +60,7 @@ fn batch(interests: &Interests) -> SpanBatch {
         status: StatusCode::Unset,
         flags: 1,
         hash: 0,
-        target: Default::default(),
+        meaning: Default::default(),
         attributes: Run {
             start: resource,
             end,

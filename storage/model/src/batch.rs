@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use crate::ids::{SpanId, TenantId, TraceId, UnixNanos};
 use crate::limits::UNKNOWN_SERVICE;
+use crate::meaning::Meaning;
 use crate::otlp::RawContext;
-use crate::services::Target;
 
 /// A range of bytes of [`SpanBatch::buffer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -153,6 +153,17 @@ pub struct Attribute {
     pub value: AttributeValue,
 }
 
+/// The texts that tell services of one name apart. They are not checked for UTF-8, and are empty when absent.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub struct ServiceDetails {
+    /// `service.version`
+    pub version: Slice,
+    /// `service.namespace`
+    pub namespace: Slice,
+    /// `deployment.environment.name`, or its older key.
+    pub environment: Slice,
+}
+
 /// A resource and an instrumentation scope, as one `(ResourceSpans, ScopeSpans)` pair of the request gave them.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Context {
@@ -166,8 +177,8 @@ pub struct Context {
     pub scope_schema_url: Slice,
     /// Text of the resource's `service.name`; empty when absent.
     pub service: Slice,
-    /// Text of the resource's `service.version`, not checked for UTF-8; empty when absent.
-    pub version: Slice,
+    /// The other texts of the resource that describe its service.
+    pub details: ServiceDetails,
     /// The attributes of interest of the resource, and those of the scope that have listed keys.
     pub attributes: Run,
 }
@@ -219,8 +230,8 @@ pub struct SpanHeader {
     pub hash: u64,
     /// The span's attributes of interest, and those of its events and links that have listed keys.
     pub attributes: Run,
-    /// The other end of its call.
-    pub target: Target,
+    /// Its role, and the other end of its call.
+    pub meaning: Meaning,
 }
 
 /// Spans of one tenant that arrived in one request.

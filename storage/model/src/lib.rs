@@ -25,6 +25,7 @@ pub mod evaluate;
 pub mod ids;
 pub mod interest;
 pub mod limits;
+pub mod meaning;
 pub mod otlp;
 pub mod pem;
 pub mod policy;

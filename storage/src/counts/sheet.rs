@@ -3,7 +3,7 @@
 use std::io;
 
 use spandrel_model::ids::TenantId;
-use spandrel_model::services::{CallCounts, Minute, RowKey, Rows, Subject};
+use spandrel_model::services::{CallCounts, Minute, RowKey, Rows, Subject, UNKNOWN};
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -19,6 +19,14 @@ const TAG: [u8; 2] = [b'S', 1];
 /// The last bucket of durations that 0.2 knows, which has all longer ones there. The counts from this bucket on follow
 /// the tally a second time, each apart, as its [extension](super::extension).
 const LAST_RELEASED: u8 = 127;
+
+/// The beginning of a frame that zstd skips, and so nodes of 0.2 too. It holds the additions: the scope and the further flags of
+/// each row, and the rows that those nodes would misread.
+const SKIPPED_FRAME: [u8; 4] = 0x184d_2a50_u32.to_le_bytes();
+const ADDITIONS_VERSION: u8 = 2;
+/// The bits of the byte that begins the additions to a row.
+const HAS_NEW_SCOPE: u8 = 1;
+const HAS_WHOLE_ROW: u8 = 2;
 
 /// The name of a sheet within its tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,20 +81,49 @@ pub(super) fn encode(
 ) -> io::Result<Vec<u8>> {
     let mut sorted: Vec<_> = rows.rows().iter().collect();
     sorted.sort_unstable_by_key(|row| row.key());
-    let (mut raw, mut tally, mut before) = (Vec::new(), Vec::new(), [&[][..]; 3]);
+    let (mut streams, mut names_before) = ([Vec::new(), Vec::new()], [[&[][..]; 3]; 2]);
+    let (mut tally, mut scope_before) = (Vec::new(), &[][..]);
     for row in sorted {
         let key = row.key();
-        let is_new: [bool; 3] = std::array::from_fn(|at| key.names[at] != before[at]);
-        raw.push(u8::from(is_new[0]) | u8::from(is_new[1]) << 1 | u8::from(is_new[2]) << 2);
-        raw.push(key.flags);
-        for (name, _) in key.names.iter().zip(is_new).filter(|(_, is_new)| *is_new) {
-            put_bytes(&mut raw, name);
+        let ([names @ .., scope], [flags, further_flags]) = (key.names, key.flags.to_le_bytes());
+        let (has_new_scope, is_added) = (
+            std::mem::replace(&mut scope_before, scope) != scope,
+            key.is_beyond_release(),
+        );
+        streams[1].extend([
+            u8::from(has_new_scope) * HAS_NEW_SCOPE + u8::from(is_added) * HAS_WHOLE_ROW,
+            further_flags,
+        ]);
+        if has_new_scope {
+            put_bytes(&mut streams[1], scope);
         }
-        before = key.names;
+        let raw = &mut streams[usize::from(is_added)];
+        let before = std::mem::replace(&mut names_before[usize::from(is_added)], names);
+        let is_new: [bool; 3] = std::array::from_fn(|at| names[at] != before[at]);
+        raw.extend([
+            u8::from(is_new[0]) | u8::from(is_new[1]) << 1 | u8::from(is_new[2]) << 2,
+            flags,
+        ]);
+        for (name, _) in names.iter().zip(is_new).filter(|(_, is_new)| *is_new) {
+            put_bytes(raw, name);
+        }
         put_tally(&mut tally, &row.value);
-        put_bytes(&mut raw, &tally);
+        put_bytes(raw, &tally);
     }
-    let compressed = zstd::bulk::compress(&raw, SHEET_LEVEL)?;
+    let [raw, additions] = streams;
+    let mut skipped = vec![ADDITIONS_VERSION];
+    put_varint(&mut skipped, additions.len() as u64);
+    skipped.extend(zstd::bulk::compress(&additions, SHEET_LEVEL)?);
+    let length = u32::try_from(skipped.len())
+        .map_err(io::Error::other)?
+        .to_le_bytes();
+    let compressed = [
+        &SKIPPED_FRAME[..],
+        &length,
+        &skipped,
+        &zstd::bulk::compress(&raw, SHEET_LEVEL)?,
+    ]
+    .concat();
     let mut out = TAG.to_vec();
     put_bytes(&mut out, tenant.as_str().as_bytes());
     out.push(id.shape());
@@ -150,15 +187,33 @@ impl<'a> Sheet<'a> {
     /// Its rows; `None` if they are damaged.
     pub(super) fn rows(&self) -> Option<SheetRows> {
         (xxh3_64(self.compressed) == self.checksum).then_some(())?;
-        decompress(self.compressed, self.raw_len)
-            .ok()
-            .map(SheetRows)
+        Some(SheetRows {
+            released: decompress(self.compressed, self.raw_len).ok()?,
+            additions: self.additions()?,
+        })
+    }
+
+    /// The additions to its rows. They are empty in a sheet of 0.2, and in one of a later version.
+    fn additions(&self) -> Option<Vec<u8>> {
+        let Some(mut frame) = self.compressed.strip_prefix(&SKIPPED_FRAME).map(Wire::new) else {
+            return Some(Vec::new());
+        };
+        let length = u32::from_le_bytes(frame.array()?);
+        let mut skipped = Wire::new(frame.take(length as usize)?);
+        if skipped.byte()? != ADDITIONS_VERSION {
+            return Some(Vec::new());
+        }
+        let raw_len = skipped.varint_u32()? as usize;
+        decompress(skipped.rest(), raw_len.min(MAX_SHEET_BYTES)).ok()
     }
 }
 
 /// The rows of a sheet, sorted by their keys.
 #[derive(Debug)]
-pub struct SheetRows(Vec<u8>);
+pub struct SheetRows {
+    released: Vec<u8>,
+    additions: Vec<u8>,
+}
 
 /// The tally of a row, which is decoded only if it is needed.
 #[derive(Debug, Clone, Copy)]
@@ -173,13 +228,16 @@ impl SheetRows {
 
     /// Rows without the record around them, for fuzzing.
     #[must_use]
-    pub fn unchecked(raw: Vec<u8>) -> Self {
-        Self(raw)
+    pub fn unchecked(released: Vec<u8>, additions: Vec<u8>) -> Self {
+        Self {
+            released,
+            additions,
+        }
     }
 
     /// Their size.
     pub(super) fn bytes(&self) -> usize {
-        self.0.len()
+        self.released.len() + self.additions.len()
     }
 
     /// Calls `visit` with each row. Returns `None` as soon as it does, or at a malformed row.
@@ -187,15 +245,37 @@ impl SheetRows {
         &self,
         mut visit: impl FnMut(RowKey<'_>, StoredCallCounts<'_>) -> Option<()>,
     ) -> Option<()> {
-        let (mut reader, mut names) = (Wire::new(&self.0), [&[][..]; 3]);
-        while !reader.is_empty() {
+        let (mut released, mut additions) = (Wire::new(&self.released), Wire::new(&self.additions));
+        let (mut of_released, mut of_additions) = ([&[][..]; 3], [&[][..]; 3]);
+        let mut scope = if additions.is_empty() {
+            UNKNOWN.as_bytes()
+        } else {
+            &[]
+        };
+        while !(released.is_empty() && additions.is_empty()) {
+            let [added, further_flags] = if self.additions.is_empty() {
+                [0; 2]
+            } else {
+                additions.array()?
+            };
+            if added & HAS_NEW_SCOPE != 0 {
+                scope = additions.bytes()?;
+            }
+            let (reader, names) = match added & HAS_WHOLE_ROW {
+                0 => (&mut released, &mut of_released),
+                _ => (&mut additions, &mut of_additions),
+            };
             let [new, flags] = reader.array()?;
             for (at, name) in names.iter_mut().enumerate() {
                 if new >> at & 1 == 1 {
                     *name = reader.bytes()?;
                 }
             }
-            visit(RowKey { names, flags }, StoredCallCounts(reader.bytes()?))?;
+            let key = RowKey {
+                names: [names[0], names[1], names[2], scope],
+                flags: u16::from_le_bytes([flags, further_flags]),
+            };
+            visit(key, StoredCallCounts(reader.bytes()?))?;
         }
         Some(())
     }
@@ -243,6 +323,9 @@ fn mean_bucket(nanos: u128, first: u8, shorter: &[u64], longer: u64) -> u8 {
 
 #[cfg(test)]
 mod tests {
+    use spandrel_model::services::limits::MINUTE_BOUNDS;
+    use spandrel_model::services::{Correction, Detail};
+
     use super::*;
 
     const HOUR: u64 = 3_600_000_000_000;
@@ -259,6 +342,36 @@ mod tests {
         let mut bytes = Vec::new();
         put_tally(&mut bytes, tally);
         bytes
+    }
+
+    #[test]
+    fn a_node_of_0_2_reads_the_spans_of_a_sheet_and_no_corrections() {
+        let key = |scope: &'static str| RowKey {
+            names: ["api", "GET", "", scope].map(str::as_bytes),
+            flags: 2,
+        };
+        let keys = [
+            key("a").corrected(Correction::Withdrawn),
+            key("b").with(RowKey::SAMPLED, true),
+            key("c"),
+        ];
+        for count in 1..=keys.len() {
+            let mut rows = Rows::<CallCounts>::new(MINUTE_BOUNDS, 1);
+            for key in &keys[..count] {
+                rows.update(*key, Detail::Full, |tally| tally.record(1, false));
+            }
+            let record =
+                encode(&TenantId::default(), SheetId::of(0, 1, 1).unwrap(), &rows).unwrap();
+            let mut sheet = SheetRows::decode(&record).unwrap();
+            for expected in [&keys[..count], &[key(UNKNOWN); 3][1..count]] {
+                let mut left = expected.iter();
+                sheet
+                    .visit(|key, _| (Some(&key) == left.next()).then_some(()))
+                    .unwrap();
+                assert_eq!(left.len(), 0);
+                sheet.additions.clear();
+            }
+        }
     }
 
     #[test]

@@ -47,7 +47,10 @@ fn try_save(
         let names = [b"shop", operation.as_bytes(), b"1.0"];
         let (sheet, key) = (
             (Subject::Spans, Minute(DAY + minute)),
-            RowKey { names, flags: 2 },
+            RowKey {
+                names: [names[0], names[1], names[2], b""],
+                flags: 2,
+            },
         );
         table
             .of(&tenant(name))
@@ -342,8 +345,8 @@ fn records_of_version_1_are_read_and_every_damaged_byte_is_noticed() {
     assert_eq!(
         rows,
         [
-            "shop|GET|1.0 2 (2, 1, 10001, 1)",
-            "shop|PUT é|1.0 2 (1, 0, 40000000, 62)"
+            "shop|GET|1.0|(unknown) 2 (2, 1, 10001, 1)",
+            "shop|PUT é|1.0|(unknown) 2 (1, 0, 40000000, 62)"
         ]
     );
 
@@ -408,8 +411,8 @@ fn records_of_version_2_are_read() {
 #[test]
 fn corrections_of_version_2_are_read() {
     let (store, mut table) = (new_store(1), CountTable::new(1, 1 << 20));
-    let wrong = RowKey::of_edge(b"pay", EdgeKind::FromUnknown, b"");
-    let right = RowKey::of_edge(b"pay", EdgeKind::FromService, b"shop");
+    let wrong = RowKey::of_edge([b"pay", b"", b"", b"eu"], EdgeKind::FromUnknown);
+    let right = RowKey::of_edge([b"pay", b"shop", b"", b"eu"], EdgeKind::FromService);
     for (key, is_error) in [
         (wrong, false),
         (wrong.corrected(Correction::Withdrawn), false),
@@ -433,7 +436,7 @@ fn corrections_of_version_2_are_read() {
         .unwrap();
     let sheet = golden("counts-corrections-2.bin", &copied.pieces[0].bytes);
 
-    let (mut sums, mut room) = (EdgeSums::new(1), CallCounts::default());
+    let (mut sums, mut room) = (EdgeSums::new(&Default::default(), 1), CallCounts::default());
     let rows = SheetRows::decode(&sheet).unwrap();
     rows.visit(|key, tally| tally.read(&mut room).map(|it| sums.add(key, it)))
         .unwrap();

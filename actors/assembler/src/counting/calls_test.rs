@@ -1,6 +1,9 @@
 //! Tests of counting: generated traces against a naive evaluation, and the cases in which edges are uncertain.
 
+mod answers;
 mod late_ends_test;
+mod naive;
+mod shapes_test;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +22,8 @@ use spandrel_model::services::{
 use spandrel_model::splitmix;
 use spandrel_test_spans::{encoded, of_service, text};
 
+use self::answers::{edges_of, map_of, requests_of};
+use self::naive::naive;
 use crate::test_shard::{ERRORS_ONLY, EVERYTHING, TestShard};
 use crate::{EarlierPart, History, MissedDrop, Reach};
 
@@ -38,6 +43,13 @@ struct Sent {
     kind: SpanKind,
     attribute: Option<(&'static str, &'static str)>,
     is_error: bool,
+    flags: u32,
+}
+
+impl Sent {
+    fn has(&self, attribute: (&str, &str)) -> bool {
+        self.attribute == Some(attribute)
+    }
 }
 
 fn sent(id: u64, parent: u64, service: &'static str, kind: SpanKind) -> Sent {
@@ -49,6 +61,7 @@ fn sent(id: u64, parent: u64, service: &'static str, kind: SpanKind) -> Sent {
         kind,
         attribute: (kind == Client).then_some(PEER),
         is_error: false,
+        flags: 0,
     }
 }
 
@@ -64,7 +77,7 @@ struct CountingShard {
     read_spans: usize,
     /// The histories lack all spans.
     is_unreadable: bool,
-    sheets_of_edges: Vec<Counted>,
+    sheets: Vec<Counted>,
 }
 
 impl CountingShard {
@@ -80,7 +93,7 @@ impl CountingShard {
             journal: Vec::new(),
             read_spans: 0,
             is_unreadable: false,
-            sheets_of_edges: Vec::new(),
+            sheets: Vec::new(),
         }
     }
 
@@ -94,6 +107,7 @@ impl CountingShard {
                 parent_span_id: span.parent.to_be_bytes().to_vec(),
                 name: span.name.to_string(),
                 kind: span.kind as i32,
+                flags: span.flags,
                 start_time_unix_nano: start,
                 end_time_unix_nano: start + span.id,
                 attributes: Vec::from_iter(span.attribute.map(|(key, value)| text(key, value))),
@@ -143,7 +157,7 @@ impl CountingShard {
             });
         }
         for request in shard.state.take_reopened() {
-            let mut history = History::new(&request);
+            let mut history = History::default();
             history.is_cut = self.is_unreadable;
             let is_reached =
                 |lsn: &Lsn| request.reach != Reach::Entry || request.references.contains(lsn);
@@ -189,8 +203,7 @@ impl CountingShard {
                 // Totals would leave out the spans that come over ten minutes late.
                 counted.at.is_current = true;
                 self.totals.add(&tenant, &counted, self.shard.now);
-                self.sheets_of_edges
-                    .extend((counted.subject == Subject::Edges).then_some(counted));
+                self.sheets.push(counted);
             }
         }
         let totals = self.totals.of(&self.shard.tenant);
@@ -220,18 +233,6 @@ fn by_name(edges: Vec<MapEdge>) -> Sums {
     sums
 }
 
-/// The map of all that some replicas have counted.
-fn map_of<'a>(shards: impl IntoIterator<Item = &'a mut CountingShard>) -> Sums {
-    let mut sums = EdgeSums::new(1);
-    for shard in shards {
-        shard.sums();
-        for row in shard.sheets_of_edges.iter().flat_map(|it| it.rows.rows()) {
-            sums.add(row.key(), &row.value);
-        }
-    }
-    by_name(sums.finish(None, Receipt::default()).edges)
-}
-
 fn add(sums: &mut Sums, name: String, (calls, errors, nanos): (u64, u64, u128)) {
     let sum = sums.entry(name).or_default();
     *sum = (sum.0 + calls, sum.1 + errors, sum.2 + nanos);
@@ -243,40 +244,6 @@ fn calls_and_errors(edges: &Sums) -> (u64, u64) {
     edges
         .values()
         .fold((0, 0), |all, it| (all.0 + it.0, all.1 + it.1))
-}
-
-/// The table of the manual, span by span.
-fn naive(trace: &[Sent]) -> (Sums, Sums) {
-    let (mut spans, mut edges) = (Sums::new(), Sums::new());
-    for span in trace {
-        let of = |is_error: bool| (1, u64::from(is_error), u128::from(span.id));
-        add(&mut spans, span.service.to_owned(), of(span.is_error));
-        let has_child = |kind| {
-            let mut children = trace.iter().filter(|it| it.parent == span.id);
-            children.any(|it| it.kind == kind && (kind, it.attribute) != (Client, Some(DATABASE)))
-        };
-        let parent = trace.iter().find(|it| it.id == span.parent);
-        let queue = if span.attribute == Some(QUEUE) {
-            "orders"
-        } else {
-            "(unnamed)"
-        };
-        let (from, to) = match (span.kind, span.attribute) {
-            (Producer, _) => (span.service, queue),
-            (Consumer, it) if it != Some(POLL) && !has_child(Consumer) => (queue, span.service),
-            (Client, Some(DATABASE)) => (span.service, "redis"),
-            (Client, Some(PEER)) if !has_child(Client) && !has_child(Server) => {
-                (span.service, "psp")
-            }
-            (Server, _) if span.parent == 0 => ("user", span.service),
-            (Server, _) => (parent.map_or("unknown", |it| it.service), span.service),
-            _ => continue,
-        };
-        let failed_caller = parent.is_some_and(|it| it.kind == Client && it.is_error);
-        let is_error = span.is_error || (span.kind == Server && failed_caller);
-        add(&mut edges, format!("{from} > {to}"), of(is_error));
-    }
-    (spans, edges)
 }
 
 /// A trace in which some parents are missing. A large one has more classes than an entry lists.
@@ -301,8 +268,20 @@ fn generated(random: &mut impl FnMut(u64) -> usize) -> Vec<Sent> {
             Some(POLL),
         ][random(6)],
         is_error: random(20) == 0,
+        flags: [0, 0x101][random(2)],
     };
-    (1..=size).map(span).collect()
+    let mut trace = Vec::from_iter((1..=size).map(span));
+    // A client that fetches from an unnamed queue counts by the node of that queue, and these sums have only names.
+    for at in 0..trace.len() {
+        let parent = trace
+            .iter()
+            .find(|it| it.id == trace[at].parent)
+            .map(|it| it.service);
+        if let (Some(service), Client, true) = (parent, trace[at].kind, trace[at].has(POLL)) {
+            trace[at].service = service;
+        }
+    }
+    trace
 }
 
 #[test]
@@ -337,6 +316,7 @@ fn spans_in_any_order_and_with_repeats_count_as_a_naive_evaluation_does() {
         let ((spans, edges), expected) = (shard.sums(), naive(&trace));
         assert_eq!(spans, expected.0, "seed {seed}");
         assert_eq!(map_of([&mut shard]), expected.1, "seed {seed}");
+        assert_eq!(requests_of([&mut shard]), expected.2, "seed {seed}");
         // For Prometheus, a call keeps the names that it had at first.
         assert!(
             is_late || edges == expected.1,
@@ -396,7 +376,7 @@ fn late_spans_count_each_call_once() {
         };
         let late = [
             sent(3, 2, "pay", Server),
-            sent(4, 1, "job", Client),
+            sent(4, 3, "pay", Client),
             sent(5, 1, "mail", Server),
         ];
         for spans in [&[root, sent(2, 1, "shop", Client)][..], &late, &late] {
@@ -406,7 +386,7 @@ fn late_spans_count_each_call_once() {
         }
         assert_eq!(
             shard.calls(),
-            ["job > psp: 1", "shop > mail: 1", "shop > psp: 1"],
+            ["pay > psp: 1", "shop > mail: 1", "shop > psp: 1"],
             "{is_error}"
         );
     }
@@ -426,10 +406,10 @@ fn an_endless_trace_is_read_only_a_few_times() {
         shard.wait(IDLE_SECONDS);
         shard.flush();
         shard.wait(1);
-        shard.apply(&[sent(id, 1, "job", Client)], true);
+        shard.apply(&[sent(id, 1, "shop", Client)], true);
     }
     shard.wait(IDLE_SECONDS);
-    assert_eq!(shard.calls(), ["job > psp: 1999"]);
+    assert_eq!(shard.calls(), ["shop > psp: 1999"]);
     // Reading it for each span would take two million.
     assert!(shard.read_spans < 4_000, "{}", shard.read_spans);
 }
@@ -542,7 +522,16 @@ fn propagation_is_checked_in_traces_that_have_ended() {
         sent(2, 1, "pay", Server),
         sent(4, 3, "unknown_service:java", Server),
     );
-    let root = sent(1, 0, "mail", Consumer);
+    let consumer = |id, attribute| Sent {
+        attribute: Some(attribute),
+        ..sent(id, id - 1, "mail", Consumer)
+    };
+    let root = consumer(1, QUEUE);
+    assert_eq!(checked(&[consumer(1, POLL), consumer(2, QUEUE)])[2], (1, 1));
+    assert_eq!(
+        checked(&[consumer(1, ("faas.trigger", "timer"))])[2],
+        (0, 0)
+    );
     assert_eq!(
         checked(&[root, child, orphan.clone()]),
         [(3, 1), (2, 1), (1, 1)]

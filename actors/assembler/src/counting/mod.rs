@@ -1,26 +1,34 @@
 //! Counts the new spans of records that this process has numbered, before any decision about their traces.
 
-mod caller;
 mod calls;
 #[cfg(test)]
 mod calls_test;
+mod facts;
 mod named;
+mod names;
+mod outcome;
+mod relations;
+mod tree;
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use spandrel_model::batch::{SpanBatch, SpanKind};
+use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::Lsn;
+use spandrel_model::meaning::Role;
 use spandrel_model::services::CountTable;
 
-use super::entry::{Entry, NO_CLASS};
+use super::entry::NO_CLASS;
 use super::state::{Applied, Effects, ShardState, Step};
 use super::symbols::Symbols;
-use calls::Call;
 
-pub(crate) use self::caller::Halves;
-pub(crate) use calls::{Calls, Ending, Name};
-pub(crate) use named::{HeldSpan, MapSpan, Named, Role};
+pub(crate) use calls::{Calls, Ending};
+pub(crate) use facts::Facts;
+pub(crate) use named::{HeldSpan, Named};
+pub(crate) use names::Name;
+pub(crate) use outcome::{Edge, Outcome};
+pub(crate) use relations::Relations;
+pub(crate) use tree::{Spans, Tree};
 
 /// The way in which a record of spans has come to this replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,8 +61,8 @@ pub(crate) struct Counting {
     pub(crate) names: Symbols<Name>,
     /// Empty between two records.
     pub(crate) new_spans: Vec<NewSpan>,
-    /// Room for the name of a database.
-    database: Vec<u8>,
+    /// Room for the names that have several parts.
+    room: Vec<u8>,
 }
 
 impl Counting {
@@ -63,7 +71,7 @@ impl Counting {
             table: None,
             names: Symbols::new(seed),
             new_spans: Vec::new(),
-            database: Vec::new(),
+            room: Vec::new(),
         }
     }
 
@@ -95,13 +103,13 @@ impl ShardState {
         applied
     }
 
-    /// Counts the new spans of a record with one lock, and lists those whose edges depend on other spans.
+    /// Counts the new spans of a record with one lock, and lists them in their entries.
     fn count_new_spans(&mut self, batch: &SpanBatch) {
         let Counting {
             table: Some(table),
             names,
             new_spans,
-            database,
+            room,
             ..
         } = &mut self.counting
         else {
@@ -109,47 +117,27 @@ impl ShardState {
         };
         let mut table = table.lock();
         let mut counter = table.of(&batch.tenant);
+        let mut last_service = None;
         for new in new_spans.drain(..).filter(|new| !new.is_passed_on) {
-            let Some(named) = Named::of(batch, &batch.spans[new.row_of_batch as usize], database)
-            else {
+            let named = Named::of(batch, &batch.spans[new.row_of_batch as usize], room);
+            named.count(&mut counter);
+            let Some(entry) = self.slots[new.slot as usize].as_mut() else {
                 continue;
             };
-            named.count(&mut counter);
-            if let Some(entry) = self.slots[new.slot as usize].as_mut() {
-                self.entry_bytes += named.list(entry, new.row_of_entry, names);
+            let mut facts = named.facts;
+            facts.service = match last_service {
+                Some((context, service)) if context == named.span.context => service,
+                _ => names.intern(named.service, &()),
+            };
+            names.retain(facts.service);
+            last_service = Some((named.span.context, facts.service));
+            if entry.rows[new.row_of_entry as usize].class == NO_CLASS {
+                facts.operation = names.hold(named.operation);
             }
-        }
-    }
-}
-
-impl Named<'_> {
-    /// Lists the span in its entry if settling needs it: for its own edge, as a child that takes its parent's edge, or
-    /// as a parent whose row has no class. Returns the growth of the entry in bytes.
-    fn list(&self, entry: &mut Entry, row: u32, names: &mut Symbols<Name>) -> u64 {
-        let (span, Role { has_edge, is_child }) = (self.span, self.role());
-        let has_class = entry.rows[row as usize].class != NO_CLASS;
-        let parent = span.parent_span_id.0;
-        if !has_edge && has_class && (!is_child || entry.calls.ends_with(parent, span.kind)) {
-            return 0;
-        }
-        let mut symbol = |name: &[u8], is_needed: bool| {
-            if is_needed {
-                Name::retain(names, name)
-            } else {
-                Call::NO_NAME
+            if facts.role != Role::Query {
+                facts.target = names.hold(named.target);
             }
-        };
-        entry.calls.push(Call {
-            parent: if is_child { parent } else { [0; 8] },
-            nanos: span.end.since(span.start),
-            row,
-            at: self.at,
-            service: symbol(self.service, !has_class),
-            target: symbol(self.target, has_edge && span.kind != SpanKind::Server),
-            kind: span.kind,
-            has_edge,
-            is_error: self.is_error(),
-            has_caller: false,
-        })
+            self.entry_bytes += entry.calls.push(facts, entry.rows.capacity());
+        }
     }
 }

@@ -1,161 +1,108 @@
-//! A span with the names that are counted, and its part in the edges of the map.
+//! A span with the names that are counted.
 
-use spandrel_model::batch::{SpanBatch, SpanHeader, SpanKind, StatusCode};
+use spandrel_model::batch::{SpanBatch, SpanHeader};
 use spandrel_model::limits::UNKNOWN_SERVICE;
+use spandrel_model::meaning::{Meaning, Role};
 use spandrel_model::otlp::is_imported;
 use spandrel_model::services::{
-    CountedAt, EdgeKind, Minute, PropagationCheck, RowKey, Subject, TargetKind, TenantCounter,
-    UNNAMED,
+    CountedAt, EdgeKind, Minute, PropagationCheck, RowKey, Subject, TenantCounter, UNNAMED,
+    put_address, put_scope,
 };
 
-use super::calls::Name;
+use super::facts::{Facts, mark};
+use super::names::{Name, cut};
+use crate::symbols::Symbol;
 
-/// A span with the names that are counted.
+/// A span with the texts of its names.
 pub(crate) struct Named<'a> {
     pub(crate) span: &'a SpanHeader,
-    pub(crate) service: &'a [u8],
-    operation: &'a [u8],
-    version: &'a [u8],
-    /// The queue, the database or the peer.
-    pub(crate) target: &'a [u8],
-    pub(crate) at: CountedAt,
-}
-
-/// The part of a span in edges that depend on other spans.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Role {
-    /// It has such an edge.
-    pub(crate) has_edge: bool,
-    /// It takes the edge of its parent.
-    pub(crate) is_child: bool,
-}
-
-/// A span as far as the map needs it.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct MapSpan<Text> {
-    pub(crate) id: [u8; 8],
-    pub(crate) parent: [u8; 8],
-    pub(crate) kind: SpanKind,
-    pub(crate) role: Role,
-    pub(crate) service: Text,
-    /// The queue or the peer, if its edge depends on other spans.
-    pub(crate) target: Text,
-    pub(crate) at: CountedAt,
-    pub(crate) nanos: u64,
-    pub(crate) is_error: bool,
-}
-
-impl<Text> MapSpan<Text> {
-    /// Tells it from the other spans of its trace.
-    pub(crate) fn key(&self) -> ([u8; 8], SpanKind, u64) {
-        (self.id, self.kind, self.nanos)
-    }
-}
-
-impl<Text: AsRef<[u8]>> MapSpan<Text> {
-    pub(crate) fn with_names<New>(&self, mut new: impl FnMut(&[u8]) -> New) -> MapSpan<New> {
-        MapSpan {
-            id: self.id,
-            parent: self.parent,
-            kind: self.kind,
-            role: self.role,
-            service: new(Name::cut(self.service.as_ref())),
-            target: new(Name::cut(self.target.as_ref())),
-            at: self.at,
-            nanos: self.nanos,
-            is_error: self.is_error,
-        }
-    }
+    pub(crate) facts: Facts,
+    pub(super) service: [&'a [u8]; 3],
+    pub(super) operation: [&'a [u8]; 3],
+    pub(super) target: [&'a [u8]; 3],
 }
 
 impl<'a> Named<'a> {
-    /// `room` takes the name of a database.
+    /// `room` takes the names that have several parts.
     #[inline]
-    pub(crate) fn of(
-        batch: &'a SpanBatch,
-        span: &'a SpanHeader,
-        room: &'a mut Vec<u8>,
-    ) -> Option<Self> {
-        let context = batch.contexts.get(span.context as usize)?;
+    pub(crate) fn of(batch: &'a SpanBatch, span: &'a SpanHeader, room: &'a mut Vec<u8>) -> Self {
+        let context = batch.context(span);
+        let (service, details) = (cut(batch.service(&context)), context.details);
         let (received, is_imported) = (
             Minute::containing(batch.received_at),
             is_imported(batch.bytes(context.resource)),
         );
-        Some(Self {
+        let at = CountedAt::of_span((span.start, span.end), received, is_imported);
+        room.clear();
+        let name_bytes = put_target(room, &span.meaning, &batch.buffer, service);
+        let target_bytes = room.len();
+        put_scope(
+            room,
+            [
+                batch.bytes(details.namespace),
+                batch.bytes(details.environment),
+            ],
+        );
+        let (target, scope) = room.split_at(target_bytes);
+        let (name, address) = target.split_at(name_bytes);
+        Self {
             span,
-            service: batch.service(context),
-            operation: batch.bytes(span.name),
-            version: batch.bytes(context.version),
-            target: target_name(batch, span, room),
-            at: CountedAt::of_span((span.start, span.end), received, is_imported),
-        })
+            facts: Facts::of(span, batch.bytes(span.trace_state), at),
+            service: [service, cut(batch.bytes(details.version)), scope],
+            operation: [cut(batch.bytes(span.name)), &[], &[]],
+            target: [name, address, &[]],
+        }
     }
 
-    pub(crate) fn is_error(&self) -> bool {
-        self.span.status == StatusCode::Error
-    }
-
-    /// Counts the span, and its edge if no other span can change that.
+    /// Counts the span, and its call of a database, which no other span can change.
     #[inline]
     pub(crate) fn count(&self, counter: &mut TenantCounter<'_>) {
-        let span = self.span;
-        if span.target.is_placeholder {
+        let (facts, [service, _, scope]) = (&self.facts, self.service);
+        if !facts.counts() {
             return;
         }
-        let (nanos, is_error) = (span.end.since(span.start), self.is_error());
-        let key = RowKey::of_span([self.service, self.operation, self.version], span);
-        counter.count((Subject::Spans, self.at), key, nanos, is_error);
-        if self.at.is_current {
-            let is_unnamed = self.service.starts_with(UNKNOWN_SERVICE.as_bytes());
-            counter.check(PropagationCheck::UnknownService, is_unnamed);
+        let is_request = facts.seems_request();
+        let key = facts
+            .key(self.service, self.operation[0])
+            .with(RowKey::ENTRY, is_request);
+        let key = key.with(RowKey::NESTED, facts.role == Role::Serve && !is_request);
+        counter.count(
+            (Subject::Spans, facts.at),
+            key,
+            facts.nanos,
+            facts.is_error(),
+        );
+        if facts.at.is_current {
+            counter.check(
+                PropagationCheck::UnknownService,
+                service.starts_with(UNKNOWN_SERVICE.as_bytes()),
+            );
         }
-        let edge = match (span.kind, span.target.kind) {
-            (SpanKind::Producer, _) => EdgeKind::ToQueue,
-            (SpanKind::Client, TargetKind::Database) => EdgeKind::ToDatabase,
-            (SpanKind::Server, _) if span.parent_span_id.is_zero() => EdgeKind::FromUser,
-            _ => return,
-        };
-        let key = RowKey::of_edge(self.service, edge, self.target);
-        counter.count((Subject::Edges, self.at), key, nanos, is_error);
+        if facts.role == Role::Query {
+            let key = RowKey::of_edge(
+                [service, self.target[0], self.target[1], scope],
+                EdgeKind::ToDatabase,
+            );
+            let key = key.with(RowKey::SAMPLED, facts.has(mark::SAMPLED));
+            counter.count(
+                (Subject::Edges, facts.at),
+                key,
+                facts.nanos,
+                facts.is_error(),
+            );
+        }
     }
 
-    #[inline]
-    pub(crate) fn role(&self) -> Role {
-        let (span, has_parent) = (self.span, !self.span.parent_span_id.is_zero());
-        let (has_edge, is_child) = match span.kind {
-            _ if span.target.is_placeholder => (false, false),
-            SpanKind::Server => (has_parent, has_parent),
-            SpanKind::Client if span.target.kind == TargetKind::Database => (false, false),
-            SpanKind::Client => (span.target.kind == TargetKind::Peer, has_parent),
-            SpanKind::Consumer => (!span.target.is_poll, has_parent),
-            _ => (false, false),
-        };
-        Role { has_edge, is_child }
-    }
-
-    pub(crate) fn for_map(&self) -> MapSpan<&'a [u8]> {
-        let (span, role) = (self.span, self.role());
-        let has_target = role.has_edge && span.kind != SpanKind::Server;
-        MapSpan {
-            id: span.span_id.0,
-            parent: span.parent_span_id.0,
-            kind: span.kind,
-            role,
-            service: self.service,
-            target: if has_target { self.target } else { &[] },
-            at: self.at,
-            nanos: span.end.since(span.start),
-            is_error: self.is_error(),
-        }
+    /// The texts of its service, its operation and its target.
+    pub(crate) fn names(&self) -> [[&'a [u8]; 3]; 3] {
+        [self.service, self.operation, self.target]
     }
 
     pub(crate) fn held(&self) -> HeldSpan {
-        let names = [self.service, self.operation, self.version, self.target].map(Name::cut);
         HeldSpan {
             span: *self.span,
-            names: names.concat().into(),
-            lengths: names.map(<[u8]>::len),
-            at: self.at,
+            facts: self.facts,
+            names: self.names().map(|texts| Name::own(texts, &())),
         }
     }
 }
@@ -164,44 +111,59 @@ impl<'a> Named<'a> {
 #[derive(Debug)]
 pub(crate) struct HeldSpan {
     span: SpanHeader,
-    names: Box<[u8]>,
-    lengths: [usize; 4],
-    at: CountedAt,
+    facts: Facts,
+    names: [Name; 3],
 }
 
 impl HeldSpan {
     pub(crate) fn named(&self) -> Named<'_> {
-        let mut rest = &*self.names;
-        let [service, operation, version, target] = self
-            .lengths
-            .map(|length| rest.split_off(..length).unwrap_or_default());
+        let [service, operation, target] = self.names.each_ref().map(Symbol::borrow);
         Named {
             span: &self.span,
+            facts: self.facts,
             service,
             operation,
-            version,
             target,
-            at: self.at,
         }
     }
 
     pub(crate) fn text_bytes(&self) -> usize {
-        self.names.len()
+        self.names.iter().map(Symbol::text_bytes).sum()
     }
 }
 
-/// The name of the other end of a span's call.
-fn target_name<'a>(batch: &'a SpanBatch, span: &SpanHeader, room: &'a mut Vec<u8>) -> &'a [u8] {
-    let name = batch.bytes(span.target.name);
-    match span.kind {
-        SpanKind::Producer | SpanKind::Consumer if name.is_empty() => UNNAMED.as_bytes(),
-        _ if span.target.namespace.is_empty() => name,
-        _ => {
-            room.clear();
-            room.extend_from_slice(Name::cut(name));
-            room.push(b'/');
-            room.extend_from_slice(Name::cut(batch.bytes(span.target.namespace)));
-            room
-        }
+/// Writes the name of the other end of a call into an empty buffer, and then its address. Returns the length of the name.
+#[inline]
+fn put_target(out: &mut Vec<u8>, meaning: &Meaning, buffer: &[u8], service: &[u8]) -> usize {
+    let name = cut(meaning.name(buffer));
+    if name.is_empty() && !meaning.role.has_queue() {
+        return 0;
     }
+    let (namespace, host) = (meaning.namespace.of(buffer), meaning.host.of(buffer));
+    let mut digits = itoa::Buffer::new();
+    let port = if meaning.port == 0 {
+        &[]
+    } else {
+        digits.format(meaning.port).as_bytes()
+    };
+    out.extend_from_slice(name);
+    let address = match meaning.role {
+        Role::Query => {
+            out.extend((!namespace.is_empty()).then_some(b'/'));
+            out.extend_from_slice(cut(namespace));
+            [&[], host, port]
+        }
+        // The instances of a service that the span names may have any ports.
+        Role::Call if namespace.is_empty() && name != host => [&[][..]; 3],
+        Role::Call => [namespace, &[], port],
+        // Nothing says that the unnamed queues of two services are the same.
+        _ if name.is_empty() => {
+            out.extend_from_slice(UNNAMED.as_bytes());
+            [namespace, service, &[]]
+        }
+        _ => [namespace, host, port],
+    };
+    let name_bytes = out.len();
+    put_address(out, address);
+    name_bytes
 }

@@ -1,176 +1,156 @@
-//! Keeps the map true to all spans of a reopened trace, in whatever order they come.
+//! Keeps requests and the map true to all spans of a reopened trace, in whatever order they come.
 //!
-//! The edges of a trace follow from its set of spans. The node that has numbered a span counts the difference that it makes:
-//! it withdraws the calls that were wrong, and counts them anew. All replicas apply spans in the same order, so the
-//! differences of all nodes add up to the edges of the whole trace.
+//! Both follow from the set of spans. The node that has numbered a span counts the difference that it makes: it withdraws
+//! what was wrong, and counts it anew. All replicas apply spans in the same order, so the differences of all nodes add up to
+//! the whole trace.
 
 use std::collections::{BTreeSet, VecDeque};
 
-use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::UnixNanos;
-use spandrel_model::services::{Correction, EdgeKind, RowKey, Subject, TenantCounter};
+use spandrel_model::services::{Correction, CountedAt, TenantCounter};
 
-use super::relatives::{Edge, Id, Relatives};
-use crate::counting::{MapSpan, Name};
-use crate::limits::MAX_NESTED_CALLS;
-use crate::symbols::{Symbol, Symbols};
+use super::first_counts::FirstCounts;
+use crate::counting::{Edge, Facts, Name, Named, Outcome, Relations, Spans};
+use crate::entry::{NO_CLASS, Row};
+use crate::symbols::Symbols;
 
-/// A span whose edge depends on other spans.
-#[derive(Debug)]
-struct Call {
-    span: MapSpan<u32>,
-    /// The edge on which the map has it.
-    counted: Option<Edge>,
-    /// The call and the edge as which it was counted first. The counters for Prometheus cannot shrink, and keep it there.
-    first: Option<(u32, Edge)>,
-    is_waiting: bool,
-}
-
+/// Invariants: `rows` and `facts` have each span, in the order of arrival; `counted` has the first of them.
 #[derive(Debug, Default)]
-pub(super) struct Edges {
-    relatives: Relatives,
-    /// Services, queues and peers. None is ever released.
+pub(crate) struct Edges {
+    rows: Vec<Row>,
+    facts: Vec<Facts>,
+    /// No name is ever released.
     names: Symbols<Name>,
-    calls: Vec<Call>,
-    /// The kinds and numbers of the calls whose edges depend on each id: their own, and the parent's of a server.
-    dependents: BTreeSet<(Id, SpanKind, u32)>,
-    /// The calls whose edges may have changed, and since when. They wait for further spans, which saves corrections.
-    waiting: VecDeque<(u32, UnixNanos)>,
+    counted: Vec<Outcome>,
+    first: FirstCounts,
+    /// The number of spans that are counted, here or on another node, although `counted` may not have them yet.
+    assumed: usize,
+    /// The numbers of spans that it had at some times. New spans wait for further ones, which saves corrections.
+    waiting: VecDeque<(usize, UnixNanos)>,
 }
 
 impl Edges {
     pub(super) fn memory_bytes(&self) -> usize {
-        self.relatives.memory_bytes()
+        self.rows.capacity() * size_of::<Row>()
+            + self.facts.capacity() * size_of::<Facts>()
             + usize::try_from(self.names.bytes()).unwrap_or_default()
-            + self.calls.capacity() * size_of::<Call>()
-            // The nodes of the tree are at least half full.
-            + self.dependents.len() * 2 * size_of::<(Id, SpanKind, u32)>()
-            + self.waiting.capacity() * size_of::<(u32, UnixNanos)>()
+            + self.counted.capacity() * size_of::<Outcome>()
+            + self.first.memory_bytes()
+            + self.waiting.capacity() * size_of::<(usize, UnixNanos)>()
     }
 
     pub(super) fn is_settled(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Adds a new span. Returns the number of its call, if it has one.
-    pub(super) fn add(&mut self, span: &MapSpan<impl AsRef<[u8]>>, now: UnixNanos) -> Option<u32> {
-        let span = span.with_names(|name| self.names.intern(name, &()));
-        for id in self.relatives.add(&span).into_iter().flatten() {
-            let from_id = self.dependents.range((id, SpanKind::Unspecified, 0)..);
-            for (.., number) in from_id.take_while(|dependent| dependent.0 == id) {
-                let call = &mut self.calls[*number as usize];
-                // An import must not add an error for Prometheus.
-                call.span.at.is_current &= call.first.is_none() || span.at.is_current;
-                if !std::mem::replace(&mut call.is_waiting, true) {
-                    self.waiting.push_back((*number, now));
-                }
-            }
-        }
-        let number = u32::try_from(self.calls.len())
-            .ok()
-            .filter(|_| span.role.has_edge)?;
-        self.dependents.insert((span.id, span.kind, number));
-        if span.kind == SpanKind::Server {
-            self.dependents.insert((span.parent, span.kind, number));
-        }
-        self.waiting.push_back((number, now));
-        self.calls.push(Call {
-            span,
-            counted: None,
-            first: None,
-            is_waiting: true,
-        });
-        Some(number)
+    pub(super) fn spans(&self) -> &[Facts] {
+        &self.facts
     }
 
-    /// Takes it that the spans so far are counted, here or on another node.
+    pub(super) fn add(&mut self, named: &Named<'_>, now: UnixNanos) {
+        self.push(
+            Row::new(named.span.span_id, named.span.hash, NO_CLASS),
+            named.facts,
+            named.names(),
+            now,
+        );
+    }
+
+    /// Adds a new span with the texts of its service, its operation and its target.
+    pub(crate) fn push(
+        &mut self,
+        row: Row,
+        mut facts: Facts,
+        names: [[&[u8]; 3]; 3],
+        now: UnixNanos,
+    ) {
+        [facts.service, facts.operation, facts.target] = names.map(|texts| self.names.hold(texts));
+        self.rows.push(row);
+        self.facts.push(facts);
+        self.waiting.pop_back_if(|(_, since)| *since == now);
+        self.waiting.push_back((self.rows.len(), now));
+    }
+
+    /// Takes it that the spans so far are counted.
     pub(super) fn assume_counted(&mut self) {
-        self.settle(|_| true, None);
+        (self.assumed, self.waiting) = (self.rows.len(), VecDeque::new());
     }
 
-    /// The same, except for some calls that have waited since a time. An unreadable history lacks them.
-    pub(super) fn assume_counted_except(&mut self, open: &[MapSpan<Box<[u8]>>], since: UnixNanos) {
-        let calls = (0..).zip(&self.calls).take_while(|_| !open.is_empty());
-        let mut known = BTreeSet::from_iter(calls.map(|(number, call)| (call.span.key(), number)));
-        let numbers = Vec::from_iter(open.iter().filter_map(|span| {
-            let equal = (span.key(), 0)..=(span.key(), u32::MAX);
-            let found = known
-                .extract_if(equal, |_| true)
-                .next()
-                .map(|(_, number)| number);
-            Some((found.or_else(|| self.add(span, since))?, span.at))
-        }));
+    /// The same for the spans that were just read, except for those that an entry has left to count.
+    pub(super) fn assume_counted_except(&mut self, left: &Self) {
+        let Some(&(_, since)) = left.waiting.back() else {
+            return self.assume_counted();
+        };
+        let hashes = BTreeSet::from_iter(left.rows.iter().map(|row| row.hash()));
+        let read = self.rows.iter().copied().zip(self.facts.iter().copied());
+        (self.rows, self.facts) = read
+            .filter(|(row, _)| !hashes.contains(&row.hash()))
+            .unzip();
         self.assume_counted();
-        for (number, at) in numbers {
-            let call = &mut self.calls[number as usize];
-            (call.counted, call.first, call.is_waiting, call.span.at) = (None, None, true, at);
-            self.waiting.push_back((number, since));
+        for (row, facts) in left.rows.iter().zip(&left.facts) {
+            let names =
+                [facts.service, facts.operation, facts.target].map(|name| left.names.texts(name));
+            self.push(*row, *facts, names, since);
         }
     }
 
-    /// Counts the changes that have waited since a time which `is_due`.
+    /// Counts the spans that have waited since a time which `is_due`, and corrects the earlier ones. Returns whether there were any.
     pub(super) fn settle(
         &mut self,
         is_due: impl Fn(UnixNanos) -> bool,
-        mut counter: Option<&mut TenantCounter<'_>>,
-    ) {
-        while let Some(&(number, _)) = self.waiting.front().filter(|(_, since)| is_due(*since)) {
-            self.waiting.pop_front();
-            self.recount(number, &mut counter);
-        }
-        if self.waiting.is_empty() {
-            self.waiting = VecDeque::new();
-        }
-    }
-
-    fn recount(&mut self, number: u32, counter: &mut Option<&mut TenantCounter<'_>>) {
-        let call = &mut self.calls[number as usize];
-        let (span, first, edge) = (call.span, call.first, self.relatives.edge_of(&call.span));
-        call.is_waiting = false;
-        match std::mem::replace(&mut call.counted, edge) {
-            counted if counted == edge => return,
-            Some(wrong) => self.count(&span, wrong, Some(Correction::Withdrawn), counter),
-            None => {}
-        }
-        let Some(edge) = edge else { return };
-        let first = first.or_else(|| self.take_outer(&span));
-        self.count(&span, edge, first.map(|_| Correction::Recounted), counter);
-        let (first_call, mut first_edge) = first.unwrap_or((number, edge));
-        if edge.has_failed && !std::mem::replace(&mut first_edge.has_failed, true) {
-            let mut failed = self.calls[first_call as usize].span;
-            failed.at.is_current &= span.at.is_current;
-            self.count(&failed, first_edge, Some(Correction::Failed), counter);
-        }
-        self.calls[number as usize].first = Some((first_call, first_edge));
-    }
-
-    /// Takes the first count of a span's call from the client or the consumer that has stood for it.
-    fn take_outer(&mut self, span: &MapSpan<u32>) -> Option<(u32, Edge)> {
-        let mut spans = self.relatives.outer_spans(span).take(MAX_NESTED_CALLS);
-        spans.find_map(|(kind, id)| {
-            let (.., outer) = self
-                .dependents
-                .range((id, kind, 0)..=(id, kind, u32::MAX))
-                .next()?;
-            self.calls[*outer as usize].first.take()
-        })
-    }
-
-    fn count(
-        &self,
-        span: &MapSpan<u32>,
-        edge: Edge,
-        correction: Option<Correction>,
-        counter: &mut Option<&mut TenantCounter<'_>>,
-    ) {
-        let Some(counter) = counter else { return };
-        let name = |number| self.names.get(number).map_or(&[][..], Symbol::borrow);
-        let other = match edge.kind {
-            EdgeKind::FromService => RowKey::service(name(edge.other)),
-            _ => name(edge.other),
+        counter: &mut TenantCounter<'_>,
+    ) -> bool {
+        let due = std::iter::from_fn(|| self.waiting.pop_front_if(|(_, since)| is_due(*since)));
+        let Some((due, _)) = due.last() else {
+            return false;
         };
-        let key = RowKey::of_edge(name(span.service), edge.kind, other);
-        let key = correction.map_or(key, |correction| key.corrected(correction));
-        counter.count((Subject::Edges, span.at), key, span.nanos, edge.has_failed);
+        if self.assumed > self.counted.len() {
+            self.recount(self.assumed, self.assumed, None);
+        }
+        self.recount(due, self.facts.len(), Some(counter));
+        true
+    }
+
+    /// Makes the first `due` spans count as the first `known` ones say.
+    fn recount(&mut self, due: usize, known: usize, counter: Option<&mut TenantCounter<'_>>) {
+        let spans = Spans {
+            rows: &self.rows,
+            facts: &self.facts[..known],
+            names: &self.names,
+        };
+        let (new, tree) = (&self.facts[self.counted.len()..due], spans.tree());
+        let relations = Relations::new(spans, &tree);
+        let outcomes = (0..).take(due).map(|span| relations.outcome(span));
+        let mut before = std::mem::replace(&mut self.counted, outcomes.collect());
+        before.extend(new.iter().map(Outcome::on_arrival));
+        let changes = self.first.follow(spans, &tree, [&before, &self.counted]);
+        let Some(counter) = counter else { return };
+        // An import must not move the counters for Prometheus.
+        let is_current = new.iter().any(|span| span.at.is_current);
+        let mut count = |edge: Edge, correction: Option<Correction>| {
+            let at = spans.facts[edge.span as usize].at;
+            spans.count_edge(
+                edge,
+                CountedAt {
+                    is_current: at.is_current && is_current,
+                    ..at
+                },
+                correction,
+                counter,
+            );
+        };
+        changes
+            .into_iter()
+            .for_each(|(edge, correction)| count(edge, correction));
+        for ((span, before), after) in spans.facts.iter().zip(&before).zip(&self.counted) {
+            if before.request != after.request {
+                spans.correct_request(
+                    span,
+                    self.names.texts(span.operation)[0],
+                    [before.request, after.request],
+                    counter,
+                );
+            }
+        }
     }
 }

@@ -6,20 +6,17 @@ use spandrel_model::batch::SpanBatch;
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::policy::{LeafBits, TraceFacts, Upstream};
 
-use super::Reopen;
 use super::edges::Edges;
 use crate::counting::Named;
 use crate::settings::CompiledSettings;
 
-/// The spans of a trace, each once, in about 60 bytes, and twice that for each call.
+/// The spans of a trace, each once, in about 110 bytes, and 60 more for each call.
 #[derive(Debug, Default)]
 pub struct History {
     /// It may lack spans, because a node, a block or an archive could not be read.
     pub is_cut: bool,
     hashes: HashSet<u64, FixedState>,
     pub(super) edges: Edges,
-    /// See [`Reopen::unrelated`].
-    pub(super) unrelated: Vec<u64>,
     /// Spans that a verdict or a summary counts, and that cannot be read.
     unread: u32,
     errors: u32,
@@ -32,15 +29,6 @@ pub struct History {
 }
 
 impl History {
-    /// The answer to a request, before any span is read.
-    #[must_use]
-    pub fn new(request: &Reopen) -> Self {
-        Self {
-            unrelated: request.unrelated.clone(),
-            ..Self::default()
-        }
-    }
-
     /// Adds earlier spans, which were scanned with these settings.
     pub fn read(
         &mut self,
@@ -52,12 +40,9 @@ impl History {
         let (policy, mut room) = (settings.policy(policy_version), Vec::new());
         let is_observed = policy.set().version() == policy_version;
         for span in rows.iter().filter_map(|row| batch.spans.get(*row as usize)) {
-            if let Some(named) = Named::of(batch, span, &mut room)
-                && self.insert(&named)
-            {
-                if self.unrelated.binary_search(&span.hash).is_err() {
-                    self.edges.add(&named.for_map(), UnixNanos(0));
-                }
+            let named = Named::of(batch, span, &mut room);
+            if self.insert(&named) {
+                self.edges.add(&named, UnixNanos(0));
                 let sampled = Upstream::read(batch.bytes(span.trace_state), span.trace_id);
                 self.upstream = Upstream::of_trace(self.upstream, sampled);
                 self.bits |= if is_observed {
@@ -105,11 +90,13 @@ impl History {
         if !self.hashes.insert(span.hash) {
             return false;
         }
-        let (start, end) = self.extent.unwrap_or((span.start, span.end));
-        self.extent = Some((start.min(span.start), end.max(span.end)));
-        self.errors += u32::from(named.is_error());
+        if !span.meaning.is_untimed {
+            let (start, end) = self.extent.unwrap_or((span.start, span.end));
+            self.extent = Some((start.min(span.start), end.max(span.end)));
+            self.has_root |= span.parent_span_id.is_zero();
+        }
+        self.errors += u32::from(named.facts.is_error());
         self.bytes += u64::from(span.span.len);
-        self.has_root |= span.parent_span_id.is_zero();
         true
     }
 }

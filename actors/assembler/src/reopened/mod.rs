@@ -5,8 +5,8 @@
 //! that counts or decides needs a history, and keeps it from one entry to the next.
 
 mod edges;
+mod first_counts;
 mod history;
-mod relatives;
 mod trace;
 
 use foldhash::fast::FixedState;
@@ -17,12 +17,13 @@ use spandrel_model::policy::TraceFacts;
 use spandrel_model::services::CountTable;
 
 use crate::continued::lacks_lookup;
-use crate::counting::{Arrival, Ending, MapSpan, Named};
+use crate::counting::{Arrival, Ending, Named};
 use crate::entry::{Entry, Phase};
 use crate::state::{Effects, ShardState, Step};
 use crate::view::references_of;
 use trace::{ReopenedTrace, Stage};
 
+pub(crate) use edges::Edges;
 pub use history::History;
 
 /// The places in which a trace may have earlier spans.
@@ -47,8 +48,6 @@ pub struct Reopen {
     pub reach: Reach,
     /// The policy whose conditions are wanted.
     pub policy_version: u32,
-    /// The sorted hashes of the spans whose edges are not counted yet. They are related to the others afterwards.
-    pub unrelated: Vec<u64>,
 }
 
 /// The number of a tenant, and a trace.
@@ -144,7 +143,6 @@ impl Reopened {
                     references,
                     reach,
                     policy_version,
-                    unrelated: Vec::new(),
                 },
             ));
         }
@@ -159,30 +157,18 @@ impl Reopened {
     }
 
     /// Lets the calls of an entry wait for their other ends.
-    pub(crate) fn add_open_calls(&mut self, entry: &Entry, calls: Vec<MapSpan<Box<[u8]>>>) {
-        if !calls.is_empty() {
-            self.change(entry, None, |trace| trace.take_over(calls, false));
-        }
+    pub(crate) fn add_open(&mut self, entry: &Entry, spans: Edges) {
+        self.change(entry, None, |trace| trace.take_over(spans, false));
     }
 
     /// Lets all spans of an entry wait for the earlier ones of its trace. `next` is the next record of the shard.
-    pub(crate) fn add_unrelated(
-        &mut self,
-        entry: &Entry,
-        spans: Vec<MapSpan<Box<[u8]>>>,
-        next: Lsn,
-        ending: Ending,
-    ) {
+    pub(crate) fn add_unrelated(&mut self, entry: &Entry, spans: Edges, next: Lsn, ending: Ending) {
         // Most of these traces only lack their root so far. A stop need not read their own records again.
         let is_brief = ending == Ending::Forced && !entry.partial && entry.verdict().is_none();
         self.change(entry, Some((next, Reach::Cluster)), |trace| {
             trace.take_over(spans, true)
         });
         if let Some((_, request)) = self.requests.last_mut() {
-            request
-                .unrelated
-                .extend(entry.rows.iter().map(|row| u64::from_le_bytes(row.hash)));
-            request.unrelated.sort_unstable();
             request.references.retain(|_| !is_brief);
         }
     }
@@ -331,9 +317,7 @@ impl ShardState {
             .of(&batch.tenant);
         self.reopened.change(entry, Some((lsn, reach)), |trace| {
             for span in rows.iter().filter_map(|row| batch.spans.get(*row as usize)) {
-                if let Some(named) = Named::of(batch, span, &mut room) {
-                    trace.add(&named, arrival, &mut counter);
-                }
+                trace.add(&Named::of(batch, span, &mut room), arrival, &mut counter);
             }
         });
     }

@@ -1,13 +1,15 @@
 //! One reopened trace: its history, and the spans and calls that wait.
 
 use spandrel_model::ids::{Lsn, UnixNanos};
+use spandrel_model::meaning::Role;
 use spandrel_model::policy::{LeafBits, TraceFacts};
 use spandrel_model::services::TenantCounter;
 
+use super::edges::Edges;
 use super::history::History;
-use crate::counting::{Arrival, HeldSpan, MapSpan, Named};
+use crate::counting::{Arrival, HeldSpan, Named};
 use crate::entry::Entry;
-use crate::limits::{HISTORY_MS_PER_SPAN, MAX_HISTORY_MS};
+use crate::limits::{HISTORY_MS_PER_SPAN, MAX_HISTORY_MS, RELATED_SPANS_PER_SECOND};
 use crate::state::Step;
 
 /// How much of the history is there.
@@ -20,22 +22,14 @@ pub(super) enum Stage {
     Read,
 }
 
-/// The spans whose edges an entry has left to count.
-#[derive(Debug, Default)]
-struct Left {
-    spans: Vec<MapSpan<Box<[u8]>>>,
-    /// These are all of its spans, and may change the edges of earlier ones. Otherwise they are calls without another end.
-    is_unrelated: bool,
-    since: UnixNanos,
-    bytes: usize,
-}
-
 #[derive(Debug)]
 pub(super) struct ReopenedTrace {
     pub(super) stage: Stage,
+    /// Until it is read, its edges have the spans that an entry has left to count.
     pub(super) history: History,
-    /// Empty once the history is read.
-    left: Left,
+    /// Those spans may change the edges of earlier ones.
+    is_unrelated: bool,
+    settled_at: UnixNanos,
     /// The shard has an entry of the trace.
     pub(super) has_entry: bool,
     /// The replica may have missed records since, so the trace goes as soon as its spans are counted.
@@ -57,7 +51,8 @@ impl ReopenedTrace {
         Self {
             stage: Stage::Unread,
             history: History::default(),
-            left: Left::default(),
+            is_unrelated: false,
+            settled_at: UnixNanos(0),
             has_entry: true,
             is_outdated: false,
             unread_since: None,
@@ -75,8 +70,7 @@ impl ReopenedTrace {
             Stage::Reading(_, held) => held.capacity() * size_of::<(HeldSpan, Arrival)>(),
             Stage::Unread | Stage::Read => 0,
         };
-        (size_of::<Self>() + held + self.left.bytes + self.text_bytes + self.history.memory_bytes())
-            as u64
+        (size_of::<Self>() + held + self.text_bytes + self.history.memory_bytes()) as u64
     }
 
     /// Takes over the facts of its entry, which may leave before it.
@@ -91,30 +85,9 @@ impl ReopenedTrace {
     }
 
     /// Takes the spans of the entry with which it begins.
-    pub(super) fn take_over(&mut self, spans: Vec<MapSpan<Box<[u8]>>>, is_unrelated: bool) {
+    pub(super) fn take_over(&mut self, spans: Edges, is_unrelated: bool) {
         debug_assert!(self.is_settled() && !matches!(self.stage, Stage::Read));
-        let texts = spans
-            .iter()
-            .map(|span| span.service.len() + span.target.len());
-        self.left = Left {
-            bytes: spans.capacity() * size_of::<MapSpan<Box<[u8]>>>() + texts.sum::<usize>(),
-            spans,
-            is_unrelated,
-            since: self.last_at,
-        };
-    }
-
-    /// Adds these spans to the history, whose other edges are counted.
-    fn relate_left(&mut self) {
-        let (left, edges) = (std::mem::take(&mut self.left), &mut self.history.edges);
-        self.history.unrelated = Vec::new();
-        if !left.is_unrelated {
-            return edges.assume_counted_except(&left.spans, left.since);
-        }
-        edges.assume_counted();
-        for span in &left.spans {
-            edges.add(span, left.since);
-        }
+        (self.history.edges, self.is_unrelated) = (spans, is_unrelated);
     }
 
     /// Adds a span that is new to the entry.
@@ -131,14 +104,14 @@ impl ReopenedTrace {
         } else if self.history.insert(named) {
             if arrival == Arrival::Own {
                 named.count(counter);
-                let doubted = Some(named.span.start.max(named.at.minute.start()))
+                let doubted = Some(named.span.start.max(named.facts.at.minute.start()))
                     .filter(|_| self.history.is_cut);
                 self.unread_since = self.unread_since.into_iter().chain(doubted).min();
-                self.history.edges.add(&named.for_map(), self.last_at);
+                self.history.edges.add(named, self.last_at);
             } else {
                 // The node that has numbered it takes all earlier spans for counted.
                 self.settle(None, counter);
-                self.history.edges.add(&named.for_map(), self.last_at);
+                self.history.edges.add(named, self.last_at);
                 self.history.edges.assume_counted();
             }
         }
@@ -152,7 +125,7 @@ impl ReopenedTrace {
 
     /// Whether no edge waits.
     pub(super) fn is_settled(&self) -> bool {
-        self.left.spans.is_empty() && self.history.edges.is_settled()
+        self.history.edges.is_settled()
     }
 
     /// Takes the history, which was read for this version of the policy, and adds the spans that have waited.
@@ -171,12 +144,15 @@ impl ReopenedTrace {
             0
         };
         self.has_root |= history.has_root;
-        self.history = history;
-        if self.history.is_cut && self.left.is_unrelated {
-            let calls = self.left.spans.iter().filter(|span| span.role.has_edge);
-            self.unread_since = calls.map(|span| span.at.minute.start()).min();
+        let left = std::mem::replace(&mut self.history, history).edges;
+        if self.history.is_cut && self.is_unrelated {
+            let related = left
+                .spans()
+                .iter()
+                .filter(|span| span.parent != 0 || !matches!(span.role, Role::Work | Role::Serve));
+            self.unread_since = related.map(|span| span.at.minute.start()).min();
         }
-        self.relate_left();
+        self.history.edges.assume_counted_except(&left);
         for (span, arrival) in held {
             self.text_bytes -= span.text_bytes();
             self.add(&span.named(), arrival, counter);
@@ -195,7 +171,15 @@ impl ReopenedTrace {
 
     /// Counts the calls that have waited long enough. Without a step, all have.
     pub(super) fn settle(&mut self, step: Option<&Step<'_>>, counter: &mut TenantCounter<'_>) {
-        let version = self.policy_version;
+        let (version, now) = (
+            self.policy_version,
+            step.map_or(self.settled_at, |step| step.now),
+        );
+        let pause = self.history.edges.spans().len() as u64 / RELATED_SPANS_PER_SECOND
+            * UnixNanos::PER_SECOND;
+        if step.is_some_and(|step| step.pressure < 2) && now.0.abs_diff(self.settled_at.0) < pause {
+            return;
+        }
         // A node that is short of memory waits for no call.
         let step = step.filter(|step| {
             let waited = step.waited(version, self.opened_at, self.last_at);
@@ -203,10 +187,9 @@ impl ReopenedTrace {
         });
         // Even a server with a parent waits, because a span that shares one of their ids may still come.
         let is_due = |since| step.is_none_or(|step| step.waited(version, since, since).is_old);
-        if !self.left.spans.is_empty() && is_due(self.left.since) {
-            self.relate_left();
+        if self.history.edges.settle(is_due, counter) {
+            self.settled_at = now;
         }
-        self.history.edges.settle(is_due, Some(counter));
     }
 
     /// Whether it is still needed, or worth its memory.

@@ -23,8 +23,7 @@ use crate::limits::{COUNTS_STEP_BYTES, KNOWN_SERVICE_MINUTES};
 use crate::paid::Paid;
 
 const DAMAGED: &str = "a sheet of counts on this node is damaged: ask another node";
-const FOLDED: &str =
-    "some spans were counted as `(other)`, because there were too many names; they may belong here";
+const FOLDED: &str = "some spans were counted as `(other)`, because there were too many names, or by version 0.2, which knows no namespace and environment; they may belong here";
 
 /// The sums of a query, which take the rows of sheets.
 trait Sums: Send + 'static {
@@ -119,9 +118,9 @@ impl Coordinator {
     ) -> Result<MapAnswer, PortError> {
         let range = self.count_range((request.from, request.to), None);
         let mut reading = self.reading(&request.tenant, range, deadline)?;
-        let sums = EdgeSums::new(reading.shared.counts.seed);
+        let sums = EdgeSums::new(&request.scoping, reading.shared.counts.seed);
         let mut sums = reading.add_up(Subject::Edges, range, sums).await?;
-        if request.service.is_some() && sums.has_lost_services() {
+        if (request.service.is_some() && sums.has_lost_services()) || sums.has_lost_scopes() {
             reading.note_missing((range.from, range.to), FOLDED);
         }
         if sums.has_strangers() {

@@ -5,11 +5,11 @@ use spandrel_model::query::{
     Aggregation, Field, Function, Join, MetricsQuery, Scope, Spansets, Statistic,
 };
 
-const NOTE: &str = "exact counts of all spans, taken before sampling, are on the page /services and at \
+const NOTE: &str = "counts of all received spans, taken before tail sampling, are on the page /services and at \
     /v1/services/statistics: they can differ from these values, which come from stored spans, because they include \
-    dropped traces, cover whole minutes and estimate percentiles to within 10 %";
+    dropped traces, lack the spans that an SDK's sampler drops, cover whole minutes and estimate percentiles to within 10 %";
 
-/// A sentence that says where the exact figures are, if the query asks only for what is counted.
+/// A sentence that says where the counted figures are, if the query asks only for what is counted.
 pub(crate) fn note(query: &MetricsQuery) -> Option<String> {
     let is_counted = query.aggregations().into_iter().all(is_counted);
     is_counted.then(|| NOTE.to_owned())
@@ -30,9 +30,13 @@ fn is_counted(aggregation: &Aggregation) -> bool {
 /// Whether counts are told apart by the field.
 fn is_key(field: &Field) -> bool {
     match field {
-        Field::Attribute(Scope::Resource | Scope::Unscoped, key) => {
-            key == "service.name" || key == "service.version"
-        }
+        Field::Attribute(Scope::Resource | Scope::Unscoped, key) => [
+            "service.name",
+            "service.version",
+            "service.namespace",
+            "deployment.environment.name",
+        ]
+        .contains(&key.as_str()),
         other => matches!(other, Field::Name | Field::Kind | Field::Status),
     }
 }

@@ -181,17 +181,24 @@ mod tests {
     use super::*;
 
     fn edge(from: &str, to: &str, calls: usize) -> MapEdge {
-        let node = |name: &str| MapNode {
-            node_type: match name {
-                "user" => NodeType::User,
-                "unknown" => NodeType::Unknown,
-                _ => NodeType::Service,
-            },
-            name: name.to_owned(),
+        let node = |name: &str| {
+            MapNode::new(
+                match name {
+                    "user" => NodeType::User,
+                    "unknown" => NodeType::Unknown,
+                    _ => NodeType::Service,
+                },
+                name,
+            )
         };
         let (from, to, mut tally) = (node(from), node(to), CallCounts::default());
         (0..calls).for_each(|_| tally.record(1, false));
-        MapEdge { from, to, tally }
+        MapEdge {
+            from,
+            to,
+            tally,
+            of_caller: Default::default(),
+        }
     }
 
     /// The drawing of edges such as `a>b`, the busiest first. Bars divide the columns.

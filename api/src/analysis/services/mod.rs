@@ -53,6 +53,7 @@ pub(crate) fn statistics_response(answer: StatisticsAnswer) -> dto::StatisticsRe
         step_ms: step.map(|minutes| u64::from(minutes) * MS_PER_MINUTE),
         running_from,
         is_cut: answer.is_cut,
+        hints: answer.hints,
         receipt: answer.receipt.into(),
     }
 }
@@ -66,6 +67,8 @@ fn series(series: StatisticsSeries, has_steps: bool) -> dto::StatisticsSeries {
         operation: series.operation,
         kind: series.kind.map(|kind| kind.as_str().to_owned()),
         version: series.version,
+        namespace: series.namespace,
+        environment: series.environment,
         calls: tally.calls(),
         errors: tally.errors(),
         mean_ms: tally.mean_ms().unwrap_or_default(),
@@ -105,6 +108,9 @@ pub(crate) fn map_response(answer: MapAnswer) -> dto::MapResponse {
         id: id(node),
         r#type: node.node_type.as_str().to_owned(),
         name: node.name.clone(),
+        namespace: node.namespace.clone(),
+        environment: node.environment.clone(),
+        address: Some(node.address.clone()).filter(|address| !address.is_empty()),
         column: place.column,
         row: place.row,
     };
@@ -113,12 +119,14 @@ pub(crate) fn map_response(answer: MapAnswer) -> dto::MapResponse {
         nodes: placed.map(node).collect(),
         edges: answer.edges.iter().map(edge).collect(),
         is_cut: answer.is_cut,
+        hints: answer.hints,
         receipt: answer.receipt.into(),
     }
 }
 
 fn edge(edge: &MapEdge) -> dto::MapEdge {
     let [p50_ms, p95_ms, p99_ms] = percentiles(&edge.tally);
+    let of_caller = |percent| edge.of_caller.percentile_ms(percent).map(rounded);
     dto::MapEdge {
         from: id(&edge.from),
         to: id(&edge.to),
@@ -127,12 +135,15 @@ fn edge(edge: &MapEdge) -> dto::MapEdge {
         p50_ms,
         p95_ms,
         p99_ms,
+        caller_p50_ms: of_caller(50),
+        caller_p95_ms: of_caller(95),
+        caller_p99_ms: of_caller(99),
     }
 }
 
 fn id(node: &MapNode) -> String {
     match node.node_type {
         NodeType::User | NodeType::Unknown => node.node_type.as_str().to_owned(),
-        named => format!("{}:{}", named.as_str(), node.name),
+        named => format!("{}:{}", named.as_str(), node.label()),
     }
 }

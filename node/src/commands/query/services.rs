@@ -4,8 +4,8 @@ use spandrel_api::client::{MapParameters, StatisticsParameters};
 use spandrel_api::dto::{MapEdge, MapResponse, Receipt, StatisticsResponse, StatisticsSeries};
 use spandrel_api::time::format_second;
 use spandrel_model::batch::SpanKind;
-use spandrel_model::services::KindFilter;
 use spandrel_model::services::limits::MAX_STATISTICS_SERIES;
+use spandrel_model::services::{KindFilter, Scoping};
 
 use super::found::duration;
 use super::range;
@@ -24,6 +24,12 @@ pub(super) async fn statistics(args: &StatisticsArgs) -> anyhow::Result<()> {
     parameters.by_operation = args.by.contains(&GroupChoice::Operation);
     parameters.by_kind = args.by.contains(&GroupChoice::Kind);
     parameters.by_version = args.by.contains(&GroupChoice::Version);
+    parameters.scoping = Scoping {
+        namespace: args.scope.namespace.clone(),
+        environment: args.scope.environment.clone(),
+        by_namespace: args.by.contains(&GroupChoice::Namespace),
+        by_environment: args.by.contains(&GroupChoice::Environment),
+    };
     parameters.limit = args.limit;
     let found = connect(&args.client).await?.statistics(&parameters).await?;
     answer(
@@ -37,9 +43,19 @@ pub(super) async fn map(args: &MapArgs) -> anyhow::Result<()> {
     let mut parameters = MapParameters::default();
     (parameters.from, parameters.to) = range(&args.range)?;
     parameters.service.clone_from(&args.service);
+    parameters.scoping = Scoping {
+        namespace: args.scope.namespace.clone(),
+        environment: args.scope.environment.clone(),
+        by_namespace: args.by.iter().any(|field| field == "namespace"),
+        by_environment: args.by.iter().any(|field| field == "environment"),
+    };
     let client = connect(&args.client).await?;
     let found = client.service_map(&parameters).await?;
     answer(&args.client, &found, &render_map(&found, &parameters))
+}
+
+fn selects(scoping: &Scoping) -> bool {
+    scoping.namespace.is_some() || scoping.environment.is_some()
 }
 
 fn kind_filter(choice: CountedKindChoice) -> KindFilter {
@@ -56,8 +72,10 @@ fn kind_filter(choice: CountedKindChoice) -> KindFilter {
 
 fn render_statistics(found: &StatisticsResponse, asked: &StatisticsParameters) -> String {
     if found.series.is_empty() {
-        let is_filtered =
-            !asked.services.is_empty() || !asked.kinds.is_empty() || asked.operation.is_some();
+        let is_filtered = !asked.services.is_empty()
+            || !asked.kinds.is_empty()
+            || asked.operation.is_some()
+            || selects(&asked.scoping);
         let advice = if is_filtered {
             "no counted span meets these conditions; `spandrel query statistics --by operation,kind` lists the names"
         } else {
@@ -66,6 +84,8 @@ fn render_statistics(found: &StatisticsResponse, asked: &StatisticsParameters) -
         return nothing(advice, &found.receipt);
     }
     let groups = [
+        asked.scoping.by_namespace.then_some("NAMESPACE"),
+        asked.scoping.by_environment.then_some("ENVIRONMENT"),
         asked.by_operation.then_some("OPERATION"),
         asked.by_kind.then_some("KIND"),
         asked.by_version.then_some("VERSION"),
@@ -75,6 +95,7 @@ fn render_statistics(found: &StatisticsResponse, asked: &StatisticsParameters) -
     head.extend(["CALLS", "ERRORS", "FAILED", "MEAN", "P50", "P95", "P99"]);
     let mut text = table(&head, &Vec::from_iter(found.series.iter().map(series_row)));
     text += ESTIMATES;
+    text.extend(found.hints.iter().map(|hint| format!("{hint}\n")));
     if asked.kinds.is_empty() && !asked.by_kind {
         text += "spans of all kinds count; --kind entry counts only the requests and messages that a service handles\n";
     }
@@ -87,9 +108,18 @@ fn render_statistics(found: &StatisticsResponse, asked: &StatisticsParameters) -
 }
 
 fn series_row(series: &StatisticsSeries) -> Vec<String> {
-    let version = series.version.as_deref();
-    let version = version.map(|it| if it.is_empty() { "(none)" } else { it });
-    let groups = [series.operation.as_deref(), series.kind.as_deref(), version];
+    let [namespace, environment, version] =
+        [&series.namespace, &series.environment, &series.version].map(|name| {
+            name.as_deref()
+                .map(|it| if it.is_empty() { "(none)" } else { it })
+        });
+    let groups = [
+        namespace,
+        environment,
+        series.operation.as_deref(),
+        series.kind.as_deref(),
+        version,
+    ];
     let mut row = vec![series.service.clone()];
     row.extend(groups.into_iter().flatten().map(str::to_owned));
     row.extend(counts(series.calls, series.errors));
@@ -99,7 +129,9 @@ fn series_row(series: &StatisticsSeries) -> Vec<String> {
 
 fn render_map(found: &MapResponse, asked: &MapParameters) -> String {
     if found.edges.is_empty() {
-        let advice = if asked.service.is_some() {
+        let advice = if selects(&asked.scoping) {
+            "no counted call meets these conditions; `spandrel query map --by namespace,environment` shows the names"
+        } else if asked.service.is_some() {
             "no calls of this service were counted; `spandrel query map` shows all services, queues and databases"
         } else {
             "no calls were counted; they come from server, client, producer and consumer spans, some seconds after their trace has ended"
@@ -107,10 +139,20 @@ fn render_map(found: &MapResponse, asked: &MapParameters) -> String {
         return nothing(advice, &found.receipt);
     }
     let head = [
-        "FROM", "TO", "CALLS", "ERRORS", "FAILED", "P50", "P95", "P99",
+        "FROM",
+        "TO",
+        "CALLS",
+        "ERRORS",
+        "FAILED",
+        "P50",
+        "P95",
+        "P99",
+        "CALLER-P50",
+        "CALLER-P95",
     ];
     let mut text = table(&head, &Vec::from_iter(found.edges.iter().map(edge_row)));
     text += ESTIMATES;
+    text.extend(found.hints.iter().map(|hint| format!("{hint}\n")));
     if found.is_cut {
         text += "only the busiest edges are shown; name a --service, or shorten the range\n";
     }
@@ -121,6 +163,10 @@ fn edge_row(edge: &MapEdge) -> Vec<String> {
     let mut row = vec![edge.from.clone(), edge.to.clone()];
     row.extend(counts(edge.calls, edge.errors));
     row.extend([edge.p50_ms, edge.p95_ms, edge.p99_ms].map(duration));
+    row.extend(
+        [edge.caller_p50_ms, edge.caller_p95_ms]
+            .map(|ms| ms.map_or_else(|| "-".to_owned(), duration)),
+    );
     row
 }
 

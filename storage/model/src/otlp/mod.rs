@@ -20,7 +20,6 @@ mod rewrite;
 mod rules;
 mod scan;
 mod scoped;
-mod target_keys;
 mod text;
 mod threshold;
 mod times;
@@ -32,9 +31,10 @@ mod writer;
 
 pub use edits::{
     AttributeAction, AttributeRule, Edit, EditError, Edited, Filters, IndexRule, IndexRules,
-    InvalidRules, KeyAction, Mask, Rule, RuleEngine, RulesFile, TenantKey,
+    InvalidRules, KeyAction, Mask, Rule, RuleEngine, RulesFile, TenantKey, template,
 };
 pub use imported::{is_imported, marked_as_imported};
+pub(crate) use parts::meaning_of;
 pub use parts::{
     RawSpan, bare_links, link_target, link_targets, linked_span, linked_traces, links_of,
     service_of,
@@ -49,10 +49,10 @@ pub use rewrite::CHANGED_KEY;
 pub use rules::ScanRules;
 pub use scan::{Scanned, scan_request};
 pub use scoped::{span_start, visit_context_scopes, visit_span_scopes};
-pub use target_keys::named_queue;
 pub use text::with_valid_text;
 pub use threshold::with_sampling_threshold;
 pub use value::RawValue;
+pub(crate) use value::Value;
 pub use visit::{
     visit_all_attributes, visit_attribute, visit_attributes, visit_context_attributes,
     visit_event_attributes, visit_link_attributes, visit_resource_attributes, visit_spans,

@@ -6,9 +6,10 @@ use super::placeholder::is_cut_attribute;
 use super::value::{RawValue, Value, walk_key_value};
 use super::walk::parse_trace_id;
 use super::wire::{Field, Reader, low_i32, put_bytes_field, put_fixed64_field};
-use crate::batch::{SpanKind, StatusCode};
+use crate::batch::{Slice, SpanKind, StatusCode};
 use crate::ids::TraceId;
 use crate::limits::UNKNOWN_SERVICE;
+use crate::meaning::{Attributes, Meaning};
 
 /// The fields of a `Span` message that occur once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,6 +34,10 @@ pub struct RawSpan<'a> {
     pub status: StatusCode,
     /// `status.message`
     pub status_message: &'a [u8],
+    /// `flags`
+    pub flags: u32,
+    /// It has events.
+    pub has_events: bool,
     /// It stands for a span that a limit has rejected.
     pub is_placeholder: bool,
 }
@@ -53,7 +58,9 @@ impl<'a> RawSpan<'a> {
                 (7, Field::Fixed64(start)) => raw.start = start,
                 (8, Field::Fixed64(end)) => raw.end = end,
                 (9, Field::Bytes(pair)) => raw.is_placeholder |= is_cut_attribute(pair.rest()),
+                (11, _) => raw.has_events = true,
                 (15, Field::Bytes(status)) => raw.merge_status(status.rest()),
+                (16, Field::Fixed32(flags)) => raw.flags = flags,
                 _ => {}
             }
         }
@@ -69,6 +76,26 @@ impl<'a> RawSpan<'a> {
             }
         }
     }
+}
+
+/// See [`Meaning::of`].
+pub(crate) fn meaning_of(span: &[u8]) -> Meaning {
+    let (mut attributes, mut kind) = (Attributes::default(), SpanKind::default());
+    let (mut has_parent, mut links) = (false, Slice::default());
+    for field in fields(span) {
+        match field {
+            (4, Field::Bytes(id)) => has_parent = id.rest().iter().any(|byte| *byte != 0),
+            (6, Field::Varint(number)) => kind = SpanKind::from_wire(low_i32(number)),
+            (number::SPAN_ATTRIBUTES, Field::Bytes(pair)) => {
+                if let Ok((key, value)) = walk_key_value(pair, 0) {
+                    attributes.note(key.rest(), &value);
+                }
+            }
+            (number::SPAN_LINKS, _) => links = Reader::new(span, 0).slice(),
+            _ => {}
+        }
+    }
+    attributes.meaning(kind, has_parent, links)
 }
 
 /// An attribute whose text is not checked for UTF-8 until its value is asked for.

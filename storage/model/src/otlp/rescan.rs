@@ -40,7 +40,7 @@ pub fn rescan(
             // The scopes of one resource are adjacent.
             Some(previous) if previous.resource == context.resource => {
                 context.service = previous.service;
-                context.version = previous.version;
+                context.details = previous.details;
                 context.attributes = previous.attributes;
             }
             _ => {
@@ -53,7 +53,7 @@ pub fn rescan(
                     return Err(InvalidRequest::new("Resource", fault.description()));
                 }
                 context.service = walked.service;
-                context.version = walked.version;
+                context.details = walked.details;
                 context.attributes = run(before, attributes.len());
             }
         }

@@ -196,7 +196,7 @@ impl<'r> Scan<'r> {
             resource,
             resource_schema_url: schema_url,
             service: walked.service,
-            version: walked.version,
+            details: walked.details,
             attributes: self.run_since(attributes_before),
             ..Context::default()
         };

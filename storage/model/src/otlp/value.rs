@@ -143,7 +143,7 @@ impl<'a> RawValue<'a> {
 
 /// The value that a walk found in an `AnyValue`.
 #[derive(Clone, Copy)]
-pub(super) enum Value<'a> {
+pub(crate) enum Value<'a> {
     /// No value is set.
     Absent,
     /// `string_value`, not checked for UTF-8.
@@ -163,7 +163,7 @@ pub(super) enum Value<'a> {
 
 impl<'a> Value<'a> {
     /// The value as callers see it.
-    pub(super) fn raw(self) -> RawValue<'a> {
+    pub(crate) fn raw(self) -> RawValue<'a> {
         match self {
             Self::Text(text) => std::str::from_utf8(text.rest())
                 .map_or(RawValue::Other(text.rest()), RawValue::Text),

@@ -1,17 +1,19 @@
 //! Walks one span, resource or scope: checks its whole structure and reads the header without copying.
 
 use super::report::RejectReason;
-use super::target_keys::TargetKeys;
 use super::value::{Value, parts_of, walk_any_value, walk_key_value};
 use super::wire::{Reader, WireFault, low_i32};
 use super::{SERVICE_NAME, number};
-use crate::batch::{Attribute, AttributeValue, Run, Slice, SpanHeader, SpanKind, StatusCode};
+use crate::batch::{
+    Attribute, AttributeValue, Run, ServiceDetails, Slice, SpanHeader, SpanKind, StatusCode,
+};
 use crate::ids::{SpanId, TraceId, UnixNanos};
 use crate::interest::Interests;
 use crate::limits::{
     MAX_ATTRIBUTE_KEY_BYTES, MAX_ATTRIBUTE_VALUE_BYTES, MAX_LISTED_VALUES, MAX_NAME_BYTES,
     MAX_SPAN_ATTRIBUTES, MAX_SPAN_EVENTS, MAX_SPAN_LINKS, MIN_TIME_NANOS,
 };
+use crate::meaning::{Attributes, ServiceAttributes};
 
 /// The rules of a walk.
 #[derive(Clone, Copy)]
@@ -37,8 +39,8 @@ pub(super) struct WalkedSpan {
 pub(super) struct WalkedContext {
     /// For a resource: the text of `service.name`.
     pub(super) service: Slice,
-    /// For a resource: the text of `service.version`.
-    pub(super) version: Slice,
+    /// For a resource: the other texts that describe its service.
+    pub(super) details: ServiceDetails,
     /// True when the message may need a rewrite.
     pub(super) rewrite: bool,
     /// Why all of its spans are rejected.
@@ -75,7 +77,7 @@ impl Walker<'_> {
         let (mut attribute_count, mut event_count, mut link_count) = (0_usize, 0_usize, 0_usize);
         let mut rewrite = false;
         let mut fault = None;
-        let mut target = TargetKeys::default();
+        let mut noted = Attributes::default();
         let (mut rest, mut links) = (message, Slice::default());
         while !rest.is_empty() {
             let before = rest;
@@ -92,7 +94,7 @@ impl Walker<'_> {
                 number::SPAN_ATTRIBUTES => {
                     attribute_count += 1;
                     let found = self.attribute(field.bytes()?)?;
-                    target.note(found.key.rest(), &found.value);
+                    noted.note(found.key.rest(), &found.value);
                     if found.rewrite {
                         rewrite = true;
                     } else if let Err(reason) = self.report(&found, attributes) {
@@ -122,6 +124,7 @@ impl Walker<'_> {
             || link_count > MAX_SPAN_LINKS
             || self.is_longer(name, MAX_NAME_BYTES)
             || trace_id.len() == 8;
+        let has_parent = !matches!(parent.rest(), [] | [0, 0, 0, 0, 0, 0, 0, 0]);
         let header = SpanHeader {
             trace_id: parse_trace_id(trace_id.rest()).ok_or(RejectReason::InvalidTraceId)?,
             span_id: parse_span_id(span_id.rest()).ok_or(RejectReason::InvalidSpanId)?,
@@ -144,7 +147,7 @@ impl Walker<'_> {
             flags,
             hash: 0,
             attributes: Run::default(),
-            target: target.target(SpanKind::from_wire(kind), links),
+            meaning: noted.meaning(SpanKind::from_wire(kind), has_parent, links),
         };
         check_text(name)?;
         check_text(trace_state)?;
@@ -164,7 +167,7 @@ impl Walker<'_> {
         attributes: &mut Vec<Attribute>,
     ) -> Result<WalkedContext, WireFault> {
         let mut walked = WalkedContext::default();
-        let mut service = None;
+        let (mut service, mut noted) = (None, ServiceAttributes::default());
         let mut count = 0_usize;
         while !message.is_empty() {
             match message.field()? {
@@ -185,11 +188,7 @@ impl Walker<'_> {
                         walked.rewrite |= self.is_longer(text, MAX_NAME_BYTES);
                         service.get_or_insert(text);
                     }
-                    if let (b"service.version", Value::Text(text)) = (found.key.rest(), found.value)
-                        && walked.version.is_empty()
-                    {
-                        walked.version = text.slice();
-                    }
+                    noted.note(found.key.rest(), &found.value);
                     if let Err(reason) = self.report(&found, attributes) {
                         walked.add_fault(reason);
                     }
@@ -200,6 +199,7 @@ impl Walker<'_> {
             }
         }
         walked.rewrite |= count > MAX_SPAN_ATTRIBUTES;
+        walked.details = noted.details();
         if let Some(service) = service {
             walked.service = service.slice();
             if let Err(reason) = check_text(service) {

@@ -88,7 +88,7 @@ impl<'a> Field<'a> {
 ///
 /// Invariant: `rest` ends at offset `end` of the buffer.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     rest: &'a [u8],
     end: usize,
 }
@@ -105,7 +105,7 @@ impl<'a> Reader<'a> {
 
     /// The unread bytes.
     #[inline(always)]
-    pub(super) fn rest(&self) -> &'a [u8] {
+    pub(crate) fn rest(&self) -> &'a [u8] {
         self.rest
     }
 
@@ -117,7 +117,7 @@ impl<'a> Reader<'a> {
 
     /// True when nothing is left to read.
     #[inline(always)]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
 
     /// The position of the rest in the buffer. Each entry point checks that buffers are smaller than 4 GiB.
     #[inline]
-    pub(super) fn slice(&self) -> Slice {
+    pub(crate) fn slice(&self) -> Slice {
         let offset = self.end.saturating_sub(self.rest.len());
         Slice {
             offset: u32::try_from(offset).unwrap_or(u32::MAX),

@@ -85,7 +85,7 @@ pub(crate) fn batch_of(span: &TestSpan, interests: &Interests) -> SpanBatch {
             status: span.status,
             flags: span.flags,
             hash: 0,
-            target: Default::default(),
+            meaning: Default::default(),
             attributes: span_run,
         }],
         attributes,

@@ -10,7 +10,7 @@ use crate::search::Receipt;
 pub enum KindFilter {
     /// Spans of this kind.
     Kind(SpanKind),
-    /// Servers, consumers and roots, but no polls.
+    /// One span for each request or message that a service handles.
     Entry,
 }
 
@@ -23,6 +23,19 @@ pub struct Grouping {
     pub kind: bool,
     /// The `service.version` of its resource.
     pub version: bool,
+}
+
+/// The way in which a request selects services by namespace and environment, and tells them apart.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Scoping {
+    /// Only services of this `service.namespace`. The empty text selects those without one.
+    pub namespace: Option<String>,
+    /// The same for `deployment.environment.name`.
+    pub environment: Option<String>,
+    /// Services of different namespaces stay apart.
+    pub by_namespace: bool,
+    /// Services of different environments stay apart.
+    pub by_environment: bool,
 }
 
 /// A request for calls, errors and durations.
@@ -42,6 +55,8 @@ pub struct StatisticsRequest {
     pub operation: Option<String>,
     /// The grouping.
     pub by: Grouping,
+    /// The namespaces and environments.
+    pub scoping: Scoping,
     /// Minutes of a step. The range may have [`MAX_STATISTICS_STEPS`](super::limits::MAX_STATISTICS_STEPS) of them.
     pub step_minutes: Option<u32>,
     /// The most series, at most [`MAX_STATISTICS_SERIES`](super::limits::MAX_STATISTICS_SERIES).
@@ -72,6 +87,10 @@ pub struct StatisticsSeries {
     pub kind: Option<SpanKind>,
     /// Their version; empty if the resource has none.
     pub version: Option<String>,
+    /// Their namespace, likewise.
+    pub namespace: Option<String>,
+    /// Their environment, likewise.
+    pub environment: Option<String>,
     /// The sums over the whole range.
     pub tally: CallCounts,
     /// One value for each step of the range, from `receipt.from` on; empty without a step.
@@ -87,6 +106,8 @@ pub struct StatisticsAnswer {
     pub step_minutes: Option<u32>,
     /// There were more series than the limit, or than a query can tell apart.
     pub is_cut: bool,
+    /// Sentences about services that are joined or sampled.
+    pub hints: Vec<String>,
     /// The range that was read, and the periods that may lack counts. `inspected_spans` are the spans in the answer.
     pub receipt: Receipt,
 }
@@ -102,6 +123,8 @@ pub struct MapRequest {
     pub to: UnixNanos,
     /// Only the edges of this service, and those of its queues.
     pub service: Option<String>,
+    /// The namespaces and environments.
+    pub scoping: Scoping,
     /// Milliseconds after which the query fails.
     pub timeout_ms: u64,
 }
@@ -145,6 +168,43 @@ pub struct MapNode {
     pub node_type: NodeType,
     /// Its name.
     pub name: String,
+    /// The parts of its address that tell it from others of that name, such as `@cache.internal` or `:8443`.
+    pub address: String,
+    /// The namespace of a service, if the request tells namespaces apart.
+    pub namespace: Option<String>,
+    /// The same for the environment of a service or a queue.
+    pub environment: Option<String>,
+}
+
+impl MapNode {
+    /// A node that its name alone identifies.
+    #[must_use]
+    pub fn new(node_type: NodeType, name: impl AsRef<[u8]>) -> Self {
+        Self {
+            node_type,
+            name: String::from_utf8_lossy(name.as_ref()).into_owned(),
+            address: String::new(),
+            namespace: None,
+            environment: None,
+        }
+    }
+
+    /// Its name with all that tells it from others, such as `shop/api (staging)`.
+    #[must_use]
+    pub fn label(&self) -> String {
+        // An empty part is shown only if the name could be mistaken for one with that part.
+        let namespace = self
+            .namespace
+            .as_ref()
+            .filter(|it| !it.is_empty() || self.name.contains('/'));
+        let environment = self
+            .environment
+            .as_ref()
+            .filter(|it| !it.is_empty() || self.name.contains(" ("));
+        let before = namespace.map(|it| format!("{it}/")).unwrap_or_default();
+        let after = environment.map(|it| format!(" ({it})")).unwrap_or_default();
+        format!("{before}{}{}{after}", self.name, self.address)
+    }
 }
 
 /// The calls from one node to another.
@@ -156,6 +216,8 @@ pub struct MapEdge {
     pub to: MapNode,
     /// The calls.
     pub tally: CallCounts,
+    /// Those that the caller has a span for, with the durations that it saw.
+    pub of_caller: CallCounts,
 }
 
 /// The answer to a [`MapRequest`].
@@ -165,6 +227,8 @@ pub struct MapAnswer {
     pub edges: Vec<MapEdge>,
     /// There were more edges than an answer has, or than a query can tell apart.
     pub is_cut: bool,
+    /// Sentences about services that are joined or sampled.
+    pub hints: Vec<String>,
     /// The range that was read, and the periods that may lack counts. `inspected_spans` are the calls in the answer.
     pub receipt: Receipt,
 }

@@ -45,3 +45,12 @@ pub const MAX_STATISTICS_STEPS: u32 = 240;
 pub const MAX_MAP_EDGES: usize = 2_000;
 /// Seconds without a span after which a series leaves the totals for Prometheus.
 pub const IDLE_TOTAL_SECONDS: u64 = 900;
+/// Seconds for which a new series stays at 0 after its first scrape, so that each of several servers sees that. It is the usual
+/// interval of scrapes.
+pub const ZERO_TOTAL_SECONDS: u64 = 15;
+/// Tenants of which a node remembers that they were scraped. A scrape may name any tenant.
+pub const MAX_SCRAPED_TENANTS: usize = 10_000;
+/// Services that a hint names.
+pub const HINTED_SERVICES: usize = 5;
+/// Services that are compared for the name of a host: one for each namespace and environment.
+pub const MAX_SERVICES_OF_HOST: usize = 32;

@@ -5,9 +5,9 @@
 pub enum PropagationCheck {
     /// Checks all spans, and faults one whose service has no name.
     UnknownService,
-    /// Checks server spans with a parent id, and faults one whose parent is missing.
+    /// Checks server spans with a parent id, and faults any span whose parent is missing.
     OrphanSpan,
-    /// Checks consumer spans that are roots, and faults one in whose trace nothing has a link.
+    /// Checks consumers of messages without a sender above them, and faults one unless it or an ancestor has a link.
     UnlinkedConsumer,
 }
 

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, Hasher};
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet, HashTable};
 
-use super::keys::{OTHER, RowKey};
+use super::keys::RowKey;
 use super::limits::MAX_COUNTED_NAME_BYTES;
 
 /// Bytes of a row besides its struct and texts: its places in the tables, and the allocator's rounding.
@@ -18,12 +18,12 @@ pub trait Cell: Default {
     fn heap_bytes(&self) -> usize;
 }
 
-/// The bounds of [`Rows`].
+/// The bounds of each of the two rooms of [`Rows`].
 #[derive(Debug, Clone, Copy)]
 pub struct RowBounds {
-    /// Distinct second names of a service, beyond which a new row keeps only its service.
+    /// Distinct second names of a service, beyond which a new row keeps only its service and scope.
     pub operations: u32,
-    /// Rows of a service, likewise.
+    /// Rows of a service, beyond which a new row keeps only its service.
     pub of_service: u32,
     /// All rows, likewise.
     pub detailed: usize,
@@ -40,6 +40,8 @@ pub enum Detail {
     Nothing,
     /// Its service, within the bounds.
     Service,
+    /// Its service with namespace and environment, within the bounds.
+    Scope,
     /// All, within the bounds.
     Full,
     /// All: the row has passed the bounds before.
@@ -49,11 +51,11 @@ pub enum Detail {
 /// A key with its value.
 #[derive(Debug)]
 pub struct Row<V> {
-    /// The three names, one after the other.
+    /// The four names, one after the other.
     text: Box<[u8]>,
-    /// The ends of the first two.
-    ends: [u16; 2],
-    flags: u8,
+    /// The ends of the first three.
+    ends: [u16; 3],
+    flags: u16,
     /// The value.
     pub value: V,
 }
@@ -63,10 +65,11 @@ impl<V> Row<V> {
     #[inline]
     #[must_use]
     pub fn key(&self) -> RowKey<'_> {
-        let (both, third) = self.text.split_at(usize::from(self.ends[1]));
+        let (three, fourth) = self.text.split_at(usize::from(self.ends[2]));
+        let (both, third) = three.split_at(usize::from(self.ends[1]));
         let (first, second) = both.split_at(usize::from(self.ends[0]));
         RowKey {
-            names: [first, second, third],
+            names: [first, second, third, fourth],
             flags: self.flags,
         }
     }
@@ -94,11 +97,12 @@ pub struct Rows<V> {
     seed: FixedState,
     rows: Vec<Row<V>>,
     table: HashTable<u32>,
-    /// By the hash of the service.
+    /// By the hash of room and service.
     services: HashMap<u64, ServiceUse, FixedState>,
-    /// The hashes of the pairs of service and second name.
+    /// The hashes of room, service and second name.
     operations: HashSet<u64, FixedState>,
-    name_bytes: usize,
+    /// The rows of each room, and the bytes of their names.
+    rooms: [(usize, usize); 2],
     bytes: usize,
     has_folded: bool,
 }
@@ -115,7 +119,7 @@ impl<V: Cell> Rows<V> {
             services: HashMap::with_hasher(seed.clone()),
             operations: HashSet::with_hasher(seed.clone()),
             seed,
-            name_bytes: 0,
+            rooms: Default::default(),
             bytes: 0,
             has_folded: false,
         }
@@ -141,15 +145,15 @@ impl<V: Cell> Rows<V> {
         self.bytes.saturating_sub(before)
     }
 
+    /// The place of the row with exactly this key.
     #[inline]
-    fn find(&self, key: RowKey<'_>) -> Option<usize> {
+    pub(super) fn find(&self, key: RowKey<'_>) -> Option<usize> {
         // Many names are empty, and `memcmp` can take a hundred cycles on the dangling pointer of an empty slice.
-        let is_same = |(own, name): (&[u8], &[u8])| {
-            own.len() == name.len() && (own.is_empty() || own == name)
-        };
+        let is_same =
+            |own: &[u8], name: &[u8]| own.len() == name.len() && (own.is_empty() || own == name);
         let is_equal = |place: &u32| {
             let own = self.rows[*place as usize].key();
-            own.flags == key.flags && own.names.into_iter().zip(key.names).all(is_same)
+            own.flags == key.flags && (0..4).all(|at| is_same(own.names[at], key.names[at]))
         };
         let found = self.table.find(hash(&self.seed, key), is_equal);
         found.map(|place| *place as usize)
@@ -159,7 +163,7 @@ impl<V: Cell> Rows<V> {
     #[cold]
     fn admit(&mut self, key: RowKey<'_>, detail: Detail) -> usize {
         let clean = key.names.map(clean_name);
-        let mut key = RowKey {
+        let key = RowKey {
             names: clean.each_ref().map(|name| name.as_bytes()),
             ..key
         };
@@ -167,55 +171,56 @@ impl<V: Cell> Rows<V> {
             Detail::Stored => Detail::Full,
             _ => self.room_for(key).min(detail),
         };
-        for (needs, folded) in [(Detail::Full, 1..3), (Detail::Service, 0..1)] {
-            match self.find(key) {
-                Some(place) => return place,
-                None if allowed >= needs => return self.insert(key, V::default()),
-                None => {}
-            }
-            // A name that the span lacks stays empty.
-            for name in key.names[folded].iter_mut().filter(|name| !name.is_empty()) {
-                *name = OTHER.as_bytes();
-                self.has_folded = true;
-            }
-        }
-        let found = self.find(key);
-        found.unwrap_or_else(|| self.insert(key, V::default()))
+        let forms = [
+            Detail::Full,
+            Detail::Scope,
+            Detail::Service,
+            Detail::Nothing,
+        ];
+        let mut forms = forms.into_iter().take_while(|kept| *kept >= allowed);
+        let found = forms.find_map(|kept| self.find(key.folded(kept)));
+        let place = found.unwrap_or_else(|| self.insert(key.folded(allowed), V::default()));
+        self.has_folded |= self.rows[place].key() != key;
+        place
+    }
+
+    /// The hashes of a key's service, and of its service with its second name.
+    fn hashes(&self, key: RowKey<'_>) -> (u64, u64) {
+        let service = self.seed.hash_one((key.room(), key.names[0]));
+        (service, self.seed.hash_one((service, key.names[1])))
     }
 
     fn room_for(&self, key: RowKey<'_>) -> Detail {
-        let (bounds, [service, operation, _]) = (&self.bounds, key.names);
-        if self.rows.len() >= bounds.rows || self.name_bytes >= bounds.name_bytes / 4 * 5 {
-            return Detail::Nothing;
+        let (bounds, (rows, name_bytes)) = (&self.bounds, self.rooms[key.room()]);
+        let (service, pair) = self.hashes(key);
+        let used = self.services.get(&service).copied().unwrap_or_default();
+        if rows >= bounds.rows || name_bytes >= bounds.name_bytes / 4 * 5 {
+            Detail::Nothing
+        } else if rows >= bounds.detailed
+            || name_bytes >= bounds.name_bytes
+            || used.rows >= bounds.of_service
+        {
+            Detail::Service
+        } else if used.operations >= bounds.operations && !self.operations.contains(&pair) {
+            Detail::Scope
+        } else {
+            Detail::Full
         }
-        let used = self.services.get(&self.seed.hash_one(service));
-        let used = used.copied().unwrap_or_default();
-        let is_known = || {
-            let pair = self.seed.hash_one((service, operation));
-            self.operations.contains(&pair)
-        };
-        let fits = self.rows.len() < bounds.detailed
-            && self.name_bytes < bounds.name_bytes
-            && used.rows < bounds.of_service
-            && (used.operations < bounds.operations || is_known());
-        if fits { Detail::Full } else { Detail::Service }
     }
 
     fn insert(&mut self, key: RowKey<'_>, value: V) -> usize {
-        let [service, operation, _] = key.names;
-        let pair = self.seed.hash_one((service, operation));
-        let used = self
-            .services
-            .entry(self.seed.hash_one(service))
-            .or_default();
+        let (service, pair) = self.hashes(key);
+        let used = self.services.entry(service).or_default();
         used.rows += 1;
         used.operations += u32::from(self.operations.insert(pair));
         // Both fit: names are cut, and rows are bounded.
-        let ends = [service.len(), service.len() + operation.len()];
-        let ends = ends.map(|end| u16::try_from(end).unwrap_or(0));
+        let [first, second, third, _] =
+            key.names.map(|name| u16::try_from(name.len()).unwrap_or(0));
+        let ends = [first, first + second, first + second + third];
         let place = u32::try_from(self.rows.len()).unwrap_or(u32::MAX);
         let text = key.names.concat().into_boxed_slice();
-        self.name_bytes += text.len();
+        let room = &mut self.rooms[key.room()];
+        *room = (room.0 + 1, room.1 + text.len());
         // The vector of the rows doubles, so half of it may be unused.
         self.bytes +=
             text.len() + 2 * size_of::<Row<V>>() + ROW_OVERHEAD_BYTES + value.heap_bytes();
@@ -237,7 +242,7 @@ impl<V: Cell> Rows<V> {
             return;
         }
         let rows = std::mem::take(&mut self.rows);
-        (self.table, self.name_bytes, self.bytes) = (HashTable::new(), 0, 0);
+        (self.table, self.rooms, self.bytes) = Default::default();
         self.services = HashMap::with_hasher(self.seed.clone());
         self.operations = HashSet::with_hasher(self.seed.clone());
         for mut row in rows.into_iter().filter(|row| keeps(&row.value)) {
@@ -256,6 +261,11 @@ impl<V: Cell> Rows<V> {
     #[must_use]
     pub fn into_rows(self) -> Vec<Row<V>> {
         self.rows
+    }
+
+    /// All rows, for changes that allocate nothing.
+    pub(super) fn rows_mut(&mut self) -> &mut [Row<V>] {
+        &mut self.rows
     }
 
     /// Their memory in bytes.
@@ -277,7 +287,7 @@ fn hash(seed: &FixedState, key: RowKey<'_>) -> u64 {
     for name in key.names {
         hasher.write(name);
     }
-    hasher.write_u8(key.flags);
+    hasher.write_u16(key.flags);
     hasher.finish()
 }
 
@@ -297,11 +307,14 @@ pub(super) fn clean_name(name: &[u8]) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::CallCounts;
     use crate::services::limits::MINUTE_BOUNDS;
+    use crate::services::{CallCounts, OTHER};
 
-    fn count(rows: &mut Rows<CallCounts>, names: [&[u8]; 3]) {
-        let key = RowKey { names, flags: 0 };
+    fn count(rows: &mut Rows<CallCounts>, [service, operation, version]: [&[u8]; 3]) {
+        let key = RowKey {
+            names: [service, operation, version, b""],
+            flags: 0,
+        };
         rows.update(key, Detail::Full, |tally| tally.record(1, false));
     }
 
@@ -326,6 +339,13 @@ mod tests {
         assert_eq!(calls(&rows, |row| row.name(1) == OTHER), 9_500);
         assert_eq!(calls(&rows, |row| row.name(2) == "2.0"), 1);
         assert_eq!(calls(&rows, |row| row.name(1) == "charge"), 1);
+
+        for (flags, kept) in [(RowKey::ENTRY, "POST /pay"), (0, OTHER)] {
+            let names = ["shop", "POST /pay", "1.0", "eu"].map(str::as_bytes);
+            rows.update(RowKey { names, flags }, Detail::Full, |_| {});
+            let row = rows.rows().last().unwrap();
+            assert_eq!([row.name(1), row.name(3)], [kept, "eu"]);
+        }
     }
 
     #[test]

@@ -1,13 +1,17 @@
 //! Adds rows of spans up to the series of a request.
 
+use std::collections::BTreeSet;
+
 use super::answers::{
     Grouping, KindFilter, StatisticsAnswer, StatisticsRequest, StatisticsSeries, StepValues,
 };
 use super::call_counts::CallCounts;
-use super::keys::{OTHER, RowKey};
+use super::keys::{Correction, OTHER, RowKey};
 use super::limits::{MAX_STATISTICS_SERIES, QUERY_BOUNDS};
+use super::parts::is_unknown;
 use super::range::{CountRange, Minute};
 use super::rows::{Cell, Detail, Row, Rows, clean_name};
+use super::scopes::Scopes;
 use crate::search::Receipt;
 
 /// The sums of a series. Only the current step has a histogram, so rows must come in the order of time.
@@ -17,18 +21,30 @@ struct Group {
     points: Vec<(u32, StepValues)>,
     step: u32,
     current: CallCounts,
+    /// The spans of the current step that have turned out to be no requests.
+    withdrawn: CallCounts,
+    /// Some of those were not among its spans, because a bound or a crash has taken them.
+    has_leftovers: bool,
 }
 
 impl Group {
-    fn add(&mut self, step: u32, tally: &CallCounts) {
+    fn add(&mut self, step: u32, tally: &CallCounts, correction: Option<Correction>) {
         if step != self.step {
             self.end_step();
             self.step = step;
         }
-        self.current.add(tally);
+        match correction {
+            Some(Correction::Withdrawn) => self.withdrawn.add(tally),
+            _ => self.current.add(tally),
+        }
     }
 
     fn end_step(&mut self) {
+        if self.withdrawn.calls() > 0 {
+            self.current.cancel(&mut self.withdrawn);
+            self.has_leftovers |= self.withdrawn.calls() > 0;
+            self.withdrawn.clear();
+        }
         if self.current.calls() > 0 {
             let values = StepValues {
                 calls: self.current.calls(),
@@ -42,14 +58,14 @@ impl Group {
     }
 
     fn calls(&self) -> u64 {
-        self.earlier.calls().saturating_add(self.current.calls())
+        self.earlier.calls()
     }
 }
 
 impl Cell for Group {
     fn heap_bytes(&self) -> usize {
         let points = self.points.capacity() * size_of::<(u32, StepValues)>();
-        self.earlier.heap_bytes() + self.current.heap_bytes() + points
+        self.earlier.heap_bytes() + self.current.heap_bytes() + self.withdrawn.heap_bytes() + points
     }
 }
 
@@ -62,6 +78,7 @@ pub struct StatisticsSums {
     operation: Option<Vec<u8>>,
     kinds: Vec<KindFilter>,
     by: Grouping,
+    scopes: Scopes,
     limit: usize,
     groups: Rows<Group>,
     /// The first and the last sheet with a row that lost a name which the request asks for.
@@ -81,6 +98,7 @@ impl StatisticsSums {
             operation: request.operation.as_ref().map(stored),
             kinds: request.kinds.clone(),
             by: request.by,
+            scopes: Scopes::new(&request.scoping),
             limit: request.limit.min(MAX_STATISTICS_SERIES),
             groups: Rows::new(QUERY_BOUNDS, seed),
             folded: None,
@@ -89,20 +107,25 @@ impl StatisticsSums {
 
     /// Whether a row of the sheet that begins at `minute` meets the conditions.
     pub fn selects(&mut self, minute: Minute, key: RowKey<'_>) -> bool {
-        let has_kind = |filter: &KindFilter| match filter {
-            KindFilter::Kind(kind) => key.kind() == *kind,
-            KindFilter::Entry => key.is_entry(),
+        let has_kind = self.kinds.is_empty() || self.kinds.contains(&KindFilter::Kind(key.kind()));
+        let is_request = key.has(RowKey::ENTRY) && self.kinds.contains(&KindFilter::Entry);
+        // A correction only says whether a span is a request. The span itself counts by its first row.
+        let counts = if has_kind {
+            key.correction().1.is_none()
+        } else {
+            is_request
         };
-        if !self.kinds.is_empty() && !self.kinds.iter().any(has_kind) {
+        let [service, operation, _, scope] = key.names;
+        let has_scope = self.scopes.selects(scope);
+        if !counts || has_scope == Some(false) {
             return false;
         }
-        let [service, operation, _] = key.names;
         let listed = || self.services.binary_search_by(|it| it[..].cmp(service));
         let has_service = self.services.is_empty() || listed().is_ok();
         let has_operation = self.operation.as_ref().is_none_or(|it| it == operation);
         let other = OTHER.as_bytes();
         let may_match = (has_service || service == other) && (has_operation || operation == other);
-        let matches = has_service && has_operation;
+        let matches = has_service && has_operation && has_scope.is_some();
         if may_match && !matches {
             self.folded = Some((self.folded.map_or(minute, |(first, _)| first), minute));
         }
@@ -111,13 +134,15 @@ impl StatisticsSums {
 
     /// Adds a selected row. No earlier step may follow.
     pub fn add(&mut self, minute: Minute, key: RowKey<'_>, tally: &CallCounts) {
-        let key = key.reduced(self.by.operation, self.by.version, self.by.kind);
+        self.scopes.note(key);
+        let (key, correction) = key.correction();
+        let key = key.reduced(self.by, self.scopes.reduced(key.names[3]));
         let step = self.range.step_of(minute);
-        let add = |group: &mut Group| group.add(step, tally);
+        let add = |group: &mut Group| group.add(step, tally, correction);
         self.groups.update(key, Detail::Full, add);
     }
 
-    /// The first and the last sheet in which spans that the request asks for may have been counted as [`OTHER`].
+    /// The first and the last sheet in which spans that the request asks for may have been counted without its names.
     #[must_use]
     pub fn folded(&self) -> Option<(Minute, Minute)> {
         self.folded
@@ -133,8 +158,15 @@ impl StatisticsSums {
     /// The busiest series.
     #[must_use]
     pub fn finish(self, mut receipt: Receipt) -> StatisticsAnswer {
-        let is_cut = self.groups.has_folded() || self.groups.rows().len() > self.limit;
+        let has_folded = self.groups.has_folded();
         let mut rows = self.groups.into_rows();
+        rows.iter_mut().for_each(|row| row.value.end_step());
+        let is_guessed = rows.iter().any(|row| row.value.has_leftovers)
+            && rows
+                .iter()
+                .any(|row| row.key().names.into_iter().any(is_unknown));
+        rows.retain(|row| row.value.calls() > 0);
+        let is_cut = has_folded || is_guessed || rows.len() > self.limit;
         rows.sort_unstable_by(|one, other| {
             let by_calls = other.value.calls().cmp(&one.value.calls());
             by_calls.then_with(|| one.key().cmp(&other.key()))
@@ -143,8 +175,13 @@ impl StatisticsSums {
         let calls = rows.iter().map(|row| row.value.calls());
         receipt.inspected_spans = calls.fold(0, u64::saturating_add);
         let (by, steps) = (self.by, self.range.steps());
+        let shown = BTreeSet::from_iter(rows.iter().map(|row| row.name(0)));
         StatisticsAnswer {
-            series: rows.into_iter().map(|row| series(row, by, steps)).collect(),
+            hints: self.scopes.hints(|service| shown.contains(service)),
+            series: rows
+                .into_iter()
+                .map(|row| series(row, by, &self.scopes, steps))
+                .collect(),
             step_minutes: self.range.step,
             is_cut,
             receipt,
@@ -152,8 +189,8 @@ impl StatisticsSums {
     }
 }
 
-fn series(mut row: Row<Group>, by: Grouping, steps: u32) -> StatisticsSeries {
-    row.value.end_step();
+fn series(row: Row<Group>, by: Grouping, scopes: &Scopes, steps: u32) -> StatisticsSeries {
+    let [namespace, environment] = scopes.names(row.key().names[3]);
     let mut values = vec![StepValues::default(); steps as usize];
     for (step, point) in &row.value.points {
         if let Some(value) = values.get_mut(*step as usize) {
@@ -165,6 +202,8 @@ fn series(mut row: Row<Group>, by: Grouping, steps: u32) -> StatisticsSeries {
         operation: by.operation.then(|| row.name(1)),
         kind: by.kind.then(|| row.key().kind()),
         version: by.version.then(|| row.name(2)),
+        namespace,
+        environment,
         tally: row.value.earlier,
         steps: values,
     }
@@ -174,6 +213,7 @@ fn series(mut row: Row<Group>, by: Grouping, steps: u32) -> StatisticsSeries {
 mod tests {
     use super::*;
     use crate::ids::{TenantId, UnixNanos};
+    use crate::services::{Scoping, UNKNOWN};
 
     const ROWS: [(u32, [&str; 3]); 5] = [
         (10, ["pay", "charge", "1.0"]),
@@ -192,6 +232,7 @@ mod tests {
             kinds: Vec::new(),
             operation: None,
             by: Grouping::default(),
+            scoping: Scoping::default(),
             step_minutes: Some(2),
             limit: 10,
             timeout_ms: 1,
@@ -202,7 +243,7 @@ mod tests {
         let mut tally = CallCounts::default();
         tally.record(1_000_000, false);
         for (minute, names) in ROWS {
-            let names = names.map(str::as_bytes);
+            let names = [names[0], names[1], names[2], ""].map(str::as_bytes);
             let key = RowKey { names, flags: 2 };
             if sums.selects(Minute(minute), key) {
                 sums.add(Minute(minute), key, &tally);
@@ -226,6 +267,59 @@ mod tests {
             Vec::from_iter(steps),
             [(2, true), (0, false), (1, true), (0, false)]
         );
+    }
+
+    #[test]
+    fn equal_names_are_told_apart_or_the_answer_says_that_it_joins_them() {
+        let ask = |scoping| {
+            let mut sums = sums(|request| {
+                (request.services, request.scoping) = (vec!["api".to_owned()], scoping)
+            });
+            let mut tally = CallCounts::default();
+            for (scope, flags) in [
+                (UNKNOWN, 0),
+                ("shop\x1flive\x1f", 0),
+                ("staff\x1flive\x1f", RowKey::SAMPLED),
+            ] {
+                let key = RowKey {
+                    names: ["api", "GET", "", scope].map(str::as_bytes),
+                    flags,
+                };
+                tally.record(1, false);
+                if sums.selects(Minute(16), key) {
+                    sums.add(Minute(16), key, &tally);
+                }
+            }
+            let (may_lack, answer) = (sums.folded().is_some(), sums.finish(Receipt::default()));
+            let says = ["namespaces", "environments", "sampler"]
+                .map(|word| answer.hints.concat().contains(word));
+            let series = answer
+                .series
+                .into_iter()
+                .map(|it| format!("{}{}", it.namespace.unwrap_or_default(), it.tally.calls()));
+            (Vec::from_iter(series).join(" "), says, may_lack)
+        };
+        assert_eq!(
+            ask(Scoping::default()),
+            ("6".into(), [true, false, true], false)
+        );
+        let apart = Scoping {
+            by_namespace: true,
+            ..Scoping::default()
+        };
+        assert_eq!(
+            ask(apart),
+            (
+                "staff3 shop2 (unknown)1".into(),
+                [false, false, true],
+                false
+            )
+        );
+        let one = Scoping {
+            namespace: Some("shop".into()),
+            ..Scoping::default()
+        };
+        assert_eq!(ask(one), ("2".into(), [false; 3], true));
     }
 
     #[test]

@@ -169,7 +169,7 @@ mod tests {
     const BUDGET: usize = 1 << 20;
 
     fn count(table: &mut CountTable, tenant: &str, minute: u32, names: [&str; 3]) {
-        let names = names.map(str::as_bytes);
+        let names = [names[0], names[1], names[2], ""].map(str::as_bytes);
         let (sheet, key) = ((Subject::Spans, Minute(minute)), RowKey { names, flags: 0 });
         let mut counter = table.of(&tenant.parse().unwrap());
         counter.count(sheet, key, 1_000, false);

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::call_counts::CallCounts;
-use super::keys::{Correction, OTHER, RowKey};
-use super::rows::Row;
+use super::keys::{Correction, OTHER, RowKey, UNKNOWN};
+use super::rows::{Detail, Row};
 
 /// The calls that are not withdrawn.
 #[derive(Default)]
@@ -21,7 +21,7 @@ impl<'a> Remaining<'a> {
     pub(super) fn of(rows: &'a [Row<CallCounts>]) -> Self {
         let (mut remaining, mut withdrawn) = (Self::default(), Vec::new());
         for row in rows {
-            match row.key().edge() {
+            match row.key().correction() {
                 (key, Some(Correction::Withdrawn)) => withdrawn.push((key, &row.value)),
                 (key, _) => drop(remaining.edges.insert(key, row.value.clone())),
             }
@@ -35,8 +35,18 @@ impl<'a> Remaining<'a> {
     }
 
     fn withdraw(&mut self, key: RowKey<'a>, calls: &mut CallCounts) {
-        self.take_from(key, calls);
-        self.take_from(folded(key, 1), calls);
+        let of_release = RowKey {
+            names: [key.names[0], key.names[1], b"", UNKNOWN.as_bytes()],
+            ..key.with(RowKey::SAMPLED, false)
+        };
+        for form in [
+            key,
+            of_release,
+            key.folded(Detail::Scope),
+            key.folded(Detail::Service),
+        ] {
+            self.take_from(form, calls);
+        }
         if let Some(kept) = key.names.into_iter().position(is_other) {
             let (mut first, before) = (RowKey { flags: 0, ..key }, calls.calls());
             first.names[kept..].fill(&[]);
@@ -46,7 +56,7 @@ impl<'a> Remaining<'a> {
                 .for_each(|(_, tally)| tally.cancel(calls));
             self.is_guessed |= calls.calls() < before;
         }
-        self.take_from(folded(key, 0), calls);
+        self.take_from(key.folded(Detail::Nothing), calls);
     }
 
     fn take_from(&mut self, key: RowKey<'a>, calls: &mut CallCounts) {
@@ -58,12 +68,4 @@ impl<'a> Remaining<'a> {
 
 fn is_other(name: &[u8]) -> bool {
     name == OTHER.as_bytes()
-}
-
-/// A key of which a bound has left so many names.
-fn folded(mut key: RowKey<'_>, kept: usize) -> RowKey<'_> {
-    for name in key.names[kept..].iter_mut().filter(|name| !name.is_empty()) {
-        *name = OTHER.as_bytes();
-    }
-    key
 }

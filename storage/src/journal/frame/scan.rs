@@ -10,12 +10,13 @@
 
 use bytes::Bytes;
 use spandrel_model::batch::{
-    Attribute, AttributeValue, Context, Run, Slice, SpanBatch, SpanHeader, SpanKind, StatusCode,
+    Attribute, AttributeValue, Context, Run, ServiceDetails, Slice, SpanBatch, SpanHeader,
+    SpanKind, StatusCode,
 };
 use spandrel_model::ids::{Lsn, ShardId, SpanId, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::interest::Interests;
+use spandrel_model::meaning::{Meaning, Role};
 use spandrel_model::otlp::bare_links;
-use spandrel_model::services::{Target, TargetKind};
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -27,7 +28,7 @@ use crate::limits::MAX_SCAN_BYTES;
 use crate::wire::Wire;
 
 /// Version of the format that this code writes.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 /// Size of version, fingerprint of the interests, and seal.
 const HEADER_BYTES: usize = 17;
 /// The tag before a group of spans that arrived together. No [`RecordKind`] has this number.
@@ -48,17 +49,22 @@ mod shape {
     /// The trace id is the same as in the row before.
     pub(super) const SAME_TRACE: u8 = 1 << 5;
     pub(super) const PARENT: u8 = 1 << 6;
-    /// A target follows the attributes.
-    pub(super) const TARGET: u8 = 1 << 7;
+    /// A meaning follows the attributes.
+    pub(super) const MEANING: u8 = 1 << 7;
 }
 
-/// The first byte of a target: its kind, and flags.
-mod target {
-    pub(super) const KIND: u8 = 0b11;
-    pub(super) const POLL: u8 = 1 << 2;
-    pub(super) const PLACEHOLDER: u8 = 1 << 3;
-    /// The links follow the names.
-    pub(super) const LINKS: u8 = 1 << 4;
+/// The first number of a meaning: its role, and flags.
+mod meaning {
+    pub(super) const ROLE: u32 = 0b111;
+    /// The texts and the port of the other end follow.
+    pub(super) const OTHER_END: u32 = 1 << 3;
+    /// The links follow those.
+    pub(super) const LINKS: u32 = 1 << 4;
+    pub(super) const POLL: u32 = 1 << 5;
+    pub(super) const TEMPORARY: u32 = 1 << 6;
+    pub(super) const PLACEHOLDER: u32 = 1 << 7;
+    pub(super) const UNTIMED: u32 = 1 << 8;
+    pub(super) const SAMPLER: u32 = 1 << 9;
 }
 
 /// The types of attribute values.
@@ -167,8 +173,14 @@ impl ScanWriter {
                     *number = self.defined;
                 }
                 let context = batch.context(span);
-                put_text(&mut self.out, batch.bytes(context.service));
-                put_text(&mut self.out, batch.bytes(context.version));
+                let ServiceDetails {
+                    version,
+                    namespace,
+                    environment,
+                } = context.details;
+                for text in [context.service, version, namespace, environment] {
+                    put_text(&mut self.out, batch.bytes(text));
+                }
                 put_varint(&mut self.out, context.stored_bytes() as u64);
                 put_attributes(&mut self.out, batch, context.attributes);
             }
@@ -178,8 +190,8 @@ impl ScanWriter {
         let mut shape = span.kind as u8 | (span.status as u8) << shape::STATUS_SHIFT;
         shape |= if same_trace { shape::SAME_TRACE } else { 0 };
         shape |= if has_parent { shape::PARENT } else { 0 };
-        let has_target = span.target != Target::default();
-        shape |= if has_target { shape::TARGET } else { 0 };
+        let has_meaning = span.meaning != Meaning::default();
+        shape |= if has_meaning { shape::MEANING } else { 0 };
         out.push(shape);
         if !same_trace {
             out.extend_from_slice(&span.trace_id.0);
@@ -197,8 +209,8 @@ impl ScanWriter {
         put_text(out, batch.bytes(span.name));
         put_text(out, batch.bytes(span.trace_state));
         put_attributes(out, batch, span.attributes);
-        if has_target {
-            put_target(out, batch, &span.target);
+        if has_meaning {
+            put_meaning(out, batch, &span.meaning);
         }
     }
 
@@ -235,19 +247,27 @@ fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(text);
 }
 
-fn put_target(out: &mut Vec<u8>, batch: &SpanBatch, of_span: &Target) {
-    let mut first = of_span.kind as u8;
-    first |= if of_span.is_poll { target::POLL } else { 0 };
-    first |= if of_span.is_placeholder {
-        target::PLACEHOLDER
-    } else {
-        0
-    };
-    let has_links = !of_span.links.is_empty();
-    first |= if has_links { target::LINKS } else { 0 };
-    out.push(first);
-    put_text(out, batch.bytes(of_span.name));
-    put_text(out, batch.bytes(of_span.namespace));
+fn put_meaning(out: &mut Vec<u8>, batch: &SpanBatch, of_span: &Meaning) {
+    let (has_other_end, has_links) = (
+        of_span.role.is_outgoing() || of_span.role.consumes(),
+        !of_span.links.is_empty(),
+    );
+    let bit = |flag: u32, is_set: bool| u32::from(is_set) * flag;
+    let first = of_span.role as u32
+        | bit(meaning::OTHER_END, has_other_end)
+        | bit(meaning::LINKS, has_links)
+        | bit(meaning::POLL, of_span.is_poll)
+        | bit(meaning::TEMPORARY, of_span.is_temporary)
+        | bit(meaning::PLACEHOLDER, of_span.is_placeholder)
+        | bit(meaning::UNTIMED, of_span.is_untimed)
+        | bit(meaning::SAMPLER, of_span.names_sampler);
+    put_varint(out, first.into());
+    if has_other_end {
+        for text in [of_span.target, of_span.namespace, of_span.host] {
+            put_text(out, batch.bytes(text));
+        }
+        put_varint(out, of_span.port.into());
+    }
     if has_links {
         put_text(out, &bare_links(batch.bytes(of_span.links)));
     }
@@ -409,7 +429,12 @@ impl ScanReader<'_> {
             std::cmp::Ordering::Less => {}
             std::cmp::Ordering::Greater => return None,
             std::cmp::Ordering::Equal => {
-                let (service, version) = (self.text()?, self.text()?);
+                let service = self.text()?;
+                let details = ServiceDetails {
+                    version: self.text()?,
+                    namespace: self.text()?,
+                    environment: self.text()?,
+                };
                 let resource = Slice {
                     offset: ABSENT,
                     len: self.reader.varint_u32()?,
@@ -418,7 +443,7 @@ impl ScanReader<'_> {
                 batch.contexts.push(Context {
                     resource,
                     service,
-                    version,
+                    details,
                     attributes,
                     ..Context::default()
                 });
@@ -459,31 +484,33 @@ impl ScanReader<'_> {
             flags,
             hash,
             attributes: self.read_attributes(&mut batch.attributes)?,
-            target: match shape & shape::TARGET {
-                0 => Target::default(),
-                _ => self.read_target()?,
+            meaning: match shape & shape::MEANING {
+                0 => Meaning::default(),
+                _ => self.read_meaning()?,
             },
         })
     }
 
-    fn read_target(&mut self) -> Option<Target> {
-        let first = self.reader.byte()?;
-        Some(Target {
-            kind: match first & target::KIND {
-                0 => TargetKind::None,
-                1 => TargetKind::Queue,
-                2 => TargetKind::Database,
-                _ => TargetKind::Peer,
-            },
-            name: self.text()?,
-            namespace: self.text()?,
-            links: match first & target::LINKS {
-                0 => Slice::default(),
-                _ => self.text()?,
-            },
-            is_poll: first & target::POLL != 0,
-            is_placeholder: first & target::PLACEHOLDER != 0,
-        })
+    fn read_meaning(&mut self) -> Option<Meaning> {
+        let first = self.reader.varint_u32()?;
+        let has = |flag: u32| first & flag != 0;
+        let mut read = Meaning {
+            role: *Role::ALL.get((first & meaning::ROLE) as usize)?,
+            is_poll: has(meaning::POLL),
+            is_temporary: has(meaning::TEMPORARY),
+            is_placeholder: has(meaning::PLACEHOLDER),
+            is_untimed: has(meaning::UNTIMED),
+            names_sampler: has(meaning::SAMPLER),
+            ..Meaning::default()
+        };
+        if has(meaning::OTHER_END) {
+            (read.target, read.namespace, read.host) = (self.text()?, self.text()?, self.text()?);
+            read.port = self.reader.varint_u32()?.try_into().ok()?;
+        }
+        if has(meaning::LINKS) {
+            read.links = self.text()?;
+        }
+        Some(read)
     }
 
     fn read_attributes(&mut self, attributes: &mut Vec<Attribute>) -> Option<Run> {

@@ -170,14 +170,20 @@ fn nested_spans_in_any_order_give_the_same_map() {
 #[test]
 fn late_nested_spans_that_come_together_add_no_call() {
     let mut shard = CountingShard::new();
-    shard.apply(&[sent(1, 0, "mail", Consumer)], true);
+    shard.apply(
+        &[Sent {
+            attribute: Some(QUEUE),
+            ..sent(1, 0, "mail", Consumer)
+        }],
+        true,
+    );
     shard.wait(IDLE_SECONDS);
     shard.apply(
         &[sent(3, 2, "mail", Consumer), sent(2, 1, "mail", Consumer)],
         true,
     );
     shard.wait(IDLE_SECONDS);
-    assert_eq!(shard.calls(), ["(unnamed) > mail: 1"]);
+    assert_eq!(shard.calls(), ["orders > mail: 1"]);
 }
 
 #[test]
@@ -187,7 +193,7 @@ fn primaries_that_take_turns_count_the_map_of_the_whole_trace() {
         let mut random = |bound: u64| usize::try_from(splitmix::next(&mut state) % bound).unwrap();
         let mut trace = generated(&mut random);
         trace.truncate(40);
-        let mut expected = naive(&trace).1;
+        let (_, mut expected, mut requests) = naive(&trace);
         for halves in [
             [
                 sent(102, 101, "web", Client),
@@ -212,6 +218,11 @@ fn primaries_that_take_turns_count_the_map_of_the_whole_trace() {
                 format!("{} > {}", client.service, server.service),
                 sums,
             );
+            add(
+                &mut requests,
+                format!("{} 0", server.service),
+                (1, server.is_error.into(), sums.2),
+            );
             trace.extend([client, server]);
         }
         trace.extend_from_within(random(trace.len() as u64)..);
@@ -233,6 +244,7 @@ fn primaries_that_take_turns_count_the_map_of_the_whole_trace() {
             }
         }
         replicas.iter_mut().for_each(|shard| shard.wait(3_600));
+        assert_eq!(requests_of(&mut replicas), requests, "seed {seed}");
         assert_eq!(map_of(&mut replicas), expected, "seed {seed}");
     }
 }

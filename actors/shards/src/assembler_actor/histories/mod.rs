@@ -76,7 +76,7 @@ impl AssemblerState {
             .drain(..reopenings.waiting.len().min(HISTORY_TRACES));
         let batch = batch.map(|request| Reading {
             shard: self.shard,
-            history: History::new(&request),
+            history: History::default(),
             request,
             expected: 0,
             lack: Lack::Nothing,
