@@ -17,6 +17,14 @@ pub const MAX_EXPECTED_DEFLATE_BYTES: usize = 4 << 20;
 pub const MAX_ZSTD_WINDOW_LOG: u32 = 25;
 /// Bytes by which a buffer and its credit grow while a body is read or decompressed.
 pub const GROWTH_STEP_BYTES: usize = 64 << 10;
+/// Most Zipkin spans of one id among which a part looks for its own. An id has two halves, unless a proxy repeats calls.
+pub const MAX_ZIPKIN_HALVES: usize = 8;
+/// Bytes of memory for each byte of JSON while the parts of a span are joined. A tag of 7 bytes takes about 100 in a map.
+pub const JOINED_BYTES_PER_BYTE: usize = 16;
+/// Most parts in a request whose spans are looked up. Each trace takes a question to its holders.
+pub const MAX_NAMED_PARTS: usize = 256;
+/// Time limit for those lookups in milliseconds, during which the sender waits.
+pub const NAME_PARTS_TIMEOUT_MS: u64 = 500;
 /// JSON bodies above this many bytes are transcoded off the network threads.
 pub const OFFLOAD_BYTES: usize = 256 << 10;
 /// Compressed bodies above this many bytes are decompressed off the network threads. At the greatest ratio such a body
@@ -142,7 +150,7 @@ pub const MAX_FLOW_LIMIT: usize = 200;
 pub const MAX_HANDOVERS: usize = 2_000;
 /// Links of one trace that a flow keeps, and as many again that lead to traces which it already has: 32 full batches.
 pub const MAX_FLOW_TRACE_LINKS: usize = 4_096;
-/// Bytes of the spans, links and names that one flow keeps, at 56 bytes for a span: three traces of 100,000 spans.
+/// Bytes of the spans, links and names that one flow keeps, at 48 bytes for a span: three traces of 100,000 spans.
 pub const FLOW_MEMORY_BYTES: usize = 16 << 20;
 /// Most concurrent flows by HTTP, and by gRPC, over all tenants. With [`FLOW_MEMORY_BYTES`] it bounds their memory.
 pub const MAX_FLOWS: usize = 4;
@@ -269,6 +277,8 @@ pub const MAX_CALL_CANDIDATES: usize = 32;
 pub const CALL_TOLERANCE_NANOS: u64 = 50_000_000;
 /// Nanoseconds by which a server span may start outside of its parent without a warning. Synchronised clocks differ less.
 pub const SKEW_TOLERANCE_NANOS: u64 = 10_000_000;
+/// Fewest requests during which calls must begin traces of their own for `lost_context`. Fewer may meet a timer by chance.
+pub const MIN_LOSING_REQUESTS: usize = 3;
 /// Most spans of a finding from which the median skew is computed. More would hardly move it.
 pub const MAX_SKEW_SAMPLES: usize = 1_000;
 /// Most findings of one check, so that queues with generated names cannot fill the answer.
@@ -394,6 +404,12 @@ pub const MAX_HELD_PLACEHOLDER_BYTES: usize = 1 << 20;
 pub const MAX_BEYOND_EXTENT_NANOS: u64 = spandrel_model::limits::MAX_TIME_AHEAD_NANOS / 2;
 /// Shortest time without a span that a drawing folds, in nanoseconds. Shorter ones are mostly the errors of clocks.
 pub const MIN_FOLDED_GAP_NANOS: i64 = 100_000_000;
+/// Most distinct labels of calls in an outline, so that they take about 2 MB. Further calls show only their names.
+pub const MAX_LABELS: usize = 10_000;
+/// Bytes of such a label. More do not fit into a row.
+pub const MAX_LABEL_BYTES: usize = 120;
+/// Nanoseconds of an overlap that says nothing about order or clocks. Node's SDK gives starts in whole milliseconds.
+pub const TIME_TOLERANCE_NANOS: i64 = 1_000_000;
 /// Most gaps that a drawing folds: each needs room for its name.
 pub const MAX_FOLDED_GAPS: usize = 8;
 /// Bytes of a queue's name that an outline or a flow shows. Brokers allow up to 255.

@@ -10,8 +10,8 @@ use spandrel_model::otlp::{
 use spandrel_model::ports::TraceReader;
 
 use super::cuts::Cuts;
-use super::outline::{UnreadableSpans, id_number};
 use super::slots::offloaded;
+use super::spans::{UnreadableSpans, id_number};
 use crate::limits::MAX_HELD_PLACEHOLDER_BYTES;
 
 /// A span may come before or after its placeholder, so the remaining placeholders are the last piece.

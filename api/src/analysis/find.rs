@@ -4,12 +4,13 @@ use bytes::Bytes;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
+use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::with_valid_text;
 use spandrel_model::ports::Query;
 
 use super::needle::Needle;
-use super::outline::{UnreadableSpans, kind_number};
+use super::spans::UnreadableSpans;
 use crate::dto::FoundSpans;
 use crate::limits::MAX_FOUND_SPANS;
 
@@ -64,7 +65,7 @@ impl SpanSearch {
                         return;
                     }
                     self.found
-                        .push((span.span_id.clone(), kind_number(span.kind)));
+                        .push((span.span_id.clone(), SpanKind::from_wire(span.kind) as u8));
                 }
             }
         }

@@ -10,7 +10,7 @@ use spandrel_model::ports::TraceReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::budget::{Budget, in_time};
-use crate::analysis::outline::UnreadableSpans;
+use crate::analysis::spans::UnreadableSpans;
 use crate::limits::{
     ANALYSIS_WAIT_MS, DEFAULT_QUERY_TIMEOUT_MS, DEFAULT_RETRY_MS, MAX_ANALYSES, MAX_LONG_ANALYSES,
 };

@@ -30,7 +30,8 @@ pub struct FailureGroup {
     pub operation: String,
     /// The type of its exception; may be empty.
     pub exception_type: String,
-    /// The type and the message, with `…` in place of ids if the messages differ.
+    /// The type, the code, the message and the host, with `…` in place of ids if the messages differ. It ends with
+    /// `recovered` if the requests did.
     pub description: String,
     /// The number of traces; an estimate without `failuresAreExact`.
     pub traces: u64,

@@ -26,7 +26,8 @@ pub struct DoctorResponse {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Finding {
-    /// `unlinked_consumer`, `broken_call`, `orphan_span`, `unknown_service`, `missing_root` or `clock_skew`.
+    /// `unlinked_consumer`, `broken_call`, `orphan_span`, `unknown_service`, `missing_root`, `clock_skew` or
+    /// `lost_context`.
     pub check: String,
     /// `error` or `warning`.
     pub severity: String,

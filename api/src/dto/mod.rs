@@ -46,8 +46,8 @@ pub use self::dry_run::{
 pub use self::flow::{FlowResponse, FlowTrace, Handover, HandoverSpan};
 pub use self::index::{IndexedKeysResponse, SetIndexedKeysRequest};
 pub use self::outline::{
-    FirstErrorRow, FoldColumns, FoundSpans, OutlineGap, RowColumns, RowFlag, SegmentColumns,
-    TraceOutline,
+    AnnotatedOutline, FirstErrorRow, FoldColumns, FoundSpans, OutlineGap, RecoveredRow, RowColumns,
+    RowFlag, SegmentColumns, TraceOutline,
 };
 pub use self::query::{
     CompletionItem, Completions, Exemplar, MatchedSpan, NamedValues, QueryFault, Reading, Sample,

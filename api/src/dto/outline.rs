@@ -9,6 +9,35 @@ use crate::input::time::Instant;
 /// `GET /v1/traces/{traceId}/outline`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AnnotatedOutline {
+    /// The rows.
+    #[serde(flatten)]
+    pub outline: TraceOutline,
+    /// The hosts with paths, and the statements, of calls whose names do not tell them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub labels: Vec<String>,
+    /// For each row the index of its label, or -1. It is empty if there are no labels.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub row_labels: Vec<i64>,
+    /// The failed spans from which their request has recovered.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recovered: Vec<RecoveredRow>,
+}
+
+/// A failed span from which its request has recovered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RecoveredRow {
+    /// Its row.
+    pub row: usize,
+    /// The attempts, including the successful one. It is 1 if nothing was repeated.
+    pub attempts: u32,
+}
+
+/// An outline without its annotations. The same response can be read as this type.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct TraceOutline {
     /// The state of the trace and its decision. `spanCount` is the number of spans that were read.
     #[serde(flatten)]
@@ -34,7 +63,7 @@ pub struct TraceOutline {
     pub services: Vec<String>,
     /// Span names; rows refer to them by index.
     pub names: Vec<String>,
-    /// The span that failed first.
+    /// The span in which the error that ended the request began.
     pub first_error: Option<FirstErrorRow>,
     /// The critical path: the spans that the end of the trace waited for, in order of time.
     pub critical_path: SegmentColumns,
@@ -65,7 +94,7 @@ pub struct OutlineGap {
     pub wait_nanos: i64,
 }
 
-/// The span that failed first.
+/// The span in which the error that ended the request began.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FirstErrorRow {

@@ -217,7 +217,7 @@ async fn open(source: &Source, form: Form, id: TraceId) -> Result<OpenTrace, Loo
         (
             ids,
             skeleton.cuts.clone(),
-            skeleton.is_too_large,
+            skeleton.is_too_large(),
             skeleton.into_pieces(),
         )
     };

@@ -79,7 +79,7 @@ async fn summary(
     let is_complete = trace.is_complete();
     let summarise = move |skeleton: Skeleton| {
         let mut lacks = Vec::from_iter(what_lacks(is_complete, &skeleton.cuts.names()));
-        let orphan_span_count = if skeleton.is_too_large {
+        let orphan_span_count = if skeleton.is_too_large() {
             lacks.push("it has too many spans to count those without a parent".to_owned());
             0
         } else {

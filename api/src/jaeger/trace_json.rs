@@ -15,7 +15,7 @@ use spandrel_model::otlp::{RawContext, RawSpan, service_of, visit_spans, with_va
 use super::answer::short_id;
 use super::skeleton::ShownIds;
 use super::span_json::{JaegerSpan, process};
-use crate::analysis::outline::UnreadableSpans;
+use crate::analysis::spans::UnreadableSpans;
 use crate::limits::MAX_JAEGER_PROCESSES_BYTES;
 
 /// A trace that is being written.

@@ -124,6 +124,8 @@ fn row(outline: &Outline, at: usize, critical_nanos: Option<i64>) -> Value {
         "parent": row.parent,
         "service": row.service.and_then(|index| outline.services.get(index)),
         "name": row.name.and_then(|index| outline.names.get(index)),
+        "label": outline.label_of(row),
+        "recovered": row.recovered_attempts.map(|attempts| json!({"attempts": attempts})),
         "kind": row.name.map(|_| kind_word(row.kind)),
         "startMs": ms(row.start_nanos),
         "durationMs": ms(row.duration_nanos),

@@ -49,7 +49,7 @@ test("the first page names a missing table, an exception in a job and a query in
       [
         `20 ${TABLE} in catalog SELECT · ${first}`,
         `8 ${JOB} in worker run/shop.send_receipt · ${first}`,
-        `3 HTTP 404 in storefront GET · ${first}`,
+        `3 HTTP 404 (at catalog:8000) in storefront GET · ${first}`,
       ],
     );
     assert.deepEqual(await entries(page, "Repeated calls"), [

@@ -20,7 +20,10 @@ impl Label {
         let (service, name) = outline.names_of(line.row);
         let label = Self {
             service: escape(service),
-            name: escape(name),
+            name: match outline.label_of(line.row) {
+                Some(label) => escape(&format!("{name} {label}")),
+                None => escape(name),
+            },
             count: String::new(),
             took: None,
             style: service_style(service),
@@ -37,7 +40,13 @@ impl Label {
                 took: Some(total_nanos.into()),
                 ..label
             },
-            (Content::Span { is_ahead: true, .. }, _) => Self {
+            (
+                Content::Span {
+                    is_backwards: false,
+                    ..
+                },
+                _,
+            ) => Self {
                 took: Some(line.row.duration_nanos.into()),
                 ..label
             },

@@ -28,6 +28,10 @@ pub(super) struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
+    pub(super) fn is_error(&self) -> bool {
+        matches!(self.row.content, Content::Span { is_error: true, .. })
+    }
+
     pub(super) fn span(&self) -> Option<&'a Span> {
         self.sent.map(|sent| sent.span)
     }

@@ -262,7 +262,7 @@ impl<'d> Canvas<'d> {
         let took = label.took.map_or(String::new(), format_duration);
         let took = cut(&took, DURATION_WIDTH);
         let lead = padding(&took, DURATION_WIDTH);
-        let (mark, style) = if line.span().is_some_and(is_error) {
+        let (mark, style) = if line.is_error() {
             ("✗", Style::Error)
         } else {
             (" ", label.style)
@@ -299,12 +299,17 @@ impl<'d> Canvas<'d> {
             .map(|status| &status.message)
             .filter(|text| !text.is_empty())
         {
-            let style = if is_error(span) {
+            let style = if line.is_error() {
                 Style::Error
             } else {
                 Style::Dim
             };
             self.detail(line, style, &format!("status: {}", escape(message)));
+        }
+        match line.row.recovered_attempts {
+            Some(1) => self.detail(line, Style::Dim, "recovered"),
+            Some(last) => self.detail(line, Style::Dim, &format!("recovered at attempt {last}")),
+            None => {}
         }
         if line.row.is_cycle {
             self.detail(line, Style::Dim, "its parents lead back to itself");
@@ -399,7 +404,7 @@ impl<'d> Canvas<'d> {
         };
         let hidden_spans = hidden.iter().map(spans).sum::<usize>();
         if hidden_spans > 0 {
-            let is_failed = |line: &&Line| line.span().is_some_and(is_error);
+            let is_failed = |line: &&Line| line.is_error();
             let text = format!(
                 "{} not drawn, {} among them: --limit-spans draws more",
                 counted(hidden_spans, "span", "spans"),
@@ -483,10 +488,6 @@ fn below(line: &Line, room: usize) -> String {
         .collect();
     out.push_str("  ");
     out.chars().take(room).collect()
-}
-
-fn is_error(span: &Span) -> bool {
-    span.status.as_ref().is_some_and(|status| status.code == 2)
 }
 
 fn hex(bytes: &[u8]) -> String {

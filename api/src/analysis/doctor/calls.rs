@@ -5,11 +5,15 @@ use std::collections::BTreeSet;
 
 use spandrel_model::ids::TraceId;
 
+use super::address::{Address, Key, name_key};
 use super::check::Check;
 use super::findings::{Example, Fault, Findings};
-use super::names::{Name, Names};
-use super::spans::{Facts, Key, TraceSpans, name_key};
-use crate::limits::{CALL_TOLERANCE_NANOS, MAX_CALL_CANDIDATES, MAX_LOOSE_ENDS};
+use super::spans::{Facts, TraceSpans};
+use crate::analysis::spans::{Name, Names};
+use crate::limits::{
+    CALL_TOLERANCE_NANOS, MAX_CALL_CANDIDATES, MAX_EXAMINED_NAMES, MAX_LOOSE_ENDS,
+    TIME_TOLERANCE_NANOS,
+};
 
 /// One end of a call, whose other end is not in its trace.
 #[derive(Debug)]
@@ -19,8 +23,14 @@ struct End {
     start: u64,
     end: u64,
     service: Name,
+    address: Address,
+}
+
+impl End {
     /// The called service and the path. Two ends of a call have at least one in common.
-    keys: [Option<Key>; 2],
+    fn keys(&self) -> impl Iterator<Item = Key> {
+        self.address.service.into_iter().chain(self.address.path)
+    }
 }
 
 /// The loose ends of all examined traces.
@@ -36,27 +46,22 @@ pub(super) struct Calls {
 impl Calls {
     /// Notes a client span without children.
     pub(super) fn add_client(&mut self, trace: &TraceSpans, span: &Facts) {
-        if span.peer.or(span.path).is_some() {
-            let end = self.end(trace, span, span.peer, self.clients.len());
+        if span.own.address.service.or(span.own.address.path).is_some() {
+            let end = self.end(trace, span, self.clients.len());
             self.clients.extend(end);
         }
     }
 
     /// Notes a server span without a parent.
     pub(super) fn add_server(&mut self, trace: &TraceSpans, span: &Facts) {
-        let called = name_key(trace.names.text(span.service));
-        let end = self.end(trace, span, Some(called), self.servers.len());
+        let end = self.end(trace, span, self.servers.len());
         self.servers.extend(end);
     }
 
-    fn end(
-        &mut self,
-        trace: &TraceSpans,
-        span: &Facts,
-        called: Option<Key>,
-        held: usize,
-    ) -> Option<End> {
-        let service = self.services.number(trace.names.text(span.service));
+    fn end(&mut self, trace: &TraceSpans, span: &Facts, held: usize) -> Option<End> {
+        let service = self
+            .services
+            .number_within(MAX_EXAMINED_NAMES, trace.service(span));
         let service = service.filter(|_| held < MAX_LOOSE_ENDS);
         self.is_cut |= service.is_none();
         Some(End {
@@ -65,7 +70,7 @@ impl Calls {
             start: span.start,
             end: span.end,
             service: service?,
-            keys: [called, span.path],
+            address: span.own.address,
         })
     }
 
@@ -75,6 +80,7 @@ impl Calls {
         self.servers.sort_by_key(|server| server.start);
         let mut begun = BegunCalls {
             clients: &self.clients,
+            services: self.services.texts().map(name_key).collect(),
             count: 0,
             unpaired: BTreeSet::new(),
         };
@@ -100,6 +106,7 @@ impl Calls {
 struct BegunCalls<'a> {
     /// All clients, sorted by start.
     clients: &'a [End],
+    services: BTreeSet<Key>,
     /// The number of those that have started.
     count: usize,
     /// Each key of an unpaired one, with its end and its index.
@@ -118,18 +125,30 @@ impl<'a> BegunCalls<'a> {
             self.count += 1;
         }
         let earliest = server.end.saturating_sub(CALL_TOLERANCE_NANOS);
-        let candidates = server.keys.into_iter().flatten().flat_map(|key| {
+        let candidates = server.keys().flat_map(|key| {
             let around = (key, earliest, 0)..=(key, u64::MAX, usize::MAX);
             self.unpaired.range(around).take(MAX_CALL_CANDIDATES)
         });
+        // A call that encloses the server span comes first, even if it has spent a long time on connecting.
         let distance = |at: &usize| {
-            let starts = clients[*at].start.abs_diff(server.start);
-            starts.saturating_add(clients[*at].end.abs_diff(server.end))
+            let End { start, end, .. } = clients[*at];
+            let overhang = start
+                .saturating_sub(server.start)
+                .max(server.end.saturating_sub(end));
+            let apart = start
+                .abs_diff(server.start)
+                .saturating_add(end.abs_diff(server.end));
+            (overhang > TIME_TOLERANCE_NANOS.unsigned_abs(), apart)
         };
         let best = candidates
             .map(|(_, _, at)| *at)
             .filter(|at| clients[*at].service != server.service)
             .filter(|at| clients[*at].trace_id != server.trace_id)
+            .filter(|at| {
+                clients[*at]
+                    .address
+                    .may_reach(&server.address, &self.services)
+            })
             .min_by_key(distance)?;
         for entry in entries(&clients[best], best) {
             self.unpaired.remove(&entry);
@@ -139,6 +158,5 @@ impl<'a> BegunCalls<'a> {
 }
 
 fn entries(client: &End, at: usize) -> impl Iterator<Item = (Key, u64, usize)> {
-    let keys = client.keys.into_iter().flatten();
-    keys.map(move |key| (key, client.end, at))
+    client.keys().map(move |key| (key, client.end, at))
 }

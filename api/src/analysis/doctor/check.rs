@@ -18,6 +18,8 @@ pub enum Check {
     MissingRoot,
     /// A server span starts outside of the call that it answers.
     ClockSkew,
+    /// Calls begin new traces while their own service handles requests.
+    LostContext,
 }
 
 impl Check {
@@ -29,6 +31,7 @@ impl Check {
         Self::UnknownService,
         Self::MissingRoot,
         Self::ClockSkew,
+        Self::LostContext,
     ];
 
     /// The name in findings.
@@ -41,12 +44,13 @@ impl Check {
             Self::UnknownService => PropagationCheck::UnknownService.as_str(),
             Self::MissingRoot => "missing_root",
             Self::ClockSkew => "clock_skew",
+            Self::LostContext => "lost_context",
         }
     }
 
     pub(super) fn severity(self) -> &'static str {
         match self {
-            Self::MissingRoot | Self::ClockSkew => "warning",
+            Self::MissingRoot | Self::ClockSkew | Self::LostContext => "warning",
             _ => "error",
         }
     }
@@ -73,6 +77,9 @@ impl Check {
             Self::MissingRoot => {
                 format!("Traces that reach {service} lack the span that started them.")
             }
+            Self::LostContext => format!(
+                "Calls of {service} begin new traces while it handles requests, so it seems to lose their context."
+            ),
             Self::ClockSkew => format!(
                 "Spans of {service} start outside of the calls from {peer} that they answer, so the clocks seem to differ."
             ),
@@ -94,6 +101,9 @@ impl Check {
             Self::UnknownService => "Set OTEL_SERVICE_NAME in that program.",
             Self::MissingRoot => {
                 "Let the proxy or browser that starts these traces export its spans."
+            }
+            Self::LostContext => {
+                "Pass the context on to threads, pools and callbacks, and load the SDK first."
             }
             Self::ClockSkew => "Synchronise the clocks of both services' machines.",
         }

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 
 use spandrel_model::amount::counted;
-use spandrel_model::batch::SpanKind;
 use spandrel_model::limits::UNKNOWN_SERVICE;
-use spandrel_model::span_tree::{Subject, TreeNode, TreeSpan, span_tree};
+use spandrel_model::meaning::Role;
 
 use super::calls::Calls;
 use super::check::Check;
 use super::findings::{Example, Fault, Findings};
-use super::spans::{Facts, TraceSpans};
+use super::spans::{Examined, Facts, TraceSpans};
+use super::strays::Strays;
+use crate::analysis::spans::Table;
 use crate::dto::Finding;
 use crate::limits::{MAX_EXAMINED_SPANS, MAX_FINDINGS_OF_A_CHECK, SKEW_TOLERANCE_NANOS};
 
@@ -19,6 +20,7 @@ use crate::limits::{MAX_EXAMINED_SPANS, MAX_FINDINGS_OF_A_CHECK, SKEW_TOLERANCE_
 pub(super) struct Examination {
     findings: Findings,
     calls: Calls,
+    strays: Strays,
     examined: u32,
     too_large: u32,
     cut: u32,
@@ -58,13 +60,14 @@ struct Placed<'a> {
 
 impl Examination {
     /// Examines a trace, all of whose stored spans were read.
-    pub(super) fn add(&mut self, trace: &TraceSpans) {
-        if trace.is_too_large {
+    pub(super) fn add(&mut self, mut trace: TraceSpans) {
+        if trace.is_too_large() {
             self.too_large += 1;
             return;
         }
         self.examined += 1;
-        let tree = Tree::of(&trace.facts);
+        trace.table.place_untimed();
+        let (trace, tree) = (&trace, Tree::of(&trace.table));
         for placed in &tree.spans {
             self.check_present(trace, placed);
         }
@@ -74,7 +77,7 @@ impl Examination {
             return;
         }
         // Only the failed spans of a refused request are stored, and nothing marks them.
-        let may_lack_spans = trace.facts.iter().all(|span| span.has_failed);
+        let may_lack_spans = trace.table.spans.iter().all(|span| span.is_error);
         let mut is_doubtful = false;
         for placed in &tree.spans {
             let span = placed.span;
@@ -84,18 +87,23 @@ impl Examination {
                 }
                 Some(check) => {
                     let queue = (check == Check::UnlinkedConsumer).then_some(span.queue);
-                    let peer = queue.map_or("", |queue| trace.names.text(queue));
+                    let peer = queue.map_or("", |queue| trace.table.queues.text(queue));
                     self.findings.add(&fault(check, trace, span, peer));
                 }
                 None => {}
             }
-            match (span.kind, placed.parent) {
+            if span.has_time()
+                && (span.role == Role::Serve || span.own.handles || span.role.is_outgoing())
+            {
+                self.strays.add(trace, span);
+            }
+            match (span.role, placed.parent) {
                 _ if !span.has_time() => {}
                 // A root with a link has got the context, and begins a trace on purpose.
-                (SpanKind::Server, Parent::None) if !span.has_link => {
+                (Role::Serve, Parent::None) if !span.own.has_link => {
                     self.calls.add_server(trace, span);
                 }
-                (SpanKind::Client, _) if !may_lack_spans && !tree.parents.contains(&span.id) => {
+                (Role::Call, _) if !may_lack_spans && !tree.parents.contains(&span.id) => {
                     self.calls.add_client(trace, span);
                 }
                 _ => {}
@@ -107,14 +115,14 @@ impl Examination {
     /// Applies the checks that hold even if other spans of the trace were lost.
     fn check_present(&mut self, trace: &TraceSpans, placed: &Placed<'_>) {
         let span = placed.span;
-        if trace.names.text(span.service).starts_with(UNKNOWN_SERVICE) {
+        if trace.service(span).starts_with(UNKNOWN_SERVICE) {
             self.findings
                 .add(&fault(Check::UnknownService, trace, span, ""));
         }
         if let Parent::Span(client) = placed.parent
             && let Some(nanos) = skew_nanos(client, span)
         {
-            let caller = trace.names.text(client.service);
+            let caller = trace.service(client);
             self.findings.add(&Fault {
                 skew_nanos: Some(nanos),
                 ..fault(Check::ClockSkew, trace, span, caller)
@@ -124,6 +132,7 @@ impl Examination {
 
     pub(super) fn finish(mut self) -> Outcome {
         let are_calls_cut = self.calls.is_cut;
+        self.strays.report(&mut self.findings);
         self.calls.pair(&mut self.findings);
         let traces = |count: u32| (count > 0).then(|| counted(count, "trace", "traces"));
         let hints = [
@@ -159,24 +168,21 @@ struct Tree<'a> {
     spans: Vec<Placed<'a>>,
     /// Ids of the spans with children. A span that was sent twice shares the children of its copy.
     parents: BTreeSet<u64>,
-    /// Ids of the spans with a consumer as a child.
-    parents_of_consumers: BTreeSet<u64>,
+    /// Ids of the spans with a consumer inside them, which stands for their message.
+    around_consumers: BTreeSet<u64>,
     /// It has no root, and all its top spans name the same parent.
     lacks_only_root: bool,
 }
 
 impl<'a> Tree<'a> {
-    fn of(facts: &'a [Facts]) -> Self {
-        let nodes = span_tree(&Vec::from_iter(facts.iter().map(tree_span)));
-        let span_of = |node: &TreeNode| match node.subject {
-            Subject::Span(at) => facts.get(at),
-            Subject::Missing(_) => None,
-        };
+    fn of(table: &'a Table<Examined>) -> Self {
+        let nodes = table.tree();
+        let span_of = |node| table.span(node);
         let tops = Vec::from_iter(nodes.iter().filter(|node| node.parent.is_none()));
         let mut tree = Self {
-            spans: Vec::with_capacity(facts.len()),
+            spans: Vec::with_capacity(nodes.len()),
             parents: BTreeSet::new(),
-            parents_of_consumers: BTreeSet::new(),
+            around_consumers: BTreeSet::new(),
             lacks_only_root: matches!(tops[..], [top] if span_of(top).is_none()),
         };
         // A parent precedes its children.
@@ -188,34 +194,36 @@ impl<'a> Tree<'a> {
                 None if node.is_cycle => Parent::Cycle,
                 None => Parent::None,
             };
-            contexts[at] = span.has_link
+            contexts[at] = span.own.has_link
                 || node.parent.is_some_and(|parent| contexts[parent])
                 || brings_context(parent, span);
-            tree.place(Placed {
+            tree.spans.push(Placed {
                 span,
                 parent,
                 has_context: contexts[at],
             });
         }
-        tree
-    }
-
-    fn place(&mut self, placed: Placed<'a>) {
-        if let Parent::Span(parent) = placed.parent {
-            self.parents.insert(parent.id);
-            if placed.span.kind == SpanKind::Consumer {
-                self.parents_of_consumers.insert(parent.id);
+        for Placed { span, parent, .. } in tree.spans.iter().rev() {
+            let Parent::Span(parent) = parent else {
+                continue;
+            };
+            tree.parents.insert(parent.id);
+            let is_inside = parent.service == span.service
+                && !parent.role.is_outgoing()
+                && !span.own.has_remote_parent;
+            let leads_to_consumer =
+                span.role != Role::Serve && tree.around_consumers.contains(&span.id);
+            if is_inside && (span.own.handles || leads_to_consumer) {
+                tree.around_consumers.insert(parent.id);
             }
         }
-        self.spans.push(placed);
+        tree
     }
 
     /// The check that a span fails because its parent or its producer is absent.
     fn absence(&self, placed: &Placed<'_>) -> Option<Check> {
         let span = placed.span;
-        let processes = span.kind == SpanKind::Consumer
-            && !span.is_poll
-            && !self.parents_of_consumers.contains(&span.id);
+        let processes = span.own.needs_sender && !self.around_consumers.contains(&span.id);
         match placed.parent {
             Parent::Missing if self.lacks_only_root => Some(Check::MissingRoot),
             Parent::Missing => Some(Check::OrphanSpan),
@@ -224,48 +232,40 @@ impl<'a> Tree<'a> {
     }
 }
 
-fn tree_span(span: &Facts) -> TreeSpan {
-    TreeSpan {
-        id: span.id,
-        parent_id: span.parent_id,
-        start: span.start,
-        service: span.service,
-        kind: span.kind,
-    }
-}
-
 /// Whether the parent shows that a context came from elsewhere, or may have.
 fn brings_context(parent: Parent<'_>, span: &Facts) -> bool {
     match parent {
         Parent::None => false,
         Parent::Missing | Parent::Cycle => true,
-        Parent::Span(parent) => parent.kind == SpanKind::Producer || parent.service != span.service,
+        Parent::Span(parent) => parent.role == Role::Send || parent.service != span.service,
     }
 }
 
 /// Whether lost spans alone can make a span fail a check of [`Tree::absence`].
 fn depends_on_others(check: Check, span: &Facts) -> bool {
-    check != Check::UnlinkedConsumer || span.is_receive
+    check != Check::UnlinkedConsumer || span.role == Role::Receive
 }
 
 /// The distance from the middle of a call to that of its server span, if that starts outside of the call. A caller that
-/// failed may have given up before the server began.
+/// failed may have given up before the server began, and a one-way call does not wait for it.
 fn skew_nanos(client: &Facts, server: &Facts) -> Option<i64> {
-    let is_call = (client.kind, server.kind) == (SpanKind::Client, SpanKind::Server)
-        && client.service != server.service
+    let is_call = matches!(
+        (client.role, server.role),
+        (Role::Call | Role::Query, Role::Serve)
+    ) && client.service != server.service
         && client.has_time()
         && server.has_time();
     let is_early = client.start.saturating_sub(server.start) > SKEW_TOLERANCE_NANOS;
     let is_late = server.start.saturating_sub(client.end) > SKEW_TOLERANCE_NANOS;
     let middle = |span: &Facts| i64::try_from(span.start.midpoint(span.end)).unwrap_or(i64::MAX);
-    (is_call && (is_early || is_late && !client.has_failed))
+    (is_call && (is_early || is_late && !client.is_error && client.waits_for(server)))
         .then(|| middle(server) - middle(client))
 }
 
 fn fault<'a>(check: Check, trace: &'a TraceSpans, span: &Facts, peer: &'a str) -> Fault<'a> {
     Fault {
         check,
-        service: trace.names.text(span.service),
+        service: trace.service(span),
         peer,
         example: Example {
             trace_id: trace.trace_id,

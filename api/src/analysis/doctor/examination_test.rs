@@ -2,7 +2,7 @@
 
 use opentelemetry_proto::tonic::trace::v1::span::Link;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
-use spandrel_model::ids::{TenantId, TraceId};
+use spandrel_model::ids::TraceId;
 use spandrel_model::otlp::CUT_KEY;
 use spandrel_test_spans::{encoded, of_service, text};
 
@@ -89,15 +89,14 @@ fn trace_id(number: usize) -> TraceId {
 fn read(number: usize, spans: Vec<Sent>) -> TraceSpans {
     let mut trace = TraceSpans::new(trace_id(number));
     let resources = spans.into_iter().map(|sent| of_service(&sent.0, [sent.1]));
-    let tenant = TenantId::default();
-    trace.add(tenant, encoded(resources).into()).unwrap();
+    trace.add(&encoded(resources)).unwrap();
     trace
 }
 
 fn examine(traces: impl IntoIterator<Item = Vec<Sent>>) -> Outcome {
     let mut examination = Examination::default();
     for (number, spans) in traces.into_iter().enumerate() {
-        examination.add(&read(number, spans));
+        examination.add(read(number, spans));
     }
     examination.finish()
 }
@@ -243,6 +242,13 @@ fn a_server_span_pairs_with_the_closest_call() {
     let outcome = examine([client(70, 110), client(100, 140), client(0, 900), server]);
     let caller = &outcome.findings[0].examples[0].other_trace_id;
     assert_eq!(*caller, Some(trace_id(1).to_string()));
+
+    // A first call took long to connect, and its server span was paired with the next call.
+    let server = |at| vec![span("pay", SERVER, 1, 0).during(at, at)];
+    assert_finds(
+        [client(0, 74), server(62), client(90, 98), server(130)],
+        &["broken_call pay shop x2"],
+    );
 }
 
 #[test]
@@ -285,13 +291,13 @@ fn spans_that_spandrel_has_not_taken_are_no_findings() {
 /// A trace of `count` copies of a span, with the ids and parents that `ids` gives for 1 to `count`.
 fn copies(of: Sent, count: usize, ids: impl Fn(u64) -> (u64, u64)) -> TraceSpans {
     let mut trace = read(0, vec![of]);
-    let first = trace.facts[0];
+    let first = trace.table.spans[0];
     let copy = |number| {
         let mut span = first;
         (span.id, span.parent_id) = ids(number);
         span
     };
-    trace.facts = (1..=count as u64).map(copy).collect();
+    trace.table.spans = (1..=count as u64).map(copy).collect();
     trace
 }
 
@@ -301,9 +307,9 @@ fn chains_cycles_and_repeated_ids_of_the_largest_size_are_examined() {
     let (most, last) = (MAX_EXAMINED_SPANS, MAX_EXAMINED_SPANS as u64);
     let mut examination = Examination::default();
     let process = || consumer(1, 0, "process");
-    examination.add(&copies(process(), most, |id| (id, id - 1)));
-    examination.add(&copies(process(), most, |id| (id, id % last + 1)));
-    examination.add(&copies(process(), most, |_| (1, 1)));
+    examination.add(copies(process(), most, |id| (id, id - 1)));
+    examination.add(copies(process(), most, |id| (id, id % last + 1)));
+    examination.add(copies(process(), most, |_| (1, 1)));
     let outcome = examination.finish();
     assert_eq!(lines(&outcome), ["unlinked_consumer mail orders x1"]);
     assert_eq!((outcome.examined_traces, outcome.gaps.len()), (3, 0));
@@ -313,11 +319,11 @@ fn chains_cycles_and_repeated_ids_of_the_largest_size_are_examined() {
 fn simultaneous_calls_pair_once_and_too_many_are_named() {
     let client = |service| span(service, CLIENT, 1, 0).with("peer.service", "pay");
     let mut examination = Examination::default();
-    examination.add(&copies(client("shop"), 5_000, |id| (id, 0)));
-    examination.add(&copies(client("pay"), MAX_LOOSE_ENDS, |id| (id, 0)));
+    examination.add(copies(client("shop"), 5_000, |id| (id, 0)));
+    examination.add(copies(client("pay"), MAX_LOOSE_ENDS, |id| (id, 0)));
     let mut servers = copies(span("pay", SERVER, 1, 0), 6_000, |id| (id, 0));
     servers.trace_id = trace_id(1);
-    examination.add(&servers);
+    examination.add(servers);
     let outcome = examination.finish();
     assert_eq!(lines(&outcome), ["broken_call pay shop x5000"]);
     assert!(outcome.gaps[0].starts_with("too many calls"));
@@ -344,7 +350,102 @@ fn traces_and_findings_beyond_the_limits_are_named() {
 
     let mut full = copies(span("a", INTERNAL, 1, 0), MAX_EXAMINED_SPANS, |id| (id, 0));
     let one_more = encoded([of_service("a", [span("a", INTERNAL, 1, 0).1])]);
-    let tenant = TenantId::default();
-    full.add(tenant, one_more.into()).unwrap();
-    assert!(full.is_too_large);
+    full.add(&one_more).unwrap();
+    assert!(full.is_too_large());
+}
+
+/// A timer's job was an unlinked consumer, and a one-way message looked like a wrong clock.
+#[test]
+fn jobs_one_way_messages_and_senders_of_the_kind_client_are_sound() {
+    let job = vec![span("mail", CONSUMER, 1, 0).with("faas.trigger", "timer")];
+    let one_way = vec![
+        span("hub", CLIENT, 1, 0).during(2, 2),
+        span("push", SERVER, 1, 0).during(27, 27),
+    ];
+    let sender = span("mail", CLIENT, 1, 0).with("messaging.operation.type", "send");
+    let wrapped = vec![
+        receive_of_two(),
+        span("mail", INTERNAL, 2, 1),
+        consumer(3, 2, "process").linked_to(7),
+    ];
+    assert_finds(
+        [
+            job,
+            one_way,
+            vec![sender, consumer(2, 1, "process")],
+            wrapped,
+        ],
+        &[],
+    );
+}
+
+/// Calls of gRPC to an address were never paired, and equal paths were paired on any hosts.
+#[test]
+fn a_call_pairs_by_its_procedure_and_not_with_an_unrelated_host() {
+    let trace = |span: Sent, attributes: &str| {
+        let pairs = attributes
+            .split(' ')
+            .filter_map(|pair| pair.split_once('='));
+        vec![pairs.fold(span, |span, (key, value)| span.with(key, value))]
+    };
+    for (client, server, findings) in [
+        (
+            "server.address=10.0.0.7 rpc.method=a.Pay/Do",
+            "rpc.service=a.Pay rpc.method=Do",
+            1,
+        ),
+        (
+            "server.address=10.0.0.7 rpc.method=a.Tax/Do",
+            "rpc.service=a.Pay rpc.method=Do",
+            0,
+        ),
+        ("url.full=https://api.psp.example/a", "url.path=/a", 0),
+        (
+            "url.full=https://api.psp.example/a",
+            "url.path=/a http.host=api.psp.example",
+            1,
+        ),
+        (
+            "url.full=http://tax/a",
+            "url.path=/a server.address=billing",
+            0,
+        ),
+        ("url.full=http://pay.shop/a", "url.path=/a", 1),
+        (
+            "url.full=http://localhost:81/a",
+            "http.url=http://127.0.0.1:81/a",
+            1,
+        ),
+        (
+            "url.full=http://localhost:82/a",
+            "http.url=http://127.0.0.1:81/a",
+            0,
+        ),
+    ] {
+        let outcome = examine([
+            trace(span("shop", CLIENT, 1, 0), client),
+            trace(span("pay", SERVER, 1, 0), server),
+        ]);
+        assert_eq!(outcome.findings.len(), findings, "{client} {server}");
+    }
+}
+
+/// A pool of threads lost the context, and the doctor found nothing.
+#[test]
+fn calls_that_follow_requests_have_lost_their_context_and_those_of_a_timer_have_not() {
+    let traces = |request_every: u64, call_every: u64| {
+        let request =
+            move |n| span("shop", SERVER, 1, 0).during(n * request_every, n * request_every + 100);
+        let call =
+            move |n| span("shop", CLIENT, 1, 0).during(n * call_every + 5, n * call_every + 9);
+        (0..10_000 / request_every)
+            .map(request)
+            .chain((0..10_000 / call_every).map(call))
+            .map(|span| vec![span])
+    };
+    assert_finds(traces(500, 2_000), &["lost_context shop  x5"]);
+    assert_finds(traces(50, 50), &["lost_context shop  x200"]);
+    assert_finds(traces(500, 170), &[]);
+    assert_finds(traces(50, 1_000), &[]);
+    assert_eq!(size_of::<super::spans::Facts>(), 72);
 }

@@ -13,7 +13,6 @@ use super::spans::TraceSpans;
 use crate::analysis::budget::Budget;
 use crate::analysis::distinct::DistinctReader;
 use crate::analysis::hints::deleted_drops;
-use crate::analysis::outline::UnreadableSpans;
 use crate::analysis::slots::{Analysis, AnalysisSlots, offloaded};
 use crate::dto::Finding;
 use crate::input::doctor::DoctorRequest;
@@ -76,7 +75,7 @@ pub(crate) async fn diagnose(
 
 /// The result of fetching a trace.
 enum Fetched {
-    Whole(TraceSpans),
+    Whole(Box<TraceSpans>),
     Open,
     /// Spans on these nodes could not be read.
     Partly(Vec<MissingPart>),
@@ -116,7 +115,7 @@ impl Reading {
             self.unread -= 1;
             match fetched {
                 Ok(Fetched::Whole(trace)) => {
-                    analysis = analysis.step(move |state| state.add(&trace)).await?;
+                    analysis = analysis.step(move |state| state.add(*trace)).await?;
                 }
                 Ok(Fetched::Open) => self.unfinished += 1,
                 Ok(Fetched::Deleted) => self.deleted += 1,
@@ -180,16 +179,15 @@ async fn fetch(
     }
     let mut trace = TraceSpans::new(trace_id);
     let mut reader = DistinctReader::new(answer.reader);
-    while !trace.is_too_large
+    while !trace.is_too_large()
         && let Some(piece) = reader.next().await?
     {
-        let tenant = tenant.clone();
         trace = offloaded(move || {
-            trace.add(tenant, piece).map_err(UnreadableSpans::because)?;
+            trace.add(&piece)?;
             Ok(trace)
         })
         .await?;
     }
     trace.is_cut |= !reader.into_cuts().names().is_empty();
-    Ok(Fetched::Whole(trace))
+    Ok(Fetched::Whole(Box::new(trace)))
 }

@@ -4,21 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use spandrel_model::batch::{SpanKind, StatusCode};
+use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TraceId, UnixNanos};
-use spandrel_model::otlp::{RawSpan, link_target, linked_span, links_of, service_of, visit_spans};
+use spandrel_model::meaning::Role;
+use spandrel_model::otlp::{link_target, linked_span, links_of};
 use spandrel_model::ports::{TraceAnswer, TraceExtent, TraceReader};
 use spandrel_model::search::{Receipt, TraceState};
 
 use crate::analysis::distinct::DistinctReader;
-use crate::analysis::outline::{Names, UnreadableSpans, id_number};
-use crate::analysis::queue::queue_of;
 use crate::analysis::slots::offloaded;
+use crate::analysis::spans::{Decoded, Span, Table, decode, id_number};
 use crate::limits::{FLOW_MEMORY_BYTES, MAX_FLOW_TRACE_LINKS};
-
-/// Bytes that an interned text takes besides its letters.
-const TEXT_OVERHEAD_BYTES: usize = 64;
 
 /// The bytes that the digests of one flow may still take.
 #[derive(Debug, Clone)]
@@ -40,19 +37,8 @@ impl Allowance {
     }
 }
 
-/// One span.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Mark {
-    pub(super) id: u64,
-    pub(super) parent_id: u64,
-    pub(super) start: u64,
-    /// Never before the start.
-    pub(super) end: u64,
-    /// Numbers of [`Digest::texts`].
-    pub(super) service: usize,
-    pub(super) queue: usize,
-    pub(super) kind: SpanKind,
-}
+/// One span. A flow needs no columns of its own.
+pub(super) type Mark = Span<()>;
 
 /// A link to another trace.
 #[derive(Debug, Clone, Copy)]
@@ -71,12 +57,11 @@ pub(super) struct Digest {
     pub(super) root_operation: String,
     pub(super) root_is_guessed: bool,
     pub(super) error_count: u32,
-    /// Sorted by id, with a producer before other spans of its id.
-    pub(super) spans: Vec<Mark>,
+    /// Sorted by id, with a sender before other spans of its id.
+    pub(super) table: Table<()>,
     /// Sorted by the start of their owners.
     pub(super) links: Vec<Link>,
-    pub(super) texts: Names,
-    /// Spans or links were left out. The fields before `spans` still count them.
+    /// Spans or links were left out. The fields before `table` still count them.
     pub(super) is_cut: bool,
     /// The limits that have rejected spans of it, with their links.
     pub(super) cut_by: Vec<String>,
@@ -85,8 +70,11 @@ pub(super) struct Digest {
 impl Digest {
     /// The span with this id.
     pub(super) fn span(&self, id: u64) -> Option<&Mark> {
-        let at = self.spans.partition_point(|span| span.id < id);
-        self.spans.get(at).filter(|span| span.id == id && id != 0)
+        let at = self.table.spans.partition_point(|span| span.id < id);
+        self.table
+            .spans
+            .get(at)
+            .filter(|span| span.id == id && id != 0)
     }
 }
 
@@ -126,9 +114,8 @@ impl Digester {
                 root_operation: String::new(),
                 root_is_guessed: false,
                 error_count: 0,
-                spans: Vec::new(),
+                table: Table::default(),
                 links: Vec::new(),
-                texts: Names::default(),
                 is_cut: false,
                 cut_by: Vec::new(),
             },
@@ -150,22 +137,15 @@ impl Digester {
 
     fn add(&mut self, piece: &[u8]) -> Result<(), PortError> {
         self.receipt.inspected_bytes += piece.len() as u64;
-        // Consecutive spans often share a resource.
-        let mut of_last: Option<(&[u8], &str)> = None;
-        let visited = visit_spans(piece, &mut |context, message| {
-            let service = match of_last {
-                Some((resource, service)) if std::ptr::eq(resource, context.resource) => service,
-                _ => service_of(context.resource),
-            };
-            of_last = Some((context.resource, service));
-            let span = RawSpan::read(message);
-            self.count(&span, service);
-            self.digest.is_cut |= self.keep(&span, service, message).is_none();
-        });
-        Ok(visited.map_err(UnreadableSpans::because)?)
+        Ok(decode(piece, |span| {
+            self.count(span);
+            self.digest.is_cut |= self.keep(span).is_none();
+        })?)
     }
 
-    fn count(&mut self, span: &RawSpan<'_>, service: &str) {
+    fn count(&mut self, decoded: &Decoded<'_>) {
+        let (span, service, is_untimed) =
+            (&decoded.raw, decoded.service, decoded.meaning.is_untimed);
         self.receipt.inspected_spans += 1;
         let digest = &mut self.digest;
         let is_error = span.status == StatusCode::Error;
@@ -174,9 +154,12 @@ impl Digester {
             start: UnixNanos(span.start),
             end: UnixNanos(span.end.max(span.start)),
         };
-        self.extent = Some(self.extent.map_or(own, |extent| extent.joined(own)));
+        if !is_untimed {
+            self.extent = Some(self.extent.map_or(own, |extent| extent.joined(own)));
+        }
         let has_parent = id_number(span.parent_id) != 0;
-        let rank = (has_parent, span.start, id_number(span.span_id));
+        let start = if is_untimed { u64::MAX } else { span.start };
+        let rank = (has_parent, start, id_number(span.span_id));
         if self
             .root
             .is_none_or(|root| (rank, service) < (root, &*digest.root_service))
@@ -189,20 +172,11 @@ impl Digester {
     }
 
     /// Keeps a span with its links. Returns `None` if a limit has left something out.
-    fn keep(&mut self, span: &RawSpan<'_>, service: &str, message: &[u8]) -> Option<()> {
-        self.allowance.take(size_of::<Mark>())?;
-        let owner = Mark {
-            id: id_number(span.span_id),
-            parent_id: id_number(span.parent_id),
-            start: span.start,
-            end: span.end.max(span.start),
-            service: self.number(service)?,
-            queue: self.number(&queue_of(message, span.kind).unwrap_or_default())?,
-            kind: span.kind,
-        };
-        self.digest.spans.push(owner);
+    fn keep(&mut self, span: &Decoded<'_>) -> Option<()> {
+        self.allowance.take(self.digest.table.bytes_for(span))?;
+        let owner = *self.digest.table.push(span, || ())?;
         let mut is_whole = true;
-        for link in links_of(message) {
+        for link in links_of(span.message) {
             is_whole &= self.keep_link(owner, link).is_some();
         }
         is_whole.then_some(())
@@ -224,21 +198,14 @@ impl Digester {
         Some(())
     }
 
-    fn number(&mut self, text: &str) -> Option<usize> {
-        let texts = &mut self.digest.texts;
-        texts.known(text).or_else(|| {
-            self.allowance.take(TEXT_OVERHEAD_BYTES + text.len())?;
-            Some(texts.number(text))
-        })
-    }
-
     /// `extent` is the one that searches use. A node of version 0.1 gives none.
     fn finish(self, extent: Option<TraceExtent>) -> (Digest, Receipt) {
         let mut digest = self.digest;
         digest.extent = extent.or(self.extent).unwrap_or(digest.extent);
-        let place = |span: &Mark| (span.id, span.kind != SpanKind::Producer, span.start);
-        digest.spans.sort_unstable_by_key(place);
-        digest.spans.shrink_to_fit();
+        digest.table.place_untimed();
+        let place = |span: &Mark| (span.id, span.role != Role::Send, span.start);
+        digest.table.spans.sort_unstable_by_key(place);
+        digest.table.spans.shrink_to_fit();
         let links = &mut digest.links;
         links.sort_by_key(|link| (link.owner.start, link.owner.id));
         links.shrink_to_fit();

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::meaning::Role;
 
 use super::digest::{Digest, Link, Mark};
 use super::walk::Member;
@@ -46,11 +46,10 @@ pub(super) fn handovers(members: &BTreeMap<TraceId, Member>) -> (Vec<Handover>, 
 
 /// The consumers whose parents are producers, by start, each as a link into its own trace.
 fn consumers(trace_id: TraceId, digest: &Digest) -> impl Iterator<Item = Link> {
-    let is_producer = |span: &Mark| span.kind == SpanKind::Producer;
-    let is_handed_over = |span: &&Mark| {
-        span.kind == SpanKind::Consumer && digest.span(span.parent_id).is_some_and(is_producer)
-    };
-    let mut spans: Vec<&Mark> = digest.spans.iter().filter(is_handed_over).collect();
+    let is_producer = |span: &Mark| span.role == Role::Send;
+    let is_handed_over =
+        |span: &&Mark| span.role.consumes() && digest.span(span.parent_id).is_some_and(is_producer);
+    let mut spans: Vec<&Mark> = digest.table.spans.iter().filter(is_handed_over).collect();
     spans.sort_by_key(|span| span.start);
     spans.into_iter().map(move |span| Link {
         owner: *span,
@@ -65,7 +64,7 @@ fn handover(
     link: &Link,
     source: Option<&Digest>,
 ) -> Handover {
-    let from = source.and_then(|source| Some((source.span(link.span_id)?, &source.texts)));
+    let from = source.and_then(|source| Some((source.span(link.span_id)?, &source.table)));
     let end = |trace_id: TraceId, span_id: u64, service: &str, time: Option<u64>| HandoverSpan {
         trace_id: trace_id.to_string(),
         span_id: format!("{span_id:016x}"),
@@ -73,11 +72,11 @@ fn handover(
         time: time.map(UnixNanos).map(Instant),
     };
     let to = link.owner;
-    let queue = match (digest.texts.text(to.queue), from) {
-        ("", Some((span, texts))) => texts.text(span.queue),
+    let queue = match (digest.table.queues.text(to.queue), from) {
+        ("", Some((span, table))) => table.queues.text(span.queue),
         (queue, _) => queue,
     };
-    let sender = from.map_or("", |(span, texts)| texts.text(span.service));
+    let sender = from.map_or("", |(span, table)| table.services.text(span.service));
     let is_own = link.trace_id == trace_id;
     Handover {
         from: end(
@@ -89,7 +88,7 @@ fn handover(
         to: end(
             trace_id,
             to.id,
-            digest.texts.text(to.service),
+            digest.table.services.text(to.service),
             Some(to.start),
         ),
         via: if is_own { "parent" } else { "link" }.to_owned(),

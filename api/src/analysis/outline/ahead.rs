@@ -9,28 +9,25 @@ use crate::limits::MAX_BEYOND_EXTENT_NANOS;
 
 impl Spans {
     /// Moves the times that lie far behind the trace's extent into it, so that the outline begins and ends where a search
-    /// says that the trace does. Call it when all spans are added. Without an extent nothing is moved.
-    #[must_use]
-    pub fn placed_within(mut self, extent: Option<TraceExtent>) -> Self {
-        let Some(extent) = extent else {
-            return self;
-        };
+    /// says that the trace does.
+    pub(super) fn place_ahead(&mut self, extent: TraceExtent) {
         let (first, last) = (extent.start.0.0, extent.end.0.0);
         let is_ahead = |time: u64| time > last.saturating_add(MAX_BEYOND_EXTENT_NANOS);
         // If no other span begins the extent, the receipt of a span with such a start does.
-        let is_begun = self.facts.iter().any(|span| span.start <= first);
+        let is_begun = self.table.spans.iter().any(|span| span.start <= first);
         let received = if is_begun { last } else { first };
-        for span in &mut self.facts {
-            span.is_ahead = is_ahead(span.start) || is_ahead(span.end);
+        for span in &mut self.table.spans {
+            span.own.is_ahead = is_ahead(span.end);
             if is_ahead(span.start) {
                 span.start = received;
-                span.end = span.end.max(received);
+                if std::mem::take(&mut span.own.is_backwards) {
+                    span.end = received;
+                }
             }
             if is_ahead(span.end) {
-                span.end = last;
+                span.end = last.max(span.start);
             }
         }
-        self
     }
 }
 

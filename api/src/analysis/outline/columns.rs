@@ -2,7 +2,8 @@
 
 use super::rows::{Content, Outline, Row};
 use crate::dto::{
-    FirstErrorRow, FoldColumns, RowColumns, RowFlag, SegmentColumns, TraceHead, TraceOutline,
+    AnnotatedOutline, FirstErrorRow, FoldColumns, RecoveredRow, RowColumns, RowFlag,
+    SegmentColumns, TraceHead, TraceOutline,
 };
 use crate::input::time::Instant;
 
@@ -17,14 +18,14 @@ impl Outline {
 
     /// The response for the trace with this head.
     #[must_use]
-    pub fn into_columns(self, mut head: TraceHead) -> TraceOutline {
+    pub fn into_columns(self, mut head: TraceHead) -> AnnotatedOutline {
         head.span_count = self.span_count();
         head.cut_by = self.cut_by;
         let (path, no_critical_path) = match self.critical_path {
             Ok(path) => (path, None),
             Err(reason) => (Vec::new(), Some(reason)),
         };
-        TraceOutline {
+        let outline = TraceOutline {
             head,
             start_time: Instant(self.start),
             duration_nanos: self.duration_nanos,
@@ -49,6 +50,19 @@ impl Outline {
             no_critical_path,
             folds: fold_columns(&self.rows),
             spans: row_columns(&self.rows),
+        };
+        let recovered = self.rows.iter().enumerate().filter_map(|(row, it)| {
+            Some(RecoveredRow {
+                row,
+                attempts: it.recovered_attempts?,
+            })
+        });
+        let labelled = self.rows.iter().filter(|_| !self.labels.is_empty());
+        AnnotatedOutline {
+            outline,
+            row_labels: labelled.map(|row| number(row.label)).collect(),
+            labels: self.labels,
+            recovered: recovered.collect(),
         }
     }
 }
@@ -69,8 +83,6 @@ fn row_columns(rows: &[Row]) -> RowColumns {
     fn column<T>(rows: &[Row], value: impl Fn(&Row) -> T) -> Vec<T> {
         rows.iter().map(value).collect()
     }
-    let number =
-        |number: Option<usize>| number.map_or(-1, |number| i64::try_from(number).unwrap_or(-1));
     let is_aligned = rows.iter().any(|row| row.clock_nanos != 0);
     RowColumns {
         id: ids(rows),
@@ -88,6 +100,10 @@ fn row_columns(rows: &[Row]) -> RowColumns {
             Vec::new()
         },
     }
+}
+
+fn number(number: Option<usize>) -> i64 {
+    number.map_or(-1, |number| i64::try_from(number).unwrap_or(-1))
 }
 
 fn ids(rows: &[Row]) -> String {

@@ -6,9 +6,11 @@ use spandrel_model::ids::{SpanId, UnixNanos};
 use spandrel_model::span_tree::preorder;
 
 use super::clocks::Aligned;
+use super::labels::folded_name;
 use super::own_time::own_nanos;
-use super::spans::{Names, Spans};
+use super::spans::Spans;
 use super::tree::{Subject, Tree};
+use crate::analysis::spans::{Name, Names};
 use crate::dto::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
 use crate::input::time::{Instant, format_duration};
 use crate::limits::MAX_COMPARED_ROWS;
@@ -17,8 +19,8 @@ use crate::limits::MAX_COMPARED_ROWS;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Operation {
     parent: Option<usize>,
-    service: usize,
-    name: usize,
+    service: Name,
+    name: Name,
     kind: u8,
 }
 
@@ -50,10 +52,13 @@ struct Totals {
 pub fn compare(a: &Spans, b: &Spans) -> TraceComparison {
     let mut merged = Merged::default();
     let (a, b) = (merged.add(a, 0), merged.add(b, 1));
-    let services = std::mem::take(&mut merged.services).into_texts();
-    let names = std::mem::take(&mut merged.names).into_texts();
+    let (services, names) = (&merged.services, &merged.names);
     let label = |operation: &Operation| {
-        format!("{} {}", services[operation.service], names[operation.name])
+        format!(
+            "{} {}",
+            services.text(operation.service),
+            names.text(operation.name)
+        )
     };
     let summary = merged.summary(b.duration_nanos.saturating_sub(a.duration_nanos), label);
 
@@ -71,8 +76,8 @@ pub fn compare(a: &Spans, b: &Spans) -> TraceComparison {
         let [a, b] = merged.totals[at];
         ComparedRow {
             depth: depths[at],
-            service: services[operation.service].clone(),
-            name: names[operation.name].clone(),
+            service: services.text(operation.service).to_owned(),
+            name: names.text(operation.name).to_owned(),
             kind: operation.kind,
             a: a.map(Into::into),
             b: b.map(Into::into),
@@ -91,23 +96,34 @@ pub fn compare(a: &Spans, b: &Spans) -> TraceComparison {
 impl Merged {
     /// Adds the spans of one trace, `side` 0 or 1.
     fn add(&mut self, spans: &Spans, side: usize) -> ComparedTrace {
-        let tree = Tree::new(&spans.facts);
-        let aligned = Aligned::new(&tree, &spans.facts);
+        let tree = Tree::new(&spans.table);
+        let aligned = Aligned::new(&tree, &spans.table.spans);
         let own_nanos = own_nanos(&tree, &aligned);
-        let services = self.services.join(&spans.services);
-        let names = self.names.join(&spans.names);
+        let services = Vec::from_iter(
+            spans
+                .table
+                .services
+                .texts()
+                .map(|text| self.services.number(text)),
+        );
+        let names = Vec::from_iter(
+            spans
+                .names
+                .texts()
+                .map(|text| self.names.number(&folded_name(text))),
+        );
         let mut trace = ComparedTrace {
             start_time: Instant(UnixNanos(tree.start)),
             duration_nanos: tree.nodes.iter().map(|node| node.end).max().unwrap_or(0),
-            span_count: tree.spans(&spans.facts).count() + spans.left_out,
-            error_count: tree
-                .spans(&spans.facts)
+            span_count: spans.table.spans.len() + spans.table.left_out,
+            error_count: spans
+                .table
+                .spans
+                .iter()
                 .filter(|span| span.is_error)
                 .count(),
             cut_by: spans.cuts.names(),
-            failed_in: spans
-                .first_failure_in(&tree, &aligned)
-                .map(|(span, _)| span),
+            failed_in: spans.failures(&tree, &aligned).0.map(|(span, _)| span),
             ..ComparedTrace::default()
         };
         // Spans below a missing parent are treated as roots, because only the id of the parent is known.
@@ -117,12 +133,12 @@ impl Merged {
                 operation_of.push(None);
                 continue;
             };
-            let span = &spans.facts[at];
+            let span = &spans.table.spans[at];
             let operation = self.number(Operation {
                 parent: node.parent.and_then(|parent| operation_of[parent]),
-                service: services[span.service],
-                name: names[span.name],
-                kind: span.kind,
+                service: services[span.service as usize],
+                name: names[span.own.name as usize],
+                kind: span.kind as u8,
             });
             operation_of.push(Some(operation));
             self.starts[operation] = self.starts[operation].min(node.start);
@@ -143,8 +159,15 @@ impl Merged {
             .filter(|node| !node.is_cycle)
             .map(|node| node.subject)
         {
-            trace.root_service = spans.services.text(spans.facts[root].service).to_owned();
-            trace.root_name = spans.names.text(spans.facts[root].name).to_owned();
+            trace.root_service = spans
+                .table
+                .services
+                .text(spans.table.spans[root].service)
+                .to_owned();
+            trace.root_name = spans
+                .names
+                .text(spans.table.spans[root].own.name)
+                .to_owned();
         }
         trace
     }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use spandrel_model::span_tree::Children;
 
-use super::clocks::Aligned;
+use super::clocks::{Aligned, ends_by};
 use super::spans::Facts;
 use super::tree::{Node, Subject, Tree};
 
@@ -62,9 +62,10 @@ pub(super) fn critical_path(
         };
         open.child = children.next(child);
         let (start, end) = aligned.times(tree, child);
-        let is_awaited = end <= open.to || waits_for(tree, spans, open.node, child);
+        let is_awaited = end <= open.to || tree.is_awaited(spans, child);
         let (start, end) = (start.max(open.from), end.min(open.to));
-        if is_awaited && end <= open.rest_to && start < end {
+        if is_awaited && start < end && ends_by((start, end), open.rest_to) {
+            let end = end.min(open.rest_to);
             pieces.push(open.piece(end));
             path.push(enter(child, start, end));
         }
@@ -85,13 +86,6 @@ impl Open {
             from,
             to: self.rest_to,
         }
-    }
-}
-
-fn waits_for(tree: &Tree, spans: &[Facts], parent: usize, child: usize) -> bool {
-    match (tree.nodes[parent].subject, tree.nodes[child].subject) {
-        (Subject::Span(parent), Subject::Span(child)) => spans[parent].waits_for(&spans[child]),
-        _ => true,
     }
 }
 

@@ -1,64 +1,194 @@
-//! Finds the span that failed first.
+//! Finds the span in which the error that ended the request began. From the leaves up, each span passes one error on to
+//! its parent: its own, or the one from below that explains it best.
 
 use spandrel_model::ids::SpanId;
+use spandrel_model::meaning::{Failure, Role};
 
-use super::clocks::Aligned;
-use super::fault::Fault;
+use super::clocks::{Aligned, ends_by};
+use super::recovery::{described, recoveries};
 use super::spans::{Facts, Spans};
-use super::tree::{Subject, Tree};
+use super::tree::Tree;
+use crate::analysis::spans::beginning;
 use crate::dto::FailedSpan;
+use crate::limits::MAX_SURVEYED_VALUE_BYTES;
+
+/// An error on its way up the tree.
+#[derive(Clone, Copy)]
+pub(crate) struct Cause<'a> {
+    pub(crate) failure: &'a Failure,
+    pub(super) node: usize,
+    span: &'a Facts,
+    times: (i64, i64),
+    reach: Reach,
+}
+
+/// The better an error explains the failure of a span above it, the greater is its reach.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reach {
+    Recovered,
+    /// A queue, or a server that did not fail, lies between them.
+    Contained,
+    /// It only repeats the code of the response, as the span that sends it does.
+    Echo,
+    Open,
+}
 
 impl Spans {
-    /// The span that the outline names as the first failure.
-    pub(crate) fn first_failure(&self) -> Option<(FailedSpan, &Fault)> {
-        let tree = Tree::new(&self.facts);
-        self.first_failure_in(&tree, &Aligned::new(&tree, &self.facts))
+    /// The span by which the outline names the failure.
+    pub(crate) fn first_failure(&self) -> Option<(FailedSpan, Cause<'_>)> {
+        let tree = Tree::new(&self.table);
+        self.failures(&tree, &Aligned::new(&tree, &self.table.spans))
+            .0
     }
 
-    pub(super) fn first_failure_in(
+    /// That span, and the [`recoveries`] if there is any error.
+    pub(super) fn failures(
         &self,
         tree: &Tree,
         aligned: &Aligned,
-    ) -> Option<(FailedSpan, &Fault)> {
-        let failed = failed_nodes(tree, &self.facts);
-        self.failure_at(tree, first_failure(tree, &failed, aligned)?)
-    }
-
-    pub(super) fn failure_at(&self, tree: &Tree, node: usize) -> Option<(FailedSpan, &Fault)> {
-        let Subject::Span(at) = tree.nodes[node].subject else {
-            return None;
-        };
-        let span = &self.facts[at];
-        let fault = span.fault.as_deref()?;
-        let failed = FailedSpan {
-            span_id: SpanId(span.id.to_be_bytes()).to_string(),
-            kind: span.kind,
-            service: self.services.text(span.service).to_owned(),
-            operation: self.names.text(span.name).to_owned(),
-            message: fault.message.text.clone(),
-            exception_type: fault.exception_type.text.clone(),
-            description: fault.description(),
-        };
-        Some((failed, fault))
+    ) -> (Option<(FailedSpan, Cause<'_>)>, Vec<Option<u32>>) {
+        let spans = &self.table.spans;
+        if !spans.iter().any(|span| span.is_error) {
+            return (None, Vec::new());
+        }
+        let attempts = recoveries(tree, spans, aligned);
+        let cause = cause(tree, spans, aligned, &attempts);
+        (cause.map(|cause| (cause.named(self), cause)), attempts)
     }
 }
 
-/// For each node, whether it or a span below it failed.
-pub(super) fn failed_nodes(tree: &Tree, spans: &[Facts]) -> Vec<bool> {
-    let mut failed = Vec::from_iter(tree.nodes.iter().map(|node| node.is_error(spans)));
-    tree.mark_ancestors(&mut failed);
-    failed
+fn cause<'a>(
+    tree: &Tree,
+    spans: &'a [Facts],
+    aligned: &Aligned,
+    attempts: &[Option<u32>],
+) -> Option<Cause<'a>> {
+    let failure = |at: usize| tree.span(spans, at)?.own.failure.as_deref();
+    // Each node gets the nearest failure above it, and the roots share a further place.
+    let top = tree.nodes.len();
+    let mut above: Vec<Option<&Failure>> = Vec::with_capacity(top);
+    for node in &tree.nodes {
+        above.push(
+            node.parent
+                .and_then(|parent| failure(parent).or(above[parent])),
+        );
+    }
+    let mut causes: Vec<Option<Cause>> = vec![None; top + 1];
+    let mut last_good_call = vec![i64::MIN; top + 1];
+    for (at, node) in tree.nodes.iter().enumerate().rev() {
+        let (parent, times) = (node.parent.unwrap_or(top), aligned.times(tree, at));
+        let mut cause = causes[at];
+        let mut is_contained = !tree.is_awaited(spans, at);
+        match (tree.span(spans, at), failure(at)) {
+            (Some(span), Some(failure)) => {
+                let reach = match attempts[at] {
+                    Some(_) => Reach::Recovered,
+                    None if span.role == Role::Work
+                        && failure.code.is_some()
+                        && !failure.has_words() =>
+                    {
+                        Reach::Echo
+                    }
+                    None => Reach::Open,
+                };
+                let own = Cause {
+                    failure,
+                    node: at,
+                    span,
+                    times,
+                    reach,
+                };
+                cause = cause
+                    .filter(|below| below.explains(&own, last_good_call[at]))
+                    .or(Some(own));
+            }
+            (Some(span), None) if span.role.is_outgoing() => last_good_call[at] = times.0,
+            (Some(span), None) => {
+                is_contained |= span.role == Role::Serve && span.own.answers_well != Some(false)
+            }
+            (None, _) => {}
+        }
+        last_good_call[parent] = last_good_call[parent].max(last_good_call[at]);
+        let Some(mut cause) = cause else { continue };
+        if is_contained {
+            cause.reach = cause.reach.min(Reach::Contained);
+        }
+        causes[parent] =
+            Some(causes[parent].map_or(cause, |other| cause.or_better(other, above[at])));
+    }
+    causes[top]
 }
 
-/// The failed span that ended first among those without failed descendants. The other spans only propagated a failure.
-pub(super) fn first_failure(tree: &Tree, failed: &[bool], aligned: &Aligned) -> Option<usize> {
-    let mut propagated = vec![false; tree.nodes.len()];
-    for (at, node) in tree.nodes.iter().enumerate() {
-        if let (true, Some(parent)) = (failed[at], node.parent) {
-            propagated[parent] = true;
+impl Cause<'_> {
+    pub(crate) fn is_recovered(&self) -> bool {
+        self.reach == Reach::Recovered
+    }
+
+    /// Whether a failed ancestor has only passed this error on. `last_good_call` is the latest start of a successful call
+    /// below that ancestor.
+    fn explains(&self, above: &Self, last_good_call: i64) -> bool {
+        let is_silent = !self.failure.has_words() && self.failure.code.is_none();
+        let has_own_exception = !above.failure.exception_type.text.is_empty()
+            && above.span.service == self.span.service
+            && (is_silent || ends_by(self.times, last_good_call));
+        self.is_quoted_by(above.failure) && !self.is_recovered()
+            || self.reach >= above.reach && !has_own_exception
+    }
+
+    fn is_quoted_by(&self, above: &Failure) -> bool {
+        let Failure {
+            message,
+            exception_type,
+            code,
+            ..
+        } = self.failure;
+        let code = code
+            .as_ref()
+            .filter(|_| self.reach != Reach::Echo)
+            .map_or("", |code| &code.sent.text);
+        let quoted = beginning(&above.message.text, MAX_SURVEYED_VALUE_BYTES);
+        let texts = [beginning(&message.text, MAX_SURVEYED_VALUE_BYTES / 2), code];
+        // Shorter texts occur by chance.
+        texts
+            .iter()
+            .any(|text| text.len() > 2 && quoted.contains(text))
+            || message.text.is_empty()
+                && self.failure.has_words()
+                && exception_type.text == above.exception_type.text
+    }
+
+    /// Chooses between the errors of two siblings. Of simultaneous ones the first has often caused the other. If one began
+    /// after the other, the request has outlived the first.
+    fn or_better(self, other: Self, above: Option<&Failure>) -> Self {
+        let (first, last) = if self.times.1 <= other.times.1 {
+            (self, other)
+        } else {
+            (other, self)
+        };
+        let rank = |cause: &Self| {
+            (
+                cause.reach,
+                above.is_some_and(|above| cause.is_quoted_by(above)),
+            )
+        };
+        let has_gone_on =
+            above.is_some() && last.reach == Reach::Open && ends_by(first.times, last.times.0);
+        if (rank(&last), has_gone_on) > (rank(&first), false) {
+            last
+        } else {
+            first
         }
     }
-    (0..tree.nodes.len())
-        .filter(|at| failed[*at] && !propagated[*at])
-        .min_by_key(|at| aligned.times(tree, *at).1)
+
+    fn named(&self, spans: &Spans) -> FailedSpan {
+        FailedSpan {
+            span_id: SpanId(self.span.id.to_be_bytes()).to_string(),
+            kind: self.span.kind as u8,
+            service: spans.table.services.text(self.span.service).to_owned(),
+            operation: spans.names.text(self.span.own.name).to_owned(),
+            message: self.failure.message.text.clone(),
+            exception_type: self.failure.exception_type.text.clone(),
+            description: described(self.failure, self.is_recovered()),
+        }
+    }
 }

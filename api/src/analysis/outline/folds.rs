@@ -1,26 +1,39 @@
 //! Groups many similar siblings under one row.
 
-use super::spans::Facts;
-use super::tree::{Subject, Tree};
+use super::labels::folded_name;
+use super::spans::Spans;
+use super::tree::Tree;
+use crate::analysis::spans::Names;
 
 /// Most similar siblings that are displayed without a group.
 const MAX_UNFOLDED: usize = 5;
 
-/// Groups of more than [`MAX_UNFOLDED`] similar siblings in display order: same parent, service, name and kind. Failed
-/// spans are not grouped. Spans on the critical path are grouped only if they are many, as in a loop of sequential
-/// calls.
-pub(super) fn folds(
-    tree: &Tree,
-    spans: &[Facts],
-    failed: &[bool],
-    on_path: &[bool],
-) -> Vec<Vec<usize>> {
-    let likeness = |at: usize| match tree.nodes[at].subject {
-        Subject::Span(span) if !tree.nodes[at].is_cycle => {
-            let span = &spans[span];
-            Some((tree.nodes[at].parent, span.service, span.name, span.kind))
-        }
-        _ => None,
+/// Groups of more than [`MAX_UNFOLDED`] similar siblings in display order: same parent, service, name, kind and peer.
+/// Failed spans are not grouped. Spans on the critical path are grouped only if they are many, as in a loop of
+/// sequential calls.
+pub(super) fn folds(tree: &Tree, spans: &Spans, on_path: &[bool]) -> Vec<Vec<usize>> {
+    let span = |at: usize| tree.span(&spans.table.spans, at);
+    let mut failed =
+        Vec::from_iter((0..tree.nodes.len()).map(|at| span(at).is_some_and(|span| span.is_error)));
+    tree.mark_ancestors(&mut failed);
+    let mut folded = Names::default();
+    let names = Vec::from_iter(
+        spans
+            .names
+            .texts()
+            .map(|name| folded.number(&folded_name(name))),
+    );
+    let likeness = |at: usize| {
+        let span = span(at).filter(|_| !tree.nodes[at].is_cycle)?;
+        // The replicas of one service may have different addresses.
+        let peer = tree.callees[at].ok_or(span.own.call.peer);
+        Some((
+            tree.nodes[at].parent,
+            span.service,
+            names[span.own.name as usize],
+            span.kind,
+            peer,
+        ))
     };
     let mut by_likeness: Vec<_> = (0..tree.nodes.len())
         .filter(|at| !failed[*at])

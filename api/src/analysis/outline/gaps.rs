@@ -3,9 +3,11 @@
 
 use std::cmp::Reverse;
 
+use spandrel_model::meaning::Role;
+
 use super::clocks::Aligned;
-use super::spans::{CONSUMER, Facts, PRODUCER, Spans};
-use super::tree::{Node, Subject, Tree};
+use super::spans::Spans;
+use super::tree::Tree;
 use crate::dto::OutlineGap;
 use crate::limits::{MAX_FOLDED_GAPS, MIN_FOLDED_GAP_NANOS};
 
@@ -39,7 +41,7 @@ pub(super) fn gaps(
     aligned: &Aligned,
     row_of: &[usize],
 ) -> Vec<OutlineGap> {
-    let facts = |at: usize| facts_of(&tree.nodes[at], spans);
+    let facts = |at: usize| tree.span(&spans.table.spans, at);
     let nodes = || (0..tree.nodes.len()).filter(|at| facts(*at).is_some());
     let sent = |at: usize| (tree.nodes[at].start, tree.nodes[at].end);
     let mut ranges: Vec<_> = nodes().map(sent).collect();
@@ -49,20 +51,22 @@ pub(super) fn gaps(
     let describe = |(from, to): (i64, i64)| {
         let later = nodes().filter(|at| sent(*at).0 >= to);
         let next = later.min_by_key(|at| sent(*at).0)?;
-        let consumer = facts(next).filter(|span| span.kind == CONSUMER);
+        let consumer = facts(next).filter(|span| span.role.consumes());
         let producer = tree.nodes[next]
             .parent
             .and_then(|parent| Some((facts(parent)?, sent(parent).1)))
-            .filter(|(span, _)| span.kind == PRODUCER);
+            .filter(|(span, _)| span.role == Role::Send);
         let queues = consumer.into_iter().chain(producer.map(|(span, _)| span));
-        let queue = queues.filter_map(|span| span.queue).next();
+        let queue = queues
+            .map(|span| spans.table.queues.text(span.queue))
+            .find(|queue| !queue.is_empty());
         let since = producer.map_or(from, |(_, end)| end.min(from));
         Some(OutlineGap {
             from_nanos: from,
             to_nanos: to,
             row: row_of[next],
             is_queue: consumer.is_some() || producer.is_some(),
-            queue: queue.map_or_else(String::new, |queue| spans.queues.text(queue).to_owned()),
+            queue: queue.unwrap_or_default().to_owned(),
             wait_nanos: to.saturating_sub(since),
         })
     };
@@ -77,13 +81,6 @@ pub(super) fn request_nanos(tree: &Tree, root: usize, duration_nanos: i64) -> Op
     (duration_nanos.saturating_sub(own) > own / 10).then_some(own)
 }
 
-fn facts_of<'a>(node: &Node, spans: &'a Spans) -> Option<&'a Facts> {
-    match node.subject {
-        Subject::Span(at) => spans.facts.get(at),
-        Subject::Missing(_) => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use opentelemetry_proto::tonic::trace::v1::Span;
@@ -91,6 +88,8 @@ mod tests {
     use super::super::test_support::{of_kind, outline, span, text};
     use super::*;
 
+    const PRODUCER: u8 = 4;
+    const CONSUMER: u8 = 5;
     const MS: i64 = 1_000_000;
 
     fn queued(kind: u8, queue: &str, span: Span) -> Span {

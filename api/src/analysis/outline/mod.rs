@@ -10,17 +10,19 @@ mod columns;
 mod compare;
 mod critical_path;
 mod failures;
-mod fault;
 mod folds;
 mod gaps;
+mod labels;
 mod own_time;
+mod recovery;
 mod rows;
 mod spans;
 mod tree;
-mod wire;
 
 #[cfg(test)]
 mod compare_test;
+#[cfg(test)]
+mod failures_test;
 #[cfg(test)]
 mod outline_test;
 #[cfg(test)]
@@ -29,9 +31,8 @@ mod shared_ids_test;
 mod test_support;
 
 pub use self::compare::compare;
-pub(crate) use self::fault::{Fault, FieldText};
 pub use self::gaps::long_gaps;
+pub(crate) use self::recovery::described;
 pub use self::rows::{Content, FirstError, Outline, Row, Segment};
-pub(crate) use self::spans::{Names, id_number, kind_number};
-pub use self::spans::{Spans, UnreadableSpans};
-pub(crate) use self::wire::SpanMessage;
+pub use self::spans::Spans;
+pub use super::spans::UnreadableSpans;

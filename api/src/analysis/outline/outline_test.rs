@@ -4,7 +4,7 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::Event;
 use proptest::prelude::*;
 
-use super::test_support::{drawn, failed, of_kind, outline, path, span, spans, text};
+use super::test_support::{drawn, failed, of_kind, outline, path, span, spans, text, with};
 use super::{Content, FirstError, Outline};
 
 const SERVER: i32 = 2;
@@ -263,6 +263,111 @@ fn the_first_failure_has_no_failed_child_and_ended_first() {
     );
     assert_eq!(outlined.error_count, 5);
     assert_eq!(outline(&given[1..2]).first_error, None::<FirstError>);
+}
+
+/// Go's SQL instrumentation opens `rows` before it closes the query, which took the query off the path.
+#[test]
+fn the_path_tolerates_a_small_overlap() {
+    let mut query = span(2, 1, "query", 0, 900);
+    query.end_time_unix_nano += 6_000;
+    let given = [
+        span(1, 0, "root", 0, 901),
+        query,
+        span(3, 1, "rows", 900, 901),
+    ];
+    assert_eq!(
+        path(&outline(&given.map(|span| ("a", span)))),
+        ["query 0-900", "rows 900-901"]
+    );
+}
+
+/// A server that ended 0.1 ms after its caller was moved by 120 ms.
+#[test]
+fn a_small_overhang_moves_a_span_little() {
+    for (overhang, shift) in [(100_000, 0), (2_000_000, -4_000_000)] {
+        let mut called = span(2, 1, "called", 240, 250);
+        called.end_time_unix_nano += overhang;
+        let outlined = outline(&[("a", span(1, 0, "call", 0, 250)), ("b", called)]);
+        assert_eq!(outlined.rows[1].clock_nanos, shift);
+    }
+}
+
+/// Random ids decided whether a middleware was drawn above its handler.
+#[test]
+fn siblings_with_equal_starts_are_ordered_by_their_ends() {
+    let given = [
+        span(1, 0, "root", 0, 9),
+        span(2, 1, "handler", 1, 9),
+        span(3, 1, "auth", 1, 2),
+    ];
+    assert_eq!(
+        drawn(&outline(&given.map(|span| ("a", span)))),
+        "root\n  auth\n  handler\n"
+    );
+}
+
+/// GraphQL's fields were never folded, and calls of different hosts were folded as `GET`.
+#[test]
+fn folds_ignore_indexes_and_tell_hosts_apart() {
+    let first_row = |name: &str, attributes: &str| {
+        let given = [1, 2, 3, 4, 5, 6].map(|id: u64| {
+            let [name, attributes] =
+                [name, attributes].map(|text| text.replace('#', &id.to_string()));
+            (
+                "a",
+                with(&attributes, of_kind(CLIENT, span(id, 0, &name, 0, 1))),
+            )
+        });
+        let (outlined, spans) = (outline(&given), spans(&given));
+        let label = outlined.label_of(&outlined.rows[0]).unwrap_or_default();
+        let operations = super::compare(&spans, &spans).rows.len();
+        format!(
+            "{}|{label}|{operations}",
+            drawn(&outlined).lines().next().unwrap()
+        )
+    };
+    for (name, attributes, expected) in [
+        ("inbox.#.0.id", "", "inbox.{}.{}.id x 6||1"),
+        ("dial 10.0.#.1", "", "dial 10.0.1.1||6"),
+        (
+            "GET",
+            "url.full=http://a/items/#?key=1",
+            "GET x 6|a/items/…|1",
+        ),
+        (
+            "GET",
+            "url.full=http://a:8#/items?key=1",
+            "GET|a:81/items|1",
+        ),
+        ("GET /items", "url.full=http://a/items", "GET /items x 6||1"),
+        (
+            "SELECT",
+            "db.statement=SELECT *\n FROM t",
+            "SELECT x 6|* FROM t|1",
+        ),
+    ] {
+        assert_eq!(first_row(name, attributes), expected);
+    }
+}
+
+/// Zipkin's parts and halves without a timestamp stretched a trace to the time of their arrival.
+#[test]
+fn spans_without_a_time_add_none() {
+    let untimed =
+        |id, parent, name| with("spandrel.untimed=true", span(id, parent, name, 900, 900));
+    let outlined = outline(&[
+        ("a", failed("late", untimed(1, 0, "part"))),
+        ("a", of_kind(CLIENT, span(1, 0, "call", 0, 40))),
+        ("a", of_kind(SERVER, untimed(1, 0, "half"))),
+        ("a", untimed(2, 1, "child")),
+    ]);
+    assert_eq!(drawn(&outlined), "call\n  half\n    child\n");
+    assert_eq!(
+        [outlined.duration_nanos, outlined.rows[1].duration_nanos],
+        [40_000_000; 2]
+    );
+    let first = outlined.first_error.unwrap();
+    assert_eq!((first.row, &*first.message), (0, "late"));
 }
 
 #[test]

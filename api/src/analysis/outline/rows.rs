@@ -5,9 +5,9 @@ use spandrel_model::span_tree::preorder;
 
 use super::clocks::Aligned;
 use super::critical_path::{Piece, critical_path, only_root};
-use super::failures::{failed_nodes, first_failure};
 use super::folds::folds;
 use super::gaps::{gaps, request_nanos};
+use super::labels::{common_label, folded_name};
 use super::own_time::own_nanos;
 use super::spans::Spans;
 use super::tree::{Subject, Tree};
@@ -15,7 +15,7 @@ use crate::dto::OutlineGap;
 
 /// A trace as rows in display order.
 ///
-/// Invariants: each span that was added has exactly one row; the descendants of a row follow it directly.
+/// Invariants: each span has exactly one row, with all its parts; the descendants of a row follow it directly.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outline {
     /// Start of the earliest span.
@@ -32,6 +32,8 @@ pub struct Outline {
     pub services: Vec<String>,
     /// Span names; rows refer to them by index.
     pub names: Vec<String>,
+    /// Hosts with paths, and statements; rows refer to them by index.
+    pub labels: Vec<String>,
     /// Spans with status error.
     pub error_count: usize,
     /// Spans beyond the limit, which have no row.
@@ -40,7 +42,7 @@ pub struct Outline {
     pub spans_ahead: usize,
     /// The names of the limits that have cut the trace.
     pub cut_by: Vec<String>,
-    /// The span that failed first.
+    /// The span in which the error that ended the request began.
     pub first_error: Option<FirstError>,
     /// The critical path in order of time, or a sentence that says why there is none.
     pub critical_path: Result<Vec<Segment>, String>,
@@ -64,6 +66,10 @@ pub struct Row {
     pub service: Option<usize>,
     /// Index of the name; `None` for a missing parent.
     pub name: Option<usize>,
+    /// Index of the label, if the name of a call does not say what it asks for.
+    pub label: Option<usize>,
+    /// The number of attempts, if the span failed and its request recovered. It is 1 if nothing was repeated.
+    pub recovered_attempts: Option<u32>,
     /// OTLP's number, 0 to 5.
     pub kind: u8,
     /// Nanoseconds to add to the start to align clocks.
@@ -105,7 +111,7 @@ pub enum Content {
     },
 }
 
-/// The span that failed first.
+/// The span in which the error that ended the request began.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FirstError {
     /// Its row.
@@ -141,23 +147,30 @@ impl Outline {
         )
     }
 
-    /// Outlines the spans of one trace.
+    /// The label of a row.
     #[must_use]
-    pub fn of(spans: Spans) -> Self {
-        let facts = &spans.facts;
-        let tree = Tree::new(facts);
+    pub fn label_of(&self, row: &Row) -> Option<&str> {
+        self.labels.get(row.label?).map(String::as_str)
+    }
+
+    /// Outlines the spans of one trace, after [`Spans::placed_within`].
+    #[must_use]
+    pub fn of(mut spans: Spans) -> Self {
+        let facts = &spans.table.spans;
+        let tree = Tree::new(&spans.table);
         let aligned = Aligned::new(&tree, facts);
-        let failed = failed_nodes(&tree, facts);
-        let first_failure = first_failure(&tree, &failed, &aligned);
+        let (failure, attempts) = spans.failures(&tree, &aligned);
+        let failure = failure.map(|(span, cause)| (span, cause.node));
         let path = critical_path(&tree, facts, &aligned);
         let mut on_path = vec![false; tree.nodes.len()];
         for piece in path.iter().flatten() {
             on_path[piece.node] = true;
         }
         tree.mark_ancestors(&mut on_path);
-        let folds = folds(&tree, facts, &failed, &on_path);
+        let folds = folds(&tree, &spans, &on_path);
         let (rows, row_of) = Builder {
-            spans: &spans,
+            spans: &mut spans,
+            attempts: &attempts,
             tree: &tree,
             aligned: &aligned,
             own_nanos: &own_nanos(&tree, &aligned),
@@ -165,14 +178,12 @@ impl Outline {
         }
         .rows();
 
-        let first_error = first_failure.and_then(|node| {
-            let (span, _) = spans.failure_at(&tree, node)?;
-            Some(FirstError {
-                row: row_of[node],
-                message: span.message,
-                exception_type: span.exception_type,
-                description: span.description,
-            })
+        let facts = &spans.table.spans;
+        let first_error = failure.map(|(span, node)| FirstError {
+            row: row_of[node],
+            message: span.message,
+            exception_type: span.exception_type,
+            description: span.description,
         });
         let duration_nanos = tree.nodes.iter().map(|node| node.end).max().unwrap_or(0);
         let root = only_root(&tree.nodes).ok();
@@ -183,13 +194,14 @@ impl Outline {
             gaps: gaps(&tree, &spans, &aligned, &row_of),
             critical_path: path.map(|path| segments(&path, &rows, &row_of)),
             rows,
-            error_count: tree.spans(facts).filter(|span| span.is_error).count(),
-            left_out_spans: spans.left_out,
-            spans_ahead: tree.spans(facts).filter(|span| span.is_ahead).count(),
+            error_count: facts.iter().filter(|span| span.is_error).count(),
+            left_out_spans: spans.table.left_out,
+            spans_ahead: facts.iter().filter(|span| span.own.is_ahead).count(),
             cut_by: spans.cuts.names(),
             first_error,
-            services: spans.services.into_texts(),
-            names: spans.names.into_texts(),
+            services: spans.table.services.texts().map(str::to_owned).collect(),
+            labels: spans.labels.texts().map(str::to_owned).collect(),
+            names: spans.names.texts().map(str::to_owned).collect(),
         }
     }
 }
@@ -222,7 +234,8 @@ fn segments(path: &[Piece], rows: &[Row], row_of: &[usize]) -> Vec<Segment> {
 }
 
 struct Builder<'a> {
-    spans: &'a Spans,
+    spans: &'a mut Spans,
+    attempts: &'a [Option<u32>],
     tree: &'a Tree,
     aligned: &'a Aligned,
     /// Own time of each node of the tree.
@@ -232,7 +245,7 @@ struct Builder<'a> {
 
 impl Builder<'_> {
     /// Returns all rows, and the row of each node of the tree.
-    fn rows(&self) -> (Vec<Row>, Vec<usize>) {
+    fn rows(mut self) -> (Vec<Row>, Vec<usize>) {
         let nodes = &self.tree.nodes;
         // Folds are numbered after the nodes.
         let mut parents: Vec<Option<usize>> = nodes.iter().map(|node| node.parent).collect();
@@ -279,6 +292,8 @@ impl Builder<'_> {
             own_nanos: self.own_nanos[at],
             service: None,
             name: None,
+            label: None,
+            recovered_attempts: None,
             kind: 0,
             clock_nanos: self.aligned.shifts[at],
             early_nanos: 0,
@@ -293,27 +308,29 @@ impl Builder<'_> {
                 };
             }
         };
-        let span = &self.spans.facts[index];
+        let span = &self.spans.table.spans[index];
         let parent_start = node.parent.map(|parent| self.tree.nodes[parent].start);
         Row {
             content: Content::Span {
-                index,
+                index: span.own.index,
                 id: SpanId(span.id.to_be_bytes()),
                 is_error: span.is_error,
-                is_backwards: span.end < span.start,
-                is_ahead: span.is_ahead,
-                has_events: span.has_events,
-                has_links: span.has_links,
+                is_backwards: span.own.is_backwards,
+                is_ahead: span.own.is_ahead,
+                has_events: span.own.has_events,
+                has_links: span.own.has_links,
             },
-            service: Some(span.service),
-            name: Some(span.name),
-            kind: span.kind,
+            service: Some(span.service as usize),
+            name: Some(span.own.name as usize),
+            label: span.own.call.label.map(|label| label as usize),
+            recovered_attempts: span.is_error.then(|| self.attempts[at]).flatten(),
+            kind: span.kind as u8,
             early_nanos: parent_start.map_or(0, |start| start.saturating_sub(node.start).max(0)),
             ..row
         }
     }
 
-    fn fold(&self, members: &[usize]) -> Row {
+    fn fold(&mut self, members: &[usize]) -> Row {
         let nodes = || members.iter().map(|at| &self.tree.nodes[*at]);
         let start = nodes().map(|node| node.start).min().unwrap_or(0);
         let end = nodes().map(|node| node.end).max().unwrap_or(0);
@@ -323,6 +340,25 @@ impl Builder<'_> {
         let durations = nodes().map(|node| node.end.saturating_sub(node.start));
         let own_nanos = members.iter().map(|at| self.own_nanos[*at]);
         let like = members.first().map(|first| self.row(*first));
+        let Spans {
+            table,
+            names,
+            labels,
+            ..
+        } = &mut *self.spans;
+        let spans = members
+            .iter()
+            .filter_map(|at| self.tree.span(&table.spans, *at));
+        let label = common_label(
+            spans
+                .clone()
+                .filter_map(|span| Some(labels.text(span.own.call.label?))),
+        );
+        let name = like.as_ref().and_then(|like| like.name);
+        let other = spans
+            .map(|span| span.own.name)
+            .find(|other| Some(*other as usize) != name);
+        let folded = other.map(|other| names.number(&folded_name(names.text(other))) as usize);
         Row {
             content: Content::Fold {
                 count: members.len(),
@@ -333,7 +369,9 @@ impl Builder<'_> {
             duration_nanos: end.saturating_sub(start),
             own_nanos: own_nanos.fold(0, i64::saturating_add),
             service: like.as_ref().and_then(|like| like.service),
-            name: like.as_ref().and_then(|like| like.name),
+            name: folded.or(name),
+            label: label.map(|label| labels.number(&label) as usize),
+            recovered_attempts: None,
             kind: like.map_or(0, |like| like.kind),
             clock_nanos: aligned_starts.min().unwrap_or(start).saturating_sub(start),
             early_nanos: 0,

@@ -40,7 +40,7 @@ pub(super) fn spans(given: &[(&str, Span)]) -> Spans {
         let request = encoded([of_service(service, [span.clone()])]);
         spans.add(&request).unwrap();
     }
-    spans
+    spans.placed_within(None)
 }
 
 pub(super) fn outline(given: &[(&str, Span)]) -> Outline {
@@ -77,4 +77,14 @@ pub(super) fn path(outline: &Outline) -> Vec<String> {
             format!("{} {from}-{to}", outline.names[name])
         })
         .collect()
+}
+
+/// Adds attributes in the form `key=value,key=value`.
+pub(super) fn with(attributes: &str, mut span: Span) -> Span {
+    let pairs = attributes
+        .split(',')
+        .filter_map(|pair| pair.split_once('='));
+    span.attributes
+        .extend(pairs.map(|(key, value)| text(key, value)));
+    span
 }

@@ -1,11 +1,10 @@
 //! The tree of spans with their times.
 
-use spandrel_model::batch::SpanKind;
-use spandrel_model::otlp::replaced_placeholders;
 pub(super) use spandrel_model::span_tree::Subject;
-use spandrel_model::span_tree::{TreeNode, TreeSpan, span_tree};
+use spandrel_model::span_tree::TreeNode;
 
-use super::spans::Facts;
+use super::spans::{Facts, Outlined};
+use crate::analysis::spans::{Name, Table};
 
 /// A node of the tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,61 +19,59 @@ pub(super) struct Node {
     pub(super) is_cycle: bool,
 }
 
-impl Node {
-    pub(super) fn is_error(&self, spans: &[Facts]) -> bool {
-        matches!(self.subject, Subject::Span(at) if spans[at].is_error)
-    }
-}
-
 /// The spans of a trace in display order.
 ///
-/// Invariants: each span is one node, except a placeholder beside its span; a parent precedes its children;
+/// Invariants: each span is one node; a parent precedes its children;
 /// the descendants of a node follow it directly.
 pub(super) struct Tree {
     pub(super) nodes: Vec<Node>,
+    /// For each node that is a call, the service that has answered it.
+    pub(super) callees: Vec<Option<Name>>,
     /// Start of the earliest span, in nanoseconds since 1970.
     pub(super) start: u64,
 }
 
 impl Tree {
-    pub(super) fn new(spans: &[Facts]) -> Self {
-        let key = |span: &Facts| ((span.id, span.kind), span.is_placeholder);
-        let replaced = replaced_placeholders(spans.iter().map(key));
-        let shown = Vec::from_iter((0..spans.len()).filter(|at| !replaced.contains(at)));
-        let placed = shown.iter().map(|at| &spans[*at]).map(|span| TreeSpan {
-            id: span.id,
-            parent_id: span.parent_id,
-            start: span.start,
-            service: span.service,
-            kind: SpanKind::from_wire(span.kind.into()),
-        });
-        let start = spans.iter().map(|span| span.start).min().unwrap_or(0);
+    pub(super) fn new(table: &Table<Outlined>) -> Self {
+        let start = table.spans.iter().map(|span| span.start).min().unwrap_or(0);
         let since_start = |time: u64| i64::try_from(time.saturating_sub(start)).unwrap_or(i64::MAX);
         let node = |node: TreeNode| {
-            let (subject, span) = match node.subject {
-                Subject::Span(at) => (Subject::Span(shown[at]), spans.get(shown[at])),
-                Subject::Missing(_) => (node.subject, None),
-            };
+            let span = table.span(&node);
             Node {
-                subject,
+                subject: node.subject,
                 parent: node.parent,
                 start: span.map_or(i64::MAX, |span| since_start(span.start)),
-                end: span.map_or(0, |span| since_start(span.end.max(span.start))),
+                end: span.map_or(0, |span| since_start(span.end)),
                 is_cycle: node.is_cycle,
             }
         };
-        let tree = span_tree(&placed.collect::<Vec<_>>());
+        let tree = table.tree();
+        let callees = table.callees(&tree);
         let mut nodes: Vec<Node> = tree.into_iter().map(node).collect();
         stretch_missing(&mut nodes);
-        Self { nodes, start }
+        Self {
+            nodes,
+            callees,
+            start,
+        }
     }
 
-    /// The spans that it shows.
-    pub(super) fn spans<'a>(&self, spans: &'a [Facts]) -> impl Iterator<Item = &'a Facts> {
-        self.nodes.iter().filter_map(|node| match node.subject {
+    /// The span of a node, unless that is a missing parent.
+    pub(super) fn span<'a>(&self, spans: &'a [Facts], node: usize) -> Option<&'a Facts> {
+        match self.nodes[node].subject {
             Subject::Span(at) => spans.get(at),
             Subject::Missing(_) => None,
-        })
+        }
+    }
+
+    /// Whether the parent of a node may wait for its end.
+    pub(super) fn is_awaited(&self, spans: &[Facts], node: usize) -> bool {
+        let parent = self.nodes[node]
+            .parent
+            .and_then(|parent| self.span(spans, parent));
+        parent
+            .zip(self.span(spans, node))
+            .is_none_or(|(parent, child)| parent.waits_for(child))
     }
 
     /// Marks all ancestors of marked nodes.

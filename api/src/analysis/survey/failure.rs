@@ -45,7 +45,7 @@ pub(super) fn spans_of(pieces: &[Bytes]) -> Spans {
         // If the data is invalid, the spans before the fault are used.
         let _ = spans.add(piece);
     }
-    spans
+    spans.placed_within(None)
 }
 
 #[cfg(test)]

@@ -80,6 +80,9 @@
  * @property {{ row: number[], fromNanos: number[], toNanos: number[] }} criticalPath
  * @property {string | null} noCriticalPath
  * @property {{ row: number[], count: number[], totalNanos: number[] }} folds
+ * @property {string[]} [labels] the hosts with paths, and the statements, of calls
+ * @property {number[]} [rowLabels] for each row the index of its label, or -1
+ * @property {{ row: number, attempts: number }[]} [recovered]
  * @property {Gap[]} [gaps]
  * @property {number | null} [requestNanos] the duration of the root, if the trace lasts clearly longer
  * @property {Columns} spans

@@ -149,9 +149,20 @@ function whole(answer, outline, row, links) {
       spans.map((span) => ({ resource, scope, span })),
     ),
   );
-  const found = spans.find(({ span }) => outline.shows(row, span)) ?? spans[0];
+  const found =
+    spans.find(({ span }) => outline.shows(row, span)) ??
+    spans.find(({ span }) => span.kind === outline.kind[row]) ??
+    spans[0];
   if (!found) return [element("p", { class: "soft" }, "The span is not there any more.")];
-  const { resource, scope, span } = found;
+  const { resource, scope } = found;
+  const isPart = (/** @type {typeof found} */ other) =>
+    other !== found &&
+    ((other.span.kind ?? 0) <= 1 || other.span.kind === found.span.kind) &&
+    other.span.attributes?.some(({ key }) => key === "spandrel.untimed") &&
+    other.resource?.attributes?.some(
+      ({ key, value }) => key === "service.name" && value?.stringValue === outline.serviceName(row),
+    );
+  const span = spans.filter(isPart).reduce((sum, part) => withPart(sum, part.span), found.span);
   /** @type {KeyValue[]} */
   const identity = [
     { key: "trace id", value: { stringValue: span.traceId } },
@@ -178,6 +189,21 @@ function whole(answer, outline, row, links) {
     ...section("Resource", resource?.attributes, true),
     ...section("Span", identity, false),
   ];
+}
+
+/**
+ * Zipkin's libraries may send a late part of a span, which has no row of its own.
+ * @param {Span} span
+ * @param {Span} part
+ * @returns {Span}
+ */
+function withPart(span, part) {
+  return {
+    ...span,
+    status: part.status?.code === 2 && !span.status?.message ? part.status : span.status,
+    attributes: [span, part].flatMap((one) => one.attributes ?? []),
+    events: [span, part].flatMap((one) => one.events ?? []),
+  };
 }
 
 /** @param {Span} span */

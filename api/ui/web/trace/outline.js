@@ -42,6 +42,8 @@ export class Outline {
     folds.row.forEach((row, at) => {
       this.folds.set(row, { count: folds.count[at], total: folds.totalNanos[at] });
     });
+    /** The attempts of each failed row from which its request has recovered. */
+    this.recovered = new Map(head.recovered?.map(({ row, attempts }) => [row, attempts]));
     /** Long times in which no span runs. */
     this.gaps = gaps.map(({ fromNanos, toNanos, isQueue, queue, waitNanos }) => ({
       from: fromNanos,
@@ -130,6 +132,14 @@ export class Outline {
   /** @param {number} row */
   spanName(row) {
     return this.head.names[this.name[row]] ?? "";
+  }
+
+  /**
+   * The host and path, or the statement, of a call whose name does not tell them.
+   * @param {number} row
+   */
+  callLabel(row) {
+    return this.head.labels?.[this.head.rowLabels?.[row] ?? -1] ?? "";
   }
 
   /**

@@ -238,6 +238,9 @@ function label(outline, row) {
   }
   const service = oneLine(outline.serviceName(row));
   const fold = outline.folds.get(row);
+  const call = oneLine(outline.callLabel(row));
+  const attempts = outline.recovered.get(row) ?? 0;
+  const recovery = attempts > 1 ? ` recovered at attempt ${count(attempts)}` : " recovered";
   return [
     outline.has(row, ERROR) ? element("span", { class: "error" }, "✗ ") : null,
     outline.namesService(row) ? foreign(service, "service") : null,
@@ -248,5 +251,8 @@ function label(outline, row) {
       ? element("span", { class: "mark" }, " starts before its caller")
       : null,
     outline.has(row, CYCLE) ? element("span", { class: "mark" }, " its own ancestor") : null,
+    attempts > 0 ? element("span", { class: "mark" }, recovery) : null,
+    call ? " " : null,
+    call ? foreign(call, "soft") : null,
   ];
 }

@@ -11,6 +11,7 @@ use serde::Serialize;
 use spandrel_api::client::ClientError;
 use spandrel_api::dto::TenantKeysResponse;
 use spandrel_model::amount::counted;
+use spandrel_model::otlp::template;
 use spandrel_model::tenancy::KeyState;
 
 use crate::cli::ClientArgs;
@@ -61,8 +62,8 @@ pub(super) async fn run(
 struct Seen {
     hasher: RandomState,
     keys: BTreeMap<String, KeySeen>,
-    /// Span names, and the number of spans, by service.
-    services: BTreeMap<String, (HashSet<u64>, usize)>,
+    /// Span names, those that the rule `template` would leave, and the number of spans, by service.
+    services: BTreeMap<String, (HashSet<u64>, HashSet<u64>, usize)>,
 }
 
 #[derive(Default)]
@@ -99,6 +100,8 @@ struct KeyRow {
 struct ServiceRow {
     service: String,
     names: usize,
+    #[serde(skip)]
+    templates: usize,
     spans: usize,
 }
 
@@ -115,10 +118,16 @@ impl Seen {
                     service = text(attribute);
                 }
             }
-            let (names, spans) = self.services.entry(service.to_owned()).or_default();
+            let (names, templates, spans) = self.services.entry(service.to_owned()).or_default();
             let all = resource.scope_spans.iter().flat_map(|scope| &scope.spans);
             for span in all {
                 names.insert(self.hasher.hash_one(&span.name));
+                let route = span.attributes.iter().find(|one| one.key == "http.route");
+                let template = template(&span.name, route.map(text));
+                templates.insert(
+                    self.hasher
+                        .hash_one(template.as_ref().unwrap_or(&span.name)),
+                );
                 *spans += 1;
             }
         }
@@ -150,9 +159,10 @@ impl Seen {
         let mut keys: Vec<KeyRow> = keys.collect();
         keys.sort_by_key(|row| std::cmp::Reverse((row.values, row.bytes)));
         let services = self.services.into_iter();
-        let services = services.map(|(service, (names, spans))| ServiceRow {
+        let services = services.map(|(service, (names, templates, spans))| ServiceRow {
             service,
             names: names.len(),
+            templates: templates.len(),
             spans,
         });
         Report {
@@ -234,7 +244,8 @@ impl Report {
             format!("- {{key: {key}, do: {action}, tenants: [{tenant}]}}")
         });
         let names = self.services.iter();
-        let names = names.filter(|row| is_unbounded(row.names, row.spans));
+        let names = names
+            .filter(|row| is_unbounded(row.names, row.spans) && row.templates * 2 <= row.names);
         let names = names.map(|row| {
             let service = quoted(&row.service);
             format!("- {{name: template, services: [{service}], tenants: [{tenant}]}}")
@@ -303,6 +314,20 @@ mod tests {
             }),
             ..KeyValue::default()
         }
+    }
+
+    /// The rule `template` was advised for GraphQL's fields, whose names it does not change.
+    #[test]
+    fn no_rule_is_advised_that_would_leave_the_names() {
+        let spans = (0..200).map(|number| Span {
+            name: format!("graphql.resolve inbox.{number}.id"),
+            ..Span::default()
+        });
+        let mut seen = Seen::default();
+        seen.add(&TracesData {
+            resource_spans: vec![spandrel_test_spans::of_service("gateway", spans)],
+        });
+        assert_eq!(seen.report(200, None).render_rules("shop"), "");
     }
 
     #[test]

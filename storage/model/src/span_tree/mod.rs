@@ -50,6 +50,12 @@ pub struct TreeNode {
 /// cycles.
 #[must_use]
 pub fn span_tree(spans: &[TreeSpan]) -> Vec<TreeNode> {
+    span_tree_with_ends(spans, |_| 0)
+}
+
+/// As [`span_tree`], but siblings with equal starts are sorted by their ends. Some SDKs give starts in whole milliseconds.
+#[must_use]
+pub fn span_tree_with_ends(spans: &[TreeSpan], end_of: impl Fn(usize) -> u64) -> Vec<TreeNode> {
     let mut order: Vec<usize> = (0..spans.len()).collect();
     order.sort_unstable_by_key(|at| (spans[*at].start, spans[*at].id, *at));
     let mut links = Links::new(spans, &order);
@@ -59,6 +65,7 @@ pub fn span_tree(spans: &[TreeSpan]) -> Vec<TreeNode> {
         is_cycle[*top] = true;
     }
     order.retain(|at| !is_cycle[*at]);
+    order.sort_by_key(|at| (spans[*at].start, end_of(*at)));
     order.extend(spans.len()..links.parents.len());
     order.extend(cycles);
 

@@ -5,9 +5,8 @@ use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
-use spandrel_model::limits::UNKNOWN_SERVICE;
 use spandrel_model::otlp::{
-    RawContext, RawValue, visit_attributes, visit_resource_attributes, visit_spans,
+    RawContext, RawValue, service_of, visit_attributes, visit_resource_attributes, visit_spans,
 };
 
 use crate::limits::{MAX_SURVEYED_TEXT_BYTES, MAX_SURVEYED_TRACE_VALUES, MAX_SURVEYED_VALUE_BYTES};
@@ -67,16 +66,6 @@ pub(super) fn distinct_attributes<'a>(
         });
     }
     distinct.attributes
-}
-
-/// The name of the service of an encoded resource.
-pub(super) fn service_of(resource: &[u8]) -> &str {
-    let mut service = UNKNOWN_SERVICE;
-    let _ = visit_resource_attributes(resource, &mut |key, value| match value {
-        RawValue::Text(name) if key == "service.name" && !name.is_empty() => service = name,
-        _ => {}
-    });
-    service
 }
 
 /// The host, the path segments and the parameters of a URL or a path; nothing for other texts.
@@ -181,6 +170,7 @@ pub(in crate::analysis::survey) mod test_support {
 mod tests {
     use super::test_support::{process, span};
     use super::*;
+    use spandrel_model::limits::UNKNOWN_SERVICE;
 
     #[test]
     fn attributes_are_returned_once_per_service() {

@@ -1,18 +1,19 @@
-//! Groups failed traces by the span that failed first.
+//! Groups failed traces by the error that ended their requests.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use spandrel_model::meaning::{self, FieldText};
 use spandrel_model::traceql::quoted;
 
 use super::super::failure::spans_of;
 use super::super::sample::rounded;
 use super::Reading;
-use super::narrowing::{Narrowing, of_operation};
+use super::narrowing::{Narrowing, escaped, of_operation};
 use super::plan::Plan;
 use super::template::{Template, common, shortened};
-use crate::analysis::outline::{Fault, FieldText};
+use crate::analysis::outline::described;
 use crate::dto::{ExampleSpan, FailureGroup};
 use crate::input::time::Instant;
 
@@ -30,24 +31,25 @@ pub(super) struct Failure {
 struct Likeness {
     service: String,
     operation: Template,
-    exception_type: FieldText,
-    message_field: &'static str,
     message: Template,
-    http_status: FieldText,
+    /// It lacks the text of its message.
+    reasons: meaning::Failure,
+    is_recovered: bool,
 }
 
 impl Failure {
     pub(super) fn of(pieces: &[Bytes]) -> Option<Self> {
         let spans = spans_of(pieces);
-        let (span, fault) = spans.first_failure()?;
+        let (span, cause) = spans.first_failure()?;
+        let mut reasons = cause.failure.clone();
+        reasons.message.text = String::new();
         Some(Self {
             likeness: Likeness {
                 service: span.service,
                 operation: Template::of(&span.operation),
-                exception_type: fault.exception_type.clone(),
-                message_field: fault.message.field,
                 message: Template::of(&span.message),
-                http_status: fault.http_status.clone(),
+                reasons,
+                is_recovered: cause.is_recovered(),
             },
             operation: shortened(&span.operation),
             message: shortened(&span.message),
@@ -63,27 +65,28 @@ impl Likeness {
             of_operation(&self.service, &self.operation),
             "status = error".to_owned(),
         ];
-        for FieldText { field, text } in [&self.exception_type, &self.http_status] {
+        let code = self.reasons.code.iter().map(|code| &code.sent);
+        for FieldText { field, text } in [&self.reasons.exception_type].into_iter().chain(code) {
             if !text.is_empty() {
                 all.push(format!("{field} = {}", quoted(text)));
             }
         }
         if !self.message.as_str().is_empty() {
-            all.push(self.message.condition(self.message_field));
+            all.push(self.message.condition(&self.reasons.message.field));
+        }
+        let FieldText { field, text } = &self.reasons.host;
+        if !text.is_empty() {
+            // The host may be a part of a URL.
+            let pattern = format!(r"(.*[/@\[])?{}([\]:/?#].*)?", escaped(text));
+            all.push(format!("{field} =~ {}", quoted(&pattern)));
         }
         format!("{{ {} }}", all.join(" && "))
     }
 
     fn description(&self, message: String) -> String {
-        let fault = Fault {
-            exception_type: self.exception_type.clone(),
-            message: FieldText {
-                field: self.message_field,
-                text: message,
-            },
-            http_status: self.http_status.clone(),
-        };
-        shortened(&fault.description())
+        let mut reasons = self.reasons.clone();
+        reasons.message.text = message;
+        shortened(&described(&reasons, self.is_recovered))
     }
 }
 
@@ -113,7 +116,7 @@ pub(super) fn failure_groups(
         Some(FailureGroup {
             service: likeness.service.clone(),
             operation: common(failures().map(|one| &one.operation), &likeness.operation),
-            exception_type: shortened(&likeness.exception_type.text),
+            exception_type: shortened(&likeness.reasons.exception_type.text),
             description: likeness.description(message),
             traces: rounded(members.iter().map(|(at, _)| weights[*at]).sum()),
             read: members.len() as u64,

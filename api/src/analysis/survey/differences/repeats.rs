@@ -5,30 +5,27 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use prost::Message;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::SpanId;
-use spandrel_model::otlp::{RawValue, visit_attributes, visit_spans};
+use spandrel_model::meaning::{Request, authority};
 
 use super::Reading;
-use super::attributes::service_of;
 use super::narrowing::{Narrowing, of_operation};
 use super::plan::Plan;
 use super::template::{Template, common, shortened};
-use crate::analysis::outline::{SpanMessage, id_number, kind_number};
+use crate::analysis::spans::{Columns, Decoded, Span, Table, decode};
 use crate::dto::{ExampleSpan, RepeatedCall};
 use crate::input::time::nanos_to_ms;
 use crate::limits::{MAX_DIFFERENCES, MAX_SURVEYED_TRACE_CALLS, MIN_REPEATS, NOTABLE_LOOP_NANOS};
-
-/// The attributes that say what a call asks for, the most telling first. Its name is often only `SELECT` or `GET`.
-const STATEMENT_KEYS: [&str; 4] = ["db.query.text", "db.statement", "url.full", "http.url"];
 
 /// Spans with an equal `Call` differ only in ids.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Call {
     service: String,
     name: Template,
-    key: Option<&'static str>,
+    key: Option<String>,
+    /// The service that answers, or else the host.
+    peer: String,
     statement: Template,
 }
 
@@ -40,52 +37,54 @@ pub(super) struct Repeat {
     times: usize,
     /// From the first start to the last end. The span of a query often covers only a small part of its cost.
     nanos: u64,
-    first: Made,
+    first_id: u64,
+    kind: u8,
 }
 
-/// One span of a call.
-#[derive(Clone)]
+/// The column of a span that is a call.
 struct Made {
-    start: u64,
-    end: u64,
-    id: u64,
-    kind: u8,
+    /// The number of its [`Call`] in the trace.
+    call: usize,
     statement: String,
 }
 
+impl Columns for Option<Made> {}
+
 /// The longest loops of a trace.
 pub(super) fn repeats_of(pieces: &[Bytes], trace_nanos: u64) -> Vec<Repeat> {
-    let mut calls: BTreeMap<Call, Vec<Made>> = BTreeMap::new();
-    for piece in pieces {
-        let mut last: (&[u8], &str) = (&[], service_of(&[]));
-        // Stored spans are valid. If not, the spans before the fault are used.
-        let _ = visit_spans(piece, &mut |context, span| {
-            if !std::ptr::eq(last.0, context.resource) {
-                last = (context.resource, service_of(context.resource));
+    let (table, distinct) = read(pieces);
+    let tree = table.tree();
+    let mut calls: BTreeMap<Call, Vec<(&Span<_>, &String)>> = BTreeMap::new();
+    for (node, callee) in tree.iter().zip(table.callees(&tree)) {
+        if let Some(span) = table.span(node)
+            && let Some(made) = &span.own
+        {
+            let mut call = distinct[&made.call].clone();
+            if let Some(callee) = callee {
+                call.peer = shortened(table.services.text(callee));
             }
-            if let Some((call, made)) = call_of(last.1, span)
-                && (calls.len() < MAX_SURVEYED_TRACE_CALLS || calls.contains_key(&call))
-            {
-                calls.entry(call).or_default().push(made);
+            if calls.len() < MAX_SURVEYED_TRACE_CALLS || calls.contains_key(&call) {
+                calls.entry(call).or_default().push((span, &made.statement));
             }
-        });
+        }
     }
     let frequent = calls
         .into_iter()
         .filter(|(_, made)| made.len() >= MIN_REPEATS);
     let repeats = frequent.filter_map(|(call, made)| {
-        let first = made.iter().min_by_key(|one| one.start)?.clone();
+        let (first, _) = made.iter().min_by_key(|(span, _)| span.start)?;
         let nanos = made
             .iter()
-            .map(|one| one.end)
+            .map(|(span, _)| span.end)
             .max()?
             .saturating_sub(first.start);
         (nanos >= NOTABLE_LOOP_NANOS.min(trace_nanos / 10)).then(|| Repeat {
-            statement: common(made.iter().map(|one| &one.statement), &call.statement),
+            statement: common(made.iter().map(|(_, text)| *text), &call.statement),
             call,
             times: made.len(),
             nanos,
-            first,
+            first_id: first.id,
+            kind: first.kind as u8,
         })
     });
     let mut repeats: Vec<Repeat> = repeats.collect();
@@ -94,35 +93,40 @@ pub(super) fn repeats_of(pieces: &[Bytes], trace_nanos: u64) -> Vec<Repeat> {
     repeats
 }
 
+/// The spans of a trace, and its distinct calls by their numbers.
+fn read(pieces: &[Bytes]) -> (Table<Option<Made>>, BTreeMap<usize, Call>) {
+    let (mut table, mut numbers) = (Table::default(), BTreeMap::new());
+    for piece in pieces {
+        // Stored spans are valid. If not, the spans before the fault are used.
+        let _ = decode(piece, |span| {
+            table.push(span, || {
+                let ((call, statement), next) = (call_of(span)?, numbers.len());
+                let has_room = next < MAX_SURVEYED_TRACE_CALLS || numbers.contains_key(&call);
+                let call = has_room.then(|| *numbers.entry(call).or_insert(next))?;
+                Some(Made { call, statement })
+            });
+        });
+    }
+    table.place_untimed();
+    let calls = numbers.into_iter().map(|(call, number)| (number, call));
+    (table, calls.collect())
+}
+
 /// A call is a client span, or a query that an instrumentation records with another kind.
-fn call_of(service: &str, encoded: &[u8]) -> Option<(Call, Made)> {
-    let mut texts = [None; STATEMENT_KEYS.len()];
-    let _ = visit_attributes(encoded, &mut |key, value| {
-        let at = STATEMENT_KEYS.iter().position(|known| *known == key);
-        if let (Some(at), RawValue::Text(text)) = (at, value) {
-            texts[at] = Some((STATEMENT_KEYS[at], text));
-        }
-    });
-    let (key, text) = texts.into_iter().flatten().next().unzip();
-    let span = SpanMessage::decode(encoded).ok()?;
-    let is_query = key.is_some_and(|key| key.starts_with("db."));
-    if SpanKind::from_wire(span.kind) != SpanKind::Client && !is_query {
+fn call_of(span: &Decoded<'_>) -> Option<(Call, String)> {
+    let request = Request::of(span.message);
+    if span.raw.kind != SpanKind::Client && request.statement.is_none() {
         return None;
     }
+    let (key, text) = request.statement.or(request.url).unzip();
     let call = Call {
-        service: shortened(service),
-        name: Template::of(&String::from_utf8_lossy(&span.name)),
-        key,
+        service: shortened(span.service),
+        name: Template::of(&String::from_utf8_lossy(span.raw.name)),
+        key: key.map(str::to_owned),
+        peer: shortened(&authority(&span.host(), span.meaning.port)),
         statement: Template::of_statement(text.unwrap_or_default()),
     };
-    let made = Made {
-        start: span.start,
-        end: span.end,
-        id: id_number(&span.span_id),
-        kind: kind_number(span.kind),
-        statement: shortened(text.unwrap_or_default()),
-    };
-    Some((call, made))
+    Some((call, shortened(text.unwrap_or_default())))
 }
 
 /// The loops of all traces that were read, by root operation, the longest first.
@@ -158,6 +162,7 @@ pub(super) fn repeated_calls(
             let mut all = vec![of_operation(&call.service, &call.name)];
             all.extend(
                 call.key
+                    .as_ref()
                     .map(|key| call.statement.condition(&format!("span.{key}"))),
             );
             RepeatedCall {
@@ -176,8 +181,8 @@ pub(super) fn repeated_calls(
                 trace_duration_ms: nanos_to_ms(trace.duration),
                 example: ExampleSpan {
                     trace_id: trace.trace_id.to_string(),
-                    span_id: SpanId(repeat.first.id.to_be_bytes()).to_string(),
-                    kind: repeat.first.kind,
+                    span_id: SpanId(repeat.first_id.to_be_bytes()).to_string(),
+                    kind: repeat.kind,
                 },
                 query: narrowing.to(&format!(
                     "{{ {} }} | count() >= {MIN_REPEATS}",
@@ -207,6 +212,21 @@ mod tests {
             .into_iter()
             .map(|one| (one.times, one.statement))
             .collect()
+    }
+
+    /// A gateway that asked twelve services once each was reported as a loop.
+    #[test]
+    fn calls_to_different_hosts_are_no_loop() {
+        for (hosts, expected) in [(1, 1), (12, 0)] {
+            let spans = (0..12).map(|number| Span {
+                kind: 3,
+                ..span(&[("url.full", &format!("http://10.0.0.{}/a", number % hosts))])
+            });
+            assert_eq!(
+                repeats_of(&[process(&[], spans.collect())], 0).len(),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -25,7 +25,8 @@ impl Template {
             rest = &rest[at..];
             let known = uuid_length(rest).or_else(|| address_length(rest));
             let (word, after) = rest.split_at(known.unwrap_or_else(|| run_length(rest, b"")));
-            if known.is_some() || is_id(word) && !is_code(word, previous) {
+            let is_index = template.0.ends_with('.') && after.starts_with('.');
+            if known.is_some() || is_id(word) && (is_index || !is_code(word, previous)) {
                 template.add_gap();
             } else {
                 template.0.push_str(word);
@@ -170,6 +171,7 @@ mod tests {
                 "… is not cus_…",
             ),
             ("status 503 for /users/503", "status 503 for /users/…"),
+            ("inbox.17.status.0.id", "inbox.….status.….id"),
             ("KeyError: 'email'", "KeyError: 'email'"),
             ("订单42不存在", "订单…不存在"),
         ] {

@@ -39,6 +39,7 @@ pub use indexing::{IndexRule, IndexRules};
 pub use legacy::{AttributeAction, AttributeRule};
 pub use mask::Mask;
 pub use search::Filters;
+pub use template::template;
 
 use crate::error::PortError;
 use crate::ids::TenantId;

@@ -1,19 +1,18 @@
 //! Replaces the variable parts of span names: a service that puts ids into names has thousands of operations.
 
+use crate::meaning::HTTP_METHODS;
+
 /// Hexadecimal digits from which a part counts as an id.
 const MIN_ID_DIGITS: usize = 8;
 
-const METHODS: [&str; 9] = [
-    "GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH",
-];
-
 /// The name without its variable parts; `None` if there are none. A route, which instrumentations know best, replaces the
 /// path in names of HTTP requests. Other spans of a request have its route too, such as those of middleware.
-pub(super) fn template(name: &str, route: Option<&str>) -> Option<String> {
+#[must_use]
+pub fn template(name: &str, route: Option<&str>) -> Option<String> {
     let route = route.filter(|route| !route.is_empty());
     let by_route = route.and_then(|route| {
         let method = name.split(' ').next().unwrap_or_default();
-        if METHODS.contains(&method) {
+        if HTTP_METHODS.contains(&method) {
             Some(format!("{method} {route}"))
         } else {
             name.starts_with('/').then(|| route.to_owned())
@@ -65,6 +64,7 @@ mod tests {
             ("job 4bf92f3577b34da6", None, Some("job {}")),
             ("GET /facade/v2/deadbeef", None, None),
             ("SELECT orders", None, None),
+            ("resolve inbox.17.subject", None, None),
             ("", None, None),
             (
                 "GET /users/17",

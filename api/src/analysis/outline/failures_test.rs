@@ -1,0 +1,151 @@
+//! The error by which a trace is named, and its description.
+
+use opentelemetry_proto::tonic::trace::v1::Span;
+use opentelemetry_proto::tonic::trace::v1::span::Event;
+
+use super::test_support::{failed, of_kind, outline, span, text, with};
+
+fn described(status: &str, exceptions: &[[&str; 2]], attributes: &[[&str; 2]]) -> String {
+    let mut span = failed(status, span(1, 0, "work", 0, 1));
+    span.events
+        .extend(exceptions.iter().map(|[name, message]| Event {
+            attributes: vec![
+                text("exception.type", *name),
+                text("exception.message", *message),
+            ],
+            ..Event::default()
+        }));
+    span.attributes
+        .extend(attributes.iter().map(|[key, value]| text(key, *value)));
+    outline(&[("shop", span)]).first_error.unwrap().description
+}
+
+#[test]
+fn the_type_of_the_last_exception_is_named_once() {
+    let raised = [["Busy", "handled"], ["db.Error", "no table"]];
+    for status in ["", "no table", "Error: no table", "db.Error: no table"] {
+        assert_eq!(described(status, &raised, &[]), "db.Error: no table");
+    }
+    assert_eq!(
+        described("", &[["Busy", "handled"], ["Null", ""]], &[]),
+        "Null"
+    );
+}
+
+#[test]
+fn attributes_explain_a_span_without_an_exception() {
+    let missing = [["error.type", "404"], ["http.status_code", "404"]];
+    assert_eq!(described("", &[], &missing), "HTTP 404");
+    assert_eq!(described("gone", &[], &missing), "gone");
+    assert_eq!(described("", &[], &[["http.status_code", "200"]]), "");
+    assert_eq!(
+        described("late", &[], &[["error.type", "Timeout"]]),
+        "Timeout: late"
+    );
+}
+
+/// The description of the failure of one service's spans, and the attempts of each recovered error.
+#[track_caller]
+fn check(spans: &[&Span], description: &str, attempts: &[u32]) {
+    let outlined = outline(&Vec::from_iter(
+        spans.iter().map(|span| ("shop", (*span).clone())),
+    ));
+    assert_eq!(outlined.first_error.unwrap().description, description);
+    let found = outlined
+        .rows
+        .iter()
+        .filter_map(|row| row.recovered_attempts);
+    assert_eq!(Vec::from_iter(found), attempts);
+}
+
+fn answered(code: u16, span: Span) -> Span {
+    let span = with(&format!("http.status_code={code}"), span);
+    if code >= 500 { failed("", span) } else { span }
+}
+
+fn server(code: u16) -> Span {
+    answered(code, of_kind(2, span(1, 0, "GET /", 0, 100)))
+}
+
+fn get(from_ms: u64, host: &str, code: u16) -> Span {
+    let call = of_kind(3, span(from_ms, 1, "GET", from_ms, from_ms + 10));
+    answered(code, with(&format!("url.full=http://{host}/plan"), call))
+}
+
+/// Numeric codes of databases were taken for those of HTTP, and no description named a host.
+#[test]
+fn codes_and_hosts_are_named() {
+    for (attributes, expected) in [
+        (
+            "error.type=23505,db.response.status_code=23505",
+            "code 23505",
+        ),
+        ("db.system=mysql,error.type=1062", "1062"),
+        (
+            "http.status_code=200,rpc.grpc.status_code=14",
+            "gRPC UNAVAILABLE",
+        ),
+        ("rpc.response.status_code=NOT_FOUND", "code NOT_FOUND"),
+        (
+            "http.url=http://me:secret@a:81/b,http.status_code=503",
+            "HTTP 503 (at a:81)",
+        ),
+    ] {
+        let call = of_kind(3, span(1, 0, "call", 0, 1));
+        check(&[&failed("", with(attributes, call))], expected, &[]);
+    }
+}
+
+/// FastAPI's span that sends the response hid the exception of its request.
+#[test]
+fn the_span_that_sends_the_response_is_no_cause() {
+    let send = answered(500, span(2, 1, "http send", 80, 81));
+    let thrown = with("exception.type=KeyError", server(500));
+    check(&[&thrown, &send], "KeyError: HTTP 500", &[]);
+    check(
+        &[&server(500), &get(10, "a", 503), &send],
+        "HTTP 503 (at a)",
+        &[],
+    );
+}
+
+/// A call that succeeded at its second attempt was named as the failure of its request.
+#[test]
+fn a_recovered_error_hides_no_other() {
+    let (first, second, third) = (get(10, "a", 503), get(20, "a", 504), get(30, "a", 200));
+    let thrown = failed("no total", with("exception.type=TypeError", server(500)));
+    check(
+        &[&thrown, &first, &second, &third],
+        "TypeError: no total",
+        &[3, 3],
+    );
+    check(
+        &[&thrown, &first, &get(30, "b", 200)],
+        "TypeError: no total",
+        &[],
+    );
+    check(
+        &[&server(200), &first, &third],
+        "HTTP 503 (at a), recovered",
+        &[2],
+    );
+    check(&[&server(200), &first], "HTTP 503 (at a), recovered", &[1]);
+    check(
+        &[&server(500), &get(200, "a", 503), &get(300, "a", 200)],
+        "HTTP 500",
+        &[2],
+    );
+    check(&[&server(404), &first], "HTTP 503 (at a)", &[]);
+    check(&[&server(200), &get(200, "a", 503)], "HTTP 503 (at a)", &[]);
+    check(
+        &[&server(500), &first, &get(11, "a", 200)],
+        "HTTP 503 (at a)",
+        &[],
+    );
+    check(&[&server(500), &first, &second], "HTTP 504 (at a)", &[]);
+    check(
+        &[&failed("got 503", server(500)), &first, &second],
+        "HTTP 503 (at a)",
+        &[],
+    );
+}

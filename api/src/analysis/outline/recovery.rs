@@ -1,0 +1,101 @@
+//! Finds the errors from which a request has recovered: a later attempt succeeded, or a server still answered well.
+
+use std::collections::BTreeMap;
+
+use spandrel_model::meaning::{Failure, Role};
+
+use super::clocks::{Aligned, ends_by};
+use super::spans::Facts;
+use super::tree::Tree;
+
+/// The description of an error, which says if its request has recovered.
+pub(crate) fn described(failure: &Failure, is_recovered: bool) -> String {
+    match failure.description() {
+        text if !is_recovered => text,
+        text if text.is_empty() => "recovered".to_owned(),
+        text => text + ", recovered",
+    }
+}
+
+/// For each node at which an error counts as recovered, the number of attempts. It is 1 if nothing was repeated.
+pub(super) fn recoveries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Option<u32>> {
+    let mut retries = retries(tree, spans, aligned);
+    // A span around an attempt has recovered with it, if it ended before the successful one began.
+    for (at, node) in tree.nodes.iter().enumerate().rev() {
+        if let (Some(retry), Some(parent)) = (retries[at], node.parent)
+            && ends_by(aligned.times(tree, at), aligned.times(tree, parent).1)
+            && tree
+                .span(spans, parent)
+                .is_some_and(|span| span.role != Role::Serve)
+            && ends_by(aligned.times(tree, parent), retry.success_start)
+        {
+            retries[parent] = Some(retry);
+        }
+    }
+    let mut attempts: Vec<Option<u32>> = Vec::with_capacity(retries.len());
+    for (at, retry) in retries.iter().enumerate() {
+        let answers_well = |span: &Facts| !span.is_error && span.own.answers_well == Some(true);
+        // Work that goes on after the response is no part of the request.
+        let above = tree.nodes[at].parent.filter(|parent| {
+            let has_waited = ends_by(aligned.times(tree, at), aligned.times(tree, *parent).1);
+            tree.is_awaited(spans, at) && (has_waited || attempts[*parent] > Some(1))
+        });
+        let inherited = above.and_then(|parent| attempts[parent]);
+        let answered = tree.span(spans, at).is_some_and(answers_well).then_some(1);
+        attempts.push(retry.map(|retry| retry.attempts).or(inherited).or(answered));
+    }
+    attempts
+}
+
+#[derive(Clone, Copy)]
+struct Retry {
+    attempts: u32,
+    success_start: i64,
+}
+
+/// Marks each failed call that its request has made again with success.
+fn retries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Option<Retry>> {
+    let mut requests = Vec::with_capacity(tree.nodes.len());
+    let mut equal_calls = BTreeMap::<_, Vec<_>>::new();
+    for (at, node) in tree.nodes.iter().enumerate() {
+        let span = tree
+            .span(spans, at)
+            .filter(|span| span.role != Role::Serve && tree.is_awaited(spans, at));
+        requests.push(span.and(node.parent).map_or(at, |parent| requests[parent]));
+        if let Some(span) = span.filter(|span| matches!(span.role, Role::Call | Role::Query)) {
+            let call = &span.own.call;
+            let key = (
+                requests[at],
+                span.service,
+                span.own.name,
+                call.peer,
+                call.request,
+            );
+            equal_calls
+                .entry(key)
+                .or_default()
+                .push((aligned.times(tree, at), at, span.is_error));
+        }
+    }
+    let mut retries = vec![None; tree.nodes.len()];
+    for calls in equal_calls.values_mut() {
+        calls.sort_unstable();
+        for run in calls.split_inclusive(|(.., is_error)| !is_error) {
+            let [failed @ .., ((success_start, _), success, false)] = run else {
+                continue;
+            };
+            let failed = failed.iter().filter(|(times, at, _)| {
+                let callees = tree.callees[*at].zip(tree.callees[*success]);
+                ends_by(*times, *success_start) && callees.is_none_or(|(one, other)| one == other)
+            });
+            let attempts = u32::try_from(failed.clone().count() + 1).unwrap_or(u32::MAX);
+            for (_, at, _) in failed {
+                retries[*at] = Some(Retry {
+                    attempts,
+                    success_start: *success_start,
+                });
+            }
+        }
+    }
+    retries
+}
