@@ -108,6 +108,7 @@ pub fn serve(
         };
         let exports = Exports {
             ingest: Arc::clone(&ports.ingest),
+            query: Arc::clone(&ports.query),
             max_request_bytes: options.max_request_bytes,
         };
         let otlp = exporters(&ports, exports, options.cors_origins).await?;

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use spandrel_model::batch::{
     AttributeValue, Run, Slice, SpanBatch, SpanHeader, SpanKind, StatusCode,
 };
-use spandrel_model::ids::{Lsn, TraceId};
+use spandrel_model::ids::{Lsn, TraceId, UnixNanos};
 use spandrel_model::interest::Listing;
 use spandrel_model::limits::{
     MAX_ADDED_VALUES, MAX_INDEXED_VALUE_BYTES, MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES,
@@ -108,14 +108,18 @@ impl ShardState {
             }
             passed_on.extend(is_passed_on.then_some(row));
             entry.add_reference(lsn);
-            entry.start = entry.start.min(span.start);
-            entry.end = entry.end.max(span.end);
+            let (start, is_root) = place_of(span);
+            if entry.is_untimed() {
+                (entry.start, entry.end) = (span.start, span.end);
+            } else if !span.meaning.is_untimed {
+                (entry.start, entry.end) = (entry.start.min(span.start), entry.end.max(span.end));
+            }
             entry.bytes += u64::from(span.span.len);
             entry.error_count += u32::from(span.status == StatusCode::Error);
             entry.flow.note(span);
             if self.is_new_root(&entry, span, service) {
-                (entry.root_row, entry.root_start) = (entry.span_count() - 1, span.start);
-                entry.has_root = span.parent_span_id.is_zero();
+                (entry.root_row, entry.root_start) = (entry.span_count() - 1, start);
+                entry.has_root = is_root;
                 if let Some(former) = entry.unlisted_root.take() {
                     self.classes.release(former);
                 }
@@ -176,11 +180,12 @@ impl ShardState {
 
     /// A span without a parent takes precedence, then the earlier start, and then the lesser id and service.
     fn is_new_root(&self, entry: &Entry, span: &SpanHeader, service: &[u8]) -> bool {
-        if span.parent_span_id.is_zero() != entry.has_root {
+        let (start, is_root) = place_of(span);
+        if is_root != entry.has_root {
             return !entry.has_root;
         }
-        if span.start != entry.root_start {
-            return span.start < entry.root_start;
+        if start != entry.root_start {
+            return start < entry.root_start;
         }
         let id = entry.rows[entry.root_row as usize].span_id;
         let root = entry.root_class().and_then(|class| self.classes.get(class));
@@ -310,13 +315,22 @@ impl ShardState {
     }
 }
 
+/// The start by which a span competes for the root, and whether it has no parent. An untimed one loses to all others, because
+/// a part of a span need not name its parent.
+fn place_of(span: &SpanHeader) -> (UnixNanos, bool) {
+    if span.meaning.is_untimed {
+        return (UnixNanos(u64::MAX), false);
+    }
+    (span.start, span.parent_span_id.is_zero())
+}
+
 /// Reads one byte of each text that the spans will be asked for. The request has left the processor's cache while it was
 /// committed. These reads do not depend on each other, so their misses overlap, which those of the lookups do not.
 fn load_texts(batch: &SpanBatch, rows: &[u32]) {
     let first = |text: Slice| batch.buffer.get(text.offset as usize).copied().unwrap_or(0);
     let mut read = 0;
     for span in rows.iter().filter_map(|row| batch.spans.get(*row as usize)) {
-        read ^= first(span.name) ^ first(span.target.name);
+        read ^= first(span.name) ^ first(span.meaning.target);
         for attribute in batch.attributes(span.attributes) {
             if let AttributeValue::Text(text) = attribute.value {
                 read ^= first(text);
@@ -334,4 +348,55 @@ fn indexed_part(value: &[u8]) -> (&[u8], bool) {
     let text = std::str::from_utf8(value).unwrap_or_default();
     let cut = text.floor_char_boundary(MAX_INDEXED_VALUE_BYTES);
     (value.get(..cut).unwrap_or_default(), true)
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::policy::KEEP_ALL_POLICY;
+    use spandrel_model::verdict::Verdict;
+
+    use super::*;
+    use crate::test_shard::{TestShard, TestSpan, span};
+
+    /// A part of the span 1, which was received a minute after it.
+    fn part() -> TestSpan {
+        TestSpan {
+            is_untimed: true,
+            name: "",
+            start_ms: 60_000,
+            ..span(1, 0)
+        }
+    }
+
+    /// Zipkin's parts made their traces last until they arrived, and passed for roots.
+    #[test]
+    fn an_untimed_part_gives_no_time_and_no_root() {
+        for spans in [[part(), span(1, 7), part()], [span(1, 7), part(), part()]] {
+            let mut shard = TestShard::new(KEEP_ALL_POLICY);
+            for span in spans {
+                shard.send(1, &[span]);
+            }
+            let record = shard.commit().remove(0);
+            let summary = shard
+                .state
+                .only_summary(Lsn(9), &record, "".into())
+                .unwrap();
+            assert_eq!(summary.duration_nanos(), 10 * UnixNanos::PER_MILLI);
+            assert_eq!(&*summary.root.unwrap().operation, "GET /");
+        }
+    }
+
+    #[test]
+    fn an_untimed_part_makes_no_dropped_trace_slow() {
+        let mut shard =
+            TestShard::new("policies: [{name: slow, type: latency, threshold_ms: 999}]");
+        for span in [span(1, 0), part()] {
+            shard.send(1, &[span]);
+            shard.confirm();
+            shard.wait(30);
+            let record = shard.commit().remove(0);
+            assert_eq!(record.verdict, Verdict::Drop);
+            assert_eq!(record.end.since(record.start), 10 * UnixNanos::PER_MILLI);
+        }
+    }
 }

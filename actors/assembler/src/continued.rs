@@ -177,6 +177,11 @@ impl ShardState {
         let is_unanswered = earlier == EarlierPart::Unknown
             || (earlier, missed) == (EarlierPart::None, MissedDrop::Unheard);
         entry.missed = missed;
+        if let EarlierPart::Kept { extent, .. } = earlier
+            && entry.is_untimed()
+        {
+            (entry.start, entry.end) = extent;
+        }
         // Before the decision is due, a silent node may answer, or a new root may arrive.
         if is_unanswered && can_wait {
             return;

@@ -252,6 +252,19 @@ impl Entry {
         }
     }
 
+    /// Whether none of its spans has a time. Then `start` and `end` are a time of receipt, to which any other time is preferred.
+    pub(crate) fn is_untimed(&self) -> bool {
+        self.root_start == UnixNanos(u64::MAX)
+    }
+
+    /// The latest end of its spans. If they are all untimed, it is the end that the verdict knows.
+    pub(crate) fn latest(&self) -> UnixNanos {
+        let record = self
+            .verdict()
+            .filter(|_| self.is_untimed() && !self.rows.is_empty());
+        record.map_or(self.end, |record| record.end)
+    }
+
     /// The earliest known start. If the entry holds only late spans, the verdict knows the start of the earlier ones.
     pub(crate) fn earliest(&self) -> UnixNanos {
         // Without spans, `start` is the maximum and `end` is 0.

@@ -9,6 +9,7 @@ use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use parking_lot::Mutex;
 use spandrel_model::batch::{SpanBatch, SpanKind};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, Term, TraceId, UnixNanos};
+use spandrel_model::meaning::UNTIMED_KEY;
 use spandrel_model::otlp::scan_request;
 use spandrel_model::policy::{Limiters, PolicySet};
 use spandrel_model::routing::ShardRouter;
@@ -44,6 +45,7 @@ pub(crate) struct TestSpan {
     pub(crate) name: &'static str,
     pub(crate) start_ms: u64,
     pub(crate) duration_ms: u64,
+    pub(crate) is_untimed: bool,
     pub(crate) error: bool,
     pub(crate) route: Option<&'static str>,
     pub(crate) kind: SpanKind,
@@ -59,6 +61,7 @@ pub(crate) fn span(id: u64, parent: u64) -> TestSpan {
         name: "GET /",
         start_ms: 1_000,
         duration_ms: 10,
+        is_untimed: false,
         error: false,
         route: None,
         kind: SpanKind::Unspecified,
@@ -173,6 +176,7 @@ impl TestShard {
                     .route
                     .iter()
                     .map(|route| text("http.route", *route))
+                    .chain(span.is_untimed.then(|| text(UNTIMED_KEY, "true")))
                     .collect(),
                 status: span.error.then(|| Status {
                     code: 2,

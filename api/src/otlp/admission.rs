@@ -72,6 +72,10 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
+    pub(super) fn is_refused(&self) -> bool {
+        self.refused.is_some()
+    }
+
     /// The next chunk of the body; `None` at its end.
     pub(super) async fn next_chunk(&mut self, body: &mut Body) -> Result<Option<Bytes>, ApiError> {
         let Some((refusal, _)) = &mut self.refused else {

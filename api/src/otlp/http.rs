@@ -16,7 +16,8 @@ use bytes::Bytes;
 use prost::Message;
 use serde_json::json;
 use spandrel_model::credit::Credit;
-use spandrel_model::ports::ExportOutcome;
+use spandrel_model::ids::TenantId;
+use spandrel_model::ports::{ExportOutcome, Query, TraceLookup};
 use spandrel_model::tenancy::{Access, Right};
 use tonic_types::RetryInfo;
 
@@ -28,14 +29,15 @@ use super::{
     CorsOrigin, Exports, chunk_bytes, no_route, offloaded, origins, response_of, within_deadline,
 };
 use crate::limits::{
-    DEFAULT_EXPORT_DEADLINE_MS, GROWTH_STEP_BYTES, OFFLOAD_BYTES, OFFLOAD_COMPRESSED_BYTES,
+    DEFAULT_EXPORT_DEADLINE_MS, GROWTH_STEP_BYTES, NAME_PARTS_TIMEOUT_MS, OFFLOAD_BYTES,
+    OFFLOAD_COMPRESSED_BYTES,
 };
 use crate::server::access::{Guard, Routes};
 use crate::server::error::ApiError;
 use crate::server::telemetry::{Observed, received, refused};
 use crate::server::tenant;
 use crate::wire::otlp_json::{TranscodeError, Transcoded, to_utf8, transcode_request};
-use crate::wire::zipkin::transcode_spans;
+use crate::wire::zipkin::{LoneParts, transcode_spans};
 
 /// The encoding of request and response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,11 +149,18 @@ async fn receive(
     })?;
     let tenant = tenant::from_headers(exports.ingest.as_ref(), headers)?;
     let deadline = Duration::from_millis(DEFAULT_EXPORT_DEADLINE_MS);
-    let mut admission = Admission::new(exports.ingest.as_ref(), tenant, deadline);
+    let mut admission = Admission::new(exports.ingest.as_ref(), tenant.clone(), deadline);
     let most_bytes = exports.max_request_bytes;
     let (read, left_out) = match read(request, (format, encoding), most_bytes, &mut admission).await
     {
-        Ok((request, credit, left_out)) => (Ok((request, credit)), left_out),
+        Ok((mut request, mut credit, left_out)) => {
+            if format == Format::Zipkin && !admission.is_refused() {
+                let named =
+                    with_named_parts(exports.query.as_ref(), &tenant, &request, &mut credit);
+                request = named.await.unwrap_or(request);
+            }
+            (Ok((request, credit)), left_out)
+        }
         Err(error) => (Err(error), String::new()),
     };
     let mut outcome = admission.export(read).await?;
@@ -160,6 +169,27 @@ async fn receive(
     }
     outcome.message.push_str(&left_out);
     Ok(outcome)
+}
+
+/// Looks up the spans of Zipkin's [`LoneParts`]. If that fails or takes too long, a part is stored as it came.
+async fn with_named_parts(
+    query: &dyn Query,
+    tenant: &TenantId,
+    request: &[u8],
+    credit: &mut Credit,
+) -> Option<Bytes> {
+    let (mut parts, mut admit) = (LoneParts::of(request), |more| credit.try_expand(more));
+    let lookups = async {
+        for trace_id in parts.traces() {
+            if let Ok(TraceLookup::Found(mut trace)) = query.trace(tenant, trace_id).await {
+                while let Ok(Some(piece)) = trace.reader.next().await {
+                    parts.note(&piece, &mut admit);
+                }
+            }
+        }
+    };
+    let _ = tokio::time::timeout(Duration::from_millis(NAME_PARTS_TIMEOUT_MS), lookups).await;
+    parts.named(&mut admit)
 }
 
 /// Reads the body of an export as protobuf. Also returns a message for the client about values that were left out.

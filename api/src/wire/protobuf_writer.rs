@@ -39,12 +39,23 @@ impl<'a> ProtobufWriter<'a> {
         }
         let step = more.max(GROWTH_STEP_BYTES).max(self.bytes.len() / 2);
         let grown = (self.bytes.len() + step).saturating_sub(self.bytes.capacity());
-        if !(self.admit)(grown as u64) {
+        self.pay(grown)?;
+        self.bytes.reserve_exact(step);
+        Ok(())
+    }
+
+    /// Takes credit for memory.
+    pub(super) fn pay<E: Error>(&mut self, bytes: usize) -> Result<(), E> {
+        if !(self.admit)(bytes as u64) {
             self.is_refused = true;
             return Err(E::custom("no room"));
         }
-        self.bytes.reserve_exact(step);
         Ok(())
+    }
+
+    /// Forgets what was written, and keeps its memory.
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
     }
 
     pub(super) fn scalar<E: Error>(
@@ -59,6 +70,13 @@ impl<'a> ProtobufWriter<'a> {
             encode_varint(value.len() as u64, &mut self.bytes);
         }
         self.bytes.extend_from_slice(value);
+        Ok(())
+    }
+
+    /// Appends fields that are encoded already.
+    pub(super) fn raw<E: Error>(&mut self, fields: &[u8]) -> Result<(), E> {
+        self.reserve(fields.len())?;
+        self.bytes.extend_from_slice(fields);
         Ok(())
     }
 

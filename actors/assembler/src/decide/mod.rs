@@ -46,7 +46,7 @@ impl ShardState {
             trace_id: entry.trace_id,
             bits: entry.bits,
             start: entry.earliest(),
-            end: entry.end,
+            end: entry.latest(),
             span_count: entry.span_count(),
             bytes: entry.bytes,
             error: entry.error_count > 0,
@@ -274,7 +274,8 @@ impl ShardState {
                 } else {
                     let facts = self.facts(entry, step);
                     let policy = step.settings.policy(entry.policy_version).set();
-                    if policy.keep_is_final(&facts) {
+                    // A verdict records the times of its trace, so it waits for a span that has some.
+                    if !entry.is_untimed() && policy.keep_is_final(&facts) {
                         self.decide(slot, Trigger::EarlyKeep, step, effects);
                     }
                 }

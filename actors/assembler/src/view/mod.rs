@@ -125,7 +125,7 @@ struct SearchedEntry<'a> {
 
 impl KnownTrace for SearchedEntry<'_> {
     fn extent(&self) -> (UnixNanos, UnixNanos) {
-        (self.entry.earliest(), self.entry.end)
+        (self.entry.earliest(), self.entry.latest())
     }
 
     fn is_truncated(&self) -> bool {
@@ -181,7 +181,7 @@ impl ResolvedPlan<'_> {
         let is_too_long = self
             .plan
             .max_duration
-            .is_some_and(|most| entry.end.since(entry.earliest()) > most);
+            .is_some_and(|most| entry.latest().since(entry.earliest()) > most);
         let searched = SearchedEntry {
             entry,
             resolved: self,
@@ -222,7 +222,7 @@ impl ShardState {
             references: references_of(entry),
             span_count: entry.span_count(),
             has_root: entry.has_root,
-            extent: (!entry.rows.is_empty()).then_some(TraceExtent {
+            extent: (!entry.is_untimed()).then_some(TraceExtent {
                 start: entry.start,
                 end: entry.end,
             }),
@@ -276,15 +276,22 @@ impl ShardState {
         let mut attributes: Vec<_> = attributes.collect();
         attributes.retain(|text| entry.added_keys.lists(&text.key));
         attributes.sort_unstable();
+        let (start, end) = if entry.is_untimed() && !entry.rows.is_empty() {
+            (record.start, record.end)
+        } else {
+            (entry.start, entry.end)
+        };
+        // A fragment of untimed parts leaves the root to the fragment whose spans have given the trace its duration.
+        let is_addition = entry.is_untimed() && start < end;
         TraceSummary {
             tenant: self.tenants[entry.tenant as usize].clone(),
             shard: self.options.shard,
             trace_id: entry.trace_id,
             fragment,
             bucket: record.bucket,
-            start: entry.start.min(entry.end).min(record.start),
-            end: entry.end.max(record.end).max(record.start),
-            root: self.root(entry),
+            start: start.min(end).min(record.start),
+            end: end.max(record.end).max(record.start),
+            root: self.root(entry).filter(|_| !is_addition),
             span_count: entry.span_count(),
             error_count: entry.error_count,
             classes,
@@ -376,7 +383,7 @@ impl ShardState {
             root: root.as_ref(),
             root_status,
             start,
-            duration: entry.end.max(start).since(start),
+            duration: entry.latest().max(start).since(start),
             span_count: entry.span_count(),
             error_count: entry.error_count,
             state: state_of(entry),
@@ -465,7 +472,7 @@ fn extent_of(entry: &Entry) -> (UnixNanos, UnixNanos) {
     let earlier = entry.verdict().filter(|_| !is_whole(entry));
     (
         entry.earliest(),
-        earlier.map_or(entry.end, |record| record.end.max(entry.end)),
+        earlier.map_or(entry.end, |record| record.end.max(entry.latest())),
     )
 }
 

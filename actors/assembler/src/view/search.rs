@@ -110,7 +110,7 @@ impl ShardState {
             }
             let place = search
                 .order
-                .place(entry.trace_id, start, entry.end.since(start));
+                .place(entry.trace_id, start, entry.latest().since(start));
             let is_passed = !place.is_after(*cursor);
             // A version with fewer spans would be listed apart: later among the slowest, earlier among the newest.
             let has_other_place = match (&entry.phase, search.order) {

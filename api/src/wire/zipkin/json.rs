@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 /// The value of a field; `None` if it is absent or null.
 pub(super) type Given<'a> = Option<&'a RawValue>;
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Span<'a> {
     #[serde(borrow)]
@@ -26,8 +26,16 @@ pub(super) struct Span<'a> {
     pub(super) remote_endpoint: Given<'a>,
     pub(super) annotations: Given<'a>,
     pub(super) tags: Given<'a>,
+    pub(super) shared: Given<'a>,
     /// Only spans of v1 have it.
     pub(super) binary_annotations: Given<'a>,
+}
+
+impl Span<'_> {
+    /// Its start in nanoseconds. Zipkin takes 0 for none.
+    pub(super) fn start(&self) -> Option<u64> {
+        nanos(self.timestamp?).filter(|start| *start > 0)
+    }
 }
 
 #[derive(Default, Deserialize)]

@@ -3,17 +3,19 @@
 // The checks report by panicking, also outside of tests.
 #![allow(clippy::expect_used, clippy::panic)]
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::otlp::{ScanRules, scan_request};
 
+use super::json::{Span, object};
 use super::transcode_spans;
 use crate::wire::otlp_json::{TranscodeError, to_utf8};
 
 /// Checks that only lists are taken, that a list is refused only for v1, that the output has credit, and that the
-/// scanner accepts or rejects each element.
+/// scanner accepts or rejects each element that is no part of another.
 pub fn check_zipkin_json(input: &[u8]) {
     let body = to_utf8(input.to_vec().into(), &mut |_| true).expect("there is room");
     let mut credit = 0;
@@ -21,7 +23,7 @@ pub fn check_zipkin_json(input: &[u8]) {
         credit += more;
         true
     });
-    match (read, serde_json::from_slice::<Vec<IgnoredAny>>(&body)) {
+    match (read, serde_json::from_slice::<Vec<&RawValue>>(&body)) {
         (Ok(read), Ok(list)) => {
             assert!(credit >= read.request.len() as u64);
             let now = UnixNanos(1_700_000_000 * UnixNanos::PER_SECOND);
@@ -33,7 +35,16 @@ pub fn check_zipkin_json(input: &[u8]) {
             );
             let scanned = scanned.expect("a fault costs one span");
             let spans = scanned.batch.spans.len() as u64 + scanned.rejected.total();
-            assert_eq!(spans, list.len() as u64);
+            let is_part = |one: &&RawValue| {
+                object::<Span<'_>>(one).is_some_and(|span| span.start().is_none())
+            };
+            let whole = list.iter().filter(|one| !is_part(one)).map(|one| one.get());
+            let least = if list.iter().any(is_part) {
+                BTreeSet::from_iter(whole).len().max(1)
+            } else {
+                list.len()
+            };
+            assert!((least as u64..=list.len() as u64).contains(&spans));
             let without_credit = transcode_spans(&body, &mut |_| false);
             assert!(list.is_empty() || matches!(without_credit, Err(TranscodeError::NoCredit)));
         }

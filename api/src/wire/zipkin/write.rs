@@ -7,38 +7,47 @@ use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use prost::encoding::WireType;
 use serde::de::Error;
 use serde_json::value::RawValue;
+use spandrel_model::meaning::{SCOPE_KEYS, UNTIMED_KEY};
 
+use super::event::{event, unescaped_exception};
 use super::json::{self, Annotation, Endpoint, Given, Span, each_element, each_entry};
 use crate::wire::otlp_json::{LeftOut, TranscodeError, Transcoded};
 use crate::wire::protobuf_writer::ProtobufWriter;
 
-type Written = serde_json::Result<()>;
+pub(super) type Written = serde_json::Result<()>;
 
 /// Field numbers of OTLP's messages.
-mod number {
-    pub(super) const RESOURCE_SPANS: u32 = 1;
-    pub(super) const RESOURCE: u32 = 1;
-    pub(super) const RESOURCE_ATTRIBUTES: u32 = 1;
-    pub(super) const SCOPE_SPANS: u32 = 2;
-    pub(super) const SPANS: u32 = 2;
-    pub(super) const TRACE_ID: u32 = 1;
-    pub(super) const SPAN_ID: u32 = 2;
-    pub(super) const PARENT_ID: u32 = 4;
-    pub(super) const NAME: u32 = 5;
-    pub(super) const KIND: u32 = 6;
-    pub(super) const START: u32 = 7;
-    pub(super) const END: u32 = 8;
-    pub(super) const ATTRIBUTES: u32 = 9;
-    pub(super) const EVENTS: u32 = 11;
-    pub(super) const STATUS: u32 = 15;
-    pub(super) const EVENT_TIME: u32 = 1;
-    pub(super) const EVENT_NAME: u32 = 2;
-    pub(super) const STATUS_MESSAGE: u32 = 2;
-    pub(super) const STATUS_CODE: u32 = 3;
-    pub(super) const KEY: u32 = 1;
-    pub(super) const VALUE: u32 = 2;
-    pub(super) const TEXT: u32 = 1;
-    pub(super) const INTEGER: u32 = 3;
+pub(super) mod number {
+    pub(crate) const RESOURCE_SPANS: u32 = 1;
+    pub(crate) const RESOURCE: u32 = 1;
+    pub(crate) const RESOURCE_ATTRIBUTES: u32 = 1;
+    pub(crate) const SCOPE_SPANS: u32 = 2;
+    pub(crate) const SCOPE: u32 = 1;
+    pub(crate) const SCOPE_NAME: u32 = 1;
+    pub(crate) const SCOPE_VERSION: u32 = 2;
+    pub(crate) const SCOPE_ATTRIBUTES: u32 = 3;
+    pub(crate) const SPANS: u32 = 2;
+    pub(crate) const TRACE_ID: u32 = 1;
+    pub(crate) const SPAN_ID: u32 = 2;
+    pub(crate) const PARENT_ID: u32 = 4;
+    pub(crate) const NAME: u32 = 5;
+    pub(crate) const KIND: u32 = 6;
+    pub(crate) const START: u32 = 7;
+    pub(crate) const END: u32 = 8;
+    pub(crate) const ATTRIBUTES: u32 = 9;
+    pub(crate) const EVENTS: u32 = 11;
+    pub(crate) const STATUS: u32 = 15;
+    pub(crate) const EVENT_TIME: u32 = 1;
+    pub(crate) const EVENT_NAME: u32 = 2;
+    pub(crate) const EVENT_ATTRIBUTES: u32 = 3;
+    pub(crate) const STATUS_MESSAGE: u32 = 2;
+    pub(crate) const STATUS_CODE: u32 = 3;
+    pub(crate) const KEY: u32 = 1;
+    pub(crate) const VALUE: u32 = 2;
+    pub(crate) const TEXT: u32 = 1;
+    pub(crate) const BOOLEAN: u32 = 2;
+    pub(crate) const INTEGER: u32 = 3;
+    pub(crate) const DOUBLE: u32 = 4;
 }
 
 /// The content of a `Span` that the scanner rejects as malformed: the beginning of a key.
@@ -52,6 +61,18 @@ const LOCAL: [&str; 2] = ["network.local.address", "network.local.port"];
 const REMOTE: [&str; 2] = ["network.peer.address", "network.peer.port"];
 const OF_ENDPOINTS: [&str; 5] = [PEER_SERVICE, LOCAL[0], LOCAL[1], REMOTE[0], REMOTE[1]];
 
+/// The keys of a resource. OpenTelemetry's exporters send all but the first as tags.
+const OF_RESOURCE: [&str; 5] = [
+    "service.name",
+    "service.version",
+    "service.namespace",
+    "deployment.environment.name",
+    "deployment.environment",
+];
+
+/// The values of [`OF_RESOURCE`] and then of [`SCOPE_KEYS`]. An absent one is empty.
+type Context<T> = [T; OF_RESOURCE.len() + SCOPE_KEYS.as_flattened().len()];
+
 const KINDS: [(&str, SpanKind); 4] = [
     ("SERVER", SpanKind::Server),
     ("CLIENT", SpanKind::Client),
@@ -60,15 +81,15 @@ const KINDS: [(&str, SpanKind); 4] = [
 ];
 
 /// An export request that is being written.
-pub(super) struct Request<'a, 'c> {
+pub(super) struct Request<'c> {
     out: ProtobufWriter<'c>,
     left_out: LeftOut,
-    /// The resource of the previous span, which the next one shares if it has the same service.
-    resource: Option<OpenResource<'a>>,
+    /// The resource of the previous span, which the next one shares if it has the same context.
+    resource: Option<OpenResource>,
 }
 
-struct OpenResource<'a> {
-    service: Cow<'a, str>,
+struct OpenResource {
+    context: Context<String>,
     /// The starts of its `ScopeSpans` and its `ResourceSpans`.
     starts: [usize; 2],
 }
@@ -82,7 +103,7 @@ struct Tagged<'a> {
     taken: Vec<&'static str>,
 }
 
-impl<'a, 'c> Request<'a, 'c> {
+impl<'c> Request<'c> {
     pub(super) fn new(admit: &'c mut dyn FnMut(u64) -> bool) -> Self {
         Self {
             out: ProtobufWriter::new(admit),
@@ -91,22 +112,33 @@ impl<'a, 'c> Request<'a, 'c> {
         }
     }
 
-    /// Adds an element of the list. It fails only without credit, and for a span of v1.
-    pub(super) fn add(&mut self, element: &'a RawValue) -> Written {
-        let Some(span) = json::object::<Span<'a>>(element) else {
+    /// Forgets the spans that were added.
+    pub(super) fn clear(&mut self) {
+        self.out.clear();
+        (self.left_out, self.resource) = (LeftOut::default(), None);
+    }
+
+    /// Takes credit for memory beside the output.
+    pub(super) fn pay(&mut self, bytes: usize) -> Written {
+        self.out.pay(bytes)
+    }
+
+    /// Adds a span, or `None` for a malformed one. It fails only without credit, and for a span of v1.
+    pub(super) fn add(&mut self, span: Option<Span<'_>>) -> Written {
+        let Some(span) = span else {
             if self.resource.is_none() {
-                self.enter(Cow::Borrowed(""))?;
+                self.enter(Context::default())?;
             }
             return self.bytes(number::SPANS, MALFORMED);
         };
         if span.binary_annotations.is_some() {
             return Err(version_1());
         }
-        let local: Endpoint<'a> = self
+        let local: Endpoint<'_> = self
             .read("localEndpoint", span.local_endpoint, json::object)
             .unwrap_or_default();
         let service = self.read("serviceName", local.service_name, json::text);
-        self.enter(service.unwrap_or_default())?;
+        self.enter(context_of(service.unwrap_or_default(), span.tags)?)?;
         self.message(number::SPANS, |request| request.span(&span, &local))
     }
 
@@ -122,25 +154,48 @@ impl<'a, 'c> Request<'a, 'c> {
         }
     }
 
-    /// Begins the resource of a service, unless it is open.
-    fn enter(&mut self, service: Cow<'a, str>) -> Written {
+    /// Begins a resource and a scope, unless they are open.
+    fn enter(&mut self, context: Context<Cow<'_, str>>) -> Written {
         if self
             .resource
             .as_ref()
-            .is_some_and(|open| open.service == service)
+            .is_some_and(|open| open.context == context)
         {
             return Ok(());
         }
         self.leave()?;
+        let (resource, scope) = context.split_at(OF_RESOURCE.len());
+        let is_given = |text: &&Cow<'_, str>| !text.is_empty();
         let outer = self.out.open(number::RESOURCE_SPANS)?;
-        if !service.is_empty() {
+        if resource.iter().any(|text| is_given(&text)) {
             self.message(number::RESOURCE, |request| {
-                request.text_attribute(number::RESOURCE_ATTRIBUTES, "service.name", &service)
+                request.texts(number::RESOURCE_ATTRIBUTES, &OF_RESOURCE, resource)
             })?;
         }
         let starts = [self.out.open(number::SCOPE_SPANS)?, outer];
-        self.resource = Some(OpenResource { service, starts });
+        if scope.iter().any(|text| is_given(&text)) {
+            self.message(number::SCOPE, |request| {
+                for (forms, field) in scope
+                    .chunks(2)
+                    .zip([number::SCOPE_NAME, number::SCOPE_VERSION])
+                {
+                    if let Some(text) = forms.iter().find(is_given) {
+                        request.bytes(field, text.as_bytes())?;
+                    }
+                }
+                // These tell the rules which keys the name and the version come from.
+                request.texts(number::SCOPE_ATTRIBUTES, SCOPE_KEYS.as_flattened(), scope)
+            })?;
+        }
+        let context = context.map(Cow::into_owned);
+        self.resource = Some(OpenResource { context, starts });
         Ok(())
+    }
+
+    /// Writes an attribute for each text that is not empty.
+    fn texts(&mut self, field: u32, keys: &[&str], texts: &[Cow<'_, str>]) -> Written {
+        let mut given = keys.iter().zip(texts).filter(|(_, text)| !text.is_empty());
+        given.try_for_each(|(key, text)| self.text_attribute(field, key, text))
     }
 
     fn leave(&mut self) -> Written {
@@ -152,7 +207,7 @@ impl<'a, 'c> Request<'a, 'c> {
         starts.try_for_each(|start| self.out.close(start))
     }
 
-    fn span(&mut self, span: &Span<'a>, local: &Endpoint<'a>) -> Written {
+    fn span(&mut self, span: &Span<'_>, local: &Endpoint<'_>) -> Written {
         self.id::<16>(number::TRACE_ID, span.trace_id)?;
         self.id::<8>(number::SPAN_ID, span.id)?;
         self.id::<8>(number::PARENT_ID, span.parent_id)?;
@@ -163,12 +218,16 @@ impl<'a, 'c> Request<'a, 'c> {
             .read("kind", span.kind, kind)
             .unwrap_or(SpanKind::Internal);
         self.out.varint(number::KIND, kind as u64)?;
-        // Without a start the scanner takes the time of receipt. It could mistake a duration alone for a time.
+        // The scanner could mistake a duration alone for a time.
         let start = self.read("timestamp", span.timestamp, json::nanos);
         if let Some(start) = start.filter(|start| *start > 0) {
             let duration = self.read("duration", span.duration, json::nanos);
             self.time(number::START, start)?;
             self.time(number::END, start.saturating_add(duration.unwrap_or(0)))?;
+        } else {
+            self.attribute(number::ATTRIBUTES, UNTIMED_KEY, |request| {
+                request.out.varint(number::BOOLEAN, 1)
+            })?;
         }
         let mut tagged = Tagged::default();
         if let Some(tags) = self.read("tags", span.tags, beginning('{')) {
@@ -182,7 +241,7 @@ impl<'a, 'c> Request<'a, 'c> {
     }
 
     /// Writes an id, unless it is absent or zero.
-    fn id<const BYTES: usize>(&mut self, field: u32, given: Given<'a>) -> Written {
+    fn id<const BYTES: usize>(&mut self, field: u32, given: Given<'_>) -> Written {
         match given.map(json::id::<BYTES>) {
             Some(Some(id)) if id != [0; BYTES] => self.bytes(field, &id),
             Some(None) => self.bytes(field, INVALID_ID),
@@ -190,7 +249,7 @@ impl<'a, 'c> Request<'a, 'c> {
         }
     }
 
-    fn tag(&mut self, key: &str, value: &'a RawValue, tagged: &mut Tagged<'a>) -> Written {
+    fn tag<'a>(&mut self, key: &str, value: &'a RawValue, tagged: &mut Tagged<'a>) -> Written {
         let Some(value) = json::text(value) else {
             self.left_out
                 .note(|| "the value of a tag is no text".to_owned());
@@ -214,8 +273,8 @@ impl<'a, 'c> Request<'a, 'c> {
         Ok(())
     }
 
-    fn endpoints(&mut self, local: &Endpoint<'a>, remote: Given<'a>, taken: &[&str]) -> Written {
-        let remote: Endpoint<'a> = self
+    fn endpoints(&mut self, local: &Endpoint<'_>, remote: Given<'_>, taken: &[&str]) -> Written {
+        let remote: Endpoint<'_> = self
             .read("remoteEndpoint", remote, json::object)
             .unwrap_or_default();
         let mut text = |name, key, given| match self.read(name, given, json::text) {
@@ -245,9 +304,9 @@ impl<'a, 'c> Request<'a, 'c> {
         Ok(())
     }
 
-    fn annotation(&mut self, element: &'a RawValue) -> Written {
+    fn annotation(&mut self, element: &RawValue) -> Written {
         let Some(annotation) =
-            self.read("annotations", Some(element), json::object::<Annotation<'a>>)
+            self.read("annotations", Some(element), json::object::<Annotation<'_>>)
         else {
             return Ok(());
         };
@@ -258,11 +317,48 @@ impl<'a, 'c> Request<'a, 'c> {
         let name = self.read("value", annotation.value, json::text);
         self.message(number::EVENTS, |request| {
             request.time(number::EVENT_TIME, time.unwrap_or(0))?;
-            request.bytes(number::EVENT_NAME, name.unwrap_or_default().as_bytes())
+            request.event(&name.unwrap_or_default())
         })
     }
 
-    fn status(&mut self, tagged: &Tagged<'a>) -> Written {
+    /// Writes the name and the attributes that the text of an annotation gives.
+    fn event(&mut self, text: &str) -> Written {
+        const FIELD: u32 = number::EVENT_ATTRIBUTES;
+        if let Some((name, attributes)) = event(text) {
+            self.bytes(number::EVENT_NAME, name.as_bytes())?;
+            each_entry(attributes, |key, value| {
+                self.attribute(FIELD, key, |request| request.value(value))
+            })
+        } else if let Some(mut attributes) = unescaped_exception(text) {
+            self.bytes(number::EVENT_NAME, b"exception")?;
+            attributes.try_for_each(|(key, value)| self.text_attribute(FIELD, key, value))
+        } else {
+            self.bytes(number::EVENT_NAME, text.as_bytes())
+        }
+    }
+
+    /// Writes a value with its type. A list stays JSON, as it does in a tag.
+    fn value(&mut self, value: &RawValue) -> Written {
+        let json = value.get();
+        if let Ok(holds) = json.parse::<bool>() {
+            self.out.varint(number::BOOLEAN, holds.into())
+        } else if let Ok(integer) = json.parse::<i64>() {
+            self.out.varint(number::INTEGER, integer.cast_unsigned())
+        } else if let Ok(double) = json.parse::<f64>() {
+            self.out.scalar(
+                number::DOUBLE,
+                WireType::SixtyFourBit,
+                &double.to_le_bytes(),
+            )
+        } else {
+            self.bytes(
+                number::TEXT,
+                json::text(value).unwrap_or(json.into()).as_bytes(),
+            )
+        }
+    }
+
+    fn status(&mut self, tagged: &Tagged<'_>) -> Written {
         if tagged.status == StatusCode::Unset {
             return Ok(());
         }
@@ -277,7 +373,7 @@ impl<'a, 'c> Request<'a, 'c> {
     }
 
     /// The value of a field. One that `read` refuses is left out and reported.
-    fn read<T>(
+    pub(super) fn read<'a, T>(
         &mut self,
         name: &str,
         given: Given<'a>,
@@ -325,7 +421,29 @@ impl<'a, 'c> Request<'a, 'c> {
     }
 }
 
-fn kind(value: &RawValue) -> Option<SpanKind> {
+/// The tags stay on the span too. Their copies have the same keys, so the same rules apply to both.
+fn context_of<'a>(
+    service: Cow<'a, str>,
+    tags: Given<'a>,
+) -> serde_json::Result<Context<Cow<'a, str>>> {
+    let mut context = Context::default();
+    if let Some(tags) = tags.and_then(beginning('{')) {
+        each_entry(tags, |key, value| {
+            let mut places = OF_RESOURCE
+                .iter()
+                .chain(SCOPE_KEYS.as_flattened())
+                .zip(&mut context);
+            if let Some((_, place)) = places.find(|(known, _)| **known == key) {
+                *place = json::text(value).unwrap_or_default();
+            }
+            Ok(())
+        })?;
+    }
+    context[0] = service;
+    Ok(context)
+}
+
+pub(super) fn kind(value: &RawValue) -> Option<SpanKind> {
     let name = json::text(value)?;
     let known = KINDS
         .iter()
@@ -334,7 +452,7 @@ fn kind(value: &RawValue) -> Option<SpanKind> {
 }
 
 /// Accepts an object or a list, by its first character.
-fn beginning(bracket: char) -> impl Fn(&RawValue) -> Option<&RawValue> {
+pub(super) fn beginning(bracket: char) -> impl Fn(&RawValue) -> Option<&RawValue> {
     move |value| value.get().starts_with(bracket).then_some(value)
 }
 

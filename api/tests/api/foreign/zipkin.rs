@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use http::Request;
-use opentelemetry_proto::tonic::trace::v1::TracesData;
+use opentelemetry_proto::tonic::trace::v1::{Span, TracesData};
 use prost::Message;
 use serde_json::json;
 use spandrel_api::ServeOptions;
@@ -13,8 +13,9 @@ use spandrel_model::credit::CreditPool;
 use spandrel_model::error::PortError;
 use spandrel_model::ports::ExportOutcome;
 use spandrel_model::tenancy::AccessMode;
+use spandrel_test_spans::{encoded, of_service};
 
-use crate::support::{Answer, Fake, Node, bind, send};
+use crate::support::{Answer, Fake, KEPT, Node, bind, send};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 const SPANS: &str = r#"[{"traceId":"a","id":"b","name":"pay","tags":{"error":""}}]"#;
@@ -136,4 +137,40 @@ async fn a_refused_request_is_read_for_its_error_spans() {
         Vec::from_iter(node.fake.refused.lock().iter().map(name_in)),
         ["pay"]
     );
+}
+
+/// No filter found the name of a span together with a tag that came in a later request.
+#[tokio::test]
+async fn a_late_part_gets_the_name_of_its_span() {
+    let span = Span {
+        trace_id: vec![0xaa; 16],
+        span_id: vec![1; 8],
+        name: "get /cart".to_owned(),
+        start_time_unix_nano: 1,
+        ..Span::default()
+    };
+    let pieces = vec![encoded([of_service("shop", [span])]).into()];
+    let node = Node::start(Fake {
+        pieces,
+        ..Fake::default()
+    })
+    .await;
+    for (trace, service, name) in [
+        (KEPT, "shop", "get /cart"),
+        (KEPT, "pay", ""),
+        ("1", "shop", ""),
+    ] {
+        let (local, tags) = (
+            json!({"serviceName": service}),
+            json!({"otel.scope.name": "a"}),
+        );
+        let part =
+            json!([{"traceId": trace, "id": "01".repeat(8), "localEndpoint": local, "tags": tags}]);
+        assert_eq!(
+            post(node.otlp_http, &[JSON], part.to_string()).await.status,
+            202
+        );
+        assert_eq!(name_in(&node.exported().pop().unwrap().1), name);
+    }
+    assert_eq!(node.fake.pool.used(), 0);
 }

@@ -11,6 +11,7 @@ use super::key_sizes::KeySizes;
 use super::probe::{Message, Probe};
 use super::rows::{RowsError, SpanRows};
 use crate::ids::SpanId;
+use crate::meaning::Meaning;
 use crate::otlp::parts::pairs;
 use crate::otlp::{RawContext, number, replaced_placeholders};
 use crate::query::{Field, Scope, Value};
@@ -65,6 +66,15 @@ impl<'a> MessageRows<'a> {
     pub fn replaced_placeholders(&self) -> BTreeSet<usize> {
         let spans = self.spans.iter().map(Message::head);
         replaced_placeholders(spans.map(|span| ((span.span_id, span.kind), span.is_placeholder)))
+    }
+
+    /// The rows that were sent without a time. They have no duration, which is faster to check.
+    pub(super) fn untimed(&self) -> BTreeSet<usize> {
+        let spans = self.spans.iter().enumerate();
+        let untimed = spans.filter(|(_, span)| {
+            span.head().start == span.head().end && Meaning::of(span.bytes).is_untimed
+        });
+        untimed.map(|(row, _)| row).collect()
     }
 
     fn of_spans(&self, value: impl Fn(&Message<'a>) -> Value) -> Column {

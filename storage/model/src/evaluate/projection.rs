@@ -1,5 +1,6 @@
 //! The parts of spans that a query reads, so that a page need not rebuild the others.
 
+use crate::meaning::UNTIMED_KEY;
 use crate::otlp::parts::{RawPair, reduced};
 use crate::otlp::{CUT_KEY, SIZE_LIMITS, number};
 use crate::predicate::{Predicate, Test};
@@ -27,18 +28,25 @@ impl Projection {
     }
 
     /// Whether the query may read the span attribute with this key. Either key may continue the other: a map has longer
-    /// keys inside, and a `tag` can mean a longer one. Every query must be able to tell placeholders from spans.
+    /// keys inside, and a `tag` can mean a longer one. Every query must be able to tell placeholders and untimed spans.
     #[must_use]
     pub fn has_attribute(&self, key: &[u8]) -> bool {
         let is_related =
             |wanted: &String| wanted.bytes().zip(key).all(|(one, other)| one == *other);
-        self.has_all_keys || key == CUT_KEY.as_bytes() || self.keys.iter().any(is_related)
+        let is_mark = key == CUT_KEY.as_bytes() || key == UNTIMED_KEY.as_bytes();
+        self.has_all_keys || is_mark || self.keys.iter().any(is_related)
     }
 
     /// Whether the query asks for placeholders by their attribute.
     #[must_use]
     pub fn names_placeholders(&self) -> bool {
         self.keys.iter().any(|key| key == CUT_KEY)
+    }
+
+    /// The same for the spans that were sent without a time.
+    #[must_use]
+    pub fn names_untimed(&self) -> bool {
+        self.keys.iter().any(|key| key == UNTIMED_KEY)
     }
 
     /// A `Span` message without the parts that the query does not read; `None` if it reads all. Spans that differ only in

@@ -2,6 +2,7 @@
 
 use super::{Field, Scope, Spansets};
 use crate::evaluate::Projection;
+use crate::meaning::UNTIMED_KEY;
 use crate::otlp::{CUT_KEY, Filters, SIZE_LIMITS};
 use crate::predicate::{Check, Predicate, Test};
 
@@ -9,7 +10,17 @@ impl Predicate {
     /// The condition that a span is no placeholder.
     #[must_use]
     pub fn no_placeholder() -> Self {
-        let key = Field::Attribute(Scope::Span, CUT_KEY.to_owned());
+        Self::lacks(CUT_KEY)
+    }
+
+    /// The condition that a span was sent with a time.
+    #[must_use]
+    pub fn timed() -> Self {
+        Self::lacks(UNTIMED_KEY)
+    }
+
+    fn lacks(key: &str) -> Self {
+        let key = Field::Attribute(Scope::Span, key.to_owned());
         Self::Not(Box::new(Test::Field(key, Check::Present).into()))
     }
 }

@@ -79,7 +79,8 @@ fn counts_placeholders(aggregation: &Aggregation) -> bool {
             .names_placeholders()
 }
 
-/// Makes aggregations count the spans that a search selects, except placeholders. These still connect their relatives.
+/// Makes aggregations count the spans that a search selects, except placeholders and, unless a filter asks for them, untimed
+/// spans. These still connect their relatives.
 pub(crate) fn leave_out_placeholders(query: &mut MetricsQuery) {
     let mut open = vec![&mut query.metrics];
     while let Some(metrics) = open.pop() {
@@ -89,7 +90,11 @@ pub(crate) fn leave_out_placeholders(query: &mut MetricsQuery) {
                 if !is_filter(&aggregation.spans) {
                     aggregation.spans.guard_against_placeholders();
                 }
-                let last = Spansets::Filter(Predicate::no_placeholder());
+                let timed =
+                    (!Projection::of(&aggregation.spans).names_untimed()).then(Predicate::timed);
+                let last = Spansets::Filter(Predicate::all_of(
+                    timed.iter().chain([&Predicate::no_placeholder()]),
+                ));
                 match &mut aggregation.spans {
                     Spansets::Pipeline(stages) => stages.push(last),
                     spans => *spans = Spansets::Pipeline(vec![spans.clone(), last]),

@@ -33,21 +33,28 @@ pub(super) fn add_columns(
     Ok(())
 }
 
-fn duration(rows: &mut dyn SpanRows) -> Result<Value, RowsError> {
+fn duration(rows: &mut MessageRows<'_>) -> Result<Value, RowsError> {
+    let untimed = rows.untimed();
     let (starts, ends) = rows.times()?;
-    let extent = starts.iter().min().zip(ends.iter().max());
-    let nanos = extent.map_or(0, |(start, end)| end.saturating_sub(*start));
+    let timed = (0..starts.len()).filter(|row| !untimed.contains(row));
+    let extent = timed
+        .clone()
+        .map(|row| starts[row])
+        .min()
+        .zip(timed.map(|row| ends[row]).max());
+    let nanos = extent.map_or(0, |(start, end)| end.saturating_sub(start));
     Ok(Value::Duration(i64::try_from(nanos).unwrap_or(i64::MAX)))
 }
 
 /// A field of the root span: the earliest without a parent id or, if there is none, the earliest. Of equal ones it is that
-/// with the least id and service.
-fn of_root(rows: &mut dyn SpanRows, field: &Field) -> Result<Value, RowsError> {
-    let parents = rows.parent_ids()?.to_vec();
+/// with the least id and service. Untimed spans come last.
+fn of_root(rows: &mut MessageRows<'_>, field: &Field) -> Result<Value, RowsError> {
+    let (untimed, parents) = (rows.untimed(), rows.parent_ids()?.to_vec());
     let (ids, services) = (rows.span_ids()?.to_vec(), rows.column(&Field::service())?);
     let (starts, _) = rows.times()?;
     let rank = |&row: &usize| {
         (
+            untimed.contains(&row),
             !parents[row].is_zero(),
             starts[row],
             ids[row],

@@ -1,5 +1,7 @@
 //! The places of a trace's spans in their tree, as nested sets.
 
+use std::collections::BTreeSet;
+
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
@@ -106,6 +108,28 @@ fn share_children(spans: &[TreeSpan], places: &mut [Place]) {
     }
 }
 
+/// Makes each untimed part a version of its span, so that both have the same parent and children.
+fn join_parts(spans: &mut [TreeSpan], untimed: &BTreeSet<usize>) {
+    if untimed.is_empty() {
+        return;
+    }
+    let timed = spans
+        .iter()
+        .enumerate()
+        .filter(|(row, _)| !untimed.contains(row));
+    let timed: HashMap<_, _, FixedState> = timed
+        .map(|(_, span)| ((span.id, span.service), *span))
+        .collect();
+    for &row in untimed {
+        let part = &mut spans[row];
+        if let Some(span) = timed.get(&(part.id, part.service))
+            && [SpanKind::Internal, span.kind].contains(&part.kind)
+        {
+            *part = *span;
+        }
+    }
+}
+
 fn tree_spans(rows: &mut MessageRows<'_>) -> Result<Vec<TreeSpan>, RowsError> {
     let (services, kinds) = (rows.column(&Field::service())?, rows.column(&Field::Kind)?);
     // Values of a column may repeat, so its indexes do not identify a service.
@@ -126,6 +150,7 @@ fn tree_spans(rows: &mut MessageRows<'_>) -> Result<Vec<TreeSpan>, RowsError> {
         },
     });
     let mut spans = Vec::from_iter(spans);
+    join_parts(&mut spans, &rows.untimed());
     // Only a query that asks for placeholders has such rows. Without an id and a kind, they take no children from their spans.
     for row in rows.replaced_placeholders() {
         (spans[row].id, spans[row].kind) = (0, SpanKind::Unspecified);

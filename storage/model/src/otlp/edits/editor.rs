@@ -117,9 +117,7 @@ impl<'e> Editor<'e, '_> {
         copy_fields(message, out, |number, field, out| match number {
             number::CONTEXT => put_nested(out, number, |out| {
                 let scope = field.bytes()?;
-                self.marked(ATTRIBUTES, out, |this, out| {
-                    this.with_attributes(scope, ATTRIBUTES, out).map(drop)
-                })
+                self.marked(ATTRIBUTES, out, |this, out| this.scope(scope, out))
             }),
             number::CHILDREN => {
                 let span = field.bytes()?;

@@ -1,4 +1,4 @@
-//! Edits a span: its attributes, those of its events and links, its name and its status message.
+//! Edits a span: its attributes, those of its events and links, its name and its status message, and its scope.
 
 use super::editor::{Attributes, Editor};
 use super::engine::EditError;
@@ -6,6 +6,7 @@ use super::message::{copy_fields, put_nested, text_of};
 use super::template::template;
 use super::treatment::Origin;
 use super::{EARLIER_NAME, STATUS_MESSAGE};
+use crate::meaning::SCOPE_KEYS;
 use crate::otlp::number;
 use crate::otlp::rewrite::put_attribute;
 use crate::otlp::wire::{Reader, put_bytes_field};
@@ -41,6 +42,30 @@ impl Editor<'_, '_> {
         Ok(())
     }
 
+    /// Edits a scope. If its name or version is a copy of an attribute, as from Zipkin, the rules of that attribute apply.
+    pub(super) fn scope(&mut self, scope: Reader<'_>, out: &mut Vec<u8>) -> Result<(), EditError> {
+        let mut attributes = Attributes::of(scope, number::SCOPE_ATTRIBUTES);
+        let mut sources = SCOPE_KEYS.map(|keys| keys.map(|key| Some(key.as_bytes())));
+        for source in sources.as_flattened_mut() {
+            *source =
+                text_of(scope, number::SCOPE_ATTRIBUTES, source.unwrap_or_default())?.and(*source);
+        }
+        copy_fields(scope, out, |number, field, out| {
+            let keys = match number {
+                number::SCOPE_ATTRIBUTES => return self.attribute(field, &mut attributes, out),
+                number::SCOPE_NAME => sources[0],
+                number::SCOPE_VERSION => sources[1],
+                _ => return Ok(false),
+            };
+            let text = field.bytes()?.rest();
+            // The field is left out if a rule changes its source.
+            Ok(keys
+                .into_iter()
+                .flatten()
+                .any(|key| self.copy_of(key, Origin::Sent, text).as_deref() != Some(text)))
+        })
+    }
+
     /// Appends the attribute with the name that a template has replaced.
     fn earlier_name(&mut self, name: &[u8], out: &mut Vec<u8>) {
         let key = EARLIER_NAME.as_bytes();
@@ -56,17 +81,23 @@ impl Editor<'_, '_> {
         if self.template.is_none() {
             return Ok(None);
         }
-        let treatment = self.values.selection.treatment(ROUTE, Origin::Named);
         let route = text_of(span, number::SPAN_ATTRIBUTES, ROUTE)?;
-        let Some(route) = route.filter(|_| treatment.hash.is_none()) else {
-            return Ok(None);
-        };
+        Ok(route
+            .and_then(|route| String::from_utf8(self.copy_of(ROUTE, Origin::Named, route)?).ok()))
+    }
+
+    /// The text of an attribute as its rules leave it; `None` if they drop or hash it.
+    fn copy_of(&mut self, key: &[u8], origin: Origin, text: &[u8]) -> Option<Vec<u8>> {
+        let treatment = self.values.selection.treatment(key, origin);
+        if treatment.hash.is_some() {
+            return None;
+        }
         // The changes are counted with the attribute itself.
         let changed = self.values.changed;
-        let route = self.values.edit_text(route, &treatment);
+        let copy = self.values.edit_text(text, &treatment);
         self.values.changed = changed;
         self.values.applied.clear();
-        Ok(route.and_then(|route| String::from_utf8(route).ok()))
+        copy
     }
 
     fn status(&mut self, status: Reader<'_>, out: &mut Vec<u8>) -> Result<bool, EditError> {
