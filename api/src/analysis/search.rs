@@ -64,7 +64,7 @@ impl ResultPage {
         }
     }
 
-    /// Looks for the reasons why a first page is not full. `selection` is the one that the page was searched with.
+    /// Looks for the reasons why a first page lacks traces. `selection` is the one that the page was searched with.
     pub(crate) async fn add_hints(
         &mut self,
         query: &dyn Query,
@@ -73,7 +73,7 @@ impl ResultPage {
         budget: Budget,
     ) {
         let count = self.traces.len();
-        if request.cursor.is_some() || count >= request.limit {
+        if request.cursor.is_some() {
             return;
         }
         let mut existing = self.receipt.clone();
@@ -81,6 +81,7 @@ impl ResultPage {
         let is_complete = existing.is_complete() && self.next_cursor.is_none();
         let has_archives = self.receipt.cold.is_some();
         let found = match selection {
+            _ if count >= request.limit && !has_archives => Found::Full,
             None | Some(Selection::All) if has_archives => Found::InArchives { count },
             None | Some(Selection::All) => Found::Traces { count, is_complete },
             Some(_) if has_archives => return,

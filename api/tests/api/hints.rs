@@ -1,10 +1,13 @@
 //! Hints that explain small search results.
 
+use opentelemetry_proto::tonic::trace::v1::Span;
 use spandrel_api::client::SearchParameters;
 use spandrel_model::ids::UnixNanos;
+use spandrel_test_spans::{encoded, int, of_service, text};
 
 use crate::client::client;
 use crate::queries::{SEARCH, SERIES, ask, count, shop};
+use crate::support::shop::Shop;
 use crate::support::stock::Stock;
 use crate::support::{Fake, Node};
 
@@ -296,4 +299,61 @@ async fn series_name_a_step_that_is_still_running() {
         let answer = ask(&node, SERIES, &[("q", "{} | rate()"), ("step", "24h"), end]).await;
         assert_eq!(answer["runningFrom"].is_string(), is_running);
     }
+}
+
+/// A search by the stable keys silently missed the spans of libraries that send the older ones.
+#[tokio::test]
+async fn other_names_of_a_key_are_suggested() {
+    let stable = |code| int("http.response.status_code", code);
+    let older = |code| int("http.status_code", code);
+    let spans = [
+        vec![stable(502)],
+        vec![older(500), text("http.method", "GET")],
+        vec![stable(404), older(404)],
+    ];
+    let traces = spans
+        .map(|attributes| {
+            encoded([of_service(
+                "shop",
+                [Span {
+                    attributes,
+                    ..Span::default()
+                }],
+            )])
+        })
+        .into();
+    let shop = Some(Shop {
+        traces,
+        ..Shop::default()
+    });
+    let node = Node::start(Fake {
+        shop,
+        ..Fake::default()
+    })
+    .await;
+    for (text, limit, named, found) in [
+        ("http.response.status_code>=500", "9", "http.status_code", 2),
+        ("http.response.status_code>=500", "1", "http.status_code", 2),
+        (
+            "{ span.http.status_code >= 500 }",
+            "9",
+            "http.response.status_code",
+            2,
+        ),
+        (
+            "http.response.status_code=500 http.request.method=GET",
+            "9",
+            "http.method",
+            1,
+        ),
+    ] {
+        let (hint, better) = advice(&node, &[("text", text), ("limit", limit)]).await;
+        assert!(
+            hint.starts_with(&format!("some spans have `{named}`")),
+            "{hint}"
+        );
+        assert_eq!(better, Some(found), "{hint}");
+    }
+    let misses_none = ask(&node, SEARCH, &[("text", "http.status_code=404")]).await;
+    assert_eq!(misses_none.get("hints"), None);
 }

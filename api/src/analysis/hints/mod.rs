@@ -1,13 +1,14 @@
 //! Explains a small result: names that do not exist, types that differ, and conditions that hold on different spans.
 //!
 //! Hints are made from the query tree, so they serve native parameters and TraceQL alike. They ask further questions
-//! within [`HINT_TIMEOUT_MS`], and none for a search that has filled its page.
+//! within [`HINT_TIMEOUT_MS`]. A search that has filled its page is only checked for renamed keys.
 
 mod apart;
 mod keys;
 mod names;
 mod parts;
 pub(crate) mod policy;
+mod renamed;
 mod similar;
 mod tree;
 mod types;
@@ -61,18 +62,20 @@ impl Extend<Hint> for Hints {
     }
 }
 
-/// The result of a search's first page, if it is not full.
+/// The result of a search's first page.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Found {
     /// This many traces; there may be more if the receipt is not complete.
     Traces { count: usize, is_complete: bool },
+    /// The page is full.
+    Full,
     /// Only a selection of the traces, which says nothing about the conditions.
     Selected,
     /// This many traces, in a range with archives. Each probe would repeat the requests to the cold store.
     InArchives { count: usize },
 }
 
-/// The hints for a search that has not filled its first page.
+/// The hints for the first page of a search.
 pub(super) async fn for_search(
     query: &dyn Query,
     request: &SearchRequest,
@@ -88,33 +91,43 @@ pub(super) async fn for_search(
         include_dropped: request.include_dropped,
         ..Probe::new(query, &request.tenant, range, for_hints(budget))
     };
+    let statement = Statement::Search(search.clone());
+    // The user has an answer and waits for it, so only keys that are known to exist are tried, and briefly.
+    let for_full_page = || {
+        renamed::hint(probe.share(LARGE_SEARCH_HINT_PERCENT), &statement, |key| {
+            query.knows_key(probe.tenant, key)
+        })
+    };
     let (count, is_complete) = match found {
+        Found::Full => return Vec::from_iter(for_full_page().await),
         Found::Traces { count, is_complete } => (count, is_complete),
         Found::InArchives { count } => {
-            let statement = Statement::Search(search.clone());
             return Vec::from_iter(parts::hint(&statement).filter(|_| count == 0));
         }
         Found::Selected => match probe.search(search.clone(), request.limit).await {
             Some(all) if all.traces.len() < request.limit => {
                 (all.traces.len(), all.receipt.is_complete())
             }
-            _ => return Vec::new(),
+            _ => return Vec::from_iter(for_full_page().await),
         },
     };
-    let statement = Statement::Search(search.clone());
+    // Most hints search for similar conditions. Without a match, each would read as much again.
+    let is_large = inspected_spans >= LARGE_SEARCH_SPANS;
+    let share = if is_large {
+        LARGE_SEARCH_HINT_PERCENT
+    } else {
+        100
+    };
+    let mut hints =
+        Vec::from_iter(renamed::hint(probe.share(share).half(), &statement, |_| true).await);
     if count == 0
+        && hints.is_empty()
         && let Some(hint) = missing_name(probe.half(), &statement).await
     {
         return vec![hint];
     }
-    // The other hints search for similar conditions. Without a match, each would read as much again.
-    let is_large = inspected_spans >= LARGE_SEARCH_SPANS;
-    let probe = if is_large {
-        probe.share(LARGE_SEARCH_HINT_PERCENT)
-    } else {
-        probe
-    };
-    let mut hints = types::for_query(probe.half(), &statement).await;
+    let probe = probe.share(share);
+    hints.extend(types::for_query(probe.half(), &statement).await);
     if is_complete {
         hints.extend(apart::hint(probe, search, count, request.limit).await);
     }
@@ -148,12 +161,15 @@ pub(super) async fn for_series(
         // See `Found::InArchives`.
         return Vec::from_iter(parts::hint(&statement).filter(|_| is_blank));
     }
+    let may_exist = |key: &str| is_blank || query.knows_key(probe.tenant, key);
+    let mut hints = Vec::from_iter(renamed::hint(probe.half(), &statement, may_exist).await);
     if (is_blank || is_ungrouped)
+        && hints.is_empty()
         && let Some(hint) = missing_name(probe.half(), &statement).await
     {
         return vec![hint];
     }
-    let mut hints = types::for_query(probe.half(), &statement).await;
+    hints.extend(types::for_query(probe.half(), &statement).await);
     if is_blank && hints.is_empty() {
         hints.extend(other_text(probe, &statement).await);
     }

@@ -1,5 +1,6 @@
 //! Finds the known names that resemble one that does not exist.
 
+use spandrel_model::meaning::other_keys;
 use spandrel_model::search::NamesAnswer;
 
 /// Most names to suggest for one that does not exist.
@@ -59,12 +60,7 @@ pub(super) fn shown(text: &str) -> String {
 fn similarity(wanted: &str, name: &str) -> f64 {
     let (wanted, name) = (shown(wanted).to_lowercase(), shown(name).to_lowercase());
     let similarity = strsim::jaro_winkler(&wanted, &name);
-    // Conventions have moved many keys: `http.method` is now `http.request.method`.
-    let is_moved = wanted.split_once('.').is_some_and(|(first, _)| {
-        name.split('.').next() == Some(first)
-            && name.rsplit('.').next() == wanted.rsplit('.').next()
-    });
-    if is_moved {
+    if other_keys(&wanted).any(|other| other == name) {
         return 1.0;
     }
     if wanted.len() >= MIN_CONTAINED_BYTES && name.contains(&wanted) {

@@ -166,7 +166,7 @@ impl Query for Fake {
     }
 
     fn knows_key(&self, _: &TenantId, key: &str) -> bool {
-        ["order.id", "cloud.region"].contains(&key)
+        ["order.id", "cloud.region", "http.status_code"].contains(&key)
     }
 
     fn stored_forms(&self, _: &TenantId, _: &str) -> Vec<String> {

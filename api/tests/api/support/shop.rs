@@ -23,7 +23,7 @@ const DURATION_NANOS: u64 = 1_500_000;
 
 /// Three orders from Switzerland. The first fails in the gateway, the second in the payment, the third not at all.
 pub struct Shop {
-    traces: Vec<Vec<u8>>,
+    pub traces: Vec<Vec<u8>>,
     /// The queries of the searches that were received.
     pub searches: Mutex<Vec<String>>,
 }
