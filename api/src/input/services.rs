@@ -138,7 +138,9 @@ fn scoping(
     by: &[String],
 ) -> Result<Scoping, PortError> {
     let stored = |field, name: Option<String>| {
-        name.iter().try_for_each(|name| check_text(field, name))?;
+        name.iter()
+            .filter(|name| !name.is_empty())
+            .try_for_each(|name| check_text(field, name))?;
         // Tables show an absent name in this way.
         Ok::<_, PortError>(name.map(|name| {
             if name == "(none)" {

@@ -35,6 +35,7 @@ pub(super) async fn statistics(
         let mut found = statistics_response(found);
         found.series.sort_by_key(|series| Reverse(series.errors));
         let mut answer = Answer::new(found.receipt);
+        answer.facts(json!({"hints": (!found.hints.is_empty()).then_some(found.hints)}));
         if found.is_cut {
             answer.leave_out(NOT_BUSIEST);
         }
@@ -62,6 +63,7 @@ pub(super) async fn map(
         let mut found = map_response(found);
         found.edges.sort_by_key(|edge| Reverse(edge.errors));
         let mut answer = Answer::new(found.receipt);
+        answer.facts(json!({"hints": (!found.hints.is_empty()).then_some(found.hints)}));
         if found.is_cut {
             answer.leave_out(NOT_BUSIEST);
         }

@@ -51,6 +51,12 @@ const INCLUDE: Argument = optional(
     Choice(&["dropped"]),
     "Also search recent traces that sampling has dropped.",
 );
+const NAMESPACE: Argument = optional(
+    "namespace",
+    Text,
+    "Only this service.namespace, or `(none)`.",
+);
+const ENVIRONMENT: Argument = optional("environment", Text, "Only this environment, or `(none)`.");
 
 static TOOLS: [Tool; 11] = [
     Tool {
@@ -69,8 +75,10 @@ static TOOLS: [Tool; 11] = [
             optional(
                 "by",
                 Texts,
-                "Splits each service by operation, kind or version.",
+                "Splits each service by operation, kind, version, namespace or environment.",
             ),
+            NAMESPACE,
+            ENVIRONMENT,
             LAST,
             FROM,
             TO,
@@ -81,13 +89,16 @@ static TOOLS: [Tool; 11] = [
     Tool {
         name: "get_service_map",
         description: "Who calls whom: the edges between services, queues and databases with their calls, errors and \
-            latency, counted before sampling; most errors first.",
+            latency, counted before sampling; most errors first. `callerP95Ms` includes the network.",
         arguments: &[
             optional(
                 "service",
                 Text,
                 "Only the edges of this service and its queues.",
             ),
+            optional("by", Texts, "Splits services by namespace or environment."),
+            NAMESPACE,
+            ENVIRONMENT,
             LAST,
             FROM,
             TO,

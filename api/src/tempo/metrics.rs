@@ -99,17 +99,17 @@ pub(super) async fn compute(
     in_time(timeout_ms, source.query.series(request)).await
 }
 
-/// Computes series. Their message also says where exact figures are, if there are any.
+/// Computes series. Their message also says where the counts before sampling are, if there are any.
 async fn explained(
     source: &Source,
     query: MetricsQuery,
     steps: Steps,
     exemplars: usize,
 ) -> Result<(Vec<Series>, End), PortError> {
-    let exact = counted::note(&query);
+    let counted = counted::note(&query);
     let (unit, running_from) = (query.unit(), steps.running_from(now()));
     let mut answer = compute(source, query, steps, exemplars).await?;
-    answer.notes.extend(exact);
+    answer.notes.extend(counted);
     if let Some(from) = running_from {
         mark_running(&mut answer, unit, from);
     }

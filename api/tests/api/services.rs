@@ -10,8 +10,8 @@ use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::Receipt;
 use spandrel_model::services::{
-    CallCounts, Grouping, KindFilter, MapAnswer, MapEdge, MapNode, NodeType, ServiceTotals,
-    SpanTotal, StatisticsAnswer, StatisticsSeries, StepValues,
+    CallCounts, Grouping, KindFilter, MapAnswer, MapEdge, MapNode, NodeType, Scoping,
+    ServiceTotals, SpanTotal, StatisticsAnswer, StatisticsSeries, StepValues,
 };
 
 use crate::client::client;
@@ -37,12 +37,14 @@ fn tally(durations: &[u64]) -> CallCounts {
 }
 
 fn edge(from: (NodeType, &str), to: (NodeType, &str), durations: &[u64]) -> MapEdge {
-    let [from, to] = [from, to].map(|(node_type, name)| MapNode {
-        node_type,
-        name: name.to_owned(),
-    });
+    let [from, to] = [from, to].map(|(node_type, name)| MapNode::new(node_type, name));
     let tally = tally(durations);
-    MapEdge { from, to, tally }
+    MapEdge {
+        from,
+        to,
+        tally,
+        of_caller: Default::default(),
+    }
 }
 
 /// The service `orders` and the queue of the same name call each other.
@@ -70,6 +72,7 @@ async fn node_with_map(edges: Vec<MapEdge>, receipt: Receipt) -> Node {
     let map = MapAnswer {
         edges,
         is_cut: false,
+        hints: Vec::new(),
         receipt,
     };
     node_with(FakeCounts {
@@ -91,6 +94,8 @@ fn statistics() -> StatisticsAnswer {
         operation: None,
         kind: Some(SpanKind::Server),
         version: Some(String::new()),
+        namespace: None,
+        environment: None,
         tally,
         steps: vec![StepValues::default(), busy],
     };
@@ -98,6 +103,7 @@ fn statistics() -> StatisticsAnswer {
         series: vec![series],
         step_minutes: Some(30),
         is_cut: true,
+        hints: Vec::new(),
         receipt: receipt(),
     }
 }
@@ -154,7 +160,7 @@ async fn what_is_not_understood_is_refused_with_advice() {
     let node = Node::start(Fake::default()).await;
     for (path, advice) in [
         ("statistics?colour=red", "`colour` is not known"),
-        ("statistics?by=colour", "operation, kind or version"),
+        ("statistics?by=colour", "version, namespace or environment"),
         ("statistics?kind=root", "one of entry, server"),
         ("statistics?step=90s", "whole minutes"),
         ("statistics?step=0", "whole minutes"),
@@ -162,6 +168,7 @@ async fn what_is_not_understood_is_refused_with_advice() {
         ("statistics?limit=2001", "1 to 2000"),
         ("statistics?service=", "must not be empty"),
         ("map?service=a&service=b", "more than once"),
+        ("map?by=version", "namespace or environment"),
         ("map?step=1m", "`step` is not known"),
         ("metrics?last=1h", "`last` is not known"),
     ] {
@@ -210,6 +217,67 @@ async fn the_map_is_the_same_by_both_protocols() {
 }
 
 #[tokio::test]
+async fn namespaces_and_environments_are_the_same_by_both_protocols() {
+    let mut counts = FakeCounts {
+        statistics: statistics(),
+        ..FakeCounts::default()
+    };
+    let mut edge = edge(
+        (NodeType::Service, "pay"),
+        (NodeType::External, "psp"),
+        &[2],
+    );
+    let scope = (Some(String::new()), Some("test".to_owned()));
+    let series = &mut counts.statistics.series[0];
+    (series.namespace, series.environment) = scope.clone();
+    (edge.from.namespace, edge.from.environment) = scope.clone();
+    (edge.to.address, edge.of_caller) = (":8443".to_owned(), tally(&[1_024]));
+    counts.map.edges.push(edge);
+    counts.map.hints.push("sampled".to_owned());
+    counts.statistics.hints.push("joined".to_owned());
+    let node = node_with(counts).await;
+    let scoping = Scoping {
+        namespace: scope.0,
+        environment: scope.1,
+        by_namespace: true,
+        by_environment: true,
+    };
+    let assert_asked = || {
+        let counts = &node.fake.counts;
+        assert_eq!(
+            counts.statistics_request.lock().take().unwrap().scoping,
+            scoping
+        );
+        assert_eq!(counts.map_request.lock().take().unwrap().scoping, scoping);
+    };
+
+    let query = "namespace=(none)&environment=test&by=namespace&by=environment";
+    let rows = node.get(&format!("{STATISTICS}?{query}")).await.json();
+    let map = node.get(&format!("/v1/services/map?{query}")).await.json();
+    assert_asked();
+    for (answer, place, expected) in [
+        (&rows, "/series/0/namespace", json!("")),
+        (&rows, "/series/0/environment", json!("test")),
+        (&rows, "/hints/0", json!("joined")),
+        (&map, "/nodes/0/id", json!("service:pay (test)")),
+        (&map, "/nodes/0/environment", json!("test")),
+        (&map, "/nodes/1/name", json!("psp")),
+        (&map, "/nodes/1/address", json!(":8443")),
+        (&map, "/edges/0/callerP50Ms", json!(939.0)),
+        (&map, "/hints/0", json!("sampled")),
+    ] {
+        assert_eq!(answer.pointer(place), Some(&expected), "{place}");
+    }
+
+    let (mut of_rows, mut of_map) = (StatisticsParameters::default(), MapParameters::default());
+    (of_rows.scoping, of_map.scoping) = (scoping.clone(), scoping.clone());
+    let client = client(&node).await;
+    assert_eq!(json!(client.statistics(&of_rows).await.unwrap()), rows);
+    assert_eq!(json!(client.service_map(&of_map).await.unwrap()), map);
+    assert_asked();
+}
+
+#[tokio::test]
 async fn a_node_without_the_calls_is_named_as_too_old() {
     let listener = bind().await;
     let options = ClientOptions {
@@ -250,8 +318,9 @@ async fn prometheus_gets_each_series_once() {
     let answer = node.get("/v1/services/metrics").await;
     assert!(answer.header("content-type").contains("version=0.0.4"));
     let lines: Vec<&str> = answer.text().lines().collect();
-    // Five merged edges have a line for each of two counters, and spans for one. A histogram has 26.
-    assert_eq!(lines.len(), 5 * 2 + 100 * 27 + 5 * 28);
+    // Five merged edges have a line for each of two counters, and spans for one. A histogram has 26, and the four
+    // edges from services have a second one.
+    assert_eq!(lines.len(), 6 * 2 + 100 * 27 + 5 * 28 + 4 * 26);
     let span = r#"service="a\"b\\c\nd",span_name="GET /99",span_kind="SPAN_KIND_SERVER",status_code="STATUS_CODE_ERROR""#;
     let edge = |metric: &str, client: &str, server: &str, kind: &str, value: u8| {
         let labels = format!(r#"client="{client}",server="{server}",connection_type="{kind}""#);
@@ -320,7 +389,7 @@ async fn jaeger_is_told_of_missing_counts() {
 }
 
 #[tokio::test]
-async fn traceql_metrics_point_to_exact_figures_where_there_are_some() {
+async fn traceql_metrics_point_to_statistics_where_there_are_some() {
     let node = crate::queries::shop().await;
     for route in ["query", "query_range"] {
         for (by, is_counted) in [("name", true), ("span.region", false)] {

@@ -6,28 +6,33 @@ import { test } from "node:test";
 
 const read = (path) => readFile(new URL(path, import.meta.url), "utf8");
 
-/** The lists of searches.js for each field of the scanner, in the order of their ranks. */
+/** The lists of searches.js for each field of the scanner. */
 const LISTS = {
-  queue: ["QUEUE_KEYS"],
-  system: ["SYSTEM_KEYS"],
+  queue: ["QUEUE_KEYS", "LOCATOR_KEYS"],
+  database: ["SYSTEM_KEYS"],
   namespace: ["NAMESPACE_KEYS"],
-  peer: ["PEER_KEYS", "HOST_KEYS", "URL_KEYS"],
+  peer: ["PEER_KEYS"],
+  host: ["HOST_KEYS"],
+  offer_url: ["URL_KEYS"],
+  ports: ["PORT_KEYS"],
+  is_temporary: ["TEMPORARY_KEYS"],
 };
 
 test("the searches of edges know the same attributes as the scanner", async () => {
-  const scanner = await read("../../../storage/model/src/otlp/target_keys.rs");
+  const source = await read("../../../storage/model/src/meaning/attributes.rs");
+  const scanner = source.slice(source.indexOf("struct Attributes"));
   const offered = {};
-  for (const [, keys, field] of scanner.matchAll(
-    /((?:b"[^"]+"[\s|]*)+)=>[\s{]*self\.(\w+)\.offer/g,
-  )) {
-    offered[field] = [...(offered[field] ?? []), ...strings(keys)];
+  for (const arm of scanner.matchAll(/((?:b"[^"]+"[\s|]*)+)=>[\s{]*self\.(\w+)/g)) {
+    const [, keys, field] = arm;
+    const prefix = arm.index > scanner.indexOf("fn note_messaging") ? "messaging." : "";
+    offered[field] = [...(offered[field] ?? []), ...strings(keys).map((key) => prefix + key)];
   }
-  // The operation tells polls from messages, and names no end of an edge.
-  const { operation, ...ends } = offered;
   const page = await read("../web/counts/searches.js");
   const list = (name) => strings(page.match(new RegExp(`const ${name} = \\[([^\\]]*)\\]`))[1]);
-  const searched = Object.entries(LISTS).map(([field, names]) => [field, names.flatMap(list)]);
-  assert.deepEqual(Object.fromEntries(searched), ends);
+  for (const [field, names] of Object.entries(LISTS)) {
+    assert.deepEqual(names.flatMap(list).sort(), offered[field].sort(), field);
+  }
+  assert.deepEqual(list("GENERATED"), strings(source.match(/const GENERATED.*= \[([^\]]*)/)[1]));
 });
 
 function strings(source) {

@@ -34,8 +34,36 @@ const shop = [
     failed("mail", KIND.consumer, QUEUE),
     client("mail", { "db.system": "redis", "db.namespace": "texts" }),
   ),
+  ...chain(
+    server("shop"),
+    failed("shop", KIND.producer, { "aws.sns.topic.arn": "arn:aws:sns:eu:1:news" }),
+    failed("mail", KIND.consumer, { "rabbit.queue": "amq.gen-7" }),
+  ),
+  ...chain(server("shop"), failed("mail", KIND.internal)),
+  ...["a", "b"].flatMap((host) =>
+    chain(server("shop"), client("shop", { "db.type": "sql", "peer.hostname": host })),
+  ),
+  ...["", ":81"].flatMap((port) =>
+    chain(server("shop"), client("shop", { "http.url": `http://tax${port}/` })),
+  ),
+  ...[1, 22].flatMap((row) =>
+    chain(
+      server("shop", {
+        name: `get cart.${row}.price`,
+        error: "no",
+        resource: { "deployment.environment": "test" },
+      }),
+    ),
+  ),
 ];
 const EDGES = [
+  "(temporary) to mail",
+  "shop to news",
+  "shop to mail",
+  "shop to sql@a",
+  "shop to sql@b",
+  "shop to tax:80",
+  "shop to tax:81",
   "mail to redis/texts",
   "orders to mail",
   "pay to psp.example",
@@ -43,6 +71,8 @@ const EDGES = [
   "shop to pay",
   "user to shop",
 ];
+/** No call fails between two queues. */
+const FORWARDED = ["news to (temporary)"];
 
 /** Names, and how the pages show them. */
 const HOSTILE = [
@@ -74,16 +104,16 @@ function waitForEdges() {
   return waitFor("all edges", async () => {
     await flush(stage.programs[0]);
     const { edges } = await answerOf("/v1/services/map?last=15m");
-    return edges.length === EDGES.length + HOSTILE.length;
+    return edges.length === EDGES.length + FORWARDED.length + HOSTILE.length;
   });
 }
 
 /** Checks that the searches of a row find a trace. */
-async function assertSearchesFind(row) {
+async function assertSearchesFind(row, count = 2) {
   const links = row.getByRole("link", { name: /^(failed|slow) traces of/ });
   await links.first().waitFor();
   const queries = await links.evaluateAll((all) => all.map((link) => link.search));
-  assert.equal(queries.length, 2);
+  assert.equal(queries.length, count);
   for (const query of queries) {
     await waitFor(`a trace for ${decodeURIComponent(query)}`, async () => {
       const { traces, error } = await answerOf(`/v1/traces/search${query}&hints=false`);
@@ -108,15 +138,19 @@ test("the map draws callers on the left, links each edge to its traces, and focu
       places.slice(1).every((x, at) => x > places[at]),
       String(places),
     );
-    for (const edge of EDGES) {
+    for (const edge of [...EDGES, ...FORWARDED]) {
       const has = page.getByRole("link", { name: `slow traces of ${edge}` });
-      await assertSearchesFind(page.getByRole("row").filter({ has }));
+      await assertSearchesFind(page.getByRole("row").filter({ has }), EDGES.includes(edge) ? 2 : 1);
     }
 
     await drawing.getByRole("link", { name: "pay service" }).press("Enter");
     await page.getByText("3 nodes and 2 edges").waitFor();
     await drawing.getByRole("link", { name: "pay service" }).press("Enter");
     await page.getByRole("table", { name: "Callers" }).getByText("shop").waitFor();
+    assert.match(
+      await page.getByRole("table", { name: "Callers" }).getByTitle(/^p50/).textContent(),
+      /^2\d.*ms/,
+    );
     await page.getByRole("table", { name: "Callees" }).getByText("outside host").waitFor();
   }));
 
@@ -160,4 +194,27 @@ test("the order and the filter are in the address, and (other) has no search", (
     await other.waitFor();
     assert.equal(await other.getByRole("link").count(), 0);
     await page.getByText("(other) sums up the spans").waitFor();
+  }));
+
+test("environments are told apart, and numbered operations are one row", () =>
+  stage.withPage(async (page) => {
+    await waitForEdges();
+    await page.goto("/services");
+    await page.getByText("join several environments").waitFor();
+    await page.getByLabel("By environment").check();
+    await page.getByRole("link", { name: "shop (test)", exact: true }).click();
+    await page.getByText("2 entry spans").waitFor();
+    const operations = page.getByRole("table", { name: "Operations" });
+    assert.deepEqual(await operations.getByRole("rowheader").allTextContents(), [
+      "get cart.{}.price",
+    ]);
+    await assertSearchesFind(operations);
+    await assertSearchesFind(page.getByRole("table", { name: "Callers" }));
+
+    await page.getByRole("link", { name: "On the map" }).click();
+    await page.getByRole("link", { name: "shop (test) service" }).waitFor();
+    await page.getByRole("button", { name: "Show all environments" }).click();
+    await page.getByRole("link", { name: "shop service" }).click();
+    await page.getByRole("link", { name: "By environment" }).click();
+    await assertSearchesFind(page.getByRole("row", { name: /^\(none\)/ }));
   }));

@@ -235,11 +235,9 @@ async fn services_and_edges_with_errors_are_not_the_ones_left_out() {
     let mut counts = FakeCounts::default();
     for number in 0..300 {
         let name = format!("{number} {FOREIGN}");
-        let [from, to] = ["shop", &name].map(|name| MapNode {
-            node_type: NodeType::Service,
-            name: name.to_owned(),
-        });
+        let [from, to] = ["shop", &name].map(|name| MapNode::new(NodeType::Service, name));
         let mut edge = MapEdge {
+            of_caller: Default::default(),
             from,
             to,
             tally: Default::default(),
@@ -250,6 +248,8 @@ async fn services_and_edges_with_errors_are_not_the_ones_left_out() {
             operation: None,
             kind: None,
             version: None,
+            namespace: None,
+            environment: None,
             tally: edge.tally.clone(),
             steps: Vec::new(),
         });
@@ -296,7 +296,11 @@ async fn wrong_arguments_are_refused_with_advice() {
             "at least 1m",
         ),
         ("list_names", json!({"of": "values"}), "need `key`"),
-        ("get_services", json!({"by": ["host"]}), "kind or version"),
+        (
+            "get_services",
+            json!({"by": ["host"]}),
+            "namespace or environment",
+        ),
         ("get_trace", json!({}), "`traceId` must be a string"),
         ("get_trace", json!({"traceId": GONE}), "was dropped"),
         (

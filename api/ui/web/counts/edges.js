@@ -1,8 +1,8 @@
 // The edges of the map, and their tables.
 
 import { element } from "../lib/dom.js";
-import { figureColumns } from "./columns.js";
-import { byName, nameOf, OTHER } from "./names.js";
+import { figureColumns, millis } from "./columns.js";
+import { byName, nameOf, nodeText, OTHER } from "./names.js";
 import { edgeSearch, traceLinks } from "./searches.js";
 
 /** @typedef {import("./types.js").Edge} Edge */
@@ -13,6 +13,17 @@ const TYPES = {
   external: "outside host",
   user: "starts traces",
   unknown: "parent missing",
+};
+
+/** @type {import("./table.js").Column<Edge>} */
+const OF_CALLER = {
+  key: "caller",
+  title: "Caller's p95",
+  value: (edge) => edge.callerP95Ms ?? 0,
+  cell: ({ callerP50Ms = 0, callerP95Ms, callerP99Ms = 0 }) => {
+    const title = `p50 ${millis(callerP50Ms)}, p99 ${millis(callerP99Ms)}`;
+    return callerP95Ms === undefined ? "–" : element("span", { title }, millis(callerP95Ms));
+  },
 };
 
 /** @param {MapNode} node */
@@ -40,24 +51,29 @@ export function hasOther(edges) {
 /**
  * @param {import("./period.js").Period} period
  * @param {("from" | "to")[]} ends those that get a column
- * @param {(service: string) => string} addressOf the target of a service's name
+ * @param {(service: string, scope: MapNode) => string} addressOf the target of a service's name
  * @returns {import("./table.js").Column<Edge>[]}
  */
 export function edgeColumns(period, ends, addressOf) {
   /** @param {MapNode} node */
   const named = (node) =>
     node.type === "service"
-      ? nameOf(node.name, addressOf(node.name))
-      : element("span", {}, nameOf(node.name), element("small", {}, ` ${typeText(node)}`));
+      ? nameOf(nodeText(node), addressOf(node.name, node))
+      : element("span", {}, nameOf(nodeText(node)), element("small", {}, ` ${typeText(node)}`));
   /** @type {(end: "from" | "to") => import("./table.js").Column<Edge>} */
   const endColumn = (end) => ({
     key: end,
     title: end === "from" ? "From" : "To",
-    order: (a, b) => byName(a[end].name, b[end].name),
+    order: (a, b) => byName(nodeText(a[end]), nodeText(b[end])),
     cell: (edge) => named(edge[end]),
   });
   /** @param {Edge} edge */
   const links = (edge) =>
-    traceLinks(edgeSearch(edge), edge, period, `${edge.from.name} to ${edge.to.name}`);
-  return [...ends.map(endColumn), ...figureColumns(period), { title: "Traces", cell: links }];
+    traceLinks(edgeSearch(edge), edge, period, `${nodeText(edge.from)} to ${nodeText(edge.to)}`);
+  return [
+    ...ends.map(endColumn),
+    ...figureColumns(period),
+    OF_CALLER,
+    { title: "Traces", cell: links },
+  ];
 }

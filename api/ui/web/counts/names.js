@@ -2,6 +2,9 @@
 
 import { address, parameters } from "../lib/address.js";
 import { element, foreign, oneLine } from "../lib/dom.js";
+import { chosenParts, selection } from "./scopes.js";
+
+/** @typedef {import("./types.js").Scope} Scope */
 
 /** The name under which a node counts what exceeds its bounds. */
 export const OTHER = "(other)";
@@ -16,10 +19,14 @@ function range() {
   return { last: query.get("last"), from: query.get("from"), to: query.get("to") };
 }
 
-/** @param {string} name */
-export function serviceAddress(name) {
-  if (PLAIN.test(name)) return address(`/services/${name}`, range());
-  return address("/services/-", { name, ...range() });
+/**
+ * @param {string} name
+ * @param {Scope} [scope]
+ */
+export function serviceAddress(name, scope) {
+  const kept = { ...selection(scope), ...range() };
+  if (PLAIN.test(name)) return address(`/services/${name}`, kept);
+  return address("/services/-", { name, ...kept });
 }
 
 /** The service that the address of this page names. */
@@ -33,9 +40,23 @@ export function namedService() {
   }
 }
 
-/** @param {string} [service] the one in focus */
-export function mapAddress(service) {
-  return address("/map", { service, ...range() });
+/**
+ * @param {string} [service] the one in focus
+ * @param {Scope} [scope]
+ */
+export function mapAddress(service, scope) {
+  const values = Object.entries({ service, ...selection(scope), ...range() });
+  const query = new URLSearchParams(values.map(([name, value]) => [name, value ?? ""]));
+  for (const part of chosenParts()) query.append("by", part);
+  return address("/map", query);
+}
+
+/**
+ * The name of a node with all that tells it from others.
+ * @param {import("./types.js").MapNode} node
+ */
+export function nodeText({ id }) {
+  return id.slice(id.indexOf(":") + 1);
 }
 
 /**

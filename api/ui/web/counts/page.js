@@ -4,7 +4,7 @@
 import { address, here, parameters, setParameters } from "../lib/address.js";
 import { ask, isAbort, message } from "../lib/api.js";
 import { copy } from "../lib/clipboard.js";
-import { byId, element, fill, inputById } from "../lib/dom.js";
+import { byId, element, fill, inputById, oneLine } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
 import { startFrame } from "../lib/frame.js";
 import { listen } from "../lib/keys.js";
@@ -12,6 +12,7 @@ import { missing } from "../lib/receipt.js";
 import { Query } from "../search/query.js";
 import { TimeRange } from "../search/range.js";
 import { lengthOf, Period, stepFor } from "./period.js";
+import { scoped, selectionNotes } from "./scopes.js";
 
 /** @typedef {import("../lib/types.js").Receipt} Receipt */
 /** @typedef {import("./types.js").Statistics} Statistics */
@@ -32,6 +33,8 @@ export class Reading {
     this.signal = signal;
     /** @type {Receipt[]} */
     this.receipts = [];
+    /** @type {string[] | undefined} The hints of the counts, once some were read. */
+    this.hints = undefined;
   }
 
   /**
@@ -58,16 +61,31 @@ export class Reading {
    * @param {string[]} [by]
    * @returns {Promise<Statistics>}
    */
-  statistics(values, by) {
-    return this.ask("/v1/services/statistics", { limit: MAX_SERIES, ...values, by });
+  statistics(values, by = []) {
+    return this.counts("statistics", { limit: MAX_SERIES, ...values, ...scoped(by) });
   }
 
   /**
    * @param {string | null} service
+   * @param {string[]} [by]
    * @returns {Promise<import("./types.js").ServiceMap>}
    */
-  map(service) {
-    return this.ask("/v1/services/map", { service });
+  map(service, by = []) {
+    return this.counts("map", { service, ...scoped(by) });
+  }
+
+  /**
+   * Asks for counts. The first answer is the subject of the page, so its hints are shown.
+   * @template {{ receipt: Receipt, hints?: string[] }} Answer
+   * @param {string} route
+   * @param {Values} values
+   * @returns {Promise<Answer>}
+   */
+  async counts(route, values) {
+    /** @type {Answer} */
+    const answer = await this.ask(`/v1/services/${route}`, values);
+    if (this.receipts.length === 1) this.hints = answer.hints ?? [];
+    return answer;
   }
 
   /**
@@ -164,6 +182,10 @@ export class CountsPage {
       const lacks = new Set(reading.receipts.map(missing).filter((text) => text !== null));
       const errors = [...lacks].map((text) => element("span", { class: "error" }, ` ${text}`));
       fill(byId("summary"), summary, this.words.caveat, ...errors);
+      if (reading.hints) {
+        const hints = reading.hints.map((hint) => element("p", {}, sentence(oneLine(hint))));
+        fill(byId("scope"), ...selectionNotes((changes) => this.go(changes)), ...hints);
+      }
       [this.receipt] = reading.receipts;
       content.hidden = false;
     } catch (error) {

@@ -16,6 +16,9 @@ const CUT_BYTES = 253;
 /** A percentile is the geometric middle of its bucket. This factor leads to the bucket's start. */
 const BUCKET_START = 2 ** (-1 / 8);
 const UNNAMED = "(unnamed)";
+const TEMPORARY = "(temporary)";
+/** The counts of version 0.2 have this namespace and environment. */
+const UNKNOWN = "(unknown)";
 
 // The attributes from which a node takes the ends of edges. tests/keys.test.js compares them with the scanner's.
 const QUEUE_KEYS = [
@@ -25,12 +28,50 @@ const QUEUE_KEYS = [
   "bullmq.queue.name",
   "messaging.rabbitmq.destination.routing_key",
   "messaging.rabbitmq.routing_key",
+  "messaging.source.name",
+  "message_bus.destination",
+  "kafka.topic",
+  "jms.queue",
+  "jms.topic",
+  "rabbit.queue",
+  "rabbit.exchange",
+  "rabbit.routing_key",
 ];
-const SYSTEM_KEYS = ["db.system.name", "db.system"];
-const NAMESPACE_KEYS = ["db.namespace", "db.name"];
+const LOCATOR_KEYS = ["aws.sqs.queue.url", "aws.queue_url", "aws.queue.url", "aws.sns.topic.arn"];
+const TEMPORARY_KEYS = [
+  "messaging.destination.temporary",
+  "messaging.destination.anonymous",
+  "messaging.source.temporary",
+  "messaging.source.anonymous",
+  "messaging.temp_destination",
+];
+const GENERATED = ["amq.gen-", "amq.rabbitmq.reply-to", "spring.gen-", "_INBOX."];
+const SYSTEM_KEYS = ["db.system.name", "db.system", "db.type"];
+const NAMESPACE_KEYS = ["db.namespace", "db.name", "db.instance"];
 const PEER_KEYS = ["service.peer.name", "peer.service"];
-const HOST_KEYS = ["server.address", "net.peer.name"];
-const URL_KEYS = ["url.full", "http.url"];
+const HOST_KEYS = [
+  "server.address",
+  "net.peer.name",
+  "http.host",
+  "peer.hostname",
+  "network.peer.address",
+  "net.sock.peer.addr",
+  "net.peer.ip",
+  "peer.ipv4",
+];
+const URL_KEYS = ["url.full", "http.url", "messaging.url"];
+const PORT_KEYS = [
+  "server.port",
+  "net.peer.port",
+  "peer.port",
+  "network.peer.port",
+  "net.sock.peer.port",
+];
+const RESOURCE_KEYS = /** @type {const} */ ([
+  ["version", "service.version"],
+  ["namespace", "service.namespace"],
+  ["environment", "deployment.environment.name", "deployment.environment"],
+]);
 
 /** TraceQL reads the escapes of JSON. */
 const quoted = JSON.stringify;
@@ -69,24 +110,42 @@ function attributes(keys, comparison, operator = "||") {
 
 /** @param {string[]} conditions */
 const filter = (...conditions) => `{ ${conditions.join(" && ")} }`;
-/** @param {string} name */
-const ofService = (name) => `resource.service.name ${is(name)}`;
+/** @param {string[]} conditions */
+const either = (...conditions) => `(${conditions.join(" || ")})`;
+/** @param {string} expression */
+const matches = (expression) => `=~ ${quoted(expression)}`;
+
+/**
+ * @param {string} name
+ * @param {import("./types.js").Scope & { version?: string }} details
+ */
+function ofService(name, details) {
+  const conditions = RESOURCE_KEYS.flatMap(([part, ...keys]) => {
+    const value = details[part];
+    if (value === undefined || value === UNKNOWN || value === OTHER) return [];
+    if (value) return either(...keys.map((key) => `resource.${key} ${is(value)}`));
+    return keys.map((key) => either(`resource.${key} = nil`, `resource.${key} = ""`));
+  });
+  return [`resource.service.name ${is(name)}`, ...conditions].join(" && ");
+}
 
 /**
  * @param {import("./types.js").Group} group
  * @param {boolean} areEntries whether only entry spans were counted
  * @returns {Search | null} `null` if the spans have other names than their row
  */
-export function groupSearch({ service, operation, version }, areEntries) {
+export function groupSearch(group, areEntries) {
+  const { service, operation, version, aroundNumbers } = group;
   if ([service, operation, version].includes(OTHER)) return null;
-  const conditions = [ofService(service)];
-  if (operation !== undefined) conditions.push(`name ${is(operation)}`);
-  if (version) conditions.push(`resource.service.version ${is(version)}`);
-  if (version === "") {
-    conditions.push('(resource.service.version = nil || resource.service.version = "")');
-  }
-  if (areEntries) conditions.push(ENTRY);
-  return (condition) => filter(...conditions, condition);
+  const conditions = [ofService(service, group)];
+  if (aroundNumbers)
+    conditions.push(`name ${matches(aroundNumbers.map((part) => pattern(part)).join("[0-9]+"))}`);
+  else if (operation !== undefined) conditions.push(`name ${is(operation)}`);
+  if (!areEntries) return (condition) => filter(...conditions, condition);
+  // A span of any kind is a request if its parent is of another service.
+  const caller = filter(`resource.service.name != ${quoted(service)}`);
+  return (condition) =>
+    `${filter(...conditions, ENTRY, condition)} || ${caller} > ${filter(...conditions, condition)}`;
 }
 
 /**
@@ -95,25 +154,33 @@ export function groupSearch({ service, operation, version }, areEntries) {
  */
 export function edgeSearch({ from, to }) {
   if (from.name === OTHER || to.name === OTHER) return null;
-  if (from.type === "service" && to.type === "service") return callSearch(from.name, to.name);
+  if (from.type === "queue" || to.type === "queue") return messageSearch(from, to);
+  if (from.type === "service" && to.type === "service") return callSearch(from, to);
   const conditions =
     from.type === "service"
-      ? [ofService(from.name), ...outgoing(to)]
-      : [ofService(to.name), ...incoming(from)];
+      ? [ofService(from.name, from), "kind = client", ...outgoing(to), ...located(to)]
+      : [
+          ofService(to.name, to),
+          "kind = server",
+          from.type === "user" ? ROOT_SPAN : "nestedSetParent = 0",
+        ];
   return (condition) => filter(...conditions, condition);
 }
 
 /**
- * A call between services has the duration of its server span, and fails with either side. If the callee is down, there
+ * A call between services has the duration of the callee's span, and fails with either side. If the callee is down, there
  * is only the client span.
- * @param {string} caller
- * @param {string} callee
+ * @param {MapNode} from
+ * @param {MapNode} to
  * @returns {Search}
  */
-function callSearch(caller, callee) {
-  const [client, server] = [ofService(caller), `${ofService(callee)} && kind = server`];
+function callSearch(from, to) {
+  const client = ofService(from.name, from);
+  const server = ofService(to.name, to) + (from.id === to.id ? " && kind = server" : "");
+  // The service `pay` or `pay.shop` may be called by either name.
+  const host = `${pattern(to.name.split(".")[0])}([.][^/]*)?`;
   return (condition) => {
-    const alone = filter(client, "kind = client", "span:childCount = 0", peer(callee), condition);
+    const alone = filter(client, "kind = client", "span:childCount = 0", peer(host), condition);
     const parts = [`${filter(client)} > ${filter(server, condition)}`, alone];
     if (condition === FAILED) {
       parts.push(`${filter(client, "kind = client", FAILED)} > ${filter(server)}`);
@@ -122,24 +189,79 @@ function callSearch(caller, callee) {
   };
 }
 
-/** @param {MapNode} from */
-function incoming({ type, name }) {
-  if (type === "queue") return ["kind = consumer", queue(name)];
-  return ["kind = server", type === "user" ? ROOT_SPAN : "nestedSetParent = 0"];
+/**
+ * A sender or a consumer that names no queue has that of the other side. The two may call their broker by different
+ * names, so its address is no condition.
+ * @param {MapNode} from
+ * @param {MapNode} to
+ * @returns {Search}
+ */
+function messageSearch(from, to) {
+  const [sender, receiver] = [from, to].map((node) =>
+    node.type === "queue" ? queue(node.name) : ofService(node.name, node),
+  );
+  const [sends, receives] = ["producer", "consumer"].map((kind) =>
+    either(`kind = ${kind}`, "kind = client"),
+  );
+  // A query has no room for all keys twice.
+  const otherSide = attributes(QUEUE_KEYS.slice(0, 3), is((to.type === "queue" ? to : from).name));
+  return (condition) => {
+    if (to.type !== "queue") {
+      const below = `${filter(otherSide)} > ${filter(receiver, "kind = consumer", condition)}`;
+      return `${filter(receiver, receives, sender, condition)} || ${below}`;
+    }
+    if (from.type !== "queue") {
+      const above = `${filter(sender, condition)} > ${filter(otherSide, "kind = consumer")}`;
+      return `${filter(sender, sends, receiver, condition)} || ${above}`;
+    }
+    // A consumer of RabbitMQ names its exchange too, and may be in another trace than its sender.
+    if (to.name.startsWith(`${from.name}:`)) return filter(receiver, condition);
+    return `${filter(sender, condition)} >> ${filter(receiver)}`;
+  };
 }
 
 /** @param {MapNode} to */
 function outgoing({ type, name }) {
-  if (type === "queue") return ["kind = producer", queue(name)];
-  if (type === "database") return ["kind = client", database(name)];
-  return ["kind = client", "span:childCount = 0", peer(name)];
+  return type === "database" ? [database(name)] : ["span:childCount = 0", peer(pattern(name))];
 }
 
 /** @param {string} name */
 function queue(name) {
-  return name === UNNAMED
-    ? attributes(QUEUE_KEYS, "= nil", "&&")
-    : attributes(QUEUE_KEYS, is(name));
+  if (name === UNNAMED)
+    return `kind != client && ${attributes([...QUEUE_KEYS, ...LOCATOR_KEYS], "= nil", "&&")}`;
+  if (name === TEMPORARY) {
+    const generated = matches(`(.*:)?(${GENERATED.map((start) => pattern(start)).join("|")}).*`);
+    return either(
+      ...TEMPORARY_KEYS.map((key) => `any.${key} = "true"`),
+      attributes(QUEUE_KEYS, generated),
+    );
+  }
+  return either(
+    attributes(QUEUE_KEYS, is(name)),
+    attributes(LOCATOR_KEYS, matches(`(.*[/:])?${pattern(name)}`)),
+  );
+}
+
+/**
+ * The conditions for the host and the port of a database or an outside host.
+ * @param {MapNode} node
+ */
+function located({ name, address = "" }) {
+  const [, host, port] = /^(?:.*@([^@:]+))?(?::(\d+))?$/.exec(address) ?? [];
+  const conditions = [];
+  // The address of an outside host may have a namespace of Kubernetes in place of a host.
+  if (host) conditions.push(peer(`(${pattern(name)}[.])?${pattern(host)}([.]svc[^/]*)?`));
+  if (port) {
+    const scheme = { 80: "|http://[^/:]*", 443: "|https://[^/:]*" }[port] ?? "";
+    const url = matches(`(([^/]*//)?[^/]*:${port}${scheme})([/?#].*)?`);
+    conditions.push(
+      either(
+        ...PORT_KEYS.map((key) => `any.${key} = "${port}"`),
+        attributes([...URL_KEYS, "http.host"], url),
+      ),
+    );
+  }
+  return conditions;
 }
 
 /** @param {string} name the system, and perhaps a slash and the namespace */
@@ -152,15 +274,13 @@ function database(name) {
   return `${attributes(SYSTEM_KEYS, is(system))} && ${namespace}`;
 }
 
-/** @param {string} name a host of Kubernetes, such as `pay.shop.svc.cluster.local`, counts as `pay` */
+/** @param {string} name a regular expression. A host such as `pay.shop.svc.cluster.local` counts as `pay` */
 function peer(name) {
-  const host = `(${pattern(name)}|([^/]*[.])?${pattern(name)}[.][^./]+[.]svc([.][^/]*)?)`;
-  const ways = [
-    attributes(PEER_KEYS, is(name)),
-    attributes(HOST_KEYS, `=~ ${quoted(host)}`),
-    attributes(URL_KEYS, `=~ ${quoted(`[^/]*//([^/]*@)?${host}([:/?#].*)?`)}`),
-  ];
-  return `(${ways.join(" || ")})`;
+  const host = `(${name}|([^/]*[.])?(${name})[.][^./]+[.]svc([.][^/]*)?)`;
+  return attributes(
+    [...PEER_KEYS, ...HOST_KEYS, ...URL_KEYS],
+    matches(`([^/]*//([^/]*@)?)?\\[?${host}([\\]:/?#].*)?`),
+  );
 }
 
 /**

@@ -7,17 +7,25 @@
  * @property {number} p50Ms
  * @property {number} p95Ms
  * @property {number} p99Ms
+ * @property {number} [callerP50Ms] of an edge, as its caller saw it
+ * @property {number} [callerP95Ms]
+ * @property {number} [callerP99Ms]
  */
+
+/** @typedef {{ namespace?: string, environment?: string }} Scope A part is empty if the resource lacks it. */
 
 /**
  * @typedef {object} Group The spans of a service, or a part of them.
  * @property {string} service
  * @property {string} [operation]
  * @property {string} [version] empty if the resource has none
+ * @property {string} [namespace]
+ * @property {string} [environment]
+ * @property {string[]} [aroundNumbers] the common parts of the operations that the page has folded
  */
 
 /** @typedef {{ calls: number[], errors: number[], p95Ms: (number | null)[] }} StepValues */
-/** @typedef {Group & Figures & { meanMs: number, steps?: StepValues }} Series */
+/** @typedef {Group & Figures & { meanMs: number, histogram: { upToMs: number, calls: number }[], steps?: StepValues }} Series */
 
 /**
  * @typedef {object} Statistics
@@ -32,6 +40,9 @@
  * @property {string} id
  * @property {string} type `service`, `queue`, `database`, `external`, `user` or `unknown`
  * @property {string} name
+ * @property {string} [namespace]
+ * @property {string} [environment]
+ * @property {string} [address] such as `@cache.internal` or `:8443`
  * @property {number} column
  * @property {number} row
  */

@@ -2,7 +2,7 @@
 
 import { errorShare, FAILING_SHARE, millis, shareText } from "../counts/columns.js";
 import { typeText } from "../counts/edges.js";
-import { mapAddress, nameOf, serviceAddress } from "../counts/names.js";
+import { mapAddress, nameOf, nodeText, serviceAddress } from "../counts/names.js";
 import { shape } from "../counts/svg.js";
 import { element, oneLine } from "../lib/dom.js";
 import { counted } from "../lib/format.js";
@@ -83,11 +83,11 @@ function place(target, pixels) {
  * @param {string | null} focus
  */
 function box(node, focus) {
-  const content = [nameOf(node.name), element("small", {}, typeText(node))];
+  const content = [nameOf(nodeText(node)), element("small", {}, typeText(node))];
   const style = `node ${node.type}`;
   if (node.type !== "service") return element("div", { class: style }, ...content);
   const isFocus = node.name === focus;
-  const href = isFocus ? serviceAddress(node.name) : mapAddress(node.name);
+  const href = isFocus ? serviceAddress(node.name, node) : mapAddress(node.name, node);
   return element("a", { class: style, href, "aria-current": isFocus && "true" }, ...content);
 }
 
@@ -99,10 +99,15 @@ function box(node, focus) {
 function arrow(edge, most, { path, head }) {
   const share = errorShare(edge);
   const figures = `${counted(edge.calls, "call")}, ${shareText(share)} errors, p95 about ${millis(edge.p95Ms)}`;
+  const waited = edge.callerP95Ms ? `, and ${millis(edge.callerP95Ms)} for the caller` : "";
   return shape(
     "g",
     { class: share >= FAILING_SHARE ? "edge failing" : "edge" },
-    shape("title", {}, `From ${oneLine(edge.from.name)}\nto ${oneLine(edge.to.name)}\n${figures}`),
+    shape(
+      "title",
+      {},
+      `From ${oneLine(nodeText(edge.from))}\nto ${oneLine(nodeText(edge.to))}\n${figures}${waited}`,
+    ),
     shape("path", { d: path, "stroke-width": (1 + 2 * Math.sqrt(edge.calls / most)).toFixed(1) }),
     shape("path", { class: "head", d: head }),
   );

@@ -1,8 +1,9 @@
 // The map of services, queues, databases and outside hosts, above the table of its edges.
 
 import { edgeColumns, edgesOf, hasOther } from "../counts/edges.js";
-import { ABOUT_OTHER, mapAddress, serviceAddress } from "../counts/names.js";
+import { ABOUT_OTHER, mapAddress, nodeText, serviceAddress } from "../counts/names.js";
 import { CountsPage, passesFilter, startFilter } from "../counts/page.js";
+import { chosenParts, partChoices } from "../counts/scopes.js";
 import { sortedTable } from "../counts/table.js";
 import { parameters } from "../lib/address.js";
 import { byId, element, fill, foreign, oneLine } from "../lib/dom.js";
@@ -20,14 +21,16 @@ let drawTable = () => {};
 /** @param {import("../counts/page.js").Reading} reading */
 async function draw(reading) {
   const focus = parameters().get("service") || null;
-  const answer = await reading.map(focus);
+  const answer = await reading.map(focus, chosenParts());
   const period = reading.period(answer);
   const edges = edgesOf(answer);
   drawFocus(focus);
   drawMap(edges, answer.nodes.length, focus);
   const columns = edgeColumns(period, ["from", "to"], mapAddress);
   drawTable = () => {
-    const rows = edges.filter(({ from, to }) => passesFilter(from.name) || passesFilter(to.name));
+    const rows = edges.filter(
+      ({ from, to }) => passesFilter(nodeText(from)) || passesFilter(nodeText(to)),
+    );
     const passing = `The filter leaves ${count(rows.length)} of ${count(edges.length)}.`;
     fill(byId("shown"), rows.length < edges.length ? passing : null);
     fill(byId("table"), rows.length > 0 ? sortedTable("Edges", columns, rows) : null);
@@ -70,4 +73,6 @@ function drawMap(edges, nodes, focus) {
   fill(byId("drawing"), drawing(part, focus, byId("bar").clientWidth));
 }
 
-new CountsPage(draw).start([startFilter(() => drawTable())]);
+const page = new CountsPage(draw);
+fill(byId("parts"), ...partChoices((changes) => page.go(changes)));
+page.start([startFilter(() => drawTable())]);

@@ -2,6 +2,7 @@
 
 import { seriesColumns, shareText } from "../counts/columns.js";
 import { edgeColumns, edgesOf, hasOther } from "../counts/edges.js";
+import { folded } from "../counts/folds.js";
 import {
   ABOUT_OTHER,
   mapAddress,
@@ -11,6 +12,7 @@ import {
   versionText,
 } from "../counts/names.js";
 import { CountsPage } from "../counts/page.js";
+import { isSelected, NONE, PARTS } from "../counts/scopes.js";
 import { sortedTable } from "../counts/table.js";
 import { here, parameters } from "../lib/address.js";
 import { byId, element, fill, foreign, inputById, oneLine } from "../lib/dom.js";
@@ -24,11 +26,13 @@ import { Comparison, pairOf } from "./versions.js";
 
 /** Most steps of a chart. The small curves of the table have the same. */
 const STEPS = 90;
+const VIEWS = /** @type {const} */ (["operation", "version", ...PARTS]);
 
 const service = namedService();
 const page = new CountsPage(draw);
 
-const isByVersion = () => parameters().get("by") === "version";
+const view = () => VIEWS.find((by) => by === parameters().get("by")) ?? "operation";
+const isByVersion = () => view() === "version";
 const areEntries = () => parameters().get("spans") !== "all";
 
 /** @param {import("../counts/page.js").Reading} reading */
@@ -37,8 +41,7 @@ async function draw(reading) {
   const spans = { service, kind: areEntries() ? "entry" : null };
   const step = await reading.step(STEPS);
   const total = await reading.statistics({ ...spans, step });
-  const by = isByVersion() ? "version" : "operation";
-  const groups = await reading.statistics({ ...spans, step }, [by]);
+  const groups = await reading.statistics({ ...spans, step }, [view()]);
   const pair = isByVersion() ? pairOf(groups.series) : null;
   const both = pair && (await reading.statistics(spans, ["operation", "version"]));
   const map = await reading.map(service);
@@ -73,12 +76,12 @@ function summary(total, period) {
 }
 
 function drawViews() {
-  for (const by of ["operation", "version"]) {
+  for (const by of VIEWS) {
     const query = parameters();
     query.set("by", by);
     const link = byId(`by-${by}`);
     link.setAttribute("href", here(query));
-    link.ariaCurrent = isByVersion() === (by === "version") ? "true" : null;
+    link.ariaCurrent = by === view() ? "true" : null;
   }
   byId("on-map").setAttribute("href", mapAddress(service));
 }
@@ -98,7 +101,7 @@ function drawComparison(compared, versions, period) {
   const focused = place.querySelector("select:focus")?.id;
   const comparison = new Comparison(compared.pair, period, areEntries());
   const totals = comparison.totals(versions, (changes) => page.go(changes));
-  const operations = comparison.operations(compared.both.series);
+  const operations = comparison.operations(folded(compared.both.series));
   fill(place, element("div", { class: "sides" }, totals, operations));
   if (focused) byId(focused).focus();
 }
@@ -125,9 +128,19 @@ function drawCurves(total, pair, groups, period) {
  * @param {Period} period
  */
 function drawGroups(groups, period) {
-  const title = isByVersion() ? "Version" : "Operation";
-  const text = (/** @type {Series} */ row) => row.operation ?? versionText(row.version);
-  drawTable("groups", `${title}s`, seriesColumns(period, areEntries(), { title, text }), groups);
+  const by = view();
+  const title = by[0].toUpperCase() + by.slice(1);
+  const text = (/** @type {Series} */ row) =>
+    row.operation ?? (isByVersion() ? versionText(row.version) : row[by] || NONE);
+  const href = PARTS.some((part) => part === by)
+    ? (/** @type {Series} */ row) => serviceAddress(service, row)
+    : undefined;
+  drawTable(
+    "groups",
+    `${title}s`,
+    seriesColumns(period, areEntries(), { title, text, href }),
+    folded(groups),
+  );
 }
 
 /**
@@ -135,10 +148,11 @@ function drawGroups(groups, period) {
  * @param {Period} period
  */
 function drawEdges(map, period) {
-  const id = `service:${service}`;
+  /** @param {import("../counts/types.js").MapNode} node */
+  const isOwn = (node) => node.type === "service" && node.name === service && isSelected(node);
   const edges = edgesOf(map);
-  const callers = edges.filter(({ to }) => to.id === id);
-  const callees = edges.filter(({ from }) => from.id === id);
+  const callers = edges.filter(({ to }) => isOwn(to));
+  const callees = edges.filter(({ from }) => isOwn(from));
   drawTable("callers", "Callers", edgeColumns(period, ["from"], serviceAddress), callers);
   drawTable("callees", "Callees", edgeColumns(period, ["to"], serviceAddress), callees);
   return [...callers, ...callees];

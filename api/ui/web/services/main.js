@@ -3,6 +3,7 @@
 import { seriesColumns } from "../counts/columns.js";
 import { ABOUT_OTHER, OTHER, serviceAddress } from "../counts/names.js";
 import { CountsPage, passesFilter, startFilter } from "../counts/page.js";
+import { chosenParts, partChoices, serviceText } from "../counts/scopes.js";
 import { sortedTable } from "../counts/table.js";
 import { byId, fill } from "../lib/dom.js";
 import { count, counted, stepText } from "../lib/format.js";
@@ -15,16 +16,19 @@ let drawTable = () => {};
 
 /** @param {import("../counts/page.js").Reading} reading */
 async function draw(reading) {
-  const answer = await reading.statistics({ kind: "entry", step: await reading.step(STEPS) });
+  const answer = await reading.statistics(
+    { kind: "entry", step: await reading.step(STEPS) },
+    chosenParts(),
+  );
   const { series, isCut } = answer;
   const period = reading.period(answer);
   const columns = seriesColumns(period, true, {
     title: "Service",
-    text: (row) => row.service,
-    href: (row) => serviceAddress(row.service),
+    text: serviceText,
+    href: (row) => serviceAddress(row.service, row),
   });
   drawTable = () => {
-    const rows = series.filter((row) => passesFilter(row.service));
+    const rows = series.filter((row) => passesFilter(serviceText(row)));
     const passing = `The filter leaves ${count(rows.length)} of ${counted(series.length, "service")}.`;
     fill(byId("shown"), series.length === 0 ? NOTHING : rows.length < series.length ? passing : "");
     fill(byId("table"), rows.length > 0 ? sortedTable("Services", columns, rows) : null);
@@ -36,4 +40,6 @@ async function draw(reading) {
   return `${services}, ${period.text()}, in steps of ${stepText(period.stepMs)}.${cut}`;
 }
 
-new CountsPage(draw).start([startFilter(() => drawTable())]);
+const page = new CountsPage(draw);
+fill(byId("parts"), ...partChoices((changes) => page.go(changes)));
+page.start([startFilter(() => drawTable())]);
