@@ -330,7 +330,7 @@ fn load_texts(batch: &SpanBatch, rows: &[u32]) {
     let first = |text: Slice| batch.buffer.get(text.offset as usize).copied().unwrap_or(0);
     let mut read = 0;
     for span in rows.iter().filter_map(|row| batch.spans.get(*row as usize)) {
-        read ^= first(span.name) ^ first(span.meaning.target);
+        read ^= first(span.name) ^ first(span.meaning.target) ^ first(span.meaning.host);
         for attribute in batch.attributes(span.attributes) {
             if let AttributeValue::Text(text) = attribute.value {
                 read ^= first(text);

@@ -179,8 +179,10 @@ async fn with_named_parts(
     credit: &mut Credit,
 ) -> Option<Bytes> {
     let (mut parts, mut admit) = (LoneParts::of(request), |more| credit.try_expand(more));
+    let traces = Some(parts.traces()).filter(|traces| !traces.is_empty())?;
+    parts.note(request, &mut admit);
     let lookups = async {
-        for trace_id in parts.traces() {
+        for trace_id in traces {
             if let Ok(TraceLookup::Found(mut trace)) = query.trace(tenant, trace_id).await {
                 while let Ok(Some(piece)) = trace.reader.next().await {
                     parts.note(&piece, &mut admit);

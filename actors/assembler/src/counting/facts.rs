@@ -2,6 +2,7 @@
 
 use spandrel_model::batch::{SpanHeader, SpanKind, StatusCode};
 use spandrel_model::meaning::{Role, has_remote_parent};
+use spandrel_model::otlp::link_targets;
 use spandrel_model::services::{CountedAt, RowKey};
 
 use super::names::NO_NAME;
@@ -38,8 +39,10 @@ pub(crate) struct Facts {
 impl Facts {
     /// The facts without the names.
     #[inline]
-    pub(super) fn of(span: &SpanHeader, trace_state: &[u8], at: CountedAt) -> Self {
+    pub(super) fn of(span: &SpanHeader, buffer: &[u8], at: CountedAt) -> Self {
         let (meaning, is_remote) = (&span.meaning, has_remote_parent(span.flags));
+        let has_link =
+            !meaning.links.is_empty() && link_targets(meaning.links.of(buffer)).next().is_some();
         let bit = |mark: u8, is_set: bool| u8::from(is_set) * mark;
         Self {
             parent: u64::from_le_bytes(span.parent_span_id.0),
@@ -54,8 +57,11 @@ impl Facts {
             marks: bit(mark::POLL, meaning.is_poll)
                 | bit(mark::PLACEHOLDER, meaning.is_placeholder)
                 | bit(mark::UNTIMED, meaning.is_untimed)
-                | bit(mark::SAMPLED, meaning.is_sampled(trace_state))
-                | bit(mark::LINKS, !meaning.links.is_empty())
+                | bit(
+                    mark::SAMPLED,
+                    meaning.is_sampled(span.trace_state.of(buffer)),
+                )
+                | bit(mark::LINKS, has_link)
                 | bit(mark::NEEDS_SENDER, meaning.needs_sender(span.kind))
                 | bit(mark::REMOTE_PARENT, is_remote == Some(true))
                 | bit(mark::LOCAL_PARENT, is_remote == Some(false)),

@@ -24,7 +24,7 @@ use super::symbols::Symbols;
 
 pub(crate) use calls::{Calls, Ending};
 pub(crate) use facts::Facts;
-pub(crate) use named::{HeldSpan, Named};
+pub(crate) use named::{HeldSpan, Named, Namer};
 pub(crate) use names::Name;
 pub(crate) use outcome::{Edge, Outcome};
 pub(crate) use relations::Relations;
@@ -117,9 +117,9 @@ impl ShardState {
         };
         let mut table = table.lock();
         let mut counter = table.of(&batch.tenant);
-        let mut last_service = None;
+        let (mut namer, mut last_service) = (Namer::new(batch, room), None);
         for new in new_spans.drain(..).filter(|new| !new.is_passed_on) {
-            let named = Named::of(batch, &batch.spans[new.row_of_batch as usize], room);
+            let named = namer.name(&batch.spans[new.row_of_batch as usize]);
             named.count(&mut counter);
             let Some(entry) = self.slots[new.slot as usize].as_mut() else {
                 continue;

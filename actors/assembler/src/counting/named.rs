@@ -22,38 +22,72 @@ pub(crate) struct Named<'a> {
     pub(super) target: [&'a [u8]; 3],
 }
 
-impl<'a> Named<'a> {
-    /// `room` takes the names that have several parts.
-    #[inline]
-    pub(crate) fn of(batch: &'a SpanBatch, span: &'a SpanHeader, room: &'a mut Vec<u8>) -> Self {
-        let context = batch.context(span);
-        let (service, details) = (cut(batch.service(&context)), context.details);
-        let (received, is_imported) = (
-            Minute::containing(batch.received_at),
-            is_imported(batch.bytes(context.resource)),
-        );
-        let at = CountedAt::of_span((span.start, span.end), received, is_imported);
-        room.clear();
-        let name_bytes = put_target(room, &span.meaning, &batch.buffer, service);
-        let target_bytes = room.len();
-        put_scope(
-            room,
-            [
-                batch.bytes(details.namespace),
-                batch.bytes(details.environment),
-            ],
-        );
-        let (target, scope) = room.split_at(target_bytes);
-        let (name, address) = target.split_at(name_bytes);
+/// Names the spans of a batch. Consecutive ones often share their context, which is then read once.
+pub(crate) struct Namer<'b> {
+    batch: &'b SpanBatch,
+    buffer: &'b [u8],
+    received: Minute,
+    context: Option<u32>,
+    service: &'b [u8],
+    version: &'b [u8],
+    is_imported: bool,
+    /// The scope of the context, and then the target of the last span.
+    room: &'b mut Vec<u8>,
+    scope_bytes: usize,
+}
+
+impl<'b> Namer<'b> {
+    pub(crate) fn new(batch: &'b SpanBatch, room: &'b mut Vec<u8>) -> Self {
         Self {
-            span,
-            facts: Facts::of(span, batch.bytes(span.trace_state), at),
-            service: [service, cut(batch.bytes(details.version)), scope],
-            operation: [cut(batch.bytes(span.name)), &[], &[]],
-            target: [name, address, &[]],
+            batch,
+            buffer: &batch.buffer,
+            received: Minute::containing(batch.received_at),
+            context: None,
+            service: &[],
+            version: &[],
+            is_imported: false,
+            room,
+            scope_bytes: 0,
         }
     }
 
+    #[inline]
+    pub(crate) fn name<'a>(&'a mut self, span: &'a SpanHeader) -> Named<'a> {
+        let buffer = self.buffer;
+        if self.context.replace(span.context) != Some(span.context) {
+            let context = self.batch.context(span);
+            (self.service, self.version) = (
+                cut(self.batch.service(&context)),
+                cut(context.details.version.of(buffer)),
+            );
+            self.is_imported = is_imported(context.resource.of(buffer));
+            self.room.clear();
+            put_scope(
+                self.room,
+                [
+                    context.details.namespace.of(buffer),
+                    context.details.environment.of(buffer),
+                ],
+            );
+            self.scope_bytes = self.room.len();
+        }
+        self.room.truncate(self.scope_bytes);
+        let name_end = put_target(self.room, &span.meaning, buffer, self.service);
+        let (room, at) = (
+            self.room.as_slice(),
+            CountedAt::of_span((span.start, span.end), self.received, self.is_imported),
+        );
+        Named {
+            span,
+            facts: Facts::of(span, buffer, at),
+            service: [self.service, self.version, &room[..self.scope_bytes]],
+            operation: [cut(span.name.of(buffer)), &[], &[]],
+            target: [&room[self.scope_bytes..name_end], &room[name_end..], &[]],
+        }
+    }
+}
+
+impl<'a> Named<'a> {
     /// Counts the span, and its call of a database, which no other span can change.
     #[inline]
     pub(crate) fn count(&self, counter: &mut TenantCounter<'_>) {
@@ -132,12 +166,12 @@ impl HeldSpan {
     }
 }
 
-/// Writes the name of the other end of a call into an empty buffer, and then its address. Returns the length of the name.
+/// Appends the name of the other end of a call, and then its address. Returns the end of the name.
 #[inline]
 fn put_target(out: &mut Vec<u8>, meaning: &Meaning, buffer: &[u8], service: &[u8]) -> usize {
     let name = cut(meaning.name(buffer));
     if name.is_empty() && !meaning.role.has_queue() {
-        return 0;
+        return out.len();
     }
     let (namespace, host) = (meaning.namespace.of(buffer), meaning.host.of(buffer));
     let mut digits = itoa::Buffer::new();
@@ -163,7 +197,7 @@ fn put_target(out: &mut Vec<u8>, meaning: &Meaning, buffer: &[u8], service: &[u8
         }
         _ => [namespace, host, port],
     };
-    let name_bytes = out.len();
+    let name_end = out.len();
     put_address(out, address);
-    name_bytes
+    name_end
 }

@@ -15,7 +15,8 @@ pub(crate) const NO_NAME: u32 = u32::MAX;
 #[derive(Debug)]
 pub(crate) struct Name {
     text: Box<[u8]>,
-    lengths: [usize; 2],
+    /// The ends of the first two.
+    ends: [usize; 2],
 }
 
 /// Enough of a text for the table of counts, which cuts it at a character.
@@ -48,8 +49,10 @@ impl Symbol for Name {
     type Texts = ();
 
     fn hash(texts: [&[u8]; 3], hasher: &mut FoldHasher<'_>) {
-        for text in texts {
-            hasher.write(text);
+        for text in &texts {
+            if !text.is_empty() {
+                hasher.write(text);
+            }
         }
     }
 
@@ -64,15 +67,14 @@ impl Symbol for Name {
     fn own(texts: [&[u8]; 3], (): &()) -> Self {
         Self {
             text: texts.concat().into(),
-            lengths: [texts[0].len(), texts[1].len()],
+            ends: [texts[0].len(), texts[0].len() + texts[1].len()],
         }
     }
 
     #[inline]
     fn borrow(&self) -> [&[u8]; 3] {
-        let (first, rest) = self.text.split_at(self.lengths[0]);
-        let (second, third) = rest.split_at(self.lengths[1]);
-        [first, second, third]
+        let (text, [first, second]) = (&*self.text, self.ends);
+        [&text[..first], &text[first..second], &text[second..]]
     }
 
     fn text_bytes(&self) -> usize {

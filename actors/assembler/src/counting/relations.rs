@@ -11,7 +11,7 @@ use spandrel_model::services::{EdgeKind, PropagationCheck, TenantCounter, UNNAME
 use super::facts::mark;
 use super::names::NO_NAME;
 use super::outcome::{Edge, Outcome};
-use super::tree::{Parent, PerSpan, Spans, Tree};
+use super::tree::{Parent, Spans, Tree};
 
 /// The facts that the other spans tell about one.
 #[derive(Debug, Clone, Copy, Default)]
@@ -47,12 +47,12 @@ struct Node {
 pub(crate) struct Relations<'a> {
     spans: Spans<'a>,
     tree: &'a Tree,
-    nodes: PerSpan<Node>,
+    nodes: Vec<Node>,
 }
 
 impl<'a> Relations<'a> {
     pub(crate) fn new(spans: Spans<'a>, tree: &'a Tree) -> Self {
-        let nodes = PerSpan::from_elem(Node::default(), tree.order.len());
+        let nodes = vec![Node::default(); tree.order.len()];
         let mut relations = Self { spans, tree, nodes };
         for &span in &tree.order {
             relations.nodes[span as usize] = relations.inherit(span);

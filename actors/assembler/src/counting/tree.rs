@@ -1,9 +1,8 @@
-//! Finds the parent of each span, as the drawn tree does (`spandrel_model::span_tree`), but without times and for most traces
-//! without an allocation. The order of the spans changes nothing.
+//! Finds the parent of each span, as the drawn tree does (`spandrel_model::span_tree`), but without times. The order of the
+//! spans changes nothing.
 //!
 //! Zipkin's libraries give a server span the id of its client span, instead of making it the child, and may send a span in parts.
 
-use smallvec::SmallVec;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::meaning::Role;
 
@@ -12,9 +11,6 @@ use super::names::Name;
 use crate::entry::Row;
 use crate::limits::MAX_SPANS_OF_ID;
 use crate::symbols::Symbols;
-
-/// One value for each span of a trace.
-pub(crate) type PerSpan<T> = SmallVec<[T; 24]>;
 
 /// The spans of a trace. A span is known by its place among them.
 #[derive(Clone, Copy)]
@@ -37,9 +33,9 @@ pub(crate) enum Parent {
 
 /// The parents of the spans of a trace, which form no circle.
 pub(crate) struct Tree {
-    pub(super) parents: PerSpan<Parent>,
+    pub(super) parents: Vec<Parent>,
     /// Each span follows its parent.
-    pub(super) order: PerSpan<u32>,
+    pub(super) order: Vec<u32>,
 }
 
 impl Spans<'_> {
@@ -59,7 +55,7 @@ impl Spans<'_> {
     }
 
     pub(crate) fn tree(&self) -> Tree {
-        let mut ids = PerSpan::with_capacity(self.facts.len());
+        let mut ids = Vec::with_capacity(self.facts.len());
         for (span, row) in (0..).zip(&self.rows[..self.facts.len()]) {
             ids.push((u64::from_le_bytes(row.span_id), span));
         }
@@ -68,7 +64,7 @@ impl Spans<'_> {
                 .cmp(&other.0)
                 .then_with(|| self.rank(one.1).cmp(&self.rank(other.1)))
         });
-        let mut parents = PerSpan::from_elem(Parent::None, ids.len());
+        let mut parents = vec![Parent::None; ids.len()];
         for twins in ids.chunk_by(|one, other| one.0 == other.0) {
             for &(_, span) in twins {
                 let of_twins = if twins.len() > 1 {
@@ -162,11 +158,8 @@ impl Spans<'_> {
 
 impl Tree {
     /// Walks up from each span in the order of the ids. A walk that meets itself breaks its circle there.
-    fn ordered(mut parents: PerSpan<Parent>, ids: &[(u64, u32)]) -> Self {
-        let (mut order, mut walks) = (
-            PerSpan::with_capacity(ids.len()),
-            PerSpan::from_elem(None, ids.len()),
-        );
+    fn ordered(mut parents: Vec<Parent>, ids: &[(u64, u32)]) -> Self {
+        let (mut order, mut walks) = (Vec::with_capacity(ids.len()), vec![None; ids.len()]);
         for &(_, start) in ids {
             let (before, mut span) = (order.len(), start);
             while walks[span as usize].is_none() {

@@ -7,7 +7,7 @@ use spandrel_model::ids::UnixNanos;
 use spandrel_model::policy::{LeafBits, TraceFacts, Upstream};
 
 use super::edges::Edges;
-use crate::counting::Named;
+use crate::counting::{Named, Namer};
 use crate::settings::CompiledSettings;
 
 /// The spans of a trace, each once, in about 110 bytes, and 60 more for each call.
@@ -39,8 +39,9 @@ impl History {
     ) {
         let (policy, mut room) = (settings.policy(policy_version), Vec::new());
         let is_observed = policy.set().version() == policy_version;
+        let mut namer = Namer::new(batch, &mut room);
         for span in rows.iter().filter_map(|row| batch.spans.get(*row as usize)) {
-            let named = Named::of(batch, span, &mut room);
+            let named = namer.name(span);
             if self.insert(&named) {
                 self.edges.add(&named, UnixNanos(0));
                 let sampled = Upstream::read(batch.bytes(span.trace_state), span.trace_id);

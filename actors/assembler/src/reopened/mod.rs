@@ -17,7 +17,7 @@ use spandrel_model::policy::TraceFacts;
 use spandrel_model::services::CountTable;
 
 use crate::continued::lacks_lookup;
-use crate::counting::{Arrival, Ending, Named};
+use crate::counting::{Arrival, Ending, Namer};
 use crate::entry::{Entry, Phase};
 use crate::state::{Effects, ShardState, Step};
 use crate::view::references_of;
@@ -316,8 +316,9 @@ impl ShardState {
             .unwrap_or(&mut unused)
             .of(&batch.tenant);
         self.reopened.change(entry, Some((lsn, reach)), |trace| {
+            let mut namer = Namer::new(batch, &mut room);
             for span in rows.iter().filter_map(|row| batch.spans.get(*row as usize)) {
-                trace.add(&Named::of(batch, span, &mut room), arrival, &mut counter);
+                trace.add(&namer.name(span), arrival, &mut counter);
             }
         });
     }

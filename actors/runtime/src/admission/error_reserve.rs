@@ -248,7 +248,7 @@ mod tests {
             status,
             flags: 0,
             hash,
-            target: Default::default(),
+            meaning: Default::default(),
             attributes: Run::default(),
         };
         let pair = |hash| [StatusCode::Error, StatusCode::Ok].map(|status| span(hash, status));

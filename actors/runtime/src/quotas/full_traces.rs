@@ -344,7 +344,7 @@ mod tests {
             status,
             flags: 0,
             hash: 0,
-            target: Default::default(),
+            meaning: Default::default(),
             attributes: Run::default(),
         };
         let spans = [1, 2]

@@ -157,7 +157,7 @@ impl Digester {
         if !is_untimed {
             self.extent = Some(self.extent.map_or(own, |extent| extent.joined(own)));
         }
-        let has_parent = id_number(span.parent_id) != 0;
+        let has_parent = is_untimed || id_number(span.parent_id) != 0;
         let start = if is_untimed { u64::MAX } else { span.start };
         let rank = (has_parent, start, id_number(span.span_id));
         if self

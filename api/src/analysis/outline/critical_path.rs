@@ -8,6 +8,9 @@ use super::clocks::{Aligned, ends_by};
 use super::spans::Facts;
 use super::tree::{Node, Subject, Tree};
 
+/// A child may overlap the next one by one of so many parts of its duration.
+const OVERLAP_PARTS: i64 = 20;
+
 /// A time range that the critical path attributes to one node, by aligned clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Piece {
@@ -64,7 +67,9 @@ pub(super) fn critical_path(
         let (start, end) = aligned.times(tree, child);
         let is_awaited = end <= open.to || tree.is_awaited(spans, child);
         let (start, end) = (start.max(open.from), end.min(open.to));
-        if is_awaited && start < end && ends_by((start, end), open.rest_to) {
+        let overlaps_little =
+            end.saturating_sub(open.rest_to) < end.saturating_sub(start) / OVERLAP_PARTS;
+        if is_awaited && start < end && (overlaps_little || ends_by((start, end), open.rest_to)) {
             let end = end.min(open.rest_to);
             pieces.push(open.piece(end));
             path.push(enter(child, start, end));

@@ -268,17 +268,19 @@ fn the_first_failure_has_no_failed_child_and_ended_first() {
 /// Go's SQL instrumentation opens `rows` before it closes the query, which took the query off the path.
 #[test]
 fn the_path_tolerates_a_small_overlap() {
-    let mut query = span(2, 1, "query", 0, 900);
-    query.end_time_unix_nano += 6_000;
-    let given = [
-        span(1, 0, "root", 0, 901),
-        query,
-        span(3, 1, "rows", 900, 901),
-    ];
-    assert_eq!(
-        path(&outline(&given.map(|span| ("a", span)))),
-        ["query 0-900", "rows 900-901"]
-    );
+    for overlap in [6_000, 3_000_000] {
+        let mut query = span(2, 1, "query", 0, 900);
+        query.end_time_unix_nano += overlap;
+        let given = [
+            span(1, 0, "root", 0, 905),
+            query,
+            span(3, 1, "rows", 900, 905),
+        ];
+        assert_eq!(
+            path(&outline(&given.map(|span| ("a", span)))),
+            ["query 0-900", "rows 900-905"]
+        );
+    }
 }
 
 /// A server that ended 0.1 ms after its caller was moved by 120 ms.

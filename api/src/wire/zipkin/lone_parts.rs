@@ -1,5 +1,6 @@
 //! Gives the parts that came without their spans the names, parents and starts of those. So one filter finds name and
-//! tags, and a repeated part is a duplicate.
+//! tags, and a repeated part is a duplicate. Other spans without a time get one within their trace, for viewers that draw spans as
+//! they are stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,11 +25,13 @@ const TAKEN: [(u32, WireType); 4] = [
     (number::END, WireType::SixtyFourBit),
 ];
 
-/// The spans of a transcoded request that have no time, and lack a name or a kind.
+/// The spans of a transcoded request that have no time.
 pub(crate) struct LoneParts<'a> {
     request: &'a [u8],
     /// The [`TAKEN`] fields of each part's span once it is found, by trace id, span id and service.
     spans: BTreeMap<Key<'a>, Option<[Vec<u8>; 4]>>,
+    /// The earliest start of a timed span with the ids of each, and under an empty span id, in its trace.
+    starts: BTreeMap<Vec<u8>, Option<u64>>,
 }
 
 type Key<'a> = (&'a [u8], &'a [u8], &'a str);
@@ -44,7 +47,14 @@ impl<'a> LoneParts<'a> {
                 spans.extend(key.map(|key| (key, None)));
             });
         }
-        Self { request, spans }
+        let ids = spans
+            .keys()
+            .flat_map(|key| [[key.0, key.1].concat(), key.0.to_vec()]);
+        Self {
+            request,
+            starts: ids.map(|ids| (ids, None)).collect(),
+            spans,
+        }
     }
 
     pub(crate) fn traces(&self) -> BTreeSet<TraceId> {
@@ -54,13 +64,20 @@ impl<'a> LoneParts<'a> {
             .collect()
     }
 
-    /// Looks for their spans in a piece of a stored trace. A damaged piece leaves parts as they are.
+    /// Looks for their spans in a piece of a stored trace, or in the request. A damaged piece leaves parts as they are.
     pub(crate) fn note(&mut self, stored: &[u8], admit: &mut dyn FnMut(u64) -> bool) {
         let _ = visit_spans(stored, &mut |context, message| {
             let span = RawSpan::read(message);
+            if !self.starts.contains_key(span.trace_id) || Meaning::of(message).is_untimed {
+                return;
+            }
+            for ids in [&[span.trace_id, span.span_id].concat(), span.trace_id] {
+                if let Some(start) = self.starts.get_mut(ids) {
+                    *start = Some(span.start.min(start.unwrap_or(u64::MAX)));
+                }
+            }
             let key = (span.trace_id, span.span_id, service_of(context.resource));
             if self.spans.get(&key) == Some(&None)
-                && !Meaning::of(message).is_untimed
                 && admit(span.name.len() as u64)
                 && let Some((_, found)) = self.spans.iter_mut().find(|(own, _)| **own == key)
             {
@@ -72,7 +89,7 @@ impl<'a> LoneParts<'a> {
 
     /// The request with what was found; `None` if that is nothing, or without credit.
     pub(crate) fn named(&self, admit: &mut dyn FnMut(u64) -> bool) -> Option<Bytes> {
-        self.spans.values().flatten().next()?;
+        self.starts.values().flatten().next()?;
         let mut out = ProtobufWriter::new(admit);
         self.copy(
             self.request,
@@ -81,6 +98,21 @@ impl<'a> LoneParts<'a> {
             &mut out,
         )?;
         Some(out.finish())
+    }
+
+    /// The [`TAKEN`] fields for a span of the request. One with a name and a kind takes only a time.
+    fn fields_for(&self, resource: &'a [u8], message: &'a [u8]) -> Option<[Vec<u8>; 4]> {
+        let (key, span) = (key_of_part(resource, message)?, RawSpan::read(message));
+        let is_part = span.name.is_empty() || span.kind == SpanKind::Internal;
+        self.spans
+            .get(&key)?
+            .clone()
+            .filter(|_| is_part)
+            .or_else(|| {
+                let start_of = |id: &[u8]| *self.starts.get(&[key.0, id].concat())?;
+                let start = start_of(key.1).or_else(|| start_of(&[]))?.to_le_bytes();
+                Some([Vec::new(), Vec::new(), start.to_vec(), start.to_vec()])
+            })
     }
 
     /// Copies a message from which the fields of `path` lead to spans. All fields on the way are messages.
@@ -93,9 +125,8 @@ impl<'a> LoneParts<'a> {
     ) -> Option<()> {
         let Some((next, path)) = path.split_first() else {
             out.raw::<Error>(message).ok()?;
-            let found =
-                key_of_part(resource, message).and_then(|key| self.spans.get(&key)?.as_ref());
-            let fields = found.into_iter().flatten().zip(TAKEN);
+            let found = self.fields_for(resource, message);
+            let fields = found.iter().flatten().zip(TAKEN);
             let mut fields = fields.filter(|(value, _)| !value.is_empty());
             return fields.try_for_each(|(value, (field, wire))| {
                 out.scalar::<Error>(field, wire, value).ok()
@@ -121,6 +152,5 @@ impl<'a> LoneParts<'a> {
 
 fn key_of_part<'a>(resource: &'a [u8], span: &'a [u8]) -> Option<Key<'a>> {
     let span = RawSpan::read(span);
-    (span.start == 0 && (span.name.is_empty() || span.kind == SpanKind::Internal))
-        .then(|| (span.trace_id, span.span_id, service_of(resource)))
+    (span.start == 0).then(|| (span.trace_id, span.span_id, service_of(resource)))
 }

@@ -170,7 +170,12 @@ async fn a_late_part_gets_the_name_of_its_span() {
             post(node.otlp_http, &[JSON], part.to_string()).await.status,
             202
         );
-        assert_eq!(name_in(&node.exported().pop().unwrap().1), name);
+        let exported = TracesData::decode(&node.exported().pop().unwrap().1[..]).unwrap();
+        let part = &exported.resource_spans[0].scope_spans[0].spans[0];
+        assert_eq!(
+            (&*part.name, part.start_time_unix_nano),
+            (name, u64::from(trace == KEPT))
+        );
     }
     assert_eq!(node.fake.pool.used(), 0);
 }

@@ -23,10 +23,11 @@ pub fn put_address(out: &mut Vec<u8>, parts: [&[u8]; 3]) {
 
 fn put<const N: usize>(out: &mut Vec<u8>, parts: [&[u8]; N], most_bytes: [usize; N]) {
     for at in 0..N {
-        let start = out.len();
-        out.extend_from_slice(&parts[at][..parts[at].len().min(most_bytes[at])]);
-        for byte in &mut out[start..] {
-            *byte = (*byte).max(b' ');
+        let part = &parts[at][..parts[at].len().min(most_bytes[at])];
+        if part.contains(&SEPARATOR) {
+            out.extend(part.iter().filter(|byte| **byte != SEPARATOR));
+        } else if !part.is_empty() {
+            out.extend_from_slice(part);
         }
         out.push(SEPARATOR);
     }

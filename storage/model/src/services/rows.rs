@@ -65,11 +65,19 @@ impl<V> Row<V> {
     #[inline]
     #[must_use]
     pub fn key(&self) -> RowKey<'_> {
-        let (three, fourth) = self.text.split_at(usize::from(self.ends[2]));
-        let (both, third) = three.split_at(usize::from(self.ends[1]));
-        let (first, second) = both.split_at(usize::from(self.ends[0]));
+        let [first, second, third] = [
+            self.ends[0] as usize,
+            self.ends[1] as usize,
+            self.ends[2] as usize,
+        ];
+        let text = &*self.text;
         RowKey {
-            names: [first, second, third, fourth],
+            names: [
+                &text[..first],
+                &text[first..second],
+                &text[second..third],
+                &text[third..],
+            ],
             flags: self.flags,
         }
     }
@@ -153,7 +161,11 @@ impl<V: Cell> Rows<V> {
             |own: &[u8], name: &[u8]| own.len() == name.len() && (own.is_empty() || own == name);
         let is_equal = |place: &u32| {
             let own = self.rows[*place as usize].key();
-            own.flags == key.flags && (0..4).all(|at| is_same(own.names[at], key.names[at]))
+            own.flags == key.flags
+                && is_same(own.names[0], key.names[0])
+                && is_same(own.names[1], key.names[1])
+                && is_same(own.names[2], key.names[2])
+                && is_same(own.names[3], key.names[3])
         };
         let found = self.table.find(hash(&self.seed, key), is_equal);
         found.map(|place| *place as usize)
@@ -284,8 +296,10 @@ impl<V: Cell> Rows<V> {
 #[inline]
 fn hash(seed: &FixedState, key: RowKey<'_>) -> u64 {
     let mut hasher = seed.build_hasher();
-    for name in key.names {
-        hasher.write(name);
+    for name in &key.names {
+        if !name.is_empty() {
+            hasher.write(name);
+        }
     }
     hasher.write_u16(key.flags);
     hasher.finish()
