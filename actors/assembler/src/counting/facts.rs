@@ -90,9 +90,17 @@ impl Facts {
     pub(super) fn seems_request(&self) -> bool {
         let serves = match self.role {
             Role::Serve => !self.has(mark::LOCAL_PARENT),
-            role => self.kind == SpanKind::Consumer && role != Role::Work,
+            role => self.kind == SpanKind::Consumer && (role.consumes() || role == Role::Job),
         };
-        (serves || self.parent == 0) && self.counts() && !self.has(mark::POLL)
+        (serves || self.begins_work()) && self.counts() && !self.has(mark::POLL)
+    }
+
+    /// Whether it is a root that stands for work of its service. A lone query is the upkeep of a pool or of a worker.
+    #[inline]
+    pub(super) fn begins_work(&self) -> bool {
+        self.parent == 0
+            && !self.has(mark::POLL)
+            && !matches!(self.role, Role::Query | Role::Prepare)
     }
 
     /// Whether it is a client whose messages may have producers or consumers of their own.

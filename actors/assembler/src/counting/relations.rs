@@ -1,11 +1,11 @@
-//! The rules of requests and edges. What a span counts as follows from the set of its trace's spans alone.
+//! The rules of requests and edges. Both follow from the set of a trace's spans alone.
 //!
 //! A span is *inside* its parent if both are of one service, and neither a call nor the edge of a process lies between them. Of
 //! servers inside each other the outermost is the request, because it has the answer that the caller got. Of consumers the
 //! innermost are the messages, because an outer one may stand for a batch.
 
 use spandrel_model::batch::SpanKind;
-use spandrel_model::meaning::Role;
+use spandrel_model::meaning::{Role, TEMPORARY};
 use spandrel_model::services::{EdgeKind, PropagationCheck, TenantCounter, UNNAMED, parts_of};
 
 use super::facts::mark;
@@ -22,7 +22,7 @@ struct Node {
     client: Option<u32>,
     /// The nearest span that names a queue, of itself and those that it is inside.
     queue: Option<u32>,
-    /// It is neither a placeholder nor a part of another span.
+    /// It is neither a placeholder nor a part or the preparation of another span.
     is_whole: bool,
     /// Its parent is of another service.
     is_called: bool,
@@ -71,6 +71,7 @@ impl<'a> Relations<'a> {
             origin: parent,
             is_whole: !(own.has(mark::PLACEHOLDER)
                 || is_untimed_work
+                || own.role == Role::Prepare
                 || matches!(parent, Parent::Whole(_))),
             has_failed: own.is_error(),
             has_sender: parent == Parent::Unknown,
@@ -163,7 +164,7 @@ impl<'a> Relations<'a> {
         } else if node.handles && own.kind == SpanKind::Consumer {
             !node.is_inside_server && !node.has_consumer_inside
         } else {
-            let begins = node.is_called || (own.parent == 0 && !own.has(mark::POLL));
+            let begins = node.is_called || own.begins_work();
             begins && !node.has_server_inside && !node.has_consumer_inside
         };
         let edge = |kind| Edge {
@@ -174,6 +175,10 @@ impl<'a> Relations<'a> {
             has_failed: node.has_failed,
         };
         let incoming = match node.origin {
+            // A task that a request runs by itself has passed no broker.
+            _ if node.is_inside_server && node.queue.is_none() && !own.has(mark::NEEDS_SENDER) => {
+                None
+            }
             _ if node.handles && own.role != Role::Job => (!node.has_consumer_inside)
                 .then(|| self.delivery(edge(EdgeKind::FromQueue), is_request)),
             _ if !is_request => None,
@@ -222,10 +227,15 @@ impl<'a> Relations<'a> {
         };
         match (self.spans.at(sender).role, node.queue) {
             (Role::Send, _) if !self.nodes[sender as usize].is_whole => edge,
-            (Role::Send, Some(queue)) if !self.share_queue(queue, sender) => Edge {
-                other: sender,
-                ..edge
-            },
+            (Role::Send, Some(queue))
+                if !self.share_queue(queue, sender)
+                    && self.target(sender)[0] != TEMPORARY.as_bytes() =>
+            {
+                Edge {
+                    other: sender,
+                    ..edge
+                }
+            }
             (Role::Send, _) => Edge {
                 queue: sender,
                 ..edge

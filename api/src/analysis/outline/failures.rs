@@ -10,7 +10,7 @@ use super::spans::{Facts, Spans};
 use super::tree::Tree;
 use crate::analysis::spans::beginning;
 use crate::dto::FailedSpan;
-use crate::limits::MAX_SURVEYED_VALUE_BYTES;
+use crate::limits::{CALL_TOLERANCE_NANOS, MAX_SURVEYED_VALUE_BYTES};
 
 /// An error on its way up the tree.
 #[derive(Clone, Copy)]
@@ -20,6 +20,8 @@ pub(crate) struct Cause<'a> {
     span: &'a Facts,
     times: (i64, i64),
     reach: Reach,
+    /// The highest failed span that has passed it on.
+    carrier: &'a Facts,
 }
 
 /// The better an error explains the failure of a span above it, the greater is its reach.
@@ -97,9 +99,14 @@ fn cause<'a>(
                     span,
                     times,
                     reach,
+                    carrier: span,
                 };
                 cause = cause
                     .filter(|below| below.explains(&own, last_good_call[at]))
+                    .map(|below| Cause {
+                        carrier: span,
+                        ..below
+                    })
                     .or(Some(own));
             }
             (Some(span), None) if span.role.is_outgoing() => last_good_call[at] = times.0,
@@ -129,10 +136,24 @@ impl Cause<'_> {
     fn explains(&self, above: &Self, last_good_call: i64) -> bool {
         let is_silent = !self.failure.has_words() && self.failure.code.is_none();
         let has_own_exception = !above.failure.exception_type.text.is_empty()
-            && above.span.service == self.span.service
-            && (is_silent || ends_by(self.times, last_good_call));
-        self.is_quoted_by(above.failure) && !self.is_recovered()
-            || self.reach >= above.reach && !has_own_exception
+            && above.span.service == self.carrier.service
+            && (is_silent || self.failure.is_refusal() || ends_by(self.times, last_good_call));
+        let has_given_up = above.span.role == Role::Call
+            && above.failure.has_words()
+            && self.times.1.saturating_sub(above.times.1) > CALL_TOLERANCE_NANOS.cast_signed();
+        let carried = self
+            .carrier
+            .own
+            .failure
+            .as_deref()
+            .map(|failure| Self { failure, ..*self });
+        let is_quoted = carried
+            .iter()
+            .chain([self])
+            .any(|it| it.is_quoted_by(above.failure));
+        !has_given_up
+            && (is_quoted && !self.is_recovered()
+                || self.reach >= above.reach && !has_own_exception)
     }
 
     fn is_quoted_by(&self, above: &Failure) -> bool {

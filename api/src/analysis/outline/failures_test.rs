@@ -149,3 +149,53 @@ fn a_recovered_error_hides_no_other() {
         &[],
     );
 }
+
+#[test]
+fn the_error_that_react_conceals_is_named() {
+    let concealed =
+        "An error occurred in the Server Components render. The specific message is omitted";
+    assert_eq!(
+        described(
+            concealed,
+            &[["RangeError", "bad page"], ["Error", concealed]],
+            &[]
+        ),
+        "RangeError: bad page"
+    );
+}
+
+/// Errors of a callee that its caller had outlived, or had never seen, hid the caller's own.
+#[test]
+fn a_callee_is_named_only_if_its_error_has_ended_the_request() {
+    let named = |message, calls: &[Span], callee_end| {
+        let mut spans = vec![
+            (
+                "web",
+                failed(message, with("exception.type=Bug", server(500))),
+            ),
+            (
+                "stock",
+                failed("broken", of_kind(2, span(2, 10, "GET", 11, callee_end))),
+            ),
+        ];
+        spans.extend(calls.iter().map(|call| ("web", call.clone())));
+        outline(&spans).first_error.unwrap().description
+    };
+    let calls = [get(10, "a", 500), get(30, "b", 200)];
+    assert_eq!(named("own", &calls[..1], 19), "broken");
+    assert_eq!(named("got 500", &calls, 19), "broken");
+    assert_eq!(named("own", &calls, 19), "Bug: own");
+    assert_eq!(named("own", &[get(10, "a", 200)], 15), "Bug: own");
+    assert_eq!(
+        named("own", &[failed("timeout", get(10, "a", 0))], 600),
+        "timeout (at a)"
+    );
+    check(
+        &[
+            &failed("own", with("exception.type=Bug", server(500))),
+            &failed("", get(10, "a", 404)),
+        ],
+        "Bug: own",
+        &[],
+    );
+}

@@ -26,7 +26,7 @@ pub(super) struct Outlined {
     pub(super) index: usize,
     pub(super) name: Name,
     pub(super) call: Call,
-    /// Whether a server's response reports success, if it has a code.
+    /// Whether the response of a server or a call reports success, if it has a code.
     pub(super) answers_well: Option<bool>,
     /// One of the times that were sent lies far ahead, and has been replaced.
     pub(super) is_ahead: bool,
@@ -54,7 +54,8 @@ impl Spans {
         self.cuts.add(traces_data);
         decode(traces_data, |span| {
             let (raw, meaning, index) = (&span.raw, &span.meaning, self.table.spans.len());
-            let code = (meaning.role == Role::Serve).then(|| ResponseCode::of(span.message));
+            let code = matches!(meaning.role, Role::Serve | Role::Call)
+                .then(|| ResponseCode::of(span.message));
             self.table.push(span, || Outlined {
                 index,
                 name: self.names.number(&String::from_utf8_lossy(raw.name)),

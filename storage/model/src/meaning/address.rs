@@ -70,6 +70,17 @@ impl Text<'_> {
         }
     }
 
+    /// The URL or the ARN of a queue without its scheme, its credentials and its name.
+    pub(super) fn of_locator(self) -> Self {
+        let start = self.of_url().0.offset.checked_sub(self.offset + 1);
+        let rest = start.map_or(self, |at| self.around(at as usize).1);
+        let end = rest
+            .bytes
+            .iter()
+            .rposition(|byte| matches!(byte, b'/' | b':'));
+        rest.around(end.unwrap_or(0)).0
+    }
+
     /// The parts of `host:port`. The port is 0 if there is none.
     pub(super) fn of_authority(self) -> (Self, u16) {
         if self.bytes.starts_with(b"[") {

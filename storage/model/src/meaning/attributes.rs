@@ -79,6 +79,8 @@ impl<'a> ServiceAttributes<'a> {
 #[derive(Default)]
 pub(crate) struct Attributes<'a> {
     queue: Best<'a>,
+    /// The URL or the ARN of a queue, which has its region and account.
+    locator: Best<'a>,
     broker: Best<'a>,
     operation: Best<'a>,
     database: Best<'a>,
@@ -91,6 +93,7 @@ pub(crate) struct Attributes<'a> {
     shows_message: bool,
     is_temporary: bool,
     is_timer: bool,
+    prepares: bool,
     is_placeholder: bool,
     is_untimed: bool,
     has_sampler: bool,
@@ -129,9 +132,14 @@ impl<'a> Attributes<'a> {
             b"rabbit.exchange" => self.queue.offer(10, value),
             b"rabbit.routing_key" => self.queue.offer(11, value),
             b"aws.sqs.queue.url" | b"aws.queue_url" | b"aws.queue.url" | b"aws.sns.topic.arn" => {
-                self.queue.offer(LOCATOR, value)
+                self.queue.offer(LOCATOR, value);
+                self.locator.offer(1, value);
             }
             b"rpc.method" => self.operation.offer(4, value),
+            b"next.bubble" => {
+                self.prepares |= matches!(value, Value::Bool(true)) || is_text(value, b"true")
+            }
+            b"next.span_type" => self.prepares |= is_text(value, b"Middleware.execute"),
             b"faas.trigger" => self.is_timer = is_text(value, b"timer"),
             b"sampler.type" => self.has_sampler = !is_text(value, b"const"),
             b"sampler.param" => self.samples_all = value.raw().number() == Some(1.0),
@@ -218,6 +226,7 @@ impl<'a> Attributes<'a> {
     #[inline(always)]
     fn role(&self, kind: SpanKind, has_origin: bool) -> Role {
         match (kind, self.operation()) {
+            _ if self.prepares => Role::Prepare,
             (SpanKind::Server, _) => Role::Serve,
             (SpanKind::Producer, _) => Role::Send,
             (SpanKind::Client, _) if self.database.rank > 0 => Role::Query,
@@ -269,7 +278,9 @@ impl<'a> Attributes<'a> {
             meaning.is_temporary =
                 self.is_temporary || GENERATED.iter().any(|start| last.starts_with(start));
         }
-        if host.bytes.is_empty() && meaning.role != Role::Call {
+        if meaning.role.has_queue() && self.locator.rank > 0 {
+            host = self.locator.text.of_locator();
+        } else if host.bytes.is_empty() && meaning.role != Role::Call {
             host = self.peer.text;
         }
         (meaning.target, meaning.namespace, meaning.host) =

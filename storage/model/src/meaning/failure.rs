@@ -10,6 +10,9 @@ const GRPC_STATUSES: &str = "OK CANCELLED UNKNOWN INVALID_ARGUMENT DEADLINE_EXCE
     PERMISSION_DENIED RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE UNIMPLEMENTED INTERNAL UNAVAILABLE \
     DATA_LOSS UNAUTHENTICATED";
 
+/// The beginning of the message by which React replaces an error in production. The span has the true one too.
+const CONCEALED: &[u8] = b"An error occurred in the Server Components render.";
+
 /// A text of a span, and its place.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FieldText {
@@ -119,11 +122,13 @@ impl Failure {
         // Only the last exception counts. Programs have often handled the earlier ones.
         let [name, text] = repeated(span, SPAN_EVENTS)
             .filter_map(exception)
-            .last()
+            .max_by_key(|[_, text]| !text.starts_with(CONCEALED))
             .unwrap_or_default();
         it.exception_type.set_if_empty("event.exception.type", name);
-        it.message
-            .set_if_empty("statusMessage", RawSpan::read(span).status_message);
+        let status = RawSpan::read(span).status_message;
+        if text.is_empty() || !status.starts_with(CONCEALED) {
+            it.message.set_if_empty("statusMessage", status);
+        }
         it.message.set_if_empty("event.exception.message", text);
         let host = meaning.host.of(span);
         for pair in pairs(span, SPAN_ATTRIBUTES) {
@@ -156,6 +161,15 @@ impl Failure {
     #[must_use]
     pub fn has_words(&self) -> bool {
         !self.exception_type.text.is_empty() || !self.message.text.is_empty()
+    }
+
+    /// Whether it is only an HTTP status from 400 to 499, which callers often expect.
+    #[must_use]
+    pub fn is_refusal(&self) -> bool {
+        let refuses = |code: &ResponseCode| {
+            code.protocol == Protocol::Http && code.sent.text.starts_with('4')
+        };
+        !self.has_words() && self.code.as_ref().is_some_and(refuses)
     }
 
     /// The type, the message, the code and the host for people. Each is named once.

@@ -77,6 +77,11 @@ fn messages_are_recognised_in_all_forms() {
             "~rabbitmq.routing_key=k ~destination.name= ~destination=q",
             "Send q|||0",
         ),
+        (
+            Producer,
+            "aws.sns.topic.arn=arn:eu:1:t",
+            "Send t||arn:eu:1|0",
+        ),
         (Server, "~destination=q", "Serve |||0"),
         (Client, "~destination=q server.address=b", "Call ||b|0"),
         (
@@ -87,7 +92,7 @@ fn messages_are_recognised_in_all_forms() {
         (
             Client,
             "aws.queue_url=https://sqs/1/q rpc.method=SendMessage",
-            "Send q|||0",
+            "Send q||sqs/1|0",
         ),
         (Client, "rpc.method=Publish", "Call |||0"),
         (

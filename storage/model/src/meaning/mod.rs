@@ -47,11 +47,13 @@ pub enum Role {
     Process = 6,
     /// It is a consumer that no message has started, such as the job of a timer.
     Job = 7,
+    /// It runs before a request that gets another span, often in another trace, as the middleware of Next.js does.
+    Prepare = 8,
 }
 
 impl Role {
     /// All roles, in the order of their numbers.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Work,
         Self::Serve,
         Self::Call,
@@ -60,6 +62,7 @@ impl Role {
         Self::Receive,
         Self::Process,
         Self::Job,
+        Self::Prepare,
     ];
 
     /// Whether the children of such a span are on the other side of a call or a queue.

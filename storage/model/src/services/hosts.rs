@@ -81,13 +81,31 @@ impl Hosts {
 
 /// The names under which a called service may be known, the most certain first.
 fn called_names(call: RowKey<'_>) -> Vec<Vec<u8>> {
-    let [caller, host, address, _] = call.names;
+    let [caller, peer, address, _] = call.names;
+    let host = bare(peer);
     let within = |namespace: &[u8]| [host, b".", namespace].concat();
     match (parts_of(address), in_namespace(caller)) {
         ([namespace @ [_, ..]], _) => vec![within(namespace), host.to_vec()],
-        (_, Some((_, of_caller))) => vec![host.to_vec(), within(of_caller)],
-        _ => vec![host.to_vec(), within(b"*")],
+        (_, Some((_, of_caller))) => vec![peer.to_vec(), host.to_vec(), within(of_caller)],
+        _ => vec![peer.to_vec(), host.to_vec(), within(b"*")],
     }
+}
+
+/// A host without the scheme, the port and the last dot that gRPC's targets may have, as in `dns:///pay:50051`.
+fn bare(peer: &[u8]) -> &[u8] {
+    let host = peer
+        .strip_prefix(b"dns:///")
+        .or_else(|| peer.strip_prefix(b"xds:///"))
+        .unwrap_or(peer);
+    let digits = host
+        .iter()
+        .rev()
+        .take_while(|byte| byte.is_ascii_digit())
+        .count();
+    let host = host[..host.len() - digits]
+        .strip_suffix(b":")
+        .unwrap_or(host);
+    host.strip_suffix(b".").unwrap_or(host)
 }
 
 /// The parts of `service.namespace`, as Istio names services.

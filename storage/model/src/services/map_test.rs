@@ -191,6 +191,7 @@ fn calls_of_a_dead_service_point_at_it_under_each_of_its_names() {
         (user("pay.shop"), "web.staff pay", "web.staff > pay 1"),
         (user("pay.shop"), "web pay", "web > pay.shop 1"),
         (user("pay   shop,,"), "web pay.shop", "web > pay 1"),
+        (user("pay"), "web dns:///pay:50051", "web > pay 1"),
         (alias, "web pay.shop", "web > pay 1"),
         (alias, "web pay.example", "web > pay.example 1"),
     ] {

@@ -55,16 +55,16 @@ mod shape {
 
 /// The first number of a meaning: its role, and flags.
 mod meaning {
-    pub(super) const ROLE: u32 = 0b111;
+    pub(super) const ROLE: u32 = 0b1111;
     /// The texts and the port of the other end follow.
-    pub(super) const OTHER_END: u32 = 1 << 3;
+    pub(super) const OTHER_END: u32 = 1 << 4;
     /// The links follow those.
-    pub(super) const LINKS: u32 = 1 << 4;
-    pub(super) const POLL: u32 = 1 << 5;
-    pub(super) const TEMPORARY: u32 = 1 << 6;
-    pub(super) const PLACEHOLDER: u32 = 1 << 7;
-    pub(super) const UNTIMED: u32 = 1 << 8;
-    pub(super) const SAMPLER: u32 = 1 << 9;
+    pub(super) const LINKS: u32 = 1 << 5;
+    pub(super) const POLL: u32 = 1 << 6;
+    pub(super) const TEMPORARY: u32 = 1 << 7;
+    pub(super) const PLACEHOLDER: u32 = 1 << 8;
+    pub(super) const UNTIMED: u32 = 1 << 9;
+    pub(super) const SAMPLER: u32 = 1 << 10;
 }
 
 /// The types of attribute values.

@@ -51,7 +51,10 @@ impl Trace<'_> {
         } else if self.consumes(span) {
             outer.iter().all(|it| it.kind != Server) && !self.holds(span, &|it| self.consumes(it))
         } else {
-            (self.is_called(span) || (span.parent == 0 && !span.has(POLL)))
+            (self.is_called(span)
+                || (span.parent == 0
+                    && !span.has(POLL)
+                    && !(span.kind == Client && span.has(DATABASE))))
                 && !self.holds(span, &handles)
         }
     }
@@ -90,6 +93,7 @@ impl Trace<'_> {
             let way = |start, sender| ([start, "orders"], sender, false, true);
             let sender = origin.filter(|it| it.kind == Producer || it.service != span.service);
             match sender.filter(|_| is_request || around.len() == 1) {
+                _ if !is_named && around.iter().any(|it| it.kind == Server) => vec![],
                 _ if self.holds(span, &|it| self.consumes(it)) => vec![],
                 Some(it) if it.kind == Producer && is_named && !it.has(QUEUE) => {
                     vec![way(queue(it), it), from("orders")]

@@ -151,3 +151,37 @@ fn servers_that_are_each_others_parents_are_one_request() {
         &["unknown > a 1/0"],
     );
 }
+
+/// Next.js with middleware tripled its requests, and a Celery worker's own commands to Redis hid its failing tasks.
+#[test]
+fn middleware_and_lone_queries_are_no_requests() {
+    let spans = [
+        with("next.bubble", "true", sent(1, 0, "a", Server)),
+        with(
+            "next.span_type",
+            "Middleware.execute",
+            sent(2, 0, "a", Internal),
+        ),
+        with(DATABASE.0, DATABASE.1, sent(3, 0, "a", Client)),
+        sent(4, 0, "a", Server),
+        sent(5, 4, "a", Consumer),
+    ];
+    check(&spans, &["a 1/0"], &["user > a 1/0", "a > redis 1/0"]);
+}
+
+#[test]
+fn a_queue_is_temporary_if_its_producer_says_so() {
+    let spans = [
+        with(
+            "messaging.destination.temporary",
+            "true",
+            sent(1, 0, "a", Producer),
+        ),
+        with(QUEUE.0, "t1", sent(2, 1, "b", Consumer)),
+    ];
+    check(
+        &spans,
+        &["a 1/0", "b 1/0"],
+        &["a > (temporary) 1/0", "(temporary) > b 1/0"],
+    );
+}
