@@ -222,7 +222,7 @@ async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
     assert!(answer.receipt.is_complete(), "{what}: {:?}", answer.receipt);
     let map = map_of(node, tenant).await;
     assert!(map.receipt.is_complete(), "{what}: {:?}", map.receipt);
-    // Each call counts once, and from its caller.
+    // Each call counts once, and from its caller. A server inside another of its service is no call.
     let caller = |span: &Sent| {
         sent.iter()
             .find(|it| (it.trace, it.id) == (span.trace, span.parent))
@@ -232,10 +232,11 @@ async fn assert_true(node: &TestNode, sent: &[Sent], what: &str) {
         let edges = Vec::from_iter(map.edges.iter().filter(|edge| edge.to.name == service));
         assert_eq!(
             edges.iter().map(|edge| edge.tally.calls()).sum::<u64>(),
-            of(service).1,
+            u64::from(count(&all, &|it| it.service == service && caller(it) != service)),
             "{what}: {edges:?}"
         );
         for edge in edges {
+            assert_ne!(edge.from, edge.to, "{what}");
             let calls = count(&all, &|it| {
                 it.service == service && caller(it) == edge.from.name
             });

@@ -40,7 +40,7 @@ pub fn check_any(content: &[u8]) {
 /// A scan with this content, sealed for a frame.
 pub fn seal_scan(frame: &EncodedFrame, interests: &Interests, content: &[u8]) -> Bytes {
     let checksum = frame.bytes()[FRAME_CHECKSUM].try_into().unwrap();
-    let mut bytes = vec![2];
+    let mut bytes = vec![3];
     bytes.extend(interests.fingerprint().to_le_bytes());
     let head = xxh3_64_with_seed(&bytes, u64::from_le_bytes(checksum));
     bytes.extend(xxh3_64_with_seed(content, head).to_le_bytes());
