@@ -286,7 +286,10 @@ impl Generator<'_> {
             operation: span.name.clone(),
             note_bytes: note_bytes(span),
             span_id: span.span_id.clone(),
-            caller: (span.kind() == SpanKind::Server && !parent.is_empty())
+            // A span that is its own parent has no caller.
+            caller: (span.kind() == SpanKind::Server
+                && !parent.is_empty()
+                && *parent != span.span_id)
                 .then(|| (parent.clone(), service_of(parent))),
             call: match span.kind() {
                 SpanKind::Server if span.parent_span_id.is_empty() => Some(Call::FromUser),
