@@ -387,16 +387,41 @@ mod tests {
     }
 
     #[test]
+    fn a_part_that_was_decided_alone_gives_no_time() {
+        let mut shard = TestShard::new(KEEP_ALL_POLICY);
+        shard.send(1, &[part()]);
+        shard.wait(600);
+        let record = shard.commit().remove(0);
+        let summary = |shard: &TestShard| {
+            shard
+                .state
+                .only_summary(Lsn(9), &record, "".into())
+                .unwrap()
+        };
+        let first = summary(&shard);
+        assert_eq!(first.duration_nanos(), 0);
+        shard.send(1, &[span(1, 7)]);
+        let whole = first.merged(summary(&shard));
+        assert_eq!(whole.duration_nanos(), 10 * UnixNanos::PER_MILLI);
+        assert_eq!(&*whole.root.unwrap().operation, "GET /");
+    }
+
+    #[test]
     fn an_untimed_part_makes_no_dropped_trace_slow() {
-        let mut shard =
-            TestShard::new("policies: [{name: slow, type: latency, threshold_ms: 999}]");
-        for span in [span(1, 0), part()] {
-            shard.send(1, &[span]);
-            shard.confirm();
-            shard.wait(30);
-            let record = shard.commit().remove(0);
-            assert_eq!(record.verdict, Verdict::Drop);
-            assert_eq!(record.end.since(record.start), 10 * UnixNanos::PER_MILLI);
+        for (spans, durations) in [
+            ([span(1, 0), part()], [10, 10]),
+            ([part(), span(1, 0)], [0, 10]),
+        ] {
+            let mut shard =
+                TestShard::new("policies: [{name: slow, type: latency, threshold_ms: 999}]");
+            for (span, ms) in spans.into_iter().zip(durations) {
+                shard.send(1, &[span]);
+                shard.confirm();
+                shard.wait(200);
+                let record = shard.commit().remove(0);
+                assert_eq!(record.verdict, Verdict::Drop);
+                assert_eq!(record.end.since(record.start), ms * UnixNanos::PER_MILLI);
+            }
         }
     }
 }

@@ -179,6 +179,7 @@ impl ShardState {
         entry.missed = missed;
         if let EarlierPart::Kept { extent, .. } = earlier
             && entry.is_untimed()
+            && extent.0 <= extent.1
         {
             (entry.start, entry.end) = extent;
         }

@@ -262,7 +262,7 @@ impl Entry {
         let record = self
             .verdict()
             .filter(|_| self.is_untimed() && !self.rows.is_empty());
-        record.map_or(self.end, |record| record.end)
+        record.map_or(self.end, |record| record.end.max(record.start))
     }
 
     /// The earliest known start. If the entry holds only late spans, the verdict knows the start of the earlier ones.

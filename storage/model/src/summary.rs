@@ -9,6 +9,7 @@ use crate::ids::{Bucket, Lsn, ShardId, SpanId, TenantId, TraceId, UnixNanos};
 use crate::limits::{
     MAX_ADDED_VALUES, MAX_SUMMARY_ATTRIBUTES, MAX_SUMMARY_CLASSES, MAX_VALUES_OF_ADDED_KEY,
 };
+use crate::ports::TraceExtent;
 use crate::search::TagCondition;
 use crate::verdict::{CERTAIN, Trigger};
 
@@ -38,7 +39,7 @@ pub struct AttributeText {
 /// The root span of a trace: the earliest span without a parent or, if there is none yet, the earliest span.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootSpan {
-    /// Its id.
+    /// Its id. It is zero if no span of the trace has a time, so that the summary has only a time of receipt.
     pub span_id: SpanId,
     /// Its service.
     pub service: Arc<str>,
@@ -205,17 +206,20 @@ impl TraceSummary {
             let root = summary.root.as_ref()?;
             Some((
                 root.parentless,
+                summary.extent().is_some(),
                 Reverse((summary.start, root.span_id, Arc::clone(&root.service))),
             ))
         };
+        let start = self.start.min(later.start);
+        let ends = [&self, &later].map(|summary| summary.extent().map_or(start, |it| it.end));
         let root = if rank(&self) >= rank(&later) {
             self.root
         } else {
             later.root
         };
         let mut merged = Self {
-            start: self.start.min(later.start),
-            end: self.end.max(later.end),
+            start,
+            end: ends[0].max(ends[1]),
             root,
             span_count: self.span_count.saturating_add(later.span_count),
             error_count: self.error_count.saturating_add(later.error_count),
@@ -232,6 +236,18 @@ impl TraceSummary {
         merged.added_keys.intersect(&later.added_keys);
         merged.tidy();
         merged
+    }
+
+    /// The times of its spans, if any has one.
+    #[must_use]
+    pub fn extent(&self) -> Option<TraceExtent> {
+        let (start, end) = (self.start, self.end);
+        (start < end
+            || !self
+                .root
+                .as_ref()
+                .is_some_and(|root| root.span_id.is_zero()))
+        .then_some(TraceExtent { start, end })
     }
 
     /// Whether it covers a span without a parent.

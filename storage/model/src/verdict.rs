@@ -120,7 +120,7 @@ pub struct VerdictRecord {
     pub input_lsn: Lsn,
     /// Earliest start of its spans.
     pub start: UnixNanos,
-    /// Latest end of its spans.
+    /// Latest end of its spans. It is 0 if none has a time, and `start` is then a time of receipt.
     pub end: UnixNanos,
     /// Number of its spans, without duplicates.
     pub span_count: u32,

@@ -6,7 +6,7 @@ mod sampling_test;
 mod weights;
 
 use smallvec::SmallVec;
-use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId};
+use spandrel_model::ids::{Bucket, Lsn, TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_TRACE_BYTES, MAX_TRACE_SPANS};
 use spandrel_model::policy::{Decision, LeafBits, PolicySet, SamplingKey, TraceFacts, Upstream};
 use spandrel_model::tenancy::Limit;
@@ -46,7 +46,11 @@ impl ShardState {
             trace_id: entry.trace_id,
             bits: entry.bits,
             start: entry.earliest(),
-            end: entry.latest(),
+            end: if entry.is_untimed() {
+                entry.verdict().map_or(UnixNanos(0), |record| record.end)
+            } else {
+                entry.end
+            },
             span_count: entry.span_count(),
             bytes: entry.bytes,
             error: entry.error_count > 0,

@@ -148,7 +148,7 @@ impl Traces {
         self.version = record.policy_version;
         (trace.tried, trace.policy) = (Some(record.verdict), record.policy);
         (trace.votes, trace.span_count) = (record.votes, record.span_count);
-        (trace.start, trace.end) = (record.start, record.end);
+        (trace.start, trace.end) = (record.start, record.end.max(record.start));
         trace.is_over_budget = record.is_over_budget();
         if part(&self.readings, &trace.readings) != record.limiters.as_slice() {
             trace.readings = append(&mut self.readings, record.limiters.iter().copied());

@@ -277,21 +277,28 @@ impl ShardState {
         attributes.retain(|text| entry.added_keys.lists(&text.key));
         attributes.sort_unstable();
         let (start, end) = if entry.is_untimed() && !entry.rows.is_empty() {
-            (record.start, record.end)
+            (record.start, record.end.max(record.start))
         } else {
             (entry.start, entry.end)
         };
-        // A fragment of untimed parts leaves the root to the fragment whose spans have given the trace its duration.
-        let is_addition = entry.is_untimed() && start < end;
+        let mut root = self.root(entry);
+        if entry.is_untimed() {
+            // A fragment of untimed parts leaves the root to the fragment whose spans have given the trace its times.
+            root = root.filter(|_| start == end).map(|root| RootSpan {
+                span_id: SpanId([0; 8]),
+                ..root
+            });
+        }
+        let start = start.min(end).min(record.start);
         TraceSummary {
             tenant: self.tenants[entry.tenant as usize].clone(),
             shard: self.options.shard,
             trace_id: entry.trace_id,
             fragment,
             bucket: record.bucket,
-            start: start.min(end).min(record.start),
-            end: end.max(record.end).max(record.start),
-            root: self.root(entry).filter(|_| !is_addition),
+            start,
+            end: end.max(record.end),
+            root,
             span_count: entry.span_count(),
             error_count: entry.error_count,
             classes,

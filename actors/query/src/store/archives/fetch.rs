@@ -154,10 +154,7 @@ impl ArchivedTrace {
         if let Some(decision) = &mut decision {
             decisions.for_each(|other| decision.raise_to(other));
         }
-        let extents = self.summaries.iter().map(|summary| TraceExtent {
-            start: summary.start,
-            end: summary.end,
-        });
+        let extents = self.summaries.iter().filter_map(|summary| summary.extent());
         let head = TraceHead {
             state: TraceState::Kept,
             decision: decision.as_ref().map(stored_decision),

@@ -328,7 +328,7 @@ fn current_drop(
 pub(crate) fn dropped_trace(store: &Store, record: &VerdictRecord) -> UnverifiedTrace {
     UnverifiedTrace {
         trace_id: record.trace_id,
-        extent: (record.start, record.end),
+        extent: (record.start, record.end.max(record.start)),
         state: TraceState::Dropped,
         sampling: Sampling {
             policy: store.shared.settings.policy_name(record),

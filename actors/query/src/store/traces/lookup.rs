@@ -460,9 +460,11 @@ fn extent<'a>(
     let between = |start, end| TraceExtent { start, end };
     let known = [
         view.and_then(|view| view.extent),
-        summary.map(|summary| between(summary.start, summary.end)),
+        summary.and_then(TraceSummary::extent),
     ];
-    let decided = records.map(|record| between(record.start, record.end));
+    let decided = records
+        .map(|record| between(record.start, record.end))
+        .filter(|it| it.start <= it.end);
     decided
         .chain(known.into_iter().flatten())
         .reduce(TraceExtent::joined)
