@@ -61,11 +61,12 @@ impl Sums for StatisticsSums {
 impl Sums for EdgeSums {
     fn take(
         &mut self,
-        _: Minute,
+        minute: Minute,
         key: RowKey<'_>,
         tally: StoredCallCounts<'_>,
         room: &mut CallCounts,
     ) -> Option<()> {
+        self.date(minute, key);
         self.add(key, tally.read(room)?);
         Some(())
     }
@@ -120,8 +121,10 @@ impl Coordinator {
         let mut reading = self.reading(&request.tenant, range, deadline)?;
         let sums = EdgeSums::new(&request.scoping, reading.shared.counts.seed);
         let mut sums = reading.add_up(Subject::Edges, range, sums).await?;
-        if (request.service.is_some() && sums.has_lost_services()) || sums.has_lost_scopes() {
+        if request.service.is_some() && sums.has_lost_services() {
             reading.note_missing((range.from, range.to), FOLDED);
+        } else {
+            reading.note_sheets(range, sums.unscoped(), FOLDED);
         }
         if sums.has_strangers() {
             let earlier = CountRange {

@@ -216,7 +216,7 @@ pub struct MapEdge {
     pub to: MapNode,
     /// The calls.
     pub tally: CallCounts,
-    /// Those that the caller has a span for, with the durations that it saw.
+    /// The calls for which the caller has a span, with the durations that it saw.
     pub of_caller: CallCounts,
 }
 

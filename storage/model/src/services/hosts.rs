@@ -9,7 +9,7 @@ use super::parts::{is_unknown, parts_of};
 /// The name and the scope of a service.
 type Service = (Vec<u8>, Vec<u8>);
 
-/// The services that each called name may stand for.
+/// The services that each called name may stand for. The called names are in lower case.
 #[derive(Debug, Default)]
 pub(super) struct Hosts(BTreeMap<Vec<u8>, BTreeSet<Service>>);
 
@@ -17,7 +17,7 @@ impl Hosts {
     /// Prepares for a row of calls that no span has answered.
     pub(super) fn want(&mut self, call: RowKey<'_>) {
         for name in called_names(call) {
-            self.0.entry(name).or_default();
+            self.0.entry(name.to_ascii_lowercase()).or_default();
         }
     }
 
@@ -45,6 +45,9 @@ impl Hosts {
     }
 
     fn add(&mut self, host: &[u8], service: &[u8], scope: &[u8]) {
+        if host.iter().any(u8::is_ascii_uppercase) {
+            return self.add(&host.to_ascii_lowercase(), service, scope);
+        }
         // Folded peers are not the folded services.
         if let Some(services) = self.0.get_mut(host)
             && services.len() < MAX_SERVICES_OF_HOST
@@ -58,12 +61,13 @@ impl Hosts {
     pub(super) fn service(&self, call: RowKey<'_>) -> Option<(&[u8], &[u8])> {
         let mut candidates = called_names(call)
             .into_iter()
-            .filter_map(|name| self.0.get(&name));
+            .filter_map(|name| self.0.get(&name.to_ascii_lowercase()));
         let services = candidates.find(|services| !services.is_empty())?;
         let [namespace, environment] = parts_of(call.names[3]);
-        let closeness = |(_, scope): &Service| {
+        let closeness = |(name, scope): &Service| {
             let own = parts_of::<2>(scope);
             (
+                name == call.names[1],
                 !is_unknown(scope),
                 own[1] == environment,
                 own[0] == namespace,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::Minute;
 use super::answers::{MapAnswer, MapEdge, MapNode, NodeType, Scoping};
 use super::call_counts::CallCounts;
 use super::hosts::Hosts;
@@ -20,6 +21,7 @@ pub struct EdgeSums {
     edges: Rows<CallCounts>,
     hosts: Hosts,
     scopes: Scopes,
+    unscoped: Option<(Minute, Minute)>,
 }
 
 /// An end of an edge as its row names it.
@@ -45,6 +47,7 @@ impl EdgeSums {
             edges: Rows::new(QUERY_BOUNDS, seed),
             hosts: Hosts::default(),
             scopes: Scopes::new(scoping),
+            unscoped: None,
         }
     }
 
@@ -81,13 +84,17 @@ impl EdgeSums {
         })
     }
 
-    /// Whether an edge lacks the namespace or the environment that the request selects by.
+    /// Notes that a row is in the sheet that begins at `minute`.
+    pub fn date(&mut self, minute: Minute, key: RowKey<'_>) {
+        if self.scopes.selects(key.names[3]).is_none() {
+            self.unscoped = Some((self.unscoped.map_or(minute, |(first, _)| first), minute));
+        }
+    }
+
+    /// The first and the last sheet with an edge that lacks the namespace or the environment which the request selects by.
     #[must_use]
-    pub fn has_lost_scopes(&self) -> bool {
-        self.edges
-            .rows()
-            .iter()
-            .any(|row| self.scopes.selects(row.key().names[3]).is_none())
+    pub fn unscoped(&self) -> Option<(Minute, Minute)> {
+        self.unscoped
     }
 
     /// Notes the services of a row from before the range.

@@ -192,6 +192,7 @@ fn calls_of_a_dead_service_point_at_it_under_each_of_its_names() {
         (user("pay.shop"), "web pay", "web > pay.shop 1"),
         (user("pay   shop,,"), "web pay.shop", "web > pay 1"),
         (user("pay"), "web dns:///pay:50051", "web > pay 1"),
+        (user("Pay.Api"), "web pay.api", "web > Pay.Api 1"),
         (alias, "web pay.shop", "web > pay 1"),
         (alias, "web pay.example", "web > pay.example 1"),
     ] {
@@ -219,4 +220,38 @@ fn namespaces_are_told_apart_or_the_map_says_that_it_joins_them() {
     );
     (scoping.by_namespace, scoping.namespace) = (false, Some("staff".to_owned()));
     assert_eq!(drawn(&scoping, &rows), ["desk > api 2"]);
+}
+
+#[test]
+fn the_spellings_of_a_host_are_one_node() {
+    check(
+        &["a PSP.example", "a psp.example.", "a psp.example"]
+            .map(|row| (EdgeKind::ToExternal, 0, row)),
+        &["a > psp.example 3"],
+    );
+    check(
+        &["a redis ,Cache,,", "a redis ,cache.,,"].map(|row| (EdgeKind::ToDatabase, 0, row)),
+        &["a > redis 2"],
+    );
+}
+
+#[test]
+fn a_selection_lacks_only_the_minutes_whose_scopes_are_unknown() {
+    let mut sums = EdgeSums::new(
+        &Scoping {
+            namespace: Some("shop".to_owned()),
+            ..Scoping::default()
+        },
+        1,
+    );
+    for (minute, scope) in [(1, ""), (2, "(unknown)"), (3, "(unknown)"), (4, "shop")] {
+        sums.date(
+            super::Minute(minute),
+            RowKey::of_edge(["a", "", "", scope].map(str::as_bytes), EdgeKind::FromUser),
+        );
+    }
+    assert_eq!(
+        sums.unscoped().map(|(first, last)| (first.0, last.0)),
+        Some((2, 3))
+    );
 }

@@ -10,6 +10,7 @@ use super::parts::is_unknown;
 
 /// The places of the parts, which are compared in this order.
 const SYSTEM: usize = 0;
+const HOST: usize = 2;
 const PARTS: usize = 4;
 
 /// An end of an edge as a row names it.
@@ -57,6 +58,13 @@ impl<'a> Place<'a> {
         self.name
     }
 
+    fn host(&mut self) -> &mut &'a [u8] {
+        match self.node_type {
+            NodeType::External => &mut self.name,
+            _ => &mut self.parts[HOST],
+        }
+    }
+
     fn node(self) -> MapNode {
         let [system, environment, host, port] = self.parts.map(String::from_utf8_lossy);
         let marked = [("@", system), ("@", host), (":", port)];
@@ -87,8 +95,26 @@ impl Ways {
     }
 }
 
-/// The node of each place.
+/// The node of each place. Hosts that differ only in letter case or in a last dot are the same.
 pub(super) fn nodes_of<'a>(places: &BTreeMap<Place<'a>, Ways>) -> BTreeMap<Place<'a>, MapNode> {
+    let (mut spellings, mut distinct) = (BTreeMap::new(), BTreeMap::<_, Ways>::new());
+    // Lower case sorts last, and is preferred.
+    let respelled = Vec::from_iter(places.iter().rev().map(|(place, ways)| {
+        let mut same = *place;
+        let host = *same.host();
+        let host = host.strip_suffix(b".").unwrap_or(host);
+        *same.host() = *spellings.entry(host.to_ascii_lowercase()).or_insert(host);
+        distinct.entry(same).or_default().add(*ways);
+        (*place, same)
+    }));
+    let nodes = told_apart(&distinct);
+    respelled
+        .into_iter()
+        .map(|(place, same)| (place, nodes[&same].clone()))
+        .collect()
+}
+
+fn told_apart<'a>(places: &BTreeMap<Place<'a>, Ways>) -> BTreeMap<Place<'a>, MapNode> {
     let bare = |place: &Place<'a>| Place {
         parts: [&[]; PARTS],
         ..*place
