@@ -304,6 +304,12 @@ async fn series_name_a_step_that_is_still_running() {
 /// A search by the stable keys silently missed the spans of libraries that send the older ones.
 #[tokio::test]
 async fn other_names_of_a_key_are_suggested() {
+    for is_archived in [false, true] {
+        check_other_names(is_archived).await;
+    }
+}
+
+async fn check_other_names(is_archived: bool) {
     let stable = |code| int("http.response.status_code", code);
     let older = |code| int("http.status_code", code);
     let spans = [
@@ -324,6 +330,7 @@ async fn other_names_of_a_key_are_suggested() {
         .into();
     let shop = Some(Shop {
         traces,
+        is_archived,
         ..Shop::default()
     });
     let node = Node::start(Fake {

@@ -71,8 +71,16 @@ pub(super) enum Found {
     Full,
     /// Only a selection of the traces, which says nothing about the conditions.
     Selected,
-    /// This many traces, in a range with archives. Each probe would repeat the requests to the cold store.
+    /// This many traces, in a range with archives. Each probe repeats the requests to the cold store, so only
+    /// renamed keys are tried.
     InArchives { count: usize },
+}
+
+/// The hints for a result that was [found in archives](Found::InArchives).
+async fn in_archives(probe: Probe<'_>, statement: &Statement, is_empty: bool) -> Vec<Hint> {
+    let may_exist = |key: &str| is_empty || probe.query.knows_key(probe.tenant, key);
+    let renamed = renamed::hint(probe, statement, may_exist).await;
+    Vec::from_iter(renamed.or_else(|| parts::hint(statement).filter(|_| is_empty)))
 }
 
 /// The hints for the first page of a search.
@@ -101,9 +109,7 @@ pub(super) async fn for_search(
     let (count, is_complete) = match found {
         Found::Full => return Vec::from_iter(for_full_page().await),
         Found::Traces { count, is_complete } => (count, is_complete),
-        Found::InArchives { count } => {
-            return Vec::from_iter(parts::hint(&statement).filter(|_| count == 0));
-        }
+        Found::InArchives { count } => return in_archives(probe, &statement, count == 0).await,
         Found::Selected => match probe.search(search.clone(), request.limit).await {
             Some(all) if all.traces.len() < request.limit => {
                 (all.traces.len(), all.receipt.is_complete())
@@ -158,8 +164,7 @@ pub(super) async fn for_series(
     );
     let statement = Statement::Metrics(request.query.clone());
     if answer.receipt.cold.is_some() {
-        // See `Found::InArchives`.
-        return Vec::from_iter(parts::hint(&statement).filter(|_| is_blank));
+        return in_archives(probe, &statement, is_blank).await;
     }
     let may_exist = |key: &str| is_blank || query.knows_key(probe.tenant, key);
     let mut hints = Vec::from_iter(renamed::hint(probe.half(), &statement, may_exist).await);

@@ -24,6 +24,8 @@ const DURATION_NANOS: u64 = 1_500_000;
 /// Three orders from Switzerland. The first fails in the gateway, the second in the payment, the third not at all.
 pub struct Shop {
     pub traces: Vec<Vec<u8>>,
+    /// Searches say that they have read archives.
+    pub is_archived: bool,
     /// The queries of the searches that were received.
     pub searches: Mutex<Vec<String>>,
 }
@@ -32,6 +34,7 @@ impl Default for Shop {
     fn default() -> Self {
         Self {
             traces: (1..=3).map(order).collect(),
+            is_archived: false,
             searches: Mutex::default(),
         }
     }
@@ -100,7 +103,10 @@ impl Shop {
         SearchAnswer {
             traces: traces.take(request.limit).collect(),
             next: None,
-            receipt: complete(),
+            receipt: Receipt {
+                cold: self.is_archived.then(Default::default),
+                ..complete()
+            },
         }
     }
 
