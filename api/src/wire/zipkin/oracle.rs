@@ -6,16 +6,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde_json::value::RawValue;
-use spandrel_model::ids::{TenantId, UnixNanos};
-use spandrel_model::otlp::{ScanRules, scan_request};
+use spandrel_model::ids::{SpanId, TenantId, TraceId, UnixNanos};
+use spandrel_model::otlp::{ScanRules, Scanned, scan_request};
 
 use super::json::{Span, object};
 use super::transcode_spans;
 use crate::wire::otlp_json::{TranscodeError, to_utf8};
 
 /// Checks that only lists are taken, that a list is refused only for v1, that the output has credit, and that the
-/// scanner accepts or rejects each element that is no part of another.
+/// scanner accepts or rejects each element that is no part of another. Joining loses no id.
 pub fn check_zipkin_json(input: &[u8]) {
     let body = to_utf8(input.to_vec().into(), &mut |_| true).expect("there is room");
     let mut credit = 0;
@@ -26,14 +27,7 @@ pub fn check_zipkin_json(input: &[u8]) {
     match (read, serde_json::from_slice::<Vec<&RawValue>>(&body)) {
         (Ok(read), Ok(list)) => {
             assert!(credit >= read.request.len() as u64);
-            let now = UnixNanos(1_700_000_000 * UnixNanos::PER_SECOND);
-            let scanned = scan_request(
-                read.request,
-                TenantId::default(),
-                now,
-                &ScanRules::new(Arc::default()),
-            );
-            let scanned = scanned.expect("a fault costs one span");
+            let scanned = scan(read.request);
             let spans = scanned.batch.spans.len() as u64 + scanned.rejected.total();
             let is_part = |one: &&RawValue| {
                 object::<Span<'_>>(one).is_some_and(|span| span.start().is_none())
@@ -45,6 +39,14 @@ pub fn check_zipkin_json(input: &[u8]) {
                 list.len()
             };
             assert!((least as u64..=list.len() as u64).contains(&spans));
+            let alone = list.iter().flat_map(|one| {
+                let read = transcode_spans(format!("[{one}]").as_bytes(), &mut |_| true);
+                ids(&scan(read.expect("the whole list was taken").request))
+            });
+            assert!(
+                scanned.rejected.total() > 0
+                    || BTreeSet::from_iter(alone).is_subset(&ids(&scanned))
+            );
             let without_credit = transcode_spans(&body, &mut |_| false);
             assert!(list.is_empty() || matches!(without_credit, Err(TranscodeError::NoCredit)));
         }
@@ -52,4 +54,24 @@ pub fn check_zipkin_json(input: &[u8]) {
         (Ok(_), Err(error)) => panic!("no list was taken: {error}"),
         (Err(error), Err(_)) => assert!(error.to_string().len() < 300, "{error}"),
     }
+}
+
+fn scan(request: Bytes) -> Scanned {
+    let now = UnixNanos(1_700_000_000 * UnixNanos::PER_SECOND);
+    scan_request(
+        request,
+        TenantId::default(),
+        now,
+        &ScanRules::new(Arc::default()),
+    )
+    .expect("a fault costs one span")
+}
+
+fn ids(scanned: &Scanned) -> BTreeSet<(TraceId, SpanId)> {
+    scanned
+        .batch
+        .spans
+        .iter()
+        .map(|span| (span.trace_id, span.span_id))
+        .collect()
 }

@@ -78,7 +78,7 @@ impl<'a> Element<'a> {
         })
     }
 
-    /// Of the elements with equal ids, those that say the most come first.
+    /// Orders elements by their ids, and puts those that say the most first.
     fn rank(&self) -> impl Ord + use<'a> {
         (
             self.ids,
