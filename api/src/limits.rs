@@ -260,7 +260,7 @@ pub const MAX_DOCTOR_TRACES: usize = 5_000;
 pub const DEFAULT_DOCTOR_LOOKBACK_NANOS: u64 = 15 * 60 * 1_000_000_000;
 /// Nanoseconds after which it takes a trace to have arrived: SDKs export within a minute, and may have to try again.
 pub const DOCTOR_SETTLING_NANOS: u64 = 90 * 1_000_000_000;
-/// Most spans of a trace that it examines. It holds 72 bytes of each for [`TRACES_READ_AT_ONCE`] traces, which is about
+/// Most spans of a trace that it examines. It holds 80 bytes of each for [`TRACES_READ_AT_ONCE`] traces, which is about
 /// the memory of the largest outline.
 pub const MAX_EXAMINED_SPANS: usize = 100_000;
 /// Most distinct services and queues of such a trace, and most services whose calls are paired. Real systems have some
@@ -268,7 +268,7 @@ pub const MAX_EXAMINED_SPANS: usize = 100_000;
 pub const MAX_EXAMINED_NAMES: usize = 4_096;
 /// Bytes of such a name that count, so that all names of a trace have at most 1 MiB.
 pub const MAX_EXAMINED_NAME_BYTES: usize = 256;
-/// Most childless client spans that it pairs, and most root server spans, of 64 bytes each: ten for each trace.
+/// Most childless client spans that it pairs, and most root server spans, of 72 bytes each: ten for each trace.
 pub const MAX_LOOSE_ENDS: usize = 10 * MAX_DOCTOR_TRACES;
 /// Most client spans that are compared with a server span, by peer and again by path. Those that end first are taken,
 /// so that the work stays linear when many calls overlap.
@@ -433,3 +433,6 @@ pub const MAX_FOUND_SPANS: usize = 10_000;
 pub(crate) const SEARCH_LEVEL: u32 = 3;
 /// Most bytes of an unknown path for which a browser gets a page. Every address in that page grows with the path's depth.
 pub const MAX_UNKNOWN_PAGE_PATH_BYTES: usize = 1_024;
+
+/// Other groups of failures whose reasons the query of a group excludes. A query has a limited size.
+pub(crate) const MAX_EXCLUDED_GROUPS: usize = 8;

@@ -57,7 +57,22 @@ async fn differences(node: &NodeProcess, tenant: &str, noted: &Value) -> Vec<Str
     let edges = ask("services/map", "edges").await;
     let groups = ask("traces/differences?selected=failed", "failures").await;
     let findings = ask("doctor?settled=true", "findings").await;
+    let mut of_queries = Vec::new();
+    for group in &groups {
+        let query = group["query"].as_str().unwrap();
+        let escaped = Vec::from_iter(query.bytes().map(|byte| format!("%{byte:02x}"))).concat();
+        let found = ask(&format!("traces/search?limit=100&q={escaped}"), "traces")
+            .await
+            .len();
+        of_queries.extend((group["traces"] != found).then(|| {
+            format!(
+                "{query} finds {found} traces instead of {}",
+                group["traces"]
+            )
+        }));
+    }
     let found = [
+        of_queries,
         notes::requests(noted, series),
         notes::map(noted, edges),
         notes::failures(noted, groups),

@@ -97,12 +97,13 @@ pub(super) fn failures(notes: &Value, mut groups: Vec<Value>) -> Vec<String> {
         let description = text(group, "description");
         parts.split(" & ").all(|part| description.contains(part))
     };
-    // Requests that succeeded after an error may have a group, which must have no other traces.
-    for (parts, noted) in entries(&notes["recovered"]) {
-        groups.retain(|group| !(names(parts, group) && group["traces"] == noted["traces"]));
-    }
+    let recovered = take(&mut groups, |group| {
+        text(group, "description").ends_with("recovered")
+    });
     let shown = ["service", "operation", "description", "traces"];
-    compare(notes, "failures", groups, &shown, names)
+    [("failures", groups), ("recovered", recovered)]
+        .map(|(topic, groups)| compare(notes, topic, groups, &shown, names))
+        .concat()
 }
 
 pub(super) fn findings(notes: &Value, findings: Vec<Value>) -> Vec<String> {

@@ -1,8 +1,11 @@
 //! Selects the rows of an outline to draw, with the guide lines that connect them to their parents.
 
+use std::collections::BTreeMap;
+
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::trace::v1::{Span, TracesData};
 use spandrel_api::outline::{Content, Outline, Row};
+use spandrel_model::meaning::UNTIMED_KEY;
 
 /// Most levels with guide lines. Deeper rows are drawn at this depth.
 const MAX_GUIDES: usize = 24;
@@ -48,6 +51,21 @@ pub(super) fn spans(trace: &TracesData) -> Vec<SpanWithResource<'_>> {
         sent.extend(spans.map(|span| SpanWithResource { span, resource }));
     }
     sent
+}
+
+/// A span with the events and the attributes of its parts, which replace its own.
+pub(super) fn joined(spans: &[SpanWithResource<'_>], whole: usize, parts: &[usize]) -> Span {
+    let mut span = spans[whole].span.clone();
+    let mut attributes = BTreeMap::new();
+    for part in parts.iter().map(|at| spans[*at].span) {
+        span.events.extend_from_slice(&part.events);
+        attributes.extend(part.attributes.iter().map(|it| (&*it.key, it)));
+    }
+    attributes.remove(UNTIMED_KEY);
+    span.attributes
+        .retain(|it| !attributes.contains_key(&*it.key));
+    span.attributes.extend(attributes.into_values().cloned());
+    span
 }
 
 /// All rows except those below a fold.

@@ -119,11 +119,19 @@ pub struct Heading {
 /// terminal.
 #[must_use]
 pub fn draw(heading: &Heading, trace: &TracesData, drawing: &Drawing) -> String {
-    let spans = lines::spans(trace);
     let mut given = Spans::default();
     let added = given.add(&trace.encode_to_vec());
     debug_assert!(added.is_ok(), "{added:?}");
-    let outline = Outline::of(given.placed_within(heading.extent));
+    let (given, mut spans) = (given.placed_within(heading.extent), lines::spans(trace));
+    let joined = Vec::from_iter(
+        given
+            .parts()
+            .map(|(at, parts)| (at, lines::joined(&spans, at, parts))),
+    );
+    for (at, span) in &joined {
+        spans[*at].span = span;
+    }
+    let outline = Outline::of(given);
     let mut canvas = Canvas::new(&outline, drawing);
     canvas.heading(heading);
     if spans.is_empty() {

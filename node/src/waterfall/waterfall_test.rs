@@ -304,3 +304,26 @@ fn all_attributes_of_a_long_conversation_are_shown() {
     let drawn = draw(&heading(), &trace(vec![("assistant", chat)]), &drawing);
     assert_eq!(drawn.matches("= a parcel").count(), 1_000);
 }
+
+#[test]
+fn a_span_shows_the_attributes_of_its_late_part() {
+    let whole = Span {
+        attributes: vec![text("size", "1"), text("user", "7")],
+        ..span(1, 0, "GET /", 0, 100)
+    };
+    let part = Span {
+        attributes: vec![text("size", "3"), text("spandrel.untimed", "true")],
+        ..span(1, 0, "", 900, 900)
+    };
+    let drawing = Drawing {
+        attributes: true,
+        ..Drawing::default()
+    };
+    let drawn = draw(
+        &Heading::default(),
+        &trace(vec![("shop", part), ("shop", whole)]),
+        &drawing,
+    );
+    let shown = ["size = 3", "user = 7", "size = 1", "untimed"].map(|text| drawn.contains(text));
+    assert_eq!(shown, [true, true, false, false], "{drawn}");
+}

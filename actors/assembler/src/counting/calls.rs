@@ -173,11 +173,11 @@ impl<'a> Settling<'a> {
             return false;
         }
         for (span, facts) in numbered {
-            let (before, after) = (Outcome::on_arrival(facts), relations.outcome(span));
+            let (before, after) = (Outcome::on_arrival(span, facts), relations.outcome(span));
             if before.request != after.request {
                 self.spans.correct_request(
                     facts,
-                    self.operation(span),
+                    |span| self.operation(span),
                     [before.request, after.request],
                     counter,
                 );

@@ -29,6 +29,8 @@ use crate::{EarlierPart, History, MissedDrop, Reach};
 
 /// Longer than the default `idle`, and shorter than `max_age`.
 const IDLE_SECONDS: u64 = 15;
+/// The number of the only name that has a route.
+const ROUTE: u64 = u64::MAX;
 const PEER: (&str, &str) = ("server.address", "psp");
 const DATABASE: (&str, &str) = ("db.system", "redis");
 const QUEUE: (&str, &str) = ("messaging.destination.name", "orders");
@@ -44,6 +46,8 @@ struct Sent {
     attribute: Option<(&'static str, &'static str)>,
     is_error: bool,
     flags: u32,
+    library: &'static str,
+    start_ms: u64,
 }
 
 impl Sent {
@@ -62,6 +66,8 @@ fn sent(id: u64, parent: u64, service: &'static str, kind: SpanKind) -> Sent {
         attribute: (kind == Client).then_some(PEER),
         is_error: false,
         flags: 0,
+        library: "",
+        start_ms: 0,
     }
 }
 
@@ -101,11 +107,16 @@ impl CountingShard {
     fn apply(&mut self, spans: &[Sent], is_own: bool) {
         let (shard, start) = (&mut self.shard, 1_800_000_000_000_000_000);
         let resources = spans.iter().map(|span| {
+            let start = start + span.start_ms * 1_000_000;
             let otlp = Span {
                 trace_id: vec![1; 16],
                 span_id: span.id.to_be_bytes().to_vec(),
                 parent_span_id: span.parent.to_be_bytes().to_vec(),
-                name: span.name.to_string(),
+                name: if span.name == ROUTE {
+                    "GET /a".to_owned()
+                } else {
+                    span.name.to_string()
+                },
                 kind: span.kind as i32,
                 flags: span.flags,
                 start_time_unix_nano: start,
@@ -117,7 +128,9 @@ impl CountingShard {
                 }),
                 ..Span::default()
             };
-            of_service(span.service, [otlp])
+            let mut resource = of_service(span.service, [otlp]);
+            resource.scope_spans[0].scope.get_or_insert_default().name = span.library.to_owned();
+            resource
         });
         let (request, tenant) = (Bytes::from(encoded(resources)), shard.tenant.clone());
         let batch = scan_request(request, tenant, shard.now, shard.settings.rules())
@@ -250,6 +263,8 @@ fn calls_and_errors(edges: &Sums) -> (u64, u64) {
 fn generated(random: &mut impl FnMut(u64) -> usize) -> Vec<Sent> {
     let size = [3, 12, 40, 400][random(4)];
     let span = |id: u64| Sent {
+        library: "",
+        start_ms: 0,
         id,
         parent: match random(12) {
             _ if id == 1 => 0,

@@ -30,6 +30,7 @@ pub(crate) struct Namer<'b> {
     context: Option<u32>,
     service: &'b [u8],
     version: &'b [u8],
+    library: &'b [u8],
     is_imported: bool,
     /// The scope of the context, and then the target of the last span.
     room: &'b mut Vec<u8>,
@@ -45,6 +46,7 @@ impl<'b> Namer<'b> {
             context: None,
             service: &[],
             version: &[],
+            library: &[],
             is_imported: false,
             room,
             scope_bytes: 0,
@@ -60,6 +62,7 @@ impl<'b> Namer<'b> {
                 cut(self.batch.service(&context)),
                 cut(context.details.version.of(buffer)),
             );
+            self.library = context.scope.of(buffer);
             self.is_imported = is_imported(context.resource.of(buffer));
             self.room.clear();
             put_scope(
@@ -79,7 +82,7 @@ impl<'b> Namer<'b> {
         );
         Named {
             span,
-            facts: Facts::of(span, buffer, at),
+            facts: Facts::of(span, buffer, self.library, at),
             service: [self.service, self.version, &room[..self.scope_bytes]],
             operation: [cut(span.name.of(buffer)), &[], &[]],
             target: [&room[self.scope_bytes..name_end], &room[name_end..], &[]],
@@ -100,6 +103,7 @@ impl<'a> Named<'a> {
             .key(self.service, self.operation[0])
             .with(RowKey::ENTRY, is_request);
         let key = key.with(RowKey::NESTED, facts.role == Role::Serve && !is_request);
+        let key = key.with(RowKey::PREPARES, facts.may_hide_request());
         counter.count(
             (Subject::Spans, facts.at),
             key,

@@ -9,10 +9,17 @@ use super::tree::Spans;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Outcome {
-    /// If the span is a request of its service, whether that has failed.
-    pub(crate) request: Option<bool>,
+    pub(crate) request: Option<Request>,
     /// The edge that leads to its service, and the one that leaves it. A gateway may have one span for both.
     pub(crate) edges: [Option<Edge>; 2],
+}
+
+/// A request or a message that a service has handled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Request {
+    /// The span whose name it has. Often only an inner server knows the route.
+    pub(super) named_by: u32,
+    pub(super) has_failed: bool,
 }
 
 /// The call or the message of a span.
@@ -30,9 +37,12 @@ pub(crate) struct Edge {
 impl Outcome {
     /// The outcome that a span has counted when it arrived.
     #[inline]
-    pub(crate) fn on_arrival(span: &Facts) -> Self {
+    pub(crate) fn on_arrival(place: u32, span: &Facts) -> Self {
         Self {
-            request: span.seems_request().then_some(span.is_error()),
+            request: span.seems_request().then_some(Request {
+                named_by: place,
+                has_failed: span.is_error(),
+            }),
             edges: [None; 2],
         }
     }
@@ -49,23 +59,27 @@ impl Outcome {
     }
 }
 
-impl Spans<'_> {
+impl<'a> Spans<'a> {
     /// Replaces the [request](Outcome::request) that a span has counted by another.
     pub(crate) fn correct_request(
         &self,
         span: &Facts,
-        operation: &[u8],
-        requests: [Option<bool>; 2],
+        operation: impl Fn(u32) -> &'a [u8],
+        requests: [Option<Request>; 2],
         counter: &mut TenantCounter<'_>,
     ) {
-        let key = span
-            .key(self.names.texts(span.service), operation)
-            .with(RowKey::ENTRY, true);
         for (request, correction) in requests
             .into_iter()
             .zip([Correction::Withdrawn, Correction::Recounted])
         {
-            if let Some(has_failed) = request {
+            if let Some(Request {
+                named_by,
+                has_failed,
+            }) = request
+            {
+                let key = span
+                    .key(self.names.texts(span.service), operation(named_by))
+                    .with(RowKey::ENTRY, true);
                 counter.count(
                     (Subject::Spans, span.at),
                     key.corrected(correction),

@@ -10,7 +10,7 @@ use spandrel_model::services::{EdgeKind, PropagationCheck, TenantCounter, UNNAME
 
 use super::facts::mark;
 use super::names::NO_NAME;
-use super::outcome::{Edge, Outcome};
+use super::outcome::{Edge, Outcome, Request};
 use super::tree::{Parent, Spans, Tree};
 
 /// The facts that the other spans tell about one.
@@ -22,6 +22,8 @@ struct Node {
     client: Option<u32>,
     /// The nearest span that names a queue, of itself and those that it is inside.
     queue: Option<u32>,
+    /// The outermost server that names a route, of itself and those inside it.
+    route: Option<u32>,
     /// It is neither a placeholder nor a part or the preparation of another span.
     is_whole: bool,
     /// Its parent is of another service.
@@ -81,8 +83,9 @@ impl<'a> Relations<'a> {
         if let Parent::Span(parent) = parent {
             let (above, facts) = (&self.nodes[parent as usize], self.spans.at(parent));
             node.is_called = !self.spans.share_service(span, parent);
-            node.is_inside =
-                !node.is_called && !facts.role.is_outgoing() && !own.has(mark::REMOTE_PARENT);
+            // The tree may have put a server below its sibling, to which the flag does not refer.
+            let is_remote = own.has(mark::REMOTE_PARENT) && own.parent == self.spans.id(parent);
+            node.is_inside = !node.is_called && !facts.role.is_outgoing() && !is_remote;
             node.has_sender = above.has_sender || node.is_called || facts.role == Role::Send;
             node.has_link |= above.has_link;
             if own.role == Role::Work && !node.is_called {
@@ -105,6 +108,7 @@ impl<'a> Relations<'a> {
         let has_message = own.role.consumes() && (!own.has(mark::POLL) || node.is_called);
         node.handles = node.is_whole && (has_message || own.role == Role::Job);
         node.serves = node.is_whole && own.role == Role::Serve;
+        node.route = (node.serves && own.has(mark::ROUTE)).then_some(span);
         node
     }
 
@@ -130,6 +134,7 @@ impl<'a> Relations<'a> {
         let above = &mut self.nodes[parent as usize];
         above.is_taken |= takes_parent;
         if node.is_inside {
+            above.route = above.route.or(node.route);
             above.has_server_inside |= node.serves || node.has_server_inside;
             above.has_consumer_inside |= (node.handles && own.kind == SpanKind::Consumer)
                 || (node.has_consumer_inside && !node.serves);
@@ -195,7 +200,10 @@ impl<'a> Relations<'a> {
             _ => None,
         };
         Outcome {
-            request: (is_request && own.counts()).then_some(node.has_failed),
+            request: (is_request && own.counts()).then_some(Request {
+                named_by: node.route.filter(|_| node.serves).unwrap_or(span),
+                has_failed: node.has_failed,
+            }),
             edges: [incoming, outgoing],
         }
     }

@@ -1,10 +1,10 @@
-//! Finds the parent of each span, as the drawn tree does (`spandrel_model::span_tree`), but without times. The order of the
-//! spans changes nothing.
+//! Finds the parent of each span, as the drawn tree does (`spandrel_model::span_tree`). The order of the spans changes
+//! nothing.
 //!
 //! Zipkin's libraries give a server span the id of its client span, instead of making it the child, and may send a span in parts.
 
 use spandrel_model::batch::SpanKind;
-use spandrel_model::meaning::Role;
+use spandrel_model::meaning::{Role, Server, nest_servers};
 
 use super::facts::{Facts, mark};
 use super::names::Name;
@@ -75,7 +75,29 @@ impl Spans<'_> {
                 parents[span as usize] = of_twins.unwrap_or_else(|| self.named_parent(span, &ids));
             }
         }
+        nest_servers(self.servers(), |inner, outer| {
+            parents[inner.place as usize] = Parent::Span(outer.place)
+        });
         Tree::ordered(parents, &ids)
+    }
+
+    #[inline]
+    pub(super) fn id(&self, span: u32) -> u64 {
+        u64::from_le_bytes(self.rows[span as usize].span_id)
+    }
+
+    fn servers(&self) -> impl Iterator<Item = Server> + Clone {
+        let called = (0..)
+            .zip(self.facts)
+            .filter(|(_, it)| it.role == Role::Serve && it.parent != 0 && it.counts());
+        called.map(|(place, it)| Server {
+            place,
+            id: self.id(place),
+            family: (it.parent, it.service),
+            library: it.library,
+            start: it.start,
+            nanos: it.nanos,
+        })
     }
 
     /// Orders the spans of one id. Of equally good parents the first is taken.
@@ -120,6 +142,8 @@ impl Spans<'_> {
             return Parent::None;
         }
         match &ids[ids.partition_point(|it| it.0 < id)..] {
+            // Another version of the span would pass for its caller.
+            _ if id == self.id(span) => Parent::Unknown,
             from_id @ [_, second, ..] if second.0 == id => self.shared_parent(span, from_id),
             [first, ..] if first.0 == id => Parent::Span(first.1),
             _ => Parent::Unknown,

@@ -122,7 +122,12 @@ impl Edges {
         let relations = Relations::new(spans, &tree);
         let outcomes = (0..).take(due).map(|span| relations.outcome(span));
         let mut before = std::mem::replace(&mut self.counted, outcomes.collect());
-        before.extend(new.iter().map(Outcome::on_arrival));
+        before.extend(
+            (0..)
+                .skip(before.len())
+                .zip(new)
+                .map(|(span, facts)| Outcome::on_arrival(span, facts)),
+        );
         let changes = self.first.follow(spans, &tree, [&before, &self.counted]);
         let Some(counter) = counter else { return };
         // An import must not move the counters for Prometheus.
@@ -146,7 +151,7 @@ impl Edges {
             if before.request != after.request {
                 spans.correct_request(
                     span,
-                    self.names.texts(span.operation)[0],
+                    |span| spans.names.texts(spans.facts[span as usize].operation)[0],
                     [before.request, after.request],
                     counter,
                 );

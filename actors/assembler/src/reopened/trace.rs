@@ -27,7 +27,7 @@ pub(super) struct ReopenedTrace {
     pub(super) stage: Stage,
     /// Until it is read, its edges have the spans that an entry has left to count.
     pub(super) history: History,
-    /// Those spans may change the edges of earlier ones.
+    /// The spans that the entry has left may change the edges of earlier ones.
     is_unrelated: bool,
     settled_at: UnixNanos,
     /// The shard has an entry of the trace.

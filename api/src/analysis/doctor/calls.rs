@@ -9,7 +9,7 @@ use super::address::{Address, Key, name_key};
 use super::check::Check;
 use super::findings::{Example, Fault, Findings};
 use super::spans::{Facts, TraceSpans};
-use crate::analysis::spans::{Name, Names};
+use crate::analysis::spans::{Name, Names, Scope};
 use crate::limits::{
     CALL_TOLERANCE_NANOS, MAX_CALL_CANDIDATES, MAX_EXAMINED_NAMES, MAX_LOOSE_ENDS,
     TIME_TOLERANCE_NANOS,
@@ -23,6 +23,7 @@ struct End {
     start: u64,
     end: u64,
     service: Name,
+    scope: Scope,
     address: Address,
 }
 
@@ -70,6 +71,7 @@ impl Calls {
             start: span.start,
             end: span.end,
             service: service?,
+            scope: span.scope,
             address: span.own.address,
         })
     }
@@ -142,7 +144,10 @@ impl<'a> BegunCalls<'a> {
         };
         let best = candidates
             .map(|(_, _, at)| *at)
-            .filter(|at| clients[*at].service != server.service)
+            .filter(|at| {
+                clients[*at].service != server.service || !clients[*at].scope.fits(server.scope)
+            })
+            .filter(|at| clients[*at].scope.shares_environment(server.scope))
             .filter(|at| clients[*at].trace_id != server.trace_id)
             .filter(|at| {
                 clients[*at]

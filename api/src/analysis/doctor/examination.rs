@@ -208,7 +208,7 @@ impl<'a> Tree<'a> {
                 continue;
             };
             tree.parents.insert(parent.id);
-            let is_inside = parent.service == span.service
+            let is_inside = parent.shares_service(span)
                 && !parent.role.is_outgoing()
                 && !span.own.has_remote_parent;
             let leads_to_consumer =
@@ -237,7 +237,7 @@ fn brings_context(parent: Parent<'_>, span: &Facts) -> bool {
     match parent {
         Parent::None => false,
         Parent::Missing | Parent::Cycle => true,
-        Parent::Span(parent) => parent.role == Role::Send || parent.service != span.service,
+        Parent::Span(parent) => parent.role == Role::Send || !parent.shares_service(span),
     }
 }
 
@@ -252,7 +252,7 @@ fn skew_nanos(client: &Facts, server: &Facts) -> Option<i64> {
     let is_call = matches!(
         (client.role, server.role),
         (Role::Call | Role::Query, Role::Serve)
-    ) && client.service != server.service
+    ) && !client.shares_service(server)
         && client.has_time()
         && server.has_time();
     let is_early = client.start.saturating_sub(server.start) > SKEW_TOLERANCE_NANOS;

@@ -19,7 +19,7 @@ const CLIENT: i32 = 3;
 const PRODUCER: i32 = 4;
 const CONSUMER: i32 = 5;
 
-/// A span with its service.
+/// A span with its service. An attribute of the resource may follow the name, as in `api key value`.
 #[derive(Clone)]
 struct Sent(String, Span);
 
@@ -88,7 +88,21 @@ fn trace_id(number: usize) -> TraceId {
 
 fn read(number: usize, spans: Vec<Sent>) -> TraceSpans {
     let mut trace = TraceSpans::new(trace_id(number));
-    let resources = spans.into_iter().map(|sent| of_service(&sent.0, [sent.1]));
+    let resources =
+        spans.into_iter().map(
+            |Sent(service, span)| match Vec::from_iter(service.split(' '))[..] {
+                [name, key, value] => {
+                    let mut spans = of_service(name, [span]);
+                    spans
+                        .resource
+                        .get_or_insert_default()
+                        .attributes
+                        .push(text(key, value));
+                    spans
+                }
+                _ => of_service(&service, [span]),
+            },
+        );
     trace.add(&encoded(resources)).unwrap();
     trace
 }
@@ -447,5 +461,35 @@ fn calls_that_follow_requests_have_lost_their_context_and_those_of_a_timer_have_
     assert_finds(traces(50, 50), &["lost_context shop  x200"]);
     assert_finds(traces(500, 170), &[]);
     assert_finds(traces(50, 1_000), &[]);
-    assert_eq!(size_of::<super::spans::Facts>(), 72);
+    assert_eq!(size_of::<super::spans::Facts>(), 80);
+}
+
+#[test]
+fn services_of_one_name_differ_by_namespace_and_environment() {
+    let (shop, staff) = ("api service.namespace shop", "api service.namespace staff");
+    let skewed = |callee| {
+        vec![
+            span(shop, CLIENT, 1, 0).during(5_000, 5_100),
+            span(callee, SERVER, 2, 1),
+        ]
+    };
+    assert_eq!(
+        lines(&examine([skewed(staff), skewed(shop), skewed("api")])),
+        ["clock_skew api api x1"]
+    );
+    let broken = |caller, callee| {
+        let client = span(caller, CLIENT, 1, 0).with("server.address", "api");
+        lines(&examine([
+            vec![client],
+            vec![span(callee, SERVER, 1, 0).during(10, 90)],
+        ]))
+        .concat()
+    };
+    let live = "web deployment.environment live";
+    assert_eq!(broken(shop, staff), "broken_call api api x1");
+    assert_eq!(
+        broken(live, "api deployment.environment.name live"),
+        "broken_call api web x1"
+    );
+    assert_eq!(broken(live, "api deployment.environment.name test"), "");
 }

@@ -7,12 +7,13 @@ use super::address::Key;
 use super::check::Check;
 use super::findings::{Example, Fault, Findings};
 use super::spans::{Facts, TraceSpans};
+use crate::analysis::spans::Scope;
 use crate::limits::{MAX_EXAMINED_NAMES, MAX_LOOSE_ENDS, MIN_LOSING_REQUESTS};
 
 /// The requests, and the calls without a parent, of the newest traces. A sample is enough for this check.
 #[derive(Debug, Default)]
 pub(super) struct Strays {
-    services: BTreeMap<String, Service>,
+    services: BTreeMap<(String, Scope), Service>,
     held: usize,
 }
 
@@ -35,7 +36,7 @@ impl Strays {
         self.held += 1;
         let service = self
             .services
-            .entry(trace.service(span).to_owned())
+            .entry((trace.service(span).to_owned(), span.scope))
             .or_default();
         if !span.role.is_outgoing() {
             service.requests.push((span.start, span.end));
@@ -56,7 +57,7 @@ impl Strays {
     }
 
     pub(super) fn report(self, findings: &mut Findings) {
-        for (name, service) in self.services {
+        for ((name, _), service) in self.services {
             for example in service.lost() {
                 findings.add(&Fault {
                     check: Check::LostContext,

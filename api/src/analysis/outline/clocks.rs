@@ -23,7 +23,7 @@ impl Aligned {
                     let shift = aligned.shifts[parent];
                     let caller = aligned.times(tree, parent);
                     match tree.nodes[parent].subject {
-                        Subject::Span(at) if spans[at].service != spans[called].service => {
+                        Subject::Span(at) if !spans[at].shares_service(&spans[called]) => {
                             // A caller that failed may have given up while the other side worked on.
                             let gave_up = spans[at].is_error
                                 && (caller.0..caller.1).contains(&moved(node, shift).0);

@@ -22,6 +22,8 @@ pub(crate) struct Cause<'a> {
     reach: Reach,
     /// The highest failed span that has passed it on.
     carrier: &'a Facts,
+    /// No error or exception lies below it.
+    pub(crate) is_lowest: bool,
 }
 
 /// The better an error explains the failure of a span above it, the greater is its reach.
@@ -43,6 +45,12 @@ impl Spans {
             .0
     }
 
+    /// Whether the root has failed, if there is one.
+    pub(crate) fn has_failed_root(&self) -> Option<bool> {
+        let roots = self.table.spans.iter().filter(|span| span.parent_id == 0);
+        roots.map(|span| span.is_error).max()
+    }
+
     /// That span, and the [`recoveries`] if there is any error.
     pub(super) fn failures(
         &self,
@@ -59,13 +67,32 @@ impl Spans {
     }
 }
 
+/// The failure of each node. A mere exception is one if the failed span above it, in the same request, gives no reason.
+fn failures_of<'a>(tree: &Tree, spans: &'a [Facts]) -> Vec<Option<&'a Failure>> {
+    let mut wordless: Vec<Option<&Facts>> = vec![None; tree.nodes.len()];
+    let failures = tree.nodes.iter().enumerate().map(|(at, node)| {
+        let span = tree.span(spans, at)?;
+        if let Some(failure) = span.own.failure.as_deref() {
+            wordless[at] = (!failure.has_words() && !span.role.is_outgoing()).then_some(span);
+            return Some(failure);
+        }
+        let is_around = |above: &&Facts| {
+            above.shares_service(span) && matches!(span.role, Role::Work | Role::Serve)
+        };
+        wordless[at] = wordless[node.parent?].filter(is_around);
+        wordless[at].and(span.own.exception.as_deref())
+    });
+    failures.collect()
+}
+
 fn cause<'a>(
     tree: &Tree,
     spans: &'a [Facts],
     aligned: &Aligned,
     attempts: &[Option<u32>],
 ) -> Option<Cause<'a>> {
-    let failure = |at: usize| tree.span(spans, at)?.own.failure.as_deref();
+    let failures = failures_of(tree, spans);
+    let failure = |at: usize| failures[at];
     // Each node gets the nearest failure above it, and the roots share a further place.
     let top = tree.nodes.len();
     let mut above: Vec<Option<&Failure>> = Vec::with_capacity(top);
@@ -76,6 +103,7 @@ fn cause<'a>(
         );
     }
     let mut causes: Vec<Option<Cause>> = vec![None; top + 1];
+    let mut has_any_below = vec![false; top + 1];
     let mut last_good_call = vec![i64::MIN; top + 1];
     for (at, node) in tree.nodes.iter().enumerate().rev() {
         let (parent, times) = (node.parent.unwrap_or(top), aligned.times(tree, at));
@@ -100,6 +128,7 @@ fn cause<'a>(
                     times,
                     reach,
                     carrier: span,
+                    is_lowest: !has_any_below[at],
                 };
                 cause = cause
                     .filter(|below| below.explains(&own, last_good_call[at]))
@@ -116,6 +145,10 @@ fn cause<'a>(
             (None, _) => {}
         }
         last_good_call[parent] = last_good_call[parent].max(last_good_call[at]);
+        has_any_below[parent] |= has_any_below[at]
+            || tree
+                .span(spans, at)
+                .is_some_and(|span| span.is_error || span.own.exception.is_some());
         let Some(mut cause) = cause else { continue };
         if is_contained {
             cause.reach = cause.reach.min(Reach::Contained);
@@ -131,12 +164,17 @@ impl Cause<'_> {
         self.reach == Reach::Recovered
     }
 
+    /// Whether its span has the status `error`.
+    pub(crate) fn is_marked(&self) -> bool {
+        self.span.is_error
+    }
+
     /// Whether a failed ancestor has only passed this error on. `last_good_call` is the latest start of a successful call
     /// below that ancestor.
     fn explains(&self, above: &Self, last_good_call: i64) -> bool {
         let is_silent = !self.failure.has_words() && self.failure.code.is_none();
         let has_own_exception = !above.failure.exception_type.text.is_empty()
-            && above.span.service == self.carrier.service
+            && above.span.shares_service(self.carrier)
             && (is_silent || self.failure.is_refusal() || ends_by(self.times, last_good_call));
         let has_given_up = above.span.role == Role::Call
             && above.failure.has_words()
@@ -151,7 +189,10 @@ impl Cause<'_> {
             .iter()
             .chain([self])
             .any(|it| it.is_quoted_by(above.failure));
+        let was_handled =
+            !self.carrier.is_error && !self.span.is_error && self.times.1 < last_good_call;
         !has_given_up
+            && !was_handled
             && (is_quoted && !self.is_recovered()
                 || self.reach >= above.reach && !has_own_exception)
     }

@@ -199,3 +199,82 @@ fn a_callee_is_named_only_if_its_error_has_ended_the_request() {
         &[],
     );
 }
+
+#[test]
+fn a_message_that_is_processed_again_has_recovered() {
+    let task = |id, parent, message: &str, from_ms| {
+        with(
+            &format!("messaging.message.id={message}"),
+            of_kind(5, span(id, parent, "run", from_ms, from_ms + 30)),
+        )
+    };
+    let (first, call, send) = (
+        task(1, 0, "a", 0),
+        get(10, "a", 503),
+        of_kind(4, span(2, 1, "send", 21, 22)),
+    );
+    check(
+        &[&first, &call, &send, &task(3, 2, "a", 25)],
+        "HTTP 503 (at a), recovered",
+        &[2],
+    );
+    check(
+        &[&first, &call, &send, &task(3, 2, "b", 25)],
+        "HTTP 503 (at a)",
+        &[],
+    );
+    check(
+        &[
+            &send,
+            &failed("busy", task(3, 2, "", 30)),
+            &task(4, 2, "", 70),
+        ],
+        "busy, recovered",
+        &[2],
+    );
+    let rejected = failed("busy", task(1, 9, "a", 0));
+    check(&[&rejected, &task(3, 9, "a", 50)], "busy, recovered", &[2]);
+    check(&[&rejected, &task(3, 9, "a", 1)], "busy", &[]);
+    check(&[&rejected, &task(3, 1, "a", 1)], "busy", &[]);
+    check(
+        &[
+            &rejected,
+            &with("messaging.consumer.group.name=audit", task(3, 9, "a", 50)),
+        ],
+        "busy",
+        &[],
+    );
+    check(
+        &[&failed("busy", task(1, 9, "", 0)), &task(3, 9, "", 50)],
+        "busy",
+        &[],
+    );
+}
+
+/// Koa and gin record an exception on an inner span, and set only the status of the outer one.
+#[test]
+fn an_exception_without_a_status_explains_a_failure_without_a_reason() {
+    let mut route = span(2, 1, "route", 5, 20);
+    route.events.push(Event {
+        attributes: vec![text("exception.type", "TypeError")],
+        ..Event::default()
+    });
+    check(&[&server(500), &route], "TypeError", &[]);
+    check(&[&failed("own", server(500)), &route], "own", &[]);
+    check(&[&server(500), &route, &get(30, "a", 200)], "HTTP 500", &[]);
+    assert!(
+        outline(&[("shop", server(200)), ("shop", route)])
+            .first_error
+            .is_none()
+    );
+}
+
+#[test]
+fn a_callee_that_ends_after_its_call_has_recovered_with_it() {
+    let callee = failed("broken", of_kind(2, span(2, 10, "GET", 15, 28)));
+    check(
+        &[&server(200), &get(10, "a", 500), &callee],
+        "broken, recovered",
+        &[1, 1],
+    );
+}

@@ -2,26 +2,34 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use spandrel_model::meaning::{HTTP_METHODS, Request, Role, authority};
+use spandrel_model::meaning::{HTTP_METHODS, Request, Role, authority, delivery_of};
 
 use crate::analysis::spans::{Decoded, Name, Names, beginning};
 use crate::limits::{MAX_LABEL_BYTES, MAX_LABELS};
 
-/// The facts of a call beyond its name. Other spans have the default.
+/// The facts of a call beyond its name. Each is empty or 0 for a span that lacks it.
 #[derive(Debug, Default)]
 pub(super) struct Call {
     /// Its host and path, or its statement, if the name does not tell them.
     pub(super) label: Option<Name>,
     /// A hash of its host and port.
     pub(super) peer: u64,
-    /// A hash of its URL or statement.
+    /// A hash of its URL or statement, or of the id of a consumer's message.
     pub(super) request: u64,
 }
 
 impl Call {
     pub(super) fn of(span: &Decoded<'_>, labels: &mut Names) -> Self {
         if !matches!(span.meaning.role, Role::Call | Role::Query) {
-            return Self::default();
+            let delivery = span
+                .meaning
+                .role
+                .consumes()
+                .then(|| delivery_of(span.message));
+            return Self {
+                request: delivery.flatten().map_or(0, hash),
+                ..Self::default()
+            };
         }
         let request = Request::of(span.message);
         Self {

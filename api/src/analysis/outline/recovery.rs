@@ -37,7 +37,11 @@ pub(super) fn recoveries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec
         let answers_well = |span: &Facts| !span.is_error && span.own.answers_well == Some(true);
         // Work that goes on after the response is no part of the request.
         let above = tree.nodes[at].parent.filter(|parent| {
-            let has_waited = ends_by(aligned.times(tree, at), aligned.times(tree, *parent).1);
+            let (times, end) = (aligned.times(tree, at), aligned.times(tree, *parent).1);
+            // A server often ends after its caller has got the error, or has given up.
+            let is_passed_on =
+                times.0 <= end && tree.span(spans, *parent).is_some_and(|span| span.is_error);
+            let has_waited = ends_by(times, end) || is_passed_on;
             tree.is_awaited(spans, at) && (has_waited || attempts[*parent] > Some(1))
         });
         let inherited = above.and_then(|parent| attempts[parent]);
@@ -53,29 +57,53 @@ struct Retry {
     success_start: i64,
 }
 
-/// Marks each failed call that its request has made again with success.
+/// Marks each failed call that its request has made again with success, and each consumer with an error whose message was
+/// processed again without any.
 fn retries(tree: &Tree, spans: &[Facts], aligned: &Aligned) -> Vec<Option<Retry>> {
     let mut requests = Vec::with_capacity(tree.nodes.len());
-    let mut equal_calls = BTreeMap::<_, Vec<_>>::new();
+    let mut has_error = vec![false; tree.nodes.len()];
     for (at, node) in tree.nodes.iter().enumerate() {
         let span = tree
             .span(spans, at)
             .filter(|span| span.role != Role::Serve && tree.is_awaited(spans, at));
         requests.push(span.and(node.parent).map_or(at, |parent| requests[parent]));
-        if let Some(span) = span.filter(|span| matches!(span.role, Role::Call | Role::Query)) {
-            let call = &span.own.call;
-            let key = (
-                requests[at],
-                span.service,
-                span.own.name,
-                call.peer,
-                call.request,
-            );
-            equal_calls
-                .entry(key)
-                .or_default()
-                .push((aligned.times(tree, at), at, span.is_error));
-        }
+        has_error[requests[at]] |= tree.span(spans, at).is_some_and(|span| span.is_error);
+    }
+    let parent = |at: usize| tree.span(spans, tree.nodes[at].parent?);
+    let mut equal_calls = BTreeMap::<_, Vec<_>>::new();
+    for (at, request) in requests.into_iter().enumerate() {
+        let Some(span) = tree.span(spans, at) else {
+            continue;
+        };
+        let (call, times) = (&span.own.call, aligned.times(tree, at));
+        let (request, times, has_failed) = match span.role {
+            Role::Call | Role::Query => (Some(request), times, span.is_error),
+            // A task of Celery sends itself again and does not fail. Its next attempt may begin before it has ended.
+            role if role.consumes()
+                && call.request != 0
+                && parent(at).is_none_or(|it| it.role != role || !it.shares_service(span)) =>
+            {
+                let end = if span.is_error { times.1 } else { times.0 };
+                (None, (times.0, end), has_error[at] || span.is_error)
+            }
+            // Without an id, only a producer tells that two consumers have got the same message.
+            role if role.consumes() && parent(at).is_some_and(|it| it.role == Role::Send) => {
+                (tree.nodes[at].parent, times, has_error[at])
+            }
+            _ => continue,
+        };
+        let key = (
+            request,
+            span.service,
+            span.own.name,
+            span.queue,
+            call.peer,
+            call.request,
+        );
+        equal_calls
+            .entry(key)
+            .or_default()
+            .push((times, at, has_failed));
     }
     let mut retries = vec![None; tree.nodes.len()];
     for calls in equal_calls.values_mut() {

@@ -133,3 +133,24 @@ fn client_and_server_are_compared_as_two_operations() {
     ];
     assert_eq!(own, expected);
 }
+
+/// The critical path entered the childless server of `otelhttp`, and blamed its service for the whole wait.
+#[test]
+fn servers_of_two_libraries_below_one_caller_are_drawn_inside_each_other() {
+    for (library, expected) in [
+        ("gin", "call\n  outer\n    inner\n"),
+        ("http", "call\n  outer\n  inner\n"),
+    ] {
+        let mut spans = super::Spans::default();
+        for (library, span) in [
+            ("http", of_kind(3, span(1, 0, "call", 0, 100))),
+            ("http", of_kind(2, span(2, 1, "outer", 1, 99))),
+            (library, of_kind(2, span(3, 1, "inner", 2, 98))),
+        ] {
+            let mut sent = spandrel_test_spans::of_service("shop", [span]);
+            sent.scope_spans[0].scope.get_or_insert_default().name = library.to_owned();
+            spans.add(&spandrel_test_spans::encoded([sent])).unwrap();
+        }
+        assert_eq!(drawn(&super::Outline::of(spans)), expected);
+    }
+}

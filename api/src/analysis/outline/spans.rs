@@ -34,10 +34,15 @@ pub(super) struct Outlined {
     pub(super) has_events: bool,
     pub(super) has_links: bool,
     pub(super) failure: Option<Box<Failure>>,
+    /// An exception that it has recorded without setting its status, as Koa's middleware does.
+    pub(super) exception: Option<Box<Failure>>,
+    /// The indexes of its further parts.
+    parts: Vec<usize>,
 }
 
 impl Columns for Outlined {
     fn join(&mut self, part: &Self) {
+        self.parts.push(part.index);
         self.has_events |= part.has_events;
         if part.failure.is_some() && !self.failure.as_deref().is_some_and(Failure::has_words) {
             self.failure.clone_from(&part.failure);
@@ -67,8 +72,23 @@ impl Spans {
                 has_links: !meaning.links.is_empty(),
                 failure: (raw.status == StatusCode::Error)
                     .then(|| Box::new(Failure::of(span.message, meaning))),
+                exception: (raw.status == StatusCode::Unset && raw.has_events)
+                    .then(|| Failure::of(span.message, meaning))
+                    .filter(Failure::has_words)
+                    .map(Box::new),
+                parts: Vec::new(),
             });
         })
+    }
+
+    /// The index of each span that has been sent in parts, with those of the parts that have joined it.
+    pub fn parts(&self) -> impl Iterator<Item = (usize, &[usize])> {
+        let all = self
+            .table
+            .spans
+            .iter()
+            .map(|span| (span.own.index, &span.own.parts[..]));
+        all.filter(|(_, parts)| !parts.is_empty())
     }
 
     /// Leaves one row for each span, and gives spans without a usable time one within the trace. Call it when all spans

@@ -5,12 +5,16 @@ use std::borrow::Cow;
 use spandrel_model::meaning::Meaning;
 use spandrel_model::otlp::{RawSpan, service_of, visit_spans};
 
+use super::Scope;
 use crate::limits::MAX_SHOWN_QUEUE_BYTES;
 
 /// A span while its piece of the trace is read.
 pub(crate) struct Decoded<'a> {
     pub(crate) message: &'a [u8],
     pub(crate) service: &'a str,
+    pub(crate) scope: Scope,
+    /// Its `InstrumentationScope` message.
+    pub(super) library: &'a [u8],
     pub(crate) raw: RawSpan<'a>,
     pub(crate) meaning: Meaning,
 }
@@ -56,14 +60,17 @@ pub(crate) fn decode<'a>(
     mut visit: impl FnMut(&Decoded<'a>),
 ) -> Result<(), UnreadableSpans> {
     // Consecutive spans often share a resource.
-    let (mut resource, mut service) = (&[][..], service_of(&[]));
+    let (mut resource, mut service, mut scope) = (&[][..], service_of(&[]), Scope::default());
     let visited = visit_spans(piece, &mut |context, message| {
         if !std::ptr::eq(resource, context.resource) {
             (resource, service) = (context.resource, service_of(context.resource));
+            scope = Scope::of(resource);
         }
         visit(&Decoded {
             message,
             service,
+            scope,
+            library: context.scope,
             raw: RawSpan::read(message),
             meaning: Meaning::of(message),
         });

@@ -3,6 +3,7 @@
 
 mod decoded;
 mod names;
+mod scope;
 mod table;
 mod untimed;
 
@@ -10,3 +11,4 @@ pub use self::decoded::UnreadableSpans;
 pub(crate) use self::decoded::{Decoded, decode, id_number};
 pub(crate) use self::names::{Name, Names, beginning};
 pub(crate) use self::table::{Columns, Span, Table};
+pub(crate) use scope::Scope;

@@ -1,10 +1,10 @@
 //! The table, and the columns that all its users need.
 
 use spandrel_model::batch::{SpanKind, StatusCode};
-use spandrel_model::meaning::Role;
+use spandrel_model::meaning::{Role, Server, nest_servers};
 use spandrel_model::span_tree::{Subject, TreeNode, TreeSpan, span_tree_with_ends};
 
-use super::{Decoded, Name, Names, beginning, id_number};
+use super::{Decoded, Name, Names, Scope, beginning, id_number};
 use crate::limits::MAX_OUTLINE_SPANS;
 
 /// Bytes that a numbered text takes besides its letters.
@@ -34,8 +34,10 @@ pub(crate) struct Span<Own> {
     /// It is never before the start.
     pub(crate) end: u64,
     pub(crate) service: Name,
+    pub(crate) scope: Scope,
     /// Its text is empty unless the span sends or receives messages.
     pub(crate) queue: Name,
+    library: u16,
     pub(crate) kind: SpanKind,
     pub(crate) role: Role,
     pub(crate) is_error: bool,
@@ -66,10 +68,14 @@ impl<Own> Default for Table<Own> {
 }
 
 impl<Own> Span<Own> {
+    pub(crate) fn shares_service(&self, other: &Self) -> bool {
+        self.service == other.service && self.scope.fits(other.scope)
+    }
+
     /// Whether it may wait for the end of its child. A sender does not, nor does a one-way call, which has no duration.
     pub(crate) fn waits_for(&self, child: &Self) -> bool {
         let is_one_way = self.role == Role::Call && self.start == self.end;
-        let is_fetched = child.kind == SpanKind::Client && child.service == self.service;
+        let is_fetched = child.kind == SpanKind::Client && child.shares_service(self);
         self.role != Role::Send && !is_one_way && (!child.role.consumes() || is_fetched)
     }
 }
@@ -95,7 +101,9 @@ impl<Own: Columns> Table<Own> {
             service: self
                 .services
                 .number(beginning(span.service, Own::MAX_SERVICE_BYTES)),
+            scope: span.scope,
             queue: self.queues.number(&span.queue()),
+            library: Server::library_of(span.library),
             kind: raw.kind,
             role: meaning.role,
             is_error: raw.status == StatusCode::Error,
@@ -127,7 +135,24 @@ impl<Own: Columns> Table<Own> {
             service: span.service as usize,
             kind: span.kind,
         });
-        span_tree_with_ends(&Vec::from_iter(placed), |at| self.spans[at].end)
+        let mut placed = Vec::from_iter(placed);
+        let called = (0..).zip(&self.spans).filter(|(_, it)| {
+            it.role == Role::Serve && it.parent_id != 0 && !it.is_placeholder && !it.is_untimed
+        });
+        let servers = called.map(|(place, it)| Server {
+            place,
+            id: it.id,
+            family: (it.parent_id, it.service),
+            library: it.library,
+            start: Server::short_time(it.start),
+            nanos: it.end.saturating_sub(it.start),
+        });
+        nest_servers(servers, |inner, outer| {
+            if inner.id != outer.id {
+                placed[inner.place as usize].parent_id = outer.id;
+            }
+        });
+        span_tree_with_ends(&placed, |at| self.spans[at].end)
     }
 
     /// The row of a node, unless that is a missing parent.
@@ -145,7 +170,7 @@ impl<Own: Columns> Table<Own> {
             if let (Some(span), Some(parent)) = (self.span(node), node.parent)
                 && let Some(caller) = self.span(&tree[parent])
                 && caller.role == Role::Call
-                && caller.service != span.service
+                && !caller.shares_service(span)
             {
                 callees[parent] = Some(span.service);
             }

@@ -5,6 +5,9 @@ use super::{Meaning, Role, UNTIMED_KEY};
 use crate::batch::{ServiceDetails, Slice, SpanKind};
 use crate::otlp::{CUT_KEY, Value};
 
+pub(super) const NAMESPACE: &[u8] = b"service.namespace";
+pub(super) const ENVIRONMENT: &[u8] = b"deployment.environment.name";
+pub(super) const OLD_ENVIRONMENT: &[u8] = b"deployment.environment";
 const CUT: &[u8] = CUT_KEY.as_bytes();
 const UNTIMED: &[u8] = UNTIMED_KEY.as_bytes();
 /// The ranks of the keys for a host from which on the value is a URL, a host with its port, and a bare host again.
@@ -59,9 +62,9 @@ impl<'a> ServiceAttributes<'a> {
     pub(crate) fn note(&mut self, key: &[u8], value: &Value<'a>) {
         match key {
             b"service.version" => self.version.offer(1, value),
-            b"service.namespace" => self.namespace.offer(1, value),
-            b"deployment.environment.name" => self.environment.offer(1, value),
-            b"deployment.environment" => self.environment.offer(2, value),
+            NAMESPACE => self.namespace.offer(1, value),
+            ENVIRONMENT => self.environment.offer(1, value),
+            OLD_ENVIRONMENT => self.environment.offer(2, value),
             _ => {}
         }
     }
@@ -94,6 +97,7 @@ pub(crate) struct Attributes<'a> {
     is_temporary: bool,
     is_timer: bool,
     prepares: bool,
+    has_transport: bool,
     is_placeholder: bool,
     is_untimed: bool,
     has_sampler: bool,
@@ -140,6 +144,8 @@ impl<'a> Attributes<'a> {
                 self.prepares |= matches!(value, Value::Bool(true)) || is_text(value, b"true")
             }
             b"next.span_type" => self.prepares |= is_text(value, b"Middleware.execute"),
+            b"nestjs.type" => self.prepares |= is_text(value, b"app_creation"),
+            b"net.transport" | b"network.transport" => self.has_transport = true,
             b"faas.trigger" => self.is_timer = is_text(value, b"timer"),
             b"sampler.type" => self.has_sampler = !is_text(value, b"const"),
             b"sampler.param" => self.samples_all = value.raw().number() == Some(1.0),
@@ -217,7 +223,7 @@ impl<'a> Attributes<'a> {
         };
         meaning.is_poll =
             self.operation() == Some(Role::Receive) && !self.shows_message && links.is_empty();
-        if meaning.role.is_outgoing() || meaning.role.consumes() {
+        if meaning.role.is_outgoing() || meaning.role.consumes() || self.connects(kind) {
             self.name_other_end(&mut meaning);
         }
         meaning
@@ -235,8 +241,19 @@ impl<'a> Attributes<'a> {
             (SpanKind::Client, _) => Role::Call,
             (SpanKind::Consumer, None) if self.is_timer || !has_origin => Role::Job,
             (SpanKind::Consumer, _) => Role::Process,
+            // A connection outside a request is the upkeep of a pool.
+            _ if !has_origin && self.connects(kind) => Role::Prepare,
             (SpanKind::Internal | SpanKind::Unspecified, _) => Role::Work,
         }
+    }
+
+    /// Whether it opens a connection, as Node's `tcp.connect` does.
+    #[inline(always)]
+    fn connects(&self, kind: SpanKind) -> bool {
+        self.has_transport
+            && kind == SpanKind::Internal
+            && (1..URL).contains(&self.host.rank)
+            && self.operation().is_none()
     }
 
     /// The role that its operation on a queue names; `None` if no attribute is about messages.

@@ -1,6 +1,6 @@
 //! Reads how a span failed. Libraries say it in the status, in an exception, or only by a code.
 
-use super::Meaning;
+use super::{Endpoint, Meaning};
 use crate::otlp::number::{EVENT_ATTRIBUTES, SPAN_ATTRIBUTES, SPAN_EVENTS};
 use crate::otlp::parts::{pairs, repeated};
 use crate::otlp::{RawSpan, visit_attributes};
@@ -49,14 +49,12 @@ pub struct Failure {
     pub message: FieldText,
     /// The code of the error. That of HTTP is left out beside a message.
     pub code: Option<ResponseCode>,
-    /// The host that it has called. The field may have a whole URL.
-    pub host: FieldText,
-    /// The port of that host, or 0.
-    pub port: u16,
+    /// The host that it has called.
+    pub endpoint: Endpoint,
 }
 
 impl FieldText {
-    fn set_if_empty(&mut self, field: &str, text: &[u8]) {
+    pub(super) fn set_if_empty(&mut self, field: &str, text: &[u8]) {
         if self.text.is_empty() && !text.is_empty() {
             (self.field, self.text) =
                 (field.to_owned(), String::from_utf8_lossy(text).into_owned());
@@ -130,7 +128,7 @@ impl Failure {
             it.message.set_if_empty("statusMessage", status);
         }
         it.message.set_if_empty("event.exception.message", text);
-        let host = meaning.host.of(span);
+        it.endpoint = Endpoint::of(span, meaning);
         for pair in pairs(span, SPAN_ATTRIBUTES) {
             let field = || format!("any.{}", String::from_utf8_lossy(pair.key));
             let text = pair.text().unwrap_or_default();
@@ -141,12 +139,8 @@ impl Failure {
                 b"error.type" | b"exception.type" if !repeats_code => {
                     it.exception_type.set_if_empty(&field(), text)
                 }
-                b"exception.message" | b"error.message" | b"grpc.error_message" => {
+                b"exception.message" | b"error.message" | b"grpc.error_message" | b"gin.errors" => {
                     it.message.set_if_empty(&field(), text)
-                }
-                _ if meaning.role.is_outgoing() && text.as_ptr_range().contains(&host.as_ptr()) => {
-                    it.host.set_if_empty(&field(), host);
-                    it.port = meaning.port;
                 }
                 _ => {}
             }
@@ -175,7 +169,7 @@ impl Failure {
     /// The type, the message, the code and the host for people. Each is named once.
     #[must_use]
     pub fn description(&self) -> String {
-        let (name, message) = (&*self.exception_type.text, &*self.message.text);
+        let (name, message) = (&*self.exception_type.text, self.message.text.trim_end());
         // Python begins the status message with the type, but without its module.
         let (first, rest) = message.split_once(": ").unwrap_or((message, ""));
         let repeats = first == name || name.rsplit('.').next() == Some(first);
@@ -186,7 +180,7 @@ impl Failure {
         parts.retain(|part| !part.is_empty());
         let (text, host) = (
             parts.join(": "),
-            super::authority(&self.host.text, self.port),
+            super::authority(&self.endpoint.host.text, self.endpoint.port),
         );
         match &*text {
             _ if text.contains(&host) => text,

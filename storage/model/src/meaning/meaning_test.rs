@@ -159,3 +159,16 @@ fn an_older_key_means_the_same_as_its_current_one() {
         }
     }
 }
+
+#[test]
+fn a_lone_connection_is_no_work_and_names_its_host() {
+    let dialled = "net.peer.name=db net.peer.port=5";
+    assert_eq!(
+        read(
+            SpanKind::Internal,
+            &format!("net.transport=ip_tcp {dialled}")
+        ),
+        "Prepare ||db|5"
+    );
+    assert_eq!(read(SpanKind::Internal, dialled), "Work |||0");
+}

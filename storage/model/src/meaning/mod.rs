@@ -2,18 +2,25 @@
 
 mod address;
 mod attributes;
+mod endpoint;
 mod failure;
 #[cfg(test)]
 mod meaning_test;
 mod renamed;
 mod request;
+mod servers;
 
 pub(crate) use attributes::{Attributes, ServiceAttributes};
+pub use endpoint::Endpoint;
 pub use failure::{Failure, FieldText, ResponseCode};
 pub use renamed::other_keys;
-pub use request::{HTTP_METHODS, Request, authority};
+pub use request::{HTTP_METHODS, Request, authority, delivery_of};
+pub use servers::{Server, nest_servers};
 
+use self::attributes::{ENVIRONMENT, NAMESPACE, OLD_ENVIRONMENT};
 use crate::batch::{Slice, SpanKind};
+use crate::otlp::number::RESOURCE_ATTRIBUTES;
+use crate::otlp::parts::pairs;
 use crate::tracestate::OtelState;
 
 /// The attribute of a span that was sent without a time, as Zipkin allows for a late part of a span or one half of it.
@@ -47,7 +54,7 @@ pub enum Role {
     Process = 6,
     /// It is a consumer that no message has started, such as the job of a timer.
     Job = 7,
-    /// It runs before a request that gets another span, often in another trace, as the middleware of Next.js does.
+    /// It prepares for requests that get other spans, often in other traces, as the middleware of Next.js or a new connection does.
     Prepare = 8,
 }
 
@@ -149,6 +156,22 @@ impl Meaning {
         self.names_sampler
             || (!trace_state.is_empty() && std::str::from_utf8(trace_state).is_ok_and(drops))
     }
+}
+
+/// The namespace and the environment of a `Resource` message. An absent one is empty.
+#[must_use]
+pub fn scope_of(resource: &[u8]) -> [&[u8]; 2] {
+    let text = |key: &[u8]| {
+        pairs(resource, RESOURCE_ATTRIBUTES)
+            .find(|pair| pair.key == key)?
+            .text()
+            .filter(|text| !text.is_empty())
+    };
+    [
+        text(NAMESPACE),
+        text(ENVIRONMENT).or_else(|| text(OLD_ENVIRONMENT)),
+    ]
+    .map(Option::unwrap_or_default)
 }
 
 /// Whether the parent of a span with these flags of OTLP is in another process. Older SDKs do not say.

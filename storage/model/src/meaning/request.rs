@@ -81,6 +81,28 @@ impl<'a> Request<'a> {
     }
 }
 
+/// The values of a consumer's `Span` message that are the same each time that its group gets this message. It is `None` if the
+/// message has neither an id nor an offset.
+#[must_use]
+pub fn delivery_of(span: &[u8]) -> Option<[String; 3]> {
+    let mut values = <[String; 3]>::default();
+    // If an attribute is invalid, the ones before it are used.
+    let _ = visit_attributes(span, &mut |key, value| {
+        let at = match key.strip_prefix("messaging.") {
+            Some("message.id" | "message_id" | "kafka.offset" | "kafka.message.offset") => 0,
+            Some(
+                "destination.partition.id" | "kafka.destination.partition" | "kafka.partition",
+            ) => 1,
+            Some(
+                "consumer.group.name" | "destination.subscription.name" | "kafka.consumer.group",
+            ) => 2,
+            _ => return,
+        };
+        values[at] += &value.text().unwrap_or_default();
+    });
+    (!values[0].is_empty()).then_some(values)
+}
+
 /// A host for people, with its port unless that is a usual one of HTTP.
 #[must_use]
 pub fn authority(host: &str, port: u16) -> String {

@@ -87,6 +87,8 @@ impl<'a> RowKey<'a> {
     /// The flag of messages that a producer or a consumer may count too, even in another trace. They count only on an edge that
     /// has no others.
     pub const IMPLIED: u16 = 1 << 13;
+    /// The flag of middleware that may have answered a request for which there is no entry span.
+    pub const PREPARES: u16 = 1 << 14;
 
     /// The name under which a service counts. One that is itself called [`OTHER`] stays apart from the overflow.
     #[inline]

@@ -1,6 +1,6 @@
 //! Selects and groups services by namespace and environment, and notes what an answer must say about them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::answers::Scoping;
 use super::keys::RowKey;
@@ -23,6 +23,8 @@ pub(super) struct Scopes {
     pub(super) by: [bool; 2],
     wanted: [Option<Vec<u8>>; 2],
     services: BTreeMap<Vec<u8>, Seen>,
+    /// The services whose middleware may have answered requests.
+    with_middleware: BTreeSet<Vec<u8>>,
 }
 
 impl Scopes {
@@ -37,6 +39,7 @@ impl Scopes {
             wanted: [&scoping.namespace, &scoping.environment]
                 .map(|name| name.as_ref().map(stored)),
             services: BTreeMap::new(),
+            with_middleware: BTreeSet::new(),
         }
     }
 
@@ -90,24 +93,23 @@ impl Scopes {
         }
     }
 
+    /// Notes a service that may lack some requests, or all.
+    pub(super) fn note_middleware(&mut self, service: &[u8]) {
+        if self.with_middleware.len() < QUERY_BOUNDS.rows && !self.with_middleware.contains(service)
+        {
+            self.with_middleware.insert(service.to_vec());
+        }
+    }
+
     /// Sentences about the noted services for which `is_shown` holds.
     pub(super) fn hints(&self, is_shown: impl Fn(&str) -> bool) -> Vec<String> {
         let named = |applies: &dyn Fn(&Seen) -> bool| {
             let services = self.services.iter().filter(|(_, seen)| applies(seen));
-            let mut names = services
-                .map(|(name, _)| String::from_utf8_lossy(name))
-                .filter(|name| is_shown(name));
-            let first = Vec::from_iter(
-                names
-                    .by_ref()
-                    .take(HINTED_SERVICES)
-                    .map(|name| format!("{name:?}")),
+            listed(
+                services
+                    .map(|(name, _)| name)
+                    .filter(|name| is_shown(&String::from_utf8_lossy(name))),
             )
-            .join(", ");
-            match names.count() {
-                0 => Some(first).filter(|first| !first.is_empty()),
-                more => Some(format!("{first} and {more} more")),
-            }
         };
         let joined = ["namespace", "environment"]
             .into_iter()
@@ -121,6 +123,22 @@ impl Scopes {
         let sampled = named(&|seen| seen.is_sampled).map(|names| {
             format!("the figures of {names} lack the spans that a sampler dropped before they were sent, so the true numbers are greater")
         });
-        joined.chain(sampled).collect()
+        let middleware = listed(self.with_middleware.iter()).map(|names| {
+            format!("the requests of {names} lack any that the middleware of Next.js has answered itself: add `@opentelemetry/instrumentation-http` to count them")
+        });
+        joined.chain(sampled).chain(middleware).collect()
+    }
+}
+
+/// The first names in quotes, and the number of the others.
+fn listed<'a>(mut names: impl Iterator<Item = &'a Vec<u8>>) -> Option<String> {
+    let first = names
+        .by_ref()
+        .take(HINTED_SERVICES)
+        .map(|name| format!("{:?}", String::from_utf8_lossy(name)));
+    let first = Vec::from_iter(first).join(", ");
+    match names.count() {
+        0 => Some(first).filter(|first| !first.is_empty()),
+        more => Some(format!("{first} and {more} more")),
     }
 }

@@ -117,11 +117,18 @@ impl StatisticsSums {
         };
         let [service, operation, _, scope] = key.names;
         let has_scope = self.scopes.selects(scope);
-        if !counts || has_scope == Some(false) {
+        let may_hide_request = key.has(RowKey::PREPARES) && self.kinds.contains(&KindFilter::Entry);
+        if !(counts || may_hide_request) || has_scope == Some(false) {
             return false;
         }
         let listed = || self.services.binary_search_by(|it| it[..].cmp(service));
         let has_service = self.services.is_empty() || listed().is_ok();
+        if !counts {
+            if has_service {
+                self.scopes.note_middleware(service);
+            }
+            return false;
+        }
         let has_operation = self.operation.as_ref().is_none_or(|it| it == operation);
         let other = OTHER.as_bytes();
         let may_match = (has_service || service == other) && (has_operation || operation == other);
@@ -267,6 +274,25 @@ mod tests {
             Vec::from_iter(steps),
             [(2, true), (0, false), (1, true), (0, false)]
         );
+    }
+
+    #[test]
+    fn requests_say_that_they_lack_those_which_middleware_has_answered() {
+        for (kinds, says) in [(vec![KindFilter::Entry], true), (Vec::new(), false)] {
+            let mut sums = sums(|request| request.kinds.clone_from(&kinds));
+            let key = RowKey {
+                names: ["web", "GET", "", ""].map(str::as_bytes),
+                flags: RowKey::PREPARES,
+            };
+            assert_eq!(sums.selects(Minute(16), key), !says);
+            assert_eq!(
+                sums.finish(Receipt::default())
+                    .hints
+                    .concat()
+                    .contains(r#"of "web" lack"#),
+                says
+            );
+        }
     }
 
     #[test]

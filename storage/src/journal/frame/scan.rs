@@ -249,7 +249,7 @@ fn put_text(out: &mut Vec<u8>, text: &[u8]) {
 
 fn put_meaning(out: &mut Vec<u8>, batch: &SpanBatch, of_span: &Meaning) {
     let (has_other_end, has_links) = (
-        of_span.role.is_outgoing() || of_span.role.consumes(),
+        of_span.role.is_outgoing() || of_span.role.consumes() || !of_span.host.is_empty(),
         !of_span.links.is_empty(),
     );
     let bit = |flag: u32, is_set: bool| u32::from(is_set) * flag;

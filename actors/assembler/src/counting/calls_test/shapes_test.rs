@@ -163,6 +163,7 @@ fn middleware_and_lone_queries_are_no_requests() {
             sent(2, 0, "a", Internal),
         ),
         with(DATABASE.0, DATABASE.1, sent(3, 0, "a", Client)),
+        with("nestjs.type", "app_creation", sent(6, 0, "a", Internal)),
         sent(4, 0, "a", Server),
         sent(5, 4, "a", Consumer),
     ];
@@ -183,5 +184,62 @@ fn a_queue_is_temporary_if_its_producer_says_so() {
         &spans,
         &["a 1/0", "b 1/0"],
         &["a > (temporary) 1/0", "(temporary) > b 1/0"],
+    );
+}
+
+#[test]
+fn two_versions_of_a_span_that_is_its_own_parent_do_not_call_each_other() {
+    let first = Sent {
+        flags: 0x301,
+        ..sent(1, 1, "a", Server)
+    };
+    check(
+        &[first.clone(), failed(first)],
+        &["a 2/1"],
+        &["unknown > a 2/1"],
+    );
+}
+
+/// A gin router inside `otelhttp` doubled each request that came with a header.
+#[test]
+fn servers_of_two_libraries_below_one_caller_are_one_request() {
+    let server = |id, library, start_ms| Sent {
+        library,
+        start_ms,
+        flags: 0x301,
+        ..sent(id, 1, "b", Server)
+    };
+    let with_caller = |servers: &[Sent]| [servers, &[sent(1, 0, "a", Client)]].concat();
+    let both = [failed(server(9, "http", 0)), server(8, "gin", 0)];
+    check(&both, &["b 1/1"], &["unknown > b 1/1"]);
+    check(&with_caller(&both), &["a 1/0", "b 1/1"], &["a > b 1/1"]);
+    for further in [
+        vec![server(7, "http", 0)],
+        vec![server(7, "grpc", 5)],
+        vec![server(7, "http", 0), server(6, "gin", 0)],
+        vec![server(7, "http", 5), server(6, "gin", 5)],
+    ] {
+        check(
+            &with_caller(&[&both[..], &further].concat()),
+            &["a 1/0", "b 2/1"],
+            &["a > b 2/1"],
+        );
+    }
+}
+
+#[test]
+fn a_request_has_the_status_of_the_outer_server_and_the_route_of_an_inner_one() {
+    let inner = Sent {
+        name: ROUTE,
+        ..sent(3, 2, "a", Server)
+    };
+    check(
+        &[
+            failed(sent(1, 0, "a", Server)),
+            sent(2, 1, "a", Internal),
+            inner,
+        ],
+        &["a GET /a 1/1"],
+        &["user > a 1/1"],
     );
 }

@@ -10,12 +10,13 @@ use spandrel_model::traceql::quoted;
 use super::super::failure::spans_of;
 use super::super::sample::rounded;
 use super::Reading;
-use super::narrowing::{Narrowing, escaped, of_operation};
+use super::narrowing::{Narrowing, of_endpoint, of_operation};
 use super::plan::Plan;
 use super::template::{Template, common, shortened};
 use crate::analysis::outline::described;
 use crate::dto::{ExampleSpan, FailureGroup};
 use crate::input::time::Instant;
+use crate::limits::MAX_EXCLUDED_GROUPS;
 
 /// The first failure of one trace.
 pub(super) struct Failure {
@@ -24,6 +25,8 @@ pub(super) struct Failure {
     message: String,
     span_id: String,
     kind: u8,
+    is_lowest: bool,
+    has_failed_root: Option<bool>,
 }
 
 /// Failures with the same likeness form a group.
@@ -34,6 +37,8 @@ struct Likeness {
     message: Template,
     /// It lacks the text of its message.
     reasons: meaning::Failure,
+    /// The span has the status `error`.
+    is_marked: bool,
     is_recovered: bool,
 }
 
@@ -49,38 +54,72 @@ impl Failure {
                 operation: Template::of(&span.operation),
                 message: Template::of(&span.message),
                 reasons,
+                is_marked: cause.is_marked(),
                 is_recovered: cause.is_recovered(),
             },
             operation: shortened(&span.operation),
             message: shortened(&span.message),
             span_id: span.span_id,
             kind: span.kind,
+            is_lowest: cause.is_lowest,
+            has_failed_root: spans.has_failed_root(),
         })
     }
 }
 
 impl Likeness {
-    fn query(&self) -> String {
-        let mut all = vec![
-            of_operation(&self.service, &self.operation),
-            "status = error".to_owned(),
-        ];
+    fn has_words(&self) -> bool {
+        self.reasons.has_words() || !self.message.as_str().is_empty()
+    }
+
+    /// The conditions for its reasons.
+    fn conditions(&self) -> Vec<String> {
         let code = self.reasons.code.iter().map(|code| &code.sent);
-        for FieldText { field, text } in [&self.reasons.exception_type].into_iter().chain(code) {
-            if !text.is_empty() {
-                all.push(format!("{field} = {}", quoted(text)));
-            }
-        }
+        let texts = [&self.reasons.exception_type]
+            .into_iter()
+            .chain(code)
+            .filter(|it| !it.text.is_empty());
+        let mut all = Vec::from_iter(
+            texts.map(|FieldText { field, text }| format!("{field} = {}", quoted(text))),
+        );
         if !self.message.as_str().is_empty() {
             all.push(self.message.condition(&self.reasons.message.field));
         }
-        let FieldText { field, text } = &self.reasons.host;
-        if !text.is_empty() {
-            // The host may be a part of a URL.
-            let pattern = format!(r"(.*[/@\[])?{}([\]:/?#].*)?", escaped(text));
-            all.push(format!("{field} =~ {}", quoted(&pattern)));
+        all.extend(of_endpoint(&self.reasons.endpoint));
+        all
+    }
+
+    /// The query for the traces of a group. It says what its members lack only where that keeps out those of other groups.
+    fn query(&self, members: &[(usize, &Failure)], groups: &[&Self]) -> String {
+        let mut all = vec![of_operation(&self.service, &self.operation)];
+        all.extend(self.is_marked.then(|| "status = error".to_owned()));
+        all.extend(self.conditions());
+        let mut others = groups
+            .iter()
+            .filter(|it| (&it.service, &it.operation) == (&self.service, &self.operation));
+        let wordier = others
+            .clone()
+            .filter(|it| it.has_words() && !self.has_words());
+        all.extend(
+            wordier
+                .take(MAX_EXCLUDED_GROUPS)
+                .map(|it| format!("!({})", it.conditions().join(" && "))),
+        );
+        let mut query = format!("{{ {} }}", all.join(" && "));
+        // A span that gives no reason looks the same when it only passes an error on.
+        if groups.len() > 1 && !self.has_words() && members.iter().all(|(_, it)| it.is_lowest) {
+            query = format!("{{ status = error || event.exception.type != nil }} !<< {query}");
         }
-        format!("{{ {} }}", all.join(" && "))
+        if others
+            .any(|it| it.is_recovered != self.is_recovered && it.conditions() == self.conditions())
+            && members
+                .iter()
+                .all(|(_, it)| it.has_failed_root == Some(!self.is_recovered))
+        {
+            let relation = if self.is_recovered { "!=" } else { "=" };
+            query = format!(r#"({query}) && {{ span:parentID = "0" && status {relation} error }}"#);
+        }
+        query
     }
 
     fn description(&self, message: String) -> String {
@@ -106,6 +145,7 @@ pub(super) fn failure_groups(
                 .push((reading.number, failure));
         }
     }
+    let all = Vec::from_iter(alike.keys().copied());
     let groups = alike.into_iter().filter_map(|(likeness, members)| {
         let traces = members
             .iter()
@@ -126,7 +166,7 @@ pub(super) fn failure_groups(
                 span_id: first.span_id.clone(),
                 kind: first.kind,
             },
-            query: narrowing.to(&likeness.query()),
+            query: narrowing.to(&likeness.query(&members, &all)),
         })
     });
     let mut groups: Vec<FailureGroup> = groups.collect();

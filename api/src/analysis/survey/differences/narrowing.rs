@@ -1,5 +1,6 @@
 //! Writes the queries that lead from a finding to its traces.
 
+use spandrel_model::meaning::Endpoint;
 use spandrel_model::query::{Spansets, Statement};
 use spandrel_model::traceql::{parse, quoted};
 
@@ -33,6 +34,25 @@ pub(super) fn of_operation(service: &str, name: &Template) -> String {
     )
 }
 
+/// The conditions for the calls of a host and a port.
+pub(super) fn of_endpoint(
+    Endpoint {
+        host,
+        port,
+        port_field,
+    }: &Endpoint,
+) -> Option<String> {
+    let (suffix, further) = match (port_field, port) {
+        (Some(field), _) => ("(:[^/]*)?".to_owned(), format!(r#" && {field} = "{port}""#)),
+        (None, 0) => ("(:[^/]*)?".to_owned(), String::new()),
+        (None, 80 | 443) => (format!("(:{port})?"), String::new()),
+        (None, _) => (format!(":{port}"), String::new()),
+    };
+    // The host may be a part of a URL.
+    let pattern = format!(r"(.*[/@\[])?{}\]?{suffix}([/?#].*)?", escaped(&host.text));
+    (!host.text.is_empty()).then(|| format!("{} =~ {}{further}", host.field, quoted(&pattern)))
+}
+
 /// A regular expression for exactly this text.
 pub(super) fn escaped(text: &str) -> String {
     let mut pattern = String::with_capacity(text.len());
@@ -43,4 +63,44 @@ pub(super) fn escaped(text: &str) -> String {
         pattern.push(letter);
     }
     pattern
+}
+
+#[cfg(test)]
+mod tests {
+    use opentelemetry_proto::tonic::trace::v1::Span;
+    use prost::Message;
+    use spandrel_model::evaluate::{MessageRows, TraceQuery};
+    use spandrel_model::meaning::Meaning;
+    use spandrel_model::otlp::visit_spans;
+
+    use super::super::test_support::{process, span};
+    use super::*;
+
+    #[test]
+    fn the_query_of_an_endpoint_finds_no_other_host_or_port() {
+        let calls = [
+            span(&[("url.full", "http://pay/a")]),
+            span(&[("url.full", "http://pay:81/a")]),
+            span(&[("url.full", "http://pay:8181")]),
+            span(&[("url.full", "http://[::1]:81/a")]),
+            span(&[("server.address", "pay"), ("server.port", "81")]),
+            span(&[("server.address", "pay"), ("server.port", "82")]),
+            span(&[("server.address", "repay"), ("server.port", "82")]),
+        ]
+        .map(|call| Span { kind: 3, ..call });
+        for call in &calls {
+            let message = call.encode_to_vec();
+            let condition = of_endpoint(&Endpoint::of(&message, &Meaning::of(&message))).unwrap();
+            let Ok(Statement::Search(query)) = parse(&format!("{{ {condition} }}")) else {
+                panic!("{condition}")
+            };
+            for other in &calls {
+                let trace = process(&[], vec![other.clone()]);
+                let mut rows = MessageRows::default();
+                visit_spans(&trace, &mut |context, span| rows.push(context, span)).unwrap();
+                let found = TraceQuery::new(&query).evaluate(&mut rows).unwrap();
+                assert_eq!(found.is_empty(), other != call, "{condition}, {other:?}");
+            }
+        }
+    }
 }

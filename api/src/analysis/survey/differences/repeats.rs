@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use spandrel_model::batch::SpanKind;
 use spandrel_model::ids::SpanId;
-use spandrel_model::meaning::{Request, authority};
+use spandrel_model::meaning::{Endpoint, Request, authority};
 
 use super::Reading;
-use super::narrowing::{Narrowing, of_operation};
+use super::narrowing::{Narrowing, of_endpoint, of_operation};
 use super::plan::Plan;
 use super::template::{Template, common, shortened};
 use crate::analysis::spans::{Columns, Decoded, Span, Table, decode};
@@ -26,6 +26,8 @@ struct Call {
     key: Option<String>,
     /// The service that answers, or else the host.
     peer: String,
+    /// It is empty if a service answers, because that may have many addresses.
+    endpoint: Endpoint,
     statement: Template,
 }
 
@@ -62,6 +64,7 @@ pub(super) fn repeats_of(pieces: &[Bytes], trace_nanos: u64) -> Vec<Repeat> {
             let mut call = distinct[&made.call].clone();
             if let Some(callee) = callee {
                 call.peer = shortened(table.services.text(callee));
+                call.endpoint = Endpoint::default();
             }
             if calls.len() < MAX_SURVEYED_TRACE_CALLS || calls.contains_key(&call) {
                 calls.entry(call).or_default().push((span, &made.statement));
@@ -124,6 +127,7 @@ fn call_of(span: &Decoded<'_>) -> Option<(Call, String)> {
         name: Template::of(&String::from_utf8_lossy(span.raw.name)),
         key: key.map(str::to_owned),
         peer: shortened(&authority(&span.host(), span.meaning.port)),
+        endpoint: Endpoint::of(span.message, &span.meaning),
         statement: Template::of_statement(text.unwrap_or_default()),
     };
     Some((call, shortened(text.unwrap_or_default())))
@@ -165,6 +169,7 @@ pub(super) fn repeated_calls(
                     .as_ref()
                     .map(|key| call.statement.condition(&format!("span.{key}"))),
             );
+            all.extend(of_endpoint(&call.endpoint));
             RepeatedCall {
                 root_service: root.service.clone(),
                 root_operation: root.name.as_str().to_owned(),
