@@ -2,7 +2,8 @@
 
 /** @typedef {import("./types.js").Series} Series */
 
-const NUMBER = /(?<=\.)\d+(?=\.)/g;
+/** Addresses and versions stay, as in outlines, because no word follows their numbers. */
+const NUMBER = /(?<=\.)\d+(?=(?:\.\d+)*\.[^\d.])/g;
 /** This factor leads from the end of a bucket to its geometric middle. */
 const BUCKET_MIDDLE = 2 ** (-1 / 8);
 

@@ -10,7 +10,6 @@ import { OTHER } from "./names.js";
 
 const FAILED = "status = error";
 const ROOT_SPAN = 'span:parentID = "0"';
-const ENTRY = `(kind = server || kind = consumer || ${ROOT_SPAN})`;
 /** A node cuts names at 256 bytes, but not within a character. So a name of this length may be a mere beginning. */
 const CUT_BYTES = 253;
 /** A percentile is the geometric middle of its bucket. This factor leads to the bucket's start. */
@@ -144,8 +143,18 @@ export function groupSearch(group, areEntries) {
   if (!areEntries) return (condition) => filter(...conditions, condition);
   // A span of any kind is a request if its parent is of another service.
   const caller = filter(`resource.service.name != ${quoted(service)}`);
+  const isNoQuery = either("kind != client", attributes(SYSTEM_KEYS, "= nil", "&&"));
+  const entry = either("kind = server", "kind = consumer", `${ROOT_SPAN} && ${isNoQuery}`);
+  // A request has the status of its outer server, and may have the route of an inner one.
+  const outer = filter(ofService(service, {}), "kind = server", 'name !~ ".*/.*"', FAILED);
+  const inner = filter(...conditions, "kind = server");
+  const hasRoute = operation?.includes("/");
   return (condition) =>
-    `${filter(...conditions, ENTRY, condition)} || ${caller} > ${filter(...conditions, condition)}`;
+    [
+      filter(...conditions, entry, condition),
+      `${caller} > ${filter(...conditions, condition)}`,
+      ...(hasRoute && condition === FAILED ? [`${outer} >> ${inner}`, `${outer} ~ ${inner}`] : []),
+    ].join(" || ");
 }
 
 /**
@@ -178,9 +187,13 @@ function callSearch(from, to) {
   const client = ofService(from.name, from);
   const server = ofService(to.name, to) + (from.id === to.id ? " && kind = server" : "");
   // The service `pay` or `pay.shop` may be called by either name.
-  const host = `${pattern(to.name.split(".")[0])}([.][^/]*)?`;
+  const [short, ...rest] = to.name.split(".");
+  const namespace = rest.join(".");
+  const host =
+    pattern(short) + (namespace ? `([.]${pattern(namespace)}([.]svc[^/]*)?)?` : "([.][^/]*)?");
+  const called = peer(host, namespace ? pattern(namespace) : undefined);
   return (condition) => {
-    const alone = filter(client, "kind = client", "span:childCount = 0", peer(host), condition);
+    const alone = filter(client, "kind = client", "span:childCount = 0", called, condition);
     const parts = [`${filter(client)} > ${filter(server, condition)}`, alone];
     if (condition === FAILED) {
       parts.push(`${filter(client, "kind = client", FAILED)} > ${filter(server)}`);
@@ -274,12 +287,15 @@ function database(name) {
   return `${attributes(SYSTEM_KEYS, is(system))} && ${namespace}`;
 }
 
-/** @param {string} name a regular expression. A host such as `pay.shop.svc.cluster.local` counts as `pay` */
-function peer(name) {
-  const host = `(${name}|([^/]*[.])?(${name})[.][^./]+[.]svc([.][^/]*)?)`;
+/**
+ * @param {string} name a regular expression. A host such as `pay.shop.svc.cluster.local` counts as `pay`
+ * @param {string} [namespace] one for the `shop` of such a host
+ */
+function peer(name, namespace = "[^./]+") {
+  const host = `(${name}|([^/]*[.])?(${name})[.]${namespace}[.]svc([.][^/]*)?)`;
   return attributes(
     [...PEER_KEYS, ...HOST_KEYS, ...URL_KEYS],
-    matches(`([^/]*//([^/]*@)?)?\\[?${host}([\\]:/?#].*)?`),
+    matches(`(?i)([^/]*//+([^/]*@)?)?\\[?${host}[.]?([\\]:/?#].*)?`),
   );
 }
 
