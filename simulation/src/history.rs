@@ -41,6 +41,8 @@ pub(crate) struct SpanFacts {
     /// The id and the service of the span that has called it.
     pub(crate) caller: Option<(Vec<u8>, &'static str)>,
     pub(crate) call: Option<Call>,
+    /// It lies inside its parent, so it is a call only if that is missing.
+    pub(crate) is_nested: bool,
     pub(crate) is_error: bool,
     pub(crate) start: UnixNanos,
     pub(crate) nanos: u64,

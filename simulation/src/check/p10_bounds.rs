@@ -27,6 +27,15 @@ pub(super) struct Circumstances {
     pub(super) clock_error: u64,
 }
 
+/// The things that an answer counts.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Counted {
+    Spans,
+    Calls,
+    /// Only the calls with the name of their caller.
+    NamedCalls,
+}
+
 /// Judges the spans of one answer.
 pub(super) struct Bounds<'a> {
     pub(super) run: Circumstances,
@@ -55,12 +64,11 @@ impl Bounds<'_> {
         })
     }
 
-    /// The least and the most counts of each span, which are in the order of their first attempts. With `by_caller`, only
-    /// counts with the name of its caller are meant.
+    /// The least and the most counts of each span, which are in the order of their first attempts.
     pub(super) fn of(
         &self,
         spans: &[(&SpanFacts, Vec<Attempt>)],
-        by_caller: bool,
+        counted: Counted,
     ) -> Vec<RangeInclusive<u64>> {
         let (mut forgotten_at, mut arrivals) = (BTreeMap::new(), BTreeMap::new());
         for (span, attempts) in spans {
@@ -79,12 +87,17 @@ impl Bounds<'_> {
                 .caller
                 .as_ref()
                 .and_then(|(id, _)| arrivals.get(&(span.trace, id)));
-            let is_certain = !by_caller
-                || parent.is_some_and(|parent| {
-                    self.finds(parent, attempts, forgotten_at)
-                        || self.is_found_by(parent, attempts, forgotten_at)
-                });
-            (self.least(attempts) * u64::from(is_certain))..=self.most(attempts, forgotten_at)
+            let meets_parent = parent.is_some_and(|parent| {
+                self.finds(parent, attempts, forgotten_at)
+                    || self.is_found_by(parent, attempts, forgotten_at)
+            });
+            let (least, most) = (self.least(attempts), self.most(attempts, forgotten_at));
+            match (counted, span.is_nested) {
+                (Counted::Spans, _) | (Counted::Calls, false) => least..=most,
+                (Counted::Calls, true) => 0..=most - u64::from(meets_parent && least == 1),
+                (Counted::NamedCalls, false) => least * u64::from(meets_parent)..=most,
+                (Counted::NamedCalls, true) => 0..=0,
+            }
         });
         bounds.collect()
     }
@@ -197,6 +210,7 @@ mod tests {
             span_id: Vec::new(),
             caller: None,
             call: None,
+            is_nested: false,
             is_error: false,
             start: UnixNanos(0),
             nanos: 1,
@@ -233,7 +247,7 @@ mod tests {
             kept: &BTreeSet::new(),
             delay: 0,
         };
-        let of_span = bounds.of(&history.sent(&tenant), false).remove(0);
+        let of_span = bounds.of(&history.sent(&tenant), Counted::Spans).remove(0);
         (of_span, bounds.needless_gap().is_some())
     }
 

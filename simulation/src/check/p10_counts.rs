@@ -25,7 +25,7 @@ use spandrel_model::verdict::Verdict;
 use spandrel_runtime::Site;
 use tokio::runtime::Handle;
 
-use super::p10_bounds::{Bounds, Circumstances};
+use super::p10_bounds::{Bounds, Circumstances, Counted};
 use super::{Violation, violation};
 use crate::faults::{Cause, FaultKind};
 use crate::history::{Call, SpanFacts};
@@ -215,7 +215,7 @@ fn check_statistics(
     };
     let subject = Subject {
         name: "statistics",
-        by_caller: false,
+        counted: Counted::Spans,
         delay_ms: 0,
         detail: |span| Some(&span.operation),
         step_of: &step_of,
@@ -223,7 +223,7 @@ fn check_statistics(
     compare(world, tenant, &subject, (&counted, &answer.receipt))
 }
 
-/// Every server, consumer and producer of the workload is one call of its service.
+/// Every server, consumer and producer of the workload is one call of its service, unless it is nested.
 fn check_map(world: &World, tenant: &TenantId, answer: &MapAnswer) -> Result<(), String> {
     let mut counted = Vec::new();
     for edge in &answer.edges {
@@ -239,7 +239,7 @@ fn check_map(world: &World, tenant: &TenantId, answer: &MapAnswer) -> Result<(),
     }
     let subject = Subject {
         name: "map",
-        by_caller: false,
+        counted: Counted::Calls,
         delay_ms: world.plan.quiet_ms(),
         detail: |span| span.call.map(Call::name),
         step_of: &|_| None,
@@ -253,7 +253,7 @@ fn check_map(world: &World, tenant: &TenantId, answer: &MapAnswer) -> Result<(),
     });
     let subject = Subject {
         name: "callers",
-        by_caller: true,
+        counted: Counted::NamedCalls,
         detail: |span| span.caller.as_ref().map(|(_, service)| *service),
         ..subject
     };
@@ -279,8 +279,7 @@ fn facets(tally: &CallCounts) -> impl Iterator<Item = (Facet, u64)> + '_ {
 /// The differences between the two answers.
 struct Subject<'a> {
     name: &'static str,
-    /// Its rows are those of a caller, so a span whose parent is missing is in none.
-    by_caller: bool,
+    counted: Counted,
     /// Milliseconds after its commit within which a span is counted.
     delay_ms: u64,
     /// The second name of a span's row, if it has one.
@@ -346,7 +345,7 @@ fn compare(
         cells.entry(folded(*cell)).or_default().counted += count;
     }
     let spans = history.sent(tenant);
-    let allowed = bounds.of(&spans, subject.by_caller);
+    let allowed = bounds.of(&spans, subject.counted);
     for ((span, attempts), allowed) in spans.iter().zip(&allowed) {
         let Some(detail) = (subject.detail)(span) else {
             continue;

@@ -32,6 +32,9 @@ const FLOW_SHARE: usize = 4;
 pub(crate) const SERVICES: [&str; 5] = ["cart", "checkout", "pay", "search", "shipping"];
 /// Milliseconds over which the spans of a long trace begin.
 const LONG_MS: u64 = 90_000;
+/// The flags of a sampled span whose parent is in the same process, and in another.
+const LOCAL_PARENT: u32 = 0x101;
+const REMOTE_PARENT: u32 = 0x301;
 const NANOS_PER_MILLI: u64 = 1_000_000;
 /// Share of malformed requests, in plans that have them.
 const MALFORMED_SHARE: f64 = 0.05;
@@ -236,6 +239,19 @@ impl Generator<'_> {
                 },
                 _ => span,
             };
+            // Half of the servers below one of their own service are a second span of its request.
+            let is_nested = !is_root
+                && span.parent_span_id == root_id
+                && service_of(&span.span_id) == service_of(&root_id)
+                && at % 2 == 1;
+            let span = Span {
+                flags: if is_nested {
+                    LOCAL_PARENT
+                } else {
+                    REMOTE_PARENT
+                },
+                ..span
+            };
             let lateness_ms = match () {
                 () if late && self.plan.size == Size::Large => {
                     self.random.random_range(5_000..120_000)
@@ -268,10 +284,6 @@ impl Generator<'_> {
     }
 
     fn send(&mut self, client: usize, trace: usize, at_ms: u64, span: &Span) {
-        // A span always has the same resource, whichever client sends it.
-        let service_of = |id: &[u8]| {
-            SERVICES[usize::from(id.first().copied().unwrap_or_default()) % SERVICES.len()]
-        };
         let (service, parent) = (service_of(&span.span_id), &span.parent_span_id);
         let key = fingerprint(&resource(service), &scope(), span.clone());
         let record = SpanRecord {
@@ -298,6 +310,7 @@ impl Generator<'_> {
                 SpanKind::Producer => Some(Call::ToQueue),
                 _ => None,
             },
+            is_nested: span.flags == LOCAL_PARENT,
             is_error: record.is_error,
             start: UnixNanos(span.start_time_unix_nano),
             nanos: span.end_time_unix_nano - span.start_time_unix_nano,
@@ -347,8 +360,7 @@ impl Generator<'_> {
         Span {
             name: format!("operation {}", number % 5),
             kind: 2,
-            // Its parent is in another process, so it is a request even below a span of its own service.
-            flags: 0x301,
+            flags: REMOTE_PARENT,
             start_time_unix_nano: start,
             end_time_unix_nano: start + length_ms * NANOS_PER_MILLI,
             attributes,
@@ -397,6 +409,11 @@ impl Generator<'_> {
             queues,
         }
     }
+}
+
+/// A span always has the same resource, whichever client sends it.
+fn service_of(id: &[u8]) -> &'static str {
+    SERVICES[usize::from(id.first().copied().unwrap_or_default()) % SERVICES.len()]
 }
 
 /// Bytes that are not valid protobuf: a field whose length is beyond the end.
