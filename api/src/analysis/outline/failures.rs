@@ -22,6 +22,8 @@ pub(crate) struct Cause<'a> {
     reach: Reach,
     /// The highest failed span that has passed it on.
     carrier: &'a Facts,
+    /// The latest start of a successful call below the carrier, which has failed all the same.
+    carried_call: i64,
     /// No error or exception lies below it.
     pub(crate) is_lowest: bool,
 }
@@ -128,12 +130,14 @@ fn cause<'a>(
                     times,
                     reach,
                     carrier: span,
+                    carried_call: last_good_call[at],
                     is_lowest: !has_any_below[at],
                 };
                 cause = cause
                     .filter(|below| below.explains(&own, last_good_call[at]))
                     .map(|below| Cause {
                         carrier: span,
+                        carried_call: last_good_call[at],
                         ..below
                     })
                     .or(Some(own));
@@ -172,10 +176,11 @@ impl Cause<'_> {
     /// Whether a failed ancestor has only passed this error on. `last_good_call` is the latest start of a successful call
     /// below that ancestor.
     fn explains(&self, above: &Self, last_good_call: i64) -> bool {
+        let has_gone_on = last_good_call > self.carried_call && ends_by(self.times, last_good_call);
         let is_silent = !self.failure.has_words() && self.failure.code.is_none();
         let has_own_exception = !above.failure.exception_type.text.is_empty()
             && above.span.shares_service(self.carrier)
-            && (is_silent || self.failure.is_refusal() || ends_by(self.times, last_good_call));
+            && (is_silent || self.failure.is_refusal() || has_gone_on);
         let has_given_up = above.span.role == Role::Call
             && above.failure.has_words()
             && self.times.1.saturating_sub(above.times.1) > CALL_TOLERANCE_NANOS.cast_signed();
@@ -189,8 +194,7 @@ impl Cause<'_> {
             .iter()
             .chain([self])
             .any(|it| it.is_quoted_by(above.failure));
-        let was_handled =
-            !self.carrier.is_error && !self.span.is_error && self.times.1 < last_good_call;
+        let was_handled = !self.carrier.is_error && !self.span.is_error && has_gone_on;
         !has_given_up
             && !was_handled
             && (is_quoted && !self.is_recovered()

@@ -278,3 +278,22 @@ fn a_callee_that_ends_after_its_call_has_recovered_with_it() {
         &[1, 1],
     );
 }
+
+/// A callee's last query, or its rollback, passed for a sign that its caller had outlived the error.
+#[test]
+fn the_calls_of_a_failed_callee_do_not_clear_it() {
+    let spans = [
+        (
+            "web",
+            failed("own", with("exception.type=Bug", server(500))),
+        ),
+        ("web", get(10, "a", 500)),
+        ("stock", failed("", of_kind(2, span(2, 10, "GET", 11, 19)))),
+        (
+            "stock",
+            failed("broken", of_kind(3, span(3, 2, "INSERT", 12, 14))),
+        ),
+        ("stock", of_kind(3, span(4, 2, "ROLLBACK", 16, 17))),
+    ];
+    assert_eq!(outline(&spans).first_error.unwrap().description, "broken");
+}
