@@ -41,7 +41,10 @@ const shop = [
   ),
   ...chain(server("shop"), failed("mail", KIND.internal)),
   ...["a", "b"].flatMap((host) =>
-    chain(server("shop"), client("shop", { "db.type": "sql", "peer.hostname": host })),
+    chain(
+      server("shop"),
+      client("shop", { "db.type": "sql", "db.name": "", "peer.hostname": host }),
+    ),
   ),
   ...["", ":81"].flatMap((port) =>
     chain(server("shop"), client("shop", { "http.url": `http://tax${port}/` })),

@@ -101,12 +101,13 @@ function is(name, isCut = mayBeCut(name)) {
 /**
  * @param {string[]} keys
  * @param {string} comparison
- * @param {string} [operator]
  */
-function attributes(keys, comparison, operator = "||") {
-  return `(${keys.map((key) => `span.${key} ${comparison}`).join(` ${operator} `)})`;
+function attributes(keys, comparison) {
+  return `(${keys.map((key) => `span.${key} ${comparison}`).join(" || ")})`;
 }
 
+/** @param {string[]} keys an empty text counts as absent */
+const lacks = (keys) => `!${attributes(keys, '> ""')}`;
 /** @param {string[]} conditions */
 const filter = (...conditions) => `{ ${conditions.join(" && ")} }`;
 /** @param {string[]} conditions */
@@ -143,7 +144,7 @@ export function groupSearch(group, areEntries) {
   if (!areEntries) return (condition) => filter(...conditions, condition);
   // A span of any kind is a request if its parent is of another service.
   const caller = filter(`resource.service.name != ${quoted(service)}`);
-  const isNoQuery = either("kind != client", attributes(SYSTEM_KEYS, "= nil", "&&"));
+  const isNoQuery = either("kind != client", lacks(SYSTEM_KEYS));
   const entry = either("kind = server", "kind = consumer", `${ROOT_SPAN} && ${isNoQuery}`);
   // A request has the status of its outer server, and may have the route of an inner one.
   const outer = filter(ofService(service, {}), "kind = server", 'name !~ ".*/.*"', FAILED);
@@ -240,8 +241,7 @@ function outgoing({ type, name }) {
 
 /** @param {string} name */
 function queue(name) {
-  if (name === UNNAMED)
-    return `kind != client && ${attributes([...QUEUE_KEYS, ...LOCATOR_KEYS], "= nil", "&&")}`;
+  if (name === UNNAMED) return `kind != client && ${lacks([...QUEUE_KEYS, ...LOCATOR_KEYS])}`;
   if (name === TEMPORARY) {
     const generated = matches(`(.*:)?(${GENERATED.map((start) => pattern(start)).join("|")}).*`);
     return either(
@@ -283,7 +283,7 @@ function database(name) {
   const namespace =
     rest.length > 0
       ? attributes(NAMESPACE_KEYS, is(rest.join("/"), mayBeCut(name)))
-      : attributes(NAMESPACE_KEYS, "= nil", "&&");
+      : lacks(NAMESPACE_KEYS);
   return `${attributes(SYSTEM_KEYS, is(system))} && ${namespace}`;
 }
 
