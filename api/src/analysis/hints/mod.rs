@@ -76,13 +76,6 @@ pub(super) enum Found {
     InArchives { count: usize },
 }
 
-/// The hints for a result that was [found in archives](Found::InArchives).
-async fn in_archives(probe: Probe<'_>, statement: &Statement, is_empty: bool) -> Vec<Hint> {
-    let may_exist = |key: &str| is_empty || probe.query.knows_key(probe.tenant, key);
-    let renamed = renamed::hint(probe, statement, may_exist).await;
-    Vec::from_iter(renamed.or_else(|| parts::hint(statement).filter(|_| is_empty)))
-}
-
 /// The hints for the first page of a search.
 pub(super) async fn for_search(
     query: &dyn Query,
@@ -109,7 +102,15 @@ pub(super) async fn for_search(
     let (count, is_complete) = match found {
         Found::Full => return Vec::from_iter(for_full_page().await),
         Found::Traces { count, is_complete } => (count, is_complete),
-        Found::InArchives { count } => return in_archives(probe, &statement, count == 0).await,
+        Found::InArchives { count } if count >= request.limit => {
+            return Vec::from_iter(for_full_page().await);
+        }
+        Found::InArchives { count } => {
+            let renamed = renamed::hint(probe.half(), &statement, |_| true).await;
+            return Vec::from_iter(
+                renamed.or_else(|| parts::hint(&statement).filter(|_| count == 0)),
+            );
+        }
         Found::Selected => match probe.search(search.clone(), request.limit).await {
             Some(all) if all.traces.len() < request.limit => {
                 (all.traces.len(), all.receipt.is_complete())
@@ -163,11 +164,13 @@ pub(super) async fn for_series(
         for_hints(budget),
     );
     let statement = Statement::Metrics(request.query.clone());
-    if answer.receipt.cold.is_some() {
-        return in_archives(probe, &statement, is_blank).await;
-    }
     let may_exist = |key: &str| is_blank || query.knows_key(probe.tenant, key);
     let mut hints = Vec::from_iter(renamed::hint(probe.half(), &statement, may_exist).await);
+    if answer.receipt.cold.is_some() {
+        // See `Found::InArchives`.
+        hints.extend(parts::hint(&statement).filter(|_| is_blank && hints.is_empty()));
+        return hints;
+    }
     if (is_blank || is_ungrouped)
         && hints.is_empty()
         && let Some(hint) = missing_name(probe.half(), &statement).await
