@@ -110,8 +110,10 @@ impl Likeness {
         if groups.len() > 1 && !self.has_words() && members.iter().all(|(_, it)| it.is_lowest) {
             query = format!("{{ status = error || event.exception.type != nil }} !<< {query}");
         }
-        if others
-            .any(|it| it.is_recovered != self.is_recovered && it.conditions() == self.conditions())
+        // A request may recover from an error and then fail by another.
+        let is_ambiguous = self.is_recovered
+            || others.any(|it| it.is_recovered && it.conditions() == self.conditions());
+        if is_ambiguous
             && members
                 .iter()
                 .all(|(_, it)| it.has_failed_root == Some(!self.is_recovered))
