@@ -178,18 +178,16 @@ impl Cause<'_> {
     fn explains(&self, above: &Self, last_good_call: i64) -> bool {
         let has_gone_on = last_good_call > self.carried_call && ends_by(self.times, last_good_call);
         let is_silent = !self.failure.has_words() && self.failure.code.is_none();
+        let carried = self.carrier.own.failure.as_deref();
+        // Some libraries let a server fail that answers 404.
+        let is_refusal = self.failure.is_refusal() || carried.is_some_and(Failure::is_refusal);
         let has_own_exception = !above.failure.exception_type.text.is_empty()
             && above.span.shares_service(self.carrier)
-            && (is_silent || self.failure.is_refusal() || has_gone_on);
+            && (is_silent || is_refusal || has_gone_on);
         let has_given_up = above.span.role == Role::Call
             && above.failure.has_words()
             && self.times.1.saturating_sub(above.times.1) > CALL_TOLERANCE_NANOS.cast_signed();
-        let carried = self
-            .carrier
-            .own
-            .failure
-            .as_deref()
-            .map(|failure| Self { failure, ..*self });
+        let carried = carried.map(|failure| Self { failure, ..*self });
         let is_quoted = carried
             .iter()
             .chain([self])

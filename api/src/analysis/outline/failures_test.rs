@@ -186,6 +186,9 @@ fn a_callee_is_named_only_if_its_error_has_ended_the_request() {
     assert_eq!(named("got 500", &calls, 19), "broken");
     assert_eq!(named("own", &calls, 19), "Bug: own");
     assert_eq!(named("own", &[get(10, "a", 200)], 15), "Bug: own");
+    let refused = [failed("", get(10, "a", 404))];
+    assert_eq!(named("own", &refused, 19), "Bug: own");
+    assert_eq!(named("got 404", &refused, 19), "broken");
     assert_eq!(
         named("own", &[failed("timeout", get(10, "a", 0))], 600),
         "timeout (at a)"
