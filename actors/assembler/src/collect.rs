@@ -324,16 +324,23 @@ fn place_of(span: &SpanHeader) -> (UnixNanos, bool) {
     (span.start, span.parent_span_id.is_zero())
 }
 
-/// Reads one byte of each text that the spans will be asked for. The request has left the processor's cache while it was
+/// Reads both ends of each text that the spans will be asked for. The request has left the processor's cache while it was
 /// committed. These reads do not depend on each other, so their misses overlap, which those of the lookups do not.
 fn load_texts(batch: &SpanBatch, rows: &[u32]) {
-    let first = |text: Slice| batch.buffer.get(text.offset as usize).copied().unwrap_or(0);
+    let buffer = &*batch.buffer;
+    let byte = |at: u32| buffer.get(at as usize).copied().unwrap_or(0);
+    let ends = |text: Slice| byte(text.offset) ^ byte(text.offset.wrapping_add(text.len));
     let mut read = 0;
     for span in rows.iter().filter_map(|row| batch.spans.get(*row as usize)) {
-        read ^= first(span.name) ^ first(span.meaning.target) ^ first(span.meaning.host);
+        let (meaning, context) = (&span.meaning, batch.context(span));
+        let details = &context.details;
+        read ^=
+            ends(span.name) ^ ends(meaning.target) ^ ends(meaning.namespace) ^ ends(meaning.host);
+        read ^= byte(context.resource.offset) ^ ends(context.service) ^ ends(context.scope);
+        read ^= ends(details.version) ^ ends(details.namespace) ^ ends(details.environment);
         for attribute in batch.attributes(span.attributes) {
             if let AttributeValue::Text(text) = attribute.value {
-                read ^= first(text);
+                read ^= ends(text);
             }
         }
     }

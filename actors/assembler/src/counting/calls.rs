@@ -4,8 +4,9 @@
 //! This is the way of an entry whose spans this process has all counted, and which it has not settled before: nearly
 //! every one. The others go by their history (`reopened`), under the same rules.
 
-use spandrel_model::ids::Lsn;
-use spandrel_model::services::TenantCounter;
+use parking_lot::Mutex;
+use spandrel_model::ids::{Lsn, TenantId};
+use spandrel_model::services::CountTable;
 use spandrel_model::summary::SpanClass;
 
 use super::names::{NO_NAME, cut};
@@ -124,10 +125,7 @@ impl ShardState {
             if may_have_earlier {
                 self.reopened
                     .add_unrelated(entry, settling.edges(), next, ending);
-            } else if !settling.count(
-                ending,
-                &mut table.lock().of(&self.tenants[entry.tenant as usize]),
-            ) {
+            } else if !settling.count(ending, table, &self.tenants[entry.tenant as usize]) {
                 self.reopened.add_open(entry, settling.edges());
             }
         }
@@ -162,7 +160,9 @@ impl<'a> Settling<'a> {
     }
 
     /// Counts all spans, unless they should wait for further ones. Returns whether it has.
-    fn count(&self, ending: Ending, counter: &mut TenantCounter<'_>) -> bool {
+    fn count(&self, ending: Ending, table: &Mutex<CountTable>, tenant: &TenantId) -> bool {
+        // The facts have left the processor's cache. In this order their misses overlap, and in that of the tree they do not.
+        std::hint::black_box(self.spans.facts.iter().fold(0, |read, it| read ^ it.parent));
         let (tree, numbered) = (self.spans.tree(), (0..).zip(self.spans.facts));
         let relations = Relations::new(self.spans, &tree);
         if ending == Ending::Open
@@ -172,6 +172,9 @@ impl<'a> Settling<'a> {
         {
             return false;
         }
+        // All shards share the table, so it is locked as late as possible.
+        let mut table = table.lock();
+        let counter = &mut table.of(tenant);
         for (span, facts) in numbered {
             let (before, after) = (Outcome::on_arrival(span, facts), relations.outcome(span));
             if before.request != after.request {

@@ -20,7 +20,7 @@ use spandrel_model::services::CountTable;
 
 use super::entry::NO_CLASS;
 use super::state::{Applied, Effects, ShardState, Step};
-use super::symbols::Symbols;
+use super::symbols::{SharedTexts, Symbols};
 
 pub(crate) use calls::{Calls, Ending};
 pub(crate) use facts::Facts;
@@ -99,12 +99,12 @@ impl ShardState {
     ) -> Applied {
         let applied = self.apply_as(Arrival::Own, lsn, batch, rows, step, effects);
         self.note_links(batch, step);
-        self.count_new_spans(batch);
+        self.count_new_spans(batch, &step.settings.texts);
         applied
     }
 
     /// Counts the new spans of a record with one lock, and lists them in their entries.
-    fn count_new_spans(&mut self, batch: &SpanBatch) {
+    fn count_new_spans(&mut self, batch: &SpanBatch, shared: &SharedTexts) {
         let Counting {
             table: Some(table),
             names,
@@ -121,21 +121,19 @@ impl ShardState {
         for new in new_spans.drain(..).filter(|new| !new.is_passed_on) {
             let named = namer.name(&batch.spans[new.row_of_batch as usize]);
             named.count(&mut counter);
+            last_service = last_service.filter(|_| named.repeats_service);
             let Some(entry) = self.slots[new.slot as usize].as_mut() else {
                 continue;
             };
             let mut facts = named.facts;
-            facts.service = match last_service {
-                Some((context, service)) if context == named.span.context => service,
-                _ => names.intern(named.service, &()),
-            };
+            facts.service =
+                *last_service.get_or_insert_with(|| names.intern(named.service, shared));
             names.retain(facts.service);
-            last_service = Some((named.span.context, facts.service));
             if entry.rows[new.row_of_entry as usize].class == NO_CLASS {
-                facts.operation = names.hold(named.operation);
+                facts.operation = names.hold(named.operation, shared);
             }
             if facts.role != Role::Query {
-                facts.target = names.hold(named.target);
+                facts.target = names.hold(named.target, shared);
             }
             self.entry_bytes += entry.calls.push(facts, entry.rows.capacity());
         }

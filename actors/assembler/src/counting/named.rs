@@ -1,6 +1,6 @@
 //! A span with the names that are counted.
 
-use spandrel_model::batch::{SpanBatch, SpanHeader};
+use spandrel_model::batch::{ServiceDetails, Slice, SpanBatch, SpanHeader};
 use spandrel_model::limits::UNKNOWN_SERVICE;
 use spandrel_model::meaning::{Meaning, Role};
 use spandrel_model::otlp::is_imported;
@@ -11,28 +11,32 @@ use spandrel_model::services::{
 
 use super::facts::{Facts, mark};
 use super::names::{Name, cut};
-use crate::symbols::Symbol;
+use crate::symbols::{SharedTexts, Symbol};
 
 /// A span with the texts of its names.
 pub(crate) struct Named<'a> {
     pub(crate) span: &'a SpanHeader,
     pub(crate) facts: Facts,
+    /// It has the service of the span that was named before it.
+    pub(super) repeats_service: bool,
     pub(super) service: [&'a [u8]; 3],
     pub(super) operation: [&'a [u8]; 3],
     pub(super) target: [&'a [u8]; 3],
 }
 
-/// Names the spans of a batch. Consecutive ones often share their context, which is then read once.
+/// The places of a resource and of its names in a batch. All scopes of the resource share them.
+type Resource = (Slice, Slice, ServiceDetails);
+
+/// Names the spans of a batch. Consecutive ones often share their resource, which is then read once.
 pub(crate) struct Namer<'b> {
     batch: &'b SpanBatch,
     buffer: &'b [u8],
     received: Minute,
-    context: Option<u32>,
+    resource: Option<Resource>,
     service: &'b [u8],
     version: &'b [u8],
-    library: &'b [u8],
     is_imported: bool,
-    /// The scope of the context, and then the target of the last span.
+    /// The scope of the service, and then the target of the last span.
     room: &'b mut Vec<u8>,
     scope_bytes: usize,
 }
@@ -43,10 +47,9 @@ impl<'b> Namer<'b> {
             batch,
             buffer: &batch.buffer,
             received: Minute::containing(batch.received_at),
-            context: None,
+            resource: None,
             service: &[],
             version: &[],
-            library: &[],
             is_imported: false,
             room,
             scope_bytes: 0,
@@ -55,14 +58,14 @@ impl<'b> Namer<'b> {
 
     #[inline]
     pub(crate) fn name<'a>(&'a mut self, span: &'a SpanHeader) -> Named<'a> {
-        let buffer = self.buffer;
-        if self.context.replace(span.context) != Some(span.context) {
-            let context = self.batch.context(span);
+        let (buffer, context) = (self.buffer, self.batch.context(span));
+        let resource = (context.resource, context.service, context.details);
+        let repeats_service = self.resource.replace(resource) == Some(resource);
+        if !repeats_service {
             (self.service, self.version) = (
                 cut(self.batch.service(&context)),
                 cut(context.details.version.of(buffer)),
             );
-            self.library = context.scope.of(buffer);
             self.is_imported = is_imported(context.resource.of(buffer));
             self.room.clear();
             put_scope(
@@ -82,7 +85,8 @@ impl<'b> Namer<'b> {
         );
         Named {
             span,
-            facts: Facts::of(span, buffer, self.library, at),
+            facts: Facts::of(span, buffer, context.scope.of(buffer), at),
+            repeats_service,
             service: [self.service, self.version, &room[..self.scope_bytes]],
             operation: [cut(span.name.of(buffer)), &[], &[]],
             target: [&room[self.scope_bytes..name_end], &room[name_end..], &[]],
@@ -140,7 +144,9 @@ impl<'a> Named<'a> {
         HeldSpan {
             span: *self.span,
             facts: self.facts,
-            names: self.names().map(|texts| Name::own(texts, &())),
+            names: self
+                .names()
+                .map(|texts| Name::own(texts, &SharedTexts::none())),
         }
     }
 }
@@ -159,6 +165,7 @@ impl HeldSpan {
         Named {
             span: &self.span,
             facts: self.facts,
+            repeats_service: false,
             service,
             operation,
             target,

@@ -1,11 +1,12 @@
 //! The texts that the spans of the map share.
 
 use std::hash::Hasher;
+use std::sync::Arc;
 
 use foldhash::fast::FoldHasher;
 use spandrel_model::services::limits::MAX_COUNTED_NAME_BYTES;
 
-use crate::symbols::{Symbol, Symbols};
+use crate::symbols::{SharedTexts, Symbol, Symbols};
 
 /// The number of no name.
 pub(crate) const NO_NAME: u32 = u32::MAX;
@@ -14,7 +15,7 @@ pub(crate) const NO_NAME: u32 = u32::MAX;
 /// operation alone.
 #[derive(Debug)]
 pub(crate) struct Name {
-    text: Box<[u8]>,
+    text: Arc<[u8]>,
     /// The ends of the first two.
     ends: [usize; 2],
 }
@@ -28,11 +29,11 @@ pub(crate) fn cut(text: &[u8]) -> &[u8] {
 impl Symbols<Name> {
     /// Takes a reference to a name, unless it is empty.
     #[inline]
-    pub(crate) fn hold(&mut self, texts: [&[u8]; 3]) -> u32 {
+    pub(crate) fn hold(&mut self, texts: [&[u8]; 3], shared: &SharedTexts) -> u32 {
         if texts[0].is_empty() {
             return NO_NAME;
         }
-        let number = self.intern(texts, &());
+        let number = self.intern(texts, shared);
         self.retain(number);
         number
     }
@@ -45,8 +46,6 @@ impl Symbols<Name> {
 
 impl Symbol for Name {
     type Borrowed<'a> = [&'a [u8]; 3];
-    /// A name need not be UTF-8, so it is not shared.
-    type Texts = ();
 
     fn hash(texts: [&[u8]; 3], hasher: &mut FoldHasher<'_>) {
         for text in &texts {
@@ -64,9 +63,9 @@ impl Symbol for Name {
         is_same(own[0], texts[0]) && is_same(own[1], texts[1]) && is_same(own[2], texts[2])
     }
 
-    fn own(texts: [&[u8]; 3], (): &()) -> Self {
+    fn own(texts: [&[u8]; 3], shared: &SharedTexts) -> Self {
         Self {
-            text: texts.concat().into(),
+            text: shared.get_bytes(&texts.concat()),
             ends: [texts[0].len(), texts[0].len() + texts[1].len()],
         }
     }

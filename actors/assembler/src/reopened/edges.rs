@@ -12,7 +12,7 @@ use spandrel_model::services::{Correction, CountedAt, TenantCounter};
 use super::first_counts::FirstCounts;
 use crate::counting::{Edge, Facts, Name, Named, Outcome, Relations, Spans};
 use crate::entry::{NO_CLASS, Row};
-use crate::symbols::Symbols;
+use crate::symbols::{SharedTexts, Symbols};
 
 /// Invariants: `rows` and `facts` have each span, in the order of arrival; `counted` has the first of them.
 #[derive(Debug, Default)]
@@ -64,7 +64,8 @@ impl Edges {
         names: [[&[u8]; 3]; 3],
         now: UnixNanos,
     ) {
-        [facts.service, facts.operation, facts.target] = names.map(|texts| self.names.hold(texts));
+        [facts.service, facts.operation, facts.target] =
+            names.map(|texts| self.names.hold(texts, &SharedTexts::none()));
         self.rows.push(row);
         self.facts.push(facts);
         self.waiting.pop_back_if(|(_, since)| *since == now);

@@ -19,11 +19,9 @@ const SYMBOL_OVERHEAD_BYTES: u64 = 112;
 /// nothing.
 pub(crate) trait Symbol: Sized {
     type Borrowed<'a>: Copy;
-    /// The source of the texts of new values.
-    type Texts;
     fn hash(borrowed: Self::Borrowed<'_>, hasher: &mut FoldHasher<'_>);
     fn matches(&self, borrowed: Self::Borrowed<'_>) -> bool;
-    fn own(borrowed: Self::Borrowed<'_>, texts: &Self::Texts) -> Self;
+    fn own(borrowed: Self::Borrowed<'_>, texts: &SharedTexts) -> Self;
     fn borrow(&self) -> Self::Borrowed<'_>;
     fn text_bytes(&self) -> usize;
 }
@@ -83,7 +81,7 @@ impl<S: Symbol> Symbols<S> {
     }
 
     /// Interns a value and returns its number. Does not count a reference: call [`Self::retain`] for each.
-    pub(crate) fn intern(&mut self, borrowed: S::Borrowed<'_>, texts: &S::Texts) -> u32 {
+    pub(crate) fn intern(&mut self, borrowed: S::Borrowed<'_>, texts: &SharedTexts) -> u32 {
         if let Some(number) = self.find(borrowed) {
             return number;
         }
@@ -170,7 +168,6 @@ impl<S: Symbol> Symbols<S> {
 
 impl Symbol for SpanClass {
     type Borrowed<'a> = (&'a [u8], &'a [u8], SpanKind, StatusCode);
-    type Texts = SharedTexts;
 
     fn hash((service, operation, kind, status): Self::Borrowed<'_>, hasher: &mut FoldHasher<'_>) {
         hasher.write(service);
@@ -210,7 +207,6 @@ impl Symbol for SpanClass {
 
 impl Symbol for AttributeText {
     type Borrowed<'a> = (&'a Arc<str>, &'a [u8]);
-    type Texts = SharedTexts;
 
     fn hash((key, value): Self::Borrowed<'_>, hasher: &mut FoldHasher<'_>) {
         hasher.write(key.as_bytes());

@@ -21,11 +21,24 @@ impl Default for SharedTexts {
 }
 
 impl SharedTexts {
+    /// A table without places, which copies every text.
+    pub(crate) fn none() -> Self {
+        Self(Box::default())
+    }
+
+    /// These bytes, which are shared if they are UTF-8.
+    pub(crate) fn get_bytes(&self, bytes: &[u8]) -> Arc<[u8]> {
+        if self.0.is_empty() || std::str::from_utf8(bytes).is_err() {
+            return bytes.into();
+        }
+        self.get(bytes).into()
+    }
+
     /// A text with these bytes. Callers pass bytes because the scanner has checked the encoding: checking it again would
     /// cost more than the lookup.
     pub(crate) fn get(&self, bytes: &[u8]) -> Arc<str> {
         let copy = || Arc::from(String::from_utf8_lossy(bytes));
-        if bytes.len() > MAX_SHARED_TEXT_BYTES {
+        if bytes.len() > MAX_SHARED_TEXT_BYTES || self.0.is_empty() {
             return copy();
         }
         let place = FixedState::default().hash_one(bytes) % SHARED_TEXTS as u64;
@@ -40,6 +53,15 @@ impl SharedTexts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bytes_stay_as_they_are() {
+        for texts in [SharedTexts::default(), SharedTexts::none()] {
+            for bytes in [&b""[..], b"shop", b"sh\xffop"] {
+                assert_eq!(*texts.get_bytes(bytes), *bytes);
+            }
+        }
+    }
 
     #[test]
     fn equal_texts_are_shared_and_colliding_ones_stay_apart() {
