@@ -19,7 +19,7 @@ use prost::Message;
 use spandrel_model::batch::{Attribute, AttributeValue, Context, Slice, SpanBatch, SpanHeader};
 use spandrel_model::ids::{Lsn, ShardId, Term, TraceId, UnixNanos};
 use spandrel_model::interest::Interests;
-use spandrel_model::otlp::{link_targets, rescan, visit_spans};
+use spandrel_model::otlp::{is_imported, link_targets, marked_as_imported, rescan, visit_spans};
 use spandrel_storage::journal::{EncodedFrame, Frame, FrameBatch, FrameBuilder};
 use spandrel_test_spans::{encoded, of_resource, text};
 
@@ -66,7 +66,9 @@ fn plain(batch: &SpanBatch, span: &SpanHeader) -> String {
         it.names_sampler,
     ];
     let target = (it.role, it.port, marks, names, links);
-    format!("{ids:?} {times:?} {texts:?} {attributes:?} {bytes:?} {target:?}")
+    let library = batch.bytes(context.scope);
+    let origin = (library, is_imported(batch.bytes(context.resource)));
+    format!("{ids:?} {times:?} {texts:?} {attributes:?} {bytes:?} {target:?} {origin:?}")
 }
 
 /// The spans of each record.
@@ -308,9 +310,39 @@ fn a_frame_whose_scan_is_too_large_has_none() {
     assert!(frame(5, &[2_000], &interests).scan().is_empty());
 }
 
+/// A forwarded server seemed to be of another library than its siblings, and was counted as one request with them.
+/// (seeds 6502263 and 6502290)
+#[test]
+fn a_scan_has_the_scope_and_the_mark_of_an_import() {
+    let mut sent = batch(&mut Numbers(3), "default", 1);
+    let mut buffer = sent.buffer.to_vec();
+    let scope = b"\x0a\x03gin";
+    let context = &mut sent.contexts[sent.spans[0].context as usize];
+    [context.resource, context.scope] = [marked_as_imported(&[]), scope.to_vec()].map(|part| {
+        let (offset, len) = (buffer.len() as u32, part.len() as u32);
+        buffer.extend(part);
+        Slice { offset, len }
+    });
+    let stored_bytes = context.stored_bytes();
+    sent.buffer = buffer.into();
+    let (interests, mut builder) = (interests(), FrameBuilder::new(1).unwrap());
+    builder.scanned_with(&interests);
+    builder
+        .push_spans(ShardId(0), Term(1), Lsn(1), &sent, &[0])
+        .unwrap();
+    let frame = builder.finish().unwrap();
+
+    let scanned = EncodedFrame::parse_scanned(frame.bytes().clone(), frame.scan(), &interests);
+    let read = scanned.unwrap().unwrap().1.batches.remove(0).batch;
+    let context = read.context(&read.spans[0]);
+    assert_eq!(read.bytes(context.scope), scope);
+    assert!(is_imported(read.bytes(context.resource)));
+    assert_eq!(context.stored_bytes(), stored_bytes);
+}
+
 /// The file has the length of a frame as a u32, the frame, and its scan.
 #[test]
-fn a_scan_of_version_2_is_read_with_its_targets_and_links() {
+fn a_scan_of_version_3_is_read_with_its_targets_and_links() {
     let span = |kind: u8, attributes, targets: &[&[u8]]| Span {
         trace_id: vec![1; 16],
         span_id: vec![kind; 8],

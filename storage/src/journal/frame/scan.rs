@@ -16,7 +16,7 @@ use spandrel_model::batch::{
 use spandrel_model::ids::{Lsn, ShardId, SpanId, TenantId, Term, TraceId, UnixNanos};
 use spandrel_model::interest::Interests;
 use spandrel_model::meaning::{Meaning, Role};
-use spandrel_model::otlp::bare_links;
+use spandrel_model::otlp::{bare_links, is_imported, marked_as_imported};
 use spandrel_model::varint::put_varint;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -172,17 +172,7 @@ impl ScanWriter {
                 if let Some(number) = self.numbers.get_mut(span.context as usize) {
                     *number = self.defined;
                 }
-                let context = batch.context(span);
-                let ServiceDetails {
-                    version,
-                    namespace,
-                    environment,
-                } = context.details;
-                for text in [context.service, version, namespace, environment] {
-                    put_text(&mut self.out, batch.bytes(text));
-                }
-                put_varint(&mut self.out, context.stored_bytes() as u64);
-                put_attributes(&mut self.out, batch, context.attributes);
+                put_context(&mut self.out, batch, &batch.context(span));
             }
         }
         let out = &mut self.out;
@@ -247,6 +237,29 @@ fn put_text(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(text);
 }
 
+fn put_context(out: &mut Vec<u8>, batch: &SpanBatch, context: &Context) {
+    let details = &context.details;
+    for text in [
+        context.service,
+        details.version,
+        details.namespace,
+        details.environment,
+    ] {
+        put_text(out, batch.bytes(text));
+    }
+    let mark = is_imported(batch.bytes(context.resource)).then(|| marked_as_imported(&[]));
+    let mut left_out = context.stored_bytes();
+    for text in [
+        mark.as_deref().unwrap_or_default(),
+        batch.bytes(context.scope),
+    ] {
+        put_text(out, text);
+        left_out -= text.len();
+    }
+    put_varint(out, left_out as u64);
+    put_attributes(out, batch, context.attributes);
+}
+
 fn put_meaning(out: &mut Vec<u8>, batch: &SpanBatch, of_span: &Meaning) {
     let (has_other_end, has_links) = (
         of_span.role.is_outgoing() || of_span.role.consumes() || !of_span.host.is_empty(),
@@ -303,8 +316,9 @@ fn put_attributes(out: &mut Vec<u8>, batch: &SpanBatch, run: Run) {
 
 /// The records of a frame and their spans, as decoded from a scan.
 ///
-/// The batches lack the bytes of spans and contexts: [`SpanHeader::span`] has the length of the span and an invalid
-/// offset; [`Context::resource`] has the total length of all parts of the context, also with an invalid offset.
+/// The batches lack the bytes of spans and resources: [`SpanHeader::span`] has the length of the span and an invalid
+/// offset; [`Context::resource`] has only the mark of an import.
+/// [`Context::resource_schema_url`] has the length of all that the context lacks, also with an invalid offset.
 #[derive(Debug)]
 pub struct FrameScan {
     /// The records, in the order of the frame.
@@ -435,13 +449,16 @@ impl ScanReader<'_> {
                     namespace: self.text()?,
                     environment: self.text()?,
                 };
-                let resource = Slice {
+                let (resource, scope) = (self.text()?, self.text()?);
+                let left_out = Slice {
                     offset: ABSENT,
                     len: self.reader.varint_u32()?,
                 };
                 let attributes = self.read_attributes(&mut batch.attributes)?;
                 batch.contexts.push(Context {
                     resource,
+                    resource_schema_url: left_out,
+                    scope,
                     service,
                     details,
                     attributes,
