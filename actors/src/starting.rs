@@ -146,9 +146,7 @@ pub(crate) async fn start_actors(
         shares: Arc::clone(&shares),
         clock: Arc::clone(&clock.clock),
     };
-    member
-        .router
-        .set(PeerService::Tenants, Arc::new(tenants_server));
+    member.serve(&shared, tenants_server);
     let arguments = HousekeeperArguments {
         shared: Arc::clone(&shared),
         shards: shards.assemblers().to_vec(),
@@ -166,8 +164,7 @@ pub(crate) async fn start_actors(
         Arc::clone(&options),
     )
     .await;
-    let cold_server = ColdServer(Arc::downgrade(&cold));
-    member.router.set(PeerService::Cold, Arc::new(cold_server));
+    member.serve(&shared, ColdServer(Arc::downgrade(&cold)));
     let sweeper = Sweeper::new(
         Arc::clone(&shared),
         member.settings.clone(),

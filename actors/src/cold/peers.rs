@@ -1,13 +1,8 @@
-//! The calls between nodes about the cold tier: both sides of [`PeerService::Cold`].
+//! The calls between nodes about the cold tier, on both sides.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
-use prost::Message;
-use spandrel_link::{Caller, IncomingCall, LinkClass, PeerHandler, PeerService};
 use spandrel_model::cold::NodeStorage;
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::settings::VERSION_0_3;
@@ -19,28 +14,23 @@ use spandrel_runtime::wire::{self, ColdAnswer, ColdRequest};
 use super::ColdNode;
 use super::error::ColdError;
 use crate::limits::COLD_CALL_MS;
+use crate::membership::{Answered, Asker, Serves, UNKNOWN_REQUEST};
 
 /// Handles the calls of other nodes.
 pub(crate) struct ColdServer(pub(crate) Weak<ColdNode>);
 
-impl PeerHandler for ColdServer {
-    fn deliver(&self, call: IncomingCall) {
-        let request = ColdRequest::decode(call.request)
-            .ok()
-            .and_then(|request| request.body);
-        let (Caller::Node(_), Some(request), Some(node)) = (call.from, request, self.0.upgrade())
-        else {
-            let _ = call
-                .reply
-                .send(Err("an unknown request, or not from a member".to_owned()));
-            return;
-        };
-        let (shared, reply) = (Arc::clone(&node.shared), call.reply);
-        shared.spawn_job("cold tier", async move {
-            let body = Some(node.answer(request).await);
-            let _ = reply.send(Ok(ColdAnswer { body }.encode_to_vec().into()));
-        });
+impl Serves<ColdRequest> for ColdServer {
+    async fn reply(&self, _: &Asker, request: ColdRequest) -> Answered<ColdRequest> {
+        let node = self.0.upgrade().ok_or("it is stopping")?;
+        let body = Some(node.answer(request.body.ok_or(UNKNOWN_REQUEST)?).await);
+        Ok(ColdAnswer { body })
     }
+}
+
+fn body_of(answer: Answered<ColdRequest>) -> Result<Answer, String> {
+    answer?
+        .body
+        .ok_or_else(|| "its answer cannot be read".to_owned())
 }
 
 impl ColdNode {
@@ -91,18 +81,7 @@ impl ColdNode {
         millis: u64,
     ) -> Result<Answer, String> {
         let body = Some(request);
-        let request = Bytes::from(ColdRequest { body }.encode_to_vec());
-        let (link, deadline) = (&self.member.link, Duration::from_millis(millis));
-        let answer = link.call(
-            node,
-            PeerService::Cold,
-            LinkClass::Control,
-            request,
-            deadline,
-        );
-        let answer = ColdAnswer::decode(answer.await.map_err(|error| error.to_string())?);
-        let answer = answer.ok().and_then(|answer| answer.body);
-        answer.ok_or_else(|| "its answer cannot be read".to_owned())
+        body_of(self.member.call(node, &ColdRequest { body }, millis).await)
     }
 
     /// Asks all other nodes at once.
@@ -111,13 +90,12 @@ impl ColdNode {
         request: &Request,
         millis: u64,
     ) -> Vec<(NodeId, Result<Answer, String>)> {
-        let mut nodes: Vec<NodeId> = self.state().nodes.keys().copied().collect();
-        nodes.retain(|node| *node != self.shared.node);
-        let calls = nodes
-            .iter()
-            .map(|node| self.ask(*node, request.clone(), millis));
-        let answers = join_all(calls.collect::<Vec<_>>()).await;
-        nodes.into_iter().zip(answers).collect()
+        let body = Some(request.clone());
+        let answers = self.member.call_all(&ColdRequest { body }, millis).await;
+        answers
+            .into_iter()
+            .map(|(node, answer)| (node, body_of(answer)))
+            .collect()
     }
 
     /// Whether a node is too old to look for lost archives.

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use prost::Message;
-use spandrel_link::{LinkClass, PeerService};
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::services::Minute;
 use spandrel_runtime::Stage;
@@ -36,7 +33,7 @@ impl CountsNode {
                 round = Instant::now();
             }
             let begun = std::mem::take(&mut unfinished);
-            for node in self.reachable() {
+            for node in self.member.serving::<CountsRequest>() {
                 let is_wanted =
                     is_due || begun.contains(&node) || !self.shared.counts.is_current(node);
                 if is_wanted && self.pull(node).await == Some(Pulled::Part) {
@@ -52,33 +49,13 @@ impl CountsNode {
     /// Asks the other nodes to pull now, and waits for them briefly.
     pub(super) async fn announce(&self) {
         let body = || Body::Announcement(wire::CountsAnnouncement {});
-        let calls = self.reachable().into_iter();
+        let calls = self.member.serving::<CountsRequest>().into_iter();
         join_all(calls.map(|node| self.call(node, body()))).await;
     }
 
-    fn reachable(&self) -> Vec<NodeId> {
-        let peers = Arc::clone(&self.member.link.peers().borrow());
-        let since = PeerService::Counts.since();
-        let peers = peers
-            .iter()
-            .filter(|(_, it)| it.connected && it.version >= since);
-        peers.map(|(node, _)| *node).collect()
-    }
-
-    async fn call(&self, node: NodeId, body: Body) -> Option<Bytes> {
-        let request = Bytes::from(CountsRequest { body: Some(body) }.encode_to_vec());
-        let (link, deadline) = (&self.member.link, Duration::from_millis(COUNTS_CALL_MS));
-        let called = link.call(
-            node,
-            PeerService::Counts,
-            LinkClass::Bulk,
-            request,
-            deadline,
-        );
-        let called = called.await;
-        called
-            .inspect_err(|error| tracing::debug!(%error, "counts not copied"))
-            .ok()
+    async fn call(&self, node: NodeId, body: Body) -> Option<CountsPart> {
+        let request = CountsRequest { body: Some(body) };
+        self.member.call(node, &request, COUNTS_CALL_MS).await.ok()
     }
 
     /// Copies what the member has, or some parts of it. Receipts name the member until this node has it all.
@@ -91,7 +68,7 @@ impl CountsNode {
             // A store that has never opened could keep nothing.
             overview.origins.get(&overview.own)?;
             let answer = self.call(node, Body::Pull(request(&overview, &partial)));
-            let part = CountsPart::decode(answer.await?).ok()?;
+            let part = answer.await?;
             let (has_more, is_current, own) = (part.has_more, part.is_current, overview.own);
             for one in &part.backlogs {
                 let period = (UnixNanos(one.from), UnixNanos(one.to));

@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use metrics::gauge;
 use ractor::ActorRef;
-use spandrel_link::PeerService;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Lsn, ShardId, TenantId};
 use spandrel_raft::ClusterState;
@@ -57,8 +56,8 @@ impl CountsNode {
         });
         // The saver logs its errors.
         let _ = node.save().await;
-        let server = Arc::new(CountsServer(Arc::downgrade(&node)));
-        node.member.router.set(PeerService::Counts, server);
+        node.member
+            .serve(&node.shared, CountsServer(Arc::downgrade(&node)));
         node.shared
             .spawn_job("counts", Arc::clone(&node).keep_saving());
         node.shared

@@ -2,9 +2,6 @@
 
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
-use prost::Message;
-use spandrel_link::{Caller, IncomingCall, PeerHandler};
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_runtime::Stage;
 use spandrel_runtime::wire::counts_request::Body;
@@ -16,40 +13,29 @@ use spandrel_storage::counts::Piece;
 use super::CountsNode;
 use super::mirror::Pulled;
 use crate::limits::COUNTS_PART_BYTES;
+use crate::membership::{Answered, Asker, Serves, UNKNOWN_REQUEST};
 
 pub(super) struct CountsServer(pub(super) Weak<CountsNode>);
 
-impl PeerHandler for CountsServer {
-    fn deliver(&self, call: IncomingCall) {
-        let request = CountsRequest::decode(call.request).ok();
-        let request = request.and_then(|request| request.body);
-        let (Caller::Node(from), Some(request), Some(node)) =
-            (call.from, request, self.0.upgrade())
-        else {
-            let refusal = "an unknown request, or not from a member";
-            let _ = call.reply.send(Err(refusal.to_owned()));
-            return;
-        };
-        let (shared, reply) = (Arc::clone(&node.shared), call.reply);
-        shared.spawn_job("counts", async move {
-            let answer = match request {
-                Body::Pull(pull) => node.part(pull).await,
-                Body::Announcement(_) => {
-                    let mut pulled = Some(Pulled::Part);
-                    while pulled == Some(Pulled::Part) && !reply.is_closed() {
-                        pulled = node.pull(from).await;
-                    }
-                    let pulled = (pulled == Some(Pulled::All)).then(Bytes::new);
-                    pulled.ok_or_else(|| "the counts were not copied".to_owned())
+impl Serves<CountsRequest> for CountsServer {
+    async fn reply(&self, asker: &Asker, request: CountsRequest) -> Answered<CountsRequest> {
+        let node = self.0.upgrade().ok_or("it is stopping")?;
+        match request.body.ok_or(UNKNOWN_REQUEST)? {
+            Body::Pull(pull) => node.part(pull).await,
+            Body::Announcement(_) => {
+                let mut pulled = Some(Pulled::Part);
+                while pulled == Some(Pulled::Part) && asker.is_waiting() {
+                    pulled = node.pull(asker.node).await;
                 }
-            };
-            let _ = reply.send(answer);
-        });
+                let pulled = (pulled == Some(Pulled::All)).then(CountsPart::default);
+                pulled.ok_or_else(|| "the counts were not copied".to_owned())
+            }
+        }
     }
 }
 
 impl CountsNode {
-    async fn part(&self, pull: CountsPull) -> Result<Bytes, String> {
+    async fn part(&self, pull: CountsPull) -> Result<CountsPart, String> {
         let shared = Arc::clone(&self.shared);
         let is_current = shared.counts.is_current(shared.node);
         let read = move || {
@@ -87,14 +73,13 @@ impl CountsNode {
                 }
             };
         let backlogs = self.shared.counts.backlogs.all();
-        let part = CountsPart {
+        Ok(CountsPart {
             backlogs: backlogs.into_iter().map(backlog).collect(),
             pieces: copied.pieces.into_iter().map(piece).collect(),
             has_more: copied.has_more,
             is_current,
             minutes_from: copied.kept_from.0.0,
             hours_from: copied.kept_from.1.0,
-        };
-        Ok(part.encode_to_vec().into())
+        })
     }
 }

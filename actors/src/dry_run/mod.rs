@@ -17,7 +17,6 @@ mod server;
 
 use std::sync::Arc;
 
-use spandrel_link::PeerService;
 use spandrel_runtime::Shared;
 
 use crate::membership::Member;
@@ -30,7 +29,6 @@ pub(crate) use server::DryRunServer;
 pub(crate) fn start(shared: &Arc<Shared>, member: &Member) -> DryRunServer {
     let cluster = member.settings.watch();
     let server = DryRunServer::new(Arc::clone(shared), cluster);
-    let handler = Arc::new(server.clone());
-    member.router.set(PeerService::DryRuns, handler);
+    member.serve(shared, server.clone());
     server
 }

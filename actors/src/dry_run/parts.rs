@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
-use prost::Message;
-use spandrel_link::{LinkClass, PeerService};
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{NodeId, ShardId, UnixNanos};
 use spandrel_model::search::MissingPart;
@@ -36,28 +33,15 @@ impl Peers {
         let reply = if node == self.shared.node {
             self.local.answer(call).await
         } else {
-            self.call_other(node, &call).await?
+            self.member
+                .call(node, &call, DRY_RUN_CALL_MS)
+                .await
+                .map_err(Failure::other)?
         };
         match reply.body {
             Some(Reply::Failure(failure)) => Err(Failure::decode(failure)),
             body => Ok(body),
         }
-    }
-
-    async fn call_other(
-        &self,
-        node: NodeId,
-        call: &wire::DryRunCall,
-    ) -> Result<wire::DryRunReply, Failure> {
-        let (link, service) = (&self.member.link, PeerService::DryRuns);
-        let version = link.peers().borrow().get(&node).map(|peer| peer.version);
-        if version.is_some_and(|version| (1..service.since()).contains(&version)) {
-            let reason = "it runs an older version that has no dry runs";
-            return Err(Failure::other(reason));
-        }
-        let (request, deadline) = (call.encode_to_vec(), Duration::from_millis(DRY_RUN_CALL_MS));
-        let reply = link.call(node, service, LinkClass::Bulk, request.into(), deadline);
-        wire::DryRunReply::decode(reply.await.map_err(Failure::other)?).map_err(Failure::other)
     }
 }
 

@@ -4,11 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::{Either, select};
 use parking_lot::Mutex;
-use prost::Message;
-use spandrel_link::{IncomingCall, PeerHandler};
 use spandrel_model::ids::{ShardId, TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_LOST_OPERATIONS, MAX_POLICY_BYTES};
 use spandrel_raft::ClusterState;
@@ -25,6 +22,7 @@ use crate::limits::{
     DRY_RUN_LEASE_MS, DRY_RUN_PAUSE_MS, DRY_RUN_POLL_MS, MAX_DRY_RUN_OPERATION_KEYS, MAX_DRY_RUNS,
     MAX_TENANT_DRY_RUNS,
 };
+use crate::membership::{Answered, Asker, Serves, UNKNOWN_REQUEST};
 
 #[derive(Clone)]
 pub(crate) struct DryRunServer(Arc<Server>);
@@ -71,23 +69,16 @@ impl DryRunServer {
                 }
                 return wire::DryRunReply::default();
             }
-            None => Err(Failure::other("it does not know the request")),
+            None => Err(Failure::other(UNKNOWN_REQUEST)),
         };
         let body = reply.unwrap_or_else(|failure| Reply::Failure(failure.encode()));
         wire::DryRunReply { body: Some(body) }
     }
 }
 
-impl PeerHandler for DryRunServer {
-    fn deliver(&self, call: IncomingCall) {
-        let server = self.clone();
-        self.0.shared.spawn_job("dry run", async move {
-            let reply = match wire::DryRunCall::decode(call.request) {
-                Ok(request) => Ok(Bytes::from(server.answer(request).await.encode_to_vec())),
-                Err(error) => Err(error.to_string()),
-            };
-            let _ = call.reply.send(reply);
-        });
+impl Serves<wire::DryRunCall> for DryRunServer {
+    async fn reply(&self, _: &Asker, call: wire::DryRunCall) -> Answered<wire::DryRunCall> {
+        Ok(self.answer(call).await)
     }
 }
 

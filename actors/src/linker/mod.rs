@@ -20,7 +20,6 @@ use std::time::Duration;
 use metrics::{counter, gauge};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use spandrel_assembler::LinkedKeep;
-use spandrel_link::PeerService;
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::{NodeId, UnixNanos};
 use spandrel_model::policy::Flows;
@@ -49,11 +48,9 @@ pub(crate) async fn start(
     member: &Member,
     supervisor: ActorCell,
 ) -> Result<(), ractor::SpawnErr> {
-    let peers = Arc::new(Peers::new(shared, coordinator, member.clone()));
+    let peers = Arc::new(Peers::new(Arc::clone(&shared), coordinator, member.clone()));
     let (linker, _) = Actor::spawn_linked(None, Linker, Arc::clone(&peers), supervisor).await?;
-    member
-        .router
-        .set(PeerService::Flows, Arc::new(FlowsServer { peers, linker }));
+    member.serve(&shared, FlowsServer { peers, linker });
     Ok(())
 }
 

@@ -3,11 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use prost::Message;
 use ractor::ActorRef;
 use spandrel_assembler::LinkedKeep;
-use spandrel_link::{Caller, IncomingCall, LinkClass, PeerHandler, PeerService};
 use spandrel_model::ids::{NodeId, TenantId, TraceId};
 use spandrel_query::Coordinator;
 use spandrel_runtime::Shared;
@@ -18,7 +15,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::LinkerMessage;
 use super::note::{Note, decode_answer, decode_trace, encode_answer};
 use crate::limits::{FLOW_NOTES_PER_CALL, LINKED_KEEPS_AT_ONCE, LINKER_CALL_MS};
-use crate::membership::Member;
+use crate::membership::{Answered, Asker, Member, Serves};
 
 /// Reaches the primaries of traces, and the linkers of other nodes.
 pub(super) struct Peers {
@@ -49,8 +46,7 @@ impl Peers {
             tenant: tenant.to_string(),
             trace_id: trace_id.0.to_vec().into(),
         });
-        let answer = KeepLinkedAnswer::decode(self.call(primary, request).await?);
-        decode_answer(answer.ok()?.outcome)
+        decode_answer(self.call(primary, request).await?.outcome)
     }
 
     async fn keep_here(&self, tenant: &TenantId, trace_id: TraceId) -> Option<LinkedKeep> {
@@ -64,9 +60,7 @@ impl Peers {
 
     /// The other members that can be reached.
     pub(super) fn others(&self) -> Vec<NodeId> {
-        let peers = Arc::clone(&self.member.link.peers().borrow());
-        let peers = peers.iter().filter(|(_, peer)| peer.connected);
-        peers.map(|(node, _)| *node).collect()
+        self.member.serving::<FlowsRequest>()
     }
 
     /// Sends notes without waiting. They are lost if the node does not answer.
@@ -90,15 +84,9 @@ impl Peers {
         }
     }
 
-    async fn call(&self, node: NodeId, body: Body) -> Option<Bytes> {
-        let request = Bytes::from(FlowsRequest { body: Some(body) }.encode_to_vec());
-        let (link, deadline) = (&self.member.link, Duration::from_millis(LINKER_CALL_MS));
-        let called = link
-            .call(node, PeerService::Flows, LinkClass::Bulk, request, deadline)
-            .await;
-        called
-            .inspect_err(|error| tracing::debug!(%error, "a linker did not answer"))
-            .ok()
+    async fn call(&self, node: NodeId, body: Body) -> Option<KeepLinkedAnswer> {
+        let request = FlowsRequest { body: Some(body) };
+        self.member.call(node, &request, LINKER_CALL_MS).await.ok()
     }
 }
 
@@ -108,31 +96,25 @@ pub(super) struct FlowsServer {
     pub(super) linker: ActorRef<LinkerMessage>,
 }
 
-impl PeerHandler for FlowsServer {
-    fn deliver(&self, call: IncomingCall) {
-        let (peers, linker) = (Arc::clone(&self.peers), self.linker.clone());
-        self.peers.shared.spawn_job("linker", async move {
-            let answer = answer(&peers, &linker, call.from, call.request).await;
-            let refusal = "the request is unknown, or this node cannot answer it now";
-            let _ = call.reply.send(answer.ok_or_else(|| refusal.to_owned()));
-        });
+impl Serves<FlowsRequest> for FlowsServer {
+    async fn reply(&self, asker: &Asker, request: FlowsRequest) -> Answered<FlowsRequest> {
+        let refusal = "the request is unknown, or this node cannot answer it now";
+        answer(self, asker.node, request)
+            .await
+            .ok_or_else(|| refusal.to_owned())
     }
 }
 
 async fn answer(
-    peers: &Peers,
-    linker: &ActorRef<LinkerMessage>,
-    from: Caller,
-    request: Bytes,
-) -> Option<Bytes> {
-    let Caller::Node(from) = from else {
-        return None;
-    };
-    match FlowsRequest::decode(request).ok()?.body? {
+    FlowsServer { peers, linker }: &FlowsServer,
+    from: NodeId,
+    request: FlowsRequest,
+) -> Option<KeepLinkedAnswer> {
+    match request.body? {
         Body::Keep(keep) => {
             let (tenant, trace_id) = decode_trace(&keep.tenant, &keep.trace_id)?;
             let outcome = encode_answer(peers.keep_here(&tenant, trace_id).await?);
-            Some(KeepLinkedAnswer { outcome }.encode_to_vec().into())
+            Some(KeepLinkedAnswer { outcome })
         }
         Body::Notes(notes) => {
             let decode = |notes: &[FlowNote]| {
@@ -148,7 +130,7 @@ async fn answer(
                 reply,
             };
             linker.cast(message).ok()?;
-            taken.await.ok().map(|()| Bytes::new())
+            taken.await.ok().map(|()| KeepLinkedAnswer::default())
         }
     }
 }

@@ -4,6 +4,7 @@
 //! directory makes a new node, whatever its address; a used one continues as the node that it was.
 
 mod admin;
+mod calls;
 mod contact;
 mod handler;
 mod join;
@@ -24,6 +25,7 @@ mod stop;
 mod token;
 mod view;
 
+pub(crate) use calls::{Answered, Asker, Serves, UNKNOWN_REQUEST};
 pub(crate) use contact::Contact;
 pub(crate) use member::Member;
 pub use member::settings_dir;

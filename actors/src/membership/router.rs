@@ -1,5 +1,6 @@
 //! Routes peer calls to the handler of their service.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
@@ -8,56 +9,17 @@ use spandrel_link::{Caller, IncomingCall, PeerHandler, PeerService};
 /// The handlers by service. The links open before the handlers exist: until a handler is set, its calls are refused as
 /// "not ready", and the caller tries again.
 #[derive(Default)]
-pub struct PeerRouter {
-    raft: Slot,
-    shards: Slot,
-    query: Slot,
-    membership: Slot,
-    copies: Slot,
-    pages: Slot,
-    inventory: Slot,
-    tenants: Slot,
-    cold: Slot,
-    counts: Slot,
-    flows: Slot,
-    dry_runs: Slot,
-}
-
-type Slot = RwLock<Option<Arc<dyn PeerHandler>>>;
+pub struct PeerRouter(RwLock<BTreeMap<PeerService, Arc<dyn PeerHandler>>>);
 
 impl PeerRouter {
     /// Sets the handler of a service.
     pub fn set(&self, service: PeerService, handler: Arc<dyn PeerHandler>) {
-        self.put(service, Some(handler));
+        self.0.write().insert(service, handler);
     }
 
     /// Removes all handlers. They may hold the links, which hold this router.
     pub(crate) fn close(&self) {
-        for service in PeerService::ALL {
-            self.put(service, None);
-        }
-    }
-
-    fn put(&self, service: PeerService, handler: Option<Arc<dyn PeerHandler>>) {
-        let mut slot = self.slot(service).write();
-        *slot = handler;
-    }
-
-    fn slot(&self, service: PeerService) -> &Slot {
-        match service {
-            PeerService::Raft => &self.raft,
-            PeerService::Shards => &self.shards,
-            PeerService::Query => &self.query,
-            PeerService::Membership => &self.membership,
-            PeerService::Copies => &self.copies,
-            PeerService::Pages => &self.pages,
-            PeerService::Inventory => &self.inventory,
-            PeerService::Tenants => &self.tenants,
-            PeerService::Cold => &self.cold,
-            PeerService::Counts => &self.counts,
-            PeerService::Flows => &self.flows,
-            PeerService::DryRuns => &self.dry_runs,
-        }
+        self.0.write().clear();
     }
 }
 
@@ -68,9 +30,7 @@ impl PeerHandler for PeerRouter {
             let _ = call.reply.send(Err(refusal.to_owned()));
             return;
         }
-        let slot = self.slot(call.service).read();
-        let handler = slot.clone();
-        match handler {
+        match self.0.read().get(&call.service) {
             Some(handler) => handler.deliver(call),
             None => {
                 let refusal = format!("not ready: it does not serve {:?} yet", call.service);

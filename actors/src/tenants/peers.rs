@@ -1,11 +1,5 @@
 //! Asks other nodes about tenants.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use futures_util::future::join_all;
-use prost::Message;
-use spandrel_link::{LinkClass, PeerService};
 use spandrel_model::ids::NodeId;
 use spandrel_runtime::wire;
 use wire::tenants_answer::Body as Answer;
@@ -26,12 +20,11 @@ impl Peers {
         let request = wire::TenantsRequest {
             body: Some(request),
         };
-        let request = Bytes::from(request.encode_to_vec());
-        let (service, deadline) = (PeerService::Tenants, Duration::from_millis(DESCRIBE_MS));
-        let link = &self.member.link;
-        let called = link.call(node, service, LinkClass::Bulk, request, deadline);
-        let answer = tokio::time::timeout(deadline, called).await.ok()?.ok()?;
-        wire::TenantsAnswer::decode(answer).ok()?.body
+        self.member
+            .call(node, &request, DESCRIBE_MS)
+            .await
+            .ok()?
+            .body
     }
 
     /// The number of a node's lost blocks with data that no other node has.
@@ -47,13 +40,12 @@ impl Peers {
 
     /// Asks all other nodes at once. Also returns those that did not answer.
     pub(crate) async fn ask_all(&self, request: &Request) -> (Vec<Answer>, Vec<NodeId>) {
-        let state = self.member.settings.state();
-        let others = state.nodes.keys();
-        let others = others.filter(|node| **node != self.member.node());
-        let asked = others.map(async |node| (*node, self.ask(*node, request.clone()).await));
+        let request = wire::TenantsRequest {
+            body: Some(request.clone()),
+        };
         let (mut answers, mut silent) = (Vec::new(), Vec::new());
-        for (node, answer) in join_all(asked).await {
-            match answer {
+        for (node, answer) in self.member.call_all(&request, DESCRIBE_MS).await {
+            match answer.ok().and_then(|answer| answer.body) {
                 Some(answer) => answers.push(answer),
                 None => silent.push(node),
             }

@@ -3,10 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-use prost::Message;
-use spandrel_link::{Caller, IncomingCall, PeerHandler};
-use spandrel_model::ids::{NodeId, TenantId, UnixNanos};
+use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_runtime::quotas::{Loss, LossReason, UseView};
 use spandrel_runtime::{Shared, wire};
 use wire::tenants_answer::Body as Answer;
@@ -15,6 +12,7 @@ use wire::tenants_request::Body as Request;
 use super::shares::Report;
 use super::{Callers, Shares, keys, storage};
 use crate::clock::GuardedClock;
+use crate::membership::{Answered, Asker, Serves, UNKNOWN_REQUEST};
 
 /// Handles the calls of [`PeerService::Tenants`](spandrel_link::PeerService::Tenants).
 pub(crate) struct TenantsServer {
@@ -24,24 +22,17 @@ pub(crate) struct TenantsServer {
     pub(crate) clock: Arc<GuardedClock>,
 }
 
-impl PeerHandler for TenantsServer {
-    fn deliver(&self, call: IncomingCall) {
-        let answer = match call.from {
-            Caller::Node(node) => self.answer(node, call.request),
-            Caller::Joining => Err("only members may ask for this".to_owned()),
-        };
-        let _ = call.reply.send(answer);
-    }
-}
-
-impl TenantsServer {
-    fn answer(&self, from: NodeId, request: Bytes) -> Result<Bytes, String> {
-        let request = wire::TenantsRequest::decode(request).map_err(|error| error.to_string())?;
+impl Serves<wire::TenantsRequest> for TenantsServer {
+    async fn reply(
+        &self,
+        asker: &Asker,
+        request: wire::TenantsRequest,
+    ) -> Answered<wire::TenantsRequest> {
         let now = self.shared.env.now();
         let body = match request.body {
             Some(Request::Callers(_)) => Answer::Callers(self.callers.describe(now)),
             Some(Request::Shares(request)) => {
-                let answer = self.shares.answer(from, Report::from_wire(request));
+                let answer = self.shares.answer(asker.node, Report::from_wire(request));
                 Answer::Shares(answer.into_wire())
             }
             Some(Request::Use(request)) => {
@@ -71,10 +62,9 @@ impl TenantsServer {
                     .lost_for_good
                     .load(Ordering::Relaxed),
             ),
-            None => return Err("unknown request".to_owned()),
+            None => return Err(UNKNOWN_REQUEST.to_owned()),
         };
-        let answer = wire::TenantsAnswer { body: Some(body) };
-        Ok(Bytes::from(answer.encode_to_vec()))
+        Ok(wire::TenantsAnswer { body: Some(body) })
     }
 }
 
