@@ -3,7 +3,8 @@
 //! docs/reference/api.md describes them for users.
 //!
 //! **Order.** `serve` puts the protocols (`otlp`, `native`, `grpc`, `tempo`, `jaeger`, `mcp`) on the listeners of `server`. No
-//! protocol imports another, and `server` imports none. `analysis` computes answers from the ports without HTTP. Below
+//! protocol imports another, and `server` imports none. `native`, `grpc` and `mcp` translate the [`operations`].
+//! `analysis` computes answers from the ports without HTTP. Below
 //! lie `wire`, [`dto`] and `input`, which the client and the reader of [`files`] share. ARCHITECTURE.md has the table, and a test guards it.
 //!
 //! **API boundary.** This crate calls the ports `Ingest`, `Query`, `Admin` and `Access` of the model and knows nothing behind
@@ -29,6 +30,7 @@ mod jaeger;
 pub mod limits;
 mod mcp;
 mod native;
+pub mod operations;
 mod otlp;
 mod serve;
 mod server;

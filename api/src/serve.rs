@@ -11,12 +11,10 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic_health::ServingStatus;
 
-use crate::analysis::flow::FlowSlots;
-use crate::analysis::slots::AnalysisSlots;
-use crate::analysis::survey::{SharedSamples, SharedSpans};
 use crate::limits::DEFAULT_MAX_REQUEST_BYTES;
-use crate::mcp::{self, Mcp};
+use crate::mcp;
 use crate::native::{Addresses, Native};
+use crate::operations::Backend;
 use crate::otlp::{CorsOrigin, Exports};
 use crate::server::access::{Guard, Routes};
 use crate::server::connection::{Service, accept};
@@ -143,12 +141,11 @@ pub fn serve(
 /// served, to everyone.
 #[must_use]
 pub fn native_rights() -> Vec<(&'static str, Right)> {
-    let others = tempo::routes()
-        .merge(grpc::routes(AnalysisSlots::default(), FlowSlots::default()))
-        .merge(jaeger::sampling::routes());
+    let others = tempo::routes().merge(jaeger::sampling::routes());
     [
         native::routes().rights(),
         others.rights(),
+        grpc::routes().rights(),
         mcp::routes().rights(),
         jaeger::routes().rights(),
     ]
@@ -195,31 +192,26 @@ async fn queries(
     http_path: Option<PublicPath>,
 ) -> Result<Router, ServeError> {
     let guard = guard(ports);
-    let (slots, flow_slots) = (AnalysisSlots::default(), FlowSlots::default());
+    let backend = Backend::new(Arc::clone(ports));
     let native = Native {
         ports: Arc::clone(ports),
         addresses,
         http_path,
-        analysis_slots: slots.clone(),
-        flow_slots: flow_slots.clone(),
-        samples: SharedSamples::default(),
-        spans: SharedSpans::default(),
+        backend: backend.clone(),
     };
     let http = native::routes()
         .into_router(&guard)
         .with_state(native.clone());
-    let agents = mcp::routes().into_router(&guard).with_state(Mcp {
-        ports: Arc::clone(ports),
-        analysis_slots: slots.clone(),
-        flow_slots: native.flow_slots.clone(),
-    });
-    let http = http.merge(agents);
-    let over_ports = |routes: Routes<_>| routes.into_router(&guard).with_state(Arc::clone(ports));
-    let foreign = over_ports(tempo::routes()).merge(jaeger::router(ports, slots.clone(), &guard));
+    let over_backend = |routes: Routes<_>| routes.into_router(&guard).with_state(backend.clone());
+    let http = http.merge(over_backend(mcp::routes()));
+    let tempo = tempo::routes()
+        .into_router(&guard)
+        .with_state(Arc::clone(ports));
+    let foreign = tempo.merge(jaeger::router(ports, backend.slots.clone(), &guard));
     let http = native::with_fallbacks(http.merge(foreign), native);
     let http = with_grpc(http, QUERY_SERVICE, proto::DESCRIPTORS).await?;
     Ok(http
-        .merge(over_ports(grpc::routes(slots, flow_slots)))
+        .merge(over_backend(grpc::routes()))
         .merge(jaeger::sampling::router(Arc::clone(ports), &guard)))
 }
 

@@ -45,7 +45,7 @@ fn main() -> Result<(), Failure> {
         }
     }
     let frame = fs::read_to_string("web/frame.html")?;
-    for (name, title) in PAGES {
+    for &(name, title, _) in PAGES {
         let part = fs::read_to_string(format!("web/{name}/page.html"))?;
         let page = page_html(&frame, &part, name, title, &hash);
         let kind = "text/html; charset=utf-8";
@@ -57,7 +57,8 @@ fn main() -> Result<(), Failure> {
             page.as_bytes(),
         )?;
     }
-    table.push_str("];\n");
+    let paths = Vec::from_iter(PAGES.iter().map(|(name, _, path)| (name, path)));
+    table += &format!("];\nconst PATHS: &[(&str, &str)] = &{paths:?};\n");
     fs::write(out.join("files.rs"), table)?;
     Ok(())
 }

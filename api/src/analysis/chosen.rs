@@ -12,13 +12,12 @@ use super::outline::{self, Spans, UnreadableSpans};
 use super::slots::AnalysisSlots;
 use crate::dto::TraceComparison;
 
-/// Compares two traces. `answer` runs within the slot, off the network threads.
-pub(crate) async fn compare<T: Send + 'static>(
+/// Compares two traces.
+pub(crate) async fn compare(
     slots: &AnalysisSlots,
     ids: [TraceId; 2],
     [mut a, mut b]: [TraceAnswer; 2],
-    answer: impl FnOnce(TraceComparison) -> T + Send + 'static,
-) -> Result<T, PortError> {
+) -> Result<TraceComparison, PortError> {
     let extents = [a.extent, b.extent].map(|extent| extent.map(Into::into));
     let analysis = slots.begin((Spans::default(), Spans::default())).await?;
     let analysis = analysis.read(&mut *a.reader, |(spans, _), piece| Ok(spans.add(&piece)?));
@@ -30,7 +29,7 @@ pub(crate) async fn compare<T: Send + 'static>(
         let mut compared = outline::compare(&a, &b);
         compared.a.trace_id = ids[0].to_string();
         compared.b.trace_id = ids[1].to_string();
-        answer(compared)
+        compared
     };
     analysis.await?.finish(compared).await
 }

@@ -1,10 +1,13 @@
 //! Analyses of whole traces. They run off the network threads, read one piece of the trace at a time, and are limited
 //! in number.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::Serialize;
 use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::ports::TraceReader;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -32,10 +35,23 @@ impl Default for AnalysisSlots {
 }
 
 /// The state of an analysis, with its slot. Blocking work keeps the slot when the client disconnects, because it
-/// continues.
+/// continues. As a response, it keeps the slot until it is written.
+#[derive(Serialize)]
+#[serde(transparent)]
 pub(crate) struct Analysis<S> {
     gathered: S,
+    #[serde(skip)]
     slot: OwnedSemaphorePermit,
+}
+
+impl<S: JsonSchema> JsonSchema for Analysis<S> {
+    fn schema_name() -> Cow<'static, str> {
+        S::schema_name()
+    }
+
+    fn json_schema(schemas: &mut SchemaGenerator) -> Schema {
+        S::json_schema(schemas)
+    }
 }
 
 impl AnalysisSlots {
@@ -81,16 +97,32 @@ impl<S: Send + 'static> Analysis<S> {
         Ok(self)
     }
 
+    /// Replaces the state on this thread.
+    pub(crate) fn map<T>(self, work: impl FnOnce(S) -> T) -> Analysis<T> {
+        Analysis {
+            gathered: work(self.gathered),
+            slot: self.slot,
+        }
+    }
+
+    /// Replaces the state.
+    pub(crate) async fn then<T: Send + 'static>(
+        self,
+        work: impl FnOnce(S) -> T + Send + 'static,
+    ) -> Result<Analysis<T>, PortError> {
+        offloaded(move || Ok(self.map(work))).await
+    }
+
     /// Changes the state.
     pub(super) async fn step(
-        mut self,
+        self,
         work: impl FnOnce(&mut S) + Send + 'static,
     ) -> Result<Self, PortError> {
-        offloaded(move || {
-            work(&mut self.gathered);
-            Ok(self)
-        })
-        .await
+        let changed = |mut state| {
+            work(&mut state);
+            state
+        };
+        self.then(changed).await
     }
 
     /// Computes the result.
@@ -98,12 +130,7 @@ impl<S: Send + 'static> Analysis<S> {
         self,
         answer: impl FnOnce(S) -> T + Send + 'static,
     ) -> Result<T, PortError> {
-        offloaded(move || {
-            let answer = answer(self.gathered);
-            drop(self.slot);
-            Ok(answer)
-        })
-        .await
+        Ok(self.then(answer).await?.gathered)
     }
 }
 

@@ -4,10 +4,10 @@
 
 mod access;
 mod admin;
+mod ask;
 mod cluster;
 mod cold;
 mod connection;
-mod cost;
 mod doctor;
 mod dry_run;
 mod error;
@@ -33,7 +33,7 @@ use crate::limits::{CONNECTION_WINDOW_BYTES, MAX_QUERY_TIMEOUT_MS, STREAM_WINDOW
 use error::innermost;
 use transport::Transport;
 
-pub use cost::CostParameters;
+pub use crate::operations::CostParameters;
 pub use doctor::DoctorParameters;
 pub use error::ClientError;
 pub use export::ExportReply;

@@ -1,12 +1,13 @@
 //! The parts of `GET /v1/traces/differences` that name causes. Each `query` is the search as TraceQL, narrowed to the
 //! traces of the finding; it is null if no query can say that.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::input::time::Instant;
 
 /// A root operation of selected traces.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SelectedOperation {
     /// The service; empty for the traces without a root.
     pub service: String,
@@ -21,7 +22,7 @@ pub struct SelectedOperation {
 }
 
 /// The selected traces that failed first in the same way.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FailureGroup {
     /// The service of the span that failed first.
@@ -46,7 +47,7 @@ pub struct FailureGroup {
 }
 
 /// A call that traces of one root operation make many times.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RepeatedCall {
     /// The service of the root.
@@ -76,7 +77,7 @@ pub struct RepeatedCall {
 }
 
 /// A span that shows a finding.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExampleSpan {
     /// 32 hexadecimal digits.

@@ -1,5 +1,6 @@
 //! JSON bodies about the cold tier.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use spandrel_model::cold;
 
@@ -159,13 +160,14 @@ pub struct NodeStorage {
 }
 
 /// The work of a query in the cold tier.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ColdReads {
     /// The archives that the query has looked into.
     pub archives: u64,
     /// Its requests to the store. Restored and cached archives need none.
     pub requests: u64,
     /// The bytes of these requests.
+    #[schemars(with = "String")]
     #[serde(with = "decimal")]
     pub bytes: u64,
 }

@@ -1,12 +1,13 @@
 //! The JSON body of a comparison of two traces.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::FailedSpan;
 use crate::input::time::Instant;
 
 /// `GET /v1/traces/compare`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TraceComparison {
     /// The first trace.
@@ -22,7 +23,7 @@ pub struct TraceComparison {
 }
 
 /// One of the traces.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ComparedTrace {
     /// 32 hexadecimal digits.
@@ -48,7 +49,7 @@ pub struct ComparedTrace {
 }
 
 /// Spans with the same service, name and kind below the same operations.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ComparedRow {
     /// Levels below the root.
@@ -66,7 +67,7 @@ pub struct ComparedRow {
 }
 
 /// The spans of a row in one of the traces.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OperationTotals {
     /// Number of spans.

@@ -1,11 +1,12 @@
 //! The body of the answer about a tenant's cost.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Receipt;
 
 /// `GET /v1/cost`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct CostResponse {
@@ -28,7 +29,7 @@ pub struct CostResponse {
 }
 
 /// The cost of the spans with one value of a field, or of the attributes with one key.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct CostRow {
     /// The key, or the value as the label of a series has it. It is null for the spans that lack the field.
@@ -39,7 +40,7 @@ pub struct CostRow {
 }
 
 /// Kept spans and their bytes. Each span counts once, without the weight of its sample and without replicas.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct CostAmount {

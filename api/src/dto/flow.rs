@@ -1,12 +1,13 @@
 //! The JSON body of a flow: traces that links join.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Receipt;
 use crate::input::time::Instant;
 
 /// `GET /v1/traces/{traceId}/flow`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct FlowResponse {
@@ -21,7 +22,7 @@ pub struct FlowResponse {
 }
 
 /// A trace of a flow. An absent one has only its id, its distance and its state.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct FlowTrace {
@@ -34,7 +35,7 @@ pub struct FlowTrace {
     /// Service of the root span, or of the earliest span if there is no root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_service: Option<String>,
-    /// Name of that span.
+    /// Name of the root span, or of the earliest span if there is no root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_operation: Option<String>,
     /// Whether the earliest span stands in for the root, because every span has a parent.
@@ -52,7 +53,7 @@ pub struct FlowTrace {
 }
 
 /// A link between two traces of a flow, or a consumer whose parent is a producer.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Handover {
@@ -69,8 +70,8 @@ pub struct Handover {
     pub wait_ms: Option<f64>,
 }
 
-/// One end of a [`Handover`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// One end of a handover.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct HandoverSpan {

@@ -18,6 +18,7 @@ mod survey;
 mod tenants;
 
 use opentelemetry_proto::tonic::trace::v1::TracesData;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_with_decimal as decimal;
 
@@ -84,14 +85,14 @@ mod serde_with_decimal {
 }
 
 /// `{"error":{...}}`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
     /// The error.
     pub error: ErrorDetail,
 }
 
 /// An error, for programs and for humans.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ErrorDetail {
     /// A stable lowercase word for programs.
@@ -124,7 +125,7 @@ pub struct ErrorDetail {
 }
 
 /// The decision about a trace.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Decision {
     /// `keep` or `drop`.
@@ -148,7 +149,7 @@ pub struct Decision {
 }
 
 /// A part of the queried data that could not be read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MissingPart {
     /// The node that did not answer.
@@ -164,7 +165,7 @@ pub struct MissingPart {
 }
 
 /// The times and nodes that a response covers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Receipt {
     /// True when everything in the range was inspected.
@@ -179,9 +180,11 @@ pub struct Receipt {
     pub missing: Vec<MissingPart>,
     /// Spans that were read.
     #[serde(with = "decimal")]
+    #[schemars(with = "String")]
     pub inspected_spans: u64,
     /// Bytes read.
     #[serde(with = "decimal")]
+    #[schemars(with = "String")]
     pub inspected_bytes: u64,
     /// The reads of the cold tier; absent if no archive was in range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -198,7 +201,7 @@ pub struct Receipt {
 pub const MAY_LACK_DROPS: &str = "a trace may lack spans that were dropped before a late one kept it, because a node has not answered or runs 0.2";
 
 /// `GET /v1/traces/{traceId}` without the spans.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TraceHead {
     /// 32 hexadecimal digits.
@@ -227,7 +230,7 @@ pub struct TraceHead {
 
 /// The times of a trace as decisions and searches count them: for these, a time that is more than a day ahead is the
 /// time of receipt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TraceExtent {
     /// The earliest start.
     pub start: Instant,
@@ -241,18 +244,19 @@ fn is_zero(count: &u32) -> bool {
 }
 
 /// `GET /v1/traces/{traceId}`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TraceResponse {
     /// Everything except the spans.
     #[serde(flatten)]
     pub head: TraceHead,
     /// The spans, as OTLP JSON.
+    #[schemars(with = "NamedValues")]
     pub trace: TracesData,
 }
 
 /// `GET /v1/traces/id`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NamedTrace {
     /// 32 hexadecimal digits; null when the text contains no trace id.
@@ -260,7 +264,7 @@ pub struct NamedTrace {
 }
 
 /// `POST /v1/traces/{traceId}/promote`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PromoteResponse {
     /// 32 hexadecimal digits.
@@ -270,7 +274,7 @@ pub struct PromoteResponse {
 }
 
 /// One trace of `GET /v1/traces/search`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FoundTrace {
     /// 32 hexadecimal digits.
@@ -322,7 +326,7 @@ fn certain() -> f64 {
 }
 
 /// The span in which a trace failed first.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FailedSpan {
     /// 16 hexadecimal digits.
@@ -345,7 +349,7 @@ pub struct FailedSpan {
 }
 
 /// `GET /v1/traces/search`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SearchResponse {
     /// Newest start first, then by trace id. Kept traces are sorted by the start that was known at the decision.
@@ -366,7 +370,7 @@ pub struct SearchResponse {
 }
 
 /// `GET /v1/services`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServicesResponse {
     /// Sorted.
     pub services: Vec<String>,
@@ -375,7 +379,7 @@ pub struct ServicesResponse {
 }
 
 /// An operation of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Operation {
     /// The span's name.
     pub name: String,
@@ -384,7 +388,7 @@ pub struct Operation {
 }
 
 /// `GET /v1/services/{service}/operations`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OperationsResponse {
     /// Sorted.
     pub operations: Vec<Operation>,
@@ -393,18 +397,18 @@ pub struct OperationsResponse {
 }
 
 /// An attribute key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Tag {
     /// The key.
     pub key: String,
-    /// `span` or `resource`.
+    /// `span`, `resource`, `event`, `link` or `instrumentation`.
     pub scope: String,
     /// Whether the key is one of the search index now; a search for any other one reads spans.
     pub indexed: bool,
 }
 
 /// `GET /v1/tags`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TagsResponse {
     /// Sorted.
     pub tags: Vec<Tag>,
@@ -413,7 +417,7 @@ pub struct TagsResponse {
 }
 
 /// A value of an attribute.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TagValue {
     /// The value as text.
     pub value: String,
@@ -422,7 +426,7 @@ pub struct TagValue {
 }
 
 /// `GET /v1/tags/{key}/values`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TagValuesResponse {
     /// Sorted.
     pub values: Vec<TagValue>,

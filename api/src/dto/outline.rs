@@ -1,13 +1,14 @@
 //! The JSON body of an outline. It has a column for each field, because browsers parse arrays of numbers several times
 //! faster than an object for each span.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::TraceHead;
 use crate::input::time::Instant;
 
 /// `GET /v1/traces/{traceId}/outline`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct AnnotatedOutline {
@@ -26,7 +27,7 @@ pub struct AnnotatedOutline {
 }
 
 /// A failed span from which its request has recovered.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct RecoveredRow {
     /// Its row.
@@ -36,7 +37,7 @@ pub struct RecoveredRow {
 }
 
 /// An outline without its annotations. The same response can be read as this type.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TraceOutline {
     /// The state of the trace and its decision. `spanCount` is the number of spans that were read.
@@ -76,7 +77,7 @@ pub struct TraceOutline {
 }
 
 /// A long time in which no span runs, neither by the clients' clocks nor by aligned ones.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct OutlineGap {
@@ -95,7 +96,7 @@ pub struct OutlineGap {
 }
 
 /// The span in which the error that ended the request began.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FirstErrorRow {
     /// Its row.
@@ -111,7 +112,7 @@ pub struct FirstErrorRow {
 }
 
 /// Segments of the critical path.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SegmentColumns {
     /// The row. Segments of rows below a fold refer to the fold.
@@ -123,7 +124,7 @@ pub struct SegmentColumns {
 }
 
 /// Groups of similar siblings.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FoldColumns {
     /// The row of the group.
@@ -135,7 +136,7 @@ pub struct FoldColumns {
 }
 
 /// The columns. Each has one entry per row.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RowColumns {
     /// 16 hexadecimal digits per row, concatenated: the id of the span or of the missing parent, or zeros for a fold.
@@ -155,7 +156,8 @@ pub struct RowColumns {
     pub name: Vec<i64>,
     /// OTLP's number, 0 to 5.
     pub kind: Vec<u8>,
-    /// A sum of [`RowFlag`] values.
+    /// A sum of 1 (failed), 2 (missing parent), 4 (fold), 8 (cycle), 16 (ends before it starts), 32 (events), 64 (links) and
+    /// 128 (starts before its parent).
     pub flags: Vec<u8>,
     /// Nanoseconds to add to the start to align clocks; empty when all clocks agree.
     pub clock_nanos: Vec<i64>,
@@ -184,7 +186,7 @@ pub enum RowFlag {
 }
 
 /// `GET /v1/traces/{traceId}/find`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FoundSpans {
     /// Ids of 16 hexadecimal digits.

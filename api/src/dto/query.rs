@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Receipt;
@@ -12,7 +13,7 @@ use crate::input::time::Instant;
 pub type NamedValues = BTreeMap<String, serde_json::Value>;
 
 /// A set of spans that a query has left of a trace.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct SpanSet {
     /// The number of all its spans.
@@ -23,8 +24,8 @@ pub struct SpanSet {
     pub spans: Vec<MatchedSpan>,
 }
 
-/// A span of a [`SpanSet`].
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+/// A span of a set.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct MatchedSpan {
@@ -45,7 +46,7 @@ pub struct MatchedSpan {
 }
 
 /// The query that a hint proposes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Suggestion {
     /// The hint, as it is among the hints.
@@ -55,7 +56,7 @@ pub struct Suggestion {
 }
 
 /// `GET /v1/query/series`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct SeriesResponse {
@@ -82,7 +83,7 @@ pub struct SeriesResponse {
 }
 
 /// One time series.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Series {
     /// The values of the fields of `by`, and labels such as `p`.
@@ -94,7 +95,7 @@ pub struct Series {
 }
 
 /// The value of the spans that start in the step before a time.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Sample {
     /// The end of the step, inclusive.
@@ -104,7 +105,7 @@ pub struct Sample {
 }
 
 /// A span that counts for a series.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Exemplar {
@@ -119,7 +120,7 @@ pub struct Exemplar {
 }
 
 /// `GET /v1/query/read`: what a typed text means.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Reading {
@@ -139,7 +140,7 @@ pub struct Reading {
 }
 
 /// `GET /v1/query/complete`. Positions count UTF-16 code units.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Completions {
@@ -157,7 +158,7 @@ pub struct Completions {
 }
 
 /// A text that may stand at the cursor.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct CompletionItem {
     /// Ready to insert, with its quotes.
@@ -167,7 +168,7 @@ pub struct CompletionItem {
 }
 
 /// A fault in a query. Positions count UTF-16 code units.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct QueryFault {
     /// A human-readable sentence.

@@ -2,13 +2,14 @@
 //!
 //! Counts are numbers, not decimal strings: they stay far below 2^53.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Receipt;
 use crate::input::time::Instant;
 
 /// `GET /v1/services/statistics`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct StatisticsResponse {
@@ -31,7 +32,7 @@ pub struct StatisticsResponse {
 }
 
 /// The spans of a service, or of a group within it. Fields that `by` does not name are absent.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct StatisticsSeries {
@@ -46,10 +47,10 @@ pub struct StatisticsSeries {
     /// The `service.version` of their resource; empty if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Its `service.namespace`, likewise.
+    /// The `service.namespace` of their resource; may be empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// Its `deployment.environment.name`, likewise.
+    /// The `deployment.environment.name` of their resource; may be empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
     /// The number of spans, at least 1.
@@ -71,8 +72,8 @@ pub struct StatisticsSeries {
     pub steps: Option<StatisticsSteps>,
 }
 
-/// The spans that took between `up_to_ms` / 2^(1/4) and `up_to_ms`.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+/// The spans that took between `upToMs` / 2^(1/4) and `upToMs`.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct DurationBucket {
@@ -83,7 +84,7 @@ pub struct DurationBucket {
 }
 
 /// The course of a series. Each list has one value for each step.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct StatisticsSteps {
@@ -96,7 +97,7 @@ pub struct StatisticsSteps {
 }
 
 /// `GET /v1/services/map`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct MapResponse {
@@ -114,7 +115,7 @@ pub struct MapResponse {
 }
 
 /// A service, or something that calls one or that one calls.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct MapNode {
     /// `user`, `unknown`, or the type, a colon and the name with all that tells it from others.
@@ -126,7 +127,7 @@ pub struct MapNode {
     /// The namespace of a service, if `by` names it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// The environment of a service or a queue, likewise.
+    /// The environment of a service or a queue, if `by` names it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,
     /// The parts of its address that tell it from others of its name, such as `@cache.internal` or `:8443`.
@@ -139,7 +140,7 @@ pub struct MapNode {
 }
 
 /// The calls from one node to another, or to itself.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct MapEdge {

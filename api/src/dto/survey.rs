@@ -1,12 +1,13 @@
 //! JSON bodies that summarise many traces.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FailureGroup, Receipt, RepeatedCall, SelectedOperation};
 use crate::input::time::Instant;
 
 /// `GET /v1/traces/distribution`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DistributionResponse {
     /// The start of the first column.
@@ -32,7 +33,7 @@ pub struct DistributionResponse {
 }
 
 /// `GET /v1/traces/differences`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DifferencesResponse {
     /// The traces that `selected` names.
@@ -67,7 +68,7 @@ pub struct DifferencesResponse {
 }
 
 /// One side of a comparison.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ComparedTraces {
     /// Number of traces; an estimate when not all were kept.
     pub traces: u64,
@@ -76,7 +77,7 @@ pub struct ComparedTraces {
 }
 
 /// An attribute that is more frequent in the selected traces than in the others.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DifferingAttribute {
     /// Its key.
@@ -104,7 +105,7 @@ pub struct DifferingAttribute {
 }
 
 /// `GET /v1/sampling/outcomes`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OutcomesResponse {
     /// The traces that each policy has kept, by its name.
@@ -118,7 +119,7 @@ pub struct OutcomesResponse {
 }
 
 /// The traces that a policy has kept.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PolicyOutcome {
     /// Its name.
     pub policy: String,
@@ -133,7 +134,7 @@ pub struct PolicyOutcome {
 }
 
 /// The dropped traces.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DroppedTraces {
     /// Traces.
@@ -145,7 +146,7 @@ pub struct DroppedTraces {
 }
 
 /// The traces that one policy has dropped.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PolicyDrops {
     /// Its name.
     pub policy: String,

@@ -4,10 +4,9 @@ use tonic::Request;
 
 use super::Queries;
 use super::input::{given, range};
-use crate::analysis::doctor::diagnose;
-use crate::input::doctor::DoctorInput;
 use crate::input::query::RangeInput;
-use crate::input::time::now;
+use crate::operations::Operation;
+use crate::operations::doctor::Doctor;
 use crate::server::error::ApiError;
 use crate::wire::proto;
 use crate::wire::query::converted;
@@ -19,7 +18,7 @@ impl Queries {
     ) -> Result<proto::DiagnoseResponse, ApiError> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
         let message = request.into_inner();
-        let input = DoctorInput {
+        let input = Doctor {
             range: RangeInput {
                 last: given(message.last_nanos),
                 ..range(message.from_unix_nano, message.to_unix_nano)
@@ -29,9 +28,7 @@ impl Queries {
             limit: given(message.limit.into()),
             timeout_ms: given(message.timeout_ms),
         };
-        let request = input.into_request(tenant, now())?;
-        let (query, admin) = (self.ports.query.as_ref(), self.ports.admin.as_ref());
-        let found = diagnose(query, admin, &self.slots, &request).await?;
+        let found = input.run(&self.node, tenant).await?;
         Ok(proto::DiagnoseResponse {
             examined_traces: found.examined_traces,
             is_sample: found.is_sample,

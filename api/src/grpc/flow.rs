@@ -4,7 +4,9 @@ use tonic::Request;
 
 use super::Queries;
 use super::input::given;
-use crate::input::flow::FlowInput;
+use crate::operations::Operation;
+use crate::operations::flow::GetFlow;
+use crate::operations::trace::Fetch;
 use crate::server::error::ApiError;
 use crate::wire::proto;
 use crate::wire::query::converted;
@@ -16,15 +18,16 @@ impl Queries {
     ) -> Result<proto::GetFlowResponse, ApiError> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
         let message = request.into_inner();
-        let input = FlowInput {
+        let input = GetFlow {
+            trace: Fetch {
+                id: message.trace_id,
+            },
             depth: given(message.depth.into()),
             limit: given(message.limit.into()),
             include_dropped: message.include_dropped,
             timeout_ms: given(message.timeout_ms),
         };
-        let request = input.into_request(tenant, &message.trace_id)?;
-        let (query, admin) = (self.ports.query.as_ref(), self.ports.admin.as_ref());
-        let flow = self.flow_slots.flow(query, admin, &request).await?;
+        let flow = input.run(&self.node, tenant).await?;
         Ok(proto::GetFlowResponse {
             traces: converted(flow.traces),
             handovers: converted(flow.handovers),

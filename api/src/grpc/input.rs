@@ -5,6 +5,7 @@ use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::SearchOrder;
 
 use crate::input::conditions::Conditions;
+use crate::input::declared::Declared;
 use crate::input::error::InputError;
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, SearchInput};
@@ -43,7 +44,7 @@ pub(super) fn search(message: proto::SearchTracesRequest) -> Result<SearchInput,
         order,
         include_dropped: message.include_dropped,
         spans_per_set: message.spans_per_set.map(Into::into),
-        without_hints: message.without_hints,
+        hints: Some(!message.without_hints),
         timeout_ms: given(message.timeout_ms),
     })
 }

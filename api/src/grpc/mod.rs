@@ -7,7 +7,6 @@ mod services;
 
 use std::future::ready;
 use std::pin::Pin;
-use std::sync::Arc;
 
 use axum::extract::State;
 use axum::routing::post;
@@ -19,22 +18,15 @@ use spandrel_model::tenancy::Right;
 use tonic::codegen::Service as _;
 use tonic::{Request, Response, Status};
 
-use crate::analysis::budget::{Budget, in_time};
 use crate::analysis::cuts::Cuts;
-use crate::analysis::flow::FlowSlots;
-use crate::analysis::read::lookup;
-use crate::analysis::search::{ResultPage, names};
-use crate::analysis::series::ExplainedSeries;
-use crate::analysis::slots::AnalysisSlots;
-use crate::analysis::words::resolve_search;
 use crate::input::query::NamesInput;
-use crate::input::time::now;
-use crate::input::trace_id::parse_id;
-use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, MAX_QUERY_MESSAGE_BYTES, SEARCH_LEVEL};
+use crate::limits::{MAX_QUERY_MESSAGE_BYTES, SEARCH_LEVEL};
+use crate::operations::search::Search;
+use crate::operations::trace::{Fetch, Promote};
+use crate::operations::{Backend, Operation, names};
 use crate::server::access::Routes;
 use crate::server::error::ApiError;
 use crate::server::pieces::{Pieces, Rendering};
-use crate::server::ports::Ports;
 use crate::server::tenant;
 use crate::wire::convert::state_to_proto;
 use crate::wire::proto::query_service_server::{QueryService, QueryServiceServer};
@@ -44,32 +36,26 @@ use crate::wire::query::converted;
 type Reply<T> = Result<Response<T>, Status>;
 type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The route of all calls. HTTP has the same slots, so that their limits hold for the node.
-pub(crate) fn routes(slots: AnalysisSlots, flow_slots: FlowSlots) -> Routes<Arc<Ports>> {
-    let queries = post(move |State(ports), request: axum::extract::Request| {
-        let server = QueryServiceServer::new(Queries {
-            ports,
-            flow_slots,
-            slots,
-        });
+/// The route of all calls.
+pub(crate) fn routes() -> Routes<Backend> {
+    let queries = post(|State(node), request: axum::extract::Request| {
+        let server = QueryServiceServer::new(Queries { node });
         let mut server = server.max_decoding_message_size(MAX_QUERY_MESSAGE_BYTES);
         server.call(request)
     });
     Routes::new().add(Right::Read, "/spandrel.v1.QueryService/{rpc}", queries)
 }
 
-/// The service over the ports.
+/// Translates the calls to operations.
 struct Queries {
-    ports: Arc<Ports>,
-    flow_slots: FlowSlots,
-    slots: AnalysisSlots,
+    node: Backend,
 }
 
 impl Queries {
     fn tenant<T>(&self, request: &Request<T>, parameter: &str) -> Result<TenantId, ApiError> {
         // gRPC sends metadata as HTTP headers.
         let headers = request.metadata().clone().into_headers();
-        let tenant = tenant::from_headers(self.ports.ingest.as_ref(), &headers)?;
+        let tenant = tenant::from_headers(self.node.ports.ingest.as_ref(), &headers)?;
         let parameter = Some(parameter).filter(|parameter| !parameter.is_empty());
         tenant::check_parameter(&tenant, parameter)?;
         Ok(tenant)
@@ -88,8 +74,7 @@ impl Queries {
             limit: input::given(filter.limit.into()),
             prefix: filter.prefix,
         };
-        let request = input.into_request(tenant, kind, now())?;
-        Ok(names(self.ports.query.as_ref(), request).await?)
+        names::list(&self.node, tenant, kind, input).await
     }
 
     async fn open_trace(
@@ -97,8 +82,8 @@ impl Queries {
         request: Request<proto::GetTraceRequest>,
     ) -> Result<ReplyStream<proto::GetTraceResponse>, ApiError> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
-        let trace_id = parse_id(&request.get_ref().trace_id)?;
-        let mut answer = lookup(self.ports.query.as_ref(), &tenant, trace_id).await?;
+        let id = request.into_inner().trace_id;
+        let (trace_id, mut answer) = Fetch { id }.run(&self.node, tenant).await?;
         answer.count_spans().await?;
         let head = proto::TraceHead {
             trace_id: trace_id.to_string(),
@@ -130,18 +115,15 @@ impl Queries {
         request: Request<proto::SearchTracesRequest>,
     ) -> Result<ReplyStream<proto::SearchTracesResponse>, ApiError> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
-        let query = self.ports.query.as_ref();
-        let mut input = input::search(request.into_inner())?;
-        resolve_search(query, &tenant, &mut input).await?;
-        let without_hints = input.without_hints;
-        let search = input.into_newest_request(tenant, now())?;
-        let budget = Budget::new(search.timeout_ms);
-        let mut page = ResultPage::search(query, &search, budget).await?;
+        let without_hints = request.get_ref().without_hints;
+        let search = Search {
+            input: input::search(request.into_inner())?,
+            ..Search::default()
+        };
+        let (mut page, search, _) = search.page(&self.node, tenant).await?;
         if without_hints {
             // The `export` of 0.2 fails on any missing part. The page's own hint still names the expired drops.
             page.receipt.accept_expired_drops();
-        } else {
-            page.add_hints(query, &search, None, budget).await;
         }
         let end = proto::SearchEnd {
             query: search.filter.query.to_string(),
@@ -169,7 +151,7 @@ impl Queries {
     ) -> Result<ReplyStream<proto::QuerySeriesResponse>, ApiError> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
         let input = input::series(request.into_inner())?;
-        let found = ExplainedSeries::compute(self.ports.query.as_ref(), tenant, input).await?;
+        let found = input.run(&self.node, tenant).await?;
         let end = proto::SeriesEnd {
             step_nanos: found.step,
             running_from_unix_nano: found.running_from.map(|from| from.0.0),
@@ -322,9 +304,10 @@ impl QueryService for Queries {
         let promoted = async {
             let message = request.get_ref();
             let tenant = self.tenant(&request, &message.tenant)?;
-            let trace_id = parse_id(&message.trace_id)?;
-            let promoted = self.ports.query.promote(&tenant, trace_id);
-            let decision = in_time(DEFAULT_QUERY_TIMEOUT_MS, promoted).await?;
+            let trace = Fetch {
+                id: message.trace_id.clone(),
+            };
+            let (_, decision) = Promote { trace }.run(&self.node, tenant).await?;
             Ok(proto::PromoteTraceResponse {
                 decision: Some(decision.into()),
             })

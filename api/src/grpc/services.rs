@@ -5,9 +5,10 @@ use tonic::Request;
 
 use super::input::{given, range};
 use super::{Queries, ReplyStream};
-use crate::analysis::services::{self, map_response, statistics_response};
 use crate::analysis::slots::offloaded;
+use crate::dto::{MapResponse, StatisticsResponse};
 use crate::input::services::{MapInput, StatisticsInput};
+use crate::operations::Operation;
 use crate::server::error::ApiError;
 use crate::wire::proto::{self, get_statistics_response::Part};
 use crate::wire::query::converted;
@@ -31,9 +32,9 @@ impl Queries {
             limit: given(message.limit.into()),
             timeout_ms: given(message.timeout_ms),
         };
-        let found = services::statistics(self.ports.query.as_ref(), tenant, input).await?;
+        let found = input.run(&self.node, tenant).await?;
         let receipt = Some(found.receipt.clone().into());
-        let response = offloaded(|| Ok(statistics_response(found))).await?;
+        let response = offloaded(|| Ok(StatisticsResponse::from(found))).await?;
         let end = proto::StatisticsEnd {
             step_ms: response.step_ms,
             running_from_unix_nano: response.running_from.map(|from| from.0.0),
@@ -64,9 +65,9 @@ impl Queries {
             by: message.by,
             timeout_ms: given(message.timeout_ms),
         };
-        let found = services::map(self.ports.query.as_ref(), tenant, input).await?;
+        let found = input.run(&self.node, tenant).await?;
         let receipt = Some(found.receipt.clone().into());
-        let response = offloaded(|| Ok(map_response(found))).await?;
+        let response = offloaded(|| Ok(MapResponse::from(found))).await?;
         Ok(proto::GetServiceMapResponse {
             nodes: converted(response.nodes),
             edges: converted(response.edges),

@@ -7,10 +7,11 @@ use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
 use spandrel_model::query::{Field, Join, Metrics, MetricsQuery, Spansets, Statement, Value};
 use spandrel_model::traceql;
 
+use crate::input::declared::{self, Declared, Kind};
 use crate::input::error::InputError;
 use crate::input::parameters::Parameters;
 use crate::input::query::check_text;
-use crate::input::search_text::read_text;
+use crate::input::search_text::{is_query, read_text};
 use crate::input::tag::{KINDS, STATUSES, read_tag};
 use crate::input::time::ms_to_nanos;
 use crate::input::trace_id::parse_trace_id;
@@ -45,7 +46,8 @@ pub(crate) enum Bound {
 /// A parameter that is a condition.
 pub(super) struct Parameter {
     pub(super) name: &'static str,
-    is_repeatable: bool,
+    kind: Kind,
+    about: &'static str,
     read: Reader,
 }
 
@@ -54,45 +56,88 @@ type Reader = fn(&str, &str) -> Result<Condition, PortError>;
 
 /// The native conditions, in the order in which a query shows them.
 pub(super) const PARAMETERS: [Parameter; 13] = [
-    repeatable("service", |_, text| Ok(Condition::Service(text.to_owned()))),
-    single("operation", |_, text| {
+    parameter(
+        "service",
+        Kind::Texts,
+        "A service that occurs in the trace.",
+        |_, text| Ok(Condition::Service(text.to_owned())),
+    ),
+    parameter("operation", Kind::Text, "The name of a span.", |_, text| {
         Ok(Test::Operation(text.to_owned()).into())
     }),
-    single("status", status),
-    repeatable("tag", |_, text| read_tag(text).map(Condition::Span)),
-    repeatable("value", |_, text| Ok(Test::Value(text.to_owned()).into())),
-    repeatable("exists", |_, text| Ok(Test::Exists(text.to_owned()).into())),
-    repeatable("contains", |_, text| {
-        Ok(Test::Contains(text.to_owned()).into())
-    }),
-    single("linkedTo", linked_to),
-    single("kind", kind),
-    single("minSpanDurationMs", |name, text| {
-        duration(Bound::SpanMin, name, text)
-    }),
-    single("maxSpanDurationMs", |name, text| {
-        duration(Bound::SpanMax, name, text)
-    }),
-    single("minDurationMs", |name, text| {
-        duration(Bound::TraceMin, name, text)
-    }),
-    single("maxDurationMs", |name, text| {
-        duration(Bound::TraceMax, name, text)
-    }),
+    parameter(
+        "status",
+        Kind::Choice(&["error", "ok", "unset"]),
+        "The status of a span.",
+        status,
+    ),
+    parameter(
+        "tag",
+        Kind::Texts,
+        "A condition on an attribute, such as `order.id=7c1f`, `region!=south` or `size>=500`.",
+        |_, text| read_tag(text).map(Condition::Span),
+    ),
+    parameter(
+        "value",
+        Kind::Texts,
+        "The value of any attribute.",
+        |_, text| Ok(Test::Value(text.to_owned()).into()),
+    ),
+    parameter(
+        "exists",
+        Kind::Texts,
+        "The key of an attribute.",
+        |_, text| Ok(Test::Exists(text.to_owned()).into()),
+    ),
+    parameter(
+        "contains",
+        Kind::Texts,
+        "A part of a span's name, status message, events or attribute values, in any letter case.",
+        |_, text| Ok(Test::Contains(text.to_owned()).into()),
+    ),
+    parameter(
+        "linkedTo",
+        Kind::Text,
+        "The id of a trace to which a span has a link.",
+        linked_to,
+    ),
+    parameter(
+        "kind",
+        Kind::Choice(&["server", "client", "internal", "producer", "consumer"]),
+        "The kind of a span.",
+        kind,
+    ),
+    parameter(
+        "minSpanDurationMs",
+        Kind::Number,
+        "The least duration of a span.",
+        |name, text| duration(Bound::SpanMin, name, text),
+    ),
+    parameter(
+        "maxSpanDurationMs",
+        Kind::Number,
+        "Its greatest duration.",
+        |name, text| duration(Bound::SpanMax, name, text),
+    ),
+    parameter(
+        "minDurationMs",
+        Kind::Number,
+        "The least duration of the trace.",
+        |name, text| duration(Bound::TraceMin, name, text),
+    ),
+    parameter(
+        "maxDurationMs",
+        Kind::Number,
+        "Its greatest duration.",
+        |name, text| duration(Bound::TraceMax, name, text),
+    ),
 ];
 
-const fn single(name: &'static str, read: Reader) -> Parameter {
+const fn parameter(name: &'static str, kind: Kind, about: &'static str, read: Reader) -> Parameter {
     Parameter {
         name,
-        is_repeatable: false,
-        read,
-    }
-}
-
-const fn repeatable(name: &'static str, read: Reader) -> Parameter {
-    Parameter {
-        name,
-        is_repeatable: true,
+        kind,
+        about,
         read,
     }
 }
@@ -106,7 +151,7 @@ impl Parameter {
 
     fn take(&self, parameters: &mut Parameters) -> Result<Vec<Condition>, PortError> {
         let name = self.name;
-        let texts = if self.is_repeatable {
+        let texts = if matches!(self.kind, Kind::Texts) {
             parameters.many(name)
         } else {
             Vec::from_iter(parameters.one(name)?)
@@ -163,15 +208,38 @@ pub(crate) struct Conditions {
     pub(crate) list: Vec<Condition>,
     /// Whether `q` or `text` was given. Then a search shows the matching spans by default.
     pub(crate) has_query: bool,
+    /// Whether `text` is a whole query, and not conditions or words.
+    pub(crate) text_is_query: bool,
 }
 
-impl Conditions {
+impl Declared for Conditions {
+    fn parameters() -> Vec<declared::Parameter> {
+        let typed = [
+            (
+                "q",
+                Kind::Text,
+                "TraceQL of up to 8 KiB, which the other conditions narrow.",
+            ),
+            (
+                "text",
+                Kind::Text,
+                "What a person has typed: words, conditions, an id or a query.",
+            ),
+        ];
+        let all = typed
+            .into_iter()
+            .chain(PARAMETERS.map(|one| (one.name, one.kind, one.about)));
+        all.map(|(name, kind, about)| declared::Parameter::new(name, kind, about))
+            .collect()
+    }
+
     /// Takes `q`, `text` and the native conditions. A blank `q` or `text` is no condition, as an empty box is none.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, InputError> {
+    fn from_parameters(parameters: &mut Parameters) -> Result<Self, InputError> {
         let (query, text) = (parameters.one("q")?, parameters.one("text")?);
         let mut conditions = Self {
             list: Vec::new(),
             has_query: query.is_some() || text.is_some(),
+            text_is_query: text.as_deref().is_some_and(is_query),
         };
         if let Some(query) = query.filter(|query| !query.trim().is_empty()) {
             let parsed = traceql::parse(&query);
@@ -186,7 +254,9 @@ impl Conditions {
             .extend(read_text(&text.unwrap_or_default())?);
         Ok(conditions)
     }
+}
 
+impl Conditions {
     /// The query for traces.
     pub(crate) fn into_search(self) -> Result<Spansets, PortError> {
         match self.into_statement()? {

@@ -169,6 +169,7 @@ impl JaegerSearch {
         let conditions = Conditions {
             list,
             has_query: false,
+            text_is_query: false,
         };
         let (from, to) = range(parameters, version, now)?;
         Ok(Self {

@@ -1,11 +1,9 @@
 //! Parses and checks the text that people type: ids, times, conditions and cursors.
 
 pub(crate) mod conditions;
-pub(crate) mod cost;
 pub(crate) mod cursor;
-pub(crate) mod doctor;
+pub(crate) mod declared;
 pub(crate) mod error;
-pub(crate) mod flow;
 pub(crate) mod jaeger;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod oracle;

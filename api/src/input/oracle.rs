@@ -4,7 +4,7 @@
 // The checks report by panicking, also outside of tests.
 #![allow(clippy::unwrap_used)]
 
-use spandrel_model::error::{ErrorClass, PortError};
+use spandrel_model::error::ErrorClass;
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_EXEMPLARS, MAX_SEARCH_LIMIT};
 use spandrel_model::query::Statement;
@@ -18,6 +18,7 @@ use spandrel_model::traceql;
 
 use crate::input::conditions::Conditions;
 use crate::input::cursor::PageCursor;
+use crate::input::declared::Declared;
 use crate::input::error::InputError;
 use crate::input::jaeger::{JaegerSearch, V1, V3};
 use crate::input::parameters::Parameters;
@@ -141,9 +142,9 @@ fn search(query: &str) -> Result<SearchRequest, InputError> {
     Ok(input.into_request(TenantId::default(), NOW)?)
 }
 
-fn statistics(query: &str) -> Result<StatisticsRequest, PortError> {
+fn statistics(query: &str) -> Result<StatisticsRequest, InputError> {
     let input = StatisticsInput::from_parameters(&mut Parameters::parse(Some(query))?)?;
-    input.into_request(TenantId::default(), NOW)
+    Ok(input.into_request(TenantId::default(), NOW)?)
 }
 
 fn series(query: &str) -> Result<SeriesRequest, InputError> {
@@ -152,10 +153,10 @@ fn series(query: &str) -> Result<SeriesRequest, InputError> {
     Ok(input.into_request(TenantId::default(), NOW)?)
 }
 
-fn names(query: &str, kind: NamesKind) -> Result<NamesRequest, PortError> {
+fn names(query: &str, kind: NamesKind) -> Result<NamesRequest, InputError> {
     let mut parameters = Parameters::parse(Some(query))?;
     let input = NamesInput::from_parameters(&mut parameters)?;
-    input.into_request(TenantId::default(), kind, NOW)
+    Ok(input.into_request(TenantId::default(), kind, NOW)?)
 }
 
 fn check_search(request: &SearchRequest) {

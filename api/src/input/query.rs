@@ -1,5 +1,7 @@
 //! Unchecked input of searches and name listings, by HTTP or gRPC, and its conversion to requests of the port.
 
+use std::time::Duration;
+
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::{MAX_SEARCH_LIMIT, MAX_TIME_AHEAD_NANOS};
@@ -9,7 +11,7 @@ use spandrel_model::search::{
 
 use crate::input::conditions::Conditions;
 use crate::input::cursor::PageCursor;
-use crate::input::error::InputError;
+use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::parameters::Parameters;
 use crate::input::time::format_instant;
 use crate::limits::{
@@ -19,8 +21,8 @@ use crate::limits::{
 };
 
 /// Takes the parameter `order`.
-fn order(parameters: &mut Parameters) -> Result<SearchOrder, PortError> {
-    match parameters.one("order")?.as_deref() {
+fn order(parameters: &mut Parameters, name: &str) -> Result<SearchOrder, PortError> {
+    match parameters.one(name)?.as_deref() {
         None | Some("newest") => Ok(SearchOrder::Newest),
         Some("slowest") => Ok(SearchOrder::Slowest),
         Some(_) => Err(PortError::invalid(
@@ -30,23 +32,28 @@ fn order(parameters: &mut Parameters) -> Result<SearchOrder, PortError> {
     }
 }
 
-/// An unchecked range of time.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct RangeInput {
-    /// Its length in nanoseconds, used when `from` is absent.
-    pub(crate) last: Option<u64>,
-    pub(crate) from: Option<UnixNanos>,
-    pub(crate) to: Option<UnixNanos>,
+declare! {
+    /// An unchecked range of time.
+    pub(crate) struct RangeInput {
+        /// The start of the range: RFC 3339, unix time, or such as `2h ago`.
+        from: Option<UnixNanos> = "from", Kind::Time;
+        /// The end of the range, exclusive; now unless stated otherwise.
+        to: Option<UnixNanos> = "to", Kind::Time;
+        /// The length of the range without `from`, such as `15m`; an hour unless stated otherwise.
+        last: Option<u64> = "last", Kind::Period, Parameters::period;
+    }
 }
 
+impl Copy for RangeInput {}
+
 impl RangeInput {
-    /// From the parameters `last`, `from` and `to`.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
-        Ok(Self {
-            last: parameters.period("last")?,
-            from: parameters.instant("from")?,
-            to: parameters.instant("to")?,
-        })
+    /// From the fields of a public operation. Its own `last` is in nanoseconds.
+    pub(crate) fn new(
+        last: Option<Duration>,
+        (from, to): (Option<UnixNanos>, Option<UnixNanos>),
+    ) -> Self {
+        let last = last.map(|last| u64::try_from(last.as_nanos()).unwrap_or(u64::MAX));
+        Self { last, from, to }
     }
 
     /// Says that a parameter has no effect.
@@ -75,37 +82,30 @@ impl RangeInput {
     }
 }
 
-/// The unchecked input of a search.
-#[derive(Debug, Default)]
-pub(crate) struct SearchInput {
-    pub(crate) conditions: Conditions,
-    pub(crate) range: RangeInput,
-    pub(crate) limit: Option<u64>,
-    pub(crate) cursor: Option<String>,
-    pub(crate) order: SearchOrder,
-    pub(crate) include_dropped: bool,
-    pub(crate) spans_per_set: Option<u64>,
-    /// Ask no further questions to explain a small result.
-    pub(crate) without_hints: bool,
-    pub(crate) timeout_ms: Option<u64>,
+declare! {
+    /// The unchecked input of a search.
+    pub(crate) struct SearchInput {
+        conditions: Conditions;
+        range: RangeInput;
+        /// The most traces of a page.
+        limit: Option<u64> = "limit", Kind::rows(1, MAX_SEARCH_LIMIT, DEFAULT_SEARCH_LIMIT);
+        /// `nextCursor` of the page before, with the same conditions and `order`.
+        cursor: Option<String> = "cursor", Kind::Text;
+        /// By default `newest`.
+        order: SearchOrder = "order", Kind::Choice(&["newest", "slowest"]), order;
+        /// Adds dropped traces from the newest 1 GiB of the journal. The receipt names a part of the range whose dropped
+        /// traces have expired.
+        include_dropped: bool = "include", Kind::Choice(&["dropped"]), includes_dropped;
+        /// The spans that `spanSets` shows of each set; by default 3 with `q` or `text`, and otherwise none.
+        spans_per_set: Option<u64> = "spss", Kind::Integer(0, MAX_SHOWN_SPANS as u64, None);
+        /// `false` spares the further searches that explain a small result.
+        hints: Option<bool> = "hints", Kind::Flag;
+        /// The time limit in milliseconds.
+        timeout_ms: Option<u64> = "timeoutMs", TIMEOUT;
+    }
 }
 
 impl SearchInput {
-    /// From the parameters of `GET /v1/traces/search`.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, InputError> {
-        Ok(Self {
-            conditions: Conditions::from_parameters(parameters)?,
-            range: RangeInput::from_parameters(parameters)?,
-            limit: parameters.number("limit")?,
-            cursor: parameters.one("cursor")?,
-            order: order(parameters)?,
-            include_dropped: includes_dropped(parameters)?,
-            spans_per_set: parameters.number("spss")?,
-            without_hints: parameters.flag("hints")? == Some(false),
-            timeout_ms: parameters.number("timeoutMs")?,
-        })
-    }
-
     /// The range, which a later page has from its cursor.
     pub(crate) fn paged_range(&self) -> Result<RangeInput, PortError> {
         let cursor = self.page_cursor()?;
@@ -168,8 +168,8 @@ impl SearchInput {
 }
 
 /// Takes the parameter `include`.
-pub(super) fn includes_dropped(parameters: &mut Parameters) -> Result<bool, PortError> {
-    match parameters.one("include")?.as_deref() {
+pub(crate) fn includes_dropped(parameters: &mut Parameters, name: &str) -> Result<bool, PortError> {
+    match parameters.one(name)?.as_deref() {
         None => Ok(false),
         Some("dropped") => Ok(true),
         Some(_) => Err(PortError::invalid(
@@ -197,24 +197,18 @@ pub(crate) fn next_cursor(
     })
 }
 
-/// The unchecked input of a name listing.
-#[derive(Debug, Default)]
-pub(crate) struct NamesInput {
-    pub(crate) range: RangeInput,
-    pub(crate) limit: Option<u64>,
-    pub(crate) prefix: String,
+declare! {
+    /// The unchecked input of a name listing.
+    pub(crate) struct NamesInput {
+        range: RangeInput;
+        /// The most names.
+        limit: Option<u64> = "limit", Kind::rows(1, MAX_NAMES_LIMIT, DEFAULT_NAMES_LIMIT);
+        /// Only names that begin with this.
+        prefix: String = "prefix", Kind::Text;
+    }
 }
 
 impl NamesInput {
-    /// From the parameters that all name listings share.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
-        Ok(Self {
-            range: RangeInput::from_parameters(parameters)?,
-            limit: parameters.number("limit")?,
-            prefix: parameters.one("prefix")?.unwrap_or_default(),
-        })
-    }
-
     /// Checks the input.
     pub(crate) fn into_request(
         self,
@@ -244,12 +238,12 @@ impl NamesInput {
     }
 }
 
-pub(super) fn limit(given: Option<u64>, default: usize, most: usize) -> Result<usize, PortError> {
+pub(crate) fn limit(given: Option<u64>, default: usize, most: usize) -> Result<usize, PortError> {
     let limit = in_range("limit", given.unwrap_or(default as u64), most as u64)?;
     Ok(usize::try_from(limit).unwrap_or(most))
 }
 
-pub(super) fn in_range(field: &str, value: u64, most: u64) -> Result<u64, PortError> {
+pub(crate) fn in_range(field: &str, value: u64, most: u64) -> Result<u64, PortError> {
     if (1..=most).contains(&value) {
         return Ok(value);
     }
@@ -258,7 +252,7 @@ pub(super) fn in_range(field: &str, value: u64, most: u64) -> Result<u64, PortEr
 }
 
 /// Checks a count that may be 0.
-pub(super) fn at_most(field: &str, value: u64, most: usize) -> Result<usize, PortError> {
+pub(crate) fn at_most(field: &str, value: u64, most: usize) -> Result<usize, PortError> {
     let wrong = || {
         let message = format!("`{field}` must be 0 to {most}, got {value}");
         PortError::invalid(field, message).with_limit(most.to_string())
@@ -267,12 +261,12 @@ pub(super) fn at_most(field: &str, value: u64, most: usize) -> Result<usize, Por
     value.filter(|value| *value <= most).ok_or_else(wrong)
 }
 
-pub(super) fn timeout_ms(given: Option<u64>) -> Result<u64, PortError> {
+pub(crate) fn timeout_ms(given: Option<u64>) -> Result<u64, PortError> {
     let timeout_ms = given.unwrap_or(DEFAULT_QUERY_TIMEOUT_MS);
     in_range("timeoutMs", timeout_ms, MAX_QUERY_TIMEOUT_MS)
 }
 
-pub(super) fn check_text(field: &str, text: &str) -> Result<(), PortError> {
+pub(crate) fn check_text(field: &str, text: &str) -> Result<(), PortError> {
     match text.len() {
         0 => Err(PortError::invalid(
             field,

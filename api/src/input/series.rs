@@ -6,37 +6,29 @@ use spandrel_model::limits::MAX_EXEMPLARS;
 use spandrel_model::series::{SeriesRequest, Steps};
 
 use crate::input::conditions::Conditions;
-use crate::input::error::InputError;
+use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, at_most, timeout_ms};
 use crate::limits::DEFAULT_SERIES_EXEMPLARS;
 
-/// The unchecked input of a query for series.
-#[derive(Debug, Default)]
-pub(crate) struct SeriesInput {
-    pub(crate) conditions: Conditions,
-    pub(crate) range: RangeInput,
-    /// Nanoseconds between two samples.
-    pub(crate) step: Option<u64>,
-    /// One sample for the whole range.
-    pub(crate) is_instant: bool,
-    pub(crate) exemplars: Option<u64>,
-    pub(crate) timeout_ms: Option<u64>,
+declare! {
+    /// Computes the time series of a query such as `{ status = error } | rate() by (name)`. The other conditions narrow the
+    /// spans that it counts, and the range is that of their starts.
+    pub(crate) struct SeriesInput {
+        conditions: Conditions;
+        range: RangeInput;
+        /// The time between two samples; by default a 240th of the range, and at least a second.
+        step: Option<u64> = "step", Kind::Period, Parameters::period;
+        /// One sample for the whole range.
+        is_instant: bool = "instant", Kind::Flag;
+        /// The most exemplars of the answer.
+        exemplars: Option<u64> = "exemplars", Kind::rows(0, MAX_EXEMPLARS, DEFAULT_SERIES_EXEMPLARS);
+        /// The time limit in milliseconds.
+        timeout_ms: Option<u64> = "timeoutMs", TIMEOUT;
+    }
 }
 
 impl SeriesInput {
-    /// From the parameters of `GET /v1/query/series`.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, InputError> {
-        Ok(Self {
-            conditions: Conditions::from_parameters(parameters)?,
-            range: RangeInput::from_parameters(parameters)?,
-            step: parameters.period("step")?,
-            is_instant: parameters.flag("instant")?.unwrap_or(false),
-            exemplars: parameters.number("exemplars")?,
-            timeout_ms: parameters.number("timeoutMs")?,
-        })
-    }
-
     /// Checks the input.
     pub(crate) fn into_request(
         self,

@@ -9,6 +9,7 @@ use spandrel_model::services::{
     Grouping, KindFilter, MapRequest, Minute, Scoping, StatisticsRequest,
 };
 
+use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, check_text, limit, timeout_ms};
 use crate::limits::MAX_CONDITIONS;
@@ -23,43 +24,34 @@ const KINDS: [KindFilter; 7] = [
     KindFilter::Kind(SpanKind::Unspecified),
 ];
 
-/// The unchecked input of statistics.
-#[derive(Debug, Default)]
-pub(crate) struct StatisticsInput {
-    pub(crate) range: RangeInput,
-    pub(crate) services: Vec<String>,
-    pub(crate) kinds: Vec<String>,
-    pub(crate) operation: Option<String>,
-    pub(crate) namespace: Option<String>,
-    pub(crate) environment: Option<String>,
-    pub(crate) by: Vec<String>,
-    /// Nanoseconds of a step.
-    pub(crate) step: Option<u64>,
-    pub(crate) limit: Option<u64>,
-    pub(crate) timeout_ms: Option<u64>,
+declare! {
+    /// Adds up the calls, errors and durations of all spans before sampling, one series for each service. The range is
+    /// widened to whole minutes; to whole hours if it begins more than 24 hours ago, or if `step` is whole hours.
+    pub(crate) struct StatisticsInput {
+        range: RangeInput;
+        /// Only spans of any of these services, up to 32.
+        services: Vec<String> = "service", Kind::Texts;
+        /// Only spans of any of these kinds: `entry` (the requests that a service handles), `server`, `client`, `internal`,
+        /// `producer`, `consumer` or `unspecified`. By default all spans count.
+        kinds: Vec<String> = "kind", Kind::Texts;
+        /// Only spans of this name.
+        operation: Option<String> = "operation", Kind::Text;
+        /// Only services with this `service.namespace`; `(none)` selects those without one.
+        namespace: Option<String> = "namespace", Kind::Text;
+        /// Only services with this `deployment.environment.name`, or `(none)`.
+        environment: Option<String> = "environment", Kind::Text;
+        /// Splits each service by `operation`, `kind`, `version`, `namespace` or `environment`.
+        by: Vec<String> = "by", Kind::Texts;
+        /// Adds `steps` of whole minutes, at most 240 in the range. Whole hours are the fastest.
+        step: Option<u64> = "step", Kind::Period, read_step;
+        /// The most series.
+        limit: Option<u64> = "limit", Kind::rows(1, MAX_STATISTICS_SERIES, DEFAULT_STATISTICS_SERIES);
+        /// The time limit in milliseconds.
+        timeout_ms: Option<u64> = "timeoutMs", TIMEOUT;
+    }
 }
 
 impl StatisticsInput {
-    /// From the parameters of `GET /v1/services/statistics`.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
-        Ok(Self {
-            range: RangeInput::from_parameters(parameters)?,
-            services: parameters.many("service"),
-            kinds: parameters.many("kind"),
-            operation: parameters.one("operation")?,
-            namespace: parameters.one("namespace")?,
-            environment: parameters.one("environment")?,
-            by: parameters.many("by"),
-            step: parameters
-                .one("step")?
-                .as_deref()
-                .map(read_step)
-                .transpose()?,
-            limit: parameters.number("limit")?,
-            timeout_ms: parameters.number("timeoutMs")?,
-        })
-    }
-
     /// Checks the input.
     pub(crate) fn into_request(
         self,
@@ -167,10 +159,12 @@ fn step_minutes(step: u64) -> Result<u32, PortError> {
 }
 
 /// Reads a step in nanoseconds. The advice for other periods would propose seconds.
-fn read_step(text: &str) -> Result<u64, PortError> {
-    let step = parse_period(text).ok();
-    let nanos = step.and_then(|step| u64::try_from(step.as_nanos()).ok());
-    nanos.ok_or_else(wrong_step)
+fn read_step(parameters: &mut Parameters, name: &str) -> Result<Option<u64>, PortError> {
+    let nanos = |text: String| u64::try_from(parse_period(&text).ok()?.as_nanos()).ok();
+    parameters
+        .one(name)?
+        .map(|text| nanos(text).ok_or_else(wrong_step))
+        .transpose()
 }
 
 fn wrong_step() -> PortError {
@@ -178,30 +172,24 @@ fn wrong_step() -> PortError {
     PortError::invalid("step", message)
 }
 
-/// The unchecked input of the map.
-#[derive(Debug, Default)]
-pub(crate) struct MapInput {
-    pub(crate) range: RangeInput,
-    pub(crate) service: Option<String>,
-    pub(crate) namespace: Option<String>,
-    pub(crate) environment: Option<String>,
-    pub(crate) by: Vec<String>,
-    pub(crate) timeout_ms: Option<u64>,
+declare! {
+    /// Returns the 2,000 busiest edges between services, queues, databases and hosts. The range is widened as for statistics.
+    pub(crate) struct MapInput {
+        range: RangeInput;
+        /// Only the edges of this service and of its queues.
+        service: Option<String> = "service", Kind::Text;
+        /// Only services with this `service.namespace`; `(none)` selects those without one.
+        namespace: Option<String> = "namespace", Kind::Text;
+        /// Only services with this `deployment.environment.name`, or `(none)`.
+        environment: Option<String> = "environment", Kind::Text;
+        /// Splits services by `namespace` or `environment`.
+        by: Vec<String> = "by", Kind::Texts;
+        /// The time limit in milliseconds.
+        timeout_ms: Option<u64> = "timeoutMs", TIMEOUT;
+    }
 }
 
 impl MapInput {
-    /// From the parameters of `GET /v1/services/map`.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Self, PortError> {
-        Ok(Self {
-            range: RangeInput::from_parameters(parameters)?,
-            service: parameters.one("service")?,
-            namespace: parameters.one("namespace")?,
-            environment: parameters.one("environment")?,
-            by: parameters.many("by"),
-            timeout_ms: parameters.number("timeoutMs")?,
-        })
-    }
-
     /// Checks the input.
     pub(crate) fn into_request(
         self,

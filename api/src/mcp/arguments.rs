@@ -1,68 +1,17 @@
-//! The arguments of a tool. One declaration gives their JSON schema and checks a call.
+//! The arguments of a tool. They have the names of its operation's parameters, so that the errors of that name them.
 
 use serde_json::{Map, Value, json};
 
+use crate::input::declared::{Kind, Parameter};
 use crate::input::parameters::Parameters;
 use crate::limits::MAX_MCP_NAME_BYTES;
 use crate::server::error::ApiError;
 
-/// An argument. It has the name of the native route's parameter, so that the errors of that route name it.
-pub(super) struct Argument {
-    name: &'static str,
-    kind: Kind,
-    description: &'static str,
-    is_required: bool,
-}
-
-/// The type of an argument.
-#[derive(Clone, Copy)]
-pub(super) enum Kind {
-    Text,
-    Texts,
-    Flag,
-    /// One of these words.
-    Choice(&'static [&'static str]),
-    /// A whole number between these two, inclusive.
-    Integer(u64, u64),
-}
-
-pub(super) const fn optional(
-    name: &'static str,
-    kind: Kind,
-    description: &'static str,
-) -> Argument {
-    Argument {
-        name,
-        kind,
-        description,
-        is_required: false,
-    }
-}
-
-pub(super) const fn required(
-    name: &'static str,
-    kind: Kind,
-    description: &'static str,
-) -> Argument {
-    Argument {
-        is_required: true,
-        ..optional(name, kind, description)
-    }
-}
-
 /// The `inputSchema` of a tool.
-pub(super) fn schema(arguments: &[Argument]) -> Value {
+pub(super) fn schema(arguments: &[Parameter]) -> Value {
     let properties = arguments.iter().map(|argument| {
-        let mut schema = match argument.kind {
-            Kind::Text => json!({"type": "string"}),
-            Kind::Texts => json!({"type": "array", "items": {"type": "string"}}),
-            Kind::Flag => json!({"type": "boolean"}),
-            Kind::Choice(words) => json!({"type": "string", "enum": words}),
-            Kind::Integer(least, most) => {
-                json!({"type": "integer", "minimum": least, "maximum": most})
-            }
-        };
-        schema["description"] = argument.description.into();
+        let mut schema = argument.kind.schema();
+        schema["description"] = argument.about.into();
         (argument.name.to_owned(), schema)
     });
     let required = arguments.iter().filter(|argument| argument.is_required);
@@ -75,7 +24,7 @@ pub(super) fn schema(arguments: &[Argument]) -> Value {
 }
 
 /// Checks the arguments of a call. One that is null counts as absent.
-pub(super) fn read(arguments: &[Argument], given: &Value) -> Result<Parameters, ApiError> {
+pub(super) fn read(arguments: &[Parameter], given: &Value) -> Result<Parameters, ApiError> {
     if !given.is_object() && !given.is_null() {
         let message = "`arguments` must be an object, as the tool's `inputSchema` describes it";
         return Err(ApiError::invalid("arguments", message));
@@ -95,7 +44,7 @@ pub(super) fn read(arguments: &[Argument], given: &Value) -> Result<Parameters, 
             continue;
         }
         let texts = argument.kind.texts(value).ok_or_else(|| {
-            let (rule, meaning) = (argument.kind.rule(), argument.description);
+            let (rule, meaning) = (argument.kind.rule(), argument.about);
             ApiError::invalid(name, format!("`{name}` must be {rule}. {meaning}"))
         })?;
         parameters.add(name, texts);
@@ -103,7 +52,7 @@ pub(super) fn read(arguments: &[Argument], given: &Value) -> Result<Parameters, 
     Ok(parameters)
 }
 
-fn unknown(name: &str, arguments: &[Argument]) -> ApiError {
+fn unknown(name: &str, arguments: &[Parameter]) -> ApiError {
     let name = &name[..name.floor_char_boundary(MAX_MCP_NAME_BYTES)];
     let known: Vec<&str> = arguments.iter().map(|argument| argument.name).collect();
     let advice = match name {
@@ -124,12 +73,15 @@ impl Kind {
                 let texts = items.iter().map(|item| item.as_str().map(str::to_owned));
                 return texts.collect();
             }
-            (Self::Text | Self::Texts, Value::String(text)) => text.clone(),
+            (Self::Text | Self::Texts | Self::Time | Self::Period, Value::String(text)) => {
+                text.clone()
+            }
             (Self::Choice(words), Value::String(text)) if words.contains(&text.as_str()) => {
                 text.clone()
             }
+            (Self::Number, Value::Number(number)) => number.to_string(),
             (Self::Flag, Value::Bool(flag)) => flag.to_string(),
-            (Self::Integer(least, most), Value::Number(number)) => {
+            (Self::Integer(least, most, _), Value::Number(number)) => {
                 // JSON Schema counts 5.0 as an integer.
                 let number: u64 = number.as_f64()?.to_string().parse().ok()?;
                 (least..=most)
@@ -143,11 +95,12 @@ impl Kind {
 
     fn rule(self) -> String {
         match self {
-            Self::Text => "a string".to_owned(),
+            Self::Number => "a number".to_owned(),
+            Self::Text | Self::Time | Self::Period => "a string".to_owned(),
             Self::Texts => "a list of strings".to_owned(),
             Self::Flag => "true or false".to_owned(),
             Self::Choice(words) => format!("one of {}", words.join(", ")),
-            Self::Integer(least, most) => format!("a whole number from {least} to {most}"),
+            Self::Integer(least, most, _) => format!("a whole number from {least} to {most}"),
         }
     }
 }

@@ -7,15 +7,16 @@ use std::ops::Range;
 use serde_json::{Value, json};
 use spandrel_model::ids::TenantId;
 
-use super::Mcp;
 use super::answer::{Answer, List};
-use super::traces::{kind_word, ms, named_trace};
-use crate::analysis::outline::{Content, Outline, Row, Spans};
-use crate::analysis::read::head_of;
+use super::traces::{about_trace, kind_word, ms};
+use crate::analysis::outline::{Content, Outline, Row};
 use crate::dto::TraceHead;
+use crate::input::declared::Declared;
 use crate::input::parameters::Parameters;
 use crate::input::time::Instant;
 use crate::limits::MAX_MCP_OUTLINE_ROW_BYTES;
+use crate::operations::trace::GetOutline;
+use crate::operations::{Backend, Operation};
 use crate::server::error::ApiError;
 
 const ROWS: List = List {
@@ -27,22 +28,17 @@ const ROWS: List = List {
 };
 
 pub(super) async fn outline(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
     mut parameters: Parameters,
 ) -> Result<Answer, ApiError> {
     let below = parameters.number("below")?;
-    let (trace_id, mut trace) = named_trace(&mcp, &tenant, &mut parameters, "traceId").await?;
-    parameters.finish()?;
-    let head = head_of(trace_id, &trace);
-    let analysis = mcp.analysis_slots.begin(Spans::default()).await?;
-    let analysis = analysis.read(&mut *trace.reader, |spans, piece| Ok(spans.add(&piece)?));
-    let outlined = move |spans: Spans| {
-        let outline = Outline::of(spans.placed_within(head.extent));
+    let analysis = GetOutline::from_all(parameters)?.run(&node, tenant).await;
+    let outlined = move |(outline, head): (Outline, TraceHead)| {
         let rows = subtree(&outline.rows, below)?;
         Ok(answer(&outline, rows, head))
     };
-    analysis.await?.finish(outlined).await?
+    analysis.map_err(about_trace)?.finish(outlined).await?
 }
 
 /// The descendants of a row follow it directly.

@@ -10,17 +10,12 @@ use spandrel_model::query::Statement;
 use spandrel_model::search::{LIST_IS_CUT, NamesKind};
 use spandrel_model::series::Series;
 
-use super::Mcp;
 use super::answer::{Answer, List, value_of};
-use crate::analysis::budget::Budget;
-use crate::analysis::search::{self, ResultPage};
 use crate::analysis::series::ExplainedSeries;
 use crate::analysis::slots::offloaded;
-use crate::analysis::survey::{
-    self, ComparedValues, Selection, Surveyor, TraceReader, add_failures,
-};
 use crate::dto::{self, FoundTrace, Receipt};
 use crate::input::conditions::Condition;
+use crate::input::declared::Declared;
 use crate::input::parameters::Parameters;
 use crate::input::query::{NamesInput, SearchInput};
 use crate::input::series::SeriesInput;
@@ -28,55 +23,42 @@ use crate::input::time::{format_second, nanos_to_ms, now};
 use crate::limits::{
     DEFAULT_MCP_NAMES, DEFAULT_MCP_STEPS, DEFAULT_MCP_TRACES, MAX_MCP_STEPS, MCP_EXEMPLARS,
 };
+use crate::operations::names::list;
+use crate::operations::search::Search;
+use crate::operations::survey::Differences;
+use crate::operations::{Backend, Operation};
 use crate::server::error::ApiError;
 
-fn search_input(mut parameters: Parameters) -> Result<SearchInput, ApiError> {
-    let input = SearchInput::from_parameters(&mut parameters)?;
-    parameters.finish()?;
+fn refuse_series(input: &SearchInput) -> Result<(), ApiError> {
     let is_series = |one: &Condition| matches!(one, Condition::Query(Statement::Metrics(_)));
     if input.conditions.list.iter().any(is_series) {
         let message = "this query computes series: leave out its function, or call query_metrics";
         return Err(ApiError::invalid("q", message));
     }
-    Ok(input)
-}
-
-fn reader<'a>(mcp: &'a Mcp, tenant: &'a TenantId) -> TraceReader<'a> {
-    TraceReader {
-        query: mcp.query(),
-        tenant,
-        shared: None,
-    }
+    Ok(())
 }
 
 /// `search_traces`.
 pub(super) async fn search(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
     parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let mut input = search_input(parameters)?;
+    let mut search = Search {
+        with_failures: true,
+        ..Search::from_all(parameters)?
+    };
+    let input = &mut search.input;
+    refuse_series(input)?;
     input.limit.get_or_insert(DEFAULT_MCP_TRACES);
     let shown_spans = u64::from(input.conditions.has_query);
     input.spans_per_set.get_or_insert(shown_spans);
-    let range = input.range;
-    let request = input.into_newest_request(tenant, now())?;
-    let budget = Budget::new(request.timeout_ms);
-    let mut page = ResultPage::search(mcp.query(), &request, budget).await?;
-    page.hints.sentences.extend(range.hint());
-    page.add_hints(mcp.query(), &request, None, budget).await;
-    let found = |(trace, cut_by)| FoundTrace {
-        cut_by,
-        ..FoundTrace::from(trace)
-    };
-    let mut traces: Vec<FoundTrace> = page.traces.into_iter().map(found).collect();
-    add_failures(reader(&mcp, &request.tenant), &mut traces, budget).await;
-
-    let mut answer = Answer::new(Receipt::from(page.receipt));
+    let page = search.run(&node, tenant).await?;
+    let (mut answer, traces) = (Answer::new(page.receipt), page.traces);
     answer.facts(json!({
-        "query": request.filter.query.to_string(),
-        "hints": page.hints.sentences,
-        "suggestions": page.hints.suggestions,
+        "query": page.query,
+        "hints": page.hints,
+        "suggestions": page.suggestions,
         "nextCursor": page.next_cursor,
     }));
     let advice = "There is no `nextCursor`, which would skip the others: lower `limit` or `spss`.";
@@ -100,26 +82,16 @@ fn trace_row(trace: &FoundTrace) -> Value {
 
 /// `find_differences`.
 pub(super) async fn differences(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
-    mut parameters: Parameters,
+    parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let selection = Selection::from_parameters(&mut parameters)?.unwrap_or(Selection::Failed);
-    let request = search_input(parameters)?.into_request(tenant, now())?;
-    let surveyor = Surveyor {
-        query: mcp.query(),
-        request: &request,
-        shared: None,
+    let asked = Differences {
+        with_parts: true,
+        ..Differences::from_all(parameters)?
     };
-    let budget = Budget::new(request.timeout_ms);
-    let reader = reader(&mcp, &request.tenant);
-    let mut found = survey::differences(
-        &surveyor,
-        reader,
-        (&selection, ComparedValues::WithParts),
-        budget,
-    )
-    .await?;
+    refuse_series(&asked.input)?;
+    let mut found = asked.run(&node, tenant).await?;
     let mut answer = Answer::new(found.receipt);
     let (selected, others) = (found.selected, found.others);
     answer.facts(json!({
@@ -165,18 +137,17 @@ pub(super) async fn differences(
 
 /// `query_metrics`.
 pub(super) async fn series(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
-    mut parameters: Parameters,
+    parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let mut input = SeriesInput::from_parameters(&mut parameters)?;
-    parameters.finish()?;
+    let mut input = SeriesInput::from_all(parameters)?;
     input.exemplars = Some(MCP_EXEMPLARS);
     if !input.is_instant {
         let (from, to) = input.range.until(now())?;
         input.step = Some(step(to.since(from), input.step)?);
     }
-    let found = ExplainedSeries::compute(mcp.query(), tenant, input).await?;
+    let found = input.run(&node, tenant).await?;
     Ok(offloaded(|| Ok(series_answer(found))).await?)
 }
 
@@ -238,7 +209,7 @@ fn series_answer(found: ExplainedSeries) -> Answer {
 
 /// `list_names`.
 pub(super) async fn names(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
     mut parameters: Parameters,
 ) -> Result<Answer, ApiError> {
@@ -254,11 +225,9 @@ pub(super) async fn names(
             return Err(ApiError::invalid("of", message));
         }
     };
-    let mut input = NamesInput::from_parameters(&mut parameters)?;
-    parameters.finish()?;
+    let mut input = NamesInput::from_all(parameters)?;
     input.limit.get_or_insert(DEFAULT_MCP_NAMES);
-    let request = input.into_request(tenant, kind.clone(), now())?;
-    let found = search::names(mcp.query(), request).await?;
+    let found = list(&node, tenant, kind.clone(), input).await?;
     let mut missing = found.receipt.missing.iter();
     let is_cut = missing.any(|part| part.reason == LIST_IS_CUT);
     let mut answer = Answer::new(Receipt::from(found.receipt));

@@ -5,16 +5,14 @@ use std::cmp::Reverse;
 use serde_json::json;
 use spandrel_model::ids::TenantId;
 
-use super::Mcp;
 use super::answer::{Answer, List, value_of};
-use crate::analysis::doctor::diagnose;
-use crate::analysis::services::{self, map_response, statistics_response};
 use crate::analysis::slots::offloaded;
-use crate::dto::Receipt;
-use crate::input::doctor::DoctorInput;
+use crate::dto::{MapResponse, Receipt, StatisticsResponse};
+use crate::input::declared::Declared;
 use crate::input::parameters::Parameters;
 use crate::input::services::{MapInput, StatisticsInput};
-use crate::input::time::now;
+use crate::operations::doctor::Doctor;
+use crate::operations::{Backend, Operation};
 use crate::server::error::ApiError;
 
 const FEWER_ERRORS: &str = "The others have no more errors than the last one: name a `service`.";
@@ -22,17 +20,16 @@ const NOT_BUSIEST: &str = "Only the rows with the most calls were considered: na
 
 /// `get_services`.
 pub(super) async fn statistics(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
-    mut parameters: Parameters,
+    parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let mut input = StatisticsInput::from_parameters(&mut parameters)?;
-    parameters.finish()?;
+    let mut input = StatisticsInput::from_all(parameters)?;
     // The port chooses by calls, and a rare operation may have the most errors.
     input.limit = Some(spandrel_model::services::limits::MAX_STATISTICS_SERIES as u64);
-    let found = services::statistics(mcp.query(), tenant, input).await?;
+    let found = input.run(&node, tenant).await?;
     let answer = move || {
-        let mut found = statistics_response(found);
+        let mut found = StatisticsResponse::from(found);
         found.series.sort_by_key(|series| Reverse(series.errors));
         let mut answer = Answer::new(found.receipt);
         answer.facts(json!({"hints": (!found.hints.is_empty()).then_some(found.hints)}));
@@ -52,15 +49,14 @@ pub(super) async fn statistics(
 
 /// `get_service_map`. The ids in the edges say all about their nodes, except where to draw them.
 pub(super) async fn map(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
-    mut parameters: Parameters,
+    parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let input = MapInput::from_parameters(&mut parameters)?;
-    parameters.finish()?;
-    let found = services::map(mcp.query(), tenant, input).await?;
+    let input = MapInput::from_all(parameters)?;
+    let found = input.run(&node, tenant).await?;
     let answer = move || {
-        let mut found = map_response(found);
+        let mut found = MapResponse::from(found);
         found.edges.sort_by_key(|edge| Reverse(edge.errors));
         let mut answer = Answer::new(found.receipt);
         answer.facts(json!({"hints": (!found.hints.is_empty()).then_some(found.hints)}));
@@ -75,13 +71,11 @@ pub(super) async fn map(
 
 /// `check_propagation`.
 pub(super) async fn doctor(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
     parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let request = DoctorInput::from_parameters(parameters)?.into_request(tenant, now())?;
-    let admin = mcp.ports.admin.as_ref();
-    let found = diagnose(mcp.query(), admin, &mcp.analysis_slots, &request).await?;
+    let found = Doctor::from_all(parameters)?.run(&node, tenant).await?;
     let mut answer = Answer::new(Receipt::from(found.receipt));
     answer.facts(json!({"examinedTraces": found.examined_traces, "hints": found.hints}));
     if found.is_sample {

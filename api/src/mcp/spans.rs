@@ -2,39 +2,37 @@
 
 use serde_json::{Map, Value};
 use spandrel_model::batch::StatusCode;
-use spandrel_model::error::PortError;
 use spandrel_model::ids::{SpanId, TenantId, UnixNanos};
 
-use super::Mcp;
 use super::answer::{Answer, List};
-use super::traces::{kind_word, named_trace};
+use super::traces::{about_trace, kind_word};
 use crate::analysis::chosen::{span_ids, whole_spans};
 use crate::analysis::read::head_of;
+use crate::input::declared::Declared;
 use crate::input::parameters::Parameters;
 use crate::input::time::format_instant;
 use crate::limits::MAX_MCP_SPANS;
+use crate::operations::trace::{GetSpans, resource_spans};
+use crate::operations::{Backend, Operation};
 use crate::server::error::ApiError;
-use crate::wire::otlp_json::RenderedTraces;
 
 pub(super) async fn spans(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
-    mut parameters: Parameters,
+    parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let ids = span_ids(&parameters.many("span"))?;
+    let asked = GetSpans::from_all(parameters)?;
+    let ids = span_ids(&asked.ids)?;
     if !(1..=MAX_MCP_SPANS).contains(&ids.len()) {
         let message = format!("`span` must list 1 to {MAX_MCP_SPANS} ids, as get_trace shows them");
         return Err(ApiError::invalid("span", message));
     }
-    let (trace_id, mut trace) = named_trace(&mcp, &tenant, &mut parameters, "traceId").await?;
-    parameters.finish()?;
+    let (trace_id, mut trace) = asked.trace.run(&node, tenant).await.map_err(about_trace)?;
     trace.count_spans().await?;
     let mut answer = Answer::new(head_of(trace_id, &trace));
     let mut absent: Vec<String> = ids.iter().map(|id| SpanId(*id).to_string()).collect();
     let answer = move |found: &[u8]| {
-        let json = [b"[", &*RenderedTraces::default().piece(found), b"]"].concat();
-        let resources: Value = serde_json::from_slice(&json)
-            .map_err(|error| PortError::internal(format!("spans cannot be shown: {error}")))?;
+        let resources: Value = resource_spans(found)?;
         let spans = with_contexts(&resources);
         absent.retain(|id| spans.iter().all(|[span, ..]| span["spanId"] != **id));
         if !absent.is_empty() {
@@ -48,7 +46,7 @@ pub(super) async fn spans(
         answer.list(list, spans.into_iter().map(span_row));
         Ok(answer)
     };
-    whole_spans(&mcp.analysis_slots, trace.reader, ids, answer).await?
+    whole_spans(&node.slots, trace.reader, ids, answer).await?
 }
 
 fn items(list: &Value) -> &[Value] {

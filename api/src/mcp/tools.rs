@@ -1,292 +1,259 @@
 //! The list of tools, with the descriptions from which an agent chooses.
 
+use std::sync::LazyLock;
+
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use spandrel_model::ids::TenantId;
 
 use super::answer::Answer;
-use super::arguments::Kind::{Choice, Flag, Integer, Text, Texts};
-use super::arguments::{Argument, optional, required, schema};
+use super::arguments::schema;
 use super::rpc::Fault;
-use super::{Mcp, outline, searches, services, spans, traces};
+use super::{outline, plain, searches, services, spans, traces};
+use crate::input::declared::Kind::{Choice, Integer, Period, Text, Texts};
+use crate::input::declared::Parameter;
 use crate::input::parameters::Parameters;
+use crate::input::series::SeriesInput;
+use crate::input::services::{MapInput, StatisticsInput};
 use crate::limits::{
-    MAX_DOCTOR_TRACES, MAX_FLOW_DEPTH, MAX_MCP_NAMES, MAX_MCP_SHOWN_SPANS, MAX_MCP_TRACES,
-    MAX_QUERY_TIMEOUT_MS,
+    DEFAULT_MCP_NAMES, DEFAULT_MCP_TRACES, MAX_MCP_NAMES, MAX_MCP_SHOWN_SPANS, MAX_MCP_TRACES,
 };
+use crate::operations::doctor::Doctor;
+use crate::operations::flow::GetFlow;
+use crate::operations::names::Services;
+use crate::operations::search::Search;
+use crate::operations::survey::Differences;
+use crate::operations::trace::{Compare, GetOutline, GetSpans};
+use crate::operations::{ALL, Backend, Entry};
 use crate::server::error::ApiError;
+
+type Run = fn(Backend, TenantId, Parameters) -> BoxFuture<'static, Result<Answer, ApiError>>;
 
 pub(super) struct Tool {
     name: &'static str,
     description: &'static str,
-    pub(super) arguments: &'static [Argument],
-    pub(super) run: fn(Mcp, TenantId, Parameters) -> BoxFuture<'static, Result<Answer, ApiError>>,
+    pub(super) arguments: Vec<Parameter>,
+    operation: &'static Entry,
+    /// `None` if it shows the response of its operation as it is.
+    adapted: Option<Run>,
 }
 
-const LAST: Argument = optional(
-    "last",
-    Text,
-    "Length of the time range, such as 15m or 6h; by default 1h.",
-);
-const FROM: Argument = optional(
-    "from",
-    Text,
-    "Start of the range in place of `last`: RFC 3339, or such as `2h ago`.",
-);
-const TO: Argument = optional("to", Text, "End of the range; by default now.");
-const TIMEOUT: Argument = optional(
-    "timeoutMs",
-    Integer(1, MAX_QUERY_TIMEOUT_MS),
-    "Time limit; by default 10000.",
-);
-const TRACE_ID: Argument = required("traceId", Text, "The trace's id in hexadecimal digits.");
-const FILTER: Argument = optional(
+/// A tool that takes fewer arguments than its operation, or shows the result in another form.
+struct Adapter {
+    name: &'static str,
+    description: &'static str,
+    operation: Entry,
+    /// The parameters that it takes as they are.
+    takes: &'static str,
+    /// Further arguments, and those with other bounds or advice.
+    own: &'static [Parameter],
+    run: Run,
+}
+
+static TOOLS: LazyLock<Vec<Tool>> = LazyLock::new(|| {
+    let offered = ALL
+        .iter()
+        .filter(|entry| !entry.route.tool_lists.is_empty());
+    let plain = offered.map(|operation| Tool {
+        name: operation.route.name,
+        description: operation.about,
+        arguments: operation.parameters(),
+        operation,
+        adapted: None,
+    });
+    let adapted = ADAPTERS.iter().map(|tool| {
+        let mut taken = tool.operation.parameters();
+        taken.retain(|one| tool.takes.split(' ').any(|name| name == one.name));
+        Tool {
+            name: tool.name,
+            description: tool.description,
+            arguments: [tool.own, &taken].concat(),
+            operation: &tool.operation,
+            adapted: Some(tool.run),
+        }
+    });
+    plain.chain(adapted).collect()
+});
+
+const FILTER: Parameter = Parameter::new(
     "q",
     Text,
     "TraceQL, such as { resource.service.name = \"cart\" && status = error }, { span.http.route =~ \"/pay.*\" && \
      duration > 500ms } or { name = \"a\" } >> { status = error }; by default all traces.",
 );
-const INCLUDE: Argument = optional(
-    "include",
-    Choice(&["dropped"]),
-    "Also search recent traces that sampling has dropped.",
-);
-const NAMESPACE: Argument = optional(
-    "namespace",
+const FUNCTION: Parameter = Parameter::new(
+    "q",
     Text,
-    "Only this service.namespace, or `(none)`.",
+    "TraceQL with a function, such as { status = error } | rate() by (resource.service.version) or { kind = server } | \
+     quantile_over_time(duration, 0.95) by (name).",
 );
-const ENVIRONMENT: Argument = optional("environment", Text, "Only this environment, or `(none)`.");
 
-static TOOLS: [Tool; 11] = [
-    Tool {
+static ADAPTERS: &[Adapter] = &[
+    Adapter {
         name: "get_services",
         description: "Calls, errors and latency percentiles of each service, counted before sampling; most errors \
             first. Start here. `by: [\"version\"]` compares releases.",
-        arguments: &[
-            optional("service", Texts, "Only these services."),
-            optional("operation", Text, "Only spans of this name."),
-            optional(
-                "kind",
-                Texts,
-                "Only spans of these kinds: entry (the requests that a service handles), server, client, internal, \
-                 producer, consumer. By default all spans count.",
-            ),
-            optional(
-                "by",
-                Texts,
-                "Splits each service by operation, kind, version, namespace or environment.",
-            ),
-            NAMESPACE,
-            ENVIRONMENT,
-            LAST,
-            FROM,
-            TO,
-            TIMEOUT,
-        ],
-        run: |mcp, tenant, given| Box::pin(services::statistics(mcp, tenant, given)),
+        operation: Entry::described::<StatisticsInput>(),
+        takes: "service operation kind by namespace environment last from to timeoutMs",
+        own: &[],
+        run: |node, tenant, given| Box::pin(services::statistics(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "get_service_map",
         description: "Who calls whom: the edges between services, queues and databases with their calls, errors and \
             latency, counted before sampling; most errors first. `callerP95Ms` includes the network.",
-        arguments: &[
-            optional(
-                "service",
-                Text,
-                "Only the edges of this service and its queues.",
-            ),
-            optional("by", Texts, "Splits services by namespace or environment."),
-            NAMESPACE,
-            ENVIRONMENT,
-            LAST,
-            FROM,
-            TO,
-            TIMEOUT,
-        ],
-        run: |mcp, tenant, given| Box::pin(services::map(mcp, tenant, given)),
+        operation: Entry::described::<MapInput>(),
+        takes: "service by namespace environment last from to timeoutMs",
+        own: &[],
+        run: |node, tenant, given| Box::pin(services::map(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "find_differences",
         description: "Why traces fail or are slow: their failures in groups, calls that are repeated in a loop, and the \
             attribute values, such as a version, that they have more often than other traces of the same root \
             operations. `q` must find healthy traces too. Shares are estimates from a sample, and show correlation, not cause.",
-        arguments: &[
+        operation: Entry::described::<Differences>(),
+        takes: "last from to timeoutMs",
+        own: &[
             FILTER,
-            optional(
+            Parameter::new(
                 "selected",
                 Choice(&["failed", "slow"]),
                 "The traces to explain: those with an error (default), or the slowest 5 %.",
             ),
-            LAST,
-            FROM,
-            TO,
-            TIMEOUT,
         ],
-        run: |mcp, tenant, given| Box::pin(searches::differences(mcp, tenant, given)),
+        run: |node, tenant, given| Box::pin(searches::differences(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "search_traces",
         description: "Finds traces by TraceQL, each with its first failure and its matching spans. Stored traces are \
             a sample, so count with get_services or query_metrics.",
-        arguments: &[
+        operation: Entry::described::<Search>(),
+        takes: "order cursor include last from to timeoutMs",
+        own: &[
             FILTER,
-            optional(
-                "order",
-                Choice(&["newest", "slowest"]),
-                "By default newest.",
-            ),
-            optional(
+            Parameter::new(
                 "limit",
-                Integer(1, MAX_MCP_TRACES),
-                "Most traces; by default 10.",
+                Integer(1, MAX_MCP_TRACES, Some(DEFAULT_MCP_TRACES)),
+                "The most traces.",
             ),
-            optional(
+            Parameter::new(
                 "spss",
-                Integer(0, MAX_MCP_SHOWN_SPANS),
+                Integer(0, MAX_MCP_SHOWN_SPANS, None),
                 "Matching spans to show of each trace; by default 1 with `q`.",
             ),
-            optional(
-                "cursor",
-                Text,
-                "`nextCursor` of the page before, with the same `q` and `order`.",
-            ),
-            INCLUDE,
-            LAST,
-            FROM,
-            TO,
-            TIMEOUT,
         ],
-        run: |mcp, tenant, given| Box::pin(searches::search(mcp, tenant, given)),
+        run: |node, tenant, given| Box::pin(searches::search(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "query_metrics",
         description: "Computes time series from spans, for example to see when a fault began. `values[i]` of a series \
             covers the step that ends at `times[i]`; the first and last step may be partial. Series with the largest \
             sum come first.",
-        arguments: &[
-            required(
-                "q",
-                Text,
-                "TraceQL with a function, such as { status = error } | rate() by (resource.service.version) or { kind \
-                 = server } | quantile_over_time(duration, 0.95) by (name).",
-            ),
-            optional(
+        operation: Entry::described::<SeriesInput>(),
+        takes: "instant last from to timeoutMs",
+        own: &[
+            FUNCTION.required(),
+            Parameter::new(
                 "step",
-                Text,
+                Period,
                 "Time between samples, such as 5m; by default a 20th of the range.",
             ),
-            optional("instant", Flag, "One value for the whole range."),
-            LAST,
-            FROM,
-            TO,
-            TIMEOUT,
         ],
-        run: |mcp, tenant, given| Box::pin(searches::series(mcp, tenant, given)),
+        run: |node, tenant, given| Box::pin(searches::series(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "list_names",
         description: "Lists the names that queries can use, in alphabetical order.",
-        arguments: &[
-            required(
+        operation: Entry::described::<Services>(),
+        takes: "prefix last from to",
+        own: &[
+            Parameter::new(
                 "of",
                 Choice(&["services", "operations", "keys", "values"]),
-                "Services, the operations of `service`, the keys of attributes, or the values of `key`.",
-            ),
-            optional("service", Text, "For operations: their service."),
-            optional(
+                "Services, the operations of `service`, attribute keys, or the values of `key`.",
+            )
+            .required(),
+            Parameter::new("service", Text, "For operations: their service."),
+            Parameter::new(
                 "key",
                 Text,
                 "For values: the attribute's key without a scope, such as http.route.",
             ),
-            optional("prefix", Text, "Only names that begin with this."),
-            optional(
+            Parameter::new(
                 "limit",
-                Integer(1, MAX_MCP_NAMES),
-                "Most names; by default 200.",
+                Integer(1, MAX_MCP_NAMES, Some(DEFAULT_MCP_NAMES)),
+                "The most names.",
             ),
-            LAST,
-            FROM,
-            TO,
         ],
-        run: |mcp, tenant, given| Box::pin(searches::names(mcp, tenant, given)),
+        run: |node, tenant, given| Box::pin(searches::names(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "get_trace",
         description: "The outline of a trace: its spans in the order of the tree, and the one that failed first. \
             `parent` is another `row`, `ownMs` is time outside of children, and `criticalMs` is time on the critical \
             path. A row with `group` stands for so many similar siblings. Of a large trace it shows the failed and \
             the longest spans. Attributes come from get_spans.",
-        arguments: &[
-            TRACE_ID,
-            optional(
-                "below",
-                Integer(0, u32::MAX as u64),
-                "Only this `row` and its descendants.",
-            ),
-        ],
-        run: |mcp, tenant, given| Box::pin(outline::outline(mcp, tenant, given)),
+        operation: Entry::described::<GetOutline>(),
+        takes: "traceId",
+        own: &[Parameter::new(
+            "below",
+            Integer(0, u32::MAX as u64, None),
+            "Only this `row` and its descendants.",
+        )],
+        run: |node, tenant, given| Box::pin(outline::outline(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "get_spans",
         description: "Whole spans of a trace, with attributes, events such as exceptions, links and resource. The \
             fewer spans, the more of each is shown.",
-        arguments: &[
-            TRACE_ID,
-            required("span", Texts, "The ids of up to 10 spans."),
-        ],
-        run: |mcp, tenant, given| Box::pin(spans::spans(mcp, tenant, given)),
+        operation: Entry::described::<GetSpans>(),
+        takes: "traceId",
+        own: &[Parameter::new("span", Texts, "The ids of up to 10 spans.").required()],
+        run: |node, tenant, given| Box::pin(spans::spans(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "compare_traces",
         description: "Compares two traces operation by operation, such as a slow one and a normal one. Operations \
             that differ in errors come first, and then those that differ most in their own time.",
-        arguments: &[
-            required("a", Text, "The id of one trace."),
-            required("b", Text, "The id of the other."),
-        ],
-        run: |mcp, tenant, given| Box::pin(traces::compare(mcp, tenant, given)),
+        operation: Entry::described::<Compare>(),
+        takes: "a b",
+        own: &[],
+        run: |node, tenant, given| Box::pin(traces::compare(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "get_flow",
         description: "The traces that links join with a trace, as across queues, and the waits between them. A \
             negative `distance` is upstream.",
-        arguments: &[
-            TRACE_ID,
-            optional(
-                "depth",
-                Integer(1, MAX_FLOW_DEPTH),
-                "Most links from the trace; by default 3.",
-            ),
-            INCLUDE,
-            TIMEOUT,
-        ],
-        run: |mcp, tenant, given| Box::pin(traces::flow(mcp, tenant, given)),
+        operation: Entry::described::<GetFlow>(),
+        takes: "traceId depth include timeoutMs",
+        own: &[],
+        run: |node, tenant, given| Box::pin(traces::flow(node, tenant, given)),
     },
-    Tool {
+    Adapter {
         name: "check_propagation",
         description: "The doctor: finds where traces lose their context (broken calls, unlinked consumers, orphans, \
             clock skew), and says how to fix each. By default it examines the 15 minutes that ended 90 s ago.",
-        arguments: &[
-            optional("service", Texts, "Only traces with any of these services."),
-            optional(
-                "settled",
-                Flag,
-                "All programs have sent everything, as after a test: examine traces until now.",
-            ),
-            optional(
-                "limit",
-                Integer(1, MAX_DOCTOR_TRACES as u64),
-                "Most traces; by default 500.",
-            ),
-            optional("last", Text, "Length of the time range, such as 1h."),
-            FROM,
-            optional("to", Text, "End of the range."),
-            TIMEOUT,
-        ],
-        run: |mcp, tenant, given| Box::pin(services::doctor(mcp, tenant, given)),
+        operation: Entry::described::<Doctor>(),
+        takes: "service settled limit last from to timeoutMs",
+        own: &[],
+        run: |node, tenant, given| Box::pin(services::doctor(node, tenant, given)),
     },
 ];
+
+impl Tool {
+    pub(super) async fn run(
+        &self,
+        node: Backend,
+        tenant: TenantId,
+        given: Parameters,
+    ) -> Result<Answer, ApiError> {
+        match self.adapted {
+            Some(run) => run(node, tenant, given).await,
+            None => plain::run(self.operation, &node, tenant, given).await,
+        }
+    }
+}
 
 /// The tools as `tools/list` describes them.
 pub(super) fn list() -> Vec<Value> {
@@ -294,7 +261,7 @@ pub(super) fn list() -> Vec<Value> {
         json!({
             "name": tool.name,
             "description": tool.description,
-            "inputSchema": schema(tool.arguments),
+            "inputSchema": schema(&tool.arguments),
             "annotations": {"readOnlyHint": true},
         })
     });

@@ -4,36 +4,25 @@ use std::cmp::Reverse;
 
 use serde_json::{Value, json};
 use spandrel_model::batch::SpanKind;
-use spandrel_model::ids::{TenantId, TraceId};
-use spandrel_model::ports::TraceAnswer;
+use spandrel_model::ids::TenantId;
 
-use super::Mcp;
 use super::answer::{Answer, List};
-use crate::analysis::chosen;
-use crate::analysis::read::{head_of, lookup};
+use crate::analysis::slots::offloaded;
 use crate::dto::{ComparedRow, OperationTotals, Receipt, TraceComparison};
-use crate::input::flow::FlowInput;
+use crate::input::declared::Declared;
 use crate::input::parameters::Parameters;
 use crate::input::time::nanos_to_ms;
-use crate::input::trace_id::parse_id;
+use crate::operations::flow::GetFlow;
+use crate::operations::trace::{Compare, Compared};
+use crate::operations::{Backend, Operation};
 use crate::server::error::ApiError;
 
-/// Finds the trace that an argument names. Errors name that argument.
-pub(super) async fn named_trace(
-    mcp: &Mcp,
-    tenant: &TenantId,
-    parameters: &mut Parameters,
-    name: &str,
-) -> Result<(TraceId, TraceAnswer), ApiError> {
-    let text = parameters.one(name)?.unwrap_or_default();
-    let found = async {
-        let id = parse_id(&text)?;
-        Ok((id, lookup(mcp.query(), tenant, id).await?))
-    };
-    found.await.map_err(|mut error: ApiError| {
-        error.detail.field = Some(name.to_owned());
-        error
-    })
+/// Names the argument of a trace that does not exist.
+pub(super) fn about_trace(mut error: ApiError) -> ApiError {
+    if error.detail.reason.is_some() {
+        error.detail.field = Some("traceId".to_owned());
+    }
+    error
 }
 
 /// Milliseconds with a fraction, which agents misread less often than nanoseconds.
@@ -49,25 +38,16 @@ pub(super) fn kind_word(number: u8) -> &'static str {
 
 /// `compare_traces`.
 pub(super) async fn compare(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
-    mut parameters: Parameters,
+    parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let (a_id, a) = named_trace(&mcp, &tenant, &mut parameters, "a").await?;
-    let (b_id, b) = named_trace(&mcp, &tenant, &mut parameters, "b").await?;
-    parameters.finish()?;
-    let mut heads = json!({
-        "complete": a.is_complete() && b.is_complete(),
-        "a": head_of(a_id, &a),
-        "b": head_of(b_id, &b),
-    });
-    let answer = move |compared: TraceComparison| {
-        // The holders' numbers are from before the spans were read.
-        heads["a"]["spanCount"] = compared.a.span_count.into();
-        heads["b"]["spanCount"] = compared.b.span_count.into();
-        comparison(Answer::new(heads), compared)
-    };
-    Ok(chosen::compare(&mcp.analysis_slots, [a_id, b_id], [a, b], answer).await?)
+    let Compared(compared, [a, b]) = Compare::from_all(parameters)?.run(&node, tenant).await?;
+    let mut heads = json!({"complete": a.complete && b.complete, "a": a, "b": b});
+    // The holders' numbers are from before the spans were read.
+    heads["a"]["spanCount"] = compared.a.span_count.into();
+    heads["b"]["spanCount"] = compared.b.span_count.into();
+    Ok(offloaded(|| Ok(comparison(Answer::new(heads), compared))).await?)
 }
 
 fn comparison(mut answer: Answer, mut compared: TraceComparison) -> Answer {
@@ -110,16 +90,11 @@ fn compared_row(row: &ComparedRow) -> Value {
 
 /// `get_flow`.
 pub(super) async fn flow(
-    mcp: Mcp,
+    node: Backend,
     tenant: TenantId,
-    mut parameters: Parameters,
+    parameters: Parameters,
 ) -> Result<Answer, ApiError> {
-    let trace_id = parameters.one("traceId")?.unwrap_or_default();
-    let input = FlowInput::from_parameters(&mut parameters)?;
-    parameters.finish()?;
-    let request = input.into_request(tenant, &trace_id)?;
-    let admin = mcp.ports.admin.as_ref();
-    let mut flow = mcp.flow_slots.flow(mcp.query(), admin, &request).await?;
+    let mut flow = GetFlow::from_all(parameters)?.run(&node, tenant).await?;
     let mut answer = Answer::new(Receipt::from(flow.receipt));
     if flow.is_cut {
         answer.leave_out("The flow goes on: raise `depth`, or ask for the flow of an outer trace.");

@@ -4,56 +4,41 @@ mod access;
 mod admin;
 mod cluster;
 mod cold;
-mod compare;
-mod doctor;
-mod find;
 mod login;
-mod names;
-mod outline;
 mod pages;
-mod query;
+mod queries;
 mod sampling;
-mod search;
 mod service_metrics;
-mod services;
 mod session;
 mod settings;
-mod spans;
 mod status;
-mod survey;
 mod tenants;
-mod traces;
 mod whole_cluster;
 
 use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{FromRequestParts, Request, State};
+use axum::extract::{Request, State};
 use axum::handler::Handler;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
 use serde::Serialize;
-use spandrel_model::ids::TenantId;
 use spandrel_model::otlp::RulesFile;
 use spandrel_model::settings::{IndexedKeys, SpanLinks};
 use spandrel_model::tenancy::{Right, SignIn};
 
+use self::queries::Question;
 use self::whole_cluster::whole_cluster;
-use crate::analysis::flow::FlowSlots;
-use crate::analysis::slots::AnalysisSlots;
-use crate::analysis::survey::{SharedSamples, SharedSpans};
-use crate::input::parameters::Parameters;
+use crate::operations::{self, Backend};
 use crate::server::access::Routes;
 use crate::server::error::ApiError;
 use crate::server::ports::Ports;
 use crate::server::public_path::PublicPath;
 use crate::server::telemetry::Observed;
-use crate::server::tenant;
 
 pub(crate) use self::status::Addresses;
 
@@ -63,10 +48,7 @@ pub(crate) struct Native {
     pub(crate) ports: Arc<Ports>,
     pub(crate) addresses: Addresses,
     pub(crate) http_path: Option<PublicPath>,
-    pub(crate) analysis_slots: AnalysisSlots,
-    pub(crate) flow_slots: FlowSlots,
-    pub(crate) samples: SharedSamples,
-    pub(crate) spans: SharedSpans,
+    pub(crate) backend: Backend,
 }
 
 impl Native {
@@ -80,25 +62,12 @@ impl Native {
 
 /// The routes of the native API.
 pub(crate) fn routes() -> Routes<Native> {
-    Routes::new()
-        .add(Right::Public, "/", pages::page("search"))
-        .add(Right::Public, "/trace/{trace_id}", pages::page("trace"))
-        .add(Right::Public, "/flow/{trace_id}", pages::page("flow"))
-        .add(Right::Public, "/compare", pages::page("compare"))
-        .add(Right::Public, "/services", pages::page("services"))
-        .add(Right::Public, "/services/{name}", pages::page("service"))
-        .add(Right::Public, "/map", pages::page("map"))
-        .add(Right::Public, "/doctor", pages::page("doctor"))
-        .add(Right::Public, "/cluster", pages::page("cluster"))
-        .add(Right::Public, "/policies", pages::page("sampling"))
-        .add(Right::Public, "/limits", pages::page("limits"))
+    pages::routes()
         .add(Right::Public, "/ui/{hash}/{*path}", get(pages::asset))
         .add(
             Right::Public,
             "/login",
-            pages::page("login")
-                .post(login::log_in)
-                .delete(login::log_out),
+            post(login::log_in).delete(login::log_out),
         )
         .add(Right::Public, "/healthz", get(async || "ok\n"))
         .add(Right::Public, "/ready", get(admin::ready))
@@ -106,50 +75,17 @@ pub(crate) fn routes() -> Routes<Native> {
         .add(Right::Read, "/v1/tenant", get(tenants::own_tenant))
         .add(Right::Read, "/v1/tenant/keys", get(tenants::own_keys))
         .add(Right::Read, "/v1/links", get(settings::span_links))
-        .merge(traces())
+        .add(
+            Right::Read,
+            "/v1/sampling/try",
+            post(sampling::dry_run::try_policy),
+        )
+        .merge(queries::routes())
         .add(Right::Observe, "/metrics", get(metrics))
         .add(Right::Observe, "/v1/status", get(admin::status))
         .add(Right::Observe, "/v1/cluster", get(cluster::cluster))
         .merge(cold::routes())
         .merge(administration())
-}
-
-fn traces() -> Routes<Native> {
-    const READ: Right = Right::Read;
-    Routes::new()
-        .add(READ, "/v1/traces/search", get(search::search))
-        .add(READ, "/v1/traces/compare", get(compare::compare))
-        .add(READ, "/v1/traces/distribution", get(survey::distribution))
-        .add(READ, "/v1/traces/differences", get(survey::differences))
-        .add(READ, "/v1/sampling/outcomes", get(survey::outcomes))
-        .add(
-            READ,
-            "/v1/sampling/try",
-            post(sampling::dry_run::try_policy),
-        )
-        .add(READ, "/v1/traces/id", get(traces::named))
-        .add(READ, "/v1/traces/{trace_id}", get(traces::trace))
-        .add(READ, "/v1/traces/{trace_id}/promote", post(traces::promote))
-        .add(READ, "/v1/traces/{trace_id}/outline", get(outline::outline))
-        .add(READ, "/v1/traces/{trace_id}/spans", get(spans::spans))
-        .add(READ, "/v1/traces/{trace_id}/find", get(find::find))
-        .add(READ, "/v1/traces/{trace_id}/flow", get(traces::flow))
-        .add(READ, "/v1/doctor", get(doctor::doctor))
-        .add(READ, "/v1/cost", get(sampling::cost::cost))
-        .add(READ, "/v1/query/read", get(query::read))
-        .add(READ, "/v1/query/complete", get(query::complete))
-        .add(READ, "/v1/query/series", get(query::series))
-        .add(READ, "/v1/services", get(names::services))
-        .add(READ, "/v1/services/statistics", get(services::statistics))
-        .add(READ, "/v1/services/map", get(services::map))
-        .add(READ, "/v1/services/metrics", get(services::metrics))
-        .add(
-            READ,
-            "/v1/services/{service}/operations",
-            get(names::operations),
-        )
-        .add(READ, "/v1/tags", get(names::tags))
-        .add(READ, "/v1/tags/{key}/values", get(names::tag_values))
 }
 
 fn administration() -> Routes<Native> {
@@ -293,35 +229,29 @@ async fn metrics(State(native): State<Native>) -> impl IntoResponse {
     ([(CONTENT_TYPE, PROMETHEUS_TEXT)], (native.ports.metrics)())
 }
 
-/// Path endings below `/v1/traces/` that read a whole trace for a page.
-const ANALYSES: [&str; 5] = ["/outline", "/spans", "/find", "/flow", "/compare"];
+/// The label of a request in the metrics. Paths contain ids and cannot be labels.
+fn label(path: &str) -> &'static str {
+    let routes = operations::ALL
+        .iter()
+        .map(|entry| &entry.route)
+        .filter(|route| route.serves(path));
+    // `/v1/traces/search` is also the path of a trace.
+    if let Some(route) = routes.max_by_key(|route| route.path == path) {
+        return route.metric;
+    }
+    match path {
+        "/v1/sampling/try" => "dry_run",
+        "/api/mcp" => "mcp",
+        path if path.starts_with("/v1/") => "admin",
+        path if path.starts_with("/api/") || path.starts_with("/tempopb.") => "tempo",
+        path if path.starts_with("/jaeger/api/") => "jaeger",
+        path if path.starts_with("/spandrel.v1.") => "query_grpc",
+        _ => "other",
+    }
+}
 
-/// Counts a request by its route. Paths contain ids and cannot be labels.
 async fn observe(request: Request, next: Next) -> Response {
-    let path = request.uri().path();
-    let api = match path.strip_prefix("/v1/") {
-        Some(rest) if rest.starts_with("traces/search") => "search",
-        Some(rest)
-            if rest.starts_with("traces/") && ANALYSES.iter().any(|end| rest.ends_with(end)) =>
-        {
-            "trace_analysis"
-        }
-        Some("traces/distribution" | "traces/differences" | "sampling/outcomes") => "survey",
-        Some(rest) if rest.starts_with("traces/") => "trace",
-        Some("services/statistics" | "services/map" | "services/metrics") => "statistics",
-        Some(rest) if rest.starts_with("services") || rest.starts_with("tags") => "names",
-        Some("sampling/try") => "dry_run",
-        Some("doctor") => "doctor",
-        Some("query/series" | "cost") => "series",
-        Some("query/read" | "query/complete") => "names",
-        Some(_) => "admin",
-        None if path == "/api/mcp" => "mcp",
-        None if path.starts_with("/api/") || path.starts_with("/tempopb.") => "tempo",
-        None if path.starts_with("/jaeger/api/") => "jaeger",
-        None if path.starts_with("/spandrel.v1.") => "query_grpc",
-        None => "other",
-    };
-    let observed = Observed::start(api);
+    let observed = Observed::start(label(request.uri().path()));
     let mut response = next.run(request).await;
     // A failed gRPC call has its status in the headers. If it fails later, the status is in the trailers, which are not
     // seen here.
@@ -338,20 +268,6 @@ async fn observe(request: Request, next: Next) -> Response {
         .headers_mut()
         .insert("x-content-type-options", nosniff);
     response
-}
-
-/// The tenant of a request, and its parameters without `tenant`, which must name the same tenant.
-struct Question(TenantId, Parameters);
-
-impl FromRequestParts<Native> for Question {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(request: &mut Parts, native: &Native) -> Result<Self, ApiError> {
-        let tenant = tenant::from_headers(native.ports.ingest.as_ref(), &request.headers)?;
-        let mut parameters = Parameters::parse(request.uri.query())?;
-        tenant::check_parameter(&tenant, parameters.one("tenant")?.as_deref())?;
-        Ok(Self(tenant, parameters))
-    }
 }
 
 /// A JSON response.

@@ -8,11 +8,13 @@ use axum::http::header::{
 };
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::{MethodRouter, get};
+use axum::routing::get;
+use spandrel_model::tenancy::Right;
 use spandrel_ui::Asset;
 
 use super::Native;
 use crate::limits::MAX_UNKNOWN_PAGE_PATH_BYTES;
+use crate::server::access::Routes;
 use crate::server::compression::takes_gzip;
 use crate::server::error::ApiError;
 use crate::server::public_path::PREFIX_HEADER;
@@ -27,13 +29,14 @@ const IMMUTABLE: HeaderValue = HeaderValue::from_static("public, max-age=3153600
 /// For files that must be revalidated every time.
 const REVALIDATE: HeaderValue = HeaderValue::from_static("no-cache");
 
-/// The route of a page, by its name in `spandrel_ui`.
-pub(super) fn page(name: &'static str) -> MethodRouter<Native> {
-    get(
-        move |State(native): State<Native>, uri: Uri, headers: HeaderMap| async move {
+/// The routes of all pages.
+pub(super) fn routes() -> Routes<Native> {
+    spandrel_ui::paths().fold(Routes::new(), |routes, (name, path)| {
+        let page = move |State(native): State<Native>, uri: Uri, headers: HeaderMap| async move {
             send_page(name, &root(&native, &uri, &headers), &headers)
-        },
-    )
+        };
+        routes.add(Right::Public, path, get(page))
+    })
 }
 
 /// The page for an unknown path, if a browser asks. Paths of the APIs get none: some clients accept HTML by default.
@@ -51,13 +54,9 @@ pub(super) fn unknown(native: &Native, uri: &Uri, headers: &HeaderMap) -> Option
 /// Leads from `/limits/` to `/limits`. The address is relative, so it is right below any path of a proxy.
 pub(super) fn without_final_slash(uri: &Uri) -> Option<Redirect> {
     let (parent, name) = uri.path().strip_suffix('/')?.rsplit_once('/')?;
-    let is_page = match parent {
-        "" => [
-            "compare", "services", "map", "doctor", "cluster", "policies", "limits", "login",
-        ]
-        .contains(&name),
-        _ => ["/trace", "/flow", "/services"].contains(&parent) && !name.is_empty(),
-    };
+    let mut pages = spandrel_ui::paths().filter_map(|(_, path)| path.rsplit_once('/'));
+    let is_page = !name.is_empty()
+        && pages.any(|page| page.0 == parent && (page.1 == name || page.1.starts_with('{')));
     let query = uri
         .query()
         .map_or_else(String::new, |query| format!("?{query}"));

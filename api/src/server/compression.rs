@@ -10,7 +10,9 @@ use axum::response::Response;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures_util::stream::{self, StreamExt};
+use spandrel_model::error::PortError;
 
+use crate::analysis::slots::offloaded;
 use crate::limits::{GZIP_BYTES, TEXT_PIECE_BYTES};
 use crate::server::connection::Peer;
 
@@ -27,9 +29,21 @@ impl JsonAnswer {
         }
     }
 
+    /// Builds the response, off the network threads if that takes a while.
+    pub(crate) async fn offloaded_response(self, json: Vec<u8>) -> Result<Response, PortError> {
+        if self.compresses(&json) {
+            return offloaded(move || Ok(self.response(json))).await;
+        }
+        Ok(self.response(json))
+    }
+
+    fn compresses(self, json: &[u8]) -> bool {
+        self.may_gzip && json.len() > GZIP_BYTES
+    }
+
     /// Builds the response. This blocks for a while if `json` is long.
     pub(crate) fn response(self, json: Vec<u8>) -> Response {
-        let gzipped = (self.may_gzip && json.len() > GZIP_BYTES).then(|| gzip(&json));
+        let gzipped = self.compresses(&json).then(|| gzip(&json));
         let is_gzipped = gzipped.is_some();
         response(
             gzipped.unwrap_or(json).into(),

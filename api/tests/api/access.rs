@@ -88,7 +88,9 @@ async fn check_rights(port: SocketAddr, routes: &[(&str, Right)]) {
         rights.entry(route).or_default().push(right);
     }
     for (route, needed) in rights {
-        let path = route.replace("{trace_id}", crate::support::KEPT);
+        let path = route
+            .replace("{traceId}", "{trace_id}")
+            .replace("{trace_id}", crate::support::KEPT);
         let path = path.replace("{*path}", "x");
         for (token, given) in [
             ("", vec![]),

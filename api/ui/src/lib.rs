@@ -46,9 +46,13 @@ pub fn asset(path: &str) -> Option<Asset> {
     Some(disk::asset(path, file.content_type).unwrap_or_else(|| embedded(file)))
 }
 
-/// A page by its name: `search`, `trace`, `flow`, `compare`, `services`, `service`, `map`, `doctor`, `cluster`,
-/// `sampling`, `limits`, `login` or `unknown`. Its addresses begin with `root`, such as `/traces` or `..`, which must
-/// contain no character that has a meaning in HTML.
+/// The name of each page, and the path at which it is served. The page `unknown` has no path.
+pub fn paths() -> impl Iterator<Item = (&'static str, &'static str)> {
+    PATHS.iter().copied().filter(|(_, path)| !path.is_empty())
+}
+
+/// A page by its name. Its addresses begin with `root`, such as `/traces` or `..`, which must contain no character that
+/// has a meaning in HTML.
 #[must_use]
 pub fn page(name: &str, root: &str) -> Option<Asset> {
     let path = format!("{name}.html");
@@ -109,7 +113,7 @@ mod disk {
     }
 
     pub(super) fn page(name: &str) -> Option<Asset> {
-        let (_, title) = PAGES.iter().find(|(page, _)| *page == name)?;
+        let (_, title, _) = PAGES.iter().find(|(page, ..)| *page == name)?;
         let frame = String::from_utf8(read("frame.html")?).ok()?;
         let part = String::from_utf8(read(&format!("{name}/page.html"))?).ok()?;
         // Not a hash, so the browser requests the files every time.

@@ -1,20 +1,20 @@
 // The list of pages, and how a page is assembled. build.rs and debug builds share this file.
 
-/// Pages: their file and title. Each has a script `NAME/main.js` and a style sheet `NAME/page.css`.
-const PAGES: [(&str, &str); 13] = [
-    ("search", "Search"),
-    ("trace", "Trace"),
-    ("flow", "Flow"),
-    ("compare", "Compare"),
-    ("services", "Services"),
-    ("service", "Service"),
-    ("map", "Map"),
-    ("doctor", "Doctor"),
-    ("cluster", "Cluster"),
-    ("sampling", "Sampling"),
-    ("limits", "Limits"),
-    ("login", "Log in"),
-    ("unknown", "No such page"),
+/// Pages: their file, title and path. Each has a script `NAME/main.js` and a style sheet `NAME/page.css`.
+const PAGES: &[(&str, &str, &str)] = &[
+    ("search", "Search", "/"),
+    ("trace", "Trace", "/trace/{trace_id}"),
+    ("flow", "Flow", "/flow/{trace_id}"),
+    ("compare", "Compare", "/compare"),
+    ("services", "Services", "/services"),
+    ("service", "Service", "/services/{name}"),
+    ("map", "Map", "/map"),
+    ("doctor", "Doctor", "/doctor"),
+    ("cluster", "Cluster", "/cluster"),
+    ("sampling", "Sampling", "/policies"),
+    ("limits", "Limits", "/limits"),
+    ("login", "Log in", "/login"),
+    ("unknown", "No such page", ""),
 ];
 
 /// Assembles a page from the common frame and its own part. `hash` is the hash of the assets. `{{root}}` stays

@@ -10,6 +10,15 @@ const SOURCES: &str = "api/src";
 /// Libraries of HTTP and gRPC. Each name stands for its family too, such as `tonic_types`.
 const HTTP: &[&str] = &["axum", "http", "hyper", "tonic", "tower"];
 const BELOW_PROTOCOLS: &[&str] = &["server", "analysis", "wire", "dto", "input", "limits"];
+const WITH_OPERATIONS: &[&str] = &[
+    "operations",
+    "server",
+    "analysis",
+    "wire",
+    "dto",
+    "input",
+    "limits",
+];
 
 /// Each room, the rooms that it may import, and the libraries that it must not import. The tests in a room obey its row.
 const ROOMS: &[(&str, &[&str], &[&str])] = &[
@@ -19,22 +28,35 @@ const ROOMS: &[(&str, &[&str], &[&str])] = &[
     ("analysis", &["dto", "input", "limits"], HTTP),
     ("wire", &["dto", "input", "limits"], &["axum"]),
     ("files", &["wire", "limits"], HTTP),
-    ("client", &["wire", "dto", "input", "limits"], &["axum"]),
+    (
+        "client",
+        &["operations", "wire", "dto", "input", "limits"],
+        &["axum"],
+    ),
     (
         "server",
         &["analysis", "wire", "dto", "input", "limits"],
         &[],
     ),
-    ("grpc", BELOW_PROTOCOLS, &[]),
+    ("operations", BELOW_PROTOCOLS, HTTP),
+    ("grpc", WITH_OPERATIONS, &[]),
     ("jaeger", BELOW_PROTOCOLS, &[]),
-    ("mcp", BELOW_PROTOCOLS, &[]),
-    ("native", BELOW_PROTOCOLS, &[]),
+    ("mcp", WITH_OPERATIONS, &[]),
+    ("native", WITH_OPERATIONS, &[]),
     ("otlp", BELOW_PROTOCOLS, &[]),
     ("tempo", BELOW_PROTOCOLS, &[]),
     (
         "serve",
         &[
-            "grpc", "jaeger", "mcp", "native", "otlp", "tempo", "server", "analysis", "wire",
+            "grpc",
+            "jaeger",
+            "mcp",
+            "native",
+            "otlp",
+            "tempo",
+            "server",
+            "operations",
+            "wire",
             "limits",
         ],
         &[],

@@ -8,8 +8,8 @@ use spandrel_model::limits::MAX_SEARCH_LIMIT;
 use spandrel_model::ports::Query;
 use spandrel_model::search::{FoundTrace, Receipt, SearchAnswer, SearchRequest, TraceState};
 
+use super::DoctorRequest;
 use crate::analysis::budget::{Budget, in_time};
-use crate::input::doctor::DoctorRequest;
 use crate::limits::SELECTED_STEP_TRACES;
 
 /// The traces to examine.

@@ -18,4 +18,4 @@ mod visit;
 mod examination_test;
 
 pub use self::check::Check;
-pub(crate) use self::visit::diagnose;
+pub(crate) use self::visit::{Diagnosis, DoctorRequest, diagnose};

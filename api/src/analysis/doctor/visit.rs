@@ -3,9 +3,9 @@
 use futures_util::stream::{self, StreamExt};
 use spandrel_model::amount::counted;
 use spandrel_model::error::PortError;
-use spandrel_model::ids::TraceId;
+use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::ports::{Admin, Query, TraceLookup, TraceReader};
-use spandrel_model::search::{MissingPart, Receipt, TraceState, add_missing};
+use spandrel_model::search::{MissingPart, Receipt, SearchRequest, TraceState, add_missing};
 
 use super::examination::Examination;
 use super::listing::Listing;
@@ -15,8 +15,21 @@ use crate::analysis::distinct::DistinctReader;
 use crate::analysis::hints::deleted_drops;
 use crate::analysis::slots::{Analysis, AnalysisSlots, offloaded};
 use crate::dto::Finding;
-use crate::input::doctor::DoctorRequest;
+use crate::input::query::RangeInput;
 use crate::limits::TRACES_READ_AT_ONCE;
+
+/// The traces that the doctor is to examine.
+#[derive(Debug)]
+pub(crate) struct DoctorRequest {
+    /// The search for them, with the time limit of the whole examination.
+    pub(crate) search: SearchRequest,
+    /// The range as it was given.
+    pub(crate) range: RangeInput,
+    /// Most traces.
+    pub(crate) limit: usize,
+    /// Traces that are open or end after this instant are skipped. `None` if all programs have sent everything.
+    pub(crate) finished_by: Option<UnixNanos>,
+}
 
 /// The answer of the doctor, for any protocol.
 pub(crate) struct Diagnosis {

@@ -10,7 +10,7 @@ mod walk;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
-use spandrel_model::ids::TraceId;
+use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::ports::{Admin, Query};
 use spandrel_model::search::Receipt;
 use tokio::sync::Semaphore;
@@ -22,9 +22,22 @@ use super::budget::Budget;
 use super::read::LookupError;
 use super::slots::offloaded;
 use crate::dto::{FlowTrace, Handover};
-use crate::input::flow::FlowRequest;
 use crate::input::time::{Instant, nanos_to_ms};
 use crate::limits::{DEFAULT_RETRY_MS, MAX_FLOWS};
+
+/// The trace whose flow is wanted, and the bounds of the walk.
+#[derive(Debug, Clone)]
+pub(crate) struct FlowRequest {
+    pub(crate) tenant: TenantId,
+    pub(crate) trace_id: TraceId,
+    /// Most links between the trace and another one.
+    pub(crate) depth: i32,
+    /// Most traces, including the requested one.
+    pub(crate) limit: usize,
+    /// Search dropped traces downstream too. Upstream they are always fetched.
+    pub(crate) include_dropped: bool,
+    pub(crate) timeout_ms: u64,
+}
 
 /// A flow, with the fields of its response.
 pub(crate) struct Flow {

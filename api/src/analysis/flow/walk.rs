@@ -12,12 +12,12 @@ use spandrel_model::predicate::Predicate;
 use spandrel_model::search::{MissingPart, Receipt, SearchFilter, SearchOrder, SearchRequest};
 use tokio::time::timeout_at;
 
+use super::FlowRequest;
 use super::digest::{Allowance, Digest, Digester};
 use crate::analysis::budget::{Budget, timed_out};
 use crate::analysis::read::LookupError;
 use crate::analysis::search::up_to_now;
 use crate::input::conditions::links_to;
-use crate::input::flow::FlowRequest;
 use crate::input::time::now;
 use crate::limits::{COLD_FLOW_NANOS, FLOW_LOOKBACK_NANOS, TRACES_READ_AT_ONCE};
 

@@ -39,22 +39,23 @@ pub(crate) async fn map(
     in_time(request.timeout_ms, query.service_map(request)).await
 }
 
-/// The body of statistics.
-pub(crate) fn statistics_response(answer: StatisticsAnswer) -> dto::StatisticsResponse {
-    let step = answer.step_minutes;
-    let (from, arrived) = (answer.receipt.from, now().minus(EXPORT_DELAY_NANOS));
-    let running_from = step.filter(|_| arrived < answer.receipt.to).map(|minutes| {
-        let step = u64::from(minutes.max(1)) * Minute::NANOS;
-        Instant(from.plus(arrived.since(from) / step * step))
-    });
-    let all = answer.series.into_iter();
-    dto::StatisticsResponse {
-        series: all.map(|one| series(one, step.is_some())).collect(),
-        step_ms: step.map(|minutes| u64::from(minutes) * MS_PER_MINUTE),
-        running_from,
-        is_cut: answer.is_cut,
-        hints: answer.hints,
-        receipt: answer.receipt.into(),
+impl From<StatisticsAnswer> for dto::StatisticsResponse {
+    fn from(answer: StatisticsAnswer) -> Self {
+        let step = answer.step_minutes;
+        let (from, arrived) = (answer.receipt.from, now().minus(EXPORT_DELAY_NANOS));
+        let running_from = step.filter(|_| arrived < answer.receipt.to).map(|minutes| {
+            let step = u64::from(minutes.max(1)) * Minute::NANOS;
+            Instant(from.plus(arrived.since(from) / step * step))
+        });
+        let all = answer.series.into_iter();
+        Self {
+            series: all.map(|one| series(one, step.is_some())).collect(),
+            step_ms: step.map(|minutes| u64::from(minutes) * MS_PER_MINUTE),
+            running_from,
+            is_cut: answer.is_cut,
+            hints: answer.hints,
+            receipt: answer.receipt.into(),
+        }
     }
 }
 
@@ -102,25 +103,26 @@ fn rounded(estimate: f64) -> f64 {
     (estimate * scale).round() / scale
 }
 
-/// The body of the map, with its layout.
-pub(crate) fn map_response(answer: MapAnswer) -> dto::MapResponse {
-    let node = |(node, place): (&MapNode, layout::Place)| dto::MapNode {
-        id: id(node),
-        r#type: node.node_type.as_str().to_owned(),
-        name: node.name.clone(),
-        namespace: node.namespace.clone(),
-        environment: node.environment.clone(),
-        address: Some(node.address.clone()).filter(|address| !address.is_empty()),
-        column: place.column,
-        row: place.row,
-    };
-    let placed = layout::places(&answer.edges).into_iter();
-    dto::MapResponse {
-        nodes: placed.map(node).collect(),
-        edges: answer.edges.iter().map(edge).collect(),
-        is_cut: answer.is_cut,
-        hints: answer.hints,
-        receipt: answer.receipt.into(),
+impl From<MapAnswer> for dto::MapResponse {
+    fn from(answer: MapAnswer) -> Self {
+        let node = |(node, place): (&MapNode, layout::Place)| dto::MapNode {
+            id: id(node),
+            r#type: node.node_type.as_str().to_owned(),
+            name: node.name.clone(),
+            namespace: node.namespace.clone(),
+            environment: node.environment.clone(),
+            address: Some(node.address.clone()).filter(|address| !address.is_empty()),
+            column: place.column,
+            row: place.row,
+        };
+        let placed = layout::places(&answer.edges).into_iter();
+        Self {
+            nodes: placed.map(node).collect(),
+            edges: answer.edges.iter().map(edge).collect(),
+            is_cut: answer.is_cut,
+            hints: answer.hints,
+            receipt: answer.receipt.into(),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use spandrel_model::search::SearchFilter;
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::survey::{Bounds, Selector};
 
+use crate::input::declared::Taken;
 use crate::input::parameters::Parameters;
 use crate::input::time::{ms_to_nanos, now, parse_time};
 
@@ -30,13 +31,16 @@ pub(super) struct Narrowed {
     pub(super) is_exact: bool,
 }
 
-impl Selection {
-    /// Reads the parameter, if it is present.
-    pub(crate) fn from_parameters(parameters: &mut Parameters) -> Result<Option<Self>, PortError> {
-        let text = parameters.one("selected")?;
-        text.map(|text| Self::parse(&text)).transpose()
+impl Taken for Option<Selection> {
+    fn take(given: &mut Parameters, name: &str) -> Result<Self, PortError> {
+        given
+            .one(name)?
+            .map(|text| Selection::parse(&text))
+            .transpose()
     }
+}
 
+impl Selection {
     fn parse(text: &str) -> Result<Self, PortError> {
         match text {
             "all" => return Ok(Self::All),

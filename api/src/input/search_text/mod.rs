@@ -99,7 +99,12 @@ fn conditions(text: &str, pieces: &[Piece<'_>]) -> Result<Vec<Condition>, InputE
     }
     let searches = alternatives.into_iter().map(|list| {
         let has_query = true;
-        Conditions { list, has_query }.into_search()
+        Conditions {
+            text_is_query: false,
+            list,
+            has_query,
+        }
+        .into_search()
     });
     let searches = searches.collect::<Result<Vec<_>, _>>()?;
     let query = searches.into_iter().reduce(either).unwrap_or_default();

@@ -4,7 +4,13 @@ const ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
 fn query(text: &str) -> Statement {
     let (list, has_query) = (read_text(text).unwrap(), true);
-    Conditions { list, has_query }.into_statement().unwrap()
+    Conditions {
+        text_is_query: false,
+        list,
+        has_query,
+    }
+    .into_statement()
+    .unwrap()
 }
 
 /// Checks that each text means its query. Printing puts both into one form.

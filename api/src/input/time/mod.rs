@@ -3,14 +3,16 @@
 mod typed;
 
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use spandrel_model::ids::UnixNanos;
 
 pub use typed::{InvalidTime, parse_time};
 
 /// An instant that is written as RFC 3339 UTC with nine fractional digits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Instant(pub UnixNanos);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, JsonSchema)]
+#[schemars(inline, extend("format" = "date-time"))]
+pub struct Instant(#[schemars(with = "String")] pub UnixNanos);
 
 /// The text is not a valid instant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -45,7 +45,7 @@ pub(in crate::native) async fn try_policy(
         let file = PolicyFile::parse(&yaml);
         file.map(|file| Trial::new(tenant, permit.tenant.is_none(), &file.policies, last))
     };
-    let analysis = native.analysis_slots.begin(body.yaml).await?;
+    let analysis = native.backend.slots.begin(body.yaml).await?;
     let trial = analysis.finish(read).await??;
     if wants_lines {
         return Ok(lines(native, trial));

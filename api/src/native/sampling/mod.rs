@@ -1,5 +1,4 @@
-//! The routes that show the effect and the cost of sampling.
+//! Dry runs of a policy file.
 
-pub(super) mod cost;
 pub(super) mod dry_run;
 mod trial;

@@ -61,6 +61,7 @@ async fn every_route_follows_the_role_of_a_user() {
             let is_given: Vec<bool> = needed.map(|(_, right)| given.contains(right)).collect();
             let path = route
                 .replace("{trace_id}", KEPT)
+                .replace("{traceId}", KEPT)
                 .replace(['{', '}', '*'], "");
             let statuses = statuses(node.http, &path, &as_user(groups, &[])).await;
             let passes = Vec::from_iter(statuses.iter().map(|it| ![401, 403].contains(it)));

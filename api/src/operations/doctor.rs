@@ -1,4 +1,4 @@
-//! Unchecked input of the propagation doctor, by HTTP or gRPC.
+//! The propagation doctor.
 
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
@@ -6,59 +6,65 @@ use spandrel_model::limits::MAX_SEARCH_LIMIT;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::{SearchFilter, SearchOrder, SearchRequest};
 
-use crate::input::parameters::Parameters;
+use super::{Backend, Operation, Route};
+use crate::analysis::doctor::{Diagnosis, DoctorRequest, diagnose};
+use crate::dto::DoctorResponse;
+use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::query::{RangeInput, check_text, limit, timeout_ms};
+use crate::input::time::now;
 use crate::limits::{
     DEFAULT_DOCTOR_LOOKBACK_NANOS, DEFAULT_DOCTOR_TRACES, DOCTOR_SETTLING_NANOS, MAX_CONDITIONS,
     MAX_DOCTOR_TRACES,
 };
+use crate::server::error::ApiError;
 
-/// The unchecked input of the doctor.
-#[derive(Debug, Default)]
-pub(crate) struct DoctorInput {
-    pub(crate) range: RangeInput,
-    pub(crate) services: Vec<String>,
-    pub(crate) is_settled: bool,
-    pub(crate) limit: Option<u64>,
-    pub(crate) timeout_ms: Option<u64>,
-}
-
-/// The traces that the doctor is to examine.
-#[derive(Debug)]
-pub(crate) struct DoctorRequest {
-    /// The search for them, with the time limit of the whole examination.
-    pub(crate) search: SearchRequest,
-    /// The range as it was given.
-    pub(crate) range: RangeInput,
-    /// Most traces.
-    pub(crate) limit: usize,
-    /// Traces that are open or end after this instant are skipped. `None` if all programs have sent everything.
-    pub(crate) finished_by: Option<UnixNanos>,
-}
-
-impl DoctorInput {
-    /// From the parameters of `GET /v1/doctor`.
-    pub(crate) fn from_parameters(mut parameters: Parameters) -> Result<Self, PortError> {
-        let input = Self {
-            range: RangeInput::from_parameters(&mut parameters)?,
-            services: parameters.many("service"),
-            is_settled: parameters.flag("settled")?.unwrap_or(false),
-            limit: parameters.number("limit")?,
-            timeout_ms: parameters.number("timeoutMs")?,
-        };
-        parameters.finish().map_err(|mut error| {
-            error.message += "; the doctor takes from, to, last, service, settled, limit and timeoutMs, and always applies all checks";
-            error
-        })?;
-        Ok(input)
+declare! {
+    /// Finds the places where traces lose their context. By default it examines the traces of the 15 minutes that ended
+    /// 90 s ago. It always applies all checks.
+    pub(crate) struct Doctor {
+        range: RangeInput;
+        /// Only traces with a span of any of these services.
+        services: Vec<String> = "service", Kind::Texts;
+        /// All programs have sent everything, as after a test: the range ends now, and open traces count.
+        is_settled: bool = "settled", Kind::Flag;
+        /// The most traces, the newest first.
+        limit: Option<u64> = "limit", Kind::rows(1, MAX_DOCTOR_TRACES, DEFAULT_DOCTOR_TRACES);
+        /// The time limit in milliseconds.
+        timeout_ms: Option<u64> = "timeoutMs", TIMEOUT;
     }
+}
 
-    /// Checks the input.
-    pub(crate) fn into_request(
-        self,
-        tenant: TenantId,
-        now: UnixNanos,
-    ) -> Result<DoctorRequest, PortError> {
+impl Operation for Doctor {
+    const ROUTE: Route = Route::get("doctor", "/v1/doctor", "doctor");
+    type Found = Diagnosis;
+    type Response = DoctorResponse;
+
+    async fn run(self, node: &Backend, tenant: TenantId) -> Result<Diagnosis, ApiError> {
+        let request = self.into_request(tenant, now())?;
+        Ok(diagnose(
+            node.query(),
+            node.ports.admin.as_ref(),
+            &node.slots,
+            &request,
+        )
+        .await?)
+    }
+}
+
+impl From<Diagnosis> for DoctorResponse {
+    fn from(found: Diagnosis) -> Self {
+        Self {
+            examined_traces: found.examined_traces,
+            is_sample: found.is_sample,
+            findings: found.findings,
+            hints: found.hints,
+            receipt: found.receipt.into(),
+        }
+    }
+}
+
+impl Doctor {
+    fn into_request(self, tenant: TenantId, now: UnixNanos) -> Result<DoctorRequest, PortError> {
         let settled_at = (!self.is_settled).then(|| now.minus(DOCTOR_SETTLING_NANOS));
         let range = RangeInput {
             last: self.range.last.or(Some(DEFAULT_DOCTOR_LOOKBACK_NANOS)),

@@ -1,0 +1,119 @@
+//! The search for traces.
+
+use spandrel_model::ids::TenantId;
+use spandrel_model::search::{SearchOrder, SearchRequest};
+
+use super::survey::Sharing;
+use super::{Backend, Operation, Route};
+use crate::analysis::budget::Budget;
+use crate::analysis::search::ResultPage;
+use crate::analysis::survey::{Selection, Surveyor, add_failures, search_selected};
+use crate::analysis::words::resolve_search;
+use crate::dto::{FoundTrace, SearchResponse};
+use crate::input::cursor::PageCursor;
+use crate::input::declared::{Kind, declare};
+use crate::input::query::SearchInput;
+use crate::input::time::now;
+use crate::server::error::ApiError;
+
+declare! {
+    /// Finds traces. The range is that of the starts of their earliest spans.
+    pub(crate) struct Search {
+        input: SearchInput;
+        /// Only some of them: `failed`, `slow` (the slowest 5 %), `all`, or `FROM,TO,MIN_MS,MAX_MS`, whose parts may be empty.
+        selection: Option<Selection> = "selected", Kind::Text;
+        /// Adds the first failure of each trace, for up to 50 traces.
+        with_failures: bool = "failures", Kind::Flag;
+        sharing: Sharing;
+    }
+}
+
+impl Operation for Search {
+    const ROUTE: Route = Route::get("search", "/v1/traces/search", "search");
+    type Found = SearchResponse;
+    type Response = SearchResponse;
+
+    async fn run(self, node: &Backend, tenant: TenantId) -> Result<SearchResponse, ApiError> {
+        let reader = self
+            .with_failures
+            .then(|| self.sharing.reader(node, &tenant));
+        let (page, request, budget) = self.page(node, tenant.clone()).await?;
+        let found = |(trace, cut_by)| FoundTrace {
+            cut_by,
+            ..FoundTrace::from(trace)
+        };
+        let mut response = SearchResponse {
+            traces: page.traces.into_iter().map(found).collect(),
+            next_cursor: page.next_cursor,
+            query: request.filter.query.to_string(),
+            hints: page.hints.sentences,
+            suggestions: page.hints.suggestions,
+            receipt: page.receipt.into(),
+        };
+        if let Some(reader) = reader {
+            add_failures(reader, &mut response.traces, budget).await;
+        }
+        Ok(response)
+    }
+}
+
+impl Search {
+    /// The results without their failures, the checked request, and the time that is left.
+    pub(crate) async fn page(
+        self,
+        node: &Backend,
+        tenant: TenantId,
+    ) -> Result<(ResultPage, SearchRequest, Budget), ApiError> {
+        let (mut input, selection, query) = (self.input, self.selection, node.query());
+        resolve_search(query, &tenant, &mut input).await?;
+        let (range, cursor, hints) = (input.range, input.page_cursor()?, input.hints);
+        if selection.is_some() && input.order == SearchOrder::Slowest {
+            let message = "`order=slowest` and `selected` exclude each other";
+            return Err(ApiError::invalid("order", message));
+        }
+        let request = match &selection {
+            None => input.into_newest_request(tenant, now())?,
+            // The columns of the heat map end now.
+            Some(_) => input.into_request(tenant, now())?,
+        };
+        let budget = Budget::new(request.timeout_ms);
+        let mut page = match selection {
+            None => ResultPage::search(query, &request, budget).await?,
+            Some(selection) => {
+                selected(
+                    &self.sharing.surveyor(node, &request),
+                    selection,
+                    cursor,
+                    budget,
+                )
+                .await?
+            }
+        };
+        page.hints.sentences.extend(range.hint());
+        if hints != Some(false) {
+            page.add_hints(query, &request, selection, budget).await;
+        }
+        Ok((page, request, budget))
+    }
+}
+
+async fn selected(
+    surveyor: &Surveyor<'_>,
+    selection: Selection,
+    cursor: Option<PageCursor>,
+    budget: Budget,
+) -> Result<ResultPage, ApiError> {
+    let filter = &surveyor.request.filter;
+    let min_duration = cursor.and_then(|cursor| cursor.min_duration);
+    let page = search_selected(surveyor, &selection, min_duration, budget).await?;
+    let next_cursor = page.answer.next.map(|after| PageCursor {
+        from: filter.from,
+        to: filter.to,
+        after,
+        order: SearchOrder::Newest,
+        min_duration: page.min_duration,
+    });
+    let next_cursor = next_cursor.map(|cursor| cursor.encode());
+    let (query, request) = (surveyor.query, surveyor.request);
+    Ok(ResultPage::explain(query, request, page.answer, next_cursor, budget).await)
+}
