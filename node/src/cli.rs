@@ -24,7 +24,7 @@ pub use query::{
     TraceArgs,
 };
 pub use range::StartRange;
-pub(crate) use range::name_default;
+pub(crate) use range::{instant, name_default};
 
 use crate::commands::{Command, TenantSource};
 

@@ -1,6 +1,7 @@
 //! Formats command output: colours, tables, receipts.
 
 use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
 
 use spandrel_api::dto::{MAY_LACK_DROPS, Receipt};
 use spandrel_api::time::format_second;
@@ -44,6 +45,34 @@ pub fn print(text: &str) -> io::Result<()> {
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         other => other,
+    }
+}
+
+/// The exit code of wrong arguments, as clap has it.
+pub(crate) const WRONG_ARGUMENTS: u8 = 2;
+
+/// Reports arguments that only the node or the command could check.
+pub(crate) fn wrong_arguments(message: String) -> ExitCode {
+    remark("error", &[message]);
+    ExitCode::from(WRONG_ARGUMENTS)
+}
+
+/// The result of a command that judges for a pipeline, with its exit code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Judgement {
+    Sound = 0,
+    Faulty = 3,
+    Unknown = 4,
+}
+
+impl Judgement {
+    /// Prints its reasons. [`print()`] exits with 0 on a closed pipe, which would pass a broken build.
+    pub(crate) fn print(self, text: &str) -> io::Result<ExitCode> {
+        let mut out = io::stdout().lock();
+        match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+            _ => Ok(ExitCode::from(self as u8)),
+        }
     }
 }
 

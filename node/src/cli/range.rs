@@ -32,6 +32,6 @@ pub(crate) fn name_default(option: &'static str, default: &'static str) -> impl 
     }
 }
 
-fn instant(text: &str) -> Result<UnixNanos, String> {
+pub(crate) fn instant(text: &str) -> Result<UnixNanos, String> {
     parse_time(text, now()).map_err(|error| format!("it {error}"))
 }

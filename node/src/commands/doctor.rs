@@ -1,6 +1,5 @@
 //! `spandrel doctor`: the findings of the propagation doctor, with an exit code for CI.
 
-use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
 use clap::Args;
@@ -12,11 +11,8 @@ use spandrel_model::amount::counted;
 
 use super::connect;
 use crate::cli::{ClientArgs, StartRange, name_default};
-use crate::output::{colour, receipt_line, remark};
+use crate::output::{Judgement, colour, receipt_line, wrong_arguments};
 use crate::waterfall::{Colour, Style, escape};
-
-/// The exit code of wrong arguments, as clap has it.
-const WRONG_ARGUMENTS: u8 = 2;
 
 /// `spandrel doctor`.
 #[derive(Debug, Clone, Args)]
@@ -85,14 +81,6 @@ impl Ignored {
     }
 }
 
-/// The judgement of an answer, with its exit code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Judgement {
-    Sound = 0,
-    Faulty = 3,
-    Unknown = 4,
-}
-
 /// Prints the findings.
 ///
 /// # Errors
@@ -124,17 +112,7 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     } else {
         render(&answer, all - answer.findings.len(), &args)
     };
-    // `output::print` exits with 0 on a closed pipe, which would pass a broken build.
-    let mut out = std::io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
-        _ => Ok(ExitCode::from(judge(&answer, &args) as u8)),
-    }
-}
-
-fn wrong_arguments(message: String) -> ExitCode {
-    remark("error", &[message]);
-    ExitCode::from(WRONG_ARGUMENTS)
+    Ok(judge(&answer, &args).print(&text)?)
 }
 
 fn is_warning(finding: &Finding) -> bool {
@@ -284,7 +262,7 @@ mod tests {
         ] {
             let error = args(line).unwrap_err();
             assert!(error.to_string().contains(advice), "{error}");
-            assert_eq!(error.exit_code(), i32::from(WRONG_ARGUMENTS));
+            assert_eq!(error.exit_code(), i32::from(crate::output::WRONG_ARGUMENTS));
         }
     }
 
