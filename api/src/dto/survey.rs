@@ -38,8 +38,11 @@ pub struct DistributionResponse {
 pub struct DifferencesResponse {
     /// The traces that `selected` names.
     pub selected: ComparedTraces,
-    /// All other traces that the filter finds.
+    /// All other traces that the filter finds, or the healthy ones of `othersQuery`.
     pub others: ComparedTraces,
+    /// If the filter asks for failures and the failed traces are selected: the filter without those conditions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub others_query: Option<String>,
     /// The greatest difference first; attributes that only say that something failed are last.
     pub attributes: Vec<DifferingAttribute>,
     /// True when the spans of only a sample of the traces were compared.

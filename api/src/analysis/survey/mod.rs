@@ -4,7 +4,7 @@
 //! The nodes count the traces and draw a sample of them (`Query::survey`). Only comparisons read spans, of some traces in
 //! that sample.
 
-mod differences;
+pub(super) mod differences;
 mod distribution;
 mod failure;
 mod outcomes;
@@ -20,6 +20,7 @@ pub(crate) use self::distribution::distribution;
 pub(crate) use self::failure::add_failures;
 pub(crate) use self::outcomes::outcomes;
 pub(crate) use self::page::search_selected;
+pub(super) use self::sample::rounded;
 pub(crate) use self::selection::Selection;
 pub(crate) use self::shared::SharedSamples;
 pub(crate) use self::surveyor::Surveyor;

@@ -47,7 +47,7 @@ impl From<SurveyAnswer> for Sample {
 }
 
 /// Rounds a weighted count to an integer.
-pub(super) fn rounded(count: f64) -> u64 {
+pub(crate) fn rounded(count: f64) -> u64 {
     // Weights are not negative, and the cast saturates.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let whole = count.round() as u64;

@@ -80,11 +80,11 @@ export function drawDifferences(answer, narrow) {
  * Says which traces were compared.
  * @param {Differences} answer
  */
-function basis({ selected, others, compared, isEstimate }) {
+function basis({ selected, others, compared, isEstimate, othersQuery }) {
   if (selected.traces === 0) return "";
   if (others.traces === 0) return "All traces are selected, so there are none to compare with.";
   if (compared === 0) return "No other traces of their root operations were found to compare with.";
-  const read = `${count(selected.read)} selected and ${counted(others.read, "other trace")}`;
+  const read = `${count(selected.read)} selected and ${counted(others.read, othersQuery ? "healthy trace" : "other trace")}`;
   const alone = 1 - compared / selected.traces;
   const rest = alone > 0 ? ` ${percent(alone)} of the selected had none to compare with.` : "";
   return `From ${isEstimate ? "a sample of " : ""}${read} of the same root operations.${rest}`;

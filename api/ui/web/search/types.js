@@ -55,6 +55,7 @@
  * @typedef {object} Differences
  * @property {{ traces: number, read: number }} selected
  * @property {{ traces: number, read: number }} others
+ * @property {string} [othersQuery]
  * @property {boolean} isEstimate
  * @property {number} compared
  * @property {Difference[]} attributes

@@ -15,7 +15,7 @@ use crate::limits::{MAX_SURVEYED_TEXT_BYTES, MAX_SURVEYED_TRACE_VALUES, MAX_SURV
 pub(super) const ADDRESS_SEPARATORS: [char; 4] = ['/', '?', '&', '#'];
 
 /// Attributes with arbitrary numbers. A process may have the same number in most failed traces, which explains nothing.
-const ARBITRARY_KEYS: [&str; 9] = [
+pub(crate) const ARBITRARY_KEYS: [&str; 9] = [
     "client.port",
     "net.sock.peer.port",
     "network.local.port",
@@ -66,6 +66,18 @@ pub(super) fn distinct_attributes<'a>(
         });
     }
     distinct.attributes
+}
+
+/// Whether an attribute says that something failed, rather than why.
+pub(crate) fn is_symptom(key: &str, value: &str) -> bool {
+    key == "error"
+        || key.starts_with("error.")
+        || key.starts_with("exception.")
+        || key.starts_with("otel.status_")
+        || key.ends_with("status_code")
+        || ["error", "failed", "failure"]
+            .iter()
+            .any(|word| value.eq_ignore_ascii_case(word))
 }
 
 /// The host, the path segments and the parameters of a URL or a path; nothing for other texts.

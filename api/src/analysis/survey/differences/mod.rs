@@ -1,16 +1,17 @@
 //! Explains the selected traces from the spans of a few: how they failed, which attributes set them apart from other
 //! traces of the same root operations, and which calls are made in a loop.
 
-mod attributes;
+pub(crate) mod attributes;
 mod excerpt;
 mod failure_groups;
-mod narrowing;
+mod healthy;
+pub(crate) mod narrowing;
 mod plan;
 mod ranking;
 mod repeats;
 mod roots;
-mod strata;
-mod template;
+pub(crate) mod strata;
+pub(crate) mod template;
 mod trace_set;
 mod value_traces;
 
@@ -63,7 +64,12 @@ pub(crate) async fn differences(
     (selection, compared): (&Selection, ComparedValues),
     budget: Budget,
 ) -> Result<DifferencesResponse, PortError> {
-    let sample = surveyor.selected(selection, budget.half()).await?;
+    let (mut sample, mut others_query) = (surveyor.selected(selection, budget.half()).await?, None);
+    if *selection == Selection::Failed
+        && let Some((both, query)) = healthy::with_healthy(surveyor, &sample, budget.half()).await?
+    {
+        (sample, others_query) = (Arc::new(both), Some(query));
+    }
     let receipt = Receipt::from(sample.receipt.clone());
     let plan = offloaded(move || Ok(Plan::new(&sample)));
     let plan = Arc::new(plan.await?);
@@ -95,13 +101,10 @@ pub(crate) async fn differences(
     let readings: Vec<Reading> = readings.into_iter().filter_map(|(_, one)| one).collect();
     let narrowing = Narrowing(surveyor.request.filter.query.clone());
     offloaded(move || {
-        Ok(response(
-            &plan,
-            &readings,
-            &values.lock(),
-            &narrowing,
-            receipt,
-        ))
+        Ok(DifferencesResponse {
+            others_query,
+            ..response(&plan, &readings, &values.lock(), &narrowing, receipt)
+        })
     })
     .await
 }
@@ -131,6 +134,7 @@ fn response(
     DifferencesResponse {
         selected,
         others,
+        others_query: None,
         is_estimate: plan.is_approximate || !(is_whole && receipt.complete),
         read: readings.len() as u64,
         compared: rounded(compared[Side::Selected as usize].iter().sum()),

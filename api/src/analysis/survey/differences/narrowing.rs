@@ -7,12 +7,12 @@ use spandrel_model::traceql::{parse, quoted};
 use super::template::Template;
 
 /// The query whose traces are explained.
-pub(super) struct Narrowing(pub(super) Spansets);
+pub(crate) struct Narrowing(pub(crate) Spansets);
 
 impl Narrowing {
     /// The query for those of its traces that `further` finds too, on any span. `None` if `further` exceeds a limit of
     /// queries.
-    pub(super) fn to(&self, further: &str) -> Option<String> {
+    pub(crate) fn to(&self, further: &str) -> Option<String> {
         let Ok(Statement::Search(further)) = parse(further) else {
             return None;
         };
@@ -26,7 +26,7 @@ impl Narrowing {
 }
 
 /// The conditions for the spans of an operation.
-pub(super) fn of_operation(service: &str, name: &Template) -> String {
+pub(crate) fn of_operation(service: &str, name: &Template) -> String {
     format!(
         "resource.service.name = {} && {}",
         quoted(service),
@@ -35,7 +35,7 @@ pub(super) fn of_operation(service: &str, name: &Template) -> String {
 }
 
 /// The conditions for the calls of a host and a port.
-pub(super) fn of_endpoint(
+pub(crate) fn of_endpoint(
     Endpoint {
         host,
         port,
@@ -54,7 +54,7 @@ pub(super) fn of_endpoint(
 }
 
 /// A regular expression for exactly this text.
-pub(super) fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     let mut pattern = String::with_capacity(text.len());
     for letter in text.chars() {
         if r"\.+*?()|[]{}^$".contains(letter) {

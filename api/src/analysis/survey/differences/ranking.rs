@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use spandrel_model::traceql::quoted;
 
 use super::super::sample::rounded;
-use super::attributes::ADDRESS_SEPARATORS;
+use super::attributes::{ADDRESS_SEPARATORS, is_symptom};
 use super::excerpt::excerpt;
 use super::narrowing::{Narrowing, escaped};
 use super::trace_set::TraceSet;
@@ -114,7 +114,12 @@ impl<'a> Difference<'a> {
         let bonus = if names_program { PROGRAM_BONUS } else { 0.0 };
         let thousandths = rounded((self.selected - self.others + bonus) * 1e3);
         let plainness = (text.is_part, !text.is_of_resource, text.key.len());
-        (is_symptom(text), Reverse(thousandths), plainness, text)
+        (
+            is_symptom(&text.key, &text.value),
+            Reverse(thousandths),
+            plainness,
+            text,
+        )
     }
 
     fn attribute(&self, usual: &[Self], narrowing: &Narrowing) -> DifferingAttribute {
@@ -148,18 +153,6 @@ fn query(text: &Text) -> String {
         all.push(format!("any.{key} = {}", quoted(&text.value)));
     }
     format!("{{ {} }}", all.join(" && "))
-}
-
-/// Whether an attribute says that something failed, rather than why.
-fn is_symptom(Text { key, value, .. }: &Text) -> bool {
-    key == "error"
-        || key.starts_with("error.")
-        || key.starts_with("exception.")
-        || key.starts_with("otel.status_")
-        || key.ends_with("status_code")
-        || ["error", "failed", "failure"]
-            .iter()
-            .any(|word| value.eq_ignore_ascii_case(word))
 }
 
 #[cfg(test)]

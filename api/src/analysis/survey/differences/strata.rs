@@ -9,16 +9,16 @@ use super::super::sample::rounded;
 
 /// A trace that may be read.
 #[derive(Clone, Copy)]
-pub(super) struct Candidate<'a> {
-    pub(super) found: &'a SampledTrace,
-    pub(super) root: usize,
-    pub(super) weight: f64,
+pub(crate) struct Candidate<'a> {
+    pub(crate) found: &'a SampledTrace,
+    pub(crate) root: usize,
+    pub(crate) weight: f64,
 }
 
 /// Similar traces in the order of their starts, and how many of them are read.
-pub(super) struct Stratum<'a> {
-    members: Vec<Candidate<'a>>,
-    pub(super) weight: f64,
+pub(crate) struct Stratum<'a> {
+    pub(crate) members: Vec<Candidate<'a>>,
+    pub(crate) weight: f64,
     reads: usize,
 }
 
@@ -33,7 +33,7 @@ impl<'a> Stratum<'a> {
     }
 
     /// Takes the earliest trace out if it has failed. It tells when the failure began, and stands only for itself.
-    pub(super) fn split_first_failure(&mut self) -> Option<Self> {
+    pub(crate) fn split_first_failure(&mut self) -> Option<Self> {
         (self.members.len() > 1 && self.members[0].found.has_failed()).then(|| {
             let first = self.members.remove(0);
             self.weight -= first.weight;
@@ -43,7 +43,7 @@ impl<'a> Stratum<'a> {
 
     /// The traces to read: one from each of as many equal parts. The position differs between parts, and by `seed`.
     /// Otherwise periodic traces would be in all parts or in none.
-    pub(super) fn chosen(&self, seed: usize) -> impl Iterator<Item = Candidate<'a>> {
+    pub(crate) fn chosen(&self, seed: usize) -> impl Iterator<Item = Candidate<'a>> {
         (0..self.reads).map(move |part| {
             let [start, end] = [part, part + 1].map(|at| at * self.members.len() / self.reads);
             // Multiples of the golden ratio, in units of 2^-16, are distributed evenly.
@@ -54,7 +54,7 @@ impl<'a> Stratum<'a> {
 }
 
 /// Sorts traces into at most `most` strata. The lightest ones share the last.
-pub(super) fn stratify<'a>(
+pub(crate) fn stratify<'a>(
     candidates: impl Iterator<Item = Candidate<'a>>,
     most: usize,
 ) -> Vec<Stratum<'a>> {
@@ -84,7 +84,7 @@ pub(super) fn stratify<'a>(
 }
 
 /// Shares out reads in proportion to the weights. Each stratum already has one.
-pub(super) fn allot(strata: &mut [Stratum<'_>], reads: usize) {
+pub(crate) fn allot(strata: &mut [Stratum<'_>], reads: usize) {
     let need = |one: &Stratum<'_>| one.weight / one.reads as f64;
     for _ in strata.len()..reads {
         let open = strata

@@ -13,11 +13,11 @@ const UUID_BYTES: usize = 36;
 
 /// A text with gaps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Template(String);
+pub(crate) struct Template(String);
 
 impl Template {
     /// Leaves out numbers, UUIDs, mail addresses and words that look generated.
-    pub(super) fn of(text: &str) -> Self {
+    pub(crate) fn of(text: &str) -> Self {
         let start = beginning(text);
         let (mut template, mut rest, mut previous) = (Self::default(), start, "");
         while let Some(at) = rest.find(|letter: char| letter.is_ascii_alphanumeric()) {
@@ -44,7 +44,7 @@ impl Template {
     }
 
     /// Also leaves out the texts in single quotes, which are values in SQL. In a message they are often names.
-    pub(super) fn of_statement(text: &str) -> Self {
+    pub(crate) fn of_statement(text: &str) -> Self {
         let outside: Vec<&str> = text.split('\'').step_by(2).collect();
         let mut joined = outside.join(&format!("'{GAP}'"));
         if text.matches('\'').count() % 2 == 1 {
@@ -53,12 +53,12 @@ impl Template {
         Self::of(&joined)
     }
 
-    pub(super) fn as_str(&self) -> &str {
+    pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
 
     /// The TraceQL condition that a field has a text of this form.
-    pub(super) fn condition(&self, field: &str) -> String {
+    pub(crate) fn condition(&self, field: &str) -> String {
         if self.0.contains(GAP) {
             format!(
                 "{field} =~ {}",
@@ -85,7 +85,7 @@ fn beginning(text: &str) -> &str {
 }
 
 /// A text of bounded length, which says if it was cut.
-pub(super) fn shortened(text: &str) -> String {
+pub(crate) fn shortened(text: &str) -> String {
     match beginning(text) {
         start if start.len() < text.len() => format!("{start}{GAP}"),
         whole => whole.to_owned(),
@@ -93,7 +93,7 @@ pub(super) fn shortened(text: &str) -> String {
 }
 
 /// The text if all are equal, because then its numbers are no ids. Otherwise their template.
-pub(super) fn common<'a>(
+pub(crate) fn common<'a>(
     mut texts: impl Iterator<Item = &'a String>,
     template: &Template,
 ) -> String {
