@@ -97,6 +97,10 @@ impl<S: Send + 'static> Analysis<S> {
         Ok(self)
     }
 
+    pub(super) fn state(&self) -> &S {
+        &self.gathered
+    }
+
     /// Replaces the state on this thread.
     pub(crate) fn map<T>(self, work: impl FnOnce(S) -> T) -> Analysis<T> {
         Analysis {

@@ -1,12 +1,10 @@
 //! Compares two traces as one merged tree of operations.
 
-use std::collections::HashMap;
-
 use spandrel_model::ids::{SpanId, UnixNanos};
-use spandrel_model::span_tree::preorder;
 
 use super::clocks::Aligned;
 use super::labels::folded_name;
+use super::merged::Merged;
 use super::own_time::own_nanos;
 use super::spans::Spans;
 use super::tree::{Subject, Tree};
@@ -15,22 +13,18 @@ use crate::dto::{ComparedRow, ComparedTrace, OperationTotals, TraceComparison};
 use crate::input::time::{Instant, format_duration};
 use crate::limits::MAX_COMPARED_ROWS;
 
-/// The spans with the same service, name and kind below the same parent operation.
+/// The spans with the same service, name and kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Operation {
-    parent: Option<usize>,
     service: Name,
     name: Name,
     kind: u8,
 }
 
-/// The operations of both traces. Parents have smaller numbers than their children.
+/// The operations of both traces.
 #[derive(Default)]
-struct Merged {
-    numbers: HashMap<Operation, usize>,
-    operations: Vec<Operation>,
-    /// Earliest start of each operation in either trace, in nanoseconds after the start of that trace.
-    starts: Vec<i64>,
+struct Both {
+    operations: Merged<Operation>,
     /// The totals of each operation, for both traces.
     totals: Vec<[Option<Totals>; 2]>,
     services: Names,
@@ -50,7 +44,7 @@ struct Totals {
 /// Compares two traces. The caller adds their ids to the result.
 #[must_use]
 pub fn compare(a: &Spans, b: &Spans) -> TraceComparison {
-    let mut merged = Merged::default();
+    let mut merged = Both::default();
     let (a, b) = (merged.add(a, 0), merged.add(b, 1));
     let (services, names) = (&merged.services, &merged.names);
     let label = |operation: &Operation| {
@@ -62,20 +56,11 @@ pub fn compare(a: &Spans, b: &Spans) -> TraceComparison {
     };
     let summary = merged.summary(b.duration_nanos.saturating_sub(a.duration_nanos), label);
 
-    let parents: Vec<Option<usize>> = merged
-        .operations
-        .iter()
-        .map(|operation| operation.parent)
-        .collect();
-    let mut by_start: Vec<usize> = (0..parents.len()).collect();
-    by_start.sort_by_key(|at| merged.starts[*at]);
-    let mut depths = vec![0; parents.len()];
-    let row = |at: usize| {
-        let operation = &merged.operations[at];
-        depths[at] = operation.parent.map_or(0, |parent| depths[parent] + 1);
+    let row = |(at, depth): (usize, usize)| {
+        let operation = &merged.operations.labels[at];
         let [a, b] = merged.totals[at];
         ComparedRow {
-            depth: depths[at],
+            depth,
             service: services.text(operation.service).to_owned(),
             name: names.text(operation.name).to_owned(),
             kind: operation.kind,
@@ -83,17 +68,17 @@ pub fn compare(a: &Spans, b: &Spans) -> TraceComparison {
             b: b.map(Into::into),
         }
     };
-    let order = preorder(&parents, &by_start);
+    let order = merged.operations.rows();
     TraceComparison {
         a,
         b,
         summary,
         left_out_rows: order.len().saturating_sub(MAX_COMPARED_ROWS),
-        rows: order.into_iter().take(MAX_COMPARED_ROWS).map(row).collect(),
+        rows: order.take(MAX_COMPARED_ROWS).map(row).collect(),
     }
 }
 
-impl Merged {
+impl Both {
     /// Adds the spans of one trace, `side` 0 or 1.
     fn add(&mut self, spans: &Spans, side: usize) -> ComparedTrace {
         let tree = Tree::new(&spans.table);
@@ -134,14 +119,15 @@ impl Merged {
                 continue;
             };
             let span = &spans.table.spans[at];
-            let operation = self.number(Operation {
-                parent: node.parent.and_then(|parent| operation_of[parent]),
+            let parent = node.parent.and_then(|parent| operation_of[parent]);
+            let label = Operation {
                 service: services[span.service as usize],
                 name: names[span.own.name as usize],
                 kind: span.kind as u8,
-            });
+            };
+            let operation = self.operations.add(parent, label, node.start);
+            self.totals.resize(self.operations.labels.len(), [None; 2]);
             operation_of.push(Some(operation));
-            self.starts[operation] = self.starts[operation].min(node.start);
             let nanos = node.end.saturating_sub(node.start);
             let totals = self.totals[operation][side].get_or_insert_default();
             if totals.count == 0 || nanos > totals.longest_nanos {
@@ -172,15 +158,6 @@ impl Merged {
         trace
     }
 
-    fn number(&mut self, operation: Operation) -> usize {
-        *self.numbers.entry(operation).or_insert_with(|| {
-            self.operations.push(operation);
-            self.starts.push(i64::MAX);
-            self.totals.push([None; 2]);
-            self.operations.len() - 1
-        })
-    }
-
     /// A sentence with the difference between the traces and the operation whose own time changed most in the same
     /// direction.
     fn summary(&self, slower_nanos: i64, label: impl Fn(&Operation) -> String) -> Option<String> {
@@ -194,7 +171,7 @@ impl Merged {
         let changes = self
             .totals
             .iter()
-            .zip(&self.operations)
+            .zip(&self.operations.labels)
             .map(|([a, b], operation)| {
                 (
                     own_nanos(*b)

@@ -30,14 +30,28 @@ struct Open {
     child: Option<usize>,
 }
 
-/// The path in order of time, or a sentence that says why there is none. The search runs backwards from the end of the
-/// root. At each point it enters the child that ended last.
+/// The path in order of time, or a sentence that says why there is none.
 pub(super) fn critical_path(
     tree: &Tree,
     spans: &[Facts],
     aligned: &Aligned,
 ) -> Result<Vec<Piece>, String> {
-    let root = only_root(&tree.nodes)?;
+    let mut pieces = paths_from([only_root(&tree.nodes)?], tree, spans, aligned);
+    pieces.retain(|piece| piece.from < piece.to);
+    pieces.reverse();
+    if pieces.is_empty() {
+        return Err("The root span has no duration.".to_owned());
+    }
+    Ok(pieces)
+}
+
+/// The paths of these nodes. The search runs backwards from the end of each, and always enters the child that ended last.
+pub(super) fn paths_from(
+    tops: impl IntoIterator<Item = usize>,
+    tree: &Tree,
+    spans: &[Facts],
+    aligned: &Aligned,
+) -> Vec<Piece> {
     let parents: Vec<Option<usize>> = tree.nodes.iter().map(|node| node.parent).collect();
     let mut by_end: Vec<usize> = (0..tree.nodes.len()).collect();
     by_end.sort_by_key(|node| Reverse(aligned.times(tree, *node).1));
@@ -50,16 +64,19 @@ pub(super) fn critical_path(
         rest_to: to,
         child: children.first(node),
     };
-    let (from, to) = aligned.times(tree, root);
-    let mut pieces = Vec::new();
-    let mut path = vec![enter(root, from, to)];
+    let mut tops = tops.into_iter().map(|top| {
+        let (from, to) = aligned.times(tree, top);
+        enter(top, from, to)
+    });
+    let (mut pieces, mut path) = (Vec::new(), Vec::from_iter(tops.next()));
     while let Some(open) = path.last_mut() {
         let Some(child) = open.child else {
             pieces.push(open.piece(open.from));
             let from = open.from;
             path.pop();
-            if let Some(parent) = path.last_mut() {
-                parent.rest_to = from;
+            match path.last_mut() {
+                Some(parent) => parent.rest_to = from,
+                None => path.extend(tops.next()),
             }
             continue;
         };
@@ -75,12 +92,7 @@ pub(super) fn critical_path(
             path.push(enter(child, start, end));
         }
     }
-    pieces.retain(|piece| piece.from < piece.to);
-    pieces.reverse();
-    if pieces.is_empty() {
-        return Err("The root span has no duration.".to_owned());
-    }
-    Ok(pieces)
+    pieces
 }
 
 impl Open {

@@ -13,11 +13,13 @@ mod failures;
 mod folds;
 mod gaps;
 mod labels;
+mod merged;
 mod own_time;
 mod recovery;
 mod rows;
 mod spans;
 mod tree;
+mod waits;
 
 #[cfg(test)]
 mod compare_test;
@@ -32,7 +34,9 @@ mod test_support;
 
 pub use self::compare::compare;
 pub use self::gaps::long_gaps;
+pub(crate) use self::merged::Merged;
 pub(crate) use self::recovery::described;
 pub use self::rows::{Content, FirstError, Outline, Row, Segment};
 pub use self::spans::Spans;
+pub(crate) use self::waits::{Step, Waits};
 pub use super::spans::UnreadableSpans;

@@ -21,7 +21,7 @@ pub struct Spans {
 pub(super) type Facts = Span<Outlined>;
 
 #[derive(Debug)]
-pub(super) struct Outlined {
+pub(crate) struct Outlined {
     /// The number of spans that were added before it.
     pub(super) index: usize,
     pub(super) name: Name,
