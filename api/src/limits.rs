@@ -288,6 +288,31 @@ pub const FINDING_EXAMPLES: usize = 3;
 /// Most of the [`MAX_ANALYSES`] that the doctor may hold, because it takes seconds and the pages of traces need one too.
 pub const MAX_LONG_ANALYSES: usize = 1;
 
+/// The period that is explained by default.
+pub const DEFAULT_EXPLAINED_PERIOD: std::time::Duration = std::time::Duration::from_secs(15 * 60);
+/// Its time limit by default. Dropped traces take some seconds to find and to read.
+pub const DEFAULT_EXPLAIN_TIMEOUT_MS: u64 = 30_000;
+/// Traces of each period that an explanation reads. Half as many find the faults of recorded incidents.
+pub const EXPLAINED_TRACES: usize = 500;
+/// Spans of all these traces: a few seconds of work.
+pub const MAX_EXPLAINED_SPANS: usize = 1_000_000;
+/// Spans of one of them. Each takes about 700 bytes while its trace is measured.
+pub const MAX_EXPLAINED_TRACE_SPANS: usize = 20_000;
+/// Measures of operations that it compares. An operation has about four.
+pub const MAX_EXPLAINED_KEYS: usize = 5_000;
+/// Bytes of its observations and trees at which it reads no more traces.
+pub const MAX_RECORD_BYTES: usize = 24 << 20;
+/// Values of one attribute of a service that it remembers, and the values that it tries as carriers of one cause.
+pub const MAX_CARRIER_VALUES: usize = 200;
+/// Bytes of all those values.
+pub const MAX_CARRIER_BYTES: usize = 4 << 20;
+/// Causes of its answer.
+pub const MAX_CAUSES: usize = 20;
+/// Root operations of its answer: as many as a survey tells apart.
+pub const MAX_EXPLAINED_ROOTS: usize = spandrel_model::limits::MAX_SURVEY_ROOTS;
+/// Rows of its call tree.
+pub const MAX_CALL_ROWS: usize = 500;
+
 /// HTTP/2 window of a stream. The default of 64 KiB costs 0.6 us per span (measured).
 pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 /// HTTP/2 window of a connection.

@@ -12,6 +12,7 @@ mod browser;
 mod deploy;
 mod doctor;
 mod documents;
+mod explain;
 mod policies;
 mod searching;
 mod services;

@@ -8,6 +8,7 @@ mod cut_results;
 pub(crate) mod cuts;
 pub(crate) mod distinct;
 pub(crate) mod doctor;
+pub(crate) mod explain;
 pub(crate) mod find;
 pub(crate) mod flow;
 pub(crate) mod hints;

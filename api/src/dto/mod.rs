@@ -8,6 +8,7 @@ mod compare;
 mod cost;
 mod doctor;
 mod dry_run;
+mod explain;
 mod flow;
 mod index;
 mod outline;
@@ -43,6 +44,10 @@ pub use self::doctor::{DoctorResponse, Finding, FindingExample};
 pub use self::dry_run::{
     ChangedTraces, DRY_RUN_LINES, DryRunLine, DryRunRequest, DryRunResponse, DryRunWindow,
     KeptVolume, LostOperation, TriedPolicy,
+};
+pub use self::explain::{
+    CallFigures, CallRow, Carrier, Cause, ExplainedOperation, ExplainedPeriod, Explanation,
+    RequestFigures,
 };
 pub use self::flow::{FlowResponse, FlowTrace, Handover, HandoverSpan};
 pub use self::index::{IndexedKeysResponse, SetIndexedKeysRequest};
@@ -104,7 +109,7 @@ pub struct ErrorDetail {
     /// Start of the faulty part of a query or a typed text, in UTF-16 code units.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from: Option<usize>,
-    /// Its end, exclusive.
+    /// End of that faulty part, exclusive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<usize>,
     /// The limit that was exceeded, with its unit.

@@ -6,6 +6,7 @@
 mod cost;
 pub(crate) mod doctor;
 mod entry;
+mod explain;
 pub(crate) mod flow;
 pub(crate) mod names;
 mod openapi;
@@ -25,6 +26,7 @@ use spandrel_model::ports::Query;
 
 pub use self::cost::CostParameters;
 pub(crate) use self::entry::{Entry, Route};
+pub use self::explain::Explain;
 pub use self::openapi::openapi;
 use crate::analysis::flow::FlowSlots;
 use crate::analysis::slots::AnalysisSlots;
@@ -35,8 +37,9 @@ use crate::input::services::{MapInput, StatisticsInput};
 use crate::server::error::ApiError;
 use crate::server::ports::Ports;
 
-/// All operations, in the order of the manual.
+/// All operations.
 pub(crate) static ALL: &[Entry] = &[
+    Entry::json::<Explain>(),
     Entry::json::<search::Search>(),
     Entry::json::<SeriesInput>(),
     Entry::json::<survey::Distribution>(),

@@ -2,7 +2,9 @@
 
 use http::StatusCode;
 use serde_json::{Value, json};
+use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::TraceState;
+use spandrel_model::services::StatisticsSeries;
 
 use crate::support::stock::{END, Stock, Stored, stored};
 use crate::support::{Fake, Node};
@@ -294,4 +296,86 @@ async fn queries_with_shared_use_one_sample() {
     );
     let wrong = format!("/v1/traces/differences?{}&shared=x", hour());
     assert_eq!(node.get(&wrong).await.json()["error"]["field"], "shared");
+}
+
+/// The query of a group finds only failed traces, so a click on it had nothing to compare with.
+#[tokio::test]
+async fn a_group_of_failures_is_compared_with_the_healthy_traces_of_its_operation() {
+    let node = node(incident()).await;
+    let all = ask(&node, "traces/differences", "").await;
+    let query = all["failures"][0]["query"].as_str().unwrap();
+    let query = String::from_iter(query.bytes().map(|byte| format!("%{byte:02x}")));
+    let group = ask(&node, "traces/differences", &format!("q={query}")).await;
+    assert_eq!(group["attributes"][0]["value"], "2.4.1");
+    assert_eq!(group["others"]["traces"], 30_000);
+    assert_eq!(
+        group["othersQuery"],
+        r#"{ resource.service.name = "payment-service" && name = "PSP HTTP Call" }"#
+    );
+}
+
+/// Explains the second half of the hour. Each half has 300 traces, of which a policy has kept the 30 and 150 failed ones.
+async fn explained(dropped_since: u64) -> Value {
+    let traces = (0..600).filter_map(|number| {
+        let mut one = stored(number, u64::from(number) * 6_000, 20);
+        one.found.policy = "errors".to_owned();
+        if number % if number < 300 { 2 } else { 10 } == 0 {
+            return Some(one.failed());
+        }
+        one.found.state = TraceState::Dropped;
+        (one.found.start.0 >= dropped_since).then_some(one)
+    });
+    let mut fake = Fake {
+        stock: Some(Stock::new(traces.collect())),
+        dropped_since: UnixNanos(dropped_since),
+        ..Fake::default()
+    };
+    let (counts, mut series) = (
+        &mut fake.counts.statistics,
+        StatisticsSeries {
+            service: "shop".to_owned(),
+            operation: None,
+            kind: None,
+            version: None,
+            namespace: None,
+            environment: None,
+            tally: Default::default(),
+            steps: Vec::new(),
+        },
+    );
+    (0..1_200).for_each(|_| series.tally.record(1, false));
+    (counts.series, counts.receipt.to) = (vec![series], UnixNanos(END + 1));
+    Node::start(fake)
+        .await
+        .get(&format!("/v1/explain?last=30m&to={}", END + 1))
+        .await
+        .json()
+}
+
+#[tokio::test]
+async fn an_explanation_uses_the_dropped_traces_that_have_not_expired() {
+    let minutes_ago = |minutes: u64| END + 1 - minutes * 60_000_000_000;
+    let part = explained(minutes_ago(45)).await;
+    let cause = &part["causes"][0];
+    assert_eq!(
+        json!([cause["kind"], cause["before"], cause["after"]]),
+        json!(["errors", 0.1, 0.5]),
+        "{part}"
+    );
+    assert_eq!(
+        json!([part["baseline"]["traces"], part["baseline"]["read"]]),
+        json!([300, 150])
+    );
+
+    let none = explained(minutes_ago(30)).await;
+    assert_eq!(
+        json!([none["verdict"], none["causes"]]),
+        json!(["too_few_traces", []])
+    );
+    assert!(
+        none["hints"]
+            .to_string()
+            .contains("no ordinary traces of the baseline, only those of `errors`"),
+        "{none}"
+    );
 }

@@ -9,6 +9,7 @@ const PAGES: &[(&str, &str, &str)] = &[
     ("services", "Services", "/services"),
     ("service", "Service", "/services/{name}"),
     ("map", "Map", "/map"),
+    ("explain", "What changed", "/explain"),
     ("doctor", "Doctor", "/doctor"),
     ("cluster", "Cluster", "/cluster"),
     ("sampling", "Sampling", "/policies"),

@@ -7,6 +7,7 @@ pub mod config;
 pub mod demo;
 pub mod doctor;
 mod dry_run;
+pub mod explain;
 pub mod index;
 pub mod links;
 pub mod node;
@@ -53,6 +54,8 @@ pub enum Command {
     Cluster(cli::ClusterCommand),
     /// Find and show traces, or compute series from their spans
     Query(cli::QueryArgs),
+    /// Name what has changed since an earlier period; exits with 3 for a change, and with 4 if it cannot judge
+    Explain(explain::ExplainArgs),
     /// Find where traces lose their context; exits with 3 for findings, and with 4 if it cannot judge
     Doctor(doctor::DoctorArgs),
     /// Write traces to files of Parquet or OTLP
@@ -120,6 +123,7 @@ impl Command {
     fn scope(&mut self) -> Scope<'_> {
         match self {
             Self::Query(_)
+            | Self::Explain(_)
             | Self::Doctor(_)
             | Self::Export(_)
             | Self::Import(_)
@@ -153,6 +157,7 @@ pub async fn run(mut cli: Cli, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
         eprintln!("note: {note}");
     }
     let done = match cli.command {
+        Command::Explain(args) => return explain::run(args).await,
         Command::Doctor(args) => return doctor::run(args).await,
         Command::Node(command) => node::run(command, clock).await,
         Command::Cluster(command) => cluster::run(command),

@@ -62,7 +62,7 @@ async fn a_stateless_client_discovers_tools_that_only_read() {
     }
     let tools = listed["result"]["tools"].as_array().unwrap();
     let manual = include_str!("../../../../docs/reference/mcp.md");
-    assert_eq!(tools.len(), 11);
+    assert_eq!(tools.len(), 12);
     for tool in tools {
         assert_eq!(tool["annotations"]["readOnlyHint"], true);
         assert_eq!(tool["inputSchema"]["additionalProperties"], false);

@@ -98,7 +98,9 @@ impl Query for Fake {
 
     async fn survey(&self, request: SurveyRequest) -> Result<SurveyAnswer, PortError> {
         if let Some(stock) = &self.stock {
-            return Ok(stock.survey(request));
+            let mut answer = stock.survey(request);
+            answer.receipt.dropped_since = self.dropped_since;
+            return Ok(answer);
         }
         let found = self.search(request.search()).await?;
         Ok(SurveyAnswer {

@@ -1,5 +1,6 @@
 // The edges of the map, and their tables.
 
+import { whatChanged } from "../explain/link.js";
 import { element } from "../lib/dom.js";
 import { figureColumns, millis } from "./columns.js";
 import { byName, nameOf, nodeText, OTHER } from "./names.js";
@@ -70,10 +71,16 @@ export function edgeColumns(period, ends, addressOf) {
   /** @param {Edge} edge */
   const links = (edge) =>
     traceLinks(edgeSearch(edge), edge, period, `${nodeText(edge.from)} to ${nodeText(edge.to)}`);
+  // The traces of the caller show a callee that has stopped answering too.
+  const change = (/** @type {Edge} */ { from, to }) =>
+    whatChanged({
+      service: [from, to].find(({ type, name }) => type === "service" && name !== OTHER)?.name,
+    });
   return [
     ...ends.map(endColumn),
     ...figureColumns(period),
     OF_CALLER,
     { title: "Traces", cell: links },
+    { title: "Change", cell: change },
   ];
 }

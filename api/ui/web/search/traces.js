@@ -1,5 +1,6 @@
 // The answer to a search: the traces, when they occurred, and what they have in common.
 
+import { whatChanged } from "../explain/link.js";
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill } from "../lib/dom.js";
@@ -104,6 +105,8 @@ export class Traces {
     if (!isEmpty) {
       this.heatMap.draw(distribution, selected);
       drawSelection(distribution, selected, (next) => this.page.select(next));
+      const [from, to] = selected.split(",");
+      byId("choices").append(whatChanged({ q: this.page.query.q, ...(to && { from, to }) }));
     }
     // An empty heat map does not prove that nothing matches: it leaves out the traces that are kept as linked.
     if (!isFound) this.show(await this.search(selected, signal, query), selected);
@@ -119,7 +122,7 @@ export class Traces {
    * @param {Distribution} distribution
    */
   async compare(selected, signal, surveyed, { isEstimate }) {
-    fill(byId("causes"), element("p", { class: "soft" }, "Looking for causes…"));
+    fill(byId("causes"), element("p", { class: "soft" }, "Comparing…"));
     this.restorePlace();
     const query = new URLSearchParams(surveyed);
     query.set("selected", selected);

@@ -14,6 +14,7 @@ import {
 import { CountsPage } from "../counts/page.js";
 import { isSelected, NONE, PARTS } from "../counts/scopes.js";
 import { sortedTable } from "../counts/table.js";
+import { whatChanged } from "../explain/link.js";
 import { here, parameters } from "../lib/address.js";
 import { byId, element, fill, foreign, inputById, oneLine } from "../lib/dom.js";
 import { counted } from "../lib/format.js";
@@ -84,6 +85,8 @@ function drawViews() {
     link.ariaCurrent = by === view() ? "true" : null;
   }
   byId("on-map").setAttribute("href", mapAddress(service));
+  byId("on-map").nextElementSibling?.remove();
+  byId("on-map").after(whatChanged({ service }));
 }
 
 /**

@@ -364,6 +364,15 @@ impl PolicySet {
                 .any(|one| one.expression.samples_all(tenant, tier))
     }
 
+    /// The names of the policies that give every trace of a tenant a recorded chance, unless a `drop` policy removes it.
+    /// Those for some tiers only are not among them.
+    #[must_use]
+    pub fn samplers(&self, tenant: &TenantId) -> Vec<String> {
+        let keeps = self.policies.iter().filter(|one| one.role != Role::Drop);
+        let samplers = keeps.filter(|one| one.expression.samples_all(tenant, 0));
+        samplers.map(|one| one.name.to_string()).collect()
+    }
+
     /// True when a sampler has a `hash_salt`, and so decides independently of earlier samplers.
     #[must_use]
     pub fn has_salt(&self) -> bool {

@@ -1,0 +1,107 @@
+//! Finds the attribute values that carry a change.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::changes::Change;
+use super::record::{Observation, Record};
+use super::statistics::{CERTAIN, LEAST_TRACES, Points};
+use super::values::ValueId;
+use crate::limits::MAX_CARRIER_VALUES;
+
+pub(super) const VERSION: &str = "service.version";
+/// Of values that the same spans have, those of these keys come first. People know a process by them.
+const KNOWN_KEYS: [&str; 4] = [VERSION, "k8s.pod.name", "host.name", "service.instance.id"];
+/// The share of a change that may remain without its carrier.
+const MOST_REMAINING: f64 = 0.25;
+const MOST_CARRIERS: usize = 3;
+
+impl Record {
+    /// The narrowest comes first.
+    pub(super) fn carriers(&self, change: &Change, sides: &[Vec<Observation>; 2]) -> Vec<ValueId> {
+        let mut counts = BTreeMap::<ValueId, usize>::new();
+        for one in &sides[1] {
+            for value in BTreeSet::from_iter(one.sets.iter().flat_map(|set| self.values.set(*set)))
+            {
+                *counts.entry(*value).or_default() += 1;
+            }
+        }
+        let mut found = Vec::from_iter(
+            counts
+                .into_iter()
+                .filter(|(_, count)| *count >= LEAST_TRACES),
+        );
+        found.sort_by_key(|(_, count)| Reverse(*count));
+        found.truncate(MAX_CARRIER_VALUES);
+        found.retain(|(value, _)| self.carries(*value, change, sides));
+        found.sort_by_key(|&(value, count)| {
+            let value = self.values.value(value);
+            let fame = KNOWN_KEYS
+                .iter()
+                .position(|key| *key == value.key)
+                .unwrap_or(KNOWN_KEYS.len());
+            (
+                count,
+                value.owner.service != change.service,
+                fame,
+                &value.key,
+                &value.text,
+            )
+        });
+        // A process has many names, and several spans may have the same attribute.
+        let (mut processes, mut texts) = (BTreeSet::new(), BTreeSet::new());
+        let (first, least) = found.first().copied().unwrap_or_default();
+        let of_first = Vec::from_iter(sides[1].iter().filter(|one| self.has(one, first)));
+        found.retain(|&(value, count)| {
+            // The zone of a faulty pod says nothing more.
+            let is_implied = count > least && of_first.iter().all(|one| self.has(one, value));
+            let value = self.values.value(value);
+            let is_news = value.key == VERSION
+                || !is_implied && (!value.owner.is_resource || processes.insert(count));
+            is_news && texts.insert((&value.key, &value.text))
+        });
+        if let Some(version) = found
+            .iter()
+            .position(|(value, _)| self.values.value(*value).key == VERSION)
+        {
+            found.swap(version, version.min(MOST_CARRIERS - 1));
+        }
+        found
+            .into_iter()
+            .take(MOST_CARRIERS)
+            .map(|(value, _)| value)
+            .collect()
+    }
+
+    pub(super) fn has(&self, observation: &Observation, value: ValueId) -> bool {
+        observation
+            .sets
+            .iter()
+            .any(|set| self.values.set(*set).binary_search(&value).is_ok())
+    }
+
+    fn carries(
+        &self,
+        value: ValueId,
+        change: &Change,
+        [before, after]: &[Vec<Observation>; 2],
+    ) -> bool {
+        let (inside, outside): (Vec<Observation>, _) =
+            after.iter().partition(|one| self.has(one, value));
+        let ([was, now], [inside, outside]) = (
+            change.means,
+            [inside, outside].map(|side| Points::of(self, &side)),
+        );
+        if outside.len() >= LEAST_TRACES {
+            return (outside.mean() - was) / (now - was) <= MOST_REMAINING
+                && inside.errors_from(&outside, change.key.1.scale()) >= CERTAIN;
+        }
+        // All spans have it now. The baseline may have the beginning of a release.
+        let (early, usual): (Vec<Observation>, _) =
+            before.iter().partition(|one| self.has(one, value));
+        let [early, usual] = [early, usual].map(|side| Points::of(self, &side));
+        early.len() == 0
+            || usual.len() > early.len()
+                && (early.mean() - usual.mean()) / (now - usual.mean()) >= 1.0 - MOST_REMAINING
+    }
+}

@@ -1,0 +1,248 @@
+//! Finds the measures whose change is certain and large.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use spandrel_model::limits::EXPORT_DELAY_NANOS;
+use spandrel_model::meaning::Role;
+
+use super::places::PlaceId;
+use super::record::{Key, Measure, Observation, Record};
+use super::statistics::{CERTAIN, ENOUGH_TRACES, Points, Scale};
+use super::{AFTER, BEFORE};
+use crate::analysis::spans::Name;
+use crate::input::time::nanos_to_ms;
+
+/// The factor by which a time or a number of calls must change.
+pub(super) const LEAST_FACTOR: f64 = 1.5;
+/// A time must add so many milliseconds to a request, or this share of its earlier duration.
+const LEAST_ADDED_MS: f64 = 20.0;
+const LEAST_ADDED_SHARE: f64 = 0.2;
+/// So many more calls count with few traces too. Otherwise the paths that requests take change in bursts.
+const LOOP_CALLS: f64 = 5.0;
+/// The rise of a share of failed or unanswered calls.
+pub(super) const LEAST_RISE: f64 = 0.02;
+/// A failed request counts as at least so much lost time.
+pub(super) const FAILURE_MS: f64 = 1_000.0;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Change {
+    pub(super) key: Key,
+    pub(super) means: [f64; 2],
+    /// For each trace that has the key.
+    pub(super) added_ms: f64,
+    /// The number of those traces.
+    pub(super) traces: f64,
+    /// What it must add to be large.
+    pub(super) least_ms: f64,
+    /// The service that is blamed.
+    pub(super) service: Name,
+    /// The place that has stopped answering.
+    pub(super) silent: Option<PlaceId>,
+}
+
+impl Change {
+    pub(super) fn lost_ms(&self) -> f64 {
+        self.added_ms * self.traces
+    }
+
+    pub(super) fn is_large(&self) -> bool {
+        self.added_ms >= self.least_ms
+    }
+
+    pub(super) fn has_risen(&self) -> bool {
+        self.means[AFTER] > self.means[BEFORE]
+    }
+}
+
+impl Measure {
+    pub(super) fn scale(self) -> Scale {
+        match self {
+            Self::Time | Self::Gap(_) | Self::Answer(_) | Self::Parent | Self::Request => {
+                Scale::Time
+            }
+            Self::Calls(_) => Scale::Calls,
+            Self::Unanswered => Scale::Share,
+            Self::Failed | Self::Outcome => Scale::Failures,
+        }
+    }
+}
+
+impl Record {
+    /// The large changes of so many standard errors, and the places whose children only have other names now.
+    pub(super) fn changes(&self, least_errors: f64) -> (Vec<Change>, BTreeSet<PlaceId>) {
+        let may_be_cause = |&(place, measure): &Key| match measure {
+            Measure::Time | Measure::Failed => !self.is_usually_answered(place),
+            Measure::Gap(_) | Measure::Unanswered | Measure::Calls(_) => true,
+            Measure::Answer(_) | Measure::Parent | Measure::Request | Measure::Outcome => false,
+        };
+        let keys = self.observations.keys().copied().filter(may_be_cause);
+        let mut changes = Vec::from_iter(keys.filter_map(|key| self.change(key, least_errors)));
+        keep_large(&mut changes);
+        let by_place = changes.chunk_by(|one, other| one.key.0 == other.key.0);
+        let renamed = BTreeSet::from_iter(
+            by_place
+                .filter(|own| self.is_rearranged(own))
+                .map(|own| own[0].key.0),
+        );
+        changes.retain(|one| one.key.1.scale() != Scale::Calls || !renamed.contains(&one.key.0));
+        if changes.is_empty() {
+            changes.extend(self.first_to_pass_on(least_errors));
+        }
+        (changes, renamed)
+    }
+
+    /// If the answer to such a call is lost, the call has the callee's time and failures.
+    pub(super) fn is_usually_answered(&self, place: PlaceId) -> bool {
+        self.places[place].role != Role::Send
+            && self.answers(place).next().is_some()
+            && self.means((place, Measure::Unanswered))[BEFORE] <= 0.5
+    }
+
+    /// The innermost operation that fails more often. Without other causes, it has stopped tolerating errors or delays.
+    fn first_to_pass_on(&self, least_errors: f64) -> Option<Change> {
+        let outcomes = self
+            .observations
+            .keys()
+            .filter(|key| key.1 == Measure::Outcome);
+        let usual_ms = |one: &Change| self.means((one.key.0, Measure::Parent))[BEFORE];
+        let changed = outcomes.filter_map(|key| self.change(*key, least_errors));
+        changed.min_by(|one, other| usual_ms(one).total_cmp(&usual_ms(other)))
+    }
+
+    /// The change of a key, if it has so many standard errors and the least factor.
+    pub(super) fn change(&self, key: Key, least_errors: f64) -> Option<Change> {
+        let [before, after] = self.compared(key).map(|side| Points::of(self, &side));
+        let (was, now, scale) = (before.mean(), after.mean(), key.1.scale());
+        let [usual_ms, request_ms] =
+            [&before, &after].map(|side| side.mean_of(|one| one.request_ms));
+        let (counts, added_ms) = match scale {
+            // The added millisecond keeps tiny spans from counting as doubled.
+            Scale::Time => (
+                now + 1.0 >= LEAST_FACTOR * (was + 1.0),
+                after.mean_of(|one| (one.value - was) * one.impact),
+            ),
+            Scale::Calls => {
+                let is_known = before.len().min(after.len()) as f64 >= ENOUGH_TRACES
+                    || now - was >= LOOP_CALLS;
+                let share = (now - was).abs() / now.max(was).max(1.0);
+                (
+                    is_known && now.max(was) >= LEAST_FACTOR * now.min(was),
+                    share * usual_ms.max(request_ms),
+                )
+            }
+            Scale::Share | Scale::Failures => {
+                let impact = (after.mean_of(|one| one.impact / one.spans) / now).min(1.0);
+                (
+                    now - was >= LEAST_RISE,
+                    (now - was) * impact * request_ms.max(FAILURE_MS),
+                )
+            }
+        };
+        (counts && added_ms > 0.0 && after.errors_from(&before, scale) >= least_errors).then(|| {
+            Change {
+                key,
+                means: [was, now],
+                added_ms,
+                traces: after.weight(),
+                least_ms: if scale == Scale::Time {
+                    least_ms(usual_ms)
+                } else {
+                    0.0
+                },
+                service: self.places[key.0].service,
+                silent: None,
+            }
+        })
+    }
+
+    /// The observations that the test of a key uses.
+    pub(super) fn compared(&self, (place, measure): Key) -> [Vec<Observation>; 2] {
+        let is_of_children = measure.scale() == Scale::Calls;
+        let mut sides = self.sides((
+            place,
+            if is_of_children {
+                Measure::Parent
+            } else {
+                measure
+            },
+        ));
+        if is_of_children {
+            let (children, process) = (self.all((place, measure)), |one: &Observation| {
+                (one.trace, one.sets[0])
+            });
+            for parent in sides.iter_mut().flatten() {
+                parent.sum = children
+                    .binary_search_by_key(&process(parent), process)
+                    .map_or(0.0, |at| children[at].sum);
+            }
+        }
+        if self.places[place].role == Role::Send
+            && (is_of_children || measure == Measure::Unanswered)
+        {
+            // A message that is younger than the usual wait may still be in its queue.
+            let least_age = self
+                .answers(place)
+                .map(|(_, answers)| longest_ms(answers))
+                .fold(0.0, f64::max);
+            let age = |one: &Observation| {
+                self.now
+                    .minus(EXPORT_DELAY_NANOS)
+                    .since(self.traces[one.trace].planned.found.start)
+            };
+            sides
+                .iter_mut()
+                .for_each(|side| side.retain(|one| nanos_to_ms(age(one)) >= least_age));
+        }
+        sides
+    }
+
+    fn means(&self, key: Key) -> [f64; 2] {
+        self.sides(key).map(|side| Points::of(self, &side).mean())
+    }
+
+    /// Whether the changes of a place are those of a release that adds or renames spans, and takes no longer.
+    fn is_rearranged(&self, changes: &[Change]) -> bool {
+        let calls = changes.iter().filter_map(|one| match one.key.1 {
+            Measure::Calls(child) => Some((self.places[child].role, one.means)),
+            _ => None,
+        });
+        let (more, fewer): (Vec<_>, Vec<_>) = calls.partition(|(_, [was, now])| now > was);
+        let vanished: f64 = fewer.iter().map(|(_, [was, now])| was - now).sum();
+        let is_harmless = |&(role, [was, now]): &(Role, [f64; 2])| {
+            was == 0.0 && (role == Role::Work && now < LOOP_CALLS || now < LEAST_FACTOR * vanished)
+        };
+        let [before, after] = self
+            .sides((changes[0].key.0, Measure::Parent))
+            .map(|side| Points::of(self, &side));
+        let is_slower = after.mean() - before.mean()
+            >= least_ms(before.mean_of(|one| one.request_ms))
+            && after.errors_from(&before, Scale::Time) >= CERTAIN;
+        !more.is_empty() && more.iter().all(is_harmless) && !is_slower
+    }
+}
+
+fn least_ms(request_ms: f64) -> f64 {
+    LEAST_ADDED_MS.min(LEAST_ADDED_SHARE * request_ms)
+}
+
+/// The 99th percentile of the times by which answers had ended.
+fn longest_ms(mut answers: Vec<Observation>) -> f64 {
+    answers.sort_by(|one, other| other.request_ms.total_cmp(&one.request_ms));
+    answers
+        .get(answers.len() / 100)
+        .map_or(0.0, |one| one.request_ms)
+}
+
+/// A starved process is a little slower in each of its spans, so the small changes of a service's own times count together.
+fn keep_large(changes: &mut Vec<Change>) {
+    let is_part = |one: &Change| one.key.1 == Measure::Time && !one.is_large();
+    let mut together = BTreeMap::<Name, (f64, f64)>::new();
+    for one in changes.iter().filter(|one| is_part(one)) {
+        let (lost, needed) = together.entry(one.service).or_default();
+        *lost += one.lost_ms();
+        *needed = needed.max(one.least_ms * one.traces);
+    }
+    changes.retain(|one| {
+        one.is_large() || is_part(one) && together[&one.service].0 >= together[&one.service].1
+    });
+}

@@ -1,0 +1,394 @@
+//! Reduces a trace to its observations.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use bytes::Bytes;
+use spandrel_model::meaning::Role;
+use spandrel_model::otlp::visit_spans;
+
+use super::places::PlaceId;
+use super::plan::Planned;
+use super::record::{Key, Measure, Observation, Record, Trace};
+use super::values::{Owner, SetId};
+use crate::analysis::outline::{Spans, Step, Waits};
+use crate::limits::{MAX_EXPLAINED_KEYS, TIME_TOLERANCE_NANOS};
+
+/// The impact of a failure that has not ended its request, such as that of a call that was repeated.
+const LESSER_FAILURE: f64 = 0.5;
+/// A running call that fails within so many nanoseconds after the error that ends its request was cancelled.
+const CANCELLING_NANOS: i64 = 20_000_000;
+/// The weight of a span that nothing has waited for, in the mean time of its trace. Of parallel calls the last one counts.
+const UNAWAITED_WEIGHT: f64 = 0.001;
+
+/// What the spans around a span say about it.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Context<'a> {
+    pub(super) place: PlaceId,
+    message: &'a [u8],
+    resource: SetId,
+    /// The first span of its service on the way from the root.
+    entry: usize,
+    /// The last server span that answers this call.
+    pub(super) server: Option<usize>,
+    /// The durations of all of them.
+    served_nanos: i64,
+    is_answered: bool,
+    has_failure_below: bool,
+    /// Whether its last child has a failure. Then it may have left out further calls.
+    has_broken_off: Option<bool>,
+}
+
+/// A trace while it is measured.
+pub(super) struct Measured<'a> {
+    pub(super) waits: Waits<'a>,
+    pub(super) contexts: Vec<Context<'a>>,
+    pub(super) root: usize,
+    /// The step with the error that has ended the request.
+    fatal: Option<usize>,
+    /// By key and by the resources at both ends.
+    tallies: BTreeMap<(Key, SetId, Option<SetId>), Tally>,
+}
+
+#[derive(Default)]
+struct Tally {
+    sum: f64,
+    spans: f64,
+    impact: f64,
+    /// The greatest value, and its step.
+    top: Option<(f64, usize)>,
+}
+
+pub(super) fn ms(nanos: i64) -> f64 {
+    nanos.max(0) as f64 / 1e6
+}
+
+impl Record {
+    pub(super) fn add(&mut self, planned: Planned, pieces: &[Bytes]) {
+        let (mut spans, mut messages) = (Spans::default(), Vec::new());
+        for piece in pieces {
+            let visited = visit_spans(piece, &mut |context, span| {
+                messages.push((context.resource, span))
+            });
+            if visited.is_err() || spans.add(piece).is_err() {
+                return;
+            }
+        }
+        self.spans += messages.len();
+        let spans = spans.placed_within(None);
+        let waits = spans.waits();
+        let order = |(_, step): &(usize, &Step<'_>)| {
+            (step.parent.is_some(), step.span.parent_id != 0, step.start)
+        };
+        let Some((root, _)) = waits.steps.iter().enumerate().min_by_key(order) else {
+            return;
+        };
+        let Some(contexts) = self.contexts(&waits.steps, &messages) else {
+            self.is_cut = true;
+            return;
+        };
+        let mut trace = Measured {
+            fatal: waits.steps.iter().position(|step| step.is_fatal),
+            waits,
+            contexts,
+            root,
+            tallies: BTreeMap::new(),
+        };
+        trace.look_below();
+        trace.tally(
+            root,
+            Measure::Request,
+            ms(trace.waits.steps[root].nanos()),
+            1.0,
+        );
+        for at in 0..trace.contexts.len() {
+            trace.measure(at, self);
+        }
+        self.observe(&trace);
+        self.tree.add(self.traces.len(), &trace, &self.places);
+        let services = BTreeSet::from_iter(
+            trace
+                .contexts
+                .iter()
+                .map(|one| self.places[one.place].service),
+        );
+        self.traces.push(Trace {
+            planned,
+            root: trace.contexts[root].place,
+            route: trace.route(),
+            scope: trace.waits.steps[root].span.scope,
+            services: Vec::from_iter(services),
+            sent: 0.0,
+            weight: 0.0,
+        });
+    }
+
+    /// `messages` has the resource and the span of each step. `None` if there are too many places.
+    fn contexts<'a>(
+        &mut self,
+        steps: &[Step<'_>],
+        messages: &[(&'a [u8], &'a [u8])],
+    ) -> Option<Vec<Context<'a>>> {
+        let (mut contexts, mut resources) =
+            (Vec::<Context>::with_capacity(steps.len()), HashMap::new());
+        for (at, step) in steps.iter().enumerate() {
+            let (resource, message) = *messages.get(step.index)?;
+            let place = self.places.number(step, message)?;
+            let owner = Owner {
+                service: self.places[place].service,
+                is_resource: true,
+            };
+            let resource = *resources
+                .entry(resource.as_ptr())
+                .or_insert_with(|| self.values.set_of(owner, resource));
+            let inside = step.parent.filter(|parent| {
+                steps[*parent].span.shares_service(step.span) && !step.span.role.consumes()
+            });
+            let entry = inside.map_or(at, |parent| contexts[parent].entry);
+            contexts.push(Context {
+                place,
+                message,
+                resource,
+                entry,
+                ..Context::default()
+            });
+        }
+        Some(contexts)
+    }
+
+    fn observe(&mut self, trace: &Measured<'_>) {
+        let (steps, mut sets) = (&trace.waits.steps, vec![None; trace.contexts.len()]);
+        let mut set_of = |at: usize| {
+            let Context { place, message, .. } = trace.contexts[at];
+            let owner = Owner {
+                service: self.places[place].service,
+                is_resource: false,
+            };
+            *sets[at].get_or_insert_with(|| self.values.set_of(owner, message))
+        };
+        for (&(key, resource, other_end), tally) in &trace.tallies {
+            if self.observations.len() >= MAX_EXPLAINED_KEYS
+                && !self.observations.contains_key(&key)
+            {
+                self.is_cut = true;
+                continue;
+            }
+            let (_, at) = tally.top.unwrap_or_default();
+            let (step, around) = (
+                &steps[at],
+                other_end.unwrap_or_else(|| set_of(trace.contexts[at].entry)),
+            );
+            self.observed += 1;
+            self.observations.entry(key).or_default().push(Observation {
+                trace: self.traces.len(),
+                sum: tally.sum,
+                spans: tally.spans,
+                impact: tally.impact,
+                request_ms: ms(if matches!(key.1, Measure::Answer(_)) {
+                    step.end
+                } else {
+                    steps[step.request].nanos()
+                }),
+                sets: [resource, around, set_of(at), set_of(trace.root)],
+                span_id: step.span.id,
+                kind: step.span.kind as u8,
+                is_error: step.span.is_error,
+            });
+        }
+    }
+}
+
+impl Measured<'_> {
+    /// The time of a call outside of the spans that serve it. Durations need no common clock.
+    pub(super) fn gap_ms(&self, call: usize) -> f64 {
+        ms(self.waits.steps[call]
+            .nanos()
+            .saturating_sub(self.contexts[call].served_nanos))
+    }
+
+    /// A gateway makes one call, and its name has no route, as `ingress`, `GET` or `GET /*`.
+    fn route(&self) -> Option<PlaceId> {
+        let name = self.waits.steps[self.root].name;
+        let own = self
+            .contexts
+            .iter()
+            .zip(&self.waits.steps)
+            .filter(|(one, _)| one.entry == self.root);
+        let calls = Vec::from_iter(own.filter(|(_, step)| step.span.role.is_outgoing()));
+        match calls[..] {
+            [(call, _)] if !name.contains('/') || name.ends_with('*') => {
+                Some(self.contexts[call.server?].place)
+            }
+            _ => None,
+        }
+    }
+
+    fn look_below(&mut self) {
+        let steps = &self.waits.steps;
+        for (at, step) in steps.iter().enumerate().rev() {
+            let has_failure = step.span.is_error || self.contexts[at].has_failure_below;
+            let Some(parent) = step.parent else { continue };
+            let above = &mut self.contexts[parent];
+            above.is_answered |= answers(step, &steps[parent]);
+            if !step.span.role.consumes() {
+                above.has_failure_below |= has_failure;
+                above.has_broken_off.get_or_insert(has_failure);
+            }
+            if answers(step, &steps[parent]) && step.waiter == Some(parent) {
+                above.server.get_or_insert(at);
+                above.served_nanos = above.served_nanos.saturating_add(step.nanos());
+            }
+        }
+    }
+
+    fn measure(&mut self, at: usize, record: &Record) {
+        let (
+            Step {
+                span,
+                own_nanos,
+                waited,
+                ..
+            },
+            context,
+        ) = (self.waits.steps[at], self.contexts[at]);
+        // In a trace that a limit has cut, the time of the rejected spans would count for their parents.
+        let is_whole = !self.waits.is_cut && !span.is_untimed;
+        match context.server {
+            Some(server) => {
+                let key = (
+                    self.contexts[server].place,
+                    Measure::Gap(record.places[context.place].service),
+                );
+                let (gap, ends) = (
+                    self.gap_ms(at),
+                    (key, self.contexts[server].resource, Some(context.resource)),
+                );
+                self.tallies
+                    .entry(ends)
+                    .or_default()
+                    .add(server, gap, waited);
+            }
+            None => {
+                self.measure_failure(at);
+                // Fetching takes longer when a queue has fewer messages.
+                if is_whole && span.role != Role::Receive {
+                    self.tally(at, Measure::Time, ms(own_nanos), waited);
+                }
+            }
+        }
+        if is_whole && matches!(span.role, Role::Call | Role::Send) {
+            self.tally(
+                at,
+                Measure::Unanswered,
+                f64::from(!context.is_answered),
+                1.0,
+            );
+        }
+        if context.entry == at {
+            self.tally(at, Measure::Outcome, f64::from(span.is_error), 1.0);
+        }
+        self.measure_calls(at);
+    }
+
+    /// A failed call counts for the span that has served it, unless the caller has given up before the answer.
+    fn measure_failure(&mut self, at: usize) {
+        let step = &self.waits.steps[at];
+        let caller = step
+            .parent
+            .filter(|parent| self.contexts[*parent].server == Some(at));
+        let caller = caller.map_or(step, |caller| &self.waits.steps[caller]);
+        let is_fatal = step.is_fatal || caller.is_fatal;
+        let cancels = |fatal: Step<'_>| {
+            let follows = (0..CANCELLING_NANOS).contains(&caller.end.saturating_sub(fatal.end));
+            follows
+                && caller.start < fatal.end
+                && !fatal.span.shares_service(step.span)
+                && fatal.request == step.request
+        };
+        let is_cancelled = !is_fatal
+            && self
+                .fatal
+                .is_some_and(|fatal| cancels(self.waits.steps[fatal]));
+        let has_given_up = step.nanos().saturating_sub(caller.nanos()) > TIME_TOLERANCE_NANOS;
+        let has_failed =
+            !is_cancelled && (step.span.is_error || caller.span.is_error && !has_given_up);
+        let has_begun = has_failed && (step.is_fatal || !self.contexts[at].has_failure_below);
+        self.tally(
+            at,
+            Measure::Failed,
+            f64::from(has_begun),
+            if is_fatal {
+                1.0
+            } else {
+                LESSER_FAILURE * f64::from(has_begun)
+            },
+        );
+    }
+
+    fn measure_calls(&mut self, at: usize) {
+        let (step, place) = (self.waits.steps[at], self.contexts[at].place);
+        if self.counts_children(at) {
+            self.tally(at, Measure::Parent, ms(step.nanos()), 1.0);
+        }
+        let Some(parent) = step.parent else { return };
+        if self.counts_children(parent) {
+            self.tally(parent, Measure::Calls(place), 1.0, 1.0);
+        }
+        let above = &self.waits.steps[parent];
+        if answers(&step, above) {
+            let key = (self.contexts[parent].place, Measure::Answer(place));
+            self.tallies.entry((key, 0, None)).or_default().add(
+                at,
+                ms(step.start.saturating_sub(above.end)),
+                1.0,
+            );
+        }
+    }
+
+    fn counts_children(&self, at: usize) -> bool {
+        let (span, context) = (self.waits.steps[at].span, &self.contexts[at]);
+        match span.role {
+            // The size of a batch goes with the traffic.
+            Role::Call | Role::Query | Role::Receive => false,
+            Role::Send => context.is_answered,
+            _ => !span.is_error && context.has_broken_off != Some(true),
+        }
+    }
+
+    fn tally(&mut self, at: usize, measure: Measure, value: f64, impact: f64) {
+        let Context {
+            place, resource, ..
+        } = self.contexts[at];
+        let tally = self
+            .tallies
+            .entry(((place, measure), resource, None))
+            .or_default();
+        let weight = if measure == Measure::Time {
+            impact.max(UNAWAITED_WEIGHT)
+        } else {
+            1.0
+        };
+        tally.add_weighted(at, (value, weight), impact);
+    }
+}
+
+/// Whether a span is at the other end of its parent's call or message.
+fn answers(step: &Step<'_>, parent: &Step<'_>) -> bool {
+    let role = step.span.role;
+    parent.span.role.is_outgoing()
+        && (role == Role::Serve || role.consumes() || !step.span.shares_service(parent.span))
+}
+
+impl Tally {
+    fn add(&mut self, at: usize, value: f64, impact: f64) {
+        self.add_weighted(at, (value, 1.0), impact);
+    }
+
+    fn add_weighted(&mut self, at: usize, (value, weight): (f64, f64), impact: f64) {
+        self.sum += value * weight;
+        self.spans += weight;
+        self.impact += impact;
+        if self.top.is_none_or(|(top, _)| value > top) {
+            self.top = Some((value, at));
+        }
+    }
+}

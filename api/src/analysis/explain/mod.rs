@@ -1,0 +1,170 @@
+//! Compares a period with an earlier one, and names the origin of what has changed. docs/reference/explain.md has the method.
+//!
+//! `choice` and `plan` pick the traces, and `reading` fetches them. `measure` reduces each to a few observations in the
+//! `record`. `matching` makes the periods comparable, `changes` tests them,
+//! `blame` gives each change to a service, and `answer` writes the response.
+//!
+//! **Invariants.** Equal data gives an equal answer. The verdict is `unchanged` only without any doubt. Pairs have the
+//! baseline first.
+
+mod answer;
+mod blame;
+mod carriers;
+mod causes;
+mod changes;
+mod choice;
+#[cfg(test)]
+mod explain_test;
+mod matching;
+mod measure;
+mod places;
+mod plan;
+mod reading;
+mod record;
+mod roots;
+mod silence;
+mod statistics;
+#[cfg(test)]
+mod test_support;
+mod tree;
+mod values;
+
+use std::ops::Range;
+
+use spandrel_model::error::PortError;
+use spandrel_model::ids::{TenantId, UnixNanos};
+use spandrel_model::limits::EXPORT_DELAY_NANOS;
+use spandrel_model::ports::{Admin, Query};
+use spandrel_model::query::{Spansets, Statement};
+use spandrel_model::search::Receipt;
+use spandrel_model::settings::{ClusterSetting, PolicyFile};
+use spandrel_model::traceql;
+
+use self::choice::Chooser;
+use self::plan::Plan;
+use self::record::Record;
+use super::budget::Budget;
+use super::slots::{AnalysisSlots, offloaded};
+use super::survey::differences::template::Template;
+use crate::dto::Explanation;
+
+/// The places of the two sides in a pair.
+const BEFORE: usize = 0;
+const AFTER: usize = 1;
+/// The percent of the remaining time in which traces are read. The rest is for confirming silence.
+const READING_PERCENT: u32 = 90;
+
+/// A range of the starts of traces.
+pub(crate) type Period = Range<UnixNanos>;
+
+/// The checked question.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ExplainRequest {
+    pub(crate) tenant: TenantId,
+    /// They do not overlap.
+    pub(crate) periods: [Period; 2],
+    /// The client has named no time, so the periods may shrink to the data.
+    pub(crate) are_defaults: bool,
+    pub(crate) query: Spansets,
+    pub(crate) service: Option<String>,
+    pub(crate) operation: Option<String>,
+    pub(crate) timeout_ms: u64,
+    pub(crate) now: UnixNanos,
+}
+
+/// What the answer says beside its figures.
+#[derive(Default)]
+struct Notes {
+    hints: Vec<String>,
+    /// A change may have been missed, for a reason in the hints.
+    has_doubt: bool,
+    /// The traces do not stand for all, so their differences mean nothing.
+    is_biased: bool,
+    is_cut: bool,
+    with_dropped: [bool; 2],
+    receipt: Receipt,
+}
+
+impl Notes {
+    fn doubt(&mut self, reason: impl Into<String>) {
+        self.hints.push(reason.into());
+        self.has_doubt = true;
+    }
+}
+
+impl ExplainRequest {
+    /// The part of a period whose spans have arrived. Newer traces look as if services were silent.
+    fn settled(&self, side: usize) -> Period {
+        let Period { start, end } = self.periods[side];
+        start
+            ..end
+                .min(self.now.minus(EXPORT_DELAY_NANOS))
+                .max(start.plus(1))
+    }
+
+    fn seconds(&self, side: usize) -> f64 {
+        seconds(&self.settled(side))
+    }
+
+    /// Adds the condition for an operation whose name has gaps in place of ids.
+    fn match_gaps(&mut self) -> Result<(), PortError> {
+        let Some(name) = self.operation.as_deref().filter(|name| name.contains('…')) else {
+            return Ok(());
+        };
+        let Ok(Statement::Search(named)) =
+            traceql::parse(&format!("{{ {} }}", Template::of(name).condition("name")))
+        else {
+            return Err(PortError::invalid(
+                "operation",
+                "`operation` is too long, or has too many gaps",
+            ));
+        };
+        self.query = std::mem::take(&mut self.query).and(named);
+        Ok(())
+    }
+}
+
+fn seconds(period: &Period) -> f64 {
+    period.end.since(period.start) as f64 / 1e9
+}
+
+/// Answers within the time limit, from as many traces as that allows.
+pub(crate) async fn explain(
+    query: &dyn Query,
+    admin: &dyn Admin,
+    slots: &AnalysisSlots,
+    mut request: ExplainRequest,
+) -> Result<Explanation, PortError> {
+    request.match_gaps()?;
+    let budget = Budget::new(request.timeout_ms);
+    let _turn = slots.long_turn(budget.half()).await?;
+    let settings = admin.settings();
+    let policy = offloaded(move || Ok(PolicyFile::in_force(&*settings))).await?;
+    let chooser = Chooser {
+        query,
+        samplers: policy
+            .map(|file| file.policies.samplers(&request.tenant))
+            .unwrap_or_default(),
+        budget: budget.share(choice::TIME_PERCENT),
+        request: &mut request,
+    };
+    let (samples, mut notes) = chooser.choose().await?;
+    let plan = Plan::new(samples);
+    let record = slots.begin(Record::new(&request)).await?;
+    let reading = reading::read(
+        query,
+        &request.tenant,
+        &plan,
+        record,
+        budget.share(READING_PERCENT),
+    );
+    let (record, unread) = reading.await?;
+    unread.note(admin, &mut notes).await;
+    let record = record
+        .step(move |record| record.match_periods(&plan))
+        .await?;
+    let silent = silence::confirmed(query, &request, record.state(), budget, &mut notes).await;
+    record
+        .finish(move |record| answer::answer(&request, &record, silent, notes))
+        .await
+}

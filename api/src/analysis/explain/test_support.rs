@@ -1,0 +1,283 @@
+//! Made-up requests as trees of spans, and their explanation without a node.
+
+use bytes::Bytes;
+use opentelemetry_proto::tonic::trace::v1::{Span, Status};
+use spandrel_model::evaluate::{MessageRows, TraceQuery};
+use spandrel_model::ids::TraceId;
+use spandrel_model::otlp::visit_spans;
+use spandrel_model::splitmix::mix;
+use spandrel_model::survey::SampledTrace;
+use spandrel_test_spans::{encoded, of_resource, text};
+
+use super::choice::Sample;
+use super::*;
+
+const MS: u64 = 1_000_000;
+const BEGIN_MS: u64 = 1_700_000_000_000;
+const PERIOD_MS: u64 = 300_000;
+
+/// A span that works for about `ms`, half of it before its children.
+#[derive(Clone, Default)]
+pub(super) struct Work {
+    /// Empty for that of its parent, whose resource and clock it has then.
+    service: &'static str,
+    name: String,
+    kind: i32,
+    ms: u64,
+    pub(super) below: Vec<Work>,
+    tags: Vec<(&'static str, String)>,
+    resource: Vec<(&'static str, String)>,
+    pub(super) is_error: bool,
+    pub(super) ahead_ms: u64,
+    /// Its parent goes on without it, and it starts so much later.
+    pub(super) after_ms: Option<u64>,
+    /// Its span ends when its children begin.
+    pub(super) is_middleware: bool,
+}
+
+fn work(
+    service: &'static str,
+    name: &str,
+    (kind, ms): (i32, u64),
+    below: impl Into<Vec<Work>>,
+) -> Work {
+    Work {
+        service,
+        name: name.to_owned(),
+        kind,
+        ms,
+        below: below.into(),
+        ..Work::default()
+    }
+}
+
+pub(super) fn inner(name: &str, ms: u64, below: impl Into<Vec<Work>>) -> Work {
+    work("", name, (1, ms), below)
+}
+
+/// It fails with its last child.
+pub(super) fn serve(
+    service: &'static str,
+    name: &str,
+    ms: u64,
+    below: impl Into<Vec<Work>>,
+) -> Work {
+    let server = work(service, name, (2, ms), below);
+    Work {
+        is_error: server.below.last().is_some_and(|last| last.is_error),
+        ..server
+    }
+}
+
+pub(super) fn call(wire_ms: u64, server: Work) -> Work {
+    let (host, is_error) = (server.service, server.is_error);
+    work("", "GET", (3, wire_ms), [server])
+        .tag("server.address", host)
+        .failing(is_error)
+}
+
+pub(super) fn select(ms: u64) -> Work {
+    work("", "SELECT", (3, ms), []).tag("db.system", "postgresql")
+}
+
+/// A message with its consumers: their services, waits and durations.
+pub(super) fn send(consumers: &[(&'static str, u64, u64)]) -> Work {
+    let consumer = |&(service, wait, ms)| Work {
+        after_ms: Some(wait),
+        ..work(service, "process", (5, ms), [])
+    };
+    work(
+        "",
+        "publish",
+        (4, 1),
+        Vec::from_iter(consumers.iter().map(consumer)),
+    )
+}
+
+impl Work {
+    pub(super) fn tag(mut self, key: &'static str, value: impl ToString) -> Self {
+        self.tags.push((key, value.to_string()));
+        self
+    }
+
+    pub(super) fn on(mut self, key: &'static str, value: impl ToString) -> Self {
+        self.resource.push((key, value.to_string()));
+        self
+    }
+
+    pub(super) fn failing(self, is_error: bool) -> Self {
+        Self { is_error, ..self }
+    }
+
+    pub(super) fn with(mut self, change: impl FnOnce(&mut Self)) -> Self {
+        change(&mut self);
+        self
+    }
+
+    /// Adds the spans that have ended by the end of the period, and returns its own end.
+    fn lay_out(
+        &self,
+        (parent, id): (u64, u64),
+        process: &Self,
+        start: u64,
+        pieces: &mut Vec<Bytes>,
+    ) -> u64 {
+        let process = if self.service.is_empty() {
+            process
+        } else {
+            self
+        };
+        let half = self.ms * MS * (85 + mix(id) % 31) / 200;
+        let mut end = start + half;
+        for (number, child) in (1..).zip(&self.below) {
+            let done = child.lay_out(
+                (id, mix(id ^ number)),
+                process,
+                end + child.after_ms.unwrap_or(0) * MS,
+                pieces,
+            );
+            end = if child.after_ms.is_some() { end } else { done };
+        }
+        let attributes = |all: &[(&str, String)]| {
+            Vec::from_iter(all.iter().map(|(key, value)| text(key, value.as_str())))
+        };
+        let span = Span {
+            trace_id: vec![1; 16],
+            span_id: id.to_be_bytes().into(),
+            parent_span_id: if parent == 0 {
+                Vec::new()
+            } else {
+                parent.to_be_bytes().into()
+            },
+            name: self.name.clone(),
+            kind: self.kind,
+            start_time_unix_nano: start + process.ahead_ms * MS,
+            end_time_unix_nano: if self.is_middleware { start } else { end }
+                + half
+                + process.ahead_ms * MS,
+            attributes: [
+                attributes(&self.tags),
+                vec![text("request.id", id.to_string())],
+            ]
+            .concat(),
+            status: self.is_error.then(|| Status {
+                code: 2,
+                message: String::new(),
+            }),
+            ..Span::default()
+        };
+        let resource = [
+            attributes(&process.resource),
+            vec![text("service.name", process.service)],
+        ]
+        .concat();
+        if end < now().0 {
+            pieces.push(encoded([of_resource(resource, [span])]).into());
+        }
+        end + half
+    }
+}
+
+fn now() -> UnixNanos {
+    UnixNanos((BEGIN_MS + 2 * PERIOD_MS) * MS + EXPORT_DELAY_NANOS)
+}
+
+/// Explains 120 requests of each period. `request` gets their number, and whether they are of the later period.
+pub(super) fn explained(request: impl Fn(u64, bool) -> Work) -> Explanation {
+    explained_with(120, None, |number, is_later| {
+        (request(number, is_later), 1.0)
+    })
+}
+
+/// The same for requests with weights. Checks that each query finds its example, and that the tree adds up.
+pub(super) fn explained_with(
+    count: u64,
+    operation: Option<&str>,
+    request: impl Fn(u64, bool) -> (Work, f64),
+) -> Explanation {
+    let at = |periods: u64| UnixNanos((BEGIN_MS + periods * PERIOD_MS) * MS);
+    let asked = ExplainRequest {
+        periods: [at(0)..at(1), at(1)..at(2)],
+        now: now(),
+        operation: operation.map(Into::into),
+        ..ExplainRequest::default()
+    };
+    let (mut samples, mut spans) = (
+        [Sample::new(), Sample::new()],
+        std::collections::BTreeMap::new(),
+    );
+    for number in 0..2 * count {
+        let ((root, sent), mut pieces) = (request(number % count, number >= count), Vec::new());
+        let (trace_id, start) = (
+            TraceId((u128::from(number) + 1).to_be_bytes()),
+            at(0).plus(number * PERIOD_MS * MS / count),
+        );
+        let duration = root.lay_out((0, mix(number + 1)), &root, start.0, &mut pieces) - start.0;
+        let found = SampledTrace {
+            trace_id,
+            start,
+            duration,
+            span_count: 1,
+            error_count: root.is_error.into(),
+            stored: 1.0,
+            sent,
+        };
+        samples[usize::from(number >= count)]
+            .entry([root.service.into(), root.name.into()])
+            .or_default()
+            .push(found);
+        spans.insert(trace_id.to_string(), pieces);
+    }
+    let (plan, mut record) = (Plan::new(samples), Record::new(&asked));
+    plan.traces
+        .iter()
+        .for_each(|one| record.add(one.clone(), &spans[&one.found.trace_id.to_string()]));
+    record.match_periods(&plan);
+    let answer = answer::answer(
+        &asked,
+        &record,
+        silence::suspects(&asked, &record)
+            .iter()
+            .map(|one| one.change)
+            .collect(),
+        Notes::default(),
+    );
+    for cause in &answer.causes {
+        let example = cause
+            .example
+            .as_ref()
+            .or(cause.baseline_example.as_ref())
+            .unwrap();
+        assert!(
+            finds(cause.query.as_ref().unwrap(), &spans[&example.trace_id]),
+            "{cause:?}"
+        );
+    }
+    if let Some(top) = answer.tree.first().and_then(|row| row.after) {
+        let critical: f64 = answer
+            .tree
+            .iter()
+            .filter_map(|row| row.after)
+            .map(|one| one.critical_ms)
+            .sum();
+        assert!(
+            (critical - top.total_ms).abs() < 0.1,
+            "{critical} of {top:?}"
+        );
+    }
+    answer
+}
+
+fn finds(query: &str, pieces: &[Bytes]) -> bool {
+    let (Ok(Statement::Search(query)), mut rows) = (traceql::parse(query), MessageRows::default())
+    else {
+        panic!("{query}")
+    };
+    for piece in pieces {
+        visit_spans(piece, &mut |context, span| rows.push(context, span)).unwrap();
+    }
+    !TraceQuery::new(&query)
+        .evaluate(&mut rows)
+        .unwrap()
+        .is_empty()
+}
