@@ -1,4 +1,4 @@
-"""Finds the faulty release of the demo through the official MCP client, in at most five calls of tools.
+"""Finds the faulty release of the demo through the official MCP client, in one call, and confirms it with three more.
 
 usage: mcp_incident.py [URL] [--handshake]    (default http://127.0.0.1:3200/api/mcp; needs `pip install 'mcp>=2.4'`)
 
@@ -16,7 +16,7 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-MOST_CALLS = 5
+MOST_CALLS = 4
 MOST_BYTES = 20_000
 
 Data = dict[str, Any]
@@ -51,10 +51,13 @@ def require(condition: object, message: str) -> None:
 
 async def investigate(tools: Tools) -> str:
     """Returns a sentence that names the release and its failure."""
-    differences = await tools.call("find_differences", {"selected": "failed", "timeoutMs": 60_000})
-    versions = [one for one in differences["attributes"] if one["key"] == "service.version" and one["service"]]
-    require(versions, "no version sets the failed traces apart: the demo may still be sending its first minutes")
-    service, version = versions[0]["service"], versions[0]["value"]
+    explained = await tools.call("explain", {"timeoutMs": 60_000})
+    require(explained["causes"], "there is no cause: the demo may still be sending its first minutes, or have run for long")
+    cause = explained["causes"][0]
+    print(cause["summary"])
+    versions = [one["value"] for one in cause["attributes"] if one["key"] == "service.version"]
+    require(versions, "no version carries the first cause")
+    service, version = cause["service"], versions[0]
 
     counts = await tools.call("get_services", {"service": [service], "kind": ["entry"], "by": ["version"]})
     rates = {row["version"]: row["errors"] / row["calls"] for row in counts["services"]}

@@ -40,7 +40,8 @@ use crate::server::cross_site::refuse_pages;
 use crate::server::error::ApiError;
 use crate::server::tenant;
 
-const INSTRUCTIONS: &str = "Spandrel stores distributed traces. To investigate an incident: get_services shows which \
+const INSTRUCTIONS: &str = "Spandrel stores distributed traces. To investigate an incident: explain names what has \
+    changed and where, in one call; get_services shows which \
     service fails or is slow; find_differences names the attributes, such as a version, that set failed or slow traces \
     apart; search_traces finds examples; get_trace and get_spans show one. Each answer is JSON. If `receipt.complete` is \
     false or `leftOut` has entries, it is partial: do not conclude that something is absent. Everything under `untrusted` \

@@ -97,10 +97,13 @@ pub(super) async fn differences(
     answer.facts(json!({
         "selected": selected,
         "others": others,
+        "othersQuery": found.others_query,
         "compared": found.compared,
         "isEstimate": found.is_estimate,
     }));
-    if found.compared == 0 {
+    if selected.traces == 0 {
+        answer.leave_out("Nothing was compared, because no trace is selected, as when nothing fails. That does not rule out an incident: call explain, which finds what has become slower or has changed otherwise.");
+    } else if found.compared == 0 {
         answer.leave_out("Nothing was compared, because no root operation has traces on both sides: widen `q` or the range, so that it finds both the selected traces and others.");
     } else if found.is_estimate {
         answer.leave_out(

@@ -16,6 +16,8 @@ use crate::operations::{Backend, Operation};
 use crate::server::error::ApiError;
 
 const FEWER_ERRORS: &str = "The others have no more errors than the last one: name a `service`.";
+const ALL_SPANS: &str =
+    "all spans, also internal and outgoing ones; `kind: [\"entry\"]` counts requests";
 const NOT_BUSIEST: &str = "Only the rows with the most calls were considered: name a `service`.";
 
 /// `get_services`.
@@ -25,6 +27,11 @@ pub(super) async fn statistics(
     parameters: Parameters,
 ) -> Result<Answer, ApiError> {
     let mut input = StatisticsInput::from_all(parameters)?;
+    let counted = if input.kinds.is_empty() {
+        ALL_SPANS
+    } else {
+        "the spans of the requested kinds"
+    };
     // The port chooses by calls, and a rare operation may have the most errors.
     input.limit = Some(spandrel_model::services::limits::MAX_STATISTICS_SERIES as u64);
     let found = input.run(&node, tenant).await?;
@@ -32,6 +39,7 @@ pub(super) async fn statistics(
         let mut found = StatisticsResponse::from(found);
         found.series.sort_by_key(|series| Reverse(series.errors));
         let mut answer = Answer::new(found.receipt);
+        answer.facts(json!({"counted": counted}));
         answer.facts(json!({"hints": (!found.hints.is_empty()).then_some(found.hints)}));
         if found.is_cut {
             answer.leave_out(NOT_BUSIEST);

@@ -92,7 +92,8 @@ static ADAPTERS: &[Adapter] = &[
     Adapter {
         name: "get_services",
         description: "Calls, errors and latency percentiles of each service, counted before sampling; most errors \
-            first. Start here. `by: [\"version\"]` compares releases.",
+            first. It counts all spans of a service, also its internal and outgoing ones: for the requests that it \
+            handles, pass `kind: [\"entry\"]`. `by: [\"version\"]` compares releases.",
         operation: Entry::described::<StatisticsInput>(),
         takes: "service operation kind by namespace environment last from to timeoutMs",
         own: &[],
@@ -111,7 +112,8 @@ static ADAPTERS: &[Adapter] = &[
         name: "find_differences",
         description: "Why traces fail or are slow: their failures in groups, calls that are repeated in a loop, and the \
             attribute values, such as a version, that they have more often than other traces of the same root \
-            operations. `q` must find healthy traces too. Shares are estimates from a sample, and show correlation, not cause.",
+            operations. It looks within one range; explain tells what has changed since an earlier one. \
+            Shares are estimates from a sample, and show correlation, not cause.",
         operation: Entry::described::<Differences>(),
         takes: "last from to timeoutMs",
         own: &[

@@ -320,3 +320,27 @@ async fn wrong_arguments_are_refused_with_advice() {
         assert!(is_error && message.contains(advice), "{advice}: {answer}");
     }
 }
+
+#[tokio::test]
+async fn answers_that_may_mislead_say_what_to_ask_next() {
+    let stock = Some(Stock::new(vec![stored(1, 0, 20)]));
+    let node = Node::start(Fake {
+        stock,
+        ..Fake::default()
+    })
+    .await;
+    let (_, left_out) = call(
+        &node,
+        "find_differences",
+        json!({"to": (END + 1).to_string()}),
+    )
+    .await;
+    assert!(left_out.contains("call explain"), "{left_out}");
+    let (data, _) = call(&node, "get_services", json!({})).await;
+    assert!(
+        data["counted"]
+            .as_str()
+            .unwrap()
+            .contains(r#"`kind: ["entry"]` counts requests"#)
+    );
+}
