@@ -10,7 +10,7 @@ pub(super) const OLD_VERSION: &str = "2.4.0";
 /// `service.version` of the faulty release.
 pub(super) const NEW_VERSION: &str = "2.4.1";
 /// Time of the release after the start of the stream.
-pub(super) const AFTER_NANOS: u64 = 4 * 60 * UnixNanos::PER_SECOND;
+pub(super) const AFTER_NANOS: u64 = 5 * 60 * UnixNanos::PER_SECOND;
 /// Share of the later failures that the release causes.
 pub(super) const FAILURE_SHARE: f64 = 0.95;
 /// Share of the later payments by the working provider that the release handles: that of one instance.
