@@ -9,13 +9,15 @@ import pathlib
 import signal
 import sys
 
+from .openapi import openapi
 from .packages import packages
 from .parts import bank, chaos, cold_seeds, fuzz, old_seeds, seeds
 from .recordings import recordings
 from .turn import Turn
 
 PARTS = {
-    part.__name__.replace("_", "-"): part for part in (seeds, cold_seeds, old_seeds, bank, fuzz, chaos, packages, recordings)
+    part.__name__.replace("_", "-"): part
+    for part in (seeds, cold_seeds, old_seeds, bank, fuzz, openapi, chaos, packages, recordings)
 }
 MOST_MINUTES = 7 * 24 * 60
 
