@@ -4,22 +4,11 @@ use clap::{Arg, Args, Command, CommandFactory};
 use spandrel_node::cli::{Cli, ClientArgs, ConditionArgs, NodeArgs, RangeArgs, SearchArgs};
 
 use super::links::anchor;
-use crate::architecture::root;
-
-const UPDATE: &str = "SPANDREL_UPDATE_GOLDEN=1 cargo test -p spandrel --test all documents";
+use super::{UPDATE, assert_current};
 
 #[test]
 fn the_reference_of_commands_is_current() {
-    let (path, page) = (root().join("docs/reference/commands.md"), reference());
-    #[allow(clippy::disallowed_methods)] // a developer asks for the update
-    if std::env::var_os("SPANDREL_UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &page).unwrap();
-    }
-    let is_current = std::fs::read_to_string(&path).unwrap() == page;
-    assert!(
-        is_current,
-        "docs/reference/commands.md is outdated; run `{UPDATE}`"
-    );
+    assert_current("docs/reference/commands.md", &reference());
 }
 
 /// Options that several commands take, which the page lists once.

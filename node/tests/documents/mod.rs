@@ -2,6 +2,7 @@
 
 mod commands;
 mod links;
+mod routes;
 
 use crate::architecture::{assert_none, files_ending, root};
 
@@ -9,6 +10,17 @@ use crate::architecture::{assert_none, files_ending, root};
 const MAX_WORDS: usize = 26_000;
 /// Most words of a guide. Details belong to the reference.
 const MAX_GUIDE_WORDS: usize = 1_000;
+const UPDATE: &str = "SPANDREL_UPDATE_GOLDEN=1 cargo test -p spandrel --test all documents";
+
+/// Compares a generated file with what the program says now.
+fn assert_current(file: &str, text: &str) {
+    #[allow(clippy::disallowed_methods)] // a developer asks for the update
+    if std::env::var_os("SPANDREL_UPDATE_GOLDEN").is_some() {
+        std::fs::write(root().join(file), text).unwrap();
+    }
+    let is_current = std::fs::read_to_string(root().join(file)).unwrap() == text;
+    assert!(is_current, "{file} is outdated; run `{UPDATE}`");
+}
 
 /// The pages in the folders of the manual, with their numbers of words.
 fn pages() -> Vec<(String, usize)> {
