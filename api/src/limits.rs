@@ -306,6 +306,8 @@ pub const MAX_RECORD_BYTES: usize = 24 << 20;
 pub const MAX_CARRIER_VALUES: usize = 200;
 /// Bytes of all those values.
 pub const MAX_CARRIER_BYTES: usize = 4 << 20;
+/// Attributes of one request that it takes for its sender or its subject. Programs write two or three.
+pub const MAX_REQUEST_TRAITS: usize = 8;
 /// Causes of its answer.
 pub const MAX_CAUSES: usize = 20;
 /// Root operations of its answer: as many as a survey tells apart.

@@ -70,7 +70,7 @@ pub struct Cause {
     /// The child that is called more or less often.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub call: Option<String>,
-    /// The mean in the baseline, weighted to the period's mix of root operations.
+    /// The mean in the baseline, weighted to the period's mix of requests.
     pub before: f64,
     /// The mean in the period.
     pub after: f64,

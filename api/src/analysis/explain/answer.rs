@@ -102,6 +102,13 @@ fn compare(record: &Record, notes: &mut Notes) -> (Vec<Change>, bool) {
             named(record, place)
         ));
     }
+    for shift in record.shifts.iter().take(MAX_NAMED_REASONS) {
+        let ([was, now], root) = (shift.shares.map(percent), named(record, shift.root));
+        notes.hints.push(format!(
+            "{now} of the requests to {root} have {}={}, was {was}; they were compared with their own kind",
+            shift.key, shift.value
+        ));
+    }
     note_waits(record, notes);
     if !changes.is_empty() {
         return (changes, false);

@@ -11,7 +11,7 @@ impl Record {
     /// Call it when all traces are added.
     pub(super) fn match_periods(&mut self, plan: &Plan) {
         self.weigh(plan);
-        self.weigh_routes();
+        self.weigh_traits();
         self.pair_renamed();
     }
 
@@ -50,35 +50,6 @@ impl Record {
             )];
             if is_in_both(&sums) {
                 trace.weight = trace.sent * sums[AFTER] / sums[trace.planned.side];
-            }
-        }
-    }
-
-    /// Does the same for the routes behind a gateway. Those of one period keep their weights, so that silence still shows.
-    fn weigh_routes(&mut self) {
-        let (mut routes, mut roots) = (
-            BTreeMap::<_, [f64; 2]>::new(),
-            BTreeMap::<_, [f64; 2]>::new(),
-        );
-        for trace in self.traces.iter().filter(|trace| trace.route.is_some()) {
-            routes.entry((trace.root, trace.route)).or_default()[trace.planned.side] +=
-                trace.weight;
-        }
-        routes.retain(|_, sums| is_in_both(sums));
-        for ((root, _), sums) in &routes {
-            let all = roots.entry(*root).or_default();
-            *all = [BEFORE, AFTER].map(|side| all[side] + sums[side]);
-        }
-        for trace in self
-            .traces
-            .iter_mut()
-            .filter(|trace| trace.planned.side == BEFORE)
-        {
-            if let Some((own, all)) = routes
-                .get(&(trace.root, trace.route))
-                .zip(roots.get(&trace.root))
-            {
-                trace.weight *= own[AFTER] / all[AFTER] * all[BEFORE] / own[BEFORE];
             }
         }
     }

@@ -24,10 +24,10 @@ const UNAWAITED_WEIGHT: f64 = 0.001;
 #[derive(Clone, Copy, Default)]
 pub(super) struct Context<'a> {
     pub(super) place: PlaceId,
-    message: &'a [u8],
+    pub(super) message: &'a [u8],
     resource: SetId,
     /// The first span of its service on the way from the root.
-    entry: usize,
+    pub(super) entry: usize,
     /// The last server span that answers this call.
     pub(super) server: Option<usize>,
     /// The durations of all of them.
@@ -111,10 +111,15 @@ impl Record {
                 .iter()
                 .map(|one| self.places[one.place].service),
         );
+        let traits = trace.traits(&self.places);
+        self.trait_bytes += traits
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum::<usize>();
         self.traces.push(Trace {
             planned,
             root: trace.contexts[root].place,
-            route: trace.route(),
+            traits,
             scope: trace.waits.steps[root].span.scope,
             services: Vec::from_iter(services),
             sent: 0.0,
@@ -203,23 +208,6 @@ impl Measured<'_> {
         ms(self.waits.steps[call]
             .nanos()
             .saturating_sub(self.contexts[call].served_nanos))
-    }
-
-    /// A gateway makes one call, and its name has no route, as `ingress`, `GET` or `GET /*`.
-    fn route(&self) -> Option<PlaceId> {
-        let name = self.waits.steps[self.root].name;
-        let own = self
-            .contexts
-            .iter()
-            .zip(&self.waits.steps)
-            .filter(|(one, _)| one.entry == self.root);
-        let calls = Vec::from_iter(own.filter(|(_, step)| step.span.role.is_outgoing()));
-        match calls[..] {
-            [(call, _)] if !name.contains('/') || name.ends_with('*') => {
-                Some(self.contexts[call.server?].place)
-            }
-            _ => None,
-        }
     }
 
     fn look_below(&mut self) {

@@ -1,8 +1,8 @@
 //! Compares a period with an earlier one, and names the origin of what has changed. docs/reference/explain.md has the method.
 //!
 //! `choice` and `plan` pick the traces, and `reading` fetches them. `measure` reduces each to a few observations in the
-//! `record`. `matching` makes the periods comparable, `changes` tests them,
-//! `blame` gives each change to a service, and `answer` writes the response.
+//! `record`. `matching` and `mix` make the periods comparable, `changes` tests them, `blame` gives each change to a
+//! service, and `answer` writes the response.
 //!
 //! **Invariants.** Equal data gives an equal answer. The verdict is `unchanged` only without any doubt. Pairs have the
 //! baseline first.
@@ -17,6 +17,7 @@ mod choice;
 mod explain_test;
 mod matching;
 mod measure;
+mod mix;
 mod places;
 mod plan;
 mod reading;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use spandrel_model::ids::{SpanId, UnixNanos};
 
 use super::ExplainRequest;
+use super::mix::{Shift, Traits};
 use super::places::{PlaceId, Places};
 use super::plan::{Planned, Stratum};
 use super::tree::CallTree;
@@ -66,13 +67,12 @@ impl Observation {
 pub(super) struct Trace {
     pub(super) planned: Planned,
     pub(super) root: PlaceId,
-    /// The operation to which the root has passed the request, if that is a gateway.
-    pub(super) route: Option<PlaceId>,
+    pub(super) traits: Traits,
     pub(super) scope: Scope,
     pub(super) services: Vec<Name>,
     /// The number of received traces that it stands for.
     pub(super) sent: f64,
-    /// The same in the period's mix of root operations; 0 if the other period lacks its root.
+    /// The same in the period's mix of requests; 0 if the other period lacks its root.
     pub(super) weight: f64,
 }
 
@@ -87,9 +87,12 @@ pub(super) struct Record {
     pub(super) places: Places,
     pub(super) values: Values,
     pub(super) tree: CallTree,
+    /// The greatest comes first.
+    pub(super) shifts: Vec<Shift>,
     pub(super) now: UnixNanos,
     pub(super) spans: usize,
     pub(super) observed: usize,
+    pub(super) trait_bytes: usize,
     /// There were too many places or keys.
     pub(super) is_cut: bool,
 }
@@ -105,6 +108,7 @@ impl Record {
 
     pub(super) fn is_full(&self) -> bool {
         let bytes = self.observed * size_of::<Observation>()
+            + self.trait_bytes
             + self.places.bytes
             + self.values.set_bytes
             + self.tree.bytes();

@@ -1,0 +1,229 @@
+//! Gives the baseline the period's mix of the requests inside one root operation: of customers, of the paths and GraphQL
+//! operations of one endpoint, and of the routes behind a gateway.
+//!
+//! Other attributes may tell how the program behaved, as a flag or a missed cache does. Their shares are left alone.
+
+use std::collections::BTreeMap;
+
+use spandrel_model::meaning::Request;
+use spandrel_model::otlp::visit_attributes;
+
+use super::changes::LEAST_FACTOR;
+use super::measure::Measured;
+use super::places::{PlaceId, Places};
+use super::record::{Record, Trace};
+use super::statistics::{CERTAIN, LEAST_TRACES, effective_size};
+use super::{AFTER, BEFORE};
+use crate::analysis::survey::differences::template::{Template, shortened};
+use crate::limits::{MAX_REQUEST_TRAITS, MAX_SURVEYED_TEXT_BYTES};
+
+/// A key names the sender if it ends in one of these words, or in one of them and an ending.
+const SENDERS: [&str; 9] = [
+    "account",
+    "customer",
+    "merchant",
+    "org",
+    "organisation",
+    "organization",
+    "tenant",
+    "user",
+    "workspace",
+];
+const ENDINGS: [&str; 5] = ["", "id", "name", "plan", "tier"];
+const GRAPHQL_OPERATION: &str = "graphql.operation.name";
+/// The standard errors from which a share is matched. Matching the chance differences of many values would waste traces.
+const LEAST_ERRORS: f64 = 2.0;
+/// Values that have vanished keep so much of their weight. They may be the routes of a service that is silent now.
+const LEAST_WEIGHT: f64 = 0.001;
+
+/// The sender of a request and what it asks for, as keys with their values.
+pub(super) type Traits = BTreeMap<String, String>;
+
+/// A value that many more requests of a root operation have in the period.
+pub(super) struct Shift {
+    pub(super) root: PlaceId,
+    pub(super) key: String,
+    pub(super) value: String,
+    pub(super) shares: [f64; 2],
+    /// The number of those further requests.
+    pub(super) added: f64,
+}
+
+impl Measured<'_> {
+    pub(super) fn traits(&self, places: &Places) -> Traits {
+        let (mut traits, routed) = (Traits::new(), self.routed());
+        if let Some(at) = routed {
+            let place = self.contexts[at].place;
+            let (service, name) = (places.service(place), places[place].template.as_str());
+            traits.insert("route".to_owned(), format!("{service} {name}"));
+        }
+        let handler = routed.unwrap_or(self.root);
+        let request = Request::of(self.contexts[handler].message);
+        if request.url.is_some() {
+            let path = Template::of(request.path().unwrap_or("/"));
+            traits.insert("path".to_owned(), path.as_str().to_owned());
+        }
+        let spans = self.contexts.iter().zip(&self.waits.steps);
+        for (context, _) in spans.filter(|(_, step)| !step.span.role.is_outgoing()) {
+            // Further down, an operation is the choice of a program.
+            let is_asked = [self.root, handler].contains(&context.entry);
+            // Stored spans are valid. If not, the attributes before the fault are used.
+            let _ = visit_attributes(context.message, &mut |key, value| {
+                if (names_sender(key) || is_asked && key == GRAPHQL_OPERATION)
+                    && traits.len() < MAX_REQUEST_TRAITS
+                    && !traits.contains_key(key)
+                {
+                    traits.extend(value.text().map(|text| (key.to_owned(), shortened(&text))));
+                }
+            });
+        }
+        traits
+    }
+
+    /// The span to which a gateway has passed the request. A gateway makes one call, and its name has no route, as
+    /// `ingress`, `GET` or `GET /*`.
+    fn routed(&self) -> Option<usize> {
+        let name = self.waits.steps[self.root].name;
+        let spans = self.contexts.iter().zip(&self.waits.steps);
+        let mut calls =
+            spans.filter(|(one, step)| one.entry == self.root && step.span.role.is_outgoing());
+        match (calls.next(), calls.next()) {
+            (Some((call, _)), None) if !name.contains('/') || name.ends_with('*') => call.server,
+            _ => None,
+        }
+    }
+}
+
+/// Takes `customer.id`, `app.org`, `tenant_id` and `enduserId`, but not `user.cache_hit`.
+fn names_sender(key: &str) -> bool {
+    let without = |text, end: &str| {
+        let (rest, own) = <[u8]>::split_at_checked(text, text.len().checked_sub(end.len())?)?;
+        own.eq_ignore_ascii_case(end.as_bytes()).then_some(rest)
+    };
+    let mut stems = ENDINGS
+        .iter()
+        .filter_map(|end| without(key.as_bytes(), end));
+    key.len() <= MAX_SURVEYED_TEXT_BYTES
+        && stems.any(|stem| {
+            let stem = match stem {
+                [stem @ .., b'.' | b'_' | b'-'] => stem,
+                _ => stem,
+            };
+            SENDERS.iter().any(|word| without(stem, word).is_some())
+        })
+}
+
+impl Record {
+    /// Only the traces that have a key are weighed against each other, because an incident may keep others from getting it.
+    pub(super) fn weigh_traits(&mut self) {
+        let mut groups = BTreeMap::<_, Vec<usize>>::new();
+        for (at, trace) in self.traces.iter().enumerate() {
+            for key in trace.traits.keys().filter(|_| trace.weight > 0.0) {
+                groups
+                    .entry((trace.root, key.clone()))
+                    .or_default()
+                    .push(at);
+            }
+        }
+        for ((root, key), members) in groups {
+            let traces = Vec::from_iter(members.iter().map(|at| &self.traces[*at]));
+            let mix = Mix::of(&traces, &key);
+            self.shifts.extend(mix.shifts(root, &key));
+            let factors = mix.factors();
+            for (at, factor) in members.into_iter().zip(factors) {
+                self.traces[at].weight *= factor;
+            }
+        }
+        self.shifts
+            .sort_by(|one, other| other.added.total_cmp(&one.added));
+    }
+}
+
+/// The shares of the values of one key. Values that a period lacks are one class, `None`: new users stand for former ones.
+struct Mix<'a> {
+    /// The side and the class of each trace.
+    members: Vec<(usize, Option<&'a str>)>,
+    shares: BTreeMap<Option<&'a str>, [f64; 2]>,
+    totals: [f64; 2],
+    sizes: [f64; 2],
+}
+
+impl<'a> Mix<'a> {
+    fn of(traces: &[&'a Trace], key: &str) -> Self {
+        let weights = |side| {
+            let own = traces.iter().filter(move |one| one.planned.side == side);
+            own.map(|one| one.weight)
+        };
+        let mut counts = BTreeMap::<&str, [usize; 2]>::new();
+        for one in traces {
+            counts.entry(&one.traits[key]).or_default()[one.planned.side] += 1;
+        }
+        let mut mix = Self {
+            members: Vec::new(),
+            shares: BTreeMap::new(),
+            totals: [BEFORE, AFTER].map(|side| weights(side).sum()),
+            sizes: [BEFORE, AFTER].map(|side| effective_size(weights(side))),
+        };
+        for one in traces {
+            let (side, value) = (one.planned.side, one.traits[key].as_str());
+            let [before, after] = counts[value];
+            let class = (before >= LEAST_TRACES && after > 0).then_some(value);
+            mix.shares.entry(class).or_default()[side] += one.weight / mix.totals[side];
+            mix.members.push((side, class));
+        }
+        mix
+    }
+
+    /// The standard errors between two shares; 0 if a period lacks the key.
+    fn errors(&self, [was, now]: [f64; 2]) -> f64 {
+        let [before, after] = self.sizes;
+        let pooled = (was * before + now * after) / (before + after);
+        let variance = pooled * (1.0 - pooled) * (1.0 / before + 1.0 / after);
+        if variance > 0.0 {
+            (now - was).abs() / variance.sqrt()
+        } else {
+            0.0
+        }
+    }
+
+    /// The factor for the weight of each trace. The baseline keeps its sum.
+    fn factors(&self) -> Vec<f64> {
+        let has_changed = |shares: &[f64; 2]| self.errors(*shares) >= LEAST_ERRORS;
+        if !self.shares.values().any(has_changed) {
+            return Vec::new();
+        }
+        let steady = self.shares.values().filter(|shares| !has_changed(shares));
+        let steady = [BEFORE, AFTER].map(|side| steady.clone().map(|one| one[side]).sum::<f64>());
+        let factor = |class: Option<&str>| {
+            let own = Some(self.shares[&class]).filter(has_changed);
+            let [was, now] = own.unwrap_or(steady);
+            // A few rare requests cannot stand for many new ones.
+            let most = if class.is_none() && own.is_some() {
+                1.0
+            } else {
+                f64::MAX
+            };
+            (now / was.max(f64::MIN_POSITIVE)).clamp(LEAST_WEIGHT, most)
+        };
+        let shares = self.shares.iter();
+        let sum: f64 = shares.map(|(class, [was, _])| was * factor(*class)).sum();
+        let of_member = |&(side, class)| match side {
+            BEFORE => factor(class) / sum,
+            _ => 1.0,
+        };
+        self.members.iter().map(of_member).collect()
+    }
+
+    fn shifts(&self, root: PlaceId, key: &str) -> impl Iterator<Item = Shift> {
+        self.shares.iter().filter_map(move |(class, &[was, now])| {
+            let is_notable = now >= LEAST_FACTOR * was && self.errors([was, now]) >= CERTAIN;
+            class.filter(|_| is_notable).map(|value| Shift {
+                root,
+                key: key.to_owned(),
+                value: value.to_owned(),
+                shares: [was, now],
+                added: (now - was) * self.totals[AFTER],
+            })
+        })
+    }
+}
