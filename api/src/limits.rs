@@ -294,6 +294,8 @@ pub const DEFAULT_EXPLAINED_PERIOD: std::time::Duration = std::time::Duration::f
 pub const DEFAULT_EXPLAIN_TIMEOUT_MS: u64 = 30_000;
 /// Traces of each period that an explanation reads. Half as many find the faults of recorded incidents.
 pub const EXPLAINED_TRACES: usize = 500;
+/// Links of each period that it follows to measure the waits in queues. They take the place of as many of those traces.
+pub const MAX_FOLLOWED_LINKS: usize = 50;
 /// Spans of all these traces: a few seconds of work.
 pub const MAX_EXPLAINED_SPANS: usize = 1_000_000;
 /// Spans of one of them. Each takes about 700 bytes while its trace is measured.

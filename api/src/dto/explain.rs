@@ -11,7 +11,7 @@ use crate::input::time::Instant;
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Explanation {
-    /// `changed`, `unchanged`, or `too_few_traces` if no cause was found and too little could be compared.
+    /// `changed`, `unchanged`, or `too_few_traces` if no cause was found but an incident cannot be ruled out.
     pub verdict: String,
     /// The verdict as a sentence.
     pub summary: String,

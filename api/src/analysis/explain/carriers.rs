@@ -20,8 +20,14 @@ impl Record {
     /// The narrowest comes first.
     pub(super) fn carriers(&self, change: &Change, sides: &[Vec<Observation>; 2]) -> Vec<ValueId> {
         let mut counts = BTreeMap::<ValueId, usize>::new();
+        // Every attribute of a new call would set it apart from the requests without it.
+        let is_new = sides[0]
+            .iter()
+            .any(|one| one.spans == Observation::NO_SPANS);
+        let owners: &[usize] = if is_new { &[0, 1, 3] } else { &[0, 1, 2, 3] };
         for one in &sides[1] {
-            for value in BTreeSet::from_iter(one.sets.iter().flat_map(|set| self.values.set(*set)))
+            for value in
+                BTreeSet::from_iter(owners.iter().flat_map(|at| self.values.set(one.sets[*at])))
             {
                 *counts.entry(*value).or_default() += 1;
             }

@@ -1,19 +1,23 @@
 //! Describes a change: its sentence, its examples, and the query for its traces.
 
 use spandrel_model::meaning::Role;
+use spandrel_model::query::Spansets;
 use spandrel_model::traceql::quoted;
 
 use super::AFTER;
 use super::carriers::VERSION;
 use super::changes::Change;
 use super::record::{Measure, Observation, Record};
-use super::statistics::Points;
+use super::statistics::{Points, Scale};
 use super::values::ValueId;
 use crate::analysis::survey::differences::narrowing::Narrowing;
 use crate::dto::{Carrier, Cause};
 
+/// Figures that differ by less than this share are about the same.
+const SAME_FIGURE: f64 = 0.1;
+
 /// A number with two or more digits that count.
-fn number(value: f64) -> String {
+pub(super) fn number(value: f64) -> String {
     let decimals = [10.0, 1.0].iter().filter(|bound| value < **bound).count();
     let text = format!("{value:.decimals$}");
     if decimals == 0 {
@@ -41,6 +45,10 @@ pub(super) fn short(value: f64) -> f64 {
 }
 
 impl Record {
+    pub(super) fn sentence_of(&self, change: &Change) -> String {
+        self.cause(change, &Narrowing(Spansets::default())).summary
+    }
+
     pub(super) fn cause(&self, change: &Change, narrowing: &Narrowing) -> Cause {
         let (place, measure) = change.key;
         let sides = if change.silent == Some(place) {
@@ -59,6 +67,9 @@ impl Record {
         };
         let attributes = Vec::from_iter(carriers.iter().map(|value| self.carrier(*value, change)));
         let ((kind, unit), means) = (kind_and_unit(change), self.shown_means(change, &sides));
+        let inside = carriers
+            .first()
+            .and_then(|value| self.figure_with(*value, change, &sides, means[AFTER]));
         let [usual, example] = self.examples(change, sides, carriers.first().copied());
         let service = self.places.services.text(change.service);
         Cause {
@@ -78,9 +89,10 @@ impl Record {
             added_ms: short(change.added_ms),
             request_share: short((change.traces / self.totals[AFTER]).min(1.0)),
             summary: format!(
-                "{service}: {}{}",
+                "{service}: {}{}{}",
                 self.sentence(change, means),
-                String::from_iter(attributes.iter().map(clause))
+                String::from_iter(attributes.iter().map(clause)),
+                inside.unwrap_or_default()
             ),
             attributes,
             query: narrowing.to(&self.query(change, example.as_ref(), carriers.first().copied())),
@@ -92,13 +104,39 @@ impl Record {
     fn shown_means(&self, change: &Change, sides: &[Vec<Observation>; 2]) -> [f64; 2] {
         match (change.key.1, change.means) {
             (Measure::Calls(_), [was, now]) if change.silent.is_some() => [0.0, 1.0 - now / was],
-            // A trace with retries has more calls than others.
-            (Measure::Failed | Measure::Unanswered, _) => sides.each_ref().map(|side| {
-                let points = Points::of(self, side);
-                points.mean_of(|one| one.value * one.spans) / points.mean_of(|one| one.spans)
-            }),
+            (Measure::Failed | Measure::Unanswered, _) => {
+                sides.each_ref().map(|side| self.shown_mean(change, side))
+            }
             (_, means) => means,
         }
+    }
+
+    fn shown_mean(&self, change: &Change, side: &[Observation]) -> f64 {
+        let points = Points::of(self, side);
+        // A trace with retries has more calls than others.
+        if matches!(change.key.1, Measure::Failed | Measure::Unanswered) {
+            points.mean_of(|one| one.value * one.spans) / points.mean_of(|one| one.spans)
+        } else {
+            points.mean()
+        }
+    }
+
+    /// The clause with the figure of the spans that have a carrier, unless that is about the `mean` of all.
+    fn figure_with(
+        &self,
+        carrier: ValueId,
+        change: &Change,
+        sides: &[Vec<Observation>; 2],
+        mean: f64,
+    ) -> Option<String> {
+        let inside = sides[AFTER].iter().filter(|one| self.has(one, carrier));
+        let own = self.shown_mean(change, &Vec::from_iter(inside.copied()));
+        let text = match change.key.1.scale() {
+            Scale::Time => time(own),
+            Scale::Calls => number(own) + " times",
+            Scale::Share | Scale::Failures => percent(own),
+        };
+        ((own - mean).abs() > SAME_FIGURE * mean).then(|| format!(" ({text} there)"))
     }
 
     fn carrier(&self, value: ValueId, change: &Change) -> Carrier {
@@ -114,6 +152,7 @@ impl Record {
     fn peer(&self, change: &Change) -> Option<String> {
         let (places, (place, measure)) = (&self.places, change.key);
         match (measure, change.silent) {
+            (Measure::Wait(producer), _) => Some(places.service(producer).to_owned()),
             (_, Some(silent)) => (silent != place).then(|| places.service(place).to_owned()),
             (Measure::Gap(caller), _) if caller == change.service => {
                 Some(places.service(place).to_owned())
@@ -135,6 +174,17 @@ impl Record {
             "calls"
         };
         match (measure, change.silent) {
+            (Measure::Wait(producer), Some(_)) => format!(
+                "{name} has no span for {share} of the messages that it used to get from {}",
+                places.service(producer)
+            ),
+            (Measure::Wait(producer), None) => format!(
+                "messages from {} wait {time} for {name}, was {time_was}",
+                places.service(producer)
+            ),
+            (Measure::Parent, _) => format!(
+                "{name} waits longer for its calls, which may run in turn now: it takes {time}, was {time_was}"
+            ),
             (_, Some(silent)) if silent == place => {
                 format!("{name} has stopped, and the service has no spans in {share} of the period")
             }
@@ -244,7 +294,7 @@ impl Record {
         let query = match (measure, change.silent, example) {
             (.., None) => format!("{{ {own} }}"),
             (_, Some(silent), _) => format!("{{ {} }} !< {{ {own} }}", places.conditions(silent)),
-            (Measure::Time, ..) => format!("{{ {own} && {long} }}"),
+            (Measure::Time | Measure::Parent, ..) => format!("{{ {own} && {long} }}"),
             (Measure::Gap(caller), ..) => {
                 format!("{{ {} && {long} }} > {{ {own} }}", of_service(caller))
             }
@@ -275,7 +325,7 @@ fn kind_and_unit(change: &Change) -> (&'static str, &'static str) {
         Measure::Failed | Measure::Outcome => ("errors", "share"),
         Measure::Calls(_) if change.has_risen() => ("more_calls", "calls"),
         Measure::Calls(_) => ("fewer_calls", "calls"),
-        Measure::Gap(_) => ("gap", "ms"),
+        Measure::Gap(_) | Measure::Wait(_) => ("gap", "ms"),
         _ => ("slower", "ms"),
     }
 }

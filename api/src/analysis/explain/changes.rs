@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use spandrel_model::limits::EXPORT_DELAY_NANOS;
 use spandrel_model::meaning::Role;
 
+use super::carriers::VERSION;
 use super::places::PlaceId;
 use super::record::{Key, Measure, Observation, Record};
-use super::statistics::{CERTAIN, ENOUGH_TRACES, Points, Scale};
+use super::statistics::{CERTAIN, ENOUGH_TRACES, LIKELY, Points, Scale};
+use super::values::SetId;
 use super::{AFTER, BEFORE};
 use crate::analysis::spans::Name;
 use crate::input::time::nanos_to_ms;
@@ -15,7 +17,7 @@ use crate::input::time::nanos_to_ms;
 /// The factor by which a time or a number of calls must change.
 pub(super) const LEAST_FACTOR: f64 = 1.5;
 /// A time must add so many milliseconds to a request, or this share of its earlier duration.
-const LEAST_ADDED_MS: f64 = 20.0;
+pub(super) const LEAST_ADDED_MS: f64 = 20.0;
 const LEAST_ADDED_SHARE: f64 = 0.2;
 /// So many more calls count with few traces too. Otherwise the paths that requests take change in bursts.
 const LOOP_CALLS: f64 = 5.0;
@@ -23,6 +25,33 @@ const LOOP_CALLS: f64 = 5.0;
 pub(super) const LEAST_RISE: f64 = 0.02;
 /// A failed request counts as at least so much lost time.
 pub(super) const FAILURE_MS: f64 = 1_000.0;
+
+/// The traces from which a new version is tested alone. Its first few requests may find cold caches.
+const CANARY_TRACES: usize = 10;
+
+/// What a change must reach.
+#[derive(Clone, Copy)]
+pub(super) struct Bar {
+    /// The standard errors between the means.
+    errors: f64,
+    /// The factor between the times.
+    pub(super) factor: f64,
+}
+
+impl Bar {
+    pub(super) const CAUSE: Self = Self {
+        errors: CERTAIN,
+        factor: LEAST_FACTOR,
+    };
+    pub(super) const SUSPICION: Self = Self {
+        errors: LIKELY,
+        ..Self::CAUSE
+    };
+    pub(super) const SLIGHT: Self = Self {
+        factor: 1.1,
+        ..Self::CAUSE
+    };
+}
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Change {
@@ -57,10 +86,8 @@ impl Change {
 impl Measure {
     pub(super) fn scale(self) -> Scale {
         match self {
-            Self::Time | Self::Gap(_) | Self::Answer(_) | Self::Parent | Self::Request => {
-                Scale::Time
-            }
-            Self::Calls(_) => Scale::Calls,
+            Self::Time | Self::Gap(_) | Self::Wait(_) | Self::Parent | Self::Request => Scale::Time,
+            Self::Calls(_) | Self::Taken | Self::Answer(_) => Scale::Calls,
             Self::Unanswered => Scale::Share,
             Self::Failed | Self::Outcome => Scale::Failures,
         }
@@ -68,15 +95,14 @@ impl Measure {
 }
 
 impl Record {
-    /// The large changes of so many standard errors, and the places whose children only have other names now.
-    pub(super) fn changes(&self, least_errors: f64) -> (Vec<Change>, BTreeSet<PlaceId>) {
-        let may_be_cause = |&(place, measure): &Key| match measure {
-            Measure::Time | Measure::Failed => !self.is_usually_answered(place),
-            Measure::Gap(_) | Measure::Unanswered | Measure::Calls(_) => true,
-            Measure::Answer(_) | Measure::Parent | Measure::Request | Measure::Outcome => false,
+    /// The large changes, and the places whose children only have other names now.
+    pub(super) fn changes(&self, bar: Bar) -> (Vec<Change>, BTreeSet<PlaceId>) {
+        let released = self.newly_released();
+        let change = |key| match self.change(key, bar) {
+            Some(change) if change.is_large() => Some(change),
+            small => self.change_of_canary(key, &released, bar).or(small),
         };
-        let keys = self.observations.keys().copied().filter(may_be_cause);
-        let mut changes = Vec::from_iter(keys.filter_map(|key| self.change(key, least_errors)));
+        let mut changes = Vec::from_iter(self.suspect_keys().filter_map(change));
         keep_large(&mut changes);
         let by_place = changes.chunk_by(|one, other| one.key.0 == other.key.0);
         let renamed = BTreeSet::from_iter(
@@ -86,9 +112,21 @@ impl Record {
         );
         changes.retain(|one| one.key.1.scale() != Scale::Calls || !renamed.contains(&one.key.0));
         if changes.is_empty() {
-            changes.extend(self.first_to_pass_on(least_errors));
+            changes.extend(self.first_to_pass_on(bar));
         }
         (changes, renamed)
+    }
+
+    /// The keys whose changes lie at an origin.
+    pub(super) fn suspect_keys(&self) -> impl Iterator<Item = Key> {
+        self.observations
+            .keys()
+            .copied()
+            .filter(|&(place, measure)| match measure {
+                Measure::Time | Measure::Failed => !self.is_usually_answered(place),
+                Measure::Gap(_) | Measure::Unanswered | Measure::Calls(_) => true,
+                _ => false,
+            })
     }
 
     /// If the answer to such a call is lost, the call has the callee's time and failures.
@@ -99,26 +137,71 @@ impl Record {
     }
 
     /// The innermost operation that fails more often. Without other causes, it has stopped tolerating errors or delays.
-    fn first_to_pass_on(&self, least_errors: f64) -> Option<Change> {
+    fn first_to_pass_on(&self, bar: Bar) -> Option<Change> {
         let outcomes = self
             .observations
             .keys()
             .filter(|key| key.1 == Measure::Outcome);
         let usual_ms = |one: &Change| self.means((one.key.0, Measure::Parent))[BEFORE];
-        let changed = outcomes.filter_map(|key| self.change(*key, least_errors));
+        let changed = outcomes.filter_map(|key| self.change(*key, bar));
         changed.min_by(|one, other| usual_ms(one).total_cmp(&usual_ms(other)))
     }
 
-    /// The change of a key, if it has so many standard errors and the least factor.
-    pub(super) fn change(&self, key: Key, least_errors: f64) -> Option<Change> {
-        let [before, after] = self.compared(key).map(|side| Points::of(self, &side));
+    /// The change of a key, if it reaches the bar.
+    pub(super) fn change(&self, key: Key, bar: Bar) -> Option<Change> {
+        self.change_between(key, self.compared(key), bar)
+    }
+
+    /// A release on a few processes hardly moves the mean of all, so its spans are also tested alone.
+    fn change_of_canary(&self, key: Key, released: &BTreeSet<SetId>, bar: Bar) -> Option<Change> {
+        let mut sides = (!released.is_empty()).then(|| self.compared(key))?;
+        sides[AFTER].retain(|one| released.contains(&one.sets[0]));
+        let is_known = Points::of(self, &sides[AFTER]).len() >= CANARY_TRACES;
+        self.change_between(key, sides, bar)
+            .filter(|one| is_known && one.is_large())
+    }
+
+    /// The resources with a version that the baseline lacks.
+    fn newly_released(&self) -> BTreeSet<SetId> {
+        let all = self
+            .observations
+            .iter()
+            .filter(|(key, _)| key.1 == Measure::Outcome);
+        let resources = all
+            .flat_map(|(_, own)| own)
+            .map(|one| (self.traces[one.trace].planned.side, one.sets[0]));
+        let (mut earlier, mut released) = (BTreeSet::new(), BTreeSet::new());
+        // The baseline comes first.
+        for (side, set) in BTreeSet::from_iter(resources) {
+            let mut values = self.values.set(set).iter();
+            match values.find(|value| self.values.value(**value).key == VERSION) {
+                Some(version) if side == BEFORE => earlier.insert(version),
+                Some(version) if !earlier.contains(version) => released.insert(set),
+                _ => false,
+            };
+        }
+        released
+    }
+
+    fn change_between(&self, key: Key, sides: [Vec<Observation>; 2], bar: Bar) -> Option<Change> {
+        let [before, after] = sides.map(|side| Points::of(self, &side));
         let (was, now, scale) = (before.mean(), after.mean(), key.1.scale());
         let [usual_ms, request_ms] =
             [&before, &after].map(|side| side.mean_of(|one| one.request_ms));
+        // The work of a consumer may be the same for each batch, or for each message.
+        let role = self.places[key.0].role;
+        let grows = (role == Role::Work || role.consumes()) && !matches!(key.1, Measure::Wait(_));
+        let [usual_batch, batch] = [&before, &after].map(|side| side.mean_of(|one| one.batch));
+        let scaled = if grows {
+            was * batch / usual_batch
+        } else {
+            was
+        };
+        let (least, most) = (was.min(scaled), was.max(scaled));
         let (counts, added_ms) = match scale {
             // The added millisecond keeps tiny spans from counting as doubled.
             Scale::Time => (
-                now + 1.0 >= LEAST_FACTOR * (was + 1.0),
+                now + 1.0 >= bar.factor * (most + 1.0),
                 after.mean_of(|one| (one.value - was) * one.impact),
             ),
             Scale::Calls => {
@@ -126,7 +209,7 @@ impl Record {
                     || now - was >= LOOP_CALLS;
                 let share = (now - was).abs() / now.max(was).max(1.0);
                 (
-                    is_known && now.max(was) >= LEAST_FACTOR * now.min(was),
+                    is_known && (now >= LEAST_FACTOR * most || least >= LEAST_FACTOR * now),
                     share * usual_ms.max(request_ms),
                 )
             }
@@ -138,7 +221,7 @@ impl Record {
                 )
             }
         };
-        (counts && added_ms > 0.0 && after.errors_from(&before, scale) >= least_errors).then(|| {
+        (counts && added_ms > 0.0 && after.errors_from(&before, scale) >= bar.errors).then(|| {
             Change {
                 key,
                 means: [was, now],
@@ -157,7 +240,7 @@ impl Record {
 
     /// The observations that the test of a key uses.
     pub(super) fn compared(&self, (place, measure): Key) -> [Vec<Observation>; 2] {
-        let is_of_children = measure.scale() == Scale::Calls;
+        let is_of_children = matches!(measure, Measure::Calls(_));
         let mut sides = self.sides((
             place,
             if is_of_children {

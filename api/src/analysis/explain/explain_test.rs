@@ -1,46 +1,7 @@
 //! Each test plants a change, and expects its origin and nothing else.
 
 use super::test_support::*;
-use crate::dto::Explanation;
 use crate::limits::{MAX_CALL_ROWS, MAX_CAUSES};
-
-/// Two services that only wait for these steps.
-fn shop(steps: impl Into<Vec<Work>>) -> Work {
-    serve(
-        "web",
-        "POST /checkout",
-        5,
-        [call(1, serve("orders", "POST /orders", 10, steps))],
-    )
-}
-
-fn prices(ms: u64) -> Work {
-    serve("prices", "GET /quote", ms, [])
-}
-
-fn pick<T>(is_changed: bool, changed: T, usual: T) -> T {
-    if is_changed { changed } else { usual }
-}
-
-/// Each cause is its service, its kind and the values of its carriers.
-#[track_caller]
-fn check(answer: &Explanation, expected: &[&str]) {
-    let causes = answer.causes.iter().map(|cause| {
-        cause
-            .attributes
-            .iter()
-            .fold(format!("{} {}", cause.service, cause.kind), |text, one| {
-                text + " " + &one.value
-            })
-    });
-    assert_eq!(Vec::from_iter(causes), expected, "{:#?}", answer.causes);
-    assert_eq!(
-        answer.verdict,
-        pick(expected.is_empty(), "unchanged", "changed"),
-        "{:?}",
-        answer.hints
-    );
-}
 
 #[test]
 fn a_slower_version_is_named_with_its_figures() {
@@ -54,7 +15,12 @@ fn a_slower_version_is_named_with_its_figures() {
     let answer = explained(request);
     check(&answer, &["prices slower 2.4"]);
     let cause = &answer.causes[0];
+    let (_, there) = cause
+        .summary
+        .split_once("was 12 ms, in version 2.4 (")
+        .unwrap();
     for (found, sent) in [
+        (there.trim_end_matches(" ms there)").parse().unwrap(), 92.0),
         (cause.before, 12.0),
         (cause.after, 52.0),
         (cause.added_ms, 40.0),
@@ -62,10 +28,6 @@ fn a_slower_version_is_named_with_its_figures() {
     ] {
         assert!((found / sent - 1.0).abs() < 0.04, "{cause:?}");
     }
-    assert!(
-        cause.summary.ends_with("was 12 ms, in version 2.4"),
-        "{cause:?}"
-    );
     let rows = answer
         .tree
         .iter()
@@ -203,25 +165,6 @@ fn silence_goes_to_the_service_that_used_to_answer() {
     check(
         &explained(|number, later| request(!later && number < 40)),
         &[],
-    );
-}
-
-#[test]
-fn consumers_are_requests_of_their_own() {
-    let queued =
-        |before: &[_], after: &[_]| explained(|_, later| shop([send(pick(later, after, before))]));
-    let [mail, audit] = [("mail", 90_000, 10), ("audit", 5, 10)];
-    // The messages of the last 90 s are still waiting.
-    check(&queued(&[mail], &[mail]), &[]);
-    check(&queued(&[mail, audit], &[mail, audit]), &[]);
-    check(&queued(&[mail], &[("mail", 90_000, 80)]), &["mail slower"]);
-    check(&queued(&[mail], &[]), &["mail silent"]);
-    check(&queued(&[mail, audit], &[audit]), &["mail silent"]);
-    let late = queued(&[audit], &[("audit", 3_000, 10)]);
-    assert!(
-        late.causes.is_empty()
-            && late.hints[0].starts_with("messages wait 3 s for process of audit"),
-        "{late:?}"
     );
 }
 
@@ -478,125 +421,6 @@ fn a_small_customer_and_one_of_many_parallel_shards_are_found() {
 }
 
 #[test]
-fn another_mix_behind_a_gateway_is_no_cause() {
-    let request = |number: u64, later| {
-        let (name, ms) = pick(
-            number % 10 < pick(later, 7, 1),
-            ("GET /report", 300),
-            ("GET /", 5),
-        );
-        serve(
-            "gateway",
-            "ingress",
-            1,
-            [call(1, serve("web", name, 2, [select(ms)]))],
-        )
-    };
-    check(
-        &explained_with(300, None, |number, later| (request(number, later), 1.0)),
-        &[],
-    );
-}
-
-/// One request in ten is heavy in the baseline, and seven in ten later.
-fn mixed(request: impl Fn(bool, bool) -> Work) -> Explanation {
-    explained_with(300, None, |number, later| {
-        (request(number % 10 < pick(later, 7, 1), later), 1.0)
-    })
-}
-
-#[test]
-fn more_requests_of_a_customer_who_was_always_slow_are_no_cause() {
-    for key in [
-        "customer",
-        "app.org",
-        "tenant_id",
-        "enduser.id",
-        "accountId",
-    ] {
-        let answer = mixed(|is_heavy, _| {
-            shop([select(pick(is_heavy, 900, 5))]).tag(key, pick(is_heavy, "acme", "other"))
-        });
-        check(&answer, &[]);
-        let hint = format!("of the requests to POST /checkout of web have {key}=acme, was 10 %");
-        assert!(answer.hints[0].contains(&hint), "{:?}", answer.hints);
-    }
-    let crowded = mixed(|is_heavy, later| {
-        shop([
-            select(pick(is_heavy, 900, 5)),
-            call(1, prices(pick(later, 90, 12))),
-        ])
-        .tag("customer", is_heavy)
-    });
-    check(&crowded, &["prices slower"]);
-    let missed = mixed(|is_heavy, _| {
-        shop([select(pick(is_heavy, 900, 5))]).tag("user.cache_hit", !is_heavy)
-    });
-    check(&missed, &["orders slower false"]);
-}
-
-#[test]
-fn another_mix_behind_one_endpoint_is_no_cause() {
-    let graphql = |is_heavy| {
-        let (name, ms) = pick(is_heavy, ("Report", 300), ("Inbox", 5));
-        let query = inner(&format!("query {name}"), 1, [select(ms)]);
-        serve(
-            "api",
-            "POST /graphql",
-            2,
-            [query.tag("graphql.operation.name", name)],
-        )
-    };
-    check(&mixed(|is_heavy, _| graphql(is_heavy)), &[]);
-    check(&mixed(|is_heavy, later| graphql(!is_heavy && !later)), &[]);
-    let by_path = explained_with(300, None, |number, later| {
-        let is_heavy = number % 10 < pick(later, 7, 1);
-        let (path, ms) = pick(is_heavy, ("reports", 300), ("items", 5));
-        let server = serve("web", "GET", 2, [select(ms)]);
-        (server.tag("url.path", format!("/{path}/{number}")), 1.0)
-    });
-    check(&by_path, &[]);
-}
-
-#[test]
-fn users_who_come_and_go_hide_no_change() {
-    let answer = explained_with(300, None, |number, later| {
-        let user = number / 15 + pick(later, 19, 0);
-        (
-            shop([select(pick(later, 40, 20))]).tag("user.id", user),
-            1.0,
-        )
-    });
-    assert_eq!(
-        Vec::from_iter(answer.causes.iter().map(|one| &*one.summary)),
-        ["orders: SELECT (postgresql) takes 40 ms, was 20 ms"]
-    );
-}
-
-#[test]
-fn a_silent_route_behind_a_gateway_is_no_other_mix() {
-    let answer = explained(|number, later| {
-        let is_hit = number % 2 == 0;
-        let passed = call(1, pick(is_hit, prices(5), serve("web", "GET /", 5, [])));
-        let unanswered = passed.clone().with(|it| it.below.clear()).failing(true);
-        serve(
-            "gateway",
-            "ingress",
-            1,
-            [pick(later && is_hit, unanswered, passed)],
-        )
-    });
-    check(&answer, &["prices silent"]);
-}
-
-#[test]
-fn a_growing_backlog_is_no_good_news() {
-    let answer =
-        explained(|number, later| shop([send(&[("mail", pick(later, number * 50, 5), 10)])]));
-    assert_eq!(answer.verdict, "too_few_traces");
-}
-
-#[test]
 fn calls_that_no_longer_run_in_parallel_are_a_change() {
     let answer = explained(|_, later| {
         shop([
@@ -604,8 +428,87 @@ fn calls_that_no_longer_run_in_parallel_are_a_change() {
             call(1, prices(60)),
         ])
     });
-    assert!(
-        answer.verdict == "changed" && answer.hints[0].starts_with("POST /orders of orders takes"),
-        "{answer:?}"
+    check(&answer, &["orders slower"]);
+    assert!(answer.causes[0].summary.contains("may run in turn now"));
+}
+
+#[test]
+fn a_new_call_that_fails_is_named() {
+    let answer = explained(|_, later| {
+        let refused = call(1, serve("stokc", "GET /", 1, [])).with(|it| it.below.clear());
+        let steps = [
+            inner("render", pick(later, 30, 5), []),
+            pick(later, refused.failing(true), call(1, prices(12))),
+        ];
+        shop(steps).with(|it| {
+            it.below[0].below[0] = it.below[0].below[0].clone().on("service.version", later)
+        })
+    });
+    check(&answer, &["orders errors true", "orders slower true"]);
+    assert_eq!(
+        answer.causes[0].summary,
+        "orders: GET (stokc) fails in 100 % of the calls, was 0 %, in version true"
     );
+}
+
+#[test]
+fn smaller_changes_count_if_a_request_is_much_slower() {
+    let slower = |ms| explained(move |_, later| shop([call(1, prices(pick(later, ms, 2_000)))]));
+    check(&slower(2_900), &["prices slower"]);
+    let slight = slower(2_400);
+    check(&slight, &[]);
+    assert!(slight.hints[0].starts_with("POST /checkout of web takes 2.4 s, was 2 s"));
+    let shared = explained(|_, later| {
+        let services = ["a", "b", "c", "d", "e", "f", "g", "h"];
+        shop(services.map(|name| call(1, serve(name, "GET /", 8, [select(pick(later, 12, 4))]))))
+    });
+    assert_eq!(shared.causes.len(), 8);
+    assert!(
+        shared
+            .summary
+            .ends_with("The calls of 8 services to postgresql have changed, so look there first."),
+        "{shared:?}"
+    );
+}
+
+#[test]
+fn lost_and_refused_requests_are_no_good_news() {
+    let home = || serve("web", "GET /", 5, []);
+    let lost = explained(|number, later| pick(number % 2 == 0 && !later, shop([]), home()));
+    let refused = explained(|number, later| {
+        home().tag(
+            "http.response.status_code",
+            pick(later && number % 2 == 0, 401, 200),
+        )
+    });
+    for (answer, hint) in [
+        (
+            lost,
+            "POST /checkout of web gets 0 requests a minute, was 12",
+        ),
+        (refused, "GET / of web refuses 50 % of the requests"),
+    ] {
+        assert_eq!(answer.verdict, "too_few_traces");
+        assert!(answer.hints[0].starts_with(hint), "{:?}", answer.hints);
+    }
+}
+
+#[test]
+fn a_small_canary_is_judged_by_its_own_spans() {
+    let canary = |ms, fails: bool| {
+        explained_with(400, None, move |number, later| {
+            let is_new = later && number % 20 == 0;
+            let server = prices(pick(is_new, ms, 12)).failing(is_new && fails && number % 60 != 0);
+            (
+                shop([call(
+                    1,
+                    server.on("service.version", pick(is_new, "2", "1")),
+                )]),
+                1.0,
+            )
+        })
+    };
+    check(&canary(12, false), &[]);
+    check(&canary(36, false), &["prices slower 2"]);
+    check(&canary(12, true), &["prices errors 2"]);
 }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::Plan;
 use super::record::{Measure, Observation, Record, Trace};
-use super::statistics::{ENOUGH_TRACES, Points};
+use super::statistics::ENOUGH_TRACES;
 use super::{AFTER, BEFORE};
+use crate::analysis::spans::Name;
 
 impl Record {
     /// Call it when all traces are added.
@@ -55,7 +56,8 @@ impl Record {
     }
 
     /// The operations of a service that cannot be tested alone are tested together: a release may have renamed them, or
-    /// their names may have words in place of ids.
+    /// their names may have words in place of ids. If they are still too few, their failures are compared for each
+    /// request of the service, which finds a new call that fails.
     fn pair_renamed(&mut self) {
         let mut pools = BTreeMap::<_, (BTreeSet<_>, [Vec<Observation>; 2])>::new();
         for &(place, measure) in self.observations.keys() {
@@ -70,18 +72,50 @@ impl Record {
                 sides[AFTER].extend(after);
             }
         }
-        for ((service, role, measure), (names, mut sides)) in pools {
+        for ((service, role, measure), (mut names, mut sides)) in pools {
+            let is_enough = |side: &Vec<Observation>| {
+                BTreeSet::from_iter(side.iter().map(|one| one.trace)).len() as f64 >= ENOUGH_TRACES
+            };
+            if measure == Measure::Failed
+                && !sides.iter().all(is_enough)
+                && sides[AFTER].iter().any(|one| one.sum > 0.0)
+            {
+                names.retain(|place| {
+                    self.sides((*place, measure))[AFTER]
+                        .iter()
+                        .any(|one| one.sum > 0.0)
+                });
+                self.add_other_requests(service, &mut sides);
+            }
             sides
                 .iter_mut()
                 .for_each(|side| side.sort_by_key(|one| one.trace));
-            if sides
-                .iter()
-                .all(|side| Points::of(self, side).len() as f64 >= ENOUGH_TRACES)
-            {
+            if sides.iter().all(is_enough) {
                 let only = names.first().copied().filter(|_| names.len() == 1);
                 let place = only.unwrap_or_else(|| self.places.of_any_name(service, role));
                 self.observations.insert((place, measure), sides.concat());
             }
+        }
+    }
+
+    /// Adds an observation of no spans for each trace of a service that has none yet.
+    fn add_other_requests(&self, service: Name, sides: &mut [Vec<Observation>; 2]) {
+        let mut seen = BTreeSet::from_iter(sides.iter().flatten().map(|one| one.trace));
+        let entries = self
+            .observations
+            .keys()
+            .filter(|key| key.1 == Measure::Outcome && self.places[key.0].service == service);
+        for one in entries
+            .flat_map(|key| self.sides(*key))
+            .flatten()
+            .filter(|one| seen.insert(one.trace))
+        {
+            sides[self.traces[one.trace].planned.side].push(Observation {
+                sum: 0.0,
+                spans: Observation::NO_SPANS,
+                impact: 0.0,
+                ..one
+            });
         }
     }
 }

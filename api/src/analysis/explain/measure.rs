@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
-use spandrel_model::meaning::Role;
-use spandrel_model::otlp::visit_spans;
+use spandrel_model::meaning::{ResponseCode, Role};
+use spandrel_model::otlp::{links_of, visit_attributes, visit_spans};
 
 use super::places::PlaceId;
 use super::plan::Planned;
@@ -25,7 +25,8 @@ const UNAWAITED_WEIGHT: f64 = 0.001;
 pub(super) struct Context<'a> {
     pub(super) place: PlaceId,
     pub(super) message: &'a [u8],
-    resource: SetId,
+    pub(super) resource: SetId,
+    batch: u16,
     /// The first span of its service on the way from the root.
     pub(super) entry: usize,
     /// The last server span that answers this call.
@@ -62,19 +63,43 @@ pub(super) fn ms(nanos: i64) -> f64 {
     nanos.max(0) as f64 / 1e6
 }
 
+/// The messages of a span's resource and of the span.
+type Messages<'a> = (&'a [u8], &'a [u8]);
+
+/// The spans of a trace, and the messages of each; `None` if they are invalid.
+pub(super) fn spans_of(pieces: &[Bytes]) -> Option<(Spans, Vec<Messages<'_>>)> {
+    let (mut spans, mut messages) = (Spans::default(), Vec::new());
+    for piece in pieces {
+        visit_spans(piece, &mut |context, span| {
+            messages.push((context.resource, span))
+        })
+        .ok()?;
+        spans.add(piece).ok()?;
+    }
+    Some((spans.placed_within(None), messages))
+}
+
+/// The number of messages that a span handles; at least 1.
+fn batch_of(step: &Step<'_>, message: &[u8]) -> u16 {
+    let mut count = 1;
+    if step.span.role.consumes() {
+        count = u16::try_from(links_of(message).count()).unwrap_or(u16::MAX);
+        // Stored spans are valid. If not, the attributes before the fault are used.
+        let _ = visit_attributes(message, &mut |key, value| {
+            if key == "messaging.batch.message_count" {
+                count = count.max(value.text().and_then(|text| text.parse().ok()).unwrap_or(0));
+            }
+        });
+    }
+    count.max(1)
+}
+
 impl Record {
     pub(super) fn add(&mut self, planned: Planned, pieces: &[Bytes]) {
-        let (mut spans, mut messages) = (Spans::default(), Vec::new());
-        for piece in pieces {
-            let visited = visit_spans(piece, &mut |context, span| {
-                messages.push((context.resource, span))
-            });
-            if visited.is_err() || spans.add(piece).is_err() {
-                return;
-            }
-        }
+        let Some((spans, messages)) = spans_of(pieces) else {
+            return;
+        };
         self.spans += messages.len();
-        let spans = spans.placed_within(None);
         let waits = spans.waits();
         let order = |(_, step): &(usize, &Step<'_>)| {
             (step.parent.is_some(), step.span.parent_id != 0, step.start)
@@ -104,6 +129,7 @@ impl Record {
             trace.measure(at, self);
         }
         self.observe(&trace);
+        self.note_handover(&trace, planned.side);
         self.tree.add(self.traces.len(), &trace, &self.places);
         let services = BTreeSet::from_iter(
             trace
@@ -111,7 +137,7 @@ impl Record {
                 .iter()
                 .map(|one| self.places[one.place].service),
         );
-        let traits = trace.traits(&self.places);
+        let traits = trace.traits(self);
         self.trait_bytes += traits
             .iter()
             .map(|(key, value)| key.len() + value.len())
@@ -120,6 +146,7 @@ impl Record {
             planned,
             root: trace.contexts[root].place,
             traits,
+            is_refused: trace.is_refused(),
             scope: trace.waits.steps[root].span.scope,
             services: Vec::from_iter(services),
             sent: 0.0,
@@ -127,11 +154,11 @@ impl Record {
         });
     }
 
-    /// `messages` has the resource and the span of each step. `None` if there are too many places.
+    /// `None` if there are too many places.
     fn contexts<'a>(
         &mut self,
         steps: &[Step<'_>],
-        messages: &[(&'a [u8], &'a [u8])],
+        messages: &[Messages<'a>],
     ) -> Option<Vec<Context<'a>>> {
         let (mut contexts, mut resources) =
             (Vec::<Context>::with_capacity(steps.len()), HashMap::new());
@@ -154,6 +181,7 @@ impl Record {
                 message,
                 resource,
                 entry,
+                batch: batch_of(step, message),
                 ..Context::default()
             });
         }
@@ -193,6 +221,7 @@ impl Record {
                 } else {
                     steps[step.request].nanos()
                 }),
+                batch: trace.contexts[step.request].batch,
                 sets: [resource, around, set_of(at), set_of(trace.root)],
                 span_id: step.span.id,
                 kind: step.span.kind as u8,
@@ -208,6 +237,24 @@ impl Measured<'_> {
         ms(self.waits.steps[call]
             .nanos()
             .saturating_sub(self.contexts[call].served_nanos))
+    }
+
+    fn is_refused(&self) -> bool {
+        let root = self.waits.steps[self.root].span;
+        root.role == Role::Serve
+            && !root.is_error
+            && ResponseCode::of(self.contexts[self.root].message).is_some_and(|code| code.is_error)
+    }
+
+    /// The messages of a consumer whose parent has not sent them; 0 for other spans.
+    pub(super) fn linked_messages(&self, at: usize) -> u16 {
+        let (step, context) = (&self.waits.steps[at], &self.contexts[at]);
+        let is_child = step
+            .parent
+            .is_some_and(|parent| answers(step, &self.waits.steps[parent]));
+        let is_linked =
+            step.span.role.consumes() && !is_child && links_of(context.message).next().is_some();
+        u16::from(is_linked) * context.batch
     }
 
     fn look_below(&mut self) {
@@ -274,6 +321,9 @@ impl Measured<'_> {
         if context.entry == at {
             self.tally(at, Measure::Outcome, f64::from(span.is_error), 1.0);
         }
+        if let messages @ 1.. = self.linked_messages(at) {
+            self.tally(at, Measure::Taken, messages.into(), 1.0);
+        }
         self.measure_calls(at);
     }
 
@@ -323,12 +373,18 @@ impl Measured<'_> {
         }
         let above = &self.waits.steps[parent];
         if answers(&step, above) {
-            let key = (self.contexts[parent].place, Measure::Answer(place));
-            self.tallies.entry((key, 0, None)).or_default().add(
-                at,
-                ms(step.start.saturating_sub(above.end)),
-                1.0,
-            );
+            let (caller, own) = (self.contexts[parent], self.contexts[at].resource);
+            let answer = ((caller.place, Measure::Answer(place)), 0, None);
+            self.tallies.entry(answer).or_default().add(at, 1.0, 1.0);
+            if above.span.role == Role::Send {
+                let wait = (
+                    (place, Measure::Wait(caller.place)),
+                    own,
+                    Some(caller.resource),
+                );
+                let waited = ms(step.start.saturating_sub(above.end));
+                self.tallies.entry(wait).or_default().add(at, waited, 1.0);
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use spandrel_model::otlp::visit_attributes;
 
 use super::changes::LEAST_FACTOR;
 use super::measure::Measured;
-use super::places::{PlaceId, Places};
+use super::places::PlaceId;
 use super::record::{Record, Trace};
 use super::statistics::{CERTAIN, LEAST_TRACES, effective_size};
 use super::{AFTER, BEFORE};
@@ -18,13 +18,15 @@ use crate::analysis::survey::differences::template::{Template, shortened};
 use crate::limits::{MAX_REQUEST_TRAITS, MAX_SURVEYED_TEXT_BYTES};
 
 /// A key names the sender if it ends in one of these words, or in one of them and an ending.
-const SENDERS: [&str; 9] = [
+const SENDERS: [&str; 11] = [
     "account",
+    "country",
     "customer",
     "merchant",
     "org",
     "organisation",
     "organization",
+    "region",
     "tenant",
     "user",
     "workspace",
@@ -50,8 +52,16 @@ pub(super) struct Shift {
 }
 
 impl Measured<'_> {
-    pub(super) fn traits(&self, places: &Places) -> Traits {
-        let (mut traits, routed) = (Traits::new(), self.routed());
+    pub(super) fn traits(&self, Record { places, values, .. }: &Record) -> Traits {
+        let own = values
+            .set(self.contexts[self.root].resource)
+            .iter()
+            .map(|one| values.value(*one));
+        let senders = own
+            .filter(|one| names_sender(&one.key))
+            .take(MAX_REQUEST_TRAITS / 2);
+        let mut traits = Traits::from_iter(senders.map(|one| (one.key.clone(), one.text.clone())));
+        let routed = self.routed();
         if let Some(at) = routed {
             let place = self.contexts[at].place;
             let (service, name) = (places.service(place), places[place].template.as_str());

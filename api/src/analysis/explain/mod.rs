@@ -1,8 +1,8 @@
 //! Compares a period with an earlier one, and names the origin of what has changed. docs/reference/explain.md has the method.
 //!
 //! `choice` and `plan` pick the traces, and `reading` fetches them. `measure` reduces each to a few observations in the
-//! `record`. `matching` and `mix` make the periods comparable, `changes` tests them, `blame` gives each change to a
-//! service, and `answer` writes the response.
+//! `record`. `matching` and `mix` make the periods comparable, `changes`, `queues` and `silence` test them, and `blame`
+//! gives each change to a service. `answer` writes the response, with the `doubts`.
 //!
 //! **Invariants.** Equal data gives an equal answer. The verdict is `unchanged` only without any doubt. Pairs have the
 //! baseline first.
@@ -13,17 +13,24 @@ mod carriers;
 mod causes;
 mod changes;
 mod choice;
+mod doubts;
 #[cfg(test)]
 mod explain_test;
 mod matching;
 mod measure;
 mod mix;
+#[cfg(test)]
+mod mix_test;
 mod places;
 mod plan;
+mod queues;
+#[cfg(test)]
+mod queues_test;
 mod reading;
 mod record;
 mod roots;
 mod silence;
+mod slower_root;
 mod statistics;
 #[cfg(test)]
 mod test_support;

@@ -135,6 +135,11 @@ impl Places {
         }
     }
 
+    /// The same with its service.
+    pub(super) fn named(&self, place: PlaceId) -> String {
+        format!("{} of {}", self.label(place), self.service(place))
+    }
+
     /// The TraceQL conditions for its spans.
     pub(super) fn conditions(&self, place: PlaceId) -> String {
         let Place {

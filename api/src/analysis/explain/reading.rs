@@ -16,7 +16,10 @@ use super::record::Record;
 use crate::analysis::budget::Budget;
 use crate::analysis::distinct::DistinctReader;
 use crate::analysis::slots::Analysis;
-use crate::limits::{MAX_EXPLAINED_TRACE_SPANS, MAX_SURVEYED_TRACE_BYTES, TRACES_READ_AT_ONCE};
+use crate::limits::{
+    EXPLAINED_TRACES, MAX_EXPLAINED_SPANS, MAX_EXPLAINED_TRACE_SPANS, MAX_SURVEYED_TRACE_BYTES,
+    TRACES_READ_AT_ONCE,
+};
 
 /// The reasons why planned traces were not measured.
 #[derive(Default)]
@@ -47,9 +50,10 @@ pub(super) async fn read(
         .map(|id| fetch(query, tenant, id))
         .buffered(TRACES_READ_AT_ONCE);
     let mut unread = Unread::default();
-    for planned in &plan.traces {
+    for (number, planned) in plan.traces.iter().enumerate() {
         unread.is_full = record.state().is_full();
-        if unread.is_full {
+        // The traces of senders are among those that an explanation may read.
+        if unread.is_full || number + record.state().handovers.len() >= 2 * EXPLAINED_TRACES {
             break;
         }
         let fetched = timeout_at(budget.deadline(), fetches.next())
@@ -79,7 +83,38 @@ pub(super) async fn read(
             }
         }
     }
+    drop(fetches);
+    let record = read_senders(query, tenant, record, budget, &mut unread).await?;
     Ok((record, unread))
+}
+
+/// A sender that was dropped long ago, or is too large, leaves only one wait unknown.
+async fn read_senders(
+    query: &dyn Query,
+    tenant: &TenantId,
+    mut record: Analysis<Record>,
+    budget: Budget,
+    unread: &mut Unread,
+) -> Result<Analysis<Record>, PortError> {
+    let mut fetches = stream::iter(record.state().handovers.clone())
+        .map(|handover| async move { (handover, fetch(query, tenant, handover.sender).await) })
+        .buffered(TRACES_READ_AT_ONCE);
+    while !unread.is_late && record.state().spans + MAX_EXPLAINED_TRACE_SPANS <= MAX_EXPLAINED_SPANS
+    {
+        match timeout_at(budget.deadline(), fetches.next()).await {
+            Ok(Some((handover, Ok(Fetched::Spans(pieces, _))))) => {
+                let add = move |record: &mut Record| {
+                    record.add_sender(handover, &pieces);
+                };
+                record = record.step(add).await?;
+            }
+            Ok(Some((_, Err(error)))) => unread.error = Some(error),
+            Ok(Some(_)) => {}
+            Ok(None) => break,
+            Err(_) => unread.is_late = true,
+        }
+    }
+    Ok(record)
 }
 
 async fn fetch(query: &dyn Query, tenant: &TenantId, id: TraceId) -> Result<Fetched, PortError> {
@@ -127,9 +162,10 @@ impl Unread {
             ));
         }
         add_missing(&mut notes.receipt.missing, self.missing);
-        let late = self
-            .is_late
-            .then(|| "not all traces were read in time: raise the time limit".to_owned());
+        let late = self.is_late.then(|| {
+            "not all traces were read in time: narrow the question, or raise the time limit"
+                .to_owned()
+        });
         let failed = self
             .error
             .map(|error| format!("some traces were not read: {}", error.message));

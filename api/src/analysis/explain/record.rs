@@ -8,6 +8,7 @@ use super::ExplainRequest;
 use super::mix::{Shift, Traits};
 use super::places::{PlaceId, Places};
 use super::plan::{Planned, Stratum};
+use super::queues::Handover;
 use super::tree::CallTree;
 use super::values::{SetId, Values};
 use crate::analysis::spans::{Name, Scope};
@@ -27,8 +28,12 @@ pub(super) enum Measure {
     Outcome,
     /// 1 for a call or a message that no span answers.
     Unanswered,
-    /// The wait until this place answers them, by the clocks of both.
+    /// 1 for those that this place has answered.
     Answer(PlaceId),
+    /// The time that messages from this place have waited for them, by the clocks of both.
+    Wait(PlaceId),
+    /// The number of their messages that only a link leads to.
+    Taken,
     /// The duration of those whose children are counted.
     Parent,
     /// The number of their children of this place. Only those with some have an observation.
@@ -50,6 +55,8 @@ pub(super) struct Observation {
     pub(super) impact: f64,
     /// The duration of their request. For an answer it is the time from the start of the trace to its end.
     pub(super) request_ms: f64,
+    /// The number of messages that their request handles; at least 1.
+    pub(super) batch: u16,
     /// The attributes of their resource, of the other end's resource or else of the service's entry span, of the span with the
     /// greatest value, and of the root.
     pub(super) sets: [SetId; 4],
@@ -59,6 +66,9 @@ pub(super) struct Observation {
 }
 
 impl Observation {
+    /// The spans of an observation that only says that a trace has none.
+    pub(super) const NO_SPANS: f64 = 1e-9;
+
     pub(super) fn value(&self) -> f64 {
         self.sum / self.spans
     }
@@ -68,6 +78,8 @@ pub(super) struct Trace {
     pub(super) planned: Planned,
     pub(super) root: PlaceId,
     pub(super) traits: Traits,
+    /// Its root has answered with the code of an error, without failing itself.
+    pub(super) is_refused: bool,
     pub(super) scope: Scope,
     pub(super) services: Vec<Name>,
     /// The number of received traces that it stands for.
@@ -89,6 +101,7 @@ pub(super) struct Record {
     pub(super) tree: CallTree,
     /// The greatest comes first.
     pub(super) shifts: Vec<Shift>,
+    pub(super) handovers: Vec<Handover>,
     pub(super) now: UnixNanos,
     pub(super) spans: usize,
     pub(super) observed: usize,

@@ -18,6 +18,7 @@ pub(super) struct Root {
 pub(super) struct Requests {
     pub(super) count: f64,
     pub(super) failed: f64,
+    pub(super) refused: f64,
     pub(super) ms: f64,
     pub(super) read: usize,
 }
@@ -36,6 +37,7 @@ impl Record {
                 let side = &mut sides[trace.planned.side];
                 side.count += trace.sent;
                 side.failed += trace.sent * f64::from(one.is_error);
+                side.refused += trace.sent * f64::from(trace.is_refused);
                 side.ms += trace.sent * one.sum;
                 side.read += 1;
             }
@@ -70,6 +72,7 @@ impl Root {
                 failed,
                 ms,
                 read,
+                ..
             } = self.sides[side];
             (read > 0).then(|| RequestFigures {
                 rate: count / request.seconds(side),

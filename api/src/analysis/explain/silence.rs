@@ -34,6 +34,8 @@ pub(super) struct Suspect {
     pub(super) change: Change,
     /// The shortest silence that counts if it has traces in the period.
     least_nanos: u64,
+    /// The start of its last trace in the sample of the period, which may be a dropped one.
+    last: Option<UnixNanos>,
 }
 
 /// The suspects that have stopped while other services go on, whatever the conditions and the sampling policy.
@@ -52,6 +54,7 @@ pub(super) async fn confirmed(
     for Suspect {
         change,
         least_nanos,
+        last,
     } in suspects(request, record)
     {
         let service = record.places.services.text(change.service);
@@ -61,6 +64,7 @@ pub(super) async fn confirmed(
             ));
             continue;
         };
+        let quiet = quiet.start.max(last.map_or(quiet.start, |at| at.plus(1)))..quiet.end;
         let overdue = if quiet == period {
             period.start
         } else {
@@ -179,10 +183,7 @@ fn suspect(
         [BEFORE, AFTER].map(|side| request.settled(side)),
         record.places[key.0].service,
     );
-    let (own, all) = (
-        starts(usual.iter().copied()),
-        starts(record.of_side(BEFORE)),
-    );
+    let own = starts(usual.iter().copied());
     let sent: f64 = usual.iter().map(|one| one.sent).sum();
     let (rate, edges) = (
         sent / seconds(&baseline),
@@ -197,19 +198,13 @@ fn suspect(
         rounded(1e9 * ENOUGH_TRACES / rate),
     ];
     let least_nanos = bounds.into_iter().max()?.saturating_add(running);
-    let ends_early = match starts(
-        record
-            .of_side(AFTER)
-            .filter(|one| one.services.contains(&service)),
-    )
-    .last()
-    {
-        Some(last) => period.end.since(*last) >= least_nanos,
-        // A job that has run once is not expected again.
-        None => {
-            own.last()?.since(own[0]) >= all.last()?.since(all[0]) / 2
-                && request.now.since(period.start) > running
-        }
+    let recent = record
+        .of_side(AFTER)
+        .filter(|one| one.services.contains(&service));
+    let last = starts(recent).pop();
+    let ends_early = match last {
+        Some(last) => period.end.since(last) >= least_nanos,
+        None => is_steady(record, &own) && request.now.since(period.start) > running,
     };
     let traces = rate * seconds(&period);
     let change = Change {
@@ -224,10 +219,17 @@ fn suspect(
     (ends_early && sent.min(traces) >= ENOUGH_TRACES).then_some(Suspect {
         change,
         least_nanos,
+        last,
     })
 }
 
-fn starts<'a>(traces: impl Iterator<Item = &'a Trace>) -> Vec<UnixNanos> {
+/// Whether these starts cover half of the baseline's traffic. A job that has run once is not expected again.
+pub(super) fn is_steady(record: &Record, own: &[UnixNanos]) -> bool {
+    let length = |starts: &[UnixNanos]| Some(starts.last()?.since(starts[0]));
+    length(own) >= length(&starts(record.of_side(BEFORE))).map(|all| all / 2)
+}
+
+pub(super) fn starts<'a>(traces: impl Iterator<Item = &'a Trace>) -> Vec<UnixNanos> {
     let mut starts = Vec::from_iter(traces.map(|one| one.planned.found.start));
     starts.sort_unstable();
     starts

@@ -33,6 +33,7 @@ pub(super) struct Point {
     pub(super) spans: f64,
     pub(super) impact: f64,
     pub(super) request_ms: f64,
+    pub(super) batch: f64,
     weight: f64,
     /// The number of stored traces that it stands for.
     stored: f64,
@@ -73,6 +74,7 @@ impl Points {
                     spans: sum(|one| one.spans),
                     impact: sum(|one| one.impact),
                     request_ms: all[0].request_ms,
+                    batch: all[0].batch.into(),
                     weight: trace.weight,
                     stratum: (trace.planned.stratum, record.strata[trace.planned.stratum]),
                     stored: trace.sent * trace.planned.found.stored / trace.planned.found.sent,

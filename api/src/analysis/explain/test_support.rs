@@ -1,6 +1,10 @@
 //! Made-up requests as trees of spans, and their explanation without a node.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use bytes::Bytes;
+use opentelemetry_proto::tonic::trace::v1::span::Link;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use spandrel_model::evaluate::{MessageRows, TraceQuery};
 use spandrel_model::ids::TraceId;
@@ -21,7 +25,7 @@ const PERIOD_MS: u64 = 300_000;
 pub(super) struct Work {
     /// Empty for that of its parent, whose resource and clock it has then.
     service: &'static str,
-    name: String,
+    pub(super) name: String,
     kind: i32,
     ms: u64,
     pub(super) below: Vec<Work>,
@@ -33,6 +37,8 @@ pub(super) struct Work {
     pub(super) after_ms: Option<u64>,
     /// Its span ends when its children begin.
     pub(super) is_middleware: bool,
+    /// It is the root of a trace of its own, with a link in place of its parent.
+    pub(super) is_linked: bool,
 }
 
 fn work(
@@ -94,6 +100,44 @@ pub(super) fn send(consumers: &[(&'static str, u64, u64)]) -> Work {
     )
 }
 
+/// Two services that only wait for these steps.
+pub(super) fn shop(steps: impl Into<Vec<Work>>) -> Work {
+    serve(
+        "web",
+        "POST /checkout",
+        5,
+        [call(1, serve("orders", "POST /orders", 10, steps))],
+    )
+}
+
+pub(super) fn prices(ms: u64) -> Work {
+    serve("prices", "GET /quote", ms, [])
+}
+
+pub(super) fn pick<T>(is_changed: bool, changed: T, usual: T) -> T {
+    if is_changed { changed } else { usual }
+}
+
+/// Each cause is its service, its kind and the values of its carriers.
+#[track_caller]
+pub(super) fn check(answer: &Explanation, expected: &[&str]) {
+    let causes = answer.causes.iter().map(|cause| {
+        cause
+            .attributes
+            .iter()
+            .fold(format!("{} {}", cause.service, cause.kind), |text, one| {
+                text + " " + &one.value
+            })
+    });
+    assert_eq!(Vec::from_iter(causes), expected, "{:#?}", answer.causes);
+    assert_eq!(
+        answer.verdict,
+        pick(expected.is_empty(), "unchanged", "changed"),
+        "{:?}",
+        answer.hints
+    );
+}
+
 impl Work {
     pub(super) fn tag(mut self, key: &'static str, value: impl ToString) -> Self {
         self.tags.push((key, value.to_string()));
@@ -117,11 +161,20 @@ impl Work {
     /// Adds the spans that have ended by the end of the period, and returns its own end.
     fn lay_out(
         &self,
-        (parent, id): (u64, u64),
+        (mut trace_id, mut parent, id): (TraceId, u64, u64),
         process: &Self,
         start: u64,
-        pieces: &mut Vec<Bytes>,
+        traces: &mut Traces,
     ) -> u64 {
+        let mut links = Vec::new();
+        if self.is_linked {
+            links.push(Link {
+                trace_id: trace_id.0.into(),
+                span_id: parent.to_be_bytes().into(),
+                ..Link::default()
+            });
+            (trace_id, parent) = (TraceId(u128::from(id).to_be_bytes()), 0);
+        }
         let process = if self.service.is_empty() {
             process
         } else {
@@ -131,10 +184,10 @@ impl Work {
         let mut end = start + half;
         for (number, child) in (1..).zip(&self.below) {
             let done = child.lay_out(
-                (id, mix(id ^ number)),
+                (trace_id, id, mix(id ^ number)),
                 process,
                 end + child.after_ms.unwrap_or(0) * MS,
-                pieces,
+                traces,
             );
             end = if child.after_ms.is_some() { end } else { done };
         }
@@ -142,7 +195,8 @@ impl Work {
             Vec::from_iter(all.iter().map(|(key, value)| text(key, value.as_str())))
         };
         let span = Span {
-            trace_id: vec![1; 16],
+            trace_id: trace_id.0.into(),
+            links,
             span_id: id.to_be_bytes().into(),
             parent_span_id: if parent == 0 {
                 Vec::new()
@@ -172,10 +226,36 @@ impl Work {
         ]
         .concat();
         if end < now().0 {
-            pieces.push(encoded([of_resource(resource, [span])]).into());
+            let piece = encoded([of_resource(resource, [span])]).into();
+            traces
+                .pieces
+                .entry(trace_id.to_string())
+                .or_default()
+                .push(piece);
+        }
+        if parent == 0 {
+            let found = SampledTrace {
+                trace_id,
+                start: UnixNanos(start),
+                duration: end + half - start,
+                span_count: 1,
+                error_count: self.is_error.into(),
+                stored: 1.0,
+                sent: 1.0,
+            };
+            traces
+                .roots
+                .push(([self.service.into(), (*self.name).into()], found));
         }
         end + half
     }
+}
+
+#[derive(Default)]
+struct Traces {
+    /// By the id of their trace.
+    pieces: BTreeMap<String, Vec<Bytes>>,
+    roots: Vec<([Arc<str>; 2], SampledTrace)>,
 }
 
 fn now() -> UnixNanos {
@@ -202,36 +282,32 @@ pub(super) fn explained_with(
         operation: operation.map(Into::into),
         ..ExplainRequest::default()
     };
-    let (mut samples, mut spans) = (
-        [Sample::new(), Sample::new()],
-        std::collections::BTreeMap::new(),
-    );
+    let (mut samples, mut traces) = ([Sample::new(), Sample::new()], Traces::default());
     for number in 0..2 * count {
-        let ((root, sent), mut pieces) = (request(number % count, number >= count), Vec::new());
-        let (trace_id, start) = (
+        let (root, sent) = request(number % count, number >= count);
+        let ids = (
             TraceId((u128::from(number) + 1).to_be_bytes()),
-            at(0).plus(number * PERIOD_MS * MS / count),
+            0,
+            mix(number + 1),
         );
-        let duration = root.lay_out((0, mix(number + 1)), &root, start.0, &mut pieces) - start.0;
-        let found = SampledTrace {
-            trace_id,
-            start,
-            duration,
-            span_count: 1,
-            error_count: root.is_error.into(),
-            stored: 1.0,
-            sent,
-        };
-        samples[usize::from(number >= count)]
-            .entry([root.service.into(), root.name.into()])
-            .or_default()
-            .push(found);
-        spans.insert(trace_id.to_string(), pieces);
+        root.lay_out(
+            ids,
+            &root,
+            at(0).plus(number * PERIOD_MS * MS / count).0,
+            &mut traces,
+        );
+        for (root, found) in traces.roots.drain(..).filter(|(_, one)| one.start < at(2)) {
+            let own = samples[usize::from(found.start >= at(1))].entry(root);
+            own.or_default().push(SampledTrace { sent, ..found });
+        }
     }
-    let (plan, mut record) = (Plan::new(samples), Record::new(&asked));
-    plan.traces
-        .iter()
-        .for_each(|one| record.add(one.clone(), &spans[&one.found.trace_id.to_string()]));
+    let (plan, mut record, spans) = (Plan::new(samples), Record::new(&asked), traces.pieces);
+    for one in &plan.traces {
+        record.add(one.clone(), &spans[&one.found.trace_id.to_string()]);
+    }
+    for handover in record.handovers.clone() {
+        record.add_sender(handover, &spans[&handover.sender.to_string()]);
+    }
     record.match_periods(&plan);
     let answer = answer::answer(
         &asked,

@@ -41,7 +41,7 @@ pub(super) async fn with_healthy(
 }
 
 /// The query without its conditions on failures; `None` if it has none. The parser bounds the depth.
-fn without_failure(query: &Spansets) -> Option<Spansets> {
+pub(crate) fn without_failure(query: &Spansets) -> Option<Spansets> {
     let parts = match query {
         Spansets::Filter(filter) => {
             let (failure, rest): (Vec<_>, Vec<_>) = filter

@@ -4,7 +4,7 @@
 pub(crate) mod attributes;
 mod excerpt;
 mod failure_groups;
-mod healthy;
+pub(crate) mod healthy;
 pub(crate) mod narrowing;
 mod plan;
 mod ranking;

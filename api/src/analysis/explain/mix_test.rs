@@ -1,0 +1,125 @@
+//! Another mix of requests is no cause, and hides none.
+
+use super::test_support::*;
+use crate::dto::Explanation;
+
+#[test]
+fn another_mix_behind_a_gateway_is_no_cause() {
+    let request = |number: u64, later| {
+        let (name, ms) = pick(
+            number % 10 < pick(later, 7, 1),
+            ("GET /report", 300),
+            ("GET /", 5),
+        );
+        serve(
+            "gateway",
+            "ingress",
+            1,
+            [call(1, serve("web", name, 2, [select(ms)]))],
+        )
+    };
+    check(
+        &explained_with(300, None, |number, later| (request(number, later), 1.0)),
+        &[],
+    );
+}
+
+/// One request in ten is heavy in the baseline, and seven in ten later.
+fn mixed(request: impl Fn(bool, bool) -> Work) -> Explanation {
+    explained_with(300, None, |number, later| {
+        (request(number % 10 < pick(later, 7, 1), later), 1.0)
+    })
+}
+
+#[test]
+fn more_requests_of_a_customer_who_was_always_slow_are_no_cause() {
+    for key in [
+        "customer",
+        "app.org",
+        "tenant_id",
+        "enduser.id",
+        "accountId",
+    ] {
+        let answer = mixed(|is_heavy, _| {
+            shop([select(pick(is_heavy, 900, 5))]).tag(key, pick(is_heavy, "acme", "other"))
+        });
+        check(&answer, &[]);
+        let hint = format!("of the requests to POST /checkout of web have {key}=acme, was 10 %");
+        assert!(answer.hints[0].contains(&hint), "{:?}", answer.hints);
+    }
+    let crowded = mixed(|is_heavy, later| {
+        shop([
+            select(pick(is_heavy, 900, 5)),
+            call(1, prices(pick(later, 90, 12))),
+        ])
+        .tag("customer", is_heavy)
+    });
+    check(&crowded, &["prices slower"]);
+    let missed = mixed(|is_heavy, _| {
+        shop([select(pick(is_heavy, 900, 5))]).tag("user.cache_hit", !is_heavy)
+    });
+    check(&missed, &["orders slower false"]);
+}
+
+#[test]
+fn another_mix_behind_one_endpoint_is_no_cause() {
+    let graphql = |is_heavy| {
+        let (name, ms) = pick(is_heavy, ("Report", 300), ("Inbox", 5));
+        let query = inner(&format!("query {name}"), 1, [select(ms)]);
+        serve(
+            "api",
+            "POST /graphql",
+            2,
+            [query.tag("graphql.operation.name", name)],
+        )
+    };
+    check(&mixed(|is_heavy, _| graphql(is_heavy)), &[]);
+    check(&mixed(|is_heavy, later| graphql(!is_heavy && !later)), &[]);
+    let by_path = explained_with(300, None, |number, later| {
+        let is_heavy = number % 10 < pick(later, 7, 1);
+        let (path, ms) = pick(is_heavy, ("reports", 300), ("items", 5));
+        let server = serve("web", "GET", 2, [select(ms)]);
+        (server.tag("url.path", format!("/{path}/{number}")), 1.0)
+    });
+    check(&by_path, &[]);
+}
+
+#[test]
+fn users_who_come_and_go_hide_no_change() {
+    let answer = explained_with(300, None, |number, later| {
+        let user = number / 15 + pick(later, 19, 0);
+        (
+            shop([select(pick(later, 40, 20))]).tag("user.id", user),
+            1.0,
+        )
+    });
+    assert_eq!(
+        Vec::from_iter(answer.causes.iter().map(|one| &*one.summary)),
+        ["orders: SELECT (postgresql) takes 40 ms, was 20 ms"]
+    );
+}
+
+#[test]
+fn a_silent_route_behind_a_gateway_is_no_other_mix() {
+    let answer = explained(|number, later| {
+        let is_hit = number % 2 == 0;
+        let passed = call(1, pick(is_hit, prices(5), serve("web", "GET /", 5, [])));
+        let unanswered = passed.clone().with(|it| it.below.clear()).failing(true);
+        serve(
+            "gateway",
+            "ingress",
+            1,
+            [pick(later && is_hit, unanswered, passed)],
+        )
+    });
+    check(&answer, &["prices silent"]);
+}
+
+#[test]
+fn more_traffic_from_a_far_region_is_no_cause() {
+    let request = |is_far| serve("web", "GET /", 2, [call(pick(is_far, 150, 1), prices(8))]);
+    check(
+        &mixed(|is_far, _| request(is_far).on("cloud.region", is_far)),
+        &[],
+    );
+}

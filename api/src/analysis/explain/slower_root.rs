@@ -1,0 +1,67 @@
+//! Explains a root operation that is slower although no measure below it has changed much.
+
+use spandrel_model::meaning::Role;
+
+use super::changes::{Bar, Change, LEAST_ADDED_MS};
+use super::record::{Key, Measure, Record};
+use super::statistics::Scale;
+use super::{AFTER, BEFORE};
+
+/// The factor by which a root operation must be slower for smaller changes to count, and the least share of each.
+const MUCH_SLOWER: f64 = 1.3;
+const LEAST_PART: f64 = 0.05;
+
+impl Change {
+    pub(super) fn is_much_slower(&self) -> bool {
+        self.means[AFTER] >= MUCH_SLOWER * self.means[BEFORE]
+    }
+}
+
+impl Record {
+    /// The root operation that has lost most time, even if it is only slightly slower.
+    pub(super) fn slower_root(&self) -> Option<Change> {
+        let roots = self
+            .observations
+            .keys()
+            .filter(|key| key.1 == Measure::Request && self.places[key.0].role != Role::Receive);
+        let changes = roots.filter_map(|key| self.change(*key, Bar::SLIGHT));
+        let counts = |one: &Change| {
+            one.added_ms >= LEAST_ADDED_MS
+                || self
+                    .change(one.key, Bar::CAUSE)
+                    .is_some_and(|it| it.is_large())
+        };
+        changes.filter(counts).max_by(|one, other| {
+            let by_factor = one.is_much_slower().cmp(&other.is_much_slower());
+            by_factor.then(one.lost_ms().total_cmp(&other.lost_ms()))
+        })
+    }
+
+    /// The causes of a much slower root without any large change: the small ones if they make up half of it. Otherwise it
+    /// is the innermost span that is slower as a whole, as when its calls no longer run in parallel.
+    pub(super) fn parts_of(&self, root: &Change) -> Vec<Change> {
+        if !root.is_much_slower() {
+            return Vec::new();
+        }
+        let is_below = |key: &Key| {
+            self.all(*key)
+                .iter()
+                .any(|one| self.traces[one.trace].root == root.key.0)
+        };
+        let times = self
+            .suspect_keys()
+            .filter(|key| key.1.scale() == Scale::Time && is_below(key));
+        let mut parts = Vec::from_iter(times.filter_map(|key| self.change(key, Bar::SLIGHT)));
+        parts.retain(|one| one.lost_ms() >= LEAST_PART * root.lost_ms());
+        if 2.0 * parts.iter().map(Change::lost_ms).sum::<f64>() >= root.lost_ms() {
+            return parts;
+        }
+        let parents = self
+            .observations
+            .keys()
+            .filter(|key| key.1 == Measure::Parent && is_below(key));
+        let wholes = parents.filter_map(|key| self.change(*key, Bar::CAUSE));
+        let wholes = wholes.filter(|one| 2.0 * one.lost_ms() >= root.lost_ms());
+        Vec::from_iter(wholes.min_by(|one, other| one.means[AFTER].total_cmp(&other.means[AFTER])))
+    }
+}
