@@ -60,6 +60,9 @@ test("a service, an edge and a range of the heat map lead to the cause", () =>
     const row = await page.getByRole("row").filter({ hasText: QUERY }).textContent();
     assert.match(row, /cause .*1 → 15.*\+42/);
     assert.equal(await page.getByText("shop read key").isVisible(), false);
+    await page.getByRole("button", { name: "Calls of POST /reserve" }).click();
+    const folded = page.getByRole("row").filter({ hasText: "stock POST /reserve" });
+    assert.match(await folded.getByRole("cell").last().textContent(), /^\+42/);
     await page.getByRole("button", { name: "Calls of authorize" }).click();
     await page.getByText("shop read key").waitFor();
     assert.deepEqual(await violations(page), []);

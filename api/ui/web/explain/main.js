@@ -14,6 +14,7 @@ import { callTree, operationTable } from "./tables.js";
 /** @typedef {import("./types.js").Explanation} Explanation */
 
 const DAY_MS = 86_400_000;
+const LONGEST_TIMEOUT_MS = "60000";
 const CONDITIONS = ["service", "operation", "q"];
 const BASELINE = ["baselineFrom", "baselineTo"];
 const CUT = " A bound has left something out; choose an operation to see more of it.";
@@ -56,7 +57,10 @@ async function draw(reading) {
   drawChoices();
   const chosen = [...CONDITIONS, ...BASELINE].map((name) => [name, query.get(name)]);
   /** @type {Explanation} */
-  const answer = await reading.ask("/v1/explain", Object.fromEntries(chosen));
+  const answer = await reading.ask("/v1/explain", {
+    ...Object.fromEntries(chosen),
+    timeoutMs: LONGEST_TIMEOUT_MS,
+  });
   await drawChart(answer, reading.signal, (times) => page.go(fixed(times)));
   shown = answer;
   drawChoices();

@@ -10,9 +10,17 @@ const NUMBER = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const INDENT_PIXELS = 12;
 const MOST_INDENTED = 30;
 const ABOUT_TREE =
-  "The figures are means for one request, and the upper bar is the baseline. The last column is the row's own part of the critical path, so it adds up to the difference of the first row.";
+  "The figures are means for one request, and the upper bar is the baseline. The last column is the part of the critical path in a row and in those folded into it, so it adds up to the difference of the first row.";
 
 const time = (/** @type {number} */ ms) => duration(ms * 1e6);
+const signed = (/** @type {number} */ ms) =>
+  Math.abs(ms) < 0.05 ? "" : `${ms > 0 ? "+" : "−"}${time(Math.abs(ms))}`;
+
+/**
+ * @param {Row} row
+ * @param {"totalMs" | "criticalMs"} field
+ */
+const rise = ({ before, after }, field) => (after?.[field] ?? 0) - (before?.[field] ?? 0);
 
 /** @param {Row[]} rows */
 export function callTree(rows) {
@@ -53,6 +61,11 @@ export function callTree(rows) {
       line.querySelector("button")?.setAttribute("aria-expanded", String(open.has(at)));
       line.querySelector("button")?.replaceChildren(open.has(at) ? "−" : "+");
     }
+    const critical = rows.map((row) => rise(row, "criticalMs"));
+    for (let at = rows.length - 1; at >= 0; at -= 1) {
+      if (lines[at].hidden) critical[parents[at]] += critical[at];
+      lines[at].lastElementChild?.replaceChildren(signed(critical[at]));
+    }
   };
   fold();
   const titles = [
@@ -84,10 +97,6 @@ function callLine(row, twist, most) {
     bar.style.width = `${(100 * (row[side]?.totalMs ?? 0)) / most}%`;
     return bar;
   });
-  const differences = /** @type {const} */ (["totalMs", "criticalMs"]).map((field) => {
-    const ms = (row.after?.[field] ?? 0) - (row.before?.[field] ?? 0);
-    return Math.abs(ms) < 0.05 ? "" : `${ms > 0 ? "+" : "−"}${time(Math.abs(ms))}`;
-  });
   return line(
     [
       twist,
@@ -101,7 +110,8 @@ function callLine(row, twist, most) {
       : "",
     both(row, ({ totalMs }) => time(totalMs)),
     element("div", { class: "bars" }, ...bars),
-    ...differences,
+    signed(rise(row, "totalMs")),
+    "",
   );
 }
 
