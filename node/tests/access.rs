@@ -23,7 +23,7 @@ pub(crate) struct Node {
     data_dir: PathBuf,
     pub(crate) http: String,
     pub(crate) otlp: [String; 2],
-    link: String,
+    pub(crate) link: String,
 }
 
 impl Node {

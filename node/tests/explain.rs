@@ -1,7 +1,8 @@
-//! `explain` on a real node: under tail sampling, by command and by MCP, and with wrong periods.
+//! `explain` on real nodes: under tail sampling, over two nodes and both tiers, by command and by MCP, and with wrong periods.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::ops::Range;
 
 use serde_json::{Value, json};
 use spandrel_model::splitmix::mix;
@@ -37,9 +38,9 @@ fn request(addr: &str, line: &str, tenant: &str, body: &Value) -> Value {
     serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).expect(&answer)
 }
 
-/// Three periods with a trace of `web` in each second. In the last, every second one has a version that takes 90 ms instead
+/// Some of three periods with a trace of `web` in each second. In the last, every second one has a version that takes 90 ms instead
 /// of 10. `cron` runs only in the first two.
-fn traffic(begin: u64) -> Value {
+fn traffic(begin: u64, periods: Range<u64>) -> Value {
     let trace = |service: &str, number: u64, is_new: bool| {
         let (start, id) = (
             (begin + number) * 1_000,
@@ -58,9 +59,78 @@ fn traffic(begin: u64) -> Value {
             }]}],
         })
     };
-    let web =
-        (0..3 * TRACES).map(|number| trace("web", number, number >= 2 * TRACES && number % 2 == 0));
-    json!({"resourceSpans": Vec::from_iter(web.chain((0..2 * TRACES).map(|number| trace("cron", number, false))))})
+    let numbers = periods.start * TRACES..periods.end * TRACES;
+    let web = numbers
+        .clone()
+        .map(|number| trace("web", number, number >= 2 * TRACES && number % 2 == 0));
+    let cron = numbers
+        .filter(|number| *number < 2 * TRACES)
+        .map(|number| trace("cron", number, false));
+    json!({"resourceSpans": Vec::from_iter(web.chain(cron))})
+}
+
+/// Checks the explanation of the last period of [`traffic`] against the one before.
+#[track_caller]
+fn check_last_period(answer: &Value) {
+    let causes = answer["causes"].as_array().unwrap().iter();
+    let causes =
+        causes.map(|one| json!([one["service"], one["kind"], one["before"], one["after"]]));
+    assert_eq!(
+        Value::from_iter(causes),
+        json!([["cron", "silent", 0.0, 1.0], ["web", "slower", 10.0, 50.0]]),
+        "{answer}"
+    );
+    assert_eq!(
+        json!([answer["baseline"]["traces"], answer["period"]["traces"]]),
+        json!([2 * TRACES, TRACES])
+    );
+}
+
+#[test]
+fn each_node_compares_an_archived_baseline_with_a_new_period() {
+    let temporary = tempfile::tempdir().unwrap();
+    let (home, store) = (temporary.path(), temporary.path().join("store"));
+    std::fs::create_dir(&store).unwrap();
+    let first = Node::start_with(home, "first", &FOUNDS, &["--keep-all"]);
+    let run = |line: &str| succeeds(&mut first.command(home, line)).0;
+    let (token, peers) = (run("token create --join"), format!("http://{}", first.http));
+    let joining = [
+        ("SPANDREL_PEERS", &*first.link),
+        ("SPANDREL_PEERS_HTTP", &peers),
+        ("SPANDREL_JOIN_TOKEN", &token),
+    ];
+    let second = Node::start(home, "second", &joining);
+    let begin = spandrel_api::time::now().0 / 1_000_000_000 - 4 * TRACES;
+    let send = |node: &Node, periods| {
+        let answer = request(
+            &node.otlp[1],
+            "POST /v1/traces",
+            "default",
+            &traffic(begin, periods),
+        );
+        assert_eq!(answer, json!({}));
+    };
+    run(&format!("cold on file://{}", store.display()));
+    send(&first, 1..2);
+    assert!((0..MOST_POLLS).any(|_| {
+        std::thread::sleep(POLL_INTERVAL);
+        run("cold move --now");
+        let status: Value = serde_json::from_str(&run("cold status --json")).unwrap();
+        status["spans"].as_str().unwrap().parse::<u64>().unwrap() >= 2 * TRACES
+    }));
+    send(&second, 2..3);
+
+    let from = begin + 2 * TRACES;
+    let line = format!("GET /v1/explain?from={from}&to={}", from + TRACES);
+    for node in [&first, &second] {
+        // Answers are incomplete while shards move to the new node.
+        let answer = (0..MOST_POLLS).find_map(|_| {
+            std::thread::sleep(POLL_INTERVAL);
+            Some(request(&node.http, &line, "default", &Value::Null))
+                .filter(|answer| answer["receipt"]["complete"] == true)
+        });
+        check_last_period(&answer.unwrap());
+    }
 }
 
 #[test]
@@ -91,7 +161,12 @@ fn a_deploy_is_judged_by_kept_and_dropped_traces() {
     for tenant in ["default", "sampled"] {
         assert_eq!(explain(2, &format!("--tenant {tenant}")).0, 4);
         assert_eq!(
-            request(&node.otlp[1], "POST /v1/traces", tenant, &traffic(begin)),
+            request(
+                &node.otlp[1],
+                "POST /v1/traces",
+                tenant,
+                &traffic(begin, 0..3)
+            ),
             json!({})
         );
         assert!((0..MOST_POLLS).any(|_| {
@@ -112,33 +187,25 @@ fn a_deploy_is_judged_by_kept_and_dropped_traces() {
         }));
         let (code, printed) = explain(2, &format!("--tenant {tenant} --json"));
         let answer: Value = serde_json::from_str(&printed).expect(&printed);
-        let causes = answer["causes"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|one| json!([one["service"], one["kind"], one["before"], one["after"]]));
-        assert_eq!(
-            Value::from_iter(causes),
-            json!([["cron", "silent", 0.0, 1.0], ["web", "slower", 10.0, 50.0]])
-        );
-        assert_eq!(
-            json!([
-                code,
-                answer["baseline"]["traces"],
-                answer["period"]["traces"]
-            ]),
-            json!([3, 2 * TRACES, TRACES])
-        );
+        assert_eq!(code, 3);
+        check_last_period(&answer);
         assert_eq!(explain(1, &format!("--tenant {tenant}")).0, 0);
     }
 
     let (_, printed) = explain(2, "--service web --tree");
     assert!(
-        printed.contains("takes 50 ms, was 10 ms, in version 2\n") && printed.contains("10 → 50"),
+        printed.contains("takes 50 ms, was 10 ms, in version 2 (90 ms there)\n")
+            && printed.contains("10 → 50"),
         "{printed}"
     );
     assert!(
         !printed.contains('\u{1b}') && !printed.contains("cron"),
+        "{printed}"
+    );
+    // The pages pass on the query of a group of failures, which would find nothing to compare.
+    let (code, printed) = explain(2, "--service web {status=error}");
+    assert!(
+        code == 3 && printed.contains("conditions on failures were left out"),
         "{printed}"
     );
     // `cron` stops in the middle of the first of these periods, and all traffic early in the second.
