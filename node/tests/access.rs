@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use spandrel_api::client::{Client, ClientOptions, Credentials};
@@ -38,8 +39,7 @@ impl Node {
         variables: &[(&str, &str)],
         flags: &[&str],
     ) -> Self {
-        let free = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [http, grpc, otlp_http, link] = free.map(|free| free.local_addr().unwrap().to_string());
+        let [http, grpc, otlp_http, link] = [(); 4].map(|()| free_addr());
         let data_dir = home.join(directory);
         let mut process = Command::new("sh")
             .arg(format!("{DEPLOY}/entrypoint.sh"))
@@ -76,6 +76,18 @@ impl Node {
         command.env("SPANDREL_TIMEOUT", "60s");
         command
     }
+}
+
+/// An address below the range from which the system picks ports, because any connection could take one of those before
+/// the node listens. Concurrent test processes start at different ports.
+fn free_addr() -> String {
+    static TAKEN: AtomicU32 = AtomicU32::new(0);
+    let next = || {
+        let step = std::process::id() % 40 * 100 + TAKEN.fetch_add(1, Ordering::Relaxed);
+        format!("127.0.0.1:{}", 5_000 + step % 4_000)
+    };
+    let mut tried = std::iter::repeat_with(next).take(4_000);
+    tried.find(|addr| TcpListener::bind(addr).is_ok()).unwrap()
 }
 
 impl Drop for Node {
