@@ -19,21 +19,15 @@ mod explain_test;
 mod matching;
 mod measure;
 mod mix;
-#[cfg(test)]
-mod mix_test;
 mod places;
 mod plan;
 mod queues;
-#[cfg(test)]
-mod queues_test;
 mod reading;
 mod record;
 mod roots;
 mod silence;
 mod slower_root;
 mod statistics;
-#[cfg(test)]
-mod test_support;
 mod tree;
 mod values;
 

@@ -118,7 +118,8 @@ impl Record {
             }
         }
         let [before, after] = sides.each_ref().map(|side| Points::of(self, side));
-        sides[AFTER].retain(|one| one.value() > before.quantile(0.9) + LEAST_BACKLOG_MS);
+        let least_ms = before.quantile(0.9) + LEAST_BACKLOG_MS;
+        sides[AFTER].retain(|one| one.value() > least_ms);
         let long = Points::of(self, &sides[AFTER]);
         let spread = |side: &Points| side.quantile(0.9) - side.quantile(0.1);
         after.mean() - before.mean() >= LEAST_BACKLOG_MS

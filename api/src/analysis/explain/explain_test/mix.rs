@@ -1,6 +1,6 @@
 //! Another mix of requests is no cause, and hides none.
 
-use super::test_support::*;
+use super::support::*;
 use crate::dto::Explanation;
 
 #[test]

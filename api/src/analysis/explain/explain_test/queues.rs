@@ -1,6 +1,6 @@
 //! Changes behind queues, whose consumers are children of their producers or have links to them.
 
-use super::test_support::*;
+use super::support::*;
 
 #[test]
 fn consumers_are_requests_of_their_own() {

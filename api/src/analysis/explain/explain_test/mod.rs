@@ -1,6 +1,10 @@
 //! Each test plants a change, and expects its origin and nothing else.
 
-use super::test_support::*;
+mod mix;
+mod queues;
+mod support;
+
+use self::support::*;
 use crate::limits::{MAX_CALL_ROWS, MAX_CAUSES};
 
 #[test]

@@ -13,8 +13,8 @@ use spandrel_model::splitmix::mix;
 use spandrel_model::survey::SampledTrace;
 use spandrel_test_spans::{encoded, of_resource, text};
 
-use super::choice::Sample;
-use super::*;
+use super::super::choice::Sample;
+use super::super::*;
 
 const MS: u64 = 1_000_000;
 const BEGIN_MS: u64 = 1_700_000_000_000;
