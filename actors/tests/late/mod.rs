@@ -6,6 +6,7 @@ mod joined;
 mod large;
 mod map;
 mod rates;
+mod returned;
 mod twins;
 mod undownloaded;
 mod unheard;

@@ -131,6 +131,12 @@ impl Checkpoints {
         self.current(shard).now().complete_after
     }
 
+    /// Whether the journal may lack records of a term: since it began, this node has left the shard or started it anew.
+    pub fn is_interrupted(&self, shard: ShardId, term: Term) -> bool {
+        let now = self.current(shard).now();
+        now.complete_after > Lsn::before_term(term) || (1..=term.0).contains(&now.discarded.0)
+    }
+
     /// Whether the shard's state covers all its records. After a loss of records it does only after a resync.
     pub fn is_complete(&self, shard: ShardId) -> bool {
         let now = self.current(shard).now();
@@ -318,6 +324,19 @@ mod tests {
         let again = Checkpoints::read(&journal(&disk), 1);
         assert!(again.is_complete(shard));
         assert_eq!(again.complete_after(shard), Lsn(70));
+    }
+
+    #[test]
+    fn a_term_is_interrupted_if_the_node_left_in_it_or_started_anew_after_its_beginning() {
+        let checkpoints = Checkpoints::read(&journal(&SimulatedDisk::new(1)), 1);
+        let shard = ShardId(0);
+        let interrupted = || [2, 3, 4, 5].map(|term| checkpoints.is_interrupted(shard, Term(term)));
+        assert_eq!(interrupted(), [false; 4]);
+        checkpoints.discard(shard, Term(3));
+        assert_eq!(interrupted(), [false, true, true, true]);
+        checkpoints.reset(shard, Lsn::before_term(Term(4)).next(), Term(4));
+        checkpoints.in_sync(shard, Term(5));
+        assert_eq!(interrupted(), [true, true, true, false]);
     }
 
     /// Checkpoint files of earlier versions lack two fields.

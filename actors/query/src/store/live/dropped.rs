@@ -451,7 +451,8 @@ impl QueryPort {
     /// Finds such terms in one shard, or in all.
     ///
     /// A holder beside others may have copied only the kept data. So it must have served the term, or its journal must have
-    /// the term's first record, or have had the shard since its own beginning.
+    /// the term's first record, or have had the shard since its own beginning. A holder that was away has copied the rest
+    /// of its kept data too, so it must also have stayed since.
     fn terms_without_drops(&self, shard: Option<ShardId>) -> Vec<HolderKey> {
         let (journal, state) = (
             &self.shared.storage.journal,
@@ -476,7 +477,9 @@ impl QueryPort {
                     || was_trimmed()
                     || !matches!(journal.locate(key.shard, first), Ok(None))
             };
-            !(holders.contains(&self.shared.node) && has_records())
+            let checkpoints = &self.shared.storage.checkpoints;
+            checkpoints.is_interrupted(key.shard, key.term)
+                || !(holders.contains(&self.shared.node) && has_records())
         };
         let ended = self.window().ended_terms(&state);
         let wanted = ended.filter(|(key, _)| shard.is_none_or(|shard| shard == key.shard));
