@@ -137,7 +137,7 @@ impl Network {
     }
 }
 
-/// A node of 0.2 does not know the question which traces are stored.
+/// A node of 0.2 does not know the question which traces are stored, nor which ones a survey must leave out.
 fn as_read_by_0_2(request: Bytes) -> Bytes {
     let Ok(mut query) = QueryRequest::decode(request.clone()) else {
         return request;
@@ -145,6 +145,9 @@ fn as_read_by_0_2(request: Bytes) -> Bytes {
     query
         .question
         .take_if(|question| matches!(question, Question::Stored(_)));
+    if let Some(Question::Survey(survey)) = &mut query.question {
+        survey.judged.clear();
+    }
     query.encode_to_vec().into()
 }
 

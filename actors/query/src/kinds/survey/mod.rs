@@ -69,10 +69,12 @@ impl Coordinator {
             .await?;
         counted.add_fetched(fetched);
         let (mut survey, mut receipt) = (counted.sums, counted.receipt);
-        continued
-            .matching
-            .iter()
-            .for_each(|found| survey.add(&SurveyedTrace::from(found), 1.0));
+        for found in &continued.matching {
+            let shard = self.local().shard(&request.tenant, found.trace_id);
+            if !counted.by_older.contains(shard) {
+                survey.add(&SurveyedTrace::from(found), 1.0);
+            }
+        }
         continued.conclude(&mut receipt);
         let unarchived = |part: &mut MissingPart| part.reason == Gap::Unarchived.to_string();
         // A trace with spans in the hours of two nodes may count on both.
