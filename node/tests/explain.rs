@@ -123,6 +123,12 @@ fn each_node_compares_an_archived_baseline_with_a_new_period() {
     let from = begin + 2 * TRACES;
     let line = format!("GET /v1/explain?from={from}&to={}", from + TRACES);
     for node in [&first, &second] {
+        // A follower counts spans a moment after their acknowledgement. Only backdated ones are that new in a period.
+        let counts = line.replace("explain", "traces/distribution");
+        assert!((0..MOST_POLLS).any(|_| {
+            std::thread::sleep(POLL_INTERVAL);
+            request(&node.http, &counts, "default", &Value::Null)["traces"] == TRACES
+        }));
         // Answers are incomplete while shards move to the new node.
         let answer = (0..MOST_POLLS).find_map(|_| {
             std::thread::sleep(POLL_INTERVAL);
@@ -202,12 +208,14 @@ fn a_deploy_is_judged_by_kept_and_dropped_traces() {
         !printed.contains('\u{1b}') && !printed.contains("cron"),
         "{printed}"
     );
-    // The pages pass on the query of a group of failures, which would find nothing to compare.
-    let (code, printed) = explain(2, "--service web {status=error}");
-    assert!(
-        code == 3 && printed.contains("conditions on failures were left out"),
-        "{printed}"
-    );
+    // The pages pass on the query of a search for failed or slow traces, which would find nothing to compare.
+    for query in ["{status=error}", "{duration>50ms}", "{traceDuration>=50ms}"] {
+        let (code, printed) = explain(2, &format!("--service web {query}"));
+        assert!(
+            code == 3 && printed.contains("failed or slow ones were left out"),
+            "{printed}"
+        );
+    }
     // `cron` stops in the middle of the first of these periods, and all traffic early in the second.
     for (from, service, code, text) in [
         (150, "cron", 3, "no spans in 51 % of the period"),
@@ -233,7 +241,10 @@ fn a_deploy_is_judged_by_kept_and_dropped_traces() {
     assert_eq!(
         explain(
             1,
-            &format!("--baseline-from {} {{duration>50ms}}", begin + 2 * TRACES)
+            &format!(
+                "--baseline-from {} {{resource.service.version=`2`}}",
+                begin + 2 * TRACES
+            )
         )
         .0,
         4

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::causes::{percent, time};
 use super::changes::{Bar, Change, LEAST_RISE};
+use super::queues::Delay;
 use super::record::{Measure, Record};
 use super::roots::Root;
-use super::statistics::ENOUGH_TRACES;
+use super::statistics::{ENOUGH_TRACES, Scale};
 use super::{AFTER, BEFORE, ExplainRequest, Notes, doubts};
 use crate::analysis::survey::differences::narrowing::Narrowing;
 use crate::analysis::survey::rounded;
@@ -34,12 +35,11 @@ pub(super) fn answer(
     shorten(&mut changes);
     let roots = record.roots();
     doubts::note(request, record, &roots, &changes, &mut notes);
-    let (tree, lacks_rows) = record.tree.rows(
-        record,
-        shown_root(record, &roots, changes.first()),
-        &changes,
-    );
-    let effect = tree.first().and_then(effect).filter(|_| !notes.is_biased);
+    let root = shown_root(record, &roots, changes.first());
+    let (tree, lacks_rows) = record.tree.rows(record, root, &changes);
+    let may_fail = request.operation.is_some() || fails_more(record, root, &changes);
+    let top = tree.first().filter(|_| !notes.is_biased);
+    let effect = top.and_then(|row| effect(row, may_fail));
     let (verdict, summary) = verdict(record, &changes, effect, &notes);
     let [baseline, period] = [BEFORE, AFTER].map(|side| ExplainedPeriod {
         from: Instant(request.periods[side].start),
@@ -171,11 +171,17 @@ fn compare(
 
 /// The backlogs, and the consumers without one that miss messages. Notes the other waits that have grown.
 fn of_queues(request: &ExplainRequest, record: &Record, notes: &mut Notes) -> Vec<Change> {
-    let (backlogs, others): (Vec<_>, _) = record.longer_waits().into_iter().partition(|one| one.1);
-    for (change, _) in others.iter().take(MAX_NAMED_REASONS) {
+    let waits = record.longer_waits().into_iter();
+    let (backlogs, others): (Vec<_>, _) = waits.partition(|one| one.1 == Delay::Backlog);
+    for (change, delay) in others.iter().take(MAX_NAMED_REASONS) {
         let ([was, now], consumer) = (change.means.map(time), record.places.named(change.key.0));
+        let reason = match delay {
+            Delay::Unclear => "a backlog, or several wrong clocks",
+            _ => "a fixed delay, or a wrong clock",
+        };
+        notes.has_doubt |= *delay == Delay::Unclear;
         notes.hints.push(format!(
-            "messages wait {now} for {consumer}, was {was}: a fixed delay, or a wrong clock"
+            "messages wait {now} for {consumer}, was {was}: {reason}"
         ));
     }
     let mut missed = record.missed_messages(request);
@@ -236,8 +242,15 @@ fn shown_root(record: &Record, roots: &[Root], first: Option<&Change>) -> Option
         .map(|root| root.place)
 }
 
-/// What the callers of an operation notice.
-fn effect(row: &CallRow) -> Option<String> {
+/// Whether there is more than chance behind further failures of a root.
+fn fails_more(record: &Record, root: Option<usize>, causes: &[Change]) -> bool {
+    let rise = |root| record.change((root, Measure::Outcome), Bar::SUSPICION);
+    let mut scales = causes.iter().map(|one| one.key.1.scale());
+    scales.any(|scale| scale == Scale::Failures) || root.and_then(rise).is_some()
+}
+
+/// The sentence about the callers of an operation. Without `may_fail`, a greater share of failures is chance.
+fn effect(row: &CallRow, may_fail: bool) -> Option<String> {
     let (before, after) = row.before.zip(row.after)?;
     let takes = format!(
         "takes {}, was {}",
@@ -251,7 +264,7 @@ fn effect(row: &CallRow) -> Option<String> {
     );
     Some(
         match (
-            after.errors - before.errors >= LEAST_RISE,
+            may_fail && after.errors - before.errors >= LEAST_RISE,
             after.total_ms >= NOTABLY_SLOWER * before.total_ms,
         ) {
             (true, true) => format!("{} {fails}. It {takes}.", row.operation),

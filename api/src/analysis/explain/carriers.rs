@@ -21,14 +21,13 @@ impl Record {
     pub(super) fn carriers(&self, change: &Change, sides: &[Vec<Observation>; 2]) -> Vec<ValueId> {
         let mut counts = BTreeMap::<ValueId, usize>::new();
         // Every attribute of a new call would set it apart from the requests without it.
-        let is_new = sides[0]
-            .iter()
-            .any(|one| one.spans == Observation::NO_SPANS);
-        let owners: &[usize] = if is_new { &[0, 1, 3] } else { &[0, 1, 2, 3] };
+        let is_new = sides[0].iter().any(|one| one.spans == 0.0);
         for one in &sides[1] {
-            for value in
-                BTreeSet::from_iter(owners.iter().flat_map(|at| self.values.set(one.sets[*at])))
-            {
+            let sets = one
+                .sets
+                .iter()
+                .filter(|set| !is_new || **set != one.sets[2]);
+            for value in BTreeSet::from_iter(sets.flat_map(|set| self.values.set(*set))) {
                 *counts.entry(*value).or_default() += 1;
             }
         }
@@ -107,7 +106,7 @@ impl Record {
             before.iter().partition(|one| self.has(one, value));
         let [early, usual] = [early, usual].map(|side| Points::of(self, &side));
         early.len() == 0
-            || usual.len() > early.len()
+            || usual.weight() > early.weight()
                 && (early.mean() - usual.mean()) / (now - usual.mean()) >= 1.0 - MOST_REMAINING
     }
 }

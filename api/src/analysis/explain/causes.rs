@@ -8,7 +8,7 @@ use super::AFTER;
 use super::carriers::VERSION;
 use super::changes::Change;
 use super::record::{Measure, Observation, Record};
-use super::statistics::{Points, Scale};
+use super::statistics::{Points, Scale, ratio};
 use super::values::ValueId;
 use crate::analysis::survey::differences::narrowing::Narrowing;
 use crate::dto::{Carrier, Cause};
@@ -35,6 +35,13 @@ pub(super) fn time(ms: f64) -> String {
     }
 }
 
+fn times(calls: f64) -> String {
+    match number(calls) {
+        one if one == "1" => "once".to_owned(),
+        other => other + " times",
+    }
+}
+
 pub(super) fn percent(share: f64) -> String {
     number(100.0 * share) + " %"
 }
@@ -58,13 +65,17 @@ impl Record {
                 .filter(|one| self.traces[one.trace].planned.side != AFTER);
             [usual.copied().collect(), Vec::new()]
         } else {
-            self.compared(change.key)
+            self.sides_of(change)
         };
-        let carriers = if change.silent.is_some() {
+        let mut carriers = if change.silent.is_some() {
             Vec::new()
         } else {
             self.carriers(change, &sides)
         };
+        // A pod that is compared with its own past has its name on both sides.
+        if let Some(value) = change.canary.filter(|it| !carriers.contains(it)) {
+            carriers.insert(0, value);
+        }
         let attributes = Vec::from_iter(carriers.iter().map(|value| self.carrier(*value, change)));
         let ((kind, unit), means) = (kind_and_unit(change), self.shown_means(change, &sides));
         let inside = carriers
@@ -115,7 +126,10 @@ impl Record {
         let points = Points::of(self, side);
         // A trace with retries has more calls than others.
         if matches!(change.key.1, Measure::Failed | Measure::Unanswered) {
-            points.mean_of(|one| one.value * one.spans) / points.mean_of(|one| one.spans)
+            ratio(
+                points.mean_of(|one| one.value * one.spans),
+                points.mean_of(|one| one.spans),
+            )
         } else {
             points.mean()
         }
@@ -133,7 +147,7 @@ impl Record {
         let own = self.shown_mean(change, &Vec::from_iter(inside.copied()));
         let text = match change.key.1.scale() {
             Scale::Time => time(own),
-            Scale::Calls => number(own) + " times",
+            Scale::Calls => times(own),
             Scale::Share | Scale::Failures => percent(own),
         };
         ((own - mean).abs() > SAME_FIGURE * mean).then(|| format!(" ({text} there)"))
@@ -166,8 +180,8 @@ impl Record {
     fn sentence(&self, change: &Change, means: [f64; 2]) -> String {
         let (places, (place, measure)) = (&self.places, change.key);
         let (name, service) = (places.label(place), places.service(place));
-        let ([share_was, share], [time_was, time], [was, now]) =
-            (means.map(percent), means.map(time), means.map(number));
+        let ([share_was, share], [time_was, time]) = (means.map(percent), means.map(time));
+        let (was, now) = (number(means[0]), times(means[1]));
         let calls = if places[place].role == Role::Send {
             "messages"
         } else {
@@ -186,7 +200,13 @@ impl Record {
                 "{name} waits longer for its calls, which may run in turn now: it takes {time}, was {time_was}"
             ),
             (_, Some(silent)) if silent == place => {
-                format!("{name} has stopped, and the service has no spans in {share} of the period")
+                let job = match places[place].role {
+                    Role::Work => "; a job that has ended looks the same",
+                    _ => "",
+                };
+                format!(
+                    "{name} has stopped, and the service has no spans in {share} of the period{job}"
+                )
             }
             (_, Some(silent)) => format!(
                 "{} has no span for {share} of the {calls} from {service}, was {share_was}",
@@ -198,16 +218,15 @@ impl Record {
             (Measure::Outcome, _) => {
                 format!("{name} passes a failure on in {share} of the calls, was {share_was}")
             }
-            (Measure::Calls(child), _) if now == "1" => {
+            (Measure::Calls(child), _) if now == "once" => {
                 format!("{name} calls {} once, was {was} times", places.label(child))
             }
             (Measure::Failed, _) => {
                 format!("{name} fails in {share} of the calls, was {share_was}")
             }
-            (Measure::Calls(child), _) => format!(
-                "{name} calls {} {now} times, was {was}",
-                places.label(child)
-            ),
+            (Measure::Calls(child), _) => {
+                format!("{name} calls {} {now}, was {was}", places.label(child))
+            }
             (Measure::Gap(caller), _) => format!(
                 "the hop from {} to {name} of {service} takes {time}, was {time_was}",
                 places.services.text(caller)

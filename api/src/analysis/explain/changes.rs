@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use spandrel_model::limits::EXPORT_DELAY_NANOS;
 use spandrel_model::meaning::Role;
 
-use super::carriers::VERSION;
 use super::places::PlaceId;
 use super::record::{Key, Measure, Observation, Record};
-use super::statistics::{CERTAIN, ENOUGH_TRACES, LIKELY, Points, Scale};
-use super::values::SetId;
+use super::statistics::{
+    CERTAIN, ENOUGH_TRACES, LEAST_TRACES, LIKELY, Point, Points, Scale, ratio,
+};
+use super::values::ValueId;
 use super::{AFTER, BEFORE};
 use crate::analysis::spans::Name;
 use crate::input::time::nanos_to_ms;
@@ -26,30 +27,40 @@ pub(super) const LEAST_RISE: f64 = 0.02;
 /// A failed request counts as at least so much lost time.
 pub(super) const FAILURE_MS: f64 = 1_000.0;
 
-/// The traces from which a new version is tested alone. Its first few requests may find cold caches.
-const CANARY_TRACES: usize = 10;
-
-/// What a change must reach.
+/// The least size of a change.
 #[derive(Clone, Copy)]
 pub(super) struct Bar {
     /// The standard errors between the means.
     errors: f64,
     /// The factor between the times.
     pub(super) factor: f64,
+    /// The rise of a share.
+    rise: f64,
+    /// The traces from which a few processes are tested alone. The first requests of a new one may find cold caches.
+    pub(super) canary_traces: usize,
 }
 
 impl Bar {
     pub(super) const CAUSE: Self = Self {
         errors: CERTAIN,
         factor: LEAST_FACTOR,
+        rise: LEAST_RISE,
+        canary_traces: 10,
     };
     pub(super) const SUSPICION: Self = Self {
         errors: LIKELY,
+        canary_traces: LEAST_TRACES,
         ..Self::CAUSE
     };
     pub(super) const SLIGHT: Self = Self {
         factor: 1.1,
         ..Self::CAUSE
+    };
+    /// Such a change is worth a search for the processes that carry it.
+    pub(super) const FAINT: Self = Self {
+        errors: 2.0,
+        rise: LEAST_RISE / 4.0,
+        ..Self::SLIGHT
     };
 }
 
@@ -57,16 +68,18 @@ impl Bar {
 pub(super) struct Change {
     pub(super) key: Key,
     pub(super) means: [f64; 2],
-    /// For each trace that has the key.
+    /// The time that it adds to each trace that has the key.
     pub(super) added_ms: f64,
     /// The number of those traces.
     pub(super) traces: f64,
-    /// What it must add to be large.
+    /// The time that it must add to be large.
     pub(super) least_ms: f64,
     /// The service that is blamed.
     pub(super) service: Name,
     /// The place that has stopped answering.
     pub(super) silent: Option<PlaceId>,
+    /// The figures are those of the processes with this value alone.
+    pub(super) canary: Option<ValueId>,
 }
 
 impl Change {
@@ -97,10 +110,9 @@ impl Measure {
 impl Record {
     /// The large changes, and the places whose children only have other names now.
     pub(super) fn changes(&self, bar: Bar) -> (Vec<Change>, BTreeSet<PlaceId>) {
-        let released = self.newly_released();
         let change = |key| match self.change(key, bar) {
             Some(change) if change.is_large() => Some(change),
-            small => self.change_of_canary(key, &released, bar).or(small),
+            small => self.change_of_release(key, bar).or(small),
         };
         let mut changes = Vec::from_iter(self.suspect_keys().filter_map(change));
         keep_large(&mut changes);
@@ -111,6 +123,9 @@ impl Record {
                 .map(|own| own[0].key.0),
         );
         changes.retain(|one| one.key.1.scale() != Scale::Calls || !renamed.contains(&one.key.0));
+        if changes.is_empty() {
+            changes = self.changes_of_processes(bar);
+        }
         if changes.is_empty() {
             changes.extend(self.first_to_pass_on(bar));
         }
@@ -149,93 +164,67 @@ impl Record {
 
     /// The change of a key, if it reaches the bar.
     pub(super) fn change(&self, key: Key, bar: Bar) -> Option<Change> {
-        self.change_between(key, self.compared(key), bar)
+        self.change_between(key, &self.compared(key), bar)
     }
 
-    /// A release on a few processes hardly moves the mean of all, so its spans are also tested alone.
-    fn change_of_canary(&self, key: Key, released: &BTreeSet<SetId>, bar: Bar) -> Option<Change> {
-        let mut sides = (!released.is_empty()).then(|| self.compared(key))?;
-        sides[AFTER].retain(|one| released.contains(&one.sets[0]));
-        let is_known = Points::of(self, &sides[AFTER]).len() >= CANARY_TRACES;
-        self.change_between(key, sides, bar)
-            .filter(|one| is_known && one.is_large())
+    pub(super) fn change_between(
+        &self,
+        key: Key,
+        sides: &[Vec<Observation>; 2],
+        bar: Bar,
+    ) -> Option<Change> {
+        let points = sides.each_ref().map(|side| Points::of(self, side));
+        let ([before, after], scale) = (&points, key.1.scale());
+        let added_ms = self.added_ms(key, &points, bar).filter(|ms| *ms > 0.0)?;
+        (after.errors_from(before, scale) >= bar.errors).then(|| Change {
+            key,
+            means: [before.mean(), after.mean()],
+            added_ms,
+            traces: after.weight(),
+            least_ms: match scale {
+                Scale::Time => least_ms(before.mean_of(|one| one.request_ms)),
+                _ => 0.0,
+            },
+            service: self.places[key.0].service,
+            silent: None,
+            canary: None,
+        })
     }
 
-    /// The resources with a version that the baseline lacks.
-    fn newly_released(&self) -> BTreeSet<SetId> {
-        let all = self
-            .observations
-            .iter()
-            .filter(|(key, _)| key.1 == Measure::Outcome);
-        let resources = all
-            .flat_map(|(_, own)| own)
-            .map(|one| (self.traces[one.trace].planned.side, one.sets[0]));
-        let (mut earlier, mut released) = (BTreeSet::new(), BTreeSet::new());
-        // The baseline comes first.
-        for (side, set) in BTreeSet::from_iter(resources) {
-            let mut values = self.values.set(set).iter();
-            match values.find(|value| self.values.value(**value).key == VERSION) {
-                Some(version) if side == BEFORE => earlier.insert(version),
-                Some(version) if !earlier.contains(version) => released.insert(set),
-                _ => false,
-            };
-        }
-        released
-    }
-
-    fn change_between(&self, key: Key, sides: [Vec<Observation>; 2], bar: Bar) -> Option<Change> {
-        let [before, after] = sides.map(|side| Points::of(self, &side));
-        let (was, now, scale) = (before.mean(), after.mean(), key.1.scale());
-        let [usual_ms, request_ms] =
-            [&before, &after].map(|side| side.mean_of(|one| one.request_ms));
+    /// The time that a change adds to each of its traces; `None` if the means differ too little.
+    fn added_ms(&self, key: Key, sides: &[Points; 2], bar: Bar) -> Option<f64> {
+        let mean_of = |of: fn(&Point) -> f64| sides.each_ref().map(|side| side.mean_of(of));
+        let ([before, after], [was, now]) = (sides, mean_of(|one| one.value));
+        let ([usual_ms, request_ms], [usual_batch, batch]) =
+            (mean_of(|one| one.request_ms), mean_of(|one| one.batch));
         // The work of a consumer may be the same for each batch, or for each message.
         let role = self.places[key.0].role;
         let grows = (role == Role::Work || role.consumes()) && !matches!(key.1, Measure::Wait(_));
-        let [usual_batch, batch] = [&before, &after].map(|side| side.mean_of(|one| one.batch));
-        let scaled = if grows {
-            was * batch / usual_batch
-        } else {
-            was
-        };
+        let scaled = was * if grows { batch / usual_batch } else { 1.0 };
         let (least, most) = (was.min(scaled), was.max(scaled));
-        let (counts, added_ms) = match scale {
+        match key.1.scale() {
             // The added millisecond keeps tiny spans from counting as doubled.
-            Scale::Time => (
-                now + 1.0 >= bar.factor * (most + 1.0),
-                after.mean_of(|one| (one.value - was) * one.impact),
-            ),
+            Scale::Time => (now + 1.0 >= bar.factor * (most + 1.0))
+                .then(|| after.mean_of(|one| (one.value - was) * one.impact)),
             Scale::Calls => {
                 let is_known = before.len().min(after.len()) as f64 >= ENOUGH_TRACES
                     || now - was >= LOOP_CALLS;
                 let share = (now - was).abs() / now.max(was).max(1.0);
-                (
-                    is_known && (now >= LEAST_FACTOR * most || least >= LEAST_FACTOR * now),
-                    share * usual_ms.max(request_ms),
-                )
+                (is_known && (now >= LEAST_FACTOR * most || least >= LEAST_FACTOR * now))
+                    .then_some(share * usual_ms.max(request_ms))
             }
-            Scale::Share | Scale::Failures => {
-                let impact = (after.mean_of(|one| one.impact / one.spans) / now).min(1.0);
-                (
-                    now - was >= LEAST_RISE,
-                    (now - was) * impact * request_ms.max(FAILURE_MS),
-                )
-            }
-        };
-        (counts && added_ms > 0.0 && after.errors_from(&before, scale) >= bar.errors).then(|| {
-            Change {
-                key,
-                means: [was, now],
-                added_ms,
-                traces: after.weight(),
-                least_ms: if scale == Scale::Time {
-                    least_ms(usual_ms)
-                } else {
-                    0.0
-                },
-                service: self.places[key.0].service,
-                silent: None,
-            }
-        })
+            Scale::Share | Scale::Failures => (now - was >= bar.rise).then(|| {
+                let impact = after.mean_of(|one| ratio(one.impact, one.spans)) / now;
+                (now - was) * impact.min(1.0) * request_ms.max(FAILURE_MS)
+            }),
+        }
+    }
+
+    /// The observations from which a change was found.
+    pub(super) fn sides_of(&self, change: &Change) -> [Vec<Observation>; 2] {
+        let all = self.compared(change.key);
+        let narrow = |value| self.canary(value).narrow(&all);
+        change.canary.map(narrow).unwrap_or(all)
     }
 
     /// The observations that the test of a key uses.

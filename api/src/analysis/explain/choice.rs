@@ -20,7 +20,6 @@ use super::{AFTER, BEFORE, ExplainRequest, Notes, Period, seconds};
 use crate::analysis::budget::{Budget, in_time};
 use crate::analysis::probe::Probe;
 use crate::analysis::services::statistics;
-use crate::analysis::survey::differences::healthy::without_failure;
 use crate::input::query::RangeInput;
 use crate::input::services::StatisticsInput;
 use crate::input::time::format_second;
@@ -52,8 +51,8 @@ pub(super) struct Chooser<'a> {
 }
 
 impl Chooser<'_> {
-    pub(super) async fn choose(mut self) -> Result<([Sample; 2], Notes), PortError> {
-        let mut hints = Vec::from_iter(self.widen_failures().await?);
+    pub(super) async fn choose(self) -> Result<([Sample; 2], Notes), PortError> {
+        let mut hints = Vec::new();
         if let Some(first) = self.first_of_young().await? {
             let end = self.request.periods[AFTER].end;
             let middle = first.plus(end.since(first) / 3);
@@ -66,34 +65,6 @@ impl Chooser<'_> {
         let (samples, mut notes) = self.of_periods().await?;
         notes.hints.append(&mut hints);
         Ok((samples, notes))
-    }
-
-    /// Failed traces alone do not show that more of them fail. So a query that finds only those loses its conditions on
-    /// failures, and a hint says so.
-    async fn widen_failures(&mut self) -> Result<Option<String>, PortError> {
-        let Some(wider) = without_failure(&self.request.query) else {
-            return Ok(None);
-        };
-        let found = self
-            .draw(
-                &self.request.query,
-                self.request.settled(AFTER),
-                DroppedTraces::LeftOut,
-            )
-            .await?;
-        if !found
-            .sample
-            .values()
-            .flatten()
-            .all(SampledTrace::has_failed)
-        {
-            return Ok(None);
-        }
-        let hint = format!(
-            "healthy traces are needed too, so the conditions on failures were left out: {wider}"
-        );
-        self.request.query = wider;
-        Ok(Some(hint))
     }
 
     /// The start of the first trace, if the periods are the defaults and the baseline has none.

@@ -3,12 +3,13 @@
 use spandrel_model::amount::counted;
 
 use super::causes::{number, percent, time};
-use super::changes::{Change, LEAST_FACTOR, LEAST_RISE};
+use super::changes::{Bar, Change, LEAST_FACTOR, LEAST_RISE};
 use super::record::{Measure, Record};
 use super::roots::Root;
-use super::silence::{is_steady, starts};
-use super::statistics::{ENOUGH_TRACES, LEAST_TRACES, effective_size};
-use super::{AFTER, BEFORE, ExplainRequest, Notes};
+use super::silence::{OUTAGE_SHARE, PAUSE_FACTOR, is_steady, longest_pause, starts};
+use super::statistics::{ENOUGH_TRACES, LEAST_TRACES, effective_size, ratio};
+use super::{AFTER, BEFORE, ExplainRequest, Notes, seconds};
+use crate::input::time::format_second;
 use crate::limits::MAX_NAMED_REASONS;
 
 /// The share of the period's traces whose root operations must have been compared.
@@ -76,6 +77,9 @@ pub(super) fn note(
         {
             notes.doubt(reason);
         }
+        note_newcomers(record, notes);
+        note_releases(request, record, notes);
+        note_outage(request, record, notes);
     }
     let untested = record.observations.keys().filter(|key| {
         key.1 == Measure::Failed
@@ -121,6 +125,70 @@ fn note_uncompared_roots(record: &Record, roots: &[Root], notes: &mut Notes) {
     }
 }
 
+fn note_newcomers(record: &Record, notes: &mut Notes) {
+    let mut all = Vec::from_iter(record.newcomers.iter().map(|one| one.describe(record)));
+    all.sort_by_key(|(_, is_worse)| !is_worse);
+    for (hint, is_worse) in all.into_iter().take(MAX_NAMED_REASONS) {
+        notes.hints.push(hint);
+        notes.has_doubt |= is_worse;
+    }
+}
+
+/// Notes the new versions that refuse requests or are too rare to be judged. Those of the requested service come first.
+fn note_releases(request: &ExplainRequest, record: &Record, notes: &mut Notes) {
+    let mut all = Vec::new();
+    for canary in record.releases.values().flatten() {
+        let version = record.values.value(canary.value);
+        let service = record.places.services.text(version.owner.service);
+        let (name, numbers) = (
+            format!("version {} of {service}", version.text),
+            canary.traces(),
+        );
+        let [(_, was), (count, now)] = [BEFORE, AFTER].map(|side| {
+            let traces = numbers.iter().map(|at| &record.traces[*at]);
+            let own = traces.filter(|one| one.planned.side == side);
+            let refused = own.clone().filter(|one| one.is_refused).map(|one| one.sent);
+            let sent = own.clone().map(|one| one.sent);
+            (own.count(), ratio(refused.sum(), sent.sum()))
+        });
+        if count < Bar::CAUSE.canary_traces {
+            let hint = format!(
+                "{name} is in only {count} of the traces that were read, too few to judge it alone"
+            );
+            all.push((request.service.as_deref() == Some(service), hint));
+        } else if now - was >= REFUSED_RISE {
+            let [was, now] = [was, now].map(percent);
+            let hint = format!(
+                "{now} of the requests that reach {name} are refused with a status such as 401 or 404, was {was}"
+            );
+            all.push((true, hint));
+        }
+    }
+    all.sort_by_key(|(is_doubt, _)| !is_doubt);
+    for (is_doubt, hint) in all.into_iter().take(MAX_NAMED_REASONS) {
+        notes.hints.push(hint);
+        notes.has_doubt |= is_doubt;
+    }
+}
+
+/// Notes a long pause of all traffic between two traces of the period. `silence` looks after its end.
+fn note_outage(request: &ExplainRequest, record: &Record, notes: &mut Notes) {
+    let [usual, recent] = [BEFORE, AFTER].map(|side| starts(record.of_side(side)));
+    let pauses = recent.windows(2).map(|pair| pair[0]..pair[1]);
+    let Some(pause) = pauses.max_by_key(|one| one.end.since(one.start)) else {
+        return;
+    };
+    let usual_nanos = longest_pause(&usual, &request.settled(BEFORE));
+    if seconds(&pause) >= OUTAGE_SHARE * request.seconds(AFTER)
+        && pause.end.since(pause.start) >= usual_nanos.saturating_mul(PAUSE_FACTOR)
+    {
+        let [from, to] = [pause.start, pause.end].map(format_second);
+        notes.doubt(format!(
+            "there are no traces from about {from} to {to}: the traffic or the export had stopped"
+        ));
+    }
+}
+
 /// Requests that no longer arrive leave no trace that could show why.
 fn lost_traffic(
     request: &ExplainRequest,
@@ -149,9 +217,7 @@ fn lost_traffic(
 
 /// By the conventions, a server that answers 401 or 404 has not failed.
 fn refusals(record: &Record, root: &Root) -> Option<String> {
-    let [was, now] = root
-        .sides
-        .map(|side| side.refused / side.count.max(f64::MIN_POSITIVE));
+    let [was, now] = root.sides.map(|side| ratio(side.refused, side.count));
     let is_known = |side: usize| root.sides[side].read as f64 >= ENOUGH_TRACES;
     let has_baseline = is_known(BEFORE) || root.sides[BEFORE].refused == 0.0;
     (is_known(AFTER) && has_baseline && now - was >= REFUSED_RISE).then(|| {

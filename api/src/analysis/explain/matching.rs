@@ -12,7 +12,9 @@ impl Record {
     /// Call it when all traces are added.
     pub(super) fn match_periods(&mut self, plan: &Plan) {
         self.weigh(plan);
+        self.set_newcomers_aside();
         self.weigh_traits();
+        self.find_releases();
         self.pair_renamed();
     }
 
@@ -57,7 +59,7 @@ impl Record {
 
     /// The operations of a service that cannot be tested alone are tested together: a release may have renamed them, or
     /// their names may have words in place of ids. If they are still too few, their failures are compared for each
-    /// request of the service, which finds a new call that fails.
+    /// request, which finds a new call or a new service that fails.
     fn pair_renamed(&mut self) {
         let mut pools = BTreeMap::<_, (BTreeSet<_>, [Vec<Observation>; 2])>::new();
         for &(place, measure) in self.observations.keys() {
@@ -98,13 +100,15 @@ impl Record {
         }
     }
 
-    /// Adds an observation of no spans for each trace of a service that has none yet.
+    /// Adds an observation of no spans for each trace of a service that has none yet; of all services, if it was rare.
     fn add_other_requests(&self, service: Name, sides: &mut [Vec<Observation>; 2]) {
         let mut seen = BTreeSet::from_iter(sides.iter().flatten().map(|one| one.trace));
-        let entries = self
-            .observations
-            .keys()
-            .filter(|key| key.1 == Measure::Outcome && self.places[key.0].service == service);
+        let was_rare = (self.traces_with(BEFORE, service) as f64) < ENOUGH_TRACES;
+        let entries = self.observations.keys().filter(|key| match key.1 {
+            Measure::Outcome => self.places[key.0].service == service,
+            Measure::Request => was_rare,
+            _ => false,
+        });
         for one in entries
             .flat_map(|key| self.sides(*key))
             .flatten()
@@ -112,7 +116,7 @@ impl Record {
         {
             sides[self.traces[one.trace].planned.side].push(Observation {
                 sum: 0.0,
-                spans: Observation::NO_SPANS,
+                spans: 0.0,
                 impact: 0.0,
                 ..one
             });

@@ -221,6 +221,7 @@ impl Record {
                 } else {
                     steps[step.request].nanos()
                 }),
+                factor: 1.0,
                 batch: trace.contexts[step.request].batch,
                 sets: [resource, around, set_of(at), set_of(trace.root)],
                 span_id: step.span.id,
@@ -327,7 +328,7 @@ impl Measured<'_> {
         self.measure_calls(at);
     }
 
-    /// A failed call counts for the span that has served it, unless the caller has given up before the answer.
+    /// A failed call counts for the span that has served it, unless the caller gave up first or the answer was a success.
     fn measure_failure(&mut self, at: usize) {
         let step = &self.waits.steps[at];
         let caller = step
@@ -346,9 +347,12 @@ impl Measured<'_> {
             && self
                 .fatal
                 .is_some_and(|fatal| cancels(self.waits.steps[fatal]));
-        let has_given_up = step.nanos().saturating_sub(caller.nanos()) > TIME_TOLERANCE_NANOS;
+        let is_innocent = || {
+            step.nanos().saturating_sub(caller.nanos()) > TIME_TOLERANCE_NANOS
+                || ResponseCode::of(self.contexts[at].message).is_some_and(|code| !code.is_error)
+        };
         let has_failed =
-            !is_cancelled && (step.span.is_error || caller.span.is_error && !has_given_up);
+            !is_cancelled && (step.span.is_error || caller.span.is_error && !is_innocent());
         let has_begun = has_failed && (step.is_fatal || !self.contexts[at].has_failure_below);
         self.tally(
             at,

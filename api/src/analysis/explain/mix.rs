@@ -11,7 +11,7 @@ use spandrel_model::otlp::visit_attributes;
 use super::changes::LEAST_FACTOR;
 use super::measure::Measured;
 use super::places::PlaceId;
-use super::record::{Record, Trace};
+use super::record::Record;
 use super::statistics::{CERTAIN, LEAST_TRACES, effective_size};
 use super::{AFTER, BEFORE};
 use crate::analysis::survey::differences::template::{Template, shortened};
@@ -68,8 +68,8 @@ impl Measured<'_> {
             traits.insert("route".to_owned(), format!("{service} {name}"));
         }
         let handler = routed.unwrap_or(self.root);
-        let request = Request::of(self.contexts[handler].message);
-        if request.url.is_some() {
+        let requests = [self.root, handler].map(|at| Request::of(self.contexts[at].message));
+        if let Some(request) = requests.iter().find(|one| one.url.is_some()) {
             let path = Template::of(request.path().unwrap_or("/"));
             traits.insert("path".to_owned(), path.as_str().to_owned());
         }
@@ -136,8 +136,12 @@ impl Record {
             }
         }
         for ((root, key), members) in groups {
-            let traces = Vec::from_iter(members.iter().map(|at| &self.traces[*at]));
-            let mix = Mix::of(&traces, &key);
+            let traces = members.iter().map(|at| &self.traces[*at]);
+            let mix = Mix::of(&Vec::from_iter(traces.map(|one| Member {
+                side: one.planned.side,
+                value: &one.traits[&key],
+                weight: one.weight,
+            })));
             self.shifts.extend(mix.shifts(root, &key));
             let factors = mix.factors();
             for (at, factor) in members.into_iter().zip(factors) {
@@ -149,9 +153,16 @@ impl Record {
     }
 }
 
+/// A request with its value of one key.
+pub(super) struct Member<'a> {
+    pub(super) side: usize,
+    pub(super) value: &'a str,
+    pub(super) weight: f64,
+}
+
 /// The shares of the values of one key. Values that a period lacks are one class, `None`: new users stand for former ones.
-struct Mix<'a> {
-    /// The side and the class of each trace.
+pub(super) struct Mix<'a> {
+    /// The side and the class of each member.
     members: Vec<(usize, Option<&'a str>)>,
     shares: BTreeMap<Option<&'a str>, [f64; 2]>,
     totals: [f64; 2],
@@ -159,14 +170,14 @@ struct Mix<'a> {
 }
 
 impl<'a> Mix<'a> {
-    fn of(traces: &[&'a Trace], key: &str) -> Self {
+    pub(super) fn of(members: &[Member<'a>]) -> Self {
         let weights = |side| {
-            let own = traces.iter().filter(move |one| one.planned.side == side);
+            let own = members.iter().filter(move |one| one.side == side);
             own.map(|one| one.weight)
         };
         let mut counts = BTreeMap::<&str, [usize; 2]>::new();
-        for one in traces {
-            counts.entry(&one.traits[key]).or_default()[one.planned.side] += 1;
+        for one in members {
+            counts.entry(one.value).or_default()[one.side] += 1;
         }
         let mut mix = Self {
             members: Vec::new(),
@@ -174,11 +185,15 @@ impl<'a> Mix<'a> {
             totals: [BEFORE, AFTER].map(|side| weights(side).sum()),
             sizes: [BEFORE, AFTER].map(|side| effective_size(weights(side))),
         };
-        for one in traces {
-            let (side, value) = (one.planned.side, one.traits[key].as_str());
+        for &Member {
+            side,
+            value,
+            weight,
+        } in members
+        {
             let [before, after] = counts[value];
             let class = (before >= LEAST_TRACES && after > 0).then_some(value);
-            mix.shares.entry(class).or_default()[side] += one.weight / mix.totals[side];
+            mix.shares.entry(class).or_default()[side] += weight / mix.totals[side];
             mix.members.push((side, class));
         }
         mix
@@ -196,8 +211,8 @@ impl<'a> Mix<'a> {
         }
     }
 
-    /// The factor for the weight of each trace. The baseline keeps its sum.
-    fn factors(&self) -> Vec<f64> {
+    /// The factor for the weight of each member; none if no share has changed. The baseline keeps its sum.
+    pub(super) fn factors(&self) -> Vec<f64> {
         let has_changed = |shares: &[f64; 2]| self.errors(*shares) >= LEAST_ERRORS;
         if !self.shares.values().any(has_changed) {
             return Vec::new();

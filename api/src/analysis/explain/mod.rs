@@ -1,14 +1,15 @@
 //! Compares a period with an earlier one, and names the origin of what has changed. docs/reference/explain.md has the method.
 //!
 //! `choice` and `plan` pick the traces, and `reading` fetches them. `measure` reduces each to a few observations in the
-//! `record`. `matching` and `mix` make the periods comparable, `changes`, `queues` and `silence` test them, and `blame`
-//! gives each change to a service. `answer` writes the response, with the `doubts`.
+//! `record`. `matching`, `mix` and `newcomers` make the periods comparable. `changes`, `canary`, `queues` and `silence` test
+//! them, and `blame` gives each change to a service. `answer` writes the response, with the `doubts`.
 //!
 //! **Invariants.** Equal data gives an equal answer. The verdict is `unchanged` only without any doubt. Pairs have the
 //! baseline first.
 
 mod answer;
 mod blame;
+mod canary;
 mod carriers;
 mod causes;
 mod changes;
@@ -19,6 +20,7 @@ mod explain_test;
 mod matching;
 mod measure;
 mod mix;
+mod newcomers;
 mod places;
 mod plan;
 mod queues;
@@ -37,7 +39,8 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::EXPORT_DELAY_NANOS;
 use spandrel_model::ports::{Admin, Query};
-use spandrel_model::query::{Spansets, Statement};
+use spandrel_model::predicate::{Check, Comparison, Predicate, Test};
+use spandrel_model::query::{Field, Spansets, Statement};
 use spandrel_model::search::Receipt;
 use spandrel_model::settings::{ClusterSetting, PolicyFile};
 use spandrel_model::traceql;
@@ -47,6 +50,7 @@ use self::plan::Plan;
 use self::record::Record;
 use super::budget::Budget;
 use super::slots::{AnalysisSlots, offloaded};
+use super::survey::differences::healthy::{is_about_failure, without};
 use super::survey::differences::template::Template;
 use crate::dto::Explanation;
 
@@ -108,6 +112,17 @@ impl ExplainRequest {
         seconds(&self.settled(side))
     }
 
+    /// Traces that are chosen by their outcome do not show how many fail or are slow. So such conditions go, with a hint.
+    fn widen(&mut self) -> Option<String> {
+        self.query = without(&self.query, |it| {
+            is_about_failure(it) || is_about_slowness(it)
+        })?;
+        Some(format!(
+            "traces of every outcome are needed, so the conditions for failed or slow ones were left out: {}",
+            self.query
+        ))
+    }
+
     /// Adds the condition for an operation whose name has gaps in place of ids.
     fn match_gaps(&mut self) -> Result<(), PortError> {
         let Some(name) = self.operation.as_deref().filter(|name| name.contains('…')) else {
@@ -126,6 +141,17 @@ impl ExplainRequest {
     }
 }
 
+/// Whether a condition sets a least duration.
+fn is_about_slowness(condition: &Predicate) -> bool {
+    condition.tests().into_iter().any(|test| match test {
+        Test::Duration { min, .. } => *min > 0,
+        Test::Field(Field::Duration | Field::TraceDuration, Check::Compare(comparison, _)) => {
+            matches!(comparison, Comparison::AtLeast | Comparison::Greater)
+        }
+        _ => false,
+    })
+}
+
 fn seconds(period: &Period) -> f64 {
     period.end.since(period.start) as f64 / 1e9
 }
@@ -138,6 +164,7 @@ pub(crate) async fn explain(
     mut request: ExplainRequest,
 ) -> Result<Explanation, PortError> {
     request.match_gaps()?;
+    let widened = request.widen();
     let budget = Budget::new(request.timeout_ms);
     let _turn = slots.long_turn(budget.half()).await?;
     let settings = admin.settings();
@@ -151,6 +178,7 @@ pub(crate) async fn explain(
         request: &mut request,
     };
     let (samples, mut notes) = chooser.choose().await?;
+    notes.hints.extend(widened);
     let plan = Plan::new(samples);
     let record = slots.begin(Record::new(&request)).await?;
     let reading = reading::read(

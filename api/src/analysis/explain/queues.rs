@@ -1,7 +1,7 @@
 //! Finds backlogs and messages that no consumer takes. A consumer in a trace of its own is joined to its producer by
 //! fetching the trace of its first link, for a few messages of each period.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use spandrel_model::ids::TraceId;
@@ -25,6 +25,31 @@ const LEAST_BACKLOG_MS: f64 = 100.0;
 const BACKLOG_SPREAD: f64 = 0.25;
 /// The share of a period that messages may usually wait, if their numbers are to be compared.
 const SHORT_WAIT: f64 = 0.1;
+
+/// The waits of each process from which the shortest one tells the error of its clock.
+const WAITS_PER_PROCESS: usize = 5;
+/// The least value of Kendall's τ for waits that change steadily.
+const STEADY_PAIRS: f64 = 0.7;
+/// The variance that each message adds to a ratio of two counts, for those that cross the ends of a period.
+const EDGE_VARIANCE: f64 = 0.25;
+
+/// The reason of a longer wait.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Delay {
+    Backlog,
+    /// The waits differ, but so may the clocks of their processes.
+    Unclear,
+    /// A wrong clock looks the same.
+    Fixed,
+}
+
+/// An estimated number of messages.
+#[derive(Clone, Copy, Default)]
+struct Messages {
+    count: f64,
+    /// The variance that comes from reading only some traces.
+    variance: f64,
+}
 
 /// A message that a consumer has taken, and the span that has sent it.
 #[derive(Clone, Copy)]
@@ -92,40 +117,61 @@ impl Record {
         keys.filter(|key| matches!(key.1, Measure::Wait(_)))
     }
 
-    /// The waits that have grown, and whether that is a backlog. Otherwise a wrong clock would look the same.
-    pub(super) fn longer_waits(&self) -> Vec<(Change, bool)> {
+    /// The waits that have grown.
+    pub(super) fn longer_waits(&self) -> Vec<(Change, Delay)> {
         let changes = self.waits().filter_map(|key| self.change(key, Bar::CAUSE));
         let judged = changes.filter(Change::is_large).map(|change| {
             // Only a few links were followed.
             let [_, taken] = self.sides((change.key.0, Measure::Taken));
             let traces = change.traces.max(Points::of(self, &taken).weight());
-            (Change { traces, ..change }, self.is_backlog(change.key))
+            (Change { traces, ..change }, self.delay(change.key))
         });
         judged.collect()
     }
 
-    /// The error of a clock is in all waits of its process, so it vanishes when the shortest one is subtracted.
-    fn is_backlog(&self, key: Key) -> bool {
-        let mut sides = self.sides(key);
-        for (side, end) in [(BEFORE, 0), (BEFORE, 1), (AFTER, 0), (AFTER, 1)] {
-            let mut shortest = BTreeMap::new();
-            for one in &sides[side] {
-                let least = shortest.entry(one.sets[end]).or_insert(f64::MAX);
-                *least = one.value().min(*least);
-            }
-            for one in &mut sides[side] {
-                one.sum = (one.sum - shortest[&one.sets[end]] * one.spans).max(0.0);
-            }
+    fn delay(&self, key: Key) -> Delay {
+        let sides = self.sides(key);
+        if self.varied_waits(without_clocks(sides.clone())).is_some() {
+            return Delay::Backlog;
         }
+        // Little is left of the waits of processes that have only a few.
+        let processes = BTreeSet::from_iter(sides[AFTER].iter().flat_map(|one| &one.sets[..2]));
+        let are_few = sides[AFTER].len() < WAITS_PER_PROCESS * processes.len();
+        match self.varied_waits(sides) {
+            Some(long) if self.follow_time(&long) => Delay::Backlog,
+            Some(_) if are_few => Delay::Unclear,
+            _ => Delay::Fixed,
+        }
+    }
+
+    /// The long waits of the period, if the mean has grown and they differ from each other.
+    fn varied_waits(&self, mut sides: [Vec<Observation>; 2]) -> Option<Vec<Observation>> {
         let [before, after] = sides.each_ref().map(|side| Points::of(self, side));
         let least_ms = before.quantile(0.9) + LEAST_BACKLOG_MS;
         sides[AFTER].retain(|one| one.value() > least_ms);
         let long = Points::of(self, &sides[AFTER]);
         let spread = |side: &Points| side.quantile(0.9) - side.quantile(0.1);
-        after.mean() - before.mean() >= LEAST_BACKLOG_MS
+        let are_varied = after.mean() - before.mean() >= LEAST_BACKLOG_MS
             && after.errors_from(&before, Scale::Time) >= CERTAIN
             && long.len() >= LEAST_TRACES
-            && spread(&long) - spread(&before) >= BACKLOG_SPREAD * long.mean()
+            && spread(&long) - spread(&before) >= BACKLOG_SPREAD * long.mean();
+        are_varied.then(|| std::mem::take(&mut sides[AFTER]))
+    }
+
+    /// Whether waits grow or shrink steadily, by Kendall's test. The clocks of many processes do not drift together.
+    fn follow_time(&self, waits: &[Observation]) -> bool {
+        let start = |one: &Observation| self.traces[one.trace].planned.found.start;
+        let mut score = 0.0;
+        for (at, one) in waits.iter().enumerate() {
+            for other in &waits[..at] {
+                let by_value = one.value().total_cmp(&other.value()) as i8;
+                score += f64::from(by_value * start(one).cmp(&start(other)) as i8);
+            }
+        }
+        let (score, count) = (f64::abs(score), waits.len() as f64);
+        let pairs = count * (count - 1.0) / 2.0;
+        score >= STEADY_PAIRS * pairs
+            && score >= CERTAIN * (pairs * (2.0 * count + 5.0) / 9.0).sqrt()
     }
 
     /// The linked consumers that take a smaller share of the messages of their producers.
@@ -151,11 +197,18 @@ impl Record {
         });
         let sent = self.messages(producers.flatten(), |one| one.spans);
         let taken = self.messages(self.all((key.0, Measure::Taken)).iter(), |one| one.sum);
-        let [was, now] = [BEFORE, AFTER].map(|side| taken[side].0 / sent[side].0);
-        // The variance of the logarithm of a count is one divided by the traces that tell it.
-        let counts = [sent[BEFORE], sent[AFTER], taken[BEFORE]].map(|(_, traces)| traces);
-        let expected = taken[AFTER].1.max(counts[2] * counts[1] / counts[0]);
-        let variance: f64 = counts.iter().chain([&expected]).map(|it| it.recip()).sum();
+        let [was, now] = [BEFORE, AFTER].map(|side| taken[side].count / sent[side].count);
+        let [earlier, expected] = [BEFORE, AFTER].map(|side| was * sent[side].count);
+        // These are variances of logarithms, if nothing has changed. A consumer may want only some messages, by chance.
+        let of_count = |one: Messages| one.variance / one.count.powi(2);
+        let of_taken = (of_count(taken[BEFORE]) * earlier / expected)
+            .max(taken[AFTER].variance / expected.powi(2));
+        let of_choice =
+            (EDGE_VARIANCE + (1.0 - was).max(0.0)) * (earlier.recip() + expected.recip());
+        let counts = [sent[BEFORE], sent[AFTER], taken[BEFORE]].map(of_count);
+        let variance = counts.iter().sum::<f64>() + of_taken + of_choice;
+        // Messages beyond those that were sent are of unknown producers, or were sent in batches.
+        let was = was.min(1.0);
         let share = 1.0 - now / was;
         let is_missed = was >= LEAST_FACTOR * now
             && share >= CERTAIN * variance.sqrt()
@@ -164,25 +217,42 @@ impl Record {
             key,
             means: [0.0, share],
             added_ms: share * FAILURE_MS,
-            traces: sent[AFTER].0,
+            traces: sent[AFTER].count,
             least_ms: 0.0,
             service: self.places[key.0].service,
             silent: Some(key.0),
+            canary: None,
         })
     }
 
-    /// For each period, the messages that these observations stand for, and the number of observations.
+    /// For each period, the messages that these observations stand for.
     fn messages<'a>(
         &self,
         all: impl Iterator<Item = &'a Observation>,
         of: fn(&Observation) -> f64,
-    ) -> [(f64, f64); 2] {
-        let mut sides = [(0.0, 0.0); 2];
+    ) -> [Messages; 2] {
+        let mut sides = [Messages::default(); 2];
         for one in all {
             let trace = &self.traces[one.trace];
-            let (messages, read) = &mut sides[trace.planned.side];
-            (*messages, *read) = (*messages + trace.sent * of(one), *read + 1.0);
+            let side = &mut sides[trace.planned.side];
+            side.count += trace.sent * of(one);
+            side.variance += trace.sent * (trace.sent - 1.0).max(0.0) * of(one).powi(2);
         }
         sides
     }
+}
+
+/// The error of a clock is in all waits of its process, so it vanishes when the shortest one is subtracted.
+fn without_clocks(mut sides: [Vec<Observation>; 2]) -> [Vec<Observation>; 2] {
+    for (side, end) in [(BEFORE, 0), (BEFORE, 1), (AFTER, 0), (AFTER, 1)] {
+        let mut shortest = BTreeMap::new();
+        for one in &sides[side] {
+            let least = shortest.entry(one.sets[end]).or_insert(f64::MAX);
+            *least = one.value().min(*least);
+        }
+        for one in &mut sides[side] {
+            one.sum = (one.sum - shortest[&one.sets[end]] * one.spans).max(0.0);
+        }
+    }
+    sides
 }

@@ -63,16 +63,17 @@ pub(super) async fn read(
         match fetched.filter(|_| !budget.is_over()) {
             Some(Ok(Fetched::Spans(pieces, missing))) => {
                 let (planned, is_complete) = (planned.clone(), missing.is_empty());
-                // The parts of one trace name the nodes. Those of all would only repeat them.
-                if unread.missing.is_empty() {
-                    unread.missing = missing;
-                }
+                let read = record.state().traces.len();
                 let add = move |record: &mut Record| {
                     if is_complete || span_count(&pieces) >= planned.found.span_count {
                         record.add(planned, &pieces);
                     }
                 };
                 record = record.step(add).await?;
+                // The survey's receipt covers a trace with all spans that it has counted. Of the others, one names the nodes.
+                if record.state().traces.len() == read && unread.missing.is_empty() {
+                    unread.missing = missing;
+                }
             }
             Some(Ok(Fetched::TooLarge)) => unread.too_large += 1,
             Some(Ok(Fetched::Deleted)) => {}

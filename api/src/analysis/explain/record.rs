@@ -1,14 +1,17 @@
 //! All that is kept of the traces that were read: a few observations of each, and its weight.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spandrel_model::ids::{SpanId, UnixNanos};
 
 use super::ExplainRequest;
+use super::canary::{Canary, Visit};
 use super::mix::{Shift, Traits};
+use super::newcomers::Newcomers;
 use super::places::{PlaceId, Places};
 use super::plan::{Planned, Stratum};
 use super::queues::Handover;
+use super::statistics::ratio;
 use super::tree::CallTree;
 use super::values::{SetId, Values};
 use crate::analysis::spans::{Name, Scope};
@@ -49,12 +52,14 @@ pub(super) type Key = (PlaceId, Measure);
 pub(super) struct Observation {
     pub(super) trace: usize,
     pub(super) sum: f64,
-    /// The divisor of the sum. For times, spans count by how much they were waited for.
+    /// The divisor of the sum; 0 if the trace has none. For times, spans count by how much they were waited for.
     pub(super) spans: f64,
     /// The number of these spans, each by the share with which it affects its request.
     pub(super) impact: f64,
     /// The duration of their request. For an answer it is the time from the start of the trace to its end.
     pub(super) request_ms: f64,
+    /// The factor for the weight of their trace. It is 1, except in the baseline of a canary.
+    pub(super) factor: f64,
     /// The number of messages that their request handles; at least 1.
     pub(super) batch: u16,
     /// The attributes of their resource, of the other end's resource or else of the service's entry span, of the span with the
@@ -66,11 +71,8 @@ pub(super) struct Observation {
 }
 
 impl Observation {
-    /// The spans of an observation that only says that a trace has none.
-    pub(super) const NO_SPANS: f64 = 1e-9;
-
     pub(super) fn value(&self) -> f64 {
-        self.sum / self.spans
+        ratio(self.sum, self.spans)
     }
 }
 
@@ -84,7 +86,7 @@ pub(super) struct Trace {
     pub(super) services: Vec<Name>,
     /// The number of received traces that it stands for.
     pub(super) sent: f64,
-    /// The same in the period's mix of requests; 0 if the other period lacks its root.
+    /// The same in the period's mix of requests; 0 if the other period has too few of its kind.
     pub(super) weight: f64,
 }
 
@@ -101,6 +103,11 @@ pub(super) struct Record {
     pub(super) tree: CallTree,
     /// The greatest comes first.
     pub(super) shifts: Vec<Shift>,
+    pub(super) newcomers: Vec<Newcomers>,
+    /// The visits of each service that can be compared.
+    pub(super) visits: BTreeMap<Name, [BTreeSet<Visit>; 2]>,
+    /// The new versions of each service.
+    pub(super) releases: BTreeMap<Name, Vec<Canary>>,
     pub(super) handovers: Vec<Handover>,
     pub(super) now: UnixNanos,
     pub(super) spans: usize,

@@ -4,7 +4,7 @@ use super::causes::short;
 use super::changes::FAILURE_MS;
 use super::places::PlaceId;
 use super::record::{Measure, Record};
-use super::statistics::LEAST_TRACES;
+use super::statistics::{LEAST_TRACES, ratio};
 use super::{AFTER, BEFORE, ExplainRequest};
 use crate::dto::{ExplainedOperation, RequestFigures};
 
@@ -61,7 +61,7 @@ impl Root {
     fn lost_ms(&self) -> f64 {
         let [before, after] = self
             .sides
-            .map(|side| (side.ms + side.failed * FAILURE_MS) / side.count.max(f64::MIN_POSITIVE));
+            .map(|side| ratio(side.ms + side.failed * FAILURE_MS, side.count));
         (after - before) * self.sides[AFTER].count
     }
 

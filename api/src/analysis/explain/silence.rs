@@ -22,11 +22,11 @@ use crate::input::time::format_second;
 use crate::limits::MAX_CAUSES;
 
 /// A silence at the end of the period must last so many times as long as the longest pause in the baseline,
-const PAUSE_FACTOR: u64 = 3;
+pub(super) const PAUSE_FACTOR: u64 = 3;
 /// and one of so many parts of the period.
 const PERIOD_PARTS: u64 = 10;
 /// The share of the period without any traces from which nothing can be ruled out.
-const OUTAGE_SHARE: f64 = 1.0 / 3.0;
+pub(super) const OUTAGE_SHARE: f64 = 1.0 / 3.0;
 
 /// A service whose traces in the sample end too early.
 pub(super) struct Suspect {
@@ -185,11 +185,7 @@ fn suspect(
     );
     let own = starts(usual.iter().copied());
     let sent: f64 = usual.iter().map(|one| one.sent).sum();
-    let (rate, edges) = (
-        sent / seconds(&baseline),
-        [&[baseline.start], &own[..], &[baseline.end]].concat(),
-    );
-    let pause = edges.windows(2).map(|pair| pair[1].since(pair[0])).max()?;
+    let (rate, pause) = (sent / seconds(&baseline), longest_pause(&own, &baseline));
     // A root is sent when it ends, so the last ones of the period may still be running.
     let running = usual.iter().map(|one| one.planned.found.duration).max()?;
     let bounds = [
@@ -215,12 +211,20 @@ fn suspect(
         least_ms: 0.0,
         service,
         silent: Some(key.0),
+        canary: None,
     };
     (ends_early && sent.min(traces) >= ENOUGH_TRACES).then_some(Suspect {
         change,
         least_nanos,
         last,
     })
+}
+
+/// The most nanoseconds of a period without any of these starts, which are sorted.
+pub(super) fn longest_pause(starts: &[UnixNanos], period: &Period) -> u64 {
+    let edges = [&[period.start], starts, &[period.end]].concat();
+    let pauses = edges.windows(2).map(|pair| pair[1].since(pair[0]));
+    pauses.max().unwrap_or_default()
 }
 
 /// Whether these starts cover half of the baseline's traffic. A job that has run once is not expected again.

@@ -17,6 +17,9 @@ pub(super) const LIKELY: f64 = 3.0;
 /// A time is extreme if it is so many times the 98th percentile of the usual ones.
 const EXTREME_FACTOR: f64 = 4.0;
 
+/// The G-test overrates small numbers, so it counts so many failed traces fewer.
+const FORGIVEN_FAILURES: usize = 2;
+
 /// The unit of a measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scale {
@@ -52,12 +55,18 @@ struct Estimate {
     size: f64,
 }
 
+/// A quotient that is 0 if there is nothing to divide.
+pub(super) fn ratio(sum: f64, count: f64) -> f64 {
+    // The sum of no floats is -0, which would be printed with its sign.
+    (sum + 0.0) / count.max(f64::MIN_POSITIVE)
+}
+
 /// Kish's effective sample size: unequal weights tell as much as fewer traces.
 pub(super) fn effective_size(weights: impl Iterator<Item = f64>) -> f64 {
     let (sum, squares) = weights.fold((0.0, 0.0), |(sum, squares), one| {
         (sum + one, squares + one * one)
     });
-    sum * sum / f64::max(squares, f64::MIN_POSITIVE)
+    ratio(sum * sum, squares)
 }
 
 impl Points {
@@ -70,12 +79,12 @@ impl Points {
                     |of: fn(&Observation) -> f64| all.iter().map(of).sum::<f64>(),
                 );
                 Point {
-                    value: sum(|one| one.sum) / sum(|one| one.spans),
+                    value: ratio(sum(|one| one.sum), sum(|one| one.spans)),
                     spans: sum(|one| one.spans),
                     impact: sum(|one| one.impact),
                     request_ms: all[0].request_ms,
                     batch: all[0].batch.into(),
-                    weight: trace.weight,
+                    weight: trace.weight * sum(|one| one.factor) / all.len() as f64,
                     stratum: (trace.planned.stratum, record.strata[trace.planned.stratum]),
                     stored: trace.sent * trace.planned.found.stored / trace.planned.found.sent,
                 }
@@ -97,10 +106,8 @@ impl Points {
 
     /// It is 0 without points.
     pub(super) fn mean_of(&self, of: impl Fn(&Point) -> f64) -> f64 {
-        self.0
-            .iter()
-            .fold(0.0, |sum, one| sum + one.weight * of(one))
-            / self.weight().max(f64::MIN_POSITIVE)
+        let terms = self.0.iter().map(|one| one.weight * of(one));
+        ratio(terms.sum(), self.weight())
     }
 
     /// The standard errors between these and the `usual` ones, in the direction in which their means differ.
@@ -119,10 +126,19 @@ impl Points {
         let error = before.error.max(spread / before.size) + after.error.max(spread / after.size);
         let of_means =
             (after.mean - before.mean) * (self.mean() - usual.mean()).signum() / error.sqrt();
-        if scale == Scale::Time && usual.len() as f64 >= ENOUGH_TRACES {
-            return of_means.max(self.errors_of_extremes(usual, [before.size, after.size]));
-        }
-        of_means
+        let sizes = [before.size, after.size];
+        let of_shares = match scale {
+            _ if (usual.len() as f64) < ENOUGH_TRACES => 0.0,
+            // A few very slow requests hardly move a mean of logarithms.
+            Scale::Time => {
+                let least = EXTREME_FACTOR * (usual.quantile(0.98) + 1.0);
+                self.errors_of_shares(usual, sizes, least, 0)
+            }
+            // The variance of a small side with many failures says little about chance.
+            Scale::Failures => self.errors_of_shares(usual, sizes, 0.0, FORGIVEN_FAILURES),
+            Scale::Calls | Scale::Share => 0.0,
+        };
+        of_means.max(of_shares)
     }
 
     /// The value below which this share of the points lies.
@@ -139,12 +155,12 @@ impl Points {
             .map_or(0.0, |one| one.value)
     }
 
-    /// A few very slow requests hardly move a mean of logarithms. This is the root of the G-test for their shares.
-    fn errors_of_extremes(&self, usual: &Self, sizes: [f64; 2]) -> f64 {
-        let least = EXTREME_FACTOR * (usual.quantile(0.98) + 1.0);
+    /// The root of the G-test for the shares of the points above `least`. So many of these points are `forgiven`.
+    fn errors_of_shares(&self, usual: &Self, sizes: [f64; 2], least: f64, forgiven: usize) -> f64 {
         let [was, now] = [usual, self].map(|side| side.mean_of(|one| f64::from(one.value > least)));
         // A trace with a great weight is still only one.
-        let now = now.min(self.0.iter().filter(|one| one.value > least).count() as f64 / sizes[1]);
+        let count = self.0.iter().filter(|one| one.value > least).count();
+        let now = now.min(count.saturating_sub(forgiven) as f64 / sizes[1]);
         let pooled = (was * sizes[0] + now * sizes[1]) / (sizes[0] + sizes[1]);
         let term = |seen: f64, expected: f64| {
             if seen > 0.0 {

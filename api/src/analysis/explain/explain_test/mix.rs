@@ -123,3 +123,42 @@ fn more_traffic_from_a_far_region_is_no_cause() {
         &[],
     );
 }
+
+#[test]
+fn a_path_counts_although_its_root_looks_like_a_gateway() {
+    let request = |is_heavy, _| {
+        let root = serve("web", "GET", 2, [call(1, prices(pick(is_heavy, 300, 5)))]);
+        root.tag("url.path", pick(is_heavy, "/export", "/items"))
+    };
+    check(&mixed(request), &[]);
+}
+
+#[test]
+fn a_customer_who_was_rare_is_no_cause_but_may_be_a_doubt() {
+    let grown = |was, now| {
+        explained_with(300, None, move |number, later| {
+            let is_heavy = number % pick(later, 3, 200) == 0;
+            let ms = pick(is_heavy, pick(later, now, was), 5);
+            (
+                shop([select(ms)]).tag("customer", pick(is_heavy, "acme", "other")),
+                1.0,
+            )
+        })
+    };
+    check(&grown(300, 300), &[]);
+    let slower = grown(5, 300);
+    assert_eq!(slower.verdict, "too_few_traces");
+    assert!(slower.hints[0].contains("with customer=acme to compare them: they take 3"));
+}
+
+#[test]
+fn a_new_environment_that_does_worse_is_a_doubt() {
+    for (ms, verdict) in [(5, "unchanged"), (150, "too_few_traces")] {
+        let answer = explained(|number, later| {
+            let is_new = later && number % 10 == 0;
+            shop([select(pick(is_new, ms, 5))]).on("deployment.environment.name", is_new)
+        });
+        assert_eq!(answer.verdict, verdict);
+        assert!(answer.hints[0].contains("with a new environment"));
+    }
+}

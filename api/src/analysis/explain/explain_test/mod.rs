@@ -1,5 +1,6 @@
 //! Each test plants a change, and expects its origin and nothing else.
 
+mod canary;
 mod mix;
 mod queues;
 mod support;
@@ -498,21 +499,33 @@ fn lost_and_refused_requests_are_no_good_news() {
 }
 
 #[test]
-fn a_small_canary_is_judged_by_its_own_spans() {
-    let canary = |ms, fails: bool| {
-        explained_with(400, None, move |number, later| {
-            let is_new = later && number % 20 == 0;
-            let server = prices(pick(is_new, ms, 12)).failing(is_new && fails && number % 60 != 0);
-            (
-                shop([call(
-                    1,
-                    server.on("service.version", pick(is_new, "2", "1")),
-                )]),
-                1.0,
-            )
-        })
-    };
-    check(&canary(12, false), &[]);
-    check(&canary(36, false), &["prices slower 2"]);
-    check(&canary(12, true), &["prices errors 2"]);
+fn a_new_service_that_fails_is_named() {
+    let answer = explained(|number, later| {
+        let new = call(1, prices(2).failing(number % 3 == 0));
+        shop(pick(later, vec![select(9), new], vec![select(9)]))
+    });
+    let first = &answer.causes[0];
+    assert_eq!(
+        first.summary,
+        "prices: GET /quote fails in 33 % of the calls, was 0 %"
+    );
+}
+
+#[test]
+fn a_server_whose_good_answer_came_too_late_has_not_failed() {
+    let answer = explained(|number, later| {
+        let server = prices(12).tag("http.response.status_code", 200);
+        shop([call(1, server).failing(later && number % 2 == 0)])
+    });
+    check(&answer, &["orders errors"]);
+}
+
+#[test]
+fn a_long_pause_of_all_traffic_is_no_good_news() {
+    let answer = explained(|number, later| {
+        let is_lost = later && (20..100).contains(&number);
+        pick(is_lost, Work::default(), prices(5))
+    });
+    assert_eq!(answer.verdict, "too_few_traces");
+    assert!(answer.hints[0].starts_with("there are no traces from about"));
 }

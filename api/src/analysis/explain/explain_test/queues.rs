@@ -1,5 +1,7 @@
 //! Changes behind queues, whose consumers are children of their producers or have links to them.
 
+use spandrel_model::splitmix::mix;
+
 use super::support::*;
 
 #[test]
@@ -108,4 +110,37 @@ fn larger_batches_are_no_cause() {
     check(&batches([(4, 4), (12, 12)]), &[]);
     check(&batches([(12, 1), (4, 1)]), &[]);
     check(&batches([(4, 1), (8, 8)]), &["mail more_calls 8"]);
+}
+
+#[test]
+fn a_backlog_over_many_pods_is_found_by_its_growth() {
+    let waits = |wait_ms: fn(u64) -> u64| {
+        explained_with(250, None, move |number, later| {
+            let on_pod = |it: Work| it.on("k8s.pod.name", number % 23);
+            (mailed(true, pick(later, wait_ms(number), 5), on_pod), 1.0)
+        })
+    };
+    check(&waits(|number| 5 + number * 100), &["mail gap"]);
+    // Each pod has its own wait, as if each clock were wrong in its own way.
+    let unclear = waits(|number| 1_000 * (1 + number % 23));
+    assert_eq!(unclear.verdict, "too_few_traces");
+    assert!(unclear.hints[0].ends_with("a backlog, or several wrong clocks"));
+}
+
+#[test]
+fn a_consumer_that_takes_some_messages_is_silent_only_if_it_takes_fewer() {
+    let taken = |seed: u64, percents: [u64; 2]| {
+        explained_with(300, None, move |number, later| {
+            let chance = mix(seed * 1_000 + number * 2 + u64::from(later)) % 100;
+            let is_taken = chance < percents[usize::from(later)];
+            (
+                pick(is_taken, mailed(true, 5, |it| it), shop([send(&[])])),
+                1.0,
+            )
+        })
+    };
+    for seed in 0..3 {
+        check(&taken(seed, [100, 50]), &["mail silent"]);
+        check(&taken(seed, [10, 10]), &[]);
+    }
 }

@@ -263,6 +263,7 @@ fn now() -> UnixNanos {
 }
 
 /// Explains 120 requests of each period. `request` gets their number, and whether they are of the later period.
+/// A request without a name is left out.
 pub(super) fn explained(request: impl Fn(u64, bool) -> Work) -> Explanation {
     explained_with(120, None, |number, is_later| {
         (request(number, is_later), 1.0)
@@ -285,6 +286,9 @@ pub(super) fn explained_with(
     let (mut samples, mut traces) = ([Sample::new(), Sample::new()], Traces::default());
     for number in 0..2 * count {
         let (root, sent) = request(number % count, number >= count);
+        if root.name.is_empty() {
+            continue;
+        }
         let ids = (
             TraceId((u128::from(number) + 1).to_be_bytes()),
             0,

@@ -3,7 +3,7 @@
 use spandrel_model::batch::StatusCode;
 use spandrel_model::error::PortError;
 use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::query::{Field, Join, Scope, Spansets};
+use spandrel_model::query::{Field, Join, Spansets};
 
 use super::super::sample::Sample;
 use super::super::selection::Selection;
@@ -21,7 +21,9 @@ pub(super) async fn with_healthy(
     let mut request = surveyor.request.clone();
     let has_only_failures =
         !failed.traces.is_empty() && failed.traces.iter().all(|one| one.is_selected);
-    let Some(query) = without_failure(&request.filter.query).filter(|_| has_only_failures) else {
+    let Some(query) =
+        without(&request.filter.query, is_about_failure).filter(|_| has_only_failures)
+    else {
         return Ok(None);
     };
     request.filter.query = query;
@@ -40,22 +42,19 @@ pub(super) async fn with_healthy(
     Ok(Some((both, request.filter.query.to_string())))
 }
 
-/// The query without its conditions on failures; `None` if it has none. The parser bounds the depth.
-pub(crate) fn without_failure(query: &Spansets) -> Option<Spansets> {
+/// The query without some of its conditions; `None` if it has none of them. The parser bounds the depth.
+pub(crate) fn without(query: &Spansets, goes: fn(&Predicate) -> bool) -> Option<Spansets> {
     let parts = match query {
         Spansets::Filter(filter) => {
-            let (failure, rest): (Vec<_>, Vec<_>) = filter
-                .conjuncts()
-                .into_iter()
-                .cloned()
-                .partition(is_about_failure);
-            return (!failure.is_empty()).then(|| Predicate::all_of(&rest).into());
+            let (gone, rest): (Vec<_>, Vec<_>) =
+                filter.conjuncts().into_iter().cloned().partition(goes);
+            return (!gone.is_empty()).then(|| Predicate::all_of(&rest).into());
         }
         Spansets::Join(left, _, right) => vec![&**left, right],
         Spansets::Pipeline(stages) => stages.iter().collect(),
         _ => return None,
     };
-    let widened = Vec::from_iter(parts.iter().map(|part| without_failure(part)));
+    let widened = Vec::from_iter(parts.iter().map(|part| without(part, goes)));
     widened.iter().flatten().next()?;
     let mut parts = Vec::from_iter(
         widened
@@ -72,7 +71,7 @@ pub(crate) fn without_failure(query: &Spansets) -> Option<Spansets> {
     })
 }
 
-fn is_about_failure(condition: &Predicate) -> bool {
+pub(crate) fn is_about_failure(condition: &Predicate) -> bool {
     let mut is_about = condition.tests().into_iter().any(|test| match test {
         Test::Status(status) => *status == StatusCode::Error,
         Test::Tag(tag) => is_symptom(&tag.key, ""),
@@ -82,10 +81,7 @@ fn is_about_failure(condition: &Predicate) -> bool {
     });
     condition.visit_fields(&mut |field| {
         is_about |= match field {
-            Field::Status
-            | Field::StatusMessage
-            | Field::EventName
-            | Field::Attribute(Scope::Event, _) => true,
+            Field::Status | Field::StatusMessage | Field::EventName => true,
             Field::Attribute(_, key) => is_symptom(key, ""),
             _ => false,
         };
@@ -124,8 +120,9 @@ mod tests {
                 Some(r#"({ } && { name = "a" }) | { .zone = "b" }"#),
             ),
             (r#"{ .zone = "b" } >> { name = "a" }"#, None),
+            (r#"{ event.feature_flag.key = "b" }"#, None),
         ] {
-            let widened = without_failure(&search(query)).map(|it| it.to_string());
+            let widened = without(&search(query), is_about_failure).map(|it| it.to_string());
             assert_eq!(
                 widened,
                 expected.map(|it| search(it).to_string()),

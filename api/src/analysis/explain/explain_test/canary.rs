@@ -1,0 +1,146 @@
+//! A new version on a few processes is judged by its own spans, against spans of its own kind.
+
+use super::support::*;
+use crate::dto::Explanation;
+
+/// Explains 400 calls of `prices` in each period. The version is 2 where `is_new` says so in the later one.
+fn released(is_new: fn(u64) -> bool, server: impl Fn(u64, bool) -> Work) -> Explanation {
+    explained_with(400, None, |number, later| {
+        let is_new = later && is_new(number);
+        let server = server(number, is_new).on("service.version", pick(is_new, "2", "1"));
+        (shop([call(1, server)]), 1.0)
+    })
+}
+
+fn summaries(answer: &Explanation) -> Vec<&str> {
+    Vec::from_iter(answer.causes.iter().map(|one| &*one.summary))
+}
+
+#[test]
+fn a_small_canary_is_judged_by_its_own_spans() {
+    let canary = |ms, fails: bool| {
+        released(
+            |number| number % 20 == 0,
+            |number, is_new| {
+                prices(pick(is_new, ms, 12)).failing(is_new && fails && number % 40 != 0)
+            },
+        )
+    };
+    check(&canary(12, false), &[]);
+    check(&canary(36, false), &["prices slower 2"]);
+    check(&canary(12, true), &["prices errors 2"]);
+}
+
+#[test]
+fn a_harmless_release_in_a_slow_region_is_no_cause() {
+    let server = |number: u64, _| {
+        let is_far = number.is_multiple_of(10);
+        prices(pick(is_far, 120, 12)).on("cloud.region", pick(is_far, "far", "near"))
+    };
+    check(&released(|number| number % 20 == 0, server), &[]);
+    check(&released(|number| number % 10 == 0, server), &[]);
+    let has_spread = |number| number % 10 == 0 || number % 50 == 1;
+    check(&released(has_spread, server), &[]);
+}
+
+#[test]
+fn a_harmless_release_for_a_slow_customer_is_no_cause() {
+    let server = |number: u64, _| {
+        let is_large = number.is_multiple_of(10);
+        prices(pick(is_large, 120, 12)).tag("customer.id", pick(is_large, "acme", "other"))
+    };
+    check(&released(|number| number % 10 == 0, server), &[]);
+}
+
+#[test]
+fn a_canary_is_compared_with_its_own_region() {
+    for (own, other) in [(120, 12), (20, 120)] {
+        let server = |number: u64, is_new| {
+            let is_first = number.is_multiple_of(10);
+            prices(pick(is_new, 3 * own, pick(is_first, own, other))).on("cloud.region", is_first)
+        };
+        let answer = released(|number| number % 20 == 0, server);
+        check(&answer, &["prices slower 2"]);
+        let cause = &answer.causes[0];
+        for (found, sent) in [(cause.before, own), (cause.after, 3 * own)] {
+            assert!(
+                (found / sent as f64 - 1.0).abs() < 0.1,
+                "{:?}",
+                summaries(&answer)
+            );
+        }
+    }
+}
+
+#[test]
+fn of_two_new_versions_only_the_slow_one_is_named() {
+    let answer = explained_with(400, None, |number, later| {
+        let (version, ms) = match number % 20 {
+            0 if later => ("3", 40),
+            1..8 if later => ("2", 12),
+            _ => ("1", 12),
+        };
+        (
+            shop([call(1, prices(ms).on("service.version", version))]),
+            1.0,
+        )
+    });
+    check(&answer, &["prices slower 3"]);
+}
+
+#[test]
+fn a_canary_is_new_although_the_baseline_has_its_beginning() {
+    let answer = explained_with(400, None, |number, later| {
+        let is_new = number % 20 == 0 && (later || number > 330);
+        let server = prices(pick(is_new, 36, 12)).on("service.version", pick(is_new, "2", "1"));
+        (shop([call(1, server)]), 1.0)
+    });
+    check(&answer, &["prices slower 2"]);
+}
+
+#[test]
+fn a_few_failures_of_a_canary_are_certain() {
+    let server = |number: u64, is_new| prices(12).failing(is_new && number.is_multiple_of(60));
+    check(
+        &released(|number| number % 10 == 0, server),
+        &["prices errors 2"],
+    );
+}
+
+#[test]
+fn a_canary_that_is_rare_or_refuses_requests_is_no_good_news() {
+    let rare = |ms| {
+        released(
+            |number| number % 70 == 0,
+            move |_, is_new| prices(pick(is_new, ms, 12)),
+        )
+    };
+    assert_eq!(
+        (&*rare(12).verdict, &*rare(40).verdict),
+        ("unchanged", "too_few_traces")
+    );
+    assert!(rare(12).hints[0].starts_with("version 2 of prices is in only 6 of the traces"));
+    let refusing = explained_with(400, None, |number, later| {
+        let is_new = later && number % 20 == 0;
+        let server = prices(12).tag("http.response.status_code", pick(is_new, 404, 200));
+        (server.on("service.version", pick(is_new, "2", "1")), 1.0)
+    });
+    assert_eq!(refusing.verdict, "too_few_traces");
+    assert!(refusing.hints[0].starts_with("100 % of the requests that reach version 2 of prices"));
+}
+
+#[test]
+fn one_pod_of_many_is_compared_with_its_own_past() {
+    let pods = |was, now| {
+        explained_with(400, None, move |number, later| {
+            let ms = pick(number % 10 == 3, pick(later, now, was), 15);
+            let server = prices(ms).on("k8s.pod.name", number % 10);
+            (shop([select(80), call(1, server)]), 1.0)
+        })
+    };
+    check(&pods(160, 160), &[]);
+    let answer = pods(15, 160);
+    check(&answer, &["prices slower 3"]);
+    let cause = &answer.causes[0];
+    assert!((150.0..170.0).contains(&cause.after), "{cause:?}");
+}
