@@ -8,6 +8,7 @@ answers: the columns of docs/internals/benchmarks.md, and then the further MiB a
 
 import argparse
 import concurrent.futures
+import datetime
 import pathlib
 import statistics
 import time
@@ -49,8 +50,10 @@ def main() -> None:
                 node.run("policy", "apply", policy)
             start = time.time_ns()
             node.run("demo", "--spans", spans, "--rate", 0, "--seed", 1)
-            end = time.time_ns()
             time.sleep(SETTLING_SECONDS)
+            # The demo ends only when all spans are acknowledged, which may be long after the last one was made.
+            newest = node.json("/v1/traces/search", None, limit=1)["traces"][0]["startTime"]
+            end = int(datetime.datetime.fromisoformat(newest).timestamp() * 1e9)
             node.flush()
             cpu, seconds, memory, read = zip(*(measure(node, start, end) for _ in range(ROUNDS)), strict=True)
             figures = f"{statistics.median(cpu):.2f} | {statistics.median(seconds):.2f} | {max(memory):.0f} | {min(read):,}"
