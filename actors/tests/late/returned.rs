@@ -1,6 +1,9 @@
 //! A replica left a shard within a term, came back later and copied the kept data. It then took itself for a node with all
 //! dropped traces of that term, so a count lacked some of them under a complete receipt.
 
+use std::ops::Range;
+
+use spandrel_model::ids::TenantId;
 use spandrel_model::search::SearchRequest;
 use spandrel_model::settings::{PolicyFile, VERSION_0_2, VERSION_0_3};
 use spandrel_model::survey::SurveyRequest;
@@ -64,4 +67,26 @@ async fn a_replica_that_was_away_knows_that_it_lacks_dropped_traces() {
         cluster.network.set_version(&address(other), VERSION_0_3);
     }
     stop_all([first.node, second.node]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_was_away_still_knows_the_terms_that_it_served_to_their_end() {
+    let cluster = Cluster {
+        replication: 2,
+        ..Cluster::new()
+    };
+    let [first, second, third] = cluster.three().await.map(|node| cluster.test_node(node));
+    pass(60).await;
+    let rootless = |traces: Range<u8>| Vec::from_iter(traces.map(|trace| span(trace, 2, 1)));
+    send(&first, &rootless(1..TRACES)).await;
+    pass(15).await;
+    stop_all([second.node]).await;
+    pass(60).await;
+    send(&first, &rootless(TRACES..2 * TRACES)).await;
+    pass(15).await;
+    for trace in TRACES..2 * TRACES {
+        let found = third.find(&TenantId::default(), trace).await.unwrap();
+        assert_eq!(found.missing, []);
+    }
+    stop_all([first.node, third.node]).await;
 }

@@ -450,9 +450,8 @@ impl QueryPort {
 
     /// Finds such terms in one shard, or in all.
     ///
-    /// A holder beside others may have copied only the kept data. So it must have served the term, or its journal must have
-    /// the term's first record, or have had the shard since its own beginning. A holder that was away has copied the rest
-    /// of its kept data too, so it must also have stayed since.
+    /// A holder beside others may have copied only the kept data. So it must have served the term to its end. Or it has
+    /// not been away since, and its journal has the term's first record or has had the shard since its own beginning.
     fn terms_without_drops(&self, shard: Option<ShardId>) -> Vec<HolderKey> {
         let (journal, state) = (
             &self.shared.storage.journal,
@@ -471,15 +470,13 @@ impl QueryPort {
                 let mut ranges = oldest.iter().flat_map(|slice| &slice.shards);
                 ranges.any(|range| range.shard == key.shard && range.last >= first)
             };
-            let has_records = || {
-                holders.len() == 1
-                    || self.served.contains(*key)
-                    || was_trimmed()
-                    || !matches!(journal.locate(key.shard, first), Ok(None))
-            };
             let checkpoints = &self.shared.storage.checkpoints;
-            checkpoints.is_interrupted(key.shard, key.term)
-                || !(holders.contains(&self.shared.node) && has_records())
+            let has_records = || {
+                !checkpoints.is_interrupted(key.shard, key.term)
+                    && (was_trimmed() || !matches!(journal.locate(key.shard, first), Ok(None)))
+            };
+            !(holders.contains(&self.shared.node)
+                && (holders.len() == 1 || self.served.contains(*key) || has_records()))
         };
         let ended = self.window().ended_terms(&state);
         let wanted = ended.filter(|(key, _)| shard.is_none_or(|shard| shard == key.shard));

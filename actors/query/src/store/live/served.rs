@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::limits::SERVED_TERMS;
 
-/// For each shard, the latest terms in which this node was in sync since it has started.
+/// For each shard, the latest terms in which this node was in sync and has stayed so, since it has started.
 #[derive(Clone, Default)]
 pub struct ServedTerms(Arc<Mutex<Vec<BTreeSet<Term>>>>);
 
@@ -30,10 +30,9 @@ impl ServedTerms {
                 let mut shards = noted.0.lock();
                 shards.resize(state.shard_map.len(), BTreeSet::new());
                 for (terms, shard) in shards.iter_mut().zip(&state.shard_map) {
-                    if shard.isr.contains(&node)
-                        && terms.insert(shard.term)
-                        && terms.len() > SERVED_TERMS
-                    {
+                    if !shard.isr.contains(&node) {
+                        terms.remove(&shard.term);
+                    } else if terms.insert(shard.term) && terms.len() > SERVED_TERMS {
                         terms.pop_first();
                     }
                 }
