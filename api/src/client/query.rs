@@ -6,7 +6,6 @@ use bytes::{Bytes, BytesMut};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use spandrel_model::batch::StatusCode;
-use spandrel_model::ids::UnixNanos;
 use spandrel_model::predicate::{Predicate, Test};
 use spandrel_model::search::DROPS_HAVE_EXPIRED;
 
@@ -64,12 +63,12 @@ pub fn is_complete_up_to_cursor(page: &SearchResponse) -> bool {
     if receipt.missing.is_empty() {
         return receipt.complete;
     }
-    let cursor = page.next_cursor.as_deref().map(PageCursor::decode);
-    let end = cursor
-        .and_then(Result::ok)
-        .map(|cursor| UnixNanos(cursor.after.rank).max(cursor.from).plus(1));
+    let end = page
+        .next_cursor
+        .as_deref()
+        .and_then(PageCursor::rest_before);
     let mut parts = receipt.missing.iter();
-    parts.all(|part| part.reason == DROPS_HAVE_EXPIRED || Some(part.to.0) <= end)
+    parts.all(|part| part.reason == DROPS_HAVE_EXPIRED || Some(part.to) <= end)
 }
 
 /// The level of conditions that a node must understand to answer the search.
@@ -237,6 +236,7 @@ impl Client {
             }
             Ok(SearchResponse {
                 traces,
+                rest_before: PageCursor::rest_before(&end.next_cursor),
                 next_cursor: Some(end.next_cursor).filter(|cursor| !cursor.is_empty()),
                 receipt: end.receipt.unwrap_or_default().into(),
                 query: end.query,
@@ -422,6 +422,7 @@ mod tests {
             (receipt.complete, receipt.missing) = (ends.is_empty(), missing.collect());
             is_complete_up_to_cursor(&SearchResponse {
                 traces: Vec::new(),
+                rest_before: None,
                 next_cursor: has_cursor.then(|| cursor.encode()),
                 receipt,
                 query: String::new(),

@@ -361,6 +361,10 @@ pub struct SearchResponse {
     pub traces: Vec<FoundTrace>,
     /// The cursor of the next page; null on the last one.
     pub next_cursor: Option<String>,
+    /// The next pages cover the traces that start before this time, and so each missing part whose `to` is no later.
+    /// Absent on the last page, and in the order of durations.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rest_before: Option<Instant>,
     /// The times and nodes that the response covers.
     pub receipt: Receipt,
     /// All conditions as TraceQL; empty from a node of version 0.1.

@@ -16,6 +16,8 @@ use spandrel_model::error::PortError;
 use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::search::{Cursor, SearchOrder};
 
+use super::time::Instant;
+
 const VERSION: u8 = 1;
 const BYTES: usize = 1 + 3 * 8 + 16;
 const SLOWEST_VERSION: u8 = 3;
@@ -58,6 +60,14 @@ impl PageCursor {
                 "the cursor is none of this server's: use `nextCursor` of an answer as it is";
             PortError::invalid("cursor", message)
         })
+    }
+
+    /// The end of the times that a cursor leads to; `None` in the order of durations.
+    pub(crate) fn rest_before(text: &str) -> Option<Instant> {
+        let cursor = Self::parse(text).filter(|cursor| cursor.order == SearchOrder::Newest)?;
+        Some(Instant(
+            UnixNanos(cursor.after.rank).max(cursor.from).plus(1),
+        ))
     }
 
     fn parse(text: &str) -> Option<Self> {

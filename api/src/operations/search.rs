@@ -44,6 +44,10 @@ impl Operation for Search {
         };
         let mut response = SearchResponse {
             traces: page.traces.into_iter().map(found).collect(),
+            rest_before: page
+                .next_cursor
+                .as_deref()
+                .and_then(PageCursor::rest_before),
             next_cursor: page.next_cursor,
             query: request.filter.query.to_string(),
             hints: page.hints.sentences,

@@ -186,6 +186,20 @@ async fn pages_contain_each_selected_trace_once() {
     assert_eq!(count(&format!("selected={last_minute},,,500")).await, 51);
 }
 
+/// A page of selected traces went on after the time of a step had run out, and called the times missing that it then read.
+#[tokio::test]
+async fn a_page_that_stops_early_lacks_only_what_its_cursor_leads_to() {
+    let node = node(incident()).await;
+    *node.fake.stock.as_ref().unwrap().stops_after.lock() = Some(3);
+    for query in ["limit=50", "selected=all", "selected=failed"] {
+        let answer = ask(&node, "traces/search", query).await;
+        let rest = answer["restBefore"].as_str().unwrap();
+        assert_eq!(answer["receipt"]["missing"][0]["to"], rest, "{query}");
+    }
+    let slowest = ask(&node, "traces/search", "order=slowest").await;
+    assert!(slowest["nextCursor"].is_string() && slowest["restBefore"].is_null());
+}
+
 #[tokio::test]
 async fn failed_traces_name_the_failed_span() {
     let node = node(vec![stored(1, 5, 5).failed(), stored(2, 6, 5)]).await;

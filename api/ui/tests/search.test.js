@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
 import { newTraceId } from "./support/otlp.js";
-import { box, listed, traces } from "./support/search_page.js";
+import { box, listed, traces, withQuery } from "./support/search_page.js";
 import { setStage } from "./support/stage.js";
 import { checkout, clockAhead, FAILED_SPAN } from "./support/traces.js";
 
@@ -125,4 +125,28 @@ test("traces of yesterday are found by their time, and show their day", () =>
     await page.waitForURL(/from=.*to=/);
     await traces(page).filter({ hasText: day }).first().waitFor();
     assert.deepEqual(await listed(page, 1), [traceId]);
+  }));
+
+test("a search that runs out of time goes on by itself, and ends complete", () =>
+  stage.withPage(async (page) => {
+    const sent = [checkout(), checkout()];
+    await stage.send(sent.flatMap(({ spans }) => spans));
+    const ids = sent.map(({ traceId }) => traceId);
+    // The first request stops after one trace, and the next one waits until the page shows that.
+    await page.route("**/v1/traces/search?*", async (route) => {
+      const url = new URL(route.request().url());
+      if (url.searchParams.has("cursor")) {
+        await page.getByText(/Searching… back to \d/).waitFor();
+        await listed(page, 1);
+        return route.continue();
+      }
+      url.searchParams.set("limit", "1");
+      const json = await (await route.fetch({ url: url.href })).json();
+      const rest = { node: "1", from: json.receipt.from, to: json.restBefore, reason: "time" };
+      Object.assign(json.receipt, { complete: false, missing: [rest] });
+      return route.fulfill({ json });
+    });
+    await page.goto(withQuery(`{ trace:id = "${ids[0]}" || trace:id = "${ids[1]}" }`));
+    await page.getByText(/^Complete\./).waitFor();
+    assert.deepEqual((await listed(page, 2)).sort(), ids.sort());
   }));

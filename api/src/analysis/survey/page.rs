@@ -73,6 +73,12 @@ async fn page(
         request.timeout_ms = budget.left_ms();
         let search = query.search(request.clone());
         let answer = in_time(request.timeout_ms, search).await?;
+        // The client goes on after a step that has stopped early. A further step here would leave its gap in the receipt.
+        let is_stopped = !answer.receipt.is_complete() && answer.traces.len() < request.limit;
+        // The rest of the time may have been too short to move the cursor, so the next page repeats this step.
+        if is_stopped && answer.next.is_none() && answer.traces.is_empty() && page.next.is_some() {
+            return Ok(page);
+        }
         page.receipt.add(answer.receipt);
         page.next = answer.next;
         let mut fitting = answer.traces.into_iter();
@@ -87,7 +93,7 @@ async fn page(
         let has_moved = answer.next != request.cursor;
         request.cursor = answer.next;
         let is_full = page.traces.len() >= limit;
-        if is_full || answer.next.is_none() || !has_moved || budget.is_over() {
+        if is_full || is_stopped || answer.next.is_none() || !has_moved || budget.is_over() {
             return Ok(page);
         }
     }

@@ -6,7 +6,9 @@ use parking_lot::Mutex;
 use spandrel_model::batch::{SpanKind, StatusCode};
 use spandrel_model::ids::{TraceId, UnixNanos};
 use spandrel_model::predicate::{Answer, Predicate};
-use spandrel_model::search::{FoundTrace, Receipt, SearchAnswer, SearchRequest, TraceState};
+use spandrel_model::search::{
+    FoundTrace, MissingPart, Receipt, SearchAnswer, SearchRequest, TraceState,
+};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::summary::SpanClass;
 use spandrel_model::survey::{Survey, SurveyAnswer, SurveyRequest};
@@ -125,6 +127,8 @@ pub struct Stock {
     pub searches: Mutex<Vec<SearchRequest>>,
     /// The surveys that were received.
     pub surveys: Mutex<Vec<SurveyRequest>>,
+    /// A search runs out of time after so many traces.
+    pub stops_after: Mutex<Option<usize>>,
 }
 
 impl Stock {
@@ -159,17 +163,22 @@ impl Stock {
         let mut traces = traces.into_iter().filter(|one| one.meets(&request));
         let page: Vec<FoundTrace> = traces
             .by_ref()
-            .take(request.limit)
+            .take(self.stops_after.lock().unwrap_or(request.limit))
             .map(|one| one.found.clone())
             .collect();
         let last = page.last().map(|last| request.order.place_of(last));
         let next = last.filter(|_| traces.next().is_some());
+        let stop = next.filter(|_| page.len() < request.limit);
+        let rest = stop.map(|next| MissingPart {
+            to: UnixNanos(next.rank + 1),
+            ..receipt().missing.remove(0)
+        });
         self.searches.lock().push(request);
         SearchAnswer {
             traces: page,
             next,
             receipt: Receipt {
-                missing: Vec::new(),
+                missing: Vec::from_iter(rest),
                 inspected_spans: 1,
                 ..receipt()
             },

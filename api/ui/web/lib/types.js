@@ -192,6 +192,7 @@
  * @typedef {object} SearchAnswer
  * @property {FoundTrace[]} traces
  * @property {string | null} nextCursor
+ * @property {string} [restBefore] the next pages cover the traces that start before this time
  * @property {Receipt} receipt
  * @property {string[]} [hints] reasons for a small result
  * @property {{ hint: string, query: string }[]} [suggestions] the queries that hints propose

@@ -4,7 +4,7 @@ import { whatChanged } from "../explain/link.js";
 import { address } from "../lib/address.js";
 import { ask, isAbort, message, pause } from "../lib/api.js";
 import { byId, element, fill } from "../lib/dom.js";
-import { dayOf, sentence } from "../lib/format.js";
+import { dayOf, sentence, timeOfDay, ZONE } from "../lib/format.js";
 import { isLinked } from "../lib/linked.js";
 import { fromArchives, missing } from "../lib/receipt.js";
 import { drawCauses } from "./causes.js";
@@ -13,6 +13,7 @@ import { HeatMap } from "./heatmap.js";
 import { drawHints } from "./hints.js";
 import { items } from "./list.js";
 import { follow, untilVisible } from "./live.js";
+import { searchToLimit } from "./paging.js";
 import { drawStart, hideStart } from "./start.js";
 
 /** @typedef {import("../lib/types.js").SearchAnswer} SearchAnswer */
@@ -153,7 +154,13 @@ export class Traces {
     const restored = cursor ? 0 : Math.min(history.state?.shown ?? 0, MAX_RESTORED);
     query.set("limit", String(Math.max(PAGE_TRACES, restored)));
     if (cursor) query.set("cursor", cursor);
-    return ask(address("/v1/traces/search", query), { signal });
+    return searchToLimit(query, signal, (found, rest) => {
+      if (!cursor && found.traces.length > 0) this.show(found, selected);
+      else if (!cursor) fill(byId("list"));
+      byId("more").hidden = true;
+      const time = `${dayOf(rest)} ${timeOfDay(rest).slice(0, 8)} ${ZONE}`;
+      fill(byId("receipt"), `Searching… back to ${time} so far.`);
+    });
   }
 
   /**

@@ -2,6 +2,7 @@
 
 mod flow;
 mod found;
+mod paging;
 mod series;
 mod services;
 mod typed;
@@ -65,7 +66,8 @@ async fn show_search(
     parameters: &SearchParameters,
     options: &SearchOptions,
 ) -> anyhow::Result<()> {
-    let found = client.search_with(parameters, options).await;
+    let ask = async |page: SearchParameters| client.search_with(&page, options).await;
+    let found = paging::search_to_limit(parameters, ask).await;
     let found = found.map_err(|error| with_place(error, "", options))?;
     if args.client.json {
         return print_json(&found);

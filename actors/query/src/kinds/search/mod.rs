@@ -234,7 +234,18 @@ impl Coordinator {
                 )
             }),
         );
+        // The gaps that the next page covers must not hide those of this one.
+        let rest = progress
+            .next
+            .filter(|_| request.order == SearchOrder::Newest);
+        let rest_before = rest.map(|next| unread_times(&request, Some(next)).1);
+        let later = Vec::from_iter(
+            receipt
+                .missing
+                .extract_if(.., |part| Some(part.to) <= rest_before),
+        );
         continued.conclude(&mut receipt);
+        receipt.missing.extend(later);
         whole.replace_parts(&mut progress.found, request.order, (first, progress.next));
         Ok(SearchAnswer {
             traces: progress.found,
@@ -292,14 +303,14 @@ impl Progress {
             .extend(page.traces.iter().map(|found| found.trace_id));
         let is_full = page.traces.len() >= limit;
         self.found.extend(page.traces);
-        self.next = None;
+        let had_moved = self.next.take().is_some();
         let Reached::Until(reached) = page.reached else {
             return false;
         };
         let has_moved = reached != self.cursor;
         self.cursor = reached;
-        // If the page is not full, the next one continues at the cursor, provided that it has moved.
-        self.next = reached.filter(|_| has_moved || is_full);
+        // If the page is not full, the next one continues at the cursor, provided that some round has moved it.
+        self.next = reached.filter(|_| had_moved || has_moved || is_full);
         !is_full && !is_stopped && has_moved
     }
 
@@ -365,6 +376,16 @@ mod tests {
         let mut progress = Progress::default();
         let reached = Reached::Until(Some(cursor(9)));
         assert!(!add(&mut progress, reply(&[9], reached, false)));
+        assert_eq!(progress.next, Some(cursor(9)));
+    }
+
+    /// A last round without progress took the cursor away, so the search could not be continued.
+    #[test]
+    fn the_progress_of_an_earlier_round_is_kept() {
+        let mut progress = Progress::default();
+        let reached = Reached::Until(Some(cursor(9)));
+        assert!(add(&mut progress, reply(&[9], reached, true)));
+        assert!(!add(&mut progress, reply(&[], reached, false)));
         assert_eq!(progress.next, Some(cursor(9)));
     }
 

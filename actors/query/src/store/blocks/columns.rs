@@ -4,6 +4,9 @@
 //! That is too many for a common value. One long trace makes a page look newer than its other traces are, so a scan reads
 //! all pages of as many seconds, and the summary of each match. So at the first page with many matches the index takes
 //! over for some rounds: it names the first traces in the order, and `sift` reads only their pages.
+//!
+//! A search with a cursor skips the pages whose spans all start after it. A trace that starts earlier can have spans in
+//! them only if it lasts that long, and the index names such traces.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +20,9 @@ use tokio::time::Instant;
 use super::pages::PageWalk;
 use super::summaries::{Scanned, judge_summary};
 use crate::coverage::Gap;
-use crate::limits::{COMMON_PAGE_TRACES, INDEX_LED_ROUNDS, MAX_STORED_CANDIDATES};
+use crate::limits::{
+    COMMON_PAGE_TRACES, INDEX_LED_ROUNDS, MAX_STORED_CANDIDATES, SCAN_TIME_PERCENT,
+};
 use crate::store::Store;
 use crate::store::candidates::planned::PlannedSearch;
 use crate::store::candidates::{Batch, Candidate};
@@ -30,14 +35,14 @@ pub(crate) enum StoredRound {
     Ready,
     /// The index names them without knowing the condition on spans, so most of them do not meet it.
     Unsifted,
-    /// The time ended before the columns were scanned.
+    /// The time ended before the columns were scanned, and the search has come as far as the scan.
     OutOfTime,
 }
 
 /// A running scan.
 ///
 /// Invariant: every matching trace that is not in `candidates` yet starts at or before the latest start in the next
-/// page, since a trace starts no later than its spans.
+/// page, since a trace starts no later than its spans, or lasts until [`PageWalk::unread_from`].
 pub(crate) struct ColumnScan {
     pub(crate) pages: PageWalk,
     /// The last summary that each block had when the scan began. Traces of later ones may be missing.
@@ -53,6 +58,8 @@ pub(crate) struct ColumnScan {
     cut: Option<Cursor>,
     /// The time has ended a scan for the slowest traces, so its candidates are only those of the newer pages.
     is_abandoned: bool,
+    /// No further page is read.
+    is_out_of_time: bool,
 }
 
 impl ColumnScan {
@@ -69,7 +76,9 @@ impl ColumnScan {
                 store,
                 request.plan.span().cloned().unwrap_or_default(),
                 blocks,
-            ),
+            )
+            .up_to(store, request.latest_start()),
+            is_out_of_time: false,
             cut: None,
             is_abandoned: false,
             seen: BTreeSet::new(),
@@ -80,13 +89,14 @@ impl ColumnScan {
         }
     }
 
-    /// Scans until more than `limit` candidates are ready, the index takes over, or the time ends.
+    /// Scans until more than `limit` candidates are ready, the index takes over, or the time ends. It goes no
+    /// further than `round_end`, at which another source ends the round.
     pub(crate) fn advance(
         &mut self,
         store: &Store,
         request: &PlannedSearch,
         (cursor, limit): (Option<Cursor>, usize),
-        deadline: Instant,
+        round_end: Option<Cursor>,
     ) -> Result<StoredRound, PortError> {
         if let Some(left @ 1..) = &mut self.index_rounds {
             *left -= 1;
@@ -98,8 +108,11 @@ impl ColumnScan {
         }
         let deferred = std::mem::take(&mut self.deferred);
         self.add(store, request, deferred)?;
-        let mut in_time = true;
-        while in_time && self.ready(cursor) <= limit && self.bound().is_some() {
+        let is_needed = |bound| round_end.is_none_or(|end| bound <= end);
+        while !self.is_out_of_time
+            && self.ready(cursor) <= limit
+            && self.bound().is_some_and(is_needed)
+        {
             let found = self.pages.next(store);
             if found.len() >= COMMON_PAGE_TRACES
                 && self.pages.is_within_block()
@@ -110,7 +123,7 @@ impl ColumnScan {
             }
             self.add(store, request, found)?;
             self.keep_first(cursor);
-            in_time = Instant::now() < deadline;
+            self.is_out_of_time = Instant::now() >= store.after_percent(SCAN_TIME_PERCENT);
         }
         // Any unread page may have the slowest trace, so waiting for all would leave the search without a result.
         if self.bound() == Some(Cursor::FIRST) {
@@ -118,10 +131,15 @@ impl ColumnScan {
             self.is_abandoned = true;
             store.note(Gap::Time);
         }
-        Ok(if in_time || self.bound().is_none() {
-            StoredRound::Ready
-        } else {
-            StoredRound::OutOfTime
+        Ok(match self.bound().filter(|_| self.is_out_of_time) {
+            // So many pages have spans on both sides of the cursor that the next call would end here again. The index is
+            // slower, but moves the cursor with each trace.
+            Some(bound) if bound.rank >= request.latest_start().0 => {
+                self.index_rounds = Some(u32::MAX);
+                StoredRound::Unsifted
+            }
+            Some(bound) if !bound.is_after(cursor) => StoredRound::OutOfTime,
+            _ => StoredRound::Ready,
         })
     }
 

@@ -38,6 +38,8 @@ pub(crate) struct Wanted<'a> {
     pub(crate) scanned: &'a Scanned,
     /// That scan may miss the traces that last until this time.
     pub(crate) unread_from: Option<UnixNanos>,
+    /// The first bucket that may have the newest summary of such a trace.
+    pub(crate) first_unread: Bucket,
     /// The first bucket that may have a trace which starts before the range and lasts into it. `None` if such traces are
     /// not wanted, or not in this round.
     pub(crate) overlapping_since: Option<Bucket>,
@@ -216,7 +218,9 @@ impl Wanted<'_> {
             } else {
                 [
                     before_range.as_ref().filter(|_| self.may_overlap(block)),
-                    beyond_scan.as_ref().filter(|_| is_in_range),
+                    beyond_scan
+                        .as_ref()
+                        .filter(|_| is_in_range && block.bucket >= self.first_unread),
                 ]
             };
             lookups.extend(

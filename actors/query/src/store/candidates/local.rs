@@ -18,9 +18,7 @@ use tokio::time::Instant;
 use super::planned::PlannedSearch;
 use super::{Batch, Candidate, Origin};
 use crate::coverage::{Fault, Gap};
-use crate::limits::{
-    MAX_SHARD_CANDIDATES, MAX_STORED_CANDIDATES, SCAN_TIME_PERCENT, SIFTED_TOGETHER, STEP_TRACES,
-};
+use crate::limits::{MAX_SHARD_CANDIDATES, MAX_STORED_CANDIDATES, SIFTED_TOGETHER, STEP_TRACES};
 use crate::store::Store;
 use crate::store::blocks::columns::{ColumnScan, StoredRound, candidates_among};
 use crate::store::blocks::sift::sift;
@@ -40,6 +38,10 @@ const ROUND_GROWTH: usize = 4;
 
 /// Percent of a search's time after which no more verdicts of dropped traces are read.
 const WALK_TIME_PERCENT: u32 = 40;
+
+/// Percent of a search's time after which no more candidates are ruled out by their frames or pages. The scan of columns
+/// ends earlier, because the cursor moves only as far as all sources have come.
+const SIFT_TIME_PERCENT: u32 = 90;
 
 /// A running search.
 pub(crate) struct LocalCandidates {
@@ -160,7 +162,7 @@ impl LocalCandidates {
     ) -> Result<Round, PortError> {
         let (request, deadline) = (
             Arc::clone(&self.request),
-            store.after_percent(SCAN_TIME_PERCENT),
+            store.after_percent(SIFT_TIME_PERCENT),
         );
         let (mut batches, mut unplaced, mut outdated, mut view) =
             (Vec::new(), Vec::new(), Vec::new(), DroppedView::default());
@@ -271,12 +273,8 @@ impl LocalCandidates {
             .take()
             .unwrap_or_else(|| ColumnScan::new(store, &request, &self.unindexed(store, &blocks)));
         let next = (cursor, request.limit + ROUND_SPARE);
-        let round = columns.advance(
-            store,
-            &request,
-            next,
-            store.after_percent(SCAN_TIME_PERCENT),
-        )?;
+        let round_end = batches.iter().filter_map(|batch| batch.bound).min();
+        let round = columns.advance(store, &request, next, round_end)?;
         let found = (round != StoredRound::Unsifted).then(|| columns.batch(next));
         // This round cannot reach traces that start before the range while the scan has more within it.
         let bound = found.as_ref().and_then(|found| found.bound);
@@ -293,13 +291,16 @@ impl LocalCandidates {
                 &Scanned::new()
             },
             unread_from: columns.pages.unread_from,
+            first_unread: columns.pages.first_unread,
             overlapping_since: (request.plan.overlaps && reaches_start)
                 .then(|| store.first_bucket(first_arrival)),
         };
         batches.extend(by_summaries(store, &wanted)?.into_iter().chain(found));
+        // Most of the traces that last into skipped pages do not match either.
+        let is_unsifted = round == StoredRound::Unsifted || wanted.unread_from.is_some();
         self.columns = Some(columns);
         // In the order of durations, each round reads all durations of the range.
-        if round == StoredRound::Unsifted || request.order == SearchOrder::Slowest {
+        if is_unsifted || request.order == SearchOrder::Slowest {
             self.stored_candidates = (limit * ROUND_GROWTH).min(MAX_STORED_CANDIDATES);
         }
         Ok(round)
@@ -350,7 +351,7 @@ impl LocalCandidates {
             let Some(candidate) = round.sifted.next() else {
                 let mut next = Vec::from_iter(round.later.by_ref().take(SIFTED_TOGETHER));
                 if round.stored == StoredRound::Unsifted
-                    && Instant::now() < store.after_percent(SCAN_TIME_PERCENT)
+                    && Instant::now() < store.after_percent(SIFT_TIME_PERCENT)
                 {
                     sift(store, &self.request, &mut next);
                 }

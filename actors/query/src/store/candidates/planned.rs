@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use spandrel_model::evaluate::TraceQuery;
+use spandrel_model::ids::UnixNanos;
 use spandrel_model::search::{Cursor, SearchRequest};
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::summary::TraceSummary;
@@ -40,6 +41,13 @@ impl PlannedSearch {
     pub(crate) fn place(&self, summary: &TraceSummary) -> Cursor {
         self.order
             .place(summary.trace_id, summary.start, summary.duration_nanos())
+    }
+
+    /// The latest start of a result, by the range and by the cursor.
+    pub(crate) fn latest_start(&self) -> UnixNanos {
+        self.order
+            .latest_start(self.cursor)
+            .min(self.filter.to.minus(1))
     }
 
     /// The query for whole traces, which many searches never need.

@@ -55,6 +55,9 @@ pub(super) async fn export(
             output.show(&format!("back to {}", format_second(start)));
         }
         drop(fetches);
+        if let Some(rest) = page.rest_before {
+            output.show(&format!("back to {}", format_second(rest.0)));
+        }
         if page.next_cursor.is_none() {
             if args.include_dropped {
                 output.line.clear();

@@ -1,0 +1,239 @@
+//! A search that runs out of time is continued by its cursor. Each call used to read the newest pages again, so that it
+//! never came further than the first one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use opentelemetry_proto::tonic::trace::v1::Span;
+use parking_lot::Mutex;
+use spandrel_model::ids::TraceId;
+use spandrel_model::tenancy::{Author, Consent};
+use spandrel_runtime::Clock;
+use spandrel_test_spans::{of_service, text};
+use tokio::time::Instant;
+
+use super::cluster::support::cold::{move_now, turn_on};
+use super::cluster::support::members::{Cluster, stop_all};
+use super::cluster::support::{HOUR, Sent, TestNode, pass, span};
+use super::cluster::{id, tenant};
+use super::cold::{next_hour, send, settle};
+use super::traceql::search_for;
+
+const TIMEOUT_MS: u64 = 100;
+/// The first step of a search takes so long that its scan has time for one page.
+const STALL: Duration = Duration::from_millis(78);
+const PAGES: u8 = 16;
+const PAGE_TRACES: u8 = 12;
+
+/// Nodes without replicas, whose blocking work can be stalled.
+struct SlowNodes {
+    nodes: Vec<TestNode>,
+    stalled_until: Arc<Mutex<Instant>>,
+    _cluster: Cluster,
+}
+
+/// The sum of all calls of a search.
+#[derive(Debug, Default)]
+struct Searched {
+    ids: Vec<TraceId>,
+    calls: u8,
+    spans: u64,
+}
+
+impl SlowNodes {
+    async fn start(count: u64) -> Self {
+        let (mut cluster, mut nodes) = (Cluster::new(), Vec::new());
+        let stalled_until = Arc::new(Mutex::new(Instant::now()));
+        cluster.replication = 1;
+        for number in 1..=count {
+            let until = Arc::clone(&stalled_until);
+            let takes = move || until.lock().saturating_duration_since(Instant::now());
+            cluster.disk_times.insert(number, Arc::new(takes));
+            let node = match number {
+                1 => cluster.found().await,
+                _ => cluster.join(number).await,
+            };
+            nodes.push(cluster.test_node(node));
+        }
+        pass(120).await;
+        let state = nodes[0].node.cluster();
+        assert!(state.shard_map.iter().any(|shard| shard.primary.0 == count));
+        Self {
+            nodes,
+            stalled_until,
+            _cluster: cluster,
+        }
+    }
+
+    /// Stores a page on each node, with these spans besides. The first trace of the page has a zebra.
+    async fn store(&self, page: u8, further: Option<Sent>) {
+        let first = first_of(page);
+        let others = (first + 1..first + PAGE_TRACES).map(|trace| span(trace, 1, 0));
+        let spans = others.chain([zebra(span(first, 1, 0))]).chain(further);
+        self.nodes[0].send(&tenant(), &Vec::from_iter(spans)).await;
+        settle(&Vec::from_iter(&self.nodes)).await;
+    }
+
+    /// Follows the cursors. Each call must move on, and lack only what comes after its cursor.
+    async fn search(&self, word: &str) -> Searched {
+        let mut request = search_for(&format!(r#"{{ span.shop.note =~ ".*{word}.*" }}"#), 100);
+        request.timeout_ms = TIMEOUT_MS;
+        let mut searched = Searched::default();
+        loop {
+            *self.stalled_until.lock() = Instant::now() + STALL;
+            let node = &self.nodes[usize::from(searched.calls) % self.nodes.len()];
+            let answer = node.node.query().search(request.clone()).await.unwrap();
+            searched
+                .ids
+                .extend(answer.traces.iter().map(|one| one.trace_id));
+            searched.calls += 1;
+            searched.spans += answer.receipt.inspected_spans;
+            let rest_before = answer.next.map(|next| next.rank + 1);
+            for part in &answer.receipt.missing {
+                assert!(Some(part.to.0) <= rest_before, "{answer:?} {searched:?}");
+            }
+            if answer.next.is_none() {
+                searched.ids.sort_unstable();
+                return searched;
+            }
+            assert!(answer.next > request.cursor);
+            request.cursor = answer.next;
+        }
+    }
+
+    async fn stop(self) {
+        stop_all(self.nodes.into_iter().map(|node| node.node)).await;
+    }
+}
+
+fn first_of(page: u8) -> u8 {
+    page * PAGE_TRACES + 1
+}
+
+fn zebra(span: Sent) -> Sent {
+    Sent {
+        note: "a zebra",
+        ..span
+    }
+}
+
+/// Two pages are in archives, two in an earlier block, and one trace is live. Some traces match only by a late span.
+async fn check_all_tiers(nodes: u64) {
+    let slow = SlowNodes::start(nodes).await;
+    turn_on(&slow.nodes[0].node).await;
+    let mut expected = vec![id(255)];
+    for page in 0..PAGES {
+        let late = [5, 7, 11, 15]
+            .contains(&page)
+            .then(|| first_of(page - 4) + 1);
+        slow.store(page, late.map(|trace| zebra(span(trace, 2, 1))))
+            .await;
+        expected.extend(late.into_iter().chain([first_of(page)]).map(id));
+        if page == 1 {
+            move_now(&slow.nodes[0].node).await;
+        }
+        if page == 1 || page == 3 {
+            next_hour(&slow.nodes[0]).await;
+        }
+    }
+    let live = Sent {
+        before_ms: 100_000,
+        ..zebra(span(255, 1, 0))
+    };
+    slow.nodes[0].send(&tenant(), &[live]).await;
+    expected.sort_unstable();
+
+    for (word, ids) in [("zebra", expected), ("okapi", Vec::new())] {
+        let searched = slow.search(word).await;
+        assert_eq!(searched.ids, ids);
+        assert!(searched.calls >= PAGES - 4, "{searched:?}");
+        assert!(
+            searched.spans < 2 * u64::from(PAGES * PAGE_TRACES),
+            "{searched:?}"
+        );
+    }
+    slow.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_node_goes_on_where_it_stopped() {
+    check_all_tiers(1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn three_nodes_go_on_where_they_stopped() {
+    check_all_tiers(3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_ends_although_a_wrong_clock_lets_it_skip_no_page() {
+    let slow = SlowNodes::start(1).await;
+    for page in 0..4 {
+        let behind = Sent {
+            before_ms: 600_000,
+            ..span(200 + page, 1, 0)
+        };
+        slow.store(page, Some(behind)).await;
+    }
+    let searched = slow.search("zebra").await;
+    assert_eq!(searched.ids, Vec::from_iter((0..4).map(first_of).map(id)));
+    assert!(searched.calls > 1);
+    slow.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn traces_that_last_into_skipped_pages_do_not_hold_the_cursor_back() {
+    let slow = SlowNodes::start(1).await;
+    let node = &slow.nodes[0];
+    slow.store(0, None).await;
+    // They are more than a round takes from the index, and only the last one matches.
+    for (number, parent) in [(1, 0), (2, 1)] {
+        let mut spans = Vec::from_iter((20..255).map(|trace| span(trace, number, parent)));
+        spans.extend((number == 2).then(|| zebra(span(254, 3, 1))));
+        node.send(&tenant(), &spans).await;
+        settle(&[node]).await;
+    }
+    let searched = slow.search("zebra").await;
+    assert_eq!((searched.ids, searched.calls), (vec![id(1), id(254)], 3));
+    slow.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_span_from_the_far_future_is_found_at_the_time_of_its_arrival() {
+    let slow = SlowNodes::start(1).await;
+    let node = &slow.nodes[0];
+    let ahead = Span {
+        trace_id: id(200).0.to_vec(),
+        span_id: vec![1; 8],
+        start_time_unix_nano: node.clock.now().plus(100 * HOUR).0,
+        attributes: vec![text("shop.note", "a zebra")],
+        ..Span::default()
+    };
+    send(node, &tenant(), vec![of_service("shop", [ahead])]).await;
+    settle(&[node]).await;
+    slow.store(0, None).await;
+    assert_eq!(slow.search("zebra").await.ids, [id(1), id(200)]);
+    slow.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_goes_on_beyond_the_bound_for_archives() {
+    let slow = SlowNodes::start(1).await;
+    let node = &slow.nodes[0];
+    turn_on(&node.node).await;
+    // Each archive takes two requests.
+    for trace in 1..=60 {
+        node.send(&tenant(), &[zebra(span(trace, 1, 0))]).await;
+        settle(&[node]).await;
+        next_hour(node).await;
+    }
+    move_now(&node.node).await;
+    let limit = [("cold_requests".to_owned(), "100".to_owned())];
+    let (tenants, author, tenant) = (node.node.tenants(), Author::default(), tenant());
+    let set = tenants.set_limits(&author, &tenant, &limit, &[], Consent::Change);
+    set.await.unwrap();
+    let searched = slow.search("zebra").await;
+    assert_eq!(searched.ids, Vec::from_iter((1..=60).map(id)));
+    assert_eq!(searched.calls, 2);
+    slow.stop().await;
+}

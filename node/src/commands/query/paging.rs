@@ -1,0 +1,160 @@
+//! Continues a search that has stopped early, and joins its pages into one answer.
+
+use std::fmt::Display;
+
+use spandrel_api::client::SearchParameters;
+use spandrel_api::dto::{ColdReads, SearchResponse};
+use spandrel_api::time::format_second;
+use spandrel_model::amount::counted;
+
+use crate::output::warn;
+use crate::progress::ProgressLine;
+
+/// Asks for pages until the limit or the end of the range is reached. If a later request fails, it returns what it has,
+/// with the cursor.
+pub(super) async fn search_to_limit<Error: Display>(
+    first: &SearchParameters,
+    ask: impl AsyncFn(SearchParameters) -> Result<SearchResponse, Error>,
+) -> Result<SearchResponse, Error> {
+    let (mut search, mut line) = (first.clone(), ProgressLine::new());
+    let mut found = ask(search.clone()).await?;
+    while let Some(rest) = found.rest_before
+        && found.next_cursor != search.cursor
+    {
+        let count = u32::try_from(found.traces.len()).unwrap_or(u32::MAX);
+        let room = first.limit.unwrap_or_default().saturating_sub(count);
+        if room == 0 {
+            leave_to_next_page(&mut found);
+            break;
+        }
+        let traces = counted(count, "trace", "traces");
+        line.show(&format!(
+            "{traces}, searched back to {}",
+            format_second(rest.0)
+        ));
+        (search.limit, search.cursor) = (Some(room), found.next_cursor.clone());
+        match ask(search.clone()).await {
+            Ok(page) => append(&mut found, page),
+            Err(error) => {
+                line.clear();
+                warn(&[format!("the search could not be continued: {error}")]);
+                break;
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Removes the missing parts that the next page covers.
+fn leave_to_next_page(found: &mut SearchResponse) {
+    let receipt = &mut found.receipt;
+    // A receipt can be incomplete without naming a part.
+    if !receipt.missing.is_empty() {
+        receipt
+            .missing
+            .retain(|part| Some(part.to) > found.rest_before);
+        receipt.complete = receipt.missing.is_empty();
+    }
+}
+
+fn append(found: &mut SearchResponse, mut page: SearchResponse) {
+    leave_to_next_page(found);
+    // The reasons for an empty result no longer hold.
+    if found.traces.is_empty() && !page.traces.is_empty() {
+        (found.hints, found.suggestions) = Default::default();
+    }
+    add_new(&mut found.hints, page.hints);
+    // A trace that gains an earlier span moves to a later page.
+    page.traces
+        .retain(|new| found.traces.iter().all(|old| old.trace_id != new.trace_id));
+    found.traces.extend(page.traces);
+    (found.next_cursor, found.rest_before) = (page.next_cursor, page.rest_before);
+
+    let (sum, added) = (&mut found.receipt, page.receipt);
+    add_new(&mut sum.missing, added.missing);
+    sum.complete &= added.complete;
+    sum.store_unchecked |= added.store_unchecked;
+    sum.may_lack_drops |= added.may_lack_drops;
+    sum.inspected_spans = sum.inspected_spans.saturating_add(added.inspected_spans);
+    sum.inspected_bytes = sum.inspected_bytes.saturating_add(added.inspected_bytes);
+    sum.cold = sum
+        .cold
+        .into_iter()
+        .chain(added.cold)
+        .reduce(|a, b| ColdReads {
+            archives: a.archives.saturating_add(b.archives),
+            requests: a.requests.saturating_add(b.requests),
+            bytes: a.bytes.saturating_add(b.bytes),
+        });
+}
+
+fn add_new<T: PartialEq>(known: &mut Vec<T>, mut added: Vec<T>) {
+    added.retain(|one| !known.contains(one));
+    known.extend(added);
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// A page of the times 0 to 99 with a trace for each letter. `rest` is its cursor too, and its gaps end at `gaps`.
+    fn page(ids: &str, rest: Option<&str>, gaps: &[&str]) -> SearchResponse {
+        let trace = |id| {
+            json!({
+                "traceId": id, "rootService": "", "rootOperation": "", "startTime": "0", "durationMs": 1.0,
+                "status": "ok", "spanCount": 1, "errorCount": 0, "services": [], "state": "kept", "matchedSpans": [],
+            })
+        };
+        let part = |to| json!({"node": "1", "shards": [], "from": "0", "to": to, "reason": ""});
+        let page = json!({
+            "traces": Vec::from_iter(ids.chars().map(trace)), "nextCursor": rest, "restBefore": rest,
+            "receipt": {
+                "complete": gaps.is_empty(), "missing": Vec::from_iter(gaps.iter().map(part)),
+                "from": "0", "to": "99", "indexWatermark": "0", "inspectedSpans": "0", "inspectedBytes": "0",
+            },
+        });
+        serde_json::from_value(page).unwrap()
+    }
+
+    /// Searches for three traces. The request after the last page fails.
+    async fn joined(pages: &[SearchResponse]) -> SearchResponse {
+        let ask = async |search: SearchParameters| {
+            let is_before = |page: &SearchResponse| {
+                search.cursor.is_some() && page.next_cursor == search.cursor
+            };
+            let at = pages.iter().position(is_before).map_or(0, |at| at + 1);
+            let mut page = pages.get(at).cloned().ok_or("busy")?;
+            page.traces.truncate(search.limit.unwrap() as usize);
+            Ok::<_, &str>(page)
+        };
+        let first = SearchParameters {
+            limit: Some(3),
+            ..SearchParameters::default()
+        };
+        search_to_limit(&first, ask).await.unwrap()
+    }
+
+    fn stopped(ids: &str, rest: &str) -> SearchResponse {
+        page(ids, Some(rest), &[rest])
+    }
+
+    #[tokio::test]
+    async fn a_search_goes_on_to_its_end_or_its_limit_and_is_complete() {
+        let pages = [stopped("a", "70"), stopped("", "40"), page("ab", None, &[])];
+        assert_eq!(joined(&pages).await, page("ab", None, &[]));
+        let pages = [stopped("ab", "70"), stopped("cd", "40")];
+        assert_eq!(joined(&pages).await, page("abc", Some("40"), &[]));
+    }
+
+    #[tokio::test]
+    async fn gaps_that_no_later_page_has_covered_remain() {
+        let pages = [page("a", Some("70"), &["70", "71"]), page("b", None, &[])];
+        assert_eq!(joined(&pages).await, page("ab", None, &["71"]));
+        let pages = [stopped("a", "70"), stopped("b", "40")];
+        assert_eq!(joined(&pages).await, stopped("ab", "40"));
+        let pages = [stopped("a", "70"), stopped("", "70")];
+        assert_eq!(joined(&pages).await, stopped("a", "70"));
+    }
+}
