@@ -77,6 +77,8 @@ tenants: {shop: {tier: gold, queries: 8}, team: {}}";
         "retention 7d cluster",
         "stored_bytes unlimited built-in",
         "kept_bytes_per_day unlimited built-in",
+        "cold_requests 20,000 built-in",
+        "cold_bytes 512MiB built-in",
     ];
     assert_eq!(shown.collect::<Vec<_>>(), expected);
     assert_eq!(view.losses.len(), 1);

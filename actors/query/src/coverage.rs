@@ -9,7 +9,7 @@ use spandrel_model::ids::{NodeId, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::{MissingPart, Receipt};
 use spandrel_model::shard_set::ShardSet;
 
-use crate::limits::{MAX_COLD_BYTES, MAX_COLD_REQUESTS, MAX_LISTED_COLD_BYTES, MAX_SERIES_BLOCKS};
+use crate::limits::{MAX_LISTED_COLD_BYTES, MAX_SERIES_BLOCKS};
 
 /// The starts of some spans or traces.
 pub(crate) type Starts = RangeInclusive<UnixNanos>;
@@ -74,8 +74,10 @@ pub(crate) enum Gap {
         "hours moved to the cold tier during the query, so some of their spans may be missing or count twice: repeat the query"
     )]
     Moved,
-    #[error("not inspected: a query reads at most {} MiB of archives, with {MAX_COLD_REQUESTS} requests; \
-         narrow its range, or lift the bound for these hours with `spandrel cold restore`", MAX_COLD_BYTES >> 20)]
+    #[error(
+        "not inspected: the query has reached its tenant's limit `cold_bytes` or `cold_requests`; \
+         narrow its range, or lift the bound for these hours with `spandrel cold restore`"
+    )]
     ArchiveBound,
     #[error("not inspected: a list reads at most {} MiB of pages in archives; narrow its range", MAX_LISTED_COLD_BYTES >> 20)]
     ListedBytes,

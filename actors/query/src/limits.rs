@@ -186,10 +186,6 @@ pub const SCAN_TIME_PERCENT: u32 = 75;
 pub const COUNT_ATTEMPTS: u32 = 3;
 /// Most blocks that a query for series reads on one node: it keeps their files open, and a node opens 256 otherwise.
 pub const MAX_SERIES_BLOCKS: usize = 256;
-/// Requests to the cold store that one query sends: a few seconds, and a tenth of a cent at the prices of S3.
-pub const MAX_COLD_REQUESTS: u64 = 2_000;
-/// Bytes that one query reads from the cold store: about five million spans.
-pub const MAX_COLD_BYTES: u64 = 512 << 20;
 /// Requests that one query runs at once: as many as a node does.
 pub const COLD_REQUESTS_AT_ONCE: usize = spandrel_runtime::limits::STORE_QUERY_REQUESTS;
 /// Failed requests after which a query sends no more. Each may take seconds, and the store is probably absent.
@@ -201,12 +197,16 @@ pub const COLD_CATCH_UP_MS: u64 = 2_000;
 pub const COLD_BESIDE_HOT_MS: u64 = 1_000;
 /// Most bytes of the pages or summaries that share a request. A scan then meets the bound of bytes before that of requests.
 pub const MAX_JOINED_BYTES: u64 = spandrel_runtime::limits::MAX_CACHED_REQUEST_BYTES;
+/// Requests that the columns of a page usually take: its directory, the fixed columns, an attribute, and the contexts.
+pub const REQUESTS_FOR_COLUMNS: u64 = 4;
 /// Hours whose archives a search lists at a time: a week, about a millisecond.
 pub const LISTED_BUCKETS: u32 = 168;
 /// Archives whose value runs a search asks in its first step. Each further step takes four times as many.
 pub const FIRST_OPENED_ARCHIVES: usize = 4;
-/// Most archives of such a step. Their heads and groups are in memory together.
-pub const MAX_OPENED_ARCHIVES: usize = 64;
+/// Most archives that a query opens together. Each takes a small request.
+pub const MAX_OPENED_ARCHIVES: usize = spandrel_runtime::limits::SMALL_QUERY_REQUESTS;
+/// Their heads take at most the node's credit divided by this, unless one alone is larger: a tenant runs 16 queries.
+pub const OPENED_HEADS_CREDIT_SHARE: u64 = 16;
 /// Most parts whose summaries a search judges in one step: 30,000 traces or so.
 pub const MAX_SCANNED_PARTS: usize = 64;
 /// Credit in bytes for each archive, part or candidate that a search has yet to read.

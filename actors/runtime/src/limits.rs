@@ -141,6 +141,12 @@ pub const STORE_USUAL_OBJECT_BYTES: u64 = 16 << 20;
 pub const STORE_LIST_MS: u64 = 120_000;
 /// Requests to the cold store that the queries of a node run at once.
 pub const STORE_QUERY_REQUESTS: usize = 16;
+/// Small requests that run in the place of one of these. They mostly wait for the store's first byte.
+pub const SMALL_REQUESTS_PER_REQUEST: u32 = 8;
+/// Small requests that the queries of a node run at once.
+pub const SMALL_QUERY_REQUESTS: usize = STORE_QUERY_REQUESTS * SMALL_REQUESTS_PER_REQUEST as usize;
+/// Most bytes of a small request: an eighth of a request of a scan.
+pub const SMALL_REQUEST_BYTES: u64 = 128 << 10;
 /// Objects that queries could not read, and that wait for a check: one query makes at most so many requests.
 pub const MAX_SUSPECT_OBJECTS: usize = 2_000;
 /// Bytes of a node's cache of what it has read from the cold store: the pages of some dozen traces that people look at.

@@ -40,9 +40,11 @@ const SETTLED_S: u64 = 30;
 /// A store that counts and delays the reads of ranges, which are all that queries send.
 #[derive(Clone, Default)]
 pub(super) struct Watched {
-    store: Arc<MemoryStore>,
+    pub(super) store: Arc<MemoryStore>,
     reads: Arc<AtomicU64>,
-    delay_ms: Arc<AtomicU64>,
+    pub(super) delay_ms: Arc<AtomicU64>,
+    running: Arc<AtomicU64>,
+    pub(super) most_at_once: Arc<AtomicU64>,
 }
 
 impl Watched {
@@ -70,7 +72,10 @@ impl ColdStore for Watched {
 
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         self.reads.fetch_add(1, Relaxed);
+        let running = self.running.fetch_add(1, Relaxed) + 1;
+        self.most_at_once.fetch_max(running, Relaxed);
         tokio::time::sleep(Duration::from_millis(self.delay_ms.load(Relaxed))).await;
+        self.running.fetch_sub(1, Relaxed);
         self.store.get_range(name, range).await
     }
 
@@ -222,7 +227,7 @@ async fn keep_and_move(node: &TestNode, traces: Range<u8>) {
     move_now(&node.node).await;
 }
 
-async fn keep(node: &TestNode, traces: Range<u8>) {
+pub(super) async fn keep(node: &TestNode, traces: Range<u8>) {
     let spans = traces.flat_map(|trace| {
         let note = if trace == 1 { "order-70001" } else { "plain" };
         [

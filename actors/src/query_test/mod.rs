@@ -3,6 +3,7 @@
 mod agreement;
 mod cluster;
 mod cold;
+mod cold_columns;
 mod copied_meanwhile;
 mod cost;
 mod drops;
@@ -10,6 +11,8 @@ mod generated;
 mod indexed_keys;
 mod large_trace;
 mod lists;
+mod many_archives;
+mod out_of_time;
 mod predicates;
 mod queries;
 mod released_blocks;

@@ -1,5 +1,6 @@
 //! Time series over both tiers: each span counts once, wherever its hour is, or the receipt names the hour.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,13 +12,12 @@ use spandrel_model::ids::{Bucket, NodeId};
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::series::{SeriesAnswer, SeriesRequest, Steps};
 use spandrel_model::settings::Restore;
-use spandrel_model::tenancy::Author;
-use spandrel_query::limits::MAX_COLD_REQUESTS;
+use spandrel_model::tenancy::{Author, Limit};
 use spandrel_runtime::wire::query_answer::Answer;
 use spandrel_runtime::wire::query_request::Question;
 use spandrel_runtime::wire::{self, QueryAnswer, QueryRequest, SeriesQuestion};
 use spandrel_runtime::{Clock, MemoryStore};
-use spandrel_storage::archive::shards_to_read;
+use spandrel_storage::archive::{Part, shards_to_read};
 use spandrel_test_spans::text;
 
 use super::cluster::support::cold::{URL, finished, manifests, move_now, turn_on};
@@ -355,11 +355,48 @@ async fn three_nodes_give_the_same_series_before_during_and_after_a_move() {
     let second = Bucket::containing(BEGIN.plus(HOUR), HOUR);
     assert_eq!(one.node.cluster().holders.range(..=second).count(), 0);
     assert_eq!(answers(three).await, hot, "without records of holders");
-    let reads = ask(three, COUNT).await.receipt.cold.unwrap();
-    assert!(
-        reads.archives > 2,
-        "the reads of all nodes are added: {reads:?}"
-    );
+    stop_all(nodes.map(|node| node.node)).await;
+}
+
+/// Once the range had a hot hour, each primary read all archived pages for the spans of its own shards.
+#[tokio::test(start_paused = true)]
+async fn three_nodes_read_each_archived_page_once_beside_hot_hours() {
+    let (cluster, nodes) = three_nodes().await;
+    let [one, two, three] = &nodes;
+    send(one, &Vec::from_iter((1..=20).map(|trace| (trace, 1)))).await;
+    store(&[one, two, three]).await;
+    move_now(&one.node).await;
+    cluster.clock.jump(HOUR);
+    pass(30).await;
+    send(one, &[(21, 1)]).await;
+    store(&[one, two, three]).await;
+    let primaries = BTreeSet::from_iter(one.node.cluster().shard_map.iter().map(|it| it.primary));
+    assert_eq!(primaries.len(), 3);
+
+    let (_, manifest) = manifests(&one.node, &cluster.stores.at(URL))
+        .pop_first()
+        .unwrap();
+    let [archive] = manifest.of(&tenant()) else {
+        panic!("{manifest:?}");
+    };
+    let head = one.node.shared.cold.catalogue.head(&archive.id).unwrap();
+    let bytes: u64 = head.unwrap().parts.iter().map(Part::page_bytes).sum();
+    for node in &nodes {
+        let answer = ask(node, COUNT).await;
+        assert_eq!(
+            (sum(&answer), answer.receipt.cold.unwrap().bytes),
+            (21.0, bytes)
+        );
+    }
+
+    send(one, &[(1, 1), (1, 2), (2, 2)]).await;
+    for when in ["late and repeated spans in the journal", "and in a block"] {
+        for node in &nodes {
+            assert_spans(&*uncached(node), 23, when).await;
+            assert_eq!(sum(&ask(node, CHILDREN).await), 2.0, "{when}");
+        }
+        store(&[one, two, three]).await;
+    }
     stop_all(nodes.map(|node| node.node)).await;
 }
 
@@ -390,6 +427,8 @@ async fn archives_of_differing_replicas_count_each_span_once() {
 /// Asks as a coordinator that leaves the node so many requests.
 async fn count_within(node: &TestNode, requests: u64) -> wire::SeriesAnswer {
     let steps = instant(COUNT).steps;
+    let limits = node.node.shared.quotas.last_limits();
+    let all = limits.of(&tenant()).value(Limit::ColdRequests).unwrap();
     let question = SeriesQuestion {
         query: COUNT.to_owned(),
         first: steps.first.0,
@@ -397,7 +436,7 @@ async fn count_within(node: &TestNode, requests: u64) -> wire::SeriesAnswer {
         count: 1,
         live: vec![0, 1, 2, 3],
         ticket: vec![1; 16].into(),
-        cold_sharers: u32::try_from(MAX_COLD_REQUESTS / requests).unwrap(),
+        cold_sharers: u32::try_from(all / requests).unwrap(),
         ..SeriesQuestion::default()
     };
     let request = QueryRequest {

@@ -424,13 +424,6 @@ impl Head {
         let request = joined(requests, most_bytes)?;
         Ok(Some(IdGroups { first, request }))
     }
-
-    /// About the bytes that it takes in memory.
-    #[must_use]
-    pub fn memory_bytes(&self) -> usize {
-        let encoded = usize::try_from(self.entry.head_bytes).unwrap_or(usize::MAX);
-        encoded.saturating_mul(4).saturating_add(1_024)
-    }
 }
 
 /// The first request, with as many of the following ones as continue it.

@@ -10,6 +10,14 @@ pub const MAX_OBJECT_BYTES: u64 = 512 << 20;
 pub const MAX_DOCUMENT_BYTES: u64 = 128 << 20;
 /// Most bytes of the resources and scopes of a part when they are decompressed; no page refers to more.
 pub const MAX_CONTEXT_BYTES: u64 = 512 << 20;
+/// Most bytes of a page that is always read whole: it shares a request with its neighbours, and its columns take three.
+pub const WHOLE_PAGE_BYTES: u64 = 128 << 10;
+/// Bytes of a page that are read for its directory: enough for some 600 columns. The fixed columns follow it.
+pub const PAGE_FRONT_BYTES: usize = 16 << 10;
+/// Least bytes between two columns for which a further request is sent. By default a query has one for every 26 KiB.
+pub const MIN_SKIPPED_BYTES: usize = 32 << 10;
+/// Usual stored bytes of a span without its attributes, events and links: mostly ids and times.
+pub const FIXED_COLUMN_BYTES_PER_SPAN: u64 = 24;
 /// Level of zstd for the resources of a part.
 pub const CONTEXT_LEVEL: i32 = 3;
 /// Most parts of an archive without a value run. Building one reads the run of the whole block, which thousands of small
@@ -21,6 +29,8 @@ pub const SMALL_TENANT_FACTOR: u64 = 256;
 pub const CATALOGUE_CACHE_BYTES: usize = 4 << 20;
 /// Bytes of the cache of decoded heads: those of a week, at 300,000 spans an hour.
 pub const HEAD_CACHE_BYTES: usize = 4 << 20;
+/// Bytes of a decoded head from which on that cache may lose it while it is in use.
+pub const LARGE_HEAD_BYTES: usize = HEAD_CACHE_BYTES / 64;
 /// Buckets whose trace ids share a run of the catalogue: a week. A fetch looks into each run once, and a run is written
 /// again when an archive joins an old week.
 pub const DIRECTORY_BUCKETS: u32 = 168;

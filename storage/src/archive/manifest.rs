@@ -77,6 +77,13 @@ impl ArchiveEntry {
         })
     }
 
+    /// About the bytes that its head takes in memory.
+    #[must_use]
+    pub fn head_memory_bytes(&self) -> usize {
+        let encoded = usize::try_from(self.head_bytes).unwrap_or(usize::MAX);
+        encoded.saturating_mul(4).saturating_add(1_024)
+    }
+
     /// Whether it has exactly these spans of a shard.
     #[must_use]
     pub fn covers(&self, shard: ShardId, tally: Tally) -> bool {

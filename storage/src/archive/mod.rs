@@ -14,6 +14,7 @@
 
 mod catalogue;
 mod codec;
+mod columns;
 mod continued;
 mod error;
 mod head;
@@ -33,6 +34,7 @@ mod archive_test;
 mod catalogue_test;
 
 pub use catalogue::{Catalogue, CatalogueHour};
+pub use columns::PartColumns;
 pub use continued::decode_continued;
 pub use error::ArchiveError;
 pub use head::{BodyObject, Head, IdGroups, Part};

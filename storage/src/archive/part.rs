@@ -28,7 +28,7 @@ pub(super) fn encode_page(page: &EncodedPage) -> std::io::Result<Vec<u8>> {
     Ok(out)
 }
 
-fn decode_page(piece: &Bytes) -> Option<EncodedPage> {
+pub(super) fn decode_page(piece: &Bytes) -> Option<EncodedPage> {
     let mut wire = Wire::new(piece);
     let page = piece.slice_ref(wire.minimal_bytes()?);
     let length = wire.minimal_varint()?;

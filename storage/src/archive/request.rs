@@ -27,6 +27,8 @@ pub(super) enum Check {
     Own,
     /// A group of a run, which ends with a checksum.
     Group(GroupCheck),
+    /// Some bytes of a page, which [`PartColumns`](super::PartColumns) verifies.
+    Later,
 }
 
 impl Request {
@@ -42,6 +44,12 @@ impl Request {
         self.pieces.len()
     }
 
+    /// Whether [`Self::split`] notices wrong bytes.
+    #[must_use]
+    pub fn is_verified(&self) -> bool {
+        self.pieces.iter().all(|(_, check)| *check != Check::Later)
+    }
+
     /// Cuts the bytes that were read into the pieces. `None` unless all are intact.
     #[must_use]
     pub fn split(&self, mut bytes: Bytes) -> Option<Vec<Bytes>> {
@@ -55,6 +63,7 @@ impl Request {
                 Check::Sum(sum) => xxh3_64(&piece) == *sum,
                 Check::Own => super::codec::checked(&piece).is_some(),
                 Check::Group(check) => check.passes(&piece),
+                Check::Later => true,
             };
             is_intact.then_some(piece)
         };

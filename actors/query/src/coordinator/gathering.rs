@@ -82,8 +82,8 @@ struct Gathering<'a, Q: CellQuery> {
     began: Instant,
     deadline: Instant,
     status: NodeStatus,
-    /// The whole range is in past hours that have moved.
-    is_cold: bool,
+    /// Few nodes are asked, because each would read the same pages of archives.
+    is_compact: bool,
     running: FuturesUnordered<BoxFuture<'a, CellsAnswer<Q::Value>>>,
     counted: Counted<Q::Value>,
 }
@@ -164,9 +164,11 @@ impl Coordinator {
             .cold_settings()
             .moved_before()
             .min(Bucket::containing(self.now(), scope.bucket_nanos));
+        let is_cold = scope.to.minus(1) <= first_hot.start(scope.bucket_nanos);
+        let nodes_read_archives = !Q::COUNTS_TRACES && local.has_moved(scope.first_bucket());
         let gathering = Gathering {
             began: Instant::now(),
-            is_cold: scope.to.minus(1) <= first_hot.start(scope.bucket_nanos),
+            is_compact: is_cold || nodes_read_archives,
             coordinator: self,
             request,
             scope: &scope,
@@ -211,7 +213,7 @@ impl<Q: CellQuery> Gathering<'_, Q> {
     }
 
     fn plan(&self, cells: &Cells) -> CellPlan {
-        if self.is_cold {
+        if self.is_compact {
             CellPlan::compact(self.scope, &self.status, cells)
         } else {
             CellPlan::new(self.scope, &self.status, cells)

@@ -11,7 +11,6 @@ use spandrel_runtime::AssemblerMessage;
 use spandrel_storage::block::ContinuedTrace;
 
 use super::Store;
-use super::archives::parts::Place;
 use super::live::dropped::visit_verdicts;
 use super::traces::TraceKey;
 use crate::coverage::{Fault, Gap};
@@ -245,8 +244,10 @@ impl<'a> Naming<'a> {
                 archives
                     .retain(|(head, _)| here.iter().all(|one| one.bucket != head.entry.id.bucket));
             }
-            let parts = archives.into_iter().flat_map(Place::all_in);
-            let latest = Vec::from_iter(parts.map(|place| *place.facts().starts().end()));
+            let parts = archives
+                .iter()
+                .flat_map(|(head, parts)| parts.iter().map(|at| &head.parts[*at]));
+            let latest = Vec::from_iter(parts.map(|part| *part.starts().end()));
             // After a failed lookup, the late part has a start of its own, which may lie in the range.
             if latest
                 .iter()

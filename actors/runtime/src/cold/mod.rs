@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::env::Env;
 use crate::env::cold_store::{StoreAddress, StoreError};
-use crate::limits::STORE_QUERY_REQUESTS;
+use crate::limits::{SMALL_QUERY_REQUESTS, SMALL_REQUEST_BYTES, SMALL_REQUESTS_PER_REQUEST};
 use crate::settings::derived::Derived;
 use crate::shared::Shared;
 use crate::status::stage::Stage;
@@ -116,7 +116,7 @@ impl Archives {
             own_manifests: dir.join("hours"),
             settings: Derived::default(),
             open: Mutex::default(),
-            query_requests: Semaphore::new(STORE_QUERY_REQUESTS),
+            query_requests: Semaphore::new(SMALL_QUERY_REQUESTS),
             download_fails: watch::Sender::new(false),
         }
     }
@@ -270,7 +270,11 @@ impl Shared {
             }
         }
         let store = self.cold.store(tier.url.as_deref())?;
-        let _permit = self.cold.query_requests.acquire().await;
+        let permits = match request.bytes() {
+            0..=SMALL_REQUEST_BYTES => 1,
+            _ => SMALL_REQUESTS_PER_REQUEST,
+        };
+        let _permits = self.cold.query_requests.acquire_many(permits).await;
         let read = store.read(request).await;
         if let Err(StoreError::NotFound(_) | StoreError::WrongBytes(_)) = read {
             self.cold.findings.suspect(&request.object);

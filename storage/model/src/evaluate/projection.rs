@@ -37,6 +37,12 @@ impl Projection {
         self.has_all_keys || is_mark || self.keys.iter().any(is_related)
     }
 
+    /// Whether the query reads whole spans.
+    #[must_use]
+    pub fn has_everything(&self) -> bool {
+        self.has_all_keys
+    }
+
     /// Whether the query asks for placeholders by their attribute.
     #[must_use]
     pub fn names_placeholders(&self) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::amount::{format_period, format_size, parse_period, parse_size};
 use crate::limits::MAX_INDEX_KEYS;
-use crate::settings::{VERSION_0_1, VERSION_0_2};
+use crate::settings::{VERSION_0_1, VERSION_0_2, VERSION_0_3};
 
 /// A limit that tenants and tiers can have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,6 +38,10 @@ pub enum Limit {
     StoredBytes,
     /// Bytes of spans that sampling keeps in a day, in the whole cluster.
     KeptBytesPerDay,
+    /// Requests that one query sends to the cold store.
+    ColdRequests,
+    /// Bytes that one query reads from the cold store.
+    ColdBytes,
 }
 
 /// The unit of a limit.
@@ -60,7 +64,7 @@ pub enum Setting {
 
 impl Limit {
     /// Every limit.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 16] = [
         Self::SpansPerSecond,
         Self::BytesPerSecond,
         Self::Burst,
@@ -75,6 +79,8 @@ impl Limit {
         Self::Retention,
         Self::StoredBytes,
         Self::KeptBytesPerDay,
+        Self::ColdRequests,
+        Self::ColdBytes,
     ];
 
     /// The limits on rates.
@@ -98,6 +104,8 @@ impl Limit {
             Self::Retention => "retention",
             Self::StoredBytes => "stored_bytes",
             Self::KeptBytesPerDay => "kept_bytes_per_day",
+            Self::ColdRequests => "cold_requests",
+            Self::ColdBytes => "cold_bytes",
         }
     }
 
@@ -115,10 +123,13 @@ impl Limit {
             | Self::IndexValues
             | Self::IndexKeys
             | Self::Queries
-            | Self::Weight => Unit::Count,
-            Self::BytesPerSecond | Self::TraceBytes | Self::StoredBytes | Self::KeptBytesPerDay => {
-                Unit::Bytes
-            }
+            | Self::Weight
+            | Self::ColdRequests => Unit::Count,
+            Self::BytesPerSecond
+            | Self::TraceBytes
+            | Self::StoredBytes
+            | Self::KeptBytesPerDay
+            | Self::ColdBytes => Unit::Bytes,
             Self::Burst | Self::Retention => Unit::Seconds,
             Self::ErrorReserve => Unit::Percent,
         }
@@ -139,6 +150,7 @@ impl Limit {
             | Self::Retention
             | Self::StoredBytes => VERSION_0_1,
             Self::ErrorReserve | Self::IndexKeys | Self::KeptBytesPerDay => VERSION_0_2,
+            Self::ColdRequests | Self::ColdBytes => VERSION_0_3,
         }
     }
 
@@ -158,6 +170,10 @@ impl Limit {
             Self::Queries => Setting::Of(16),
             Self::Weight => Setting::Of(1),
             Self::Retention => Setting::Of(retention_seconds),
+            // One for each archive that twelve nodes write in 90 days, and less than a cent at the prices of S3.
+            Self::ColdRequests => Setting::Of(20_000),
+            // The whole pages of about five million spans.
+            Self::ColdBytes => Setting::Of(512 << 20),
         }
     }
 
@@ -166,11 +182,11 @@ impl Limit {
         match self {
             // The hour of a block.
             Self::Retention => 3_600,
-            Self::TraceSpans => 100,
+            Self::TraceSpans | Self::ColdRequests => 100,
             Self::TraceBytes => 100_000,
             // Each shard takes an equal part.
             Self::OpenTraces => 1_000,
-            Self::StoredBytes | Self::KeptBytesPerDay => 1_000_000,
+            Self::StoredBytes | Self::KeptBytesPerDay | Self::ColdBytes => 1_000_000,
             Self::ErrorReserve => 0,
             _ => 1,
         }

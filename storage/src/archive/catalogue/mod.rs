@@ -11,7 +11,7 @@ mod write;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
@@ -50,6 +50,8 @@ pub struct Catalogue {
     hours: Mutex<Arc<BTreeMap<Bucket, CatalogueHour>>>,
     /// Decoded heads, by their hashes.
     heads: Mutex<ByteCache<u128, Arc<Head>>>,
+    /// The large heads that are in use, so that a lookup of many traces decodes each once.
+    large_heads: Mutex<BTreeMap<u128, Weak<Head>>>,
 }
 
 #[derive(Debug)]
@@ -69,6 +71,7 @@ impl Catalogue {
             files: Reopened::closed(),
             hours: Mutex::default(),
             heads: Mutex::new(ByteCache::new(HEAD_CACHE_BYTES)),
+            large_heads: Mutex::default(),
         }
     }
 

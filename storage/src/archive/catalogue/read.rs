@@ -14,6 +14,7 @@ use super::schema::{
 use crate::archive::Vocabulary;
 use crate::archive::error::ArchiveError;
 use crate::archive::head::Head;
+use crate::archive::limits::LARGE_HEAD_BYTES;
 use crate::archive::manifest::{ArchiveEntry, ArchiveId, Manifest};
 use crate::block::{BlockError, Census};
 
@@ -120,6 +121,7 @@ impl Catalogue {
         id: &ArchiveId,
     ) -> Result<Option<Arc<Head>>, BlockError> {
         let cached = self.heads.lock().get(id.hash);
+        let cached = cached.or_else(|| self.large_heads.lock().get(&id.hash)?.upgrade());
         if let Some(head) = cached.filter(|head| head.entry.id == *id) {
             return Ok(Some(head));
         }
@@ -131,7 +133,12 @@ impl Catalogue {
             head.filter(|head| head.entry.id == *id)
                 .ok_or_else(damaged)?,
         );
-        let bytes = head.memory_bytes();
+        let bytes = head.entry.head_memory_bytes();
+        if bytes >= LARGE_HEAD_BYTES {
+            let mut large = self.large_heads.lock();
+            large.retain(|_, head| head.strong_count() > 0);
+            large.insert(id.hash, Arc::downgrade(&head));
+        }
         self.heads.lock().insert(id.hash, Arc::clone(&head), bytes);
         Ok(Some(head))
     }

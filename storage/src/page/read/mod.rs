@@ -3,6 +3,7 @@
 mod encoded;
 pub(crate) mod hashes;
 pub(crate) mod names;
+mod projected;
 pub(crate) mod reader;
 pub(crate) mod rebuild;
 mod sizes;

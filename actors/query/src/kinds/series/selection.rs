@@ -58,6 +58,7 @@ pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) 
         any.push(candidates);
     }
     let selection = SpanSelection {
+        columns: projection(query, |_| true).filter(|_| of_traces.is_empty()),
         of_spans,
         of_traces,
         any: Predicate::Any(any).normalized(),

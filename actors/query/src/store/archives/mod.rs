@@ -4,13 +4,15 @@
 //! how far its node had applied at the end of its work, and whoever reads archives afterwards catches up with that
 //! first. So a span that moves during a query is found in at least one tier.
 
+mod columns;
 pub(crate) mod fetch;
+pub(crate) mod heads;
 pub(crate) mod parts;
 pub(crate) mod reads;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -22,19 +24,20 @@ use spandrel_model::shard_set::ShardSet;
 use spandrel_runtime::{ColdSettings, Shared};
 use spandrel_storage::archive;
 use spandrel_storage::archive::{
-    ArchiveEntry, ArchiveError, ArchiveId, CatalogueHour, Head, shards_to_read,
+    ArchiveEntry, ArchiveError, ArchiveId, CatalogueHour, shards_to_read,
 };
 use spandrel_storage::values::Lookup;
 use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::Xxh3;
 
+use self::heads::HeldHead;
 use self::parts::Place;
 use self::reads::Used;
 use super::Store;
 use super::port::QueryPort;
 use super::traces::TraceKey;
 use crate::coverage::{Fault, Gap};
-use crate::limits::{COLD_CATCH_UP_MS, COLD_REQUESTS_AT_ONCE};
+use crate::limits::{COLD_CATCH_UP_MS, MAX_OPENED_ARCHIVES};
 
 /// One query's access to the archives of its tenant.
 pub(crate) struct Archives {
@@ -48,6 +51,8 @@ pub(crate) struct Archives {
     /// The reasons why there may be archives that this node does not know of, each with the last hour concerned.
     unknown: Vec<(Gap, Bucket)>,
     deadline: Instant,
+    /// The heads that the query holds, by their hashes.
+    heads: Mutex<BTreeMap<u128, Weak<HeldHead>>>,
     pub(crate) used: Mutex<Used>,
 }
 
@@ -59,7 +64,7 @@ pub(crate) struct ListedArchive {
 }
 
 /// The head of an archive, with the parts that may have the wanted values, ascending.
-pub(crate) type OpenArchive = (Arc<Head>, Vec<usize>);
+pub(crate) type OpenArchive = (Arc<HeldHead>, Vec<usize>);
 
 impl From<ArchiveError> for Gap {
     fn from(error: ArchiveError) -> Self {
@@ -105,6 +110,7 @@ impl Store {
             .catch_up(&state, until.saturating_duration_since(Instant::now()))
             .await;
         unknown.extend(lagging.last().map(|last| (Gap::Lagging, *last)));
+        let limits = self.shared.quotas.limits(&state);
         Some(self.archives.get_or_init(|| Archives {
             shared: Arc::clone(&self.shared),
             tenant: self.tenant.clone(),
@@ -113,7 +119,8 @@ impl Store {
             hours: cold.catalogue.hours(),
             unknown,
             deadline: self.deadline,
-            used: Mutex::new(Used::new(&self.share, needed)),
+            heads: Mutex::default(),
+            used: Mutex::new(Used::new(limits.of(&self.tenant), &self.share, needed)),
         }))
     }
 
@@ -146,7 +153,7 @@ impl Store {
             })
             .await?;
         let archives = self.archives()?;
-        let open = |head: Result<Arc<Head>, Gap>| async move {
+        let open = |head: Result<Arc<HeldHead>, Gap>| async move {
             let head = head?;
             archives.check_bound(&head)?;
             if lookup.is_empty() || !head.parts.iter().any(is_wanted) {
@@ -154,7 +161,7 @@ impl Store {
             }
             let (requests, mut groups) = (head.value_requests(lookup)?, BTreeMap::new());
             let reads = archives
-                .read_all(requests.values().map(|one| (&*head, one)).collect())
+                .read_all(requests.values().map(|one| (&**head, one)).collect())
                 .await;
             for (group, read) in requests.keys().zip(reads) {
                 groups.extend([*group].into_iter().zip(read?.pieces));
@@ -162,7 +169,7 @@ impl Store {
             Ok((Arc::clone(&head), head.parts_with(lookup, &groups)?))
         };
         let opened = stream::iter(Vec::from_iter(heads.into_iter().map(open)));
-        Ok(opened.buffered(COLD_REQUESTS_AT_ONCE).collect().await)
+        Ok(opened.buffered(MAX_OPENED_ARCHIVES).collect().await)
     }
 
     /// [`Self::open_all`] for a reader that goes on without those that fail.
@@ -213,10 +220,6 @@ impl Archives {
         oldest.map_or(self.buckets.end, |(bucket, _)| *bucket)..self.buckets.end
     }
 
-    pub(crate) fn head(&self, id: &ArchiveId) -> Result<Arc<Head>, Gap> {
-        self.shared.cold.catalogue.head(id)?.ok_or(Gap::Lagging)
-    }
-
     /// The archives of moved hours whose heads and ids are not downloaded yet.
     pub(crate) fn lacking(&self) -> Result<Vec<ArchiveId>, Gap> {
         let mut lacking = self.shared.cold.catalogue.lacking(Some(&self.tenant))?;
@@ -231,15 +234,17 @@ impl Archives {
         buckets: Range<Bucket>,
     ) -> Result<Vec<Vec<Place>>, Gap> {
         self.used.lock().searched = buckets.clone();
-        let found = self
-            .shared
-            .cold
-            .catalogue
-            .locate_all(&self.tenant, traces, buckets)?;
-        Ok(found
-            .into_iter()
-            .map(|found| found.into_iter().flat_map(Place::all_in).collect())
-            .collect())
+        let catalogue = &self.shared.cold.catalogue;
+        // One trace at a time, so that its heads are paid for before further ones are decoded.
+        let locate = |trace: &TraceKey| {
+            let found = catalogue.locate_all(&self.tenant, &[*trace], buckets.clone())?;
+            let mut places = Vec::new();
+            for (head, parts) in found.into_iter().flatten() {
+                places.extend(Place::all_in((self.hold(head)?, parts)));
+            }
+            Ok(places)
+        };
+        traces.iter().map(locate).collect()
     }
 
     /// Whether a trace may have been missed, because its hour has got another manifest.

@@ -9,11 +9,12 @@ use spandrel_model::credit::Credit;
 use spandrel_model::evaluate::Condition;
 use spandrel_model::ids::Bucket;
 use spandrel_model::summary::TraceSummary;
-use spandrel_storage::archive::{ArchiveId, Head, Request};
+use spandrel_storage::archive::{ArchiveId, Request};
 use spandrel_storage::block::{FoundFragment, find_fragments};
 use spandrel_storage::page::{EncodedPage, PageReader};
 
 use super::OpenArchive;
+use super::heads::HeldHead;
 use crate::coverage::Gap;
 use crate::limits::{COLD_REQUESTS_AT_ONCE, COLD_ROUND_BYTES, MAX_JOINED_BYTES};
 use crate::store::Store;
@@ -31,7 +32,7 @@ pub(crate) fn archive_key(id: &ArchiveId) -> ArchiveKey {
 /// A part of an archive.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
-    pub(crate) head: Arc<Head>,
+    pub(crate) head: Arc<HeldHead>,
     pub(crate) part: usize,
 }
 
@@ -77,6 +78,8 @@ struct LoadedPage(Read, OnceLock<Result<EncodedPage, Gap>>);
 pub(crate) struct Loaded {
     summaries: BTreeMap<PlaceKey, Read>,
     pages: BTreeMap<PlaceKey, Arc<LoadedPage>>,
+    /// Pages with only some columns. [`Self::has`] ignores them, so whoever needs whole spans loads the page again.
+    pub(super) projected: BTreeMap<PlaceKey, Arc<(EncodedPage, Credit)>>,
 }
 
 fn bytes_of(read: &Read) -> Result<&Bytes, Gap> {
@@ -95,7 +98,7 @@ impl Loaded {
         let mut requests = Vec::new();
         for mut run in places.chunk_by(|one, next| (one.key().0, one.part + 1) == next.key()) {
             while let Some((first, last)) = run.first().zip(run.last()) {
-                let (head, parts) = (&*first.head, first.part..=last.part);
+                let (head, parts) = (&**first.head, first.part..=last.part);
                 let request = match piece {
                     Piece::Summaries => head.summaries_request(parts, MAX_JOINED_BYTES),
                     Piece::Page => head.page_request(parts, 0),
@@ -132,7 +135,7 @@ impl Loaded {
         }
     }
 
-    fn insert(&mut self, piece: Piece, place: &Place, read: Read) {
+    pub(super) fn insert(&mut self, piece: Piece, place: &Place, read: Read) {
         match piece {
             Piece::Summaries => drop(self.summaries.insert(place.key(), read)),
             _ => drop(
@@ -171,8 +174,11 @@ impl Loaded {
         Ok(place.head.decode_summaries(bytes_of(read)?)?)
     }
 
+    /// The whole page of a part, or else its loaded columns.
     pub(crate) fn page(&self, place: &Place) -> Result<&EncodedPage, Gap> {
-        let LoadedPage(read, page) = &**self.pages.get(&place.key()).ok_or(Gap::Lagging)?;
+        let Some(LoadedPage(read, page)) = self.pages.get(&place.key()).map(Arc::as_ref) else {
+            return Ok(&self.projected.get(&place.key()).ok_or(Gap::Lagging)?.0);
+        };
         let page = page.get_or_init(|| Ok(place.head.decode_page(bytes_of(read)?)?));
         page.as_ref().map_err(Clone::clone)
     }

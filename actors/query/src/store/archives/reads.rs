@@ -8,16 +8,18 @@ use futures_util::{FutureExt, StreamExt, stream};
 use spandrel_model::credit::Credit;
 use spandrel_model::ids::Bucket;
 use spandrel_model::search::ColdReads;
+use spandrel_model::tenancy::{EffectiveLimits, Limit};
 use spandrel_runtime::StoreError;
+use spandrel_runtime::limits::{SMALL_QUERY_REQUESTS, SMALL_REQUEST_BYTES};
 use spandrel_storage::archive::{ArchiveId, Head, Request};
 use tokio::time::Instant;
 
 use super::Archives;
 use crate::coverage::Gap;
-use crate::limits::{COLD_REQUESTS_AT_ONCE, MAX_COLD_BYTES, MAX_COLD_FAILURES, MAX_COLD_REQUESTS};
+use crate::limits::{COLD_REQUESTS_AT_ONCE, MAX_COLD_FAILURES};
 use crate::store::Share;
 
-/// The verified pieces of a request, with the credit for their bytes.
+/// The pieces of a request, with the credit for their bytes.
 pub(crate) struct Pieces {
     pub(crate) pieces: Vec<Bytes>,
     pub(crate) credit: Credit,
@@ -30,8 +32,9 @@ pub(crate) struct Used {
     archives: BTreeSet<u128>,
     requests: u64,
     bytes: u64,
-    /// The requests and bytes of the bound that belong to other nodes, or that an earlier attempt has used.
-    withheld: (u64, u64),
+    /// The tenant's limits, without the shares of other nodes and what an earlier attempt has used.
+    most_requests: u64,
+    most_bytes: u64,
     failures: u64,
     last_failure: Option<Gap>,
     is_at_bound: bool,
@@ -65,12 +68,16 @@ impl Archives {
         &self,
         requests: Vec<(&Head, &Request)>,
     ) -> Vec<Result<Pieces, Gap>> {
+        let at_once = match requests.iter().map(|(_, one)| one.bytes()).max() {
+            Some(0..=SMALL_REQUEST_BYTES) => SMALL_QUERY_REQUESTS,
+            _ => COLD_REQUESTS_AT_ONCE,
+        };
         let mut reads = Vec::with_capacity(requests.len());
         for (head, request) in requests {
             reads.push(self.read(&head.entry.id, request).boxed());
         }
         stream::iter(reads)
-            .buffered(COLD_REQUESTS_AT_ONCE)
+            .buffered(at_once)
             .boxed()
             .collect()
             .await
@@ -96,7 +103,9 @@ impl Archives {
         let read = self.shared.read_archive(tier, request);
         let read = tokio::time::timeout_at(self.deadline, read).await;
         let read = read.map_err(|_| Gap::ArchiveTime)?;
-        if let Ok(read) = &read {
+        if let Ok(read) = &read
+            && request.is_verified()
+        {
             self.shared.cold.pieces.keep(request, &read.pieces);
         }
         let mut used = self.used.lock();
@@ -133,17 +142,21 @@ impl Archives {
 }
 
 impl Used {
-    pub(crate) fn new(share: &Share, needed: Bucket) -> Self {
-        let others = |all: u64| all - all / u64::from(share.sharers.max(1));
-        let withheld = (
-            others(MAX_COLD_REQUESTS) + share.earlier.requests,
-            others(MAX_COLD_BYTES) + share.earlier.bytes,
-        );
+    pub(crate) fn new(limits: &EffectiveLimits, share: &Share, needed: Bucket) -> Self {
+        let own = |limit| limits.value(limit).unwrap_or(u64::MAX) / u64::from(share.sharers.max(1));
         Self {
-            withheld,
+            most_requests: own(Limit::ColdRequests).saturating_sub(share.earlier.requests),
+            most_bytes: own(Limit::ColdBytes).saturating_sub(share.earlier.bytes),
             needed,
             ..Self::default()
         }
+    }
+
+    /// The share of the whole bound that some reads take, by the limit that they reach first.
+    #[allow(clippy::cast_precision_loss)] // an estimate
+    pub(crate) fn share_of(&self, requests: u64, bytes: u64) -> f64 {
+        let share = |some: u64, all: u64| some as f64 / all.max(1) as f64;
+        share(requests, self.most_requests).max(share(bytes, self.most_bytes))
     }
 
     /// Counts a request, unless the query may not send it.
@@ -152,11 +165,7 @@ impl Used {
         if let Some(failure) = self.last_failure.as_ref().filter(|_| has_failed) {
             return Err(failure.clone());
         }
-        let used = (
-            self.requests + self.withheld.0,
-            self.bytes + self.withheld.1,
-        );
-        if used.0 >= MAX_COLD_REQUESTS || used.1 + bytes > MAX_COLD_BYTES {
+        if self.requests >= self.most_requests || self.bytes + bytes > self.most_bytes {
             self.is_at_bound = true;
             return Err(Gap::ArchiveBound);
         }
@@ -176,13 +185,18 @@ mod tests {
 
     #[test]
     fn the_bound_ends_at_its_requests_or_its_bytes() {
-        let mut used = Used::default();
-        assert!((0..MAX_COLD_REQUESTS).all(|_| used.take(1).is_ok()));
+        let unused = || Used {
+            most_requests: 20,
+            most_bytes: 500,
+            ..Used::default()
+        };
+        let mut used = unused();
+        assert!((0..20).all(|_| used.take(1).is_ok()));
         assert_eq!(used.take(1), Err(Gap::ArchiveBound));
-        let mut used = Used::default();
-        assert_eq!(used.take(MAX_COLD_BYTES), Ok(()));
+        let mut used = unused();
+        assert_eq!(used.take(500), Ok(()));
         assert_eq!(used.take(1), Err(Gap::ArchiveBound));
-        assert_eq!((used.requests, used.bytes), (1, MAX_COLD_BYTES));
+        assert_eq!((used.requests, used.bytes), (1, 500));
         assert!(Gap::ArchiveBound.to_string().contains("cold restore"));
     }
 }

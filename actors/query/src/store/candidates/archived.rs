@@ -209,7 +209,9 @@ impl ArchivedCandidates {
     /// Opens the newest archives.
     async fn open(&mut self, is_wanted: &(dyn Fn(&Cursor) -> bool + Sync)) -> Result<(), Fault> {
         let (filter, mut taken) = (Arc::clone(&self.filter), (Vec::new(), Vec::new()));
-        while taken.0.len() < self.widths.0 && self.unread()[1].as_ref().is_some_and(is_wanted) {
+        let fitting = self.store.opened_together(self.unopened.values().rev());
+        let width = self.widths.0.min(fitting);
+        while taken.0.len() < width && self.unread()[1].as_ref().is_some_and(is_wanted) {
             taken.extend(self.unopened.pop_last());
         }
         self.widths.0 = (self.widths.0 * 4).min(MAX_OPENED_ARCHIVES);

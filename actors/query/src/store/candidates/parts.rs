@@ -37,8 +37,8 @@ pub(crate) struct PartFilter {
     pub(crate) lookup: Lookup,
     /// Results start before this, by the range and by the cursor.
     pub(crate) until: UnixNanos,
-    /// For each open archive, whether each part may have the values.
-    has_values: Mutex<BTreeMap<ArchiveKey, Vec<bool>>>,
+    /// The parts that may have the values, ascending, for each opened archive in which some cannot.
+    with_values: Mutex<BTreeMap<ArchiveKey, Vec<usize>>>,
 }
 
 /// The reason why a part is scanned.
@@ -91,7 +91,7 @@ impl PartFilter {
                 .plan
                 .to
                 .min(request.order.latest_start(request.cursor).plus(1)),
-            has_values: Mutex::default(),
+            with_values: Mutex::default(),
         }
     }
 
@@ -132,10 +132,8 @@ impl PartFilter {
     ) -> Vec<Unscanned> {
         let (plan, order) = (&self.request.plan, self.request.order);
         let hour = head.entry.id.bucket.start(store.port.bucket_nanos());
-        let has_values =
-            Vec::from_iter((0..head.parts.len()).map(|at| named.binary_search(&at).is_ok()));
         let mut parts = Vec::new();
-        for ((at, part), has_values) in head.parts.iter().enumerate().zip(&has_values) {
+        for (at, part) in head.parts.iter().enumerate() {
             let (first, last) = part.starts().into_inner();
             // A part with late spans has the durations of traces that an earlier archive may know by outdated summaries.
             let by_durations =
@@ -143,7 +141,7 @@ impl PartFilter {
             let lead = match () {
                 () if first > latest || !self.admits(part) => continue,
                 () if self.lookup.is_empty() || by_durations => Lead::Summaries,
-                () if *has_values && first < self.until => Lead::Value,
+                () if named.binary_search(&at).is_ok() && first < self.until => Lead::Value,
                 () if self.edges().any(|edge| part.crosses(edge)) => Lead::Edge,
                 () => continue,
             };
@@ -167,10 +165,10 @@ impl PartFilter {
                 });
             }
         }
-        if !self.lookup.is_empty() {
-            self.has_values
+        if named.len() < head.parts.len() {
+            self.with_values
                 .lock()
-                .insert(archive_key(&head.entry.id), has_values);
+                .insert(archive_key(&head.entry.id), named);
         }
         parts
     }
@@ -230,12 +228,10 @@ impl PartFilter {
             Vec::from_iter(part.judged.keys().copied()),
         );
         let located = archives.locate(&keys, archives.buckets.start..Bucket(u32::MAX))?;
-        let has_values = self.has_values.lock();
+        let with_values = self.with_values.lock();
         let may_match = |other: &Place| {
-            has_values
-                .get(&other.key().0)
-                .and_then(|parts| parts.get(other.part))
-                != Some(&false)
+            let named = with_values.get(&other.key().0);
+            named.is_none_or(|parts| parts.binary_search(&other.part).is_ok())
         };
         let elsewhere = part
             .judged

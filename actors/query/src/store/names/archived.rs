@@ -6,14 +6,15 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use spandrel_model::otlp::visit_context_scopes;
 use spandrel_model::predicate::Predicate;
-use spandrel_storage::archive::{Head, Vocabulary};
+use spandrel_storage::archive::Vocabulary;
 use spandrel_storage::page::{EncodedPage, PageError, PageReader, distinct_parts};
 
 use super::{NameSink, Names};
 use crate::coverage::{Fault, Gap, overlap};
-use crate::limits::{COLD_REQUESTS_AT_ONCE, MAX_LISTED_COLD_BYTES, MAX_OPENED_ARCHIVES};
+use crate::limits::{COLD_REQUESTS_AT_ONCE, MAX_LISTED_COLD_BYTES};
 use crate::store::Store;
 use crate::store::archives::ListedArchive;
+use crate::store::archives::heads::HeldHead;
 use crate::store::archives::parts::{Loaded, Piece, Place, rounds};
 use crate::store::task::Task;
 
@@ -28,7 +29,7 @@ impl<Sink: NameSink> Task<Names<Sink>> {
         let (mut listed, mut bytes) = (self.store.step(list).await?, 0);
         listed.reverse();
         self.store.archives()?.used.lock().is_in_range = !listed.is_empty();
-        for archives in listed.chunks(MAX_OPENED_ARCHIVES) {
+        for archives in self.store.batches(&listed) {
             self.store.check_time()?;
             let mut learned = Vec::new();
             for (head, mut vocabulary, mut is_new) in self.vocabularies(archives).await? {
@@ -60,7 +61,7 @@ impl<Sink: NameSink> Task<Names<Sink>> {
     async fn vocabularies(
         &self,
         listed: &[ListedArchive],
-    ) -> Result<Vec<(Arc<Head>, Vocabulary, bool)>, Fault> {
+    ) -> Result<Vec<(Arc<HeldHead>, Vocabulary, bool)>, Fault> {
         let opened = self
             .store
             .open_readable(listed, &self.store.lookup(&Predicate::default()))
@@ -71,7 +72,7 @@ impl<Sink: NameSink> Task<Names<Sink>> {
                 (catalogue.vocabulary(&head.entry.id).ok().flatten(), head)
             })))
         });
-        let complete = |(known, head): (Option<Vocabulary>, Arc<Head>)| async move {
+        let complete = |(known, head): (Option<Vocabulary>, Arc<HeldHead>)| async move {
             let Some(request) = head.vocabulary_request().filter(|_| known.is_none()) else {
                 return Some((head, known.unwrap_or_default(), false));
             };
@@ -98,7 +99,7 @@ impl<Sink: NameSink> Task<Names<Sink>> {
     /// Reads the pages with names that a vocabulary may lack, and extends it by them. `bytes` are those of all pages so far.
     async fn read_pages(
         &self,
-        head: &Arc<Head>,
+        head: &Arc<HeldHead>,
         vocabulary: &mut Vocabulary,
         bytes: &mut u64,
     ) -> Result<(), Fault> {

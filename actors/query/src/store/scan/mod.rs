@@ -10,6 +10,7 @@
 //! A trace that is needed whole counts where it is first met, with the spans of all its places (`counter`). These are
 //! looked for in the blocks and the catalogue as they are, so the read is repeated if a move changes them meanwhile.
 
+mod archives;
 mod counter;
 mod frames;
 mod journal;
@@ -56,6 +57,8 @@ pub(crate) struct SpanSelection {
     pub(crate) any: Predicate,
     /// The parts of spans that whole traces need; `None` for all.
     pub(crate) projection: Option<Projection>,
+    /// The parts of spans that are fetched from archives; `None` for whole pages.
+    pub(crate) columns: Option<Projection>,
     pub(crate) has_open_traces: bool,
     /// A trace stands for those that its sampler has dropped.
     pub(crate) is_weighted: bool,

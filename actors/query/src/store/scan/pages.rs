@@ -1,4 +1,4 @@
-//! Lists the pages of a scan in blocks and archives, and brings them to a counter, the newest first.
+//! Lists the pages of a scan in blocks and archives, and brings those of blocks to a counter, the newest first.
 
 use spandrel_model::error::PortError;
 use spandrel_model::shard_set::ShardSet;
@@ -7,10 +7,10 @@ use spandrel_storage::block::{BlockInfo, ListedPage, ShardTallies};
 use super::counter::Counter;
 use super::{Scan, SpanSink};
 use crate::coverage::{Fault, Gap, overlap};
-use crate::limits::{COLD_REQUESTS_AT_ONCE, MAX_SERIES_BLOCKS};
+use crate::limits::MAX_SERIES_BLOCKS;
 use crate::store::Store;
 use crate::store::archives::ListedArchive;
-use crate::store::archives::parts::{Loaded, Piece, Place, archive_key, rounds};
+use crate::store::archives::parts::{Loaded, archive_key};
 use crate::store::blocks::starts_of;
 use crate::store::task::Task;
 
@@ -113,55 +113,5 @@ impl<Sink: SpanSink> Task<Counter<Sink>> {
             }
         }
         self.count_waiting(&Loaded::default()).await
-    }
-
-    pub(crate) async fn count_archives(&self, scan: &Scan) -> Result<(), PortError> {
-        let (store, lookup) = (&self.store, self.store.lookup(&scan.selection.any));
-        let mut listed = Vec::from_iter(scan.archives.values().cloned());
-        listed.retain(|one| {
-            overlap(&one.entry.starts, &store.starts)
-                && one
-                    .shards
-                    .iter()
-                    .any(|shard| store.counts(one.entry.id.bucket, shard))
-        });
-        for archives in listed.chunks(COLD_REQUESTS_AT_ONCE) {
-            let mut places = Vec::from_iter(
-                store
-                    .open_readable(archives, &lookup)
-                    .await?
-                    .into_iter()
-                    .flat_map(|one| Place::all_in(one).rev()),
-            );
-            places.retain(|place| overlap(&place.facts().span_starts, &store.starts));
-            for round in rounds(&places) {
-                let mut loaded = Loaded::default();
-                loaded.load(store, Piece::ManyPages, round.clone()).await;
-                for place in &round {
-                    store.tolerate(
-                        self.count_part(place, &mut loaded).await,
-                        &place.facts().span_starts,
-                    )?;
-                }
-                self.count_waiting(&loaded).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn count_part(&self, place: &Place, loaded: &mut Loaded) -> Result<(), Fault> {
-        loop {
-            loaded.check_page(place)?;
-            let (part, pieces) = (place.clone(), loaded.clone());
-            if self
-                .step(move |counter, _| counter.count_part(&part, &pieces))
-                .await?
-            {
-                return Ok(());
-            }
-            loaded
-                .load(&self.store, Piece::Summaries, vec![place.clone()])
-                .await;
-        }
     }
 }
