@@ -45,6 +45,8 @@ class Client:
     def timed(self, path: str, body: object = None) -> tuple[float, int, bytes]:
         """Milliseconds, status and body of the response to a GET, or to a POST of `body` as JSON."""
         text, headers = (None, {}) if body is None else (json.dumps(body), {"content-type": "application/json"})
+        # A measurement must not get the result of an earlier one.
+        headers["cache-control"] = "no-cache"
         try:
             began = time.perf_counter()
             self.connection.request("POST" if text else "GET", self.url.path + path, text, headers)
