@@ -95,6 +95,7 @@ pub(crate) async fn series(node: &TestNode, text: &str) -> SeriesAnswer {
         steps: Steps::instant(now.minus(86_400 * UnixNanos::PER_SECOND), now),
         exemplars: 0,
         timeout_ms: 10_000,
+        options: Default::default(),
     };
     let answer = node.node.query().series(request).await.unwrap();
     assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);

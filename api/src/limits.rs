@@ -79,6 +79,10 @@ pub const NO_CREDIT_RETRY_MS: u64 = 1_000;
 
 /// Milliseconds that a query may take by default.
 pub const DEFAULT_QUERY_TIMEOUT_MS: u64 = 10_000;
+/// Milliseconds of work beyond which series and cost read a sample, if the request has no timeout: somebody waits for a panel.
+pub const DEFAULT_SAMPLE_BEYOND_MS: u64 = 2_000;
+/// With a timeout, that divided by this. Under load a scan gets only half of the cores.
+pub const SAMPLE_TIMEOUT_SHARE: u64 = 2;
 /// Milliseconds that a query may take at most.
 pub const MAX_QUERY_TIMEOUT_MS: u64 = 60_000;
 /// Milliseconds that the API waits after a query's own time limit before it gives up on the port.

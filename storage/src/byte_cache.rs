@@ -56,6 +56,12 @@ impl<K: Hash + Ord + Copy, V: Clone> ByteCache<K, V> {
         }
     }
 
+    /// Removes the value of a key, if there is one.
+    pub fn remove(&mut self, key: K) {
+        self.keys.remove(&key);
+        self.bytes -= self.entries.pop(&key).map_or(0, |(_, freed)| freed);
+    }
+
     /// Removes all entries whose key `keep` rejects.
     pub(crate) fn retain(&mut self, keep: impl Fn(&K) -> bool) {
         for key in self.keys.extract_if(.., |key| !keep(key)) {

@@ -177,6 +177,10 @@ impl Coverage {
         }
     }
 
+    pub(crate) fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
     pub(crate) fn is_damaged(&self) -> bool {
         self.gaps.contains_key(&Gap::Damaged)
     }

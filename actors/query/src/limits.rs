@@ -122,8 +122,36 @@ pub const PROBED_FRAMES_OF_SHARD: usize = 4;
 pub const LISTED_SHARDS: usize = 8;
 /// Credit in bytes for each span of a page or frame that is being counted: its times, weights and columns.
 pub const SERIES_ROW_BYTES: usize = 256;
-/// Spans of pages after which a step of a scan ends: four full pages, about a millisecond on their columns. Changing the
-/// thread for each page would cost a tenth of the time.
+/// Nanoseconds of estimated work after which a step of a series ends. Changing the thread takes a fiftieth of that.
+pub const STEP_NANOS: f64 = 4e6;
+/// Nanoseconds that a core takes for each span of a page, to select spans and add them to a series. This and the following
+/// figures are from a slow machine. They decide on samples, and are fixed so that the same query reads the same pages.
+pub const SPAN_NANOS: f64 = 60.0;
+/// Further nanoseconds for each span if all columns are read, as for cost.
+pub const ALL_COLUMNS_NANOS: f64 = 900.0;
+/// Further nanoseconds for each selected span of `compare`.
+pub const COMPARED_SPAN_NANOS: f64 = 4_000.0;
+/// Further nanoseconds for each span of a trace that is evaluated whole.
+pub const EVALUATED_SPAN_NANOS: f64 = 1_000.0;
+/// Further nanoseconds for each span that is fetched from an archive.
+pub const ARCHIVED_SPAN_NANOS: f64 = 100.0;
+/// Nanoseconds for each span to tell only whether this node counts it.
+pub const OWN_SPAN_NANOS: f64 = 15.0;
+/// Selected spans that a sample should have while there is time: their number is then known to about 3 percent.
+pub const MIN_SAMPLED_MATCHES: f64 = 1_000.0;
+/// Pages that a sample takes at least of those that cross the same ends of steps, because each divides differently.
+pub const MIN_CROSSING_PAGES: usize = 3;
+/// The time of a scan divided by this passes before it checks again whether it will end in time.
+pub const PACE_CHECKS: u32 = 10;
+/// The part of the remaining time, or of the bound for archives, that a sample is planned to take. Both are estimates.
+pub const SAMPLE_HEADROOM: f64 = 0.7;
+/// Parts of archives from which a sample is drawn: 4 MB, and 300 million spans. More are thinned while they are listed.
+pub const MAX_LISTED_PARTS: usize = 65_536;
+/// Traces with several fragments in one block that a scan lists, in 4 MB. With more it looks up each trace.
+pub const MAX_SCATTERED_TRACES: usize = 200_000;
+/// Reweighed and divided traces beyond which a series uses no cache: finding their hours takes a third of a second.
+pub const MAX_VERSIONED_TRACES: usize = 10_000;
+/// Spans of pages after which a step of a survey ends, and by which a series estimates its work: four full pages.
 pub const STEP_PAGE_SPANS: u64 = 20_000;
 /// Most pages of such a step: a small one takes as long as 200 spans.
 pub const STEP_PAGES: usize = 64;

@@ -14,6 +14,7 @@ mod flow_inbox;
 pub mod limits;
 mod messages;
 pub mod quotas;
+mod series_cache;
 mod settings;
 mod shared;
 mod status;
@@ -41,6 +42,7 @@ pub use messages::assembler_message::{
 pub use messages::shard_commit::{RecordSpans, ReplicaRecord, ShardCommit};
 pub use messages::wire;
 pub use quotas::Quotas;
+pub use series_cache::{CachedSums, SeriesCache};
 pub use settings::derived::Derived;
 pub use settings::history;
 pub use settings::in_force::{SettingsInForce, compile};

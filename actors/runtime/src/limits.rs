@@ -94,6 +94,15 @@ pub const REFUSED_CREDIT_SHARE: u64 = 4;
 pub const REFUSED_ANYTIME_CREDIT_SHARE: u64 = 20;
 /// The cores divided by this scan spans for series, but at least one: the others are left for ingest and searches.
 pub const SCAN_CORE_SHARE: usize = 2;
+/// Scans borrow the others while ingest takes less than all processor time divided by this: 2,000 kept spans a second for
+/// each core.
+pub const IDLE_INGEST_SHARE: u32 = 20;
+/// Milliseconds of that share that ingest may take at once without counting as busy: a request or two.
+pub const IDLE_INGEST_BURST_MS: u64 = 100;
+/// Most milliseconds for which ingest counts as busy after its last work: longer than the pauses of a steady load.
+pub const BUSY_INGEST_MS: u64 = 1_000;
+/// Bytes of the cached sums of series: some hundred panels of ten counts, or thirty of ten quantiles.
+pub const SERIES_CACHE_BYTES: usize = 4 << 20;
 /// The credit divided by this is the most that such scans hold, and only while less than [`LOW_PRIORITY_CREDIT_PERCENT`] is
 /// used: no trace is decided early for them.
 pub const SCAN_CREDIT_SHARE: u64 = 2;

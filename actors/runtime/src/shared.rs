@@ -19,6 +19,7 @@ use crate::env::Env;
 use crate::env::jobs::Jobs;
 use crate::flow_inbox::FlowInbox;
 use crate::quotas::Quotas;
+use crate::series_cache::SeriesCache;
 use crate::settings::in_force::SettingsInForce;
 use crate::settings::rules_in_force::RulesInForce;
 use crate::settings::samplers::Samplers;
@@ -46,6 +47,7 @@ pub struct Shared {
     pub fair_shares: FairShares,
     pub error_reserve: ErrorReserve,
     pub scans: Scans,
+    pub series_cache: SeriesCache,
     pub rules: RulesInForce,
     pub samplers: Samplers,
     pub gauges: Gauges,
@@ -73,6 +75,7 @@ impl Shared {
             fair_shares: FairShares::new(pool.capacity()),
             error_reserve: ErrorReserve::new(&pool),
             scans: Scans::new(&pool, env.cores()),
+            series_cache: SeriesCache::default(),
             rules: RulesInForce::default(),
             samplers: Samplers::default(),
             stages: StageCounters::new(),
@@ -144,6 +147,12 @@ impl Shared {
         let result = step();
         let used = clock.thread_cpu_nanos().saturating_sub(before);
         self.stages.add(stage, used * steps);
+        if matches!(
+            stage,
+            Stage::Scan | Stage::Frame | Stage::Commit | Stage::Page | Stage::Index
+        ) {
+            self.scans.note_ingest(used * steps);
+        }
         result
     }
 

@@ -29,6 +29,7 @@ fn request(by: CostBy) -> CostRequest {
         from: BEGIN.minus(HOUR),
         to: BEGIN.plus(HOUR),
         timeout_ms: 10_000,
+        options: Default::default(),
     }
 }
 

@@ -21,6 +21,8 @@ mod series;
 mod series_cluster;
 mod series_cold;
 mod series_limits;
+mod series_cached;
+mod series_sampled;
 mod server;
 mod survey;
 mod traceql;

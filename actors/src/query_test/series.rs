@@ -36,6 +36,7 @@ pub(super) fn instant(text: &str) -> SeriesRequest {
         steps: Steps::instant(BEGIN.minus(HOUR), BEGIN.plus(1_000 * HOUR)),
         exemplars: 0,
         timeout_ms: 10_000,
+        options: Default::default(),
     }
 }
 

@@ -7,7 +7,7 @@ use spandrel_model::otlp::Rule;
 use spandrel_model::ports::Query;
 use spandrel_model::query::Value;
 use spandrel_model::search::Receipt;
-use spandrel_model::series::{Cost, CostAnswer, CostBy, CostRequest};
+use spandrel_model::series::{Cost, CostAnswer, CostBy, CostRequest, sample_note};
 
 use super::budget::in_time;
 use crate::dto::CostAmount;
@@ -18,6 +18,8 @@ pub(crate) struct CostReport {
     pub(crate) other: Option<CostAmount>,
     pub(crate) total: CostAmount,
     pub(crate) drop_rule: Option<String>,
+    pub(crate) is_estimate: bool,
+    pub(crate) read_share: Option<f64>,
     pub(crate) hints: Vec<String>,
     pub(crate) receipt: Receipt,
 }
@@ -57,6 +59,8 @@ impl CostReport {
             other: (other.spans > 0.0).then(|| amount(other)),
             total: amount(costs.total),
             drop_rule: rule.map(|rule| format!("- {rule}")),
+            is_estimate: answer.is_journal_sampled || answer.read_share.is_some(),
+            read_share: answer.read_share,
             hints,
             receipt: answer.receipt,
         })
@@ -88,6 +92,11 @@ fn hints(answer: &CostAnswer) -> Vec<String> {
     if answer.receipt.cold.is_some() {
         hints.push("the disk bytes of moved hours lie in the cold store".to_owned());
     }
+    hints.extend(
+        answer
+            .read_share
+            .map(|share| format!("{}; a longer timeout reads more", sample_note(share))),
+    );
     if answer.is_journal_sampled {
         hints.push("the spans that no page has yet are estimated from an even sample".to_owned());
     }

@@ -10,7 +10,7 @@ use super::budget::{Budget, in_time};
 use super::hints::{self, Hints};
 use super::services::counted;
 use super::words::resolve_series;
-use crate::input::series::SeriesInput;
+use crate::input::series::{Caching, SeriesInput};
 use crate::input::time::{Instant, now};
 
 /// Series with their explanation.
@@ -32,10 +32,11 @@ impl ExplainedSeries {
         query: &dyn Query,
         tenant: TenantId,
         mut input: SeriesInput,
+        caching: Caching,
     ) -> Result<Self, PortError> {
         resolve_series(query, &tenant, &mut input).await?;
         let range = input.range;
-        let request = input.into_request(tenant, now())?;
+        let request = input.into_request(tenant, now(), caching)?;
         let running_from = request.steps.running_from(now()).map(Instant);
         let budget = Budget::new(request.timeout_ms);
         let mut answer = in_time(request.timeout_ms, query.series(request.clone())).await?;

@@ -54,6 +54,7 @@ impl Client {
                 running_from: end.running_from_unix_nano.map(UnixNanos).map(Instant),
                 unit: end.unit,
                 is_estimate: end.is_estimate,
+                read_share: end.read_share,
                 query: end.query,
                 hints: end.hints,
                 suggestions: converted(end.suggestions),

@@ -22,6 +22,12 @@ pub struct CostResponse {
     /// For keys: a line for the file of attribute rules that drops the largest attribute that a rule can drop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drop_rule: Option<String>,
+    /// The numbers are extrapolated from a sample of the spans.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_estimate: bool,
+    /// The share of the spans that was read, if the range has so many that a sample stands for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_share: Option<f64>,
     /// Sentences about what the numbers leave out.
     pub hints: Vec<String>,
     /// The times and nodes that the response covers.

@@ -71,6 +71,9 @@ pub struct SeriesResponse {
     pub unit: String,
     /// Some values are extrapolated from a sample of the spans.
     pub is_estimate: bool,
+    /// The share of the spans that was read, if the range has so many that a sample stands for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_share: Option<f64>,
     /// All conditions as TraceQL.
     pub query: String,
     /// Sentences about what the values stand for, and why there are none.

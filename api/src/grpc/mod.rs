@@ -25,6 +25,7 @@ use crate::operations::search::Search;
 use crate::operations::trace::{Fetch, Promote};
 use crate::operations::{Backend, Operation, names};
 use crate::server::access::Routes;
+use crate::server::caching;
 use crate::server::error::ApiError;
 use crate::server::pieces::{Pieces, Rendering};
 use crate::server::tenant;
@@ -150,13 +151,17 @@ impl Queries {
         request: Request<proto::QuerySeriesRequest>,
     ) -> Result<ReplyStream<proto::QuerySeriesResponse>, ApiError> {
         let tenant = self.tenant(&request, &request.get_ref().tenant)?;
+        let node = self
+            .node
+            .with(caching::from_headers(request.metadata().as_ref()));
         let input = input::series(request.into_inner())?;
-        let found = input.run(&self.node, tenant).await?;
+        let found = input.run(&node, tenant).await?;
         let end = proto::SeriesEnd {
             step_nanos: found.step,
             running_from_unix_nano: found.running_from.map(|from| from.0.0),
             unit: found.unit.to_owned(),
             is_estimate: found.answer.is_estimate,
+            read_share: found.answer.read_share,
             query: found.query,
             hints: found.hints.sentences,
             suggestions: converted(found.hints.suggestions),

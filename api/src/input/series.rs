@@ -3,13 +3,13 @@
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{TenantId, UnixNanos};
 use spandrel_model::limits::MAX_EXEMPLARS;
-use spandrel_model::series::{SeriesRequest, Steps};
+use spandrel_model::series::{ScanOptions, SeriesRequest, Steps};
 
 use crate::input::conditions::Conditions;
 use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::parameters::Parameters;
 use crate::input::query::{RangeInput, at_most, timeout_ms};
-use crate::limits::DEFAULT_SERIES_EXEMPLARS;
+use crate::limits::{DEFAULT_SAMPLE_BEYOND_MS, DEFAULT_SERIES_EXEMPLARS, SAMPLE_TIMEOUT_SHARE};
 
 declare! {
     /// Computes the time series of a query such as `{ status = error } | rate() by (name)`. The other conditions narrow the
@@ -34,6 +34,7 @@ impl SeriesInput {
         self,
         tenant: TenantId,
         now: UnixNanos,
+        caching: Caching,
     ) -> Result<SeriesRequest, PortError> {
         let query = self.conditions.into_metrics()?;
         let (from, to) = self.range.until(now)?;
@@ -52,6 +53,25 @@ impl SeriesInput {
             steps,
             exemplars: at_most("exemplars", exemplars, MAX_EXEMPLARS)?,
             timeout_ms: timeout_ms(self.timeout_ms)?,
+            options: scan_options(self.timeout_ms, caching),
         })
+    }
+}
+
+/// Whether a request may be answered from the results of earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caching {
+    Allowed,
+    Forbidden,
+}
+
+/// The options for a request with this timeout, or without one.
+pub(crate) fn scan_options(timeout_ms: Option<u64>, caching: Caching) -> ScanOptions {
+    ScanOptions {
+        sample_beyond_ms: Some(
+            timeout_ms.map_or(DEFAULT_SAMPLE_BEYOND_MS, |ms| ms / SAMPLE_TIMEOUT_SHARE),
+        ),
+        uses_cache: caching == Caching::Allowed,
+        ranked_from: None,
     }
 }

@@ -22,6 +22,7 @@ use crate::operations::trace::Fetch;
 use crate::operations::typing::FindId;
 use crate::operations::{ALL, Operation, openapi};
 use crate::server::access::Routes;
+use crate::server::caching;
 use crate::server::compression::{JsonAnswer, streamed};
 use crate::server::error::ApiError;
 use crate::server::pieces::{Pieces, Rendering, wants_protobuf};
@@ -44,7 +45,8 @@ pub(super) fn routes() -> Routes<Native> {
         let handler = move |State(native): State<Native>,
                             Question(tenant, parameters),
                             request: Parts| async move {
-            let json = answer(&native.backend, tenant, parameters).await?;
+            let backend = native.backend.with(caching::from_headers(&request.headers));
+            let json = answer(&backend, tenant, parameters).await?;
             Ok::<_, ApiError>(JsonAnswer::to(&request).offloaded_response(json).await?)
         };
         let method = if route.is_post {

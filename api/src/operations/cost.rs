@@ -13,6 +13,7 @@ use crate::analysis::cost::CostReport;
 use crate::dto::{CostResponse, CostRow};
 use crate::input::declared::{Kind, TIMEOUT, declare};
 use crate::input::query::{RangeInput, at_most, timeout_ms};
+use crate::input::series::scan_options;
 use crate::input::time::now;
 use crate::limits::{DEFAULT_LISTED_COSTS, MAX_LISTED_COSTS};
 use crate::server::error::ApiError;
@@ -55,6 +56,7 @@ impl Operation for CostParameters {
             from,
             to,
             timeout_ms: timeout_ms(self.timeout_ms)?,
+            options: scan_options(self.timeout_ms, node.caching),
         };
         let limit = self.limit.map_or(DEFAULT_LISTED_COSTS as u64, u64::from);
         let limit = at_most("limit", limit, MAX_LISTED_COSTS)?;
@@ -69,6 +71,8 @@ impl Operation for CostParameters {
             other: report.other,
             total: report.total,
             drop_rule: report.drop_rule,
+            is_estimate: report.is_estimate,
+            read_share: report.read_share,
             hints: report.hints.into_iter().chain(range.hint()).collect(),
             receipt: report.receipt.into(),
         })

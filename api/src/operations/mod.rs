@@ -32,7 +32,7 @@ use crate::analysis::flow::FlowSlots;
 use crate::analysis::slots::AnalysisSlots;
 use crate::analysis::survey::{SharedSamples, SharedSpans};
 use crate::input::declared::{Declared, Sent};
-use crate::input::series::SeriesInput;
+use crate::input::series::{Caching, SeriesInput};
 use crate::input::services::{MapInput, StatisticsInput};
 use crate::server::error::ApiError;
 use crate::server::ports::Ports;
@@ -99,6 +99,7 @@ pub(crate) struct Backend {
     flow_slots: FlowSlots,
     samples: SharedSamples,
     spans: SharedSpans,
+    caching: Caching,
 }
 
 impl Backend {
@@ -109,6 +110,20 @@ impl Backend {
             flow_slots: FlowSlots::default(),
             samples: SharedSamples::default(),
             spans: SharedSpans::default(),
+            caching: Caching::Allowed,
+        }
+    }
+
+    /// The same for one request.
+    pub(crate) fn with(&self, caching: Caching) -> Self {
+        match caching {
+            Caching::Allowed => self.clone(),
+            Caching::Forbidden => Self {
+                caching,
+                samples: SharedSamples::default(),
+                spans: SharedSpans::default(),
+                ..self.clone()
+            },
         }
     }
 

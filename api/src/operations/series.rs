@@ -16,7 +16,7 @@ impl Operation for SeriesInput {
     type Response = SeriesResponse;
 
     async fn run(self, node: &Backend, tenant: TenantId) -> Result<ExplainedSeries, ApiError> {
-        Ok(ExplainedSeries::compute(node.query(), tenant, self).await?)
+        Ok(ExplainedSeries::compute(node.query(), tenant, self, node.caching).await?)
     }
 }
 
@@ -28,6 +28,7 @@ impl From<ExplainedSeries> for SeriesResponse {
             running_from: series.running_from,
             unit: series.unit.to_owned(),
             is_estimate: series.answer.is_estimate,
+            read_share: series.answer.read_share,
             query: series.query,
             hints: series.hints.sentences,
             suggestions: series.hints.suggestions,

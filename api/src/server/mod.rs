@@ -2,6 +2,7 @@
 //! Nothing here knows a protocol.
 
 pub(crate) mod access;
+pub(crate) mod caching;
 pub(crate) mod compression;
 pub(crate) mod connection;
 pub(crate) mod cross_site;

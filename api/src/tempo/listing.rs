@@ -76,6 +76,7 @@ impl Listing {
             metrics: Metrics::Aggregation(Box::new(aggregation)),
             extrapolate: false,
             exemplars: false,
+            sample: true,
         };
         let steps = Steps::instant(self.range.start.minus(1), self.range.search_end());
         let answer = compute(&self.source, query, steps, 0).await?;

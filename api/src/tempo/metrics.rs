@@ -12,6 +12,7 @@ use super::question::{Range, Source, count, statement};
 use crate::analysis::budget::in_time;
 use crate::analysis::services::counted;
 use crate::dto::MAY_LACK_DROPS;
+use crate::input::series::scan_options;
 use crate::input::time::now;
 use crate::limits::{DEFAULT_RETRY_MS, DEFAULT_TEMPO_EXEMPLARS};
 use crate::wire::proto::tempo::{
@@ -95,6 +96,7 @@ pub(super) async fn compute(
         steps,
         exemplars,
         timeout_ms,
+        options: scan_options(None, source.caching),
     };
     in_time(timeout_ms, source.query.series(request)).await
 }
@@ -238,6 +240,7 @@ mod tests {
                 ..Series::default()
             }],
             is_estimate: true,
+            read_share: None,
             notes: vec!["a note".to_owned()],
             receipt: Receipt {
                 missing: missing.map(part).into_iter().collect(),

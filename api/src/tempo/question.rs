@@ -11,8 +11,10 @@ use spandrel_model::query::Statement;
 use spandrel_model::traceql;
 
 use crate::analysis::budget::Budget;
+use crate::input::series::Caching;
 use crate::input::time::{format_instant, now};
 use crate::limits::{DEFAULT_LOOKBACK_NANOS, TEMPO_TIMEOUT_MS};
+use crate::server::caching;
 use crate::server::error::ApiError;
 use crate::server::ports::Ports;
 use crate::server::tenant;
@@ -23,6 +25,7 @@ pub(super) struct Source {
     pub(super) query: Arc<dyn Query>,
     pub(super) tenant: TenantId,
     pub(super) budget: Budget,
+    pub(super) caching: Caching,
 }
 
 impl Source {
@@ -32,6 +35,7 @@ impl Source {
             query: Arc::clone(&ports.query),
             tenant: tenant::from_headers(ports.ingest.as_ref(), headers)?,
             budget: Budget::new(TEMPO_TIMEOUT_MS),
+            caching: caching::from_headers(headers),
         })
     }
 }

@@ -76,6 +76,7 @@ async fn count(
         steps: Steps::instant(UnixNanos(0), UnixNanos(u64::MAX / 2)),
         exemplars: 0,
         timeout_ms: SEARCH_TIMEOUT_MS,
+        options: Default::default(),
     };
     let answer = match query.series(request).await {
         Ok(answer) => answer,

@@ -250,7 +250,7 @@ pub const MAX_CREDIT_QUEUE: usize = 1_024;
 pub const DEFAULT_STEPS: u64 = 240;
 /// Most samples of one series, as in Prometheus: a week in minutes, and more than a screen has pixels.
 pub const MAX_STEPS: usize = 11_000;
-/// Most series of a query, before `topk` and filters too. No chart shows more.
+/// Most series of a query, before filters too. No chart shows more.
 pub const MAX_SERIES: usize = 10_000;
 /// Most values or keys whose cost is known one by one. Beyond them the smaller half becomes one sum, so that a field with a
 /// value for each span takes about 1 MB besides its labels.
@@ -266,6 +266,9 @@ pub const MAX_QUANTILE_BUCKETS: usize = 2_000_000;
 pub const MAX_EXEMPLARS: usize = 1_000;
 /// So many series offer an exemplar for each part of the range, so that one is left after `topk` or a filter.
 pub const EXEMPLAR_CANDIDATES: usize = 16;
+/// Memory in bytes of one pass of `topk` or `bottomk` over more series than an answer may have: some 300,000 short values.
+/// Growing lists may double it for a moment.
+pub const MAX_RANKING_BYTES: usize = 16 << 20;
 /// Memory of the counts of `compare` in bytes. Beyond it, the rarest values and attributes are dropped.
 pub const MAX_COMPARE_BYTES: usize = 8 << 20;
 /// `compare` keeps at least so many values of an attribute for each side while its memory lasts: a value that every

@@ -16,6 +16,7 @@ mod scanner_times;
 mod series_compare;
 mod series_encoding;
 mod series_naive;
+mod series_ranking;
 mod series_results;
 mod series_support;
 mod traceql;

@@ -76,7 +76,7 @@ fn within_memory(steps: Steps, spans: &[TestSpan]) -> (Vec<Series>, String) {
             add(&mut sums, aggregation, part).unwrap();
             assert!(sums.memory_bytes() < MAX_COMPARE_BYTES + 1_000);
         }
-        let received = Accumulator::decode(aggregation, steps, 0, &sums.encode());
+        let received = Accumulator::new(aggregation, steps, 0).decode(&sums.encode());
         merged.merge(received.unwrap()).unwrap();
         assert!(merged.memory_bytes() < MAX_COMPARE_BYTES + 1_000);
     }

@@ -27,7 +27,7 @@ static SEEDS: LazyLock<[(MetricsQuery, Vec<u8>); 7]> = LazyLock::new(|| {
 });
 
 fn decode(query: &MetricsQuery, bytes: &[u8]) -> Result<Accumulator, SeriesError> {
-    Accumulator::decode(query.aggregations()[0], STEPS, EXEMPLARS, bytes)
+    Accumulator::new(query.aggregations()[0], STEPS, EXEMPLARS).decode(bytes)
 }
 
 /// The first byte picks a query. The rest is decoded as it is, and as places and bytes that change a valid encoding.

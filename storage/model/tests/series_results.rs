@@ -171,7 +171,9 @@ fn earlier_samplers_give_weights() {
         trace_state,
         ..TestSpan::at(105, "cart")
     });
-    let weights = with_rows(&spans, |rows| upstream_weights(rows).unwrap());
+    let weights = with_rows(&spans, |rows| {
+        upstream_weights(rows, &[0, 1, 2, 3]).unwrap().unwrap()
+    });
     assert_eq!(weights, [1.0, 4.0, 1.0, 1.0]);
 }
 
@@ -257,8 +259,10 @@ fn times_are_not_read_within_one_step_once_there_is_an_exemplar() {
     let pages = [[111, 120], [111, 120], [110, 111], [1, 100], [140, 150]];
     let are_read = pages.map(|seconds| {
         let mut page = Page::new(seconds.map(|second| second * SECOND).to_vec());
-        sums.add(&mut page, &[1.0, 2.0], &|_| TraceId([1; 16]))
-            .unwrap();
+        sums.add(&mut page, [1.0, 2.0].into_iter().collect(), &|_| {
+            TraceId([1; 16])
+        })
+        .unwrap();
         page.reads > 0
     });
     assert_eq!(are_read, [true, false, true, false, true]);
@@ -283,8 +287,10 @@ fn each_start_is_counted_in_its_step_however_odd_the_steps_are() {
         starts.sort_unstable();
         let mut page = Page::new(starts.iter().map(|start| start.0).collect());
         let mut sums = Accumulator::new(query.aggregations()[0], steps, 2);
-        sums.add(&mut page, &[1.0; 9], &|_| TraceId([1; 16]))
-            .unwrap();
+        sums.add(&mut page, [1.0; 9].into_iter().collect(), &|_| {
+            TraceId([1; 16])
+        })
+        .unwrap();
         let samples = &finish(&query, vec![sums]).unwrap().0[0].samples;
         for (index, (_, value)) in samples.iter().enumerate() {
             let within = starts

@@ -169,7 +169,7 @@ pub(crate) fn add(
         let matches = Condition::new(filter).rows(rows)?;
         let weights = spans.iter().zip(matches);
         let weights = weights.map(|(span, matches)| if matches { span.weight } else { 0.0 });
-        sums.add(rows, &Vec::from_iter(weights), &|row| spans[row].trace_id())
+        sums.add(rows, weights.collect(), &|row| spans[row].trace_id())
     })
 }
 

@@ -76,6 +76,10 @@ impl PageReader<'_> {
             Err(PageError::Corrupt(_)) => return Ok(None),
             column => column?,
         };
+        // Most pages have only the usual mark.
+        if column.len() == self.head.counts.fragments as usize && column.iter().all(|it| *it == 0) {
+            return Ok(FragmentMark::decode(0).map(|mark| vec![mark; column.len()]));
+        }
         let mut wire = Wire::new(&column);
         let marks = (0..self.head.counts.fragments)
             .map(|_| FragmentMark::decode(wire.minimal_varint()?))

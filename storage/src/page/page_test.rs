@@ -99,10 +99,14 @@ fn key_sizes(rows: &mut dyn SpanRows) -> BTreeMap<spandrel_model::query::Value, 
         from: UnixNanos(0),
         to: UnixNanos(u64::MAX),
         timeout_ms: 1,
+        options: Default::default(),
     });
     let mut sums = Accumulator::new(request.query.aggregations()[0], request.steps, 0);
     let weights = Vec::from_iter((1..=rows.len()).map(|row| f64::from(row % 3 > 0)));
-    sums.add(rows, &weights, &|_| TraceId([0; 16])).unwrap();
+    sums.add(rows, weights.iter().copied().collect(), &|_| {
+        TraceId([0; 16])
+    })
+    .unwrap();
     let rows = sums.into_costs().unwrap().rows.into_iter();
     rows.map(|(key, cost)| (key, (cost.spans, cost.bytes)))
         .collect()

@@ -196,7 +196,11 @@ pub(crate) fn read_indexes(
             *index |= u32::from(byte) << shift;
         }
     }
-    let highest = indexes.iter().copied().max().unwrap_or(0);
+    // Sixteen bytes are compared at once, but only four larger numbers.
+    let highest = match mode {
+        INDEX_1 => bytes.iter().copied().fold(0, u8::max).into(),
+        _ => indexes.iter().copied().fold(0, u32::max),
+    };
     ((highest as usize) < distinct).then_some(indexes)
 }
 
@@ -275,22 +279,36 @@ impl Values {
     }
 
     /// The index of the entry of each of its `count` values.
-    pub(crate) fn into_indexes(self, count: usize) -> Vec<u32> {
-        match self.indexes {
+    pub(crate) fn indexes(&self, count: usize) -> Vec<u32> {
+        match &self.indexes {
             Indexes::Plain => (0..).take(count).collect(),
             Indexes::Constant => vec![0; count],
-            Indexes::Dictionary(indexes) => indexes,
+            Indexes::Dictionary(indexes) => indexes.clone(),
         }
     }
 
-    /// Evaluates `condition` once for each entry; `None` when no entry satisfies it.
-    pub(crate) fn satisfying(&self, condition: &dyn Fn(&[u8]) -> bool) -> Option<Satisfying<'_>> {
+    /// Whether it tells the number of its values. A column with one entry does not.
+    pub(crate) fn is_counted(&self) -> bool {
+        !matches!(self.indexes, Indexes::Constant)
+    }
+
+    /// For each of its `count` values, whether it satisfies a condition, which is evaluated once for each entry. `None`
+    /// when none does.
+    pub(crate) fn satisfying(
+        &self,
+        count: usize,
+        condition: &dyn Fn(&[u8]) -> bool,
+    ) -> Option<Vec<bool>> {
         let entries: Vec<bool> = (0..self.entries())
             .map(|index| self.entry(index).is_some_and(condition))
             .collect();
-        entries.contains(&true).then_some(Satisfying {
-            entries,
-            indexes: &self.indexes,
+        entries.contains(&true).then(|| match &self.indexes {
+            Indexes::Plain => entries,
+            Indexes::Constant => vec![true; count],
+            Indexes::Dictionary(indexes) => {
+                let holds = |index: &u32| entries.get(*index as usize).copied().unwrap_or(false);
+                indexes.iter().map(holds).collect()
+            }
         })
     }
 }
@@ -315,26 +333,4 @@ pub(crate) fn any_entry(column: &[u8], mut condition: impl FnMut(&[u8]) -> bool)
         }
     }
     Some(false)
-}
-
-/// The entries that satisfy a condition; see [`Values::satisfying`].
-pub(crate) struct Satisfying<'a> {
-    entries: Vec<bool>,
-    indexes: &'a Indexes,
-}
-
-impl Satisfying<'_> {
-    /// Sets each of `rows` whose value satisfies the condition; there is one row per value, in order.
-    pub(crate) fn mark<'r>(&self, rows: impl Iterator<Item = &'r mut bool>) {
-        let holds = |index: u32| self.entries.get(index as usize).copied().unwrap_or(false);
-        match self.indexes {
-            Indexes::Plain => rows
-                .zip(&self.entries)
-                .for_each(|(row, &entry)| *row |= entry),
-            Indexes::Constant => rows.for_each(|row| *row = true),
-            Indexes::Dictionary(indexes) => rows
-                .zip(indexes)
-                .for_each(|(row, &index)| *row |= holds(index)),
-        }
-    }
 }

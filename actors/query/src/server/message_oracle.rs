@@ -141,6 +141,7 @@ pub(crate) fn series_request() -> SeriesRequest {
         steps: Steps::instant(UnixNanos(0), UnixNanos(1)),
         exemplars: 2,
         timeout_ms: 0,
+        options: Default::default(),
     }
 }
 

@@ -52,7 +52,7 @@ pub(crate) use self::census::TraceSink;
 pub(crate) use self::divided::{LatestStarts, WantedDivided};
 pub(crate) use self::names::NameSink;
 pub use self::older_keeps::UpgradeNote;
-pub(crate) use self::scan::{SpanSelection, SpanSink, Weights};
+pub(crate) use self::scan::{Effort, Scanned, SpanSelection, SpanSink, Weights};
 pub(crate) use self::task::Task;
 pub(crate) use self::traces::first_keep::FirstKeep;
 pub(crate) use self::traces::lookup::{
@@ -208,6 +208,11 @@ impl Store {
     /// Whether it reads the memory and the disk of this node.
     pub(crate) fn is_local(&self) -> bool {
         !self.share.part.is_empty()
+    }
+
+    /// The cells that this node counts, if the query adds sums.
+    pub(crate) fn cells(&self) -> Option<&Cells> {
+        self.share.cells.as_ref()
     }
 
     /// Whether this node counts a cell.

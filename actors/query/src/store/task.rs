@@ -16,6 +16,8 @@ pub(crate) struct Task<State> {
     state: Arc<Mutex<State>>,
     /// No step of a scan begins after it.
     deadline: Instant,
+    /// It takes a core that ingest leaves idle, before it waits for a turn.
+    borrows: bool,
 }
 
 impl<State: Send + 'static> Task<State> {
@@ -24,6 +26,7 @@ impl<State: Send + 'static> Task<State> {
             store: Arc::clone(store),
             state: Arc::new(Mutex::new(state)),
             deadline: store.deadline,
+            borrows: false,
         }
     }
 
@@ -33,6 +36,15 @@ impl<State: Send + 'static> Task<State> {
             store: Arc::clone(&self.store),
             state: Arc::clone(&self.state),
             deadline,
+            borrows: self.borrows,
+        }
+    }
+
+    /// The task for a further core of a scan.
+    pub(crate) fn further(store: &Arc<Store>, state: State) -> Self {
+        Self {
+            borrows: true,
+            ..Self::new(store, state)
         }
     }
 
@@ -50,10 +62,17 @@ impl<State: Send + 'static> Task<State> {
         &self,
         work: impl FnOnce(&mut State, &Store) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Fault> {
-        let turn = self.store.turn(self.deadline).await?;
+        let may_borrow = self.borrows && Instant::now() < self.deadline;
+        let spare = may_borrow
+            .then(|| self.store.shared.scans.spare_turn())
+            .flatten();
+        let turn = match spare {
+            Some(_) => None,
+            None => self.store.turn(self.deadline).await?,
+        };
         let (store, state) = (Arc::clone(&self.store), Arc::clone(&self.state));
         let work = move || {
-            let _turn = turn;
+            let _turn = (turn, spare);
             work(&mut state.lock(), &store)
         };
         self.store.shared.block(Stage::Query, work).await

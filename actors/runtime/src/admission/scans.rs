@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use spandrel_model::credit::{CreditPool, Part};
 use spandrel_model::ids::TenantId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use crate::limits::{
-    LOW_PRIORITY_CREDIT_PERCENT, SCAN_ANYTIME_CREDIT_SHARE, SCAN_CORE_SHARE, SCAN_CREDIT_SHARE,
+    BUSY_INGEST_MS, IDLE_INGEST_BURST_MS, IDLE_INGEST_SHARE, LOW_PRIORITY_CREDIT_PERCENT,
+    SCAN_ANYTIME_CREDIT_SHARE, SCAN_CORE_SHARE, SCAN_CREDIT_SHARE,
 };
 
 /// The turns of scans. A step of a scan needs a place of its tenant and then a turn.
@@ -22,6 +25,11 @@ pub struct Scans {
     pub pool: Arc<CreditPool>,
     cores: usize,
     turns: Arc<Semaphore>,
+    all_cores: usize,
+    /// One for each core that is left for ingest.
+    spare_turns: Arc<Semaphore>,
+    /// A leaky bucket: the instant at which an idle ingest would have done the work so far.
+    ingest_until: Mutex<Instant>,
     places: Mutex<BTreeMap<TenantId, Weak<Semaphore>>>,
 }
 
@@ -44,14 +52,36 @@ impl Scans {
             }),
             cores,
             turns: Arc::new(Semaphore::new(cores)),
+            all_cores,
+            spare_turns: Arc::new(Semaphore::new(all_cores - cores)),
+            ingest_until: Mutex::new(Instant::now()),
             places: Mutex::default(),
         }
     }
 
-    /// The number of steps that run at once.
+    /// The most steps that run at once.
     #[must_use]
     pub fn cores(&self) -> usize {
-        self.cores
+        self.all_cores
+    }
+
+    /// Notes processor time of ingest.
+    pub(crate) fn note_ingest(&self, nanos: u64) {
+        let (now, mut until) = (Instant::now(), self.ingest_until.lock());
+        let work = Duration::from_nanos(nanos / self.all_cores as u64) * IDLE_INGEST_SHARE;
+        *until = (now.max(*until) + work).min(now + Duration::from_millis(BUSY_INGEST_MS));
+    }
+
+    /// A turn on a core that ingest leaves idle, if there is one. It needs no place, because nobody waits for it.
+    pub fn spare_turn(&self) -> Option<ScanPermit> {
+        let is_idle = *self.ingest_until.lock()
+            <= Instant::now() + Duration::from_millis(IDLE_INGEST_BURST_MS);
+        let permit = is_idle
+            .then(|| Arc::clone(&self.spare_turns).try_acquire_owned())?
+            .ok()?;
+        Some(ScanPermit {
+            _permit: Some(permit),
+        })
     }
 
     /// Waits for one of the tenant's places.
@@ -87,16 +117,31 @@ impl ScanPermit {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures_util::future::join_all;
 
     use super::*;
 
     #[test]
     fn scans_get_half_of_the_cores_and_at_least_one() {
-        let cores = |all| Scans::new(&CreditPool::new(100), all).cores();
+        let cores = |all| {
+            Scans::new(&CreditPool::new(100), all)
+                .turns
+                .available_permits()
+        };
         assert_eq!([1, 2, 3, 16].map(cores), [1, 1, 1, 8]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn scans_borrow_the_other_cores_only_while_ingest_is_idle() {
+        let scans = Scans::new(&CreditPool::new(100), 4);
+        let spare = || Vec::from_iter(std::iter::from_fn(|| scans.spare_turn())).len();
+        for (percent_of_a_core, expected) in [(0, 2), (10, 2), (50, 0), (400, 0), (0, 2)] {
+            for _ in 0..200 {
+                scans.note_ingest(percent_of_a_core * 100_000);
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            assert_eq!(spare(), expected, "at {percent_of_a_core} %");
+        }
     }
 
     #[tokio::test(start_paused = true)]

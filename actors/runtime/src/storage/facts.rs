@@ -7,7 +7,7 @@ use spandrel_assembler::{
     CompiledSettings, Effects, PriorVerdict, ShardOptions, ShardState, Step, VerdictHistory,
 };
 use spandrel_model::batch::SpanBatch;
-use spandrel_model::evaluate::MessageRows;
+use spandrel_model::evaluate::{MessageRows, TraceRows};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::otlp::RawContext;
 use spandrel_model::search::FoundTrace;

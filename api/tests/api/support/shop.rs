@@ -129,6 +129,7 @@ impl Shop {
         SeriesAnswer {
             series: vec![series],
             is_estimate: true,
+            read_share: None,
             notes: vec!["a note".to_owned()],
             receipt: complete(),
         }

@@ -1,5 +1,6 @@
 //! The values of one field or expression, by row.
 
+use super::rows::pick;
 use crate::query::Value;
 
 static NIL: Value = Value::Nil;
@@ -35,6 +36,13 @@ impl Column {
     #[must_use]
     pub fn entry(&self, index: u32) -> &Value {
         self.values.get(index as usize).unwrap_or(&NIL)
+    }
+
+    /// The column of some of its rows.
+    #[must_use]
+    pub fn picked(mut self, rows: &[u32]) -> Self {
+        self.indexes = pick(&self.indexes, rows);
+        self
     }
 
     /// Adds a value to the dictionary and returns its index.

@@ -6,7 +6,7 @@ use super::fields::nanos;
 use super::messages::{MessageRows, span_id};
 use super::prepare::{Node, Preparation};
 use super::probe::{Message, Probe};
-use super::rows::{Evidence, RowsError, SpanRows};
+use super::rows::{Evidence, RowsError, SpanRows, set_rows};
 use crate::otlp::RawContext;
 use crate::predicate::{Comparison, Predicate};
 use crate::query::{Field, Value};
@@ -234,6 +234,7 @@ impl Run<'_> {
                 self.keep_durations(rows, |duration| duration_is(duration, *comparison, value))?;
             }
             Node::SpanId(id) => keep(rows, self.rows.span_ids()?.iter().map(|one| one == id)),
+            Node::ParentId(id) if id.is_zero() => keep(rows, self.rows.roots()?.into_iter()),
             Node::ParentId(id) => keep(rows, self.rows.parent_ids()?.iter().map(|one| one == id)),
             Node::Column(..) | Node::Computed(_) => {
                 keep(rows, of_columns(node, self.rows)?.into_iter());
@@ -244,6 +245,9 @@ impl Run<'_> {
 
     /// Clears the rows that meet a node.
     fn exclude(&mut self, node: &Node, rows: &mut [bool]) -> Result<(), RowsError> {
+        if !self.may_hold(node, Evidence::Keys)? {
+            return Ok(());
+        }
         let mut meeting = rows.to_vec();
         self.narrow(node, &mut meeting)?;
         keep(rows, meeting.iter().map(|meets| !meets));
@@ -255,12 +259,12 @@ impl Run<'_> {
         rows: &mut [bool],
         passes: impl Fn(u64) -> bool,
     ) -> Result<(), RowsError> {
-        let (starts, ends) = self.rows.times()?;
-        let times = starts.iter().zip(ends);
-        keep(
-            rows,
-            times.map(|(start, end)| passes(end.saturating_sub(*start))),
-        );
+        let wanted = set_rows(rows);
+        for (row, duration) in wanted.iter().zip(self.rows.durations_of(&wanted)?) {
+            if let Some(is_kept) = rows.get_mut(*row as usize) {
+                *is_kept = passes(duration);
+            }
+        }
         Ok(())
     }
 }

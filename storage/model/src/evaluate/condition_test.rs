@@ -185,7 +185,8 @@ fn a_field_that_needs_the_trace_is_an_error_until_it_is_supplied() {
     rows.push(&RawContext::default(), &span);
     assert!(Condition::new(&predicate).rows(&mut rows).is_err());
     assert_eq!(predicate.relaxed().normalized(), filter("status = error"));
-    rows.set_column(Field::ChildCount, Column::constant(Value::Int(2), 1));
+    super::TraceRows::trace_columns(&mut rows)
+        .set(Field::ChildCount, Column::constant(Value::Int(2), 1));
     assert_eq!(Condition::new(&predicate).rows(&mut rows).unwrap(), [true]);
 }
 

@@ -10,6 +10,7 @@ use super::fields::{AttributeFields, Intrinsic, Nested, context_value, value_amo
 use super::key_sizes::KeySizes;
 use super::probe::{Message, Probe};
 use super::rows::{RowsError, SpanRows};
+use super::trace::{TraceColumns, TraceRows};
 use crate::ids::SpanId;
 use crate::meaning::Meaning;
 use crate::otlp::parts::pairs;
@@ -30,7 +31,7 @@ pub struct MessageRows<'a> {
     ends: Vec<u64>,
     span_ids: Vec<SpanId>,
     parent_ids: Vec<SpanId>,
-    given: Vec<(Field, Column)>,
+    given: TraceColumns,
 }
 
 impl<'a> MessageRows<'a> {
@@ -48,33 +49,6 @@ impl<'a> MessageRows<'a> {
         }
         self.row_contexts.push(index);
         self.spans.push(Message::new(span));
-    }
-
-    /// Supplies the values of a field that [needs the trace](Field::needs_trace), after the last row was added.
-    pub fn set_column(&mut self, field: Field, column: Column) {
-        self.given.retain(|(known, _)| *known != field);
-        self.given.push((field, column));
-    }
-
-    /// Whether [`Self::set_column`] has supplied a field.
-    pub(super) fn is_given(&self, field: &Field) -> bool {
-        self.given.iter().any(|(known, _)| known == field)
-    }
-
-    /// The rows of a trace that are placeholders beside their spans.
-    #[must_use]
-    pub fn replaced_placeholders(&self) -> BTreeSet<usize> {
-        let spans = self.spans.iter().map(Message::head);
-        replaced_placeholders(spans.map(|span| ((span.span_id, span.kind), span.is_placeholder)))
-    }
-
-    /// The rows that were sent without a time. They have no duration, which is faster to check.
-    pub(super) fn untimed(&self) -> BTreeSet<usize> {
-        let spans = self.spans.iter().enumerate();
-        let untimed = spans.filter(|(_, span)| {
-            span.head().start == span.head().end && Meaning::of(span.bytes).is_untimed
-        });
-        untimed.map(|(row, _)| row).collect()
     }
 
     fn of_spans(&self, value: impl Fn(&Message<'a>) -> Value) -> Column {
@@ -105,10 +79,7 @@ impl SpanRows for MessageRows<'_> {
 
     fn stored_column(&mut self, field: &Field) -> Result<Column, RowsError> {
         if field.needs_trace() {
-            let given = self.given.iter().find(|(known, _)| known == field);
-            let given = given.filter(|(_, column)| column.indexes.len() == self.len());
-            return (given.map(|(_, column)| column.clone()))
-                .ok_or_else(|| RowsError::lacks(field));
+            return self.given.get(field, self.len());
         }
         if field.is_of_context() {
             let contexts = self.contexts.iter();
@@ -182,5 +153,25 @@ impl SpanRows for MessageRows<'_> {
             *is_wanted && (passes_context(*context) || probe.passes_message(span))
         });
         Ok(passes.collect())
+    }
+}
+
+impl TraceRows for MessageRows<'_> {
+    fn trace_columns(&mut self) -> &mut TraceColumns {
+        &mut self.given
+    }
+
+    fn replaced_placeholders(&self) -> BTreeSet<usize> {
+        let spans = self.spans.iter().map(Message::head);
+        replaced_placeholders(spans.map(|span| ((span.span_id, span.kind), span.is_placeholder)))
+    }
+
+    fn untimed(&self) -> BTreeSet<usize> {
+        let spans = self.spans.iter().enumerate();
+        // They have no duration, which is faster to check.
+        let untimed = spans.filter(|(_, span)| {
+            span.head().start == span.head().end && Meaning::of(span.bytes).is_untimed
+        });
+        untimed.map(|(row, _)| row).collect()
     }
 }

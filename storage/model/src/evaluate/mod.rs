@@ -35,9 +35,9 @@ pub use messages::MessageRows;
 pub use needs::Need;
 pub use probe::{AttributeProbe, Probe};
 pub use projection::Projection;
-pub use rows::{Evidence, RowsError, SpanRows};
-pub use series::{Accumulator, SeriesError, check_series, finish, upstream_weights};
-pub use trace::{Spanset, TraceQuery, add_trace_columns};
+pub use rows::{Evidence, RowsError, SpanRows, all_rows, set_rows};
+pub use series::{Accumulator, SeriesError, WeightedRows, check_series, finish, upstream_weights};
+pub use trace::{Spanset, TraceColumns, TraceQuery, TraceRows};
 
 pub(crate) use batch::BatchRows;
 pub(crate) use expression::computed;

@@ -13,6 +13,8 @@ pub struct MetricsQuery {
     pub extrapolate: bool,
     /// False after `with(exemplars=false)`.
     pub exemplars: bool,
+    /// False after `with(sample=false)`: no sample stands for the stored spans.
+    pub sample: bool,
 }
 
 /// An expression whose result is a list of series.
@@ -119,6 +121,38 @@ impl MetricsQuery {
             }
         }
         found
+    }
+
+    /// Whether a sample of the stored spans may stand for all. No sample tells a minimum or a maximum.
+    #[must_use]
+    pub fn may_sample(&self) -> bool {
+        let is_extreme = |one: &Aggregation| {
+            matches!(
+                one.function,
+                Function::OverTime(Statistic::Min | Statistic::Max, _)
+            )
+        };
+        self.sample && !self.aggregations().into_iter().any(is_extreme)
+    }
+
+    /// The `topk` or `bottomk` that directly follows its only aggregation, if that has one series for each value. Such a query
+    /// need not hold all series at once.
+    #[must_use]
+    pub fn ranking(&self) -> Option<(Rank, usize)> {
+        let mut metrics = &self.metrics;
+        while let Metrics::Rank(inner, ..) | Metrics::Filter(inner, ..) = metrics {
+            if let (Metrics::Rank(_, rank, count), Metrics::Aggregation(one)) = (metrics, &**inner)
+            {
+                let has_one_series = match &one.function {
+                    Function::Rate | Function::Count | Function::OverTime(..) => true,
+                    Function::Quantiles(_, shares) => shares.len() == 1,
+                    Function::Histogram(_) | Function::Compare(_) | Function::Cost => false,
+                };
+                return has_one_series.then_some((*rank, *count));
+            }
+            metrics = inner;
+        }
+        None
     }
 
     /// The tests by which it selects spans.

@@ -1,5 +1,6 @@
 //! Regular expressions of queries.
 
+use memchr::memmem::Finder;
 use regex::Regex;
 use regex_syntax::hir::literal::{Extractor, Literal};
 
@@ -11,6 +12,8 @@ use crate::re2;
 pub struct Pattern {
     source: String,
     regex: Regex,
+    /// The text of a pattern such as `.*text.*`, which is found several times as fast without the automaton.
+    part: Option<Box<Finder<'static>>>,
 }
 
 /// Why a text is no [`Pattern`].
@@ -28,8 +31,13 @@ impl Pattern {
         let translated = re2::translate(source);
         // Alone first, because `a)|(b` is well-formed between the anchors.
         re2::compile(&translated).map_err(invalid)?;
+        let part = source
+            .strip_prefix(".*")
+            .and_then(|it| it.strip_suffix(".*"));
+        let part = part.filter(|it| regex::escape(it) == *it);
         Ok(Self {
             source: source.to_owned(),
+            part: part.map(|it| Box::new(Finder::new(it).into_owned())),
             regex: re2::compile(&format!("^(?s:{translated})$")).map_err(invalid)?,
         })
     }
@@ -43,7 +51,10 @@ impl Pattern {
     /// Whether it matches the whole text.
     #[must_use]
     pub fn matches(&self, text: &str) -> bool {
-        self.regex.is_match(text)
+        match &self.part {
+            Some(part) => part.find(text.as_bytes()).is_some(),
+            None => self.regex.is_match(text),
+        }
     }
 
     /// A few texts among which are all that match, if the pattern is as plain as `a|b`.

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::ops::AddAssign;
 
-use super::{SeriesRequest, Steps};
+use super::{ScanOptions, SeriesRequest, Steps};
 use crate::ids::{TenantId, UnixNanos};
 use crate::predicate::Predicate;
 use crate::query::{Aggregation, Field, Function, Metrics, MetricsQuery, Spansets, Value};
@@ -59,6 +59,8 @@ pub struct CostRequest {
     pub to: UnixNanos,
     /// Milliseconds after which the query returns what it has counted, with `complete: false`.
     pub timeout_ms: u64,
+    /// How the spans are read.
+    pub options: ScanOptions,
 }
 
 impl From<CostRequest> for SeriesRequest {
@@ -77,16 +79,18 @@ impl From<CostRequest> for SeriesRequest {
                 metrics: Metrics::Aggregation(Box::new(aggregation)),
                 extrapolate: false,
                 exemplars: false,
+                sample: true,
             },
             // A step has its end and lacks its start, so it is one nanosecond earlier than the range.
             steps: Steps::instant(request.from.minus(1), request.to.minus(1)),
             exemplars: 0,
             timeout_ms: request.timeout_ms,
+            options: request.options,
         }
     }
 }
 
-/// Kept spans and their bytes. Spans and bytes are whole numbers unless the journal was sampled.
+/// Kept spans and their bytes. Spans and bytes are whole numbers unless a sample was read.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Cost {
     /// The spans; for a key those that have it.
@@ -126,6 +130,8 @@ pub struct CostAnswer {
     pub costs: Costs,
     /// A sample of the spans that wait for their page stands for all of them.
     pub is_journal_sampled: bool,
+    /// The share of the spans that was read, if a sample of pages stands for the others.
+    pub read_share: Option<f64>,
     /// The coverage of the answer.
     pub receipt: Receipt,
 }

@@ -2,6 +2,7 @@
 
 mod cost;
 
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use crate::amount::format_period;
@@ -26,6 +27,19 @@ pub struct SeriesRequest {
     pub exemplars: usize,
     /// Milliseconds after which the query returns what it has counted, with `complete: false`.
     pub timeout_ms: u64,
+    /// How the spans are read.
+    pub options: ScanOptions,
+}
+
+/// The ways in which a scan may save work. By default it reads every span.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ScanOptions {
+    /// It reads a sample of the pages if all would take more milliseconds than these, or would pass the bound for archives.
+    pub sample_beyond_ms: Option<u64>,
+    /// It takes the steps that have not changed from an earlier answer.
+    pub uses_cache: bool,
+    /// Set by a coordinator for a pass of `topk` or `bottomk`: only the series whose hashes are at least this count.
+    pub ranked_from: Option<u32>,
 }
 
 /// Evenly spaced sample times. A sample at the time t counts the spans that start after t - `step`, and not after t.
@@ -124,6 +138,15 @@ impl Steps {
         Some(ends.find(|end| *end > arrived)?.minus(self.step))
     }
 
+    /// The indexes of the samples that count spans with such starts.
+    #[must_use]
+    pub fn indexes_of(&self, starts: &RangeInclusive<UnixNanos>) -> Range<usize> {
+        let (from, to) = self.covered();
+        let (first, last) = (from.max(*starts.start()), to.min(*starts.end()));
+        let ends = self.index_of(first).zip(self.index_of(last));
+        ends.map_or(0..0, |(first, last)| first.min(last)..last + 1)
+    }
+
     /// The index of the sample that counts a span with this start.
     #[must_use]
     pub fn index_of(&self, start: UnixNanos) -> Option<usize> {
@@ -165,10 +188,21 @@ pub struct SeriesAnswer {
     pub series: Vec<Series>,
     /// Some values are extrapolated from a sample of the spans.
     pub is_estimate: bool,
+    /// The share of the spans that was read, if a sample of pages stands for the others.
+    pub read_share: Option<f64>,
     /// Sentences without a full stop about what the values stand for.
     pub notes: Vec<String>,
     /// The coverage of the answer.
     pub receipt: Receipt,
+}
+
+/// The sentence about an answer that has read this share of its spans.
+#[must_use]
+pub fn sample_note(share: f64) -> String {
+    let (percent, digits) = (100.0 * share, if share < 0.01 { 3 } else { 1 });
+    format!(
+        "the range has too many spans, so the values are estimated from an even sample of {percent:.digits$} % of them, which can lack rare ones"
+    )
 }
 
 #[cfg(test)]

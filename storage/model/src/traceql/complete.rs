@@ -153,7 +153,10 @@ impl Completion {
                 (self.wanted, self.is_loose) = (Wanted::Keys(None), true);
             }
             Frame::Call("with") if matches!(last, "(" | ",") => {
-                self.add(WordKind::Hint, ["extrapolate=false", "exemplars=false"]);
+                self.add(
+                    WordKind::Hint,
+                    ["extrapolate=false", "exemplars=false", "sample=false"],
+                );
             }
             Frame::Call(_) => {}
         }

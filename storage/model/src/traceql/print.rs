@@ -97,12 +97,16 @@ impl Display for Aggregate {
 impl Display for MetricsQuery {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
         self.metrics.fmt(f)?;
-        f.write_str(match (self.extrapolate, self.exemplars) {
-            (true, true) => "",
-            (false, true) => " with(extrapolate=false)",
-            (true, false) => " with(exemplars=false)",
-            (false, false) => " with(extrapolate=false, exemplars=false)",
-        })
+        let hints = [
+            (self.extrapolate, "extrapolate=false"),
+            (self.exemplars, "exemplars=false"),
+            (self.sample, "sample=false"),
+        ];
+        let hints = Vec::from_iter(hints.iter().filter(|it| !it.0).map(|it| it.1));
+        if hints.is_empty() {
+            return Ok(());
+        }
+        write!(f, " with({})", hints.join(", "))
     }
 }
 

@@ -27,7 +27,7 @@ impl Parser<'_> {
         self.refuse_missing_braces()?;
         let part = self.pipeline()?;
         let span = self.since(start);
-        let (extrapolate, exemplars) = self.hints()?;
+        let [extrapolate, exemplars, sample] = self.hints()?;
         self.end("an operator, \"|\" or the end of the query")?;
         match part {
             Part::Spans(spans) => Ok(Statement::Search(*spans)),
@@ -35,6 +35,7 @@ impl Parser<'_> {
                 metrics,
                 extrapolate,
                 exemplars,
+                sample,
             })),
             Part::Scalar(_) => Err(self.error(
                 span,
@@ -58,11 +59,11 @@ impl Parser<'_> {
         }
     }
 
-    /// Reads `with(…)`, and returns whether weights and exemplars stay on.
-    fn hints(&mut self) -> Parsed<(bool, bool)> {
-        let (mut extrapolate, mut exemplars) = (true, true);
+    /// Reads `with(…)`, and returns whether weights, exemplars and sampling stay on.
+    fn hints(&mut self) -> Parsed<[bool; 3]> {
+        let [mut extrapolate, mut exemplars, mut sample] = [true; 3];
         if !self.eat("with") {
-            return Ok((extrapolate, exemplars));
+            return Ok([extrapolate, exemplars, sample]);
         }
         self.expect("(")?;
         loop {
@@ -77,6 +78,7 @@ impl Parser<'_> {
                 ("extrapolate", Some(Value::Bool(on))) => extrapolate = *on,
                 ("exemplars", Some(Value::Bool(on))) => exemplars = *on,
                 ("exemplars", Some(Value::Int(count))) => exemplars = *count > 0,
+                ("sample", Some(Value::Bool(on))) => sample = *on,
                 ("extrapolate" | "exemplars", _) => {
                     return Err(self.error(value.span, format!("{name} is true or false")));
                 }
@@ -86,7 +88,7 @@ impl Parser<'_> {
                 _ => {}
             }
             if !self.eat(",") {
-                return self.expect(")").map(|()| (extrapolate, exemplars));
+                return self.expect(")").map(|()| [extrapolate, exemplars, sample]);
             }
         }
     }

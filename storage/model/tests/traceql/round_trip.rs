@@ -334,8 +334,8 @@ proptest! {
     }
 
     #[test]
-    fn any_metrics_query_parses_to_itself(metrics in metrics(), extrapolate: bool, exemplars: bool) {
-        check(&Statement::Metrics(MetricsQuery { metrics, extrapolate, exemplars }));
+    fn any_metrics_query_parses_to_itself(metrics in metrics(), extrapolate: bool, exemplars: bool, sample: bool) {
+        check(&Statement::Metrics(MetricsQuery { metrics, extrapolate, exemplars, sample }));
     }
 
     #[test]

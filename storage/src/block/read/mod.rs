@@ -247,6 +247,7 @@ pub(crate) fn stored_page(
         tenant,
         page,
         cache: None,
+        last: None.into(),
     })
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, RangeInclusive};
 use std::sync::Arc;
 
-use redb::ReadableTable;
+use redb::{ReadableTable, ReadableTableMetadata};
 use spandrel_model::ids::{Bucket, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::predicate::Predicate;
 
@@ -15,8 +15,9 @@ use super::{FragmentLocation, fragments_of, stored_page};
 use crate::block::digests::retain_within_bounds;
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
+use crate::block::limits::LEAF_LOCATORS;
 use crate::block::open_files::Purpose;
-use crate::block::schema::{Meta, PAGES};
+use crate::block::schema::{LOCATOR, Meta, PAGES, split_locator_key};
 use crate::block::store::BlockStore;
 use crate::page::{Contexts, PageError, PageReader, PlacedFragment};
 use crate::values::FoundPages;
@@ -154,6 +155,53 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
                 }
             }
             Ok(found)
+        })
+    }
+
+    /// The id of a block, which no other block of its bucket has had.
+    #[must_use]
+    pub fn block_id(&self, bucket: Bucket) -> Option<u64> {
+        Some(self.blocks.get(&bucket)?.meta.block_id)
+    }
+
+    /// The traces with several fragments in a block, ascending, from one walk over its locators. `None` if they are more
+    /// than `most`, or if so many `lookups` of single traces would be faster.
+    ///
+    /// # Errors
+    /// When the locators cannot be read.
+    pub fn scattered_traces(
+        &self,
+        bucket: Bucket,
+        lookups: u64,
+        most: usize,
+    ) -> Result<Option<Vec<(ShardId, TraceId)>>, BlockError> {
+        panic_as_damage(|| {
+            let block = self.block(bucket)?;
+            let locator = block.view.table(LOCATOR)?;
+            // A lookup walks over a leaf on each side.
+            if lookups.saturating_mul(2 * LEAF_LOCATORS as u64) < locator.len()? {
+                return Ok(None);
+            }
+            let (mut found, mut order) = (Vec::new(), KeyOrder::of_table("locator"));
+            let (mut rows, mut before) = (0, None);
+            for row in locator.iter()? {
+                let key = split_locator_key(row?.0.value()).ok_or_else(|| corrupt("locator"))?;
+                order.check(key, true)?;
+                rows += 1;
+                let trace = (key.1, key.2);
+                if key.0 == block.tenant
+                    && before.replace(trace) == Some(trace)
+                    && found.last() != Some(&trace)
+                {
+                    if found.len() == most {
+                        return Ok(None);
+                    }
+                    found.push(trace);
+                }
+            }
+            (rows == locator.len()?)
+                .then_some(Some(found))
+                .ok_or_else(|| corrupt("locator"))
         })
     }
 

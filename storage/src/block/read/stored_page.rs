@@ -1,5 +1,6 @@
 //! Reads a page from its chunks.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -24,6 +25,8 @@ pub(crate) struct StoredPage<'a, T> {
     pub(crate) page: u64,
     /// The cache for decompressed parts, if any.
     pub(crate) cache: Option<PageCache<'a>>,
+    /// The chunk that was read last, with its number. Most columns are smaller, and neighbours are read together.
+    pub(crate) last: RefCell<Option<(usize, Bytes)>>,
 }
 
 /// Decompressed parts of pages by block id, page and part. Pages never change and their numbers are never reused, so
@@ -49,14 +52,19 @@ pub(crate) struct PageCache<'a> {
     pub(crate) block_id: u64,
 }
 
-impl<T: ReadableTable<(u16, u64, u32), &'static [u8]>> PageBytes for StoredPage<'_, T> {
-    fn read(&self, offset: usize, len: usize) -> Result<Bytes, PageError> {
-        let short = || PageError::Corrupt(CorruptPage { part: "length" });
-        let end = offset.checked_add(len).ok_or_else(short)?;
-        let mut bytes = Vec::new();
-        let (mut number, mut at) = (offset / CHUNK_BYTES, offset % CHUNK_BYTES);
-        let mut missing = end - offset;
-        while missing > 0 {
+fn short() -> PageError {
+    PageError::Corrupt(CorruptPage { part: "length" })
+}
+
+impl<T: ReadableTable<(u16, u64, u32), &'static [u8]>> StoredPage<'_, T> {
+    /// Up to `len` bytes from an offset, as far as its chunk goes.
+    fn piece(&self, offset: usize, len: usize) -> Result<Bytes, PageError> {
+        let (number, at, last) = (
+            offset / CHUNK_BYTES,
+            offset % CHUNK_BYTES,
+            &mut *self.last.borrow_mut(),
+        );
+        if last.as_ref().is_none_or(|(known, _)| *known != number) {
             let key = (
                 self.tenant,
                 self.page,
@@ -65,18 +73,29 @@ impl<T: ReadableTable<(u16, u64, u32), &'static [u8]>> PageBytes for StoredPage<
             let chunk = self
                 .chunks
                 .get(key)
-                .map_err(|error| PageError::Source(Box::new(redb::Error::from(error))))?
-                .ok_or_else(short)?;
-            let chunk = chunk.value().get(at..).ok_or_else(short)?;
-            let piece = chunk.get(..missing.min(chunk.len())).unwrap_or_default();
-            if piece.is_empty() {
-                return Err(short());
-            }
-            bytes.extend_from_slice(piece);
-            missing -= piece.len();
-            (number, at) = (number + 1, 0);
+                .map_err(|error| PageError::Source(Box::new(redb::Error::from(error))))?;
+            *last = chunk.map(|chunk| (number, Bytes::copy_from_slice(chunk.value())));
         }
-        Ok(Bytes::from(bytes))
+        let (_, chunk) = last
+            .as_ref()
+            .filter(|it| at < it.1.len())
+            .ok_or_else(short)?;
+        Ok(chunk.slice(at..at + len.min(chunk.len() - at)))
+    }
+}
+
+impl<T: ReadableTable<(u16, u64, u32), &'static [u8]>> PageBytes for StoredPage<'_, T> {
+    fn read(&self, offset: usize, len: usize) -> Result<Bytes, PageError> {
+        let (mut pieces, mut read) = (Vec::new(), 0);
+        while read < len {
+            let piece = self.piece(offset + read, len - read)?;
+            if piece.len() == len {
+                return Ok(piece);
+            }
+            read += piece.len();
+            pieces.push(piece);
+        }
+        Ok(pieces.concat().into())
     }
 
     fn cached(&self, part: PagePart) -> Option<Unpacked> {

@@ -176,6 +176,7 @@ fn merge_run(
             tenant,
             page,
             cache: None,
+            last: None.into(),
         };
         let resources = transaction.open_table(RESOURCES)?;
         match read_fragments(&source, &resources, &|_| true) {

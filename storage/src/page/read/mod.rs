@@ -7,3 +7,5 @@ mod projected;
 pub(crate) mod reader;
 pub(crate) mod rebuild;
 mod sizes;
+pub(crate) mod times;
+mod varints;

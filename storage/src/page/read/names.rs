@@ -14,7 +14,7 @@ use crate::page::field;
 use crate::page::field::{Step, ValueKind};
 use crate::page::search::compare::stored_value;
 use crate::page::search::nested::visit_nested;
-use crate::page::search::presence::Presence;
+use crate::page::search::presence::presence;
 
 /// A function that is called with the scope, key and value of attributes.
 type Visit<'v> = &'v mut dyn FnMut(Scope, &str, RawValue<'_>);
@@ -77,7 +77,10 @@ impl PageReader<'_> {
         });
         let columns: Vec<(String, Step, ValueKind)> = columns.collect();
         for (key, step, kind) in columns {
-            let count = Presence::of(self.rows()?, step).values;
+            let count = presence(self.rows()?, step)
+                .iter()
+                .filter(|has| **has)
+                .count();
             let values = self.values(step, count)?;
             let entries = (0..values.entries()).filter_map(|index| values.entry(index));
             for value in entries.filter_map(|stored| stored_value(kind, stored)) {

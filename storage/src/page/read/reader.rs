@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use spandrel_model::ids::{Lsn, ShardId, SpanId, TraceId, UnixNanos};
 
+use super::times::Times;
 use crate::page::context::ContextHash;
 use crate::page::error::{PageError, corrupt};
 use crate::page::field::{self, FIRST_ATTRIBUTE, Step, ValueKind};
@@ -94,9 +95,10 @@ pub struct PageReader<'a> {
     /// For each step, whether rebuilt spans lack it; empty if they lack none.
     pub(super) left_out: Vec<bool>,
     rows: Option<Rows>,
-    /// The starts, until `times` has them.
-    row_starts: Option<Vec<u64>>,
-    times: Option<Times>,
+    /// The context of each row, until `rows` has them.
+    row_contexts: Option<Vec<u32>>,
+    fragments: Option<Vec<PlacedFragment>>,
+    pub(super) times: Option<Times>,
 }
 
 /// Shape and context of each row.
@@ -106,13 +108,6 @@ pub(crate) struct Rows {
     pub(crate) row_shapes: Vec<u32>,
     pub(crate) row_contexts: Vec<u32>,
     pub(crate) contexts: Vec<ContextHash>,
-}
-
-/// Start and end of each row.
-#[derive(Debug)]
-pub(crate) struct Times {
-    pub(crate) starts: Vec<u64>,
-    pub(crate) ends: Vec<u64>,
 }
 
 impl std::fmt::Debug for PageReader<'_> {
@@ -140,7 +135,8 @@ impl<'a> PageReader<'a> {
             fetched_bytes,
             left_out: Vec::new(),
             rows: None,
-            row_starts: None,
+            row_contexts: None,
+            fragments: None,
             times: None,
         })
     }
@@ -192,9 +188,21 @@ impl<'a> PageReader<'a> {
     /// # Errors
     /// When their bytes are corrupt or cannot be read.
     pub fn fragments(&mut self) -> Result<Vec<PlacedFragment>, PageError> {
-        let column = self.column(field::FRAGMENTS)?;
-        let counts = self.head.counts;
-        parse_fragments(&column, counts.fragments, counts.spans).ok_or_else(|| corrupt("fragments"))
+        self.listed_fragments().map(<[_]>::to_vec)
+    }
+
+    /// [`Self::fragments`] without a copy.
+    ///
+    /// # Errors
+    /// When their bytes are corrupt or cannot be read.
+    pub fn listed_fragments(&mut self) -> Result<&[PlacedFragment], PageError> {
+        if self.fragments.is_none() {
+            let (column, counts) = (self.column(field::FRAGMENTS)?, self.head.counts);
+            self.fragments = parse_fragments(&column, counts.fragments, counts.spans);
+        }
+        self.fragments
+            .as_deref()
+            .ok_or_else(|| corrupt("fragments"))
     }
 
     /// The resources and scopes of its spans.
@@ -321,18 +329,31 @@ impl<'a> PageReader<'a> {
         self.rows.as_ref().ok_or_else(|| corrupt("rows"))
     }
 
+    /// The number of each row's context, which needs no shapes.
+    pub(crate) fn row_contexts(&mut self) -> Result<&[u32], PageError> {
+        if self.rows.is_none() && self.row_contexts.is_none() {
+            let distinct = self.context_hashes()?.len();
+            self.row_contexts = Some(self.index_column(field::CONTEXT, distinct)?);
+        }
+        let of_rows = self.rows.as_ref().map(|rows| rows.row_contexts.as_slice());
+        of_rows
+            .or(self.row_contexts.as_deref())
+            .ok_or_else(|| corrupt("rows"))
+    }
+
     /// Whether anything has asked for [`Self::rows`].
     #[cfg(test)]
     pub(crate) fn has_read_rows(&self) -> bool {
-        self.rows.is_some()
+        self.rows.is_some() || self.row_contexts.is_some()
     }
 
     fn read_rows(&mut self) -> Result<Rows, PageError> {
         let shapes = Shapes::read(&self.column(field::SHAPES)?).ok_or_else(|| corrupt("shapes"))?;
         let contexts = self.context_hashes()?;
+        self.row_contexts()?;
         Ok(Rows {
             row_shapes: self.index_column(field::SHAPE, shapes.len())?,
-            row_contexts: self.index_column(field::CONTEXT, contexts.len())?,
+            row_contexts: self.row_contexts.take().unwrap_or_default(),
             shapes,
             contexts,
         })
@@ -345,27 +366,6 @@ impl<'a> PageReader<'a> {
             .split_first()
             .and_then(|(&mode, indexes)| read_indexes(mode, indexes, count, distinct));
         indexes.ok_or_else(|| corrupt("indexes of rows"))
-    }
-
-    /// Starts of the rows.
-    pub(crate) fn row_starts(&mut self) -> Result<&[u64], PageError> {
-        if self.times.is_none() && self.row_starts.is_none() {
-            let (fragments, column) = (self.fragments()?, self.column(field::START)?);
-            self.row_starts = parse_starts(&column, &fragments, self.head.counts.min_start);
-        }
-        let of_times = self.times.as_ref().map(|times| times.starts.as_slice());
-        (of_times.or(self.row_starts.as_deref())).ok_or_else(|| corrupt("times"))
-    }
-
-    /// Starts and ends of the rows.
-    pub(crate) fn times(&mut self) -> Result<&Times, PageError> {
-        if self.times.is_none() {
-            let durations = self.column(field::END)?;
-            let ends = parse_ends(&durations, self.row_starts()?);
-            let times = self.row_starts.take().zip(ends);
-            self.times = times.map(|(starts, ends)| Times { starts, ends });
-        }
-        self.times.as_ref().ok_or_else(|| corrupt("times"))
     }
 }
 
@@ -393,26 +393,4 @@ fn parse_fragments(column: &[u8], count: u32, spans: u32) -> Option<Vec<PlacedFr
         row = row.checked_add(rows)?;
     }
     (wire.is_empty() && row == spans).then_some(fragments)
-}
-
-fn parse_starts(column: &[u8], fragments: &[PlacedFragment], min_start: u64) -> Option<Vec<u64>> {
-    let mut wire = Wire::new(column);
-    let mut starts = Vec::with_capacity(fragments.iter().map(|one| one.rows as usize).sum());
-    for fragment in fragments {
-        let mut start = min_start;
-        for _ in 0..fragment.rows {
-            start = wire.undelta(start)?;
-            starts.push(start);
-        }
-    }
-    wire.is_empty().then_some(starts)
-}
-
-fn parse_ends(durations: &[u8], starts: &[u64]) -> Option<Vec<u64>> {
-    let mut wire = Wire::new(durations);
-    let mut ends = Vec::with_capacity(starts.len());
-    for start in starts {
-        ends.push(wire.undelta(*start)?);
-    }
-    wire.is_empty().then_some(ends)
 }

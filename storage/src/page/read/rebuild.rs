@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use spandrel_model::evaluate::Projection;
+use spandrel_model::evaluate::{Projection, set_rows};
 use spandrel_model::ids::{SpanId, TraceId};
 use spandrel_model::varint::{put_varint, unzigzag, varint_len};
 
@@ -10,7 +10,7 @@ use super::reader::PageReader;
 use crate::page::context::ContextHash;
 use crate::page::error::{PageError, corrupt};
 use crate::page::field::{self, FIRST_ATTRIBUTE, Step, ValueKind};
-use crate::page::search::presence::Presence;
+use crate::page::search::presence::presence;
 use crate::page::values::Values;
 use crate::page::write::builder::PlacedFragment;
 use crate::page::write::encoder::value_column;
@@ -259,15 +259,19 @@ impl PageReader<'_> {
     /// The parent id of each row; zero for a span without one, and for one that is stored as raw bytes.
     pub(crate) fn parent_ids(&mut self) -> Result<Vec<SpanId>, PageError> {
         let page = self.rows()?;
-        let rows = Presence::of(page, field::PARENT).numbers(page);
+        let rows = set_rows(&presence(page, field::PARENT));
         let mut found = vec![SpanId([0; 8]); page.row_shapes.len()];
         if rows.is_empty() {
             return Ok(found);
         }
-        let (parents, ids) = (self.parents(0, rows.len())?, self.column(field::SPAN_ID)?);
-        for (row, parent) in rows.into_iter().zip(parents) {
-            let id = parent.id(row, ids.as_chunks().0).zip(found.get_mut(row));
-            let (id, slot) = id.ok_or_else(|| corrupt("parents"))?;
+        let (codes, ids) = (self.column(field::PARENT)?, self.column(field::PARENT_IDS)?);
+        let (mut codes, mut ids) = (Wire::new(&codes), Wire::new(&ids));
+        let own = self.column(field::SPAN_ID)?;
+        for row in rows.into_iter().map(|row| row as usize) {
+            let id = next_parent(&mut codes, &mut ids).and_then(|it| it.id(row, own.as_chunks().0));
+            let (id, slot) = id
+                .zip(found.get_mut(row))
+                .ok_or_else(|| corrupt("parents"))?;
             *slot = SpanId(id);
         }
         Ok(found)
@@ -290,19 +294,22 @@ fn counted_column(step: Step) -> Step {
     value_column(step).unwrap_or(step)
 }
 
+#[inline]
+fn next_parent(codes: &mut Wire<'_>, ids: &mut Wire<'_>) -> Option<Parent> {
+    Some(match codes.minimal_varint()?.checked_sub(1) {
+        None => Parent::Id(ids.array()?),
+        Some(distance) => Parent::Distance(unzigzag(distance)),
+    })
+}
+
 fn parse_parents(codes: &[u8], ids: &[u8], skipped: usize, wanted: usize) -> Option<Vec<Parent>> {
     let (mut codes, mut ids) = (Wire::new(codes), Wire::new(ids));
     for _ in 0..skipped {
-        if codes.minimal_varint()? == 0 {
-            ids.take(8)?;
-        }
+        next_parent(&mut codes, &mut ids)?;
     }
     let mut parents = Vec::with_capacity(wanted.min(codes.rest().len()));
     for _ in 0..wanted {
-        parents.push(match codes.minimal_varint()?.checked_sub(1) {
-            None => Parent::Id(ids.array()?),
-            Some(distance) => Parent::Distance(unzigzag(distance)),
-        });
+        parents.push(next_parent(&mut codes, &mut ids)?);
     }
     Some(parents)
 }

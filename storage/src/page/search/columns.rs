@@ -1,4 +1,4 @@
-//! Reads the values of a field from a page: the dictionary once, and then one pass over the indexes.
+//! Reads the values of a field from a page: only for the wanted rows, and each entry of the dictionary once.
 
 use std::sync::Arc;
 
@@ -6,50 +6,64 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use smallvec::SmallVec;
 use spandrel_model::evaluate::{
-    AttributeFields, Column, Intrinsic, MessageRows, Nested, RowsError, SpanRows, attribute_value,
-    leads_to,
+    AttributeFields, Column, Intrinsic, MessageRows, Nested, RowsError, SpanRows, all_rows,
+    attribute_value, leads_to,
 };
 use spandrel_model::query::{Field, Scope, Value};
 
 use super::compare::{INTRINSICS, sample, stored_intrinsic, stored_value};
 use super::nested::nested_of;
-use super::presence::Presence;
+use super::presence::{PlacedValues, is_among};
 use super::rows::PageRows;
 use crate::page::error::PageError;
 use crate::page::field::{self, FIRST_ATTRIBUTE, Step, ValueKind};
 
 impl PageRows<'_, '_> {
-    pub(super) fn read_column(&mut self, field: &Field) -> Result<Column, PageError> {
+    pub(super) fn read_column(
+        &mut self,
+        field: &Field,
+        wanted: &[u32],
+    ) -> Result<Column, PageError> {
         if field.is_of_context() {
-            return Ok(Column {
-                values: self.with_contexts(|contexts, hashes| contexts.values(field, hashes))?,
-                indexes: self.reader.rows()?.row_contexts.clone(),
-            });
+            return self.of_contexts(field, wanted);
         }
         if *field == Field::Size {
-            let sizes = self.reader.span_sizes()?;
-            return Ok(sizes.into_iter().map(Value::of_size).collect());
+            let sizes = self.reader.span_sizes()?.into_iter();
+            return Ok(Column::from_iter(sizes.map(Value::of_size)).picked(wanted));
         }
         let intrinsic = INTRINSICS.into_iter().find(|(known, _)| known == field);
         let column = match (field, Nested::of(field), intrinsic) {
-            (_, Some(nested), _) => self.of_nested(nested, field)?,
+            (_, Some(nested), _) => self.of_nested(nested, field, wanted)?,
             (_, _, Some((_, step))) => {
                 let value = |stored: &[u8]| stored_intrinsic(step, stored).value();
-                self.of_step(step, value(&[]), value)?
+                self.of_step(step, wanted, value(&[]), value)?
             }
-            (Field::Attribute(_, key), ..) => self.of_attribute(key)?,
-            (Field::TraceId, ..) => self.trace_ids()?,
-            _ => Column::constant(Value::Nil, self.len()),
+            (Field::Attribute(_, key), ..) => self.of_attribute(key, wanted)?,
+            (Field::TraceId, ..) => self.trace_ids()?.picked(wanted),
+            _ => Column::constant(Value::Nil, wanted.len()),
         };
-        self.with_raw_rows(column, |messages| messages.column(field))
+        self.with_raw_rows(column, wanted, |messages| messages.column(field))
+    }
+
+    fn of_contexts(&mut self, field: &Field, wanted: &[u32]) -> Result<Column, PageError> {
+        let count = self.with_contexts(|_, hashes| Ok(hashes.len()))?;
+        let (used, indexes) = renumbered(self.reader.row_contexts()?, count, wanted);
+        let values = self.with_contexts(|contexts, hashes| {
+            contexts.values(
+                field,
+                &Vec::from_iter(used.iter().map(|at| *hashes.get(*at)?)),
+            )
+        })?;
+        Ok(Column { values, indexes })
     }
 
     pub(super) fn read_trace_states(&mut self) -> Result<Column, PageError> {
-        let column = self.of_step(field::TRACE_STATE, Value::Nil, |state| match state {
+        let all = all_rows(self.len());
+        let column = self.of_step(field::TRACE_STATE, &all, Value::Nil, |state| match state {
             [] => Value::Nil,
             state => Intrinsic::Text(state).value(),
         })?;
-        self.with_raw_rows(column, |messages| messages.trace_states())
+        self.with_raw_rows(column, &all, |messages| messages.trace_states())
     }
 
     pub(super) fn read_attribute_fields(&mut self) -> Result<Vec<Field>, PageError> {
@@ -84,30 +98,31 @@ impl PageRows<'_, '_> {
     fn of_step(
         &mut self,
         step: Step,
+        wanted: &[u32],
         absent: Value,
         value: impl Fn(&[u8]) -> Value,
     ) -> Result<Column, PageError> {
-        if !self.has_column(step) {
-            return Ok(Column::constant(absent, self.len()));
+        if !self.has_column(step)
+            || (step >= FIRST_ATTRIBUTE && !is_among(self.reader.rows()?, step, wanted))
+        {
+            return Ok(Column::constant(absent, wanted.len()));
         }
-        let presence = Presence::of(self.reader.rows()?, step);
-        let stored = self.reader.values(step, presence.values)?;
-        let entries = (0..stored.entries()).map(|index| stored.entry(index).unwrap_or_default());
-        let mut column = Column {
-            values: entries.map(value).collect(),
-            indexes: Vec::new(),
+        let placed = PlacedValues::read(self.reader, step)?;
+        let (used, indexes) = renumbered(&placed.entries(), placed.values.entries(), wanted);
+        let value = |entry| {
+            placed
+                .values
+                .entry(entry)
+                .map_or_else(|| absent.clone(), &value)
         };
-        let absent = if presence.values < self.len() {
-            column.add_entry(absent)
-        } else {
-            0
-        };
-        column.indexes = presence.indexes(self.reader.rows()?, stored, absent);
-        Ok(column)
+        Ok(Column {
+            values: used.into_iter().map(value).collect(),
+            indexes,
+        })
     }
 
     /// A key has one column for each type of its values and each repetition, and may lead into the maps of others.
-    fn of_attribute(&mut self, key: &str) -> Result<Column, PageError> {
+    fn of_attribute(&mut self, key: &str, wanted: &[u32]) -> Result<Column, PageError> {
         let head = Arc::clone(&self.reader.head);
         let mut columns = Vec::new();
         for (column, step) in head.attributes.iter().zip(FIRST_ATTRIBUTE..) {
@@ -117,18 +132,22 @@ impl PageRows<'_, '_> {
                     let value = stored_value(column.kind, stored);
                     value.map_or(Value::Nil, |one| attribute_value(key, &column.key, one))
                 };
-                columns.push((step, self.of_step(step, Value::Nil, value)?));
+                columns.push((step, self.of_step(step, wanted, Value::Nil, value)?));
             }
         }
         if columns.len() > 1 {
-            return self.joined(columns);
+            return self.joined(columns, wanted);
         }
         let only = columns.pop().map(|(_, column)| column);
-        Ok(only.unwrap_or_else(|| Column::constant(Value::Nil, self.len())))
+        Ok(only.unwrap_or_else(|| Column::constant(Value::Nil, wanted.len())))
     }
 
     /// One column from several. A span with a value in more than one has them in the order of its attributes.
-    fn joined(&mut self, columns: Vec<(Step, Column)>) -> Result<Column, PageError> {
+    fn joined(
+        &mut self,
+        columns: Vec<(Step, Column)>,
+        wanted: &[u32],
+    ) -> Result<Column, PageError> {
         let mut joined = Column::constant(Value::Nil, 0);
         let mut parts = Vec::new();
         for (step, column) in columns {
@@ -144,7 +163,10 @@ impl PageRows<'_, '_> {
         };
         let by_shape: Vec<_> = (0u32..).take(page.shapes.len()).map(parts_of).collect();
         let mut lists: HashMap<SmallVec<[u32; 4]>, u32, FixedState> = HashMap::default();
-        for (row, &shape) in page.row_shapes.iter().enumerate() {
+        let shapes = wanted
+            .iter()
+            .filter_map(|row| page.row_shapes.get(*row as usize));
+        for (row, &shape) in shapes.enumerate() {
             let parts = by_shape.get(shape as usize).map_or(&[][..], Vec::as_slice);
             let mut indexes = parts
                 .iter()
@@ -162,23 +184,33 @@ impl PageRows<'_, '_> {
     }
 
     /// Events and links hardly ever repeat, so each is read for its row.
-    fn of_nested(&mut self, nested: Nested, field: &Field) -> Result<Column, PageError> {
+    fn of_nested(
+        &mut self,
+        nested: Nested,
+        field: &Field,
+        wanted: &[u32],
+    ) -> Result<Column, PageError> {
         let mut steps = self.reader.nested_columns();
         let Some(step) = steps.find(|step| nested_of(*step) == nested) else {
-            return Ok(Column::constant(Value::Nil, self.len()));
+            return Ok(Column::constant(Value::Nil, wanted.len()));
         };
+        if !is_among(self.reader.rows()?, step, wanted) {
+            return Ok(Column::constant(Value::Nil, wanted.len()));
+        }
         let (messages, counts) = self.reader.nested_messages(step)?;
         let starts = match field {
-            Field::EventTimeSinceStart => self.reader.row_starts()?,
-            _ => &[],
+            Field::EventTimeSinceStart => self.reader.starts_of(wanted)?,
+            _ => vec![0; wanted.len()],
         };
-        let mut messages = (0..).map(|number| messages.value(number).unwrap_or_default());
-        let of_row = |(row, count)| {
-            let start = starts.get(row).copied().unwrap_or(0);
-            let messages = messages.by_ref().take(count);
-            Value::joined(messages.map(|message| nested.value(field, message, start)))
+        let (mut passed, mut first) = (0, 0);
+        let of_row = |(row, start): (&u32, u64)| {
+            let skipped = counts.get(passed..*row as usize).unwrap_or_default();
+            (passed, first) = (*row as usize, first + skipped.iter().sum::<usize>());
+            let numbers = first..first + counts.get(passed).copied().unwrap_or(0);
+            let of_span = numbers.filter_map(|number| messages.value(number));
+            Value::joined(of_span.map(|message| nested.value(field, message, start)))
         };
-        Ok(counts.into_iter().enumerate().map(of_row).collect())
+        Ok(wanted.iter().zip(starts).map(of_row).collect())
     }
 
     fn trace_ids(&mut self) -> Result<Column, PageError> {
@@ -194,18 +226,42 @@ impl PageRows<'_, '_> {
     fn with_raw_rows(
         &mut self,
         mut column: Column,
+        wanted: &[u32],
         read: impl FnOnce(&mut MessageRows<'_>) -> Result<Column, RowsError>,
     ) -> Result<Column, PageError> {
         if let Some(raw) = self.raw_rows()? {
             let of_raw = read(&mut raw.messages())?;
             let offset = u32::try_from(column.values.len()).unwrap_or(u32::MAX);
             column.values.extend(of_raw.values);
-            for (row, index) in raw.rows.iter().zip(of_raw.indexes) {
-                if let Some(slot) = column.indexes.get_mut(*row) {
-                    *slot = offset.saturating_add(index);
+            for (slot, row) in column.indexes.iter_mut().zip(wanted) {
+                if let Ok(at) = raw.rows.binary_search(&(*row as usize))
+                    && let Some(index) = of_raw.indexes.get(at)
+                {
+                    *slot = offset.saturating_add(*index);
                 }
             }
         }
         Ok(column)
     }
+}
+
+/// The entries that the wanted rows have of a dictionary with `count`, and the position of each row's among these. All rows
+/// without an entry share `count` as theirs.
+fn renumbered(entries: &[u32], count: usize, wanted: &[u32]) -> (Vec<usize>, Vec<u32>) {
+    const UNUSED: u32 = u32::MAX;
+    let (mut used, mut positions) = (Vec::new(), vec![UNUSED; count + 1]);
+    let mut indexes = vec![0; wanted.len()];
+    for (index, row) in indexes.iter_mut().zip(wanted) {
+        let entry = entries
+            .get(*row as usize)
+            .map_or(count, |it| count.min(*it as usize));
+        if let Some(position) = positions.get_mut(entry) {
+            if *position == UNUSED {
+                *position = u32::try_from(used.len()).unwrap_or(UNUSED);
+                used.push(entry);
+            }
+            *index = *position;
+        }
+    }
+    (used, indexes)
 }

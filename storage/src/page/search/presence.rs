@@ -1,71 +1,99 @@
 //! Tells from the shapes which rows have a value in a column.
 
-use crate::page::field::{self, Step};
-use crate::page::read::reader::Rows;
-use crate::page::values::{Satisfying, Values};
+use spandrel_model::evaluate::set_rows;
 
-/// The rows that have a value for a step that occurs at most once per shape.
-pub(crate) struct Presence {
-    shapes: Vec<bool>,
-    pub(crate) values: usize,
+use crate::page::error::PageError;
+use crate::page::field::{self, Step};
+use crate::page::read::reader::{PageReader, Rows};
+use crate::page::values::Values;
+
+/// Stands for the entry of a row without a value.
+const ABSENT: u32 = u32::MAX;
+
+/// Tells whether a shape has a value for a step.
+fn of_shape(rows: &Rows, step: Step) -> impl Fn(&u32) -> bool {
+    let mut shapes = rows.shapes.containing(step);
+    if step == field::STATUS_MESSAGE {
+        let with_code = rows.shapes.containing(field::STATUS_MESSAGE_CODE);
+        shapes
+            .iter_mut()
+            .zip(with_code)
+            .for_each(|(has, more)| *has |= more);
+    }
+    move |shape| shapes.get(*shape as usize).copied().unwrap_or(false)
 }
 
-impl Presence {
-    pub(crate) fn of(rows: &Rows, step: Step) -> Self {
-        let mut shapes = rows.shapes.containing(step);
-        if step == field::STATUS_MESSAGE {
-            let with_code = rows.shapes.containing(field::STATUS_MESSAGE_CODE);
-            shapes
+/// For each row, whether it has a value.
+pub(crate) fn presence(rows: &Rows, step: Step) -> Vec<bool> {
+    rows.row_shapes.iter().map(of_shape(rows, step)).collect()
+}
+
+/// Whether one of some rows has a value.
+pub(super) fn is_among(rows: &Rows, step: Step, wanted: &[u32]) -> bool {
+    let has = of_shape(rows, step);
+    wanted
+        .iter()
+        .any(|row| rows.row_shapes.get(*row as usize).is_some_and(&has))
+}
+
+/// The values of a step that a span has at most once, with their rows.
+pub(super) struct PlacedValues {
+    pub(super) values: Values,
+    /// The row of each value; `None` if every row has one.
+    rows: Option<Vec<u32>>,
+    page_rows: usize,
+}
+
+impl PlacedValues {
+    pub(super) fn read(reader: &mut PageReader<'_>, step: Step) -> Result<Self, PageError> {
+        let page_rows = reader.span_count() as usize;
+        // Usually every span has these, and then the shapes are not needed.
+        if matches!(step, field::NAME | field::KIND)
+            && let Some(values) =
+                Values::read(&reader.column(step)?, page_rows).filter(Values::is_counted)
+        {
+            return Ok(Self {
+                values,
+                rows: None,
+                page_rows,
+            });
+        }
+        let rows = set_rows(&presence(reader.rows()?, step));
+        Ok(Self {
+            values: reader.values(step, rows.len())?,
+            rows: Some(rows),
+            page_rows,
+        })
+    }
+
+    /// Sets the rows whose values satisfy a condition.
+    pub(super) fn mark(&self, condition: &dyn Fn(&[u8]) -> bool, matching: &mut [bool]) {
+        let count = self.rows.as_ref().map_or(self.page_rows, Vec::len);
+        let passing = self.values.satisfying(count, condition).unwrap_or_default();
+        let Some(rows) = &self.rows else {
+            return matching
                 .iter_mut()
-                .zip(with_code)
-                .for_each(|(has, more)| *has |= more);
-        }
-        let values = if shapes.contains(&false) {
-            let has = |shape: &&u32| shapes.get(**shape as usize) == Some(&true);
-            rows.row_shapes.iter().filter(has).count()
-        } else {
-            rows.row_shapes.len()
+                .zip(passing)
+                .for_each(|(row, passes)| *row |= passes);
         };
-        Self { shapes, values }
-    }
-
-    fn in_shape(&self, shape: u32) -> bool {
-        self.shapes.get(shape as usize).copied().unwrap_or(false)
-    }
-
-    /// For each row, whether it has a value.
-    pub(crate) fn by_row(&self, rows: &Rows) -> impl Iterator<Item = bool> {
-        rows.row_shapes.iter().map(|&shape| self.in_shape(shape))
-    }
-
-    /// The numbers of the rows that have a value.
-    pub(crate) fn numbers(&self, rows: &Rows) -> Vec<usize> {
-        let rows = self.by_row(rows).enumerate();
-        rows.filter_map(|(row, has)| has.then_some(row)).collect()
-    }
-
-    /// Sets the rows whose value is among the satisfying ones.
-    pub(super) fn mark(&self, rows: &Rows, satisfying: &Satisfying<'_>, matching: &mut [bool]) {
-        if self.values == matching.len() {
-            return satisfying.mark(matching.iter_mut());
+        for (row, passes) in rows.iter().zip(passing) {
+            if let Some(row) = matching.get_mut(*row as usize) {
+                *row |= passes;
+            }
         }
-        let rows = matching.iter_mut().zip(self.by_row(rows));
-        satisfying.mark(rows.filter_map(|(matching, has)| has.then_some(matching)));
     }
 
-    /// For each row the index of its entry, or `absent`.
-    pub(super) fn indexes(&self, rows: &Rows, values: Values, absent: u32) -> Vec<u32> {
-        let indexes = values.into_indexes(self.values);
-        if self.values == rows.row_shapes.len() {
-            return indexes;
-        }
-        let mut next = 0;
-        let of_row = |has: bool| {
-            // No branch, because rows with and without a value alternate unpredictably.
-            let index = indexes.get(next).copied().unwrap_or(absent);
-            next += usize::from(has);
-            std::hint::select_unpredictable(has, index, absent)
+    /// For each row the index of its entry, or [`ABSENT`].
+    pub(super) fn entries(&self) -> Vec<u32> {
+        let Some(rows) = &self.rows else {
+            return self.values.indexes(self.page_rows);
         };
-        self.by_row(rows).map(of_row).collect()
+        let mut entries = vec![ABSENT; self.page_rows];
+        for (row, index) in rows.iter().zip(self.values.indexes(rows.len())) {
+            if let Some(entry) = entries.get_mut(*row as usize) {
+                *entry = index;
+            }
+        }
+        entries
     }
 }

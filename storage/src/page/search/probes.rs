@@ -6,7 +6,7 @@ use spandrel_model::evaluate::{AttributeProbe, Evidence, Probe, SpanRows};
 
 use super::compare::{INTRINSICS, sample, stored_intrinsic, stored_value};
 use super::nested::nested_of;
-use super::presence::Presence;
+use super::presence::{PlacedValues, presence};
 use super::rows::PageRows;
 use crate::page::error::{PageError, corrupt};
 use crate::page::field::{self, FIRST_ATTRIBUTE, Step, ValueKind};
@@ -98,9 +98,12 @@ impl PageRows<'_, '_> {
     ) -> Result<Vec<bool>, PageError> {
         let mut rows = vec![false; self.len()];
         for step in passing_defaults(probe) {
-            let page = self.reader.rows()?;
-            let presence = Presence::of(page, step);
-            or(&mut rows, presence.by_row(page).map(|has| !has));
+            or(
+                &mut rows,
+                presence(self.reader.rows()?, step)
+                    .into_iter()
+                    .map(|has| !has),
+            );
         }
         let head = Arc::clone(&self.reader.head);
         let candidates = candidates(&head, probe);
@@ -110,7 +113,8 @@ impl PageRows<'_, '_> {
             if candidate.is_nested() {
                 self.mark_nested(candidate, &mut rows)?;
             } else if !has_many || self.has_entry(candidate)? {
-                self.mark_column(candidate, &mut rows)?;
+                let values = PlacedValues::read(self.reader, candidate.step)?;
+                values.mark(&|stored| candidate.passes(stored), &mut rows);
             }
         }
         if probe.reads_span() {
@@ -118,7 +122,7 @@ impl PageRows<'_, '_> {
         }
         let contexts = self.passing_contexts(probe)?;
         if contexts.contains(&true) {
-            let numbers = self.reader.rows()?.row_contexts.iter();
+            let numbers = self.reader.row_contexts()?.iter();
             or(
                 &mut rows,
                 numbers.map(|&number| contexts.get(number as usize) == Some(&true)),
@@ -142,28 +146,13 @@ impl PageRows<'_, '_> {
             .ok_or_else(|| corrupt("values column"))
     }
 
-    fn mark_column(
-        &mut self,
-        candidate: &Candidate<'_>,
-        rows: &mut [bool],
-    ) -> Result<(), PageError> {
-        let presence = Presence::of(self.reader.rows()?, candidate.step);
-        let values = self.reader.values(candidate.step, presence.values)?;
-        if let Some(satisfying) = values.satisfying(&|stored| candidate.passes(stored)) {
-            presence.mark(self.reader.rows()?, &satisfying, rows);
-        }
-        Ok(())
-    }
-
     fn mark_nested(
         &mut self,
         candidate: &Candidate<'_>,
         rows: &mut [bool],
     ) -> Result<(), PageError> {
         let (messages, counts) = self.reader.nested_messages(candidate.step)?;
-        if let Some(satisfying) = messages.satisfying(&|message| candidate.passes(message)) {
-            let mut passes = vec![false; counts.iter().sum()];
-            satisfying.mark(passes.iter_mut());
+        if let Some(passes) = messages.satisfying(counts.iter().sum(), &|it| candidate.passes(it)) {
             let mut rest = passes.as_slice();
             for (row, count) in rows.iter_mut().zip(counts) {
                 let (of_row, behind) = rest.split_at(count.min(rest.len()));

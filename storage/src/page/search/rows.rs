@@ -3,21 +3,22 @@
 use std::ops::Range;
 
 use spandrel_model::evaluate::{
-    Column, Condition, Evidence, KeySizes, MessageRows, Probe, RowsError, SpanRows,
+    Column, Condition, Evidence, KeySizes, MessageRows, Probe, RowsError, SpanRows, TraceColumns,
+    TraceRows, all_rows, set_rows,
 };
 use spandrel_model::ids::SpanId;
 use spandrel_model::otlp::RawContext;
 use spandrel_model::query::Field;
 
 use super::contexts::Contexts;
-use super::presence::Presence;
+use super::presence::presence;
 use crate::page::context::ContextHash;
 use crate::page::error::{PageError, corrupt};
 use crate::page::field;
 use crate::page::read::reader::PageReader;
 use crate::page::values::Values;
 
-/// A page as [`SpanRows`]. It reads only the columns that are asked for, and lacks the fields that need the trace.
+/// A page as [`SpanRows`]. It reads only the columns that are asked for.
 #[derive(Debug)]
 pub struct PageRows<'r, 'a> {
     pub(super) reader: &'r mut PageReader<'a>,
@@ -27,6 +28,7 @@ pub struct PageRows<'r, 'a> {
     span_ids: Option<Vec<SpanId>>,
     parent_ids: Option<Vec<SpanId>>,
     tells_start_range: bool,
+    given: TraceColumns,
 }
 
 /// The spans that are stored as raw bytes. Of the columns they have only contexts, times and span ids.
@@ -60,6 +62,7 @@ impl<'r, 'a> PageRows<'r, 'a> {
             span_ids: None,
             parent_ids: None,
             tells_start_range: true,
+            given: TraceColumns::default(),
         }
     }
 
@@ -81,7 +84,7 @@ impl<'r, 'a> PageRows<'r, 'a> {
     /// # Errors
     /// When required columns or contexts are corrupt or cannot be read, or when the condition needs the trace.
     pub fn matching(&mut self, condition: &Condition) -> Result<Vec<u32>, PageError> {
-        Ok(numbers(&condition.rows(self)?))
+        Ok(set_rows(&condition.rows(self)?))
     }
 
     /// Like [`Self::matching`], for some rows only; evaluates only their contexts.
@@ -109,7 +112,7 @@ impl<'r, 'a> PageRows<'r, 'a> {
         self.hashes = Some(hashes);
         let rows = condition.rows_among(self, wanted);
         self.hashes = None;
-        Ok(numbers(&rows?))
+        Ok(set_rows(&rows?))
     }
 
     /// Calls `function` with the cache and the contexts of the page; reads no rows.
@@ -134,7 +137,8 @@ impl<'r, 'a> PageRows<'r, 'a> {
             return Ok(None);
         }
         let page = self.reader.rows()?;
-        let rows = Presence::of(page, field::RAW).numbers(page);
+        let rows = set_rows(&presence(page, field::RAW));
+        let rows = Vec::from_iter(rows.into_iter().map(|row| row as usize));
         let spans = self.reader.values(field::RAW, rows.len())?;
         Ok(Some(RawRows { rows, spans }))
     }
@@ -152,26 +156,20 @@ impl<'r, 'a> PageRows<'r, 'a> {
     }
 }
 
-fn numbers(rows: &[bool]) -> Vec<u32> {
-    if !rows.contains(&true) {
-        return Vec::new();
-    }
-    let numbered = rows.iter().zip(0u32..);
-    numbered
-        .filter_map(|(&holds, row)| holds.then_some(row))
-        .collect()
-}
-
 impl SpanRows for PageRows<'_, '_> {
     fn len(&self) -> usize {
         self.reader.span_count() as usize
     }
 
     fn stored_column(&mut self, field: &Field) -> Result<Column, RowsError> {
+        self.stored_column_of(field, &all_rows(self.len()))
+    }
+
+    fn stored_column_of(&mut self, field: &Field, wanted: &[u32]) -> Result<Column, RowsError> {
         if field.needs_trace() {
-            return Err(RowsError::lacks(field));
+            return Ok(self.given.get(field, self.len())?.picked(wanted));
         }
-        Ok(self.read_column(field)?)
+        Ok(self.read_column(field, wanted)?)
     }
 
     fn times(&mut self) -> Result<(&[u64], &[u64]), RowsError> {
@@ -184,8 +182,12 @@ impl SpanRows for PageRows<'_, '_> {
         self.tells_start_range.then_some((earliest.0, latest.0))
     }
 
-    fn starts(&mut self) -> Result<&[u64], RowsError> {
-        Ok(self.reader.row_starts()?)
+    fn starts_of(&mut self, wanted: &[u32]) -> Result<Vec<u64>, RowsError> {
+        Ok(self.reader.starts_of(wanted)?)
+    }
+
+    fn durations_of(&mut self, wanted: &[u32]) -> Result<Vec<u64>, RowsError> {
+        Ok(self.reader.durations_of(wanted)?)
     }
 
     fn span_ids(&mut self) -> Result<&[SpanId], RowsError> {
@@ -203,6 +205,16 @@ impl SpanRows for PageRows<'_, '_> {
             self.parent_ids = Some(self.read_parent_ids()?);
         }
         Ok(self.parent_ids.as_deref().unwrap_or_default())
+    }
+
+    fn roots(&mut self) -> Result<Vec<bool>, RowsError> {
+        // No stored span has the id zero, so a parent of zeros is among those outside their fragments.
+        let outside = self.reader.column(field::PARENT_IDS)?;
+        if self.has_column(field::RAW) || outside.as_chunks().0.contains(&[0; 8]) {
+            return Ok(self.parent_ids()?.iter().map(|id| id.is_zero()).collect());
+        }
+        let with_parent = presence(self.reader.rows()?, field::PARENT);
+        Ok(with_parent.into_iter().map(|has| !has).collect())
     }
 
     fn trace_states(&mut self) -> Result<Column, RowsError> {
@@ -227,5 +239,12 @@ impl SpanRows for PageRows<'_, '_> {
 
     fn passing(&mut self, probe: &Probe, wanted: &[bool]) -> Result<Vec<bool>, RowsError> {
         Ok(self.rows_passing(probe, wanted)?)
+    }
+}
+
+/// The caller must leave out the traces with a placeholder or an untimed span.
+impl TraceRows for PageRows<'_, '_> {
+    fn trace_columns(&mut self) -> &mut TraceColumns {
+        &mut self.given
     }
 }

@@ -195,6 +195,38 @@ fn every_source_finds_the_spans_that_the_definition_does() {
 }
 
 #[test]
+fn some_rows_of_a_page_have_the_values_of_their_messages() {
+    let attributes = SCOPES
+        .iter()
+        .flat_map(|scope| KEYS.map(|key| Field::Attribute(*scope, key.to_owned())));
+    let fields: Vec<Field> = attributes.chain(INTRINSICS).collect();
+    with_samples(2, 15, |sample, _| {
+        let (mut reader, mut contexts, mut messages) =
+            (sample.reader(), sample.contexts(), sample.messages());
+        let mut page = PageRows::new(&mut reader, &mut contexts);
+        assert_eq!(page.roots().unwrap(), messages.roots().unwrap());
+        for (first, stride, repeats) in [(0, 2, 1), (1, 3, 2), (5, 1_000, 1), (0, 1, 0)] {
+            let rows = (0..).take(page.len()).skip(first).step_by(stride);
+            let wanted = Vec::from_iter(rows.flat_map(|row| vec![row; repeats]));
+            assert_eq!(
+                page.starts_of(&wanted).unwrap(),
+                messages.starts_of(&wanted).unwrap()
+            );
+            for field in &fields {
+                let (some, all) = (
+                    page.column_of(field, &wanted).unwrap(),
+                    messages.column(field).unwrap(),
+                );
+                assert_eq!(some.indexes.len(), wanted.len());
+                for (at, row) in wanted.iter().enumerate() {
+                    assert_eq!(some.value(at), all.value(*row as usize), "{field}");
+                }
+            }
+        }
+    });
+}
+
+#[test]
 fn every_source_has_the_columns_of_the_definition() {
     let attributes = SCOPES
         .iter()

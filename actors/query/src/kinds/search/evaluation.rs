@@ -1,7 +1,7 @@
 //! Evaluates the query on all spans of a candidate.
 
 use spandrel_assembler::Sampling;
-use spandrel_model::evaluate::{Column, MessageRows, RowsError, SpanRows, Spanset};
+use spandrel_model::evaluate::{Column, MessageRows, RowsError, SpanRows, Spanset, TraceRows};
 use spandrel_model::ids::{SpanId, UnixNanos};
 use spandrel_model::limits::MAX_MATCHED_SPANS;
 use spandrel_model::policy::fraction;
@@ -151,7 +151,8 @@ pub(crate) fn left_of(
             Value::from(found.root_service.as_str()),
         ];
         for (field, value) in RESULT_FIELDS.into_iter().zip(values) {
-            rows.set_column(field, Column::constant(value, rows.len()));
+            let column = Column::constant(value, rows.len());
+            rows.trace_columns().set(field, column);
         }
     }
     let sets = query.evaluate(&mut rows)?;

@@ -70,7 +70,7 @@ impl Coordinator {
         traces: Vec<TraceId>,
         deadline: Instant,
     ) -> Result<(Sums, BTreeSet<TraceId>, Receipt), PortError> {
-        let (selection, aggregations) = selections(&request.query);
+        let (selection, aggregations) = selections(request);
         let adder = Adder::new(self.local(), request, &Arc::new(aggregations))?;
         let adder = Arc::new(Mutex::new(adder));
         let projection = projection(&request.query, |_| true);
@@ -109,11 +109,7 @@ fn add(
     };
     let mut rows = trace.spans.rows();
     let selected = selection.select(&mut rows)?;
-    let weights = Weights {
-        of_rows: vec![weight; trace.spans.len()],
-        factor: 1.0,
-        traces: &|_| trace_id,
-    };
-    adder.add_spans(&mut rows, &selected, weights)?;
-    adder.add_trace(&trace.spans, trace_id, weight)
+    let weights = Weights::of_trace(trace_id, weight);
+    adder.add_spans(&mut rows, selected, &weights)?;
+    adder.add_trace(&trace.spans, &weights, None)
 }

@@ -8,12 +8,13 @@ use spandrel_model::evaluate::Accumulator;
 use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::limits::{MAX_ACCUMULATOR_ENCODING_BYTES, MAX_EXEMPLARS};
 use spandrel_model::query::Statement;
-use spandrel_model::series::{SeriesRequest, Steps};
+use spandrel_model::series::{ScanOptions, SeriesRequest, Steps};
 use spandrel_model::traceql::parse_from_peer;
 use spandrel_runtime::wire;
 use spandrel_runtime::wire::{SeriesQuestion, SeriesSums, TracePiece};
 
 use super::range_of;
+use super::sums::no_spans;
 use crate::coverage::Part;
 use crate::kinds::trace::earlier_parts::{decode_ids, encode_ids};
 use crate::message::{
@@ -46,6 +47,7 @@ pub(crate) struct OpenedSums {
     pub(crate) is_weighted: bool,
     pub(crate) may_overcount: bool,
     pub(crate) is_journal_sampled: bool,
+    pub(crate) skipped_spans: u64,
     /// The length of the encoded sums.
     pub(crate) bytes: usize,
     pub(crate) first: TracePiece,
@@ -74,6 +76,9 @@ pub(crate) fn encode_series_request(asked: &CellsRequest) -> SeriesQuestion {
         ticket: Bytes::copy_from_slice(&ticket.0),
         cold_sharers: *sharers,
         applied_index: *applied_index,
+        sample_beyond_ms: request.options.sample_beyond_ms,
+        uses_cache: request.options.uses_cache,
+        ranked_from: request.options.ranked_from,
     }
 }
 
@@ -101,6 +106,11 @@ pub(crate) fn decode_series_request(
             .ok_or_else(malformed("steps"))?,
         exemplars: exemplars.ok_or_else(malformed("exemplars"))?,
         timeout_ms: 0,
+        options: ScanOptions {
+            sample_beyond_ms: question.sample_beyond_ms,
+            uses_cache: question.uses_cache,
+            ranked_from: question.ranked_from,
+        },
     };
     Ok(CellsRequest {
         judged: decode_ids(&question.judged)?.into_iter().collect(),
@@ -120,6 +130,7 @@ pub(crate) fn encode_series(part: Part<OpenedSums>) -> wire::SeriesAnswer {
         is_weighted: opened.is_weighted,
         may_overcount: opened.may_overcount,
         is_journal_sampled: opened.is_journal_sampled,
+        skipped_spans: opened.skipped_spans,
         bytes: opened.bytes as u64,
         first: Some(opened.first),
         reader: opened.reader,
@@ -142,6 +153,7 @@ pub(crate) fn decode_series(
         is_weighted: answer.is_weighted,
         may_overcount: answer.may_overcount,
         is_journal_sampled: answer.is_journal_sampled,
+        skipped_spans: answer.skipped_spans,
         bytes: bytes
             .filter(|bytes| *bytes <= most)
             .ok_or_else(malformed("bytes"))?,
@@ -169,7 +181,7 @@ pub(crate) fn decode_sums(
         .into_iter()
         .zip(sums.ok_or_else(malformed("sums"))?.aggregations);
     Ok(pairs.map(|(aggregation, bytes)| {
-        let decoded = Accumulator::decode(aggregation, request.steps, request.exemplars, &bytes);
+        let decoded = no_spans(aggregation, request).decode(&bytes);
         decoded.map_err(|_| malformed("sums")())
     }))
 }

@@ -1,8 +1,10 @@
 //! Time series and cost.
 
+mod cached;
 mod divided;
 pub(crate) mod message;
 pub(crate) mod peer;
+mod ranked;
 pub(crate) mod selection;
 pub(crate) mod sums;
 
@@ -10,16 +12,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use spandrel_model::error::PortError;
+use spandrel_model::error::{ErrorClass, PortError};
 use spandrel_model::evaluate::{Accumulator, SeriesError, check_series, finish};
 use spandrel_model::ids::{TenantId, TraceId};
 use spandrel_model::limits::MAX_EXEMPLARS;
 use spandrel_model::search::add_missing;
-use spandrel_model::series::{CostAnswer, CostBy, CostRequest, SeriesAnswer, SeriesRequest};
+use spandrel_model::series::{
+    CostAnswer, CostBy, CostRequest, SeriesAnswer, SeriesRequest, sample_note,
+};
 use spandrel_runtime::{Shared, Stage};
 
-use self::selection::{leave_out_placeholders, needs_traces, selections};
-use self::sums::{Adder, Sums};
+use self::selection::{leave_out_placeholders, needs_traces};
+use self::sums::Sums;
 use crate::coordinator::{Admitted, CellQuery, Coordinator, Counted, Weight};
 use crate::coverage::Times;
 use crate::limits::{MAX_SERIES_FRAME_BYTES, SERIES_ANSWER_FACTOR};
@@ -44,6 +48,7 @@ impl Coordinator {
             return Err(PortError::invalid("by", message));
         }
         let (_, counted, query) = self.count_in_turn(request.into()).await?;
+        let read_share = read_share(&counted);
         let (mut sums, mut receipt) = (counted.sums, counted.receipt);
         let (size, is_journal_sampled) = (sums.memory_bytes(), sums.is_journal_sampled);
         let work = move || {
@@ -54,6 +59,7 @@ impl Coordinator {
         query.conclude(&mut receipt, None);
         Ok(CostAnswer {
             costs: costs?,
+            read_share,
             is_journal_sampled,
             receipt,
         })
@@ -82,7 +88,15 @@ impl Coordinator {
             ..request
         };
         leave_out_placeholders(&mut request.query);
-        let mut counted = self.count_spans(&request, turn.deadline).await?;
+        // A node of 0.2 knows no passes.
+        let ranking = request.query.ranking().filter(|_| !self.has_older_member());
+        let mut counted = match (self.count_spans(&request, turn.deadline).await, ranking) {
+            (Err(limit), Some(rank)) if limit.class == ErrorClass::Invalid => {
+                self.count_ranked(request.clone(), rank, turn.deadline)
+                    .await?
+            }
+            (counted, _) => counted?,
+        };
         add_missing(&mut counted.receipt.missing, counted.lacking.drain(..));
         Ok((request, counted, turn))
     }
@@ -93,10 +107,15 @@ impl Coordinator {
         counted: Counted<Sums>,
     ) -> Result<SeriesAnswer, PortError> {
         let mut notes = self.notes(&request, &counted);
+        let read_share = read_share(&counted);
+        notes.extend(
+            read_share
+                .map(|share| format!("{}; `with(sample=false)` reads all", sample_note(share))),
+        );
         let Counted {
             mut sums, receipt, ..
         } = counted;
-        let is_estimate = sums.is_weighted || sums.is_journal_sampled;
+        let is_estimate = sums.is_weighted || sums.is_journal_sampled || read_share.is_some();
         let size = sums.memory_bytes();
         sums.memory.resize(SERIES_ANSWER_FACTOR * size)?;
         let work = move || (finish(&request.query, sums.accumulators), sums.memory);
@@ -106,6 +125,7 @@ impl Coordinator {
         Ok(SeriesAnswer {
             series,
             is_estimate,
+            read_share,
             notes,
             receipt,
         })
@@ -153,6 +173,16 @@ impl Coordinator {
     }
 }
 
+/// The share of the spans that was read, if a sample of pages stands for the others.
+#[allow(clippy::cast_precision_loss)] // a share
+fn read_share(counted: &Counted<Sums>) -> Option<f64> {
+    let (read, skipped) = (
+        counted.receipt.inspected_spans as f64,
+        counted.sums.skipped_spans as f64,
+    );
+    (skipped > 0.0).then(|| read / (read + skipped))
+}
+
 /// The starts of the spans that count.
 pub(crate) fn range_of(request: &SeriesRequest) -> Times {
     let (from, to) = request.steps.covered();
@@ -179,22 +209,7 @@ impl Reading for Summing<'_> {
     }
 
     async fn read(&self, store: &Arc<Store>) -> Result<Self::Value, PortError> {
-        let (mut selection, aggregations) = selections(&self.request.query);
-        selection.left_out.clone_from(self.judged);
-        let aggregations = Arc::new(aggregations);
-        let (adders, is_sampled) = store
-            .scan(selection, || {
-                Adder::new(&store.port, self.request, &aggregations)
-            })
-            .await?;
-        let mut sums = Sums {
-            is_journal_sampled: is_sampled,
-            ..Sums::new(&store.shared, self.request)?
-        };
-        adders
-            .into_iter()
-            .try_for_each(|adder| sums.merge(adder.sums))?;
-        Ok(sums)
+        self.count_in(store).await
     }
 }
 

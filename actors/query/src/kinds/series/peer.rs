@@ -79,6 +79,7 @@ impl ClusterQuery for Summing<'_> {
             is_weighted: opened.is_weighted,
             may_overcount: opened.may_overcount,
             is_journal_sampled: opened.is_journal_sampled,
+            skipped_spans: opened.skipped_spans,
             memory: Paid::for_scan(shared, 0)?,
         };
         let decode = move || {
@@ -130,6 +131,7 @@ impl Sums {
             is_weighted,
             may_overcount,
             is_journal_sampled,
+            skipped_spans,
             ..
         } = sums;
         let size = sums.memory_bytes();
@@ -148,6 +150,7 @@ impl Sums {
             is_weighted,
             may_overcount,
             is_journal_sampled,
+            skipped_spans,
             bytes,
             first: chunks.next().await?,
             reader: 0,

@@ -9,8 +9,10 @@ use spandrel_model::query::{
 };
 use spandrel_model::search::SearchFilter;
 use spandrel_model::search_plan::SearchPlan;
+use spandrel_model::series::SeriesRequest;
 
-use crate::store::SpanSelection;
+use crate::limits::{ALL_COLUMNS_NANOS, COMPARED_SPAN_NANOS, EVALUATED_SPAN_NANOS, SPAN_NANOS};
+use crate::store::{Effort, SpanSelection};
 
 /// The aggregations of a query by their positions in it, in the order of the conditions of its scan.
 #[derive(Default)]
@@ -29,7 +31,8 @@ pub(crate) struct TraceAggregation {
     pub(crate) counts_placeholders: bool,
 }
 
-pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) {
+pub(crate) fn selections(request: &SeriesRequest) -> (SpanSelection, Aggregations) {
+    let query = &request.query;
     let (mut of_spans, mut of_traces, mut any, mut all) =
         (Vec::new(), Vec::new(), Vec::new(), Aggregations::default());
     for (number, aggregation) in query.aggregations().into_iter().enumerate() {
@@ -67,8 +70,36 @@ pub(crate) fn selections(query: &MetricsQuery) -> (SpanSelection, Aggregations) 
         has_open_traces: (query.aggregations().iter()).all(|it| it.function != Function::Cost),
         is_weighted: query.extrapolate,
         left_out: BTreeSet::new(),
+        steps: request.steps,
+        known: Vec::new(),
+        may_sample: query.may_sample(),
+        sample_beyond_ms: request
+            .options
+            .sample_beyond_ms
+            .filter(|_| query.may_sample()),
+        effort: effort(query),
     };
     (selection, all)
+}
+
+fn effort(query: &MetricsQuery) -> Effort {
+    let mut effort = Effort {
+        span: 0.0,
+        selected: 0.0,
+    };
+    if projection(query, |_| true).is_none_or(|read| read.has_everything()) {
+        effort.span += ALL_COLUMNS_NANOS;
+    }
+    for aggregation in query.aggregations() {
+        effort.span += SPAN_NANOS;
+        if matches!(aggregation.function, Function::Compare(_)) {
+            effort.selected += COMPARED_SPAN_NANOS;
+        }
+        if needs_traces(aggregation) {
+            effort.selected += EVALUATED_SPAN_NANOS;
+        }
+    }
+    effort
 }
 
 /// Whether an aggregation asks for placeholders by their attribute, or for all that is stored. Others count none: a

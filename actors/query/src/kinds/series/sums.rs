@@ -1,21 +1,22 @@
 //! Adds spans to the accumulators of a query, each with its weight.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
 use spandrel_model::evaluate::{
-    Accumulator, SeriesError, SpanRows, add_trace_columns, upstream_weights,
+    Accumulator, SeriesError, SpanRows, TraceRows, WeightedRows, upstream_weights,
 };
-use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::ids::{SpanId, UnixNanos};
+use spandrel_model::limits::MAX_RANKING_BYTES;
 use spandrel_model::policy::Upstream;
-use spandrel_model::query::Value;
-use spandrel_model::series::SeriesRequest;
+use spandrel_model::query::{Aggregation, Value};
+use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::{Shared, TraceSpans};
 
-use super::range_of;
-use super::selection::Aggregations;
+use super::selection::{Aggregations, TraceAggregation};
 use crate::coverage::Fault;
 use crate::paid::Paid;
 use crate::store::{QueryPort, SpanSink, Weights};
@@ -31,19 +32,27 @@ pub(crate) struct Sums {
     pub(crate) may_overcount: bool,
     /// A sample of a journal stands for all of it.
     pub(crate) is_journal_sampled: bool,
+    /// The spans of pages for which a sample stands.
+    pub(crate) skipped_spans: u64,
     pub(crate) memory: Paid,
+}
+
+pub(crate) fn no_spans(aggregation: &Aggregation, request: &SeriesRequest) -> Accumulator {
+    Accumulator::new(aggregation, request.steps, request.exemplars)
+        .ranked_from(request.options.ranked_from)
 }
 
 impl Sums {
     /// Sums without spans.
     pub(crate) fn new(shared: &Shared, request: &SeriesRequest) -> Result<Self, PortError> {
         let aggregations = request.query.aggregations().into_iter();
-        let empty = |one| Accumulator::new(one, request.steps, request.exemplars);
+
         let mut sums = Self {
-            accumulators: aggregations.map(empty).collect(),
+            accumulators: aggregations.map(|one| no_spans(one, request)).collect(),
             is_weighted: false,
             may_overcount: false,
             is_journal_sampled: false,
+            skipped_spans: 0,
             memory: Paid::for_scan(shared, 0)?,
         };
         sums.pay().map(|()| sums)
@@ -68,6 +77,7 @@ impl Sums {
         self.is_weighted |= other.is_weighted;
         self.may_overcount |= other.may_overcount;
         self.is_journal_sampled |= other.is_journal_sampled;
+        self.skipped_spans = self.skipped_spans.saturating_add(other.skipped_spans);
         drop(other.memory);
         self.pay()
     }
@@ -86,7 +96,10 @@ impl From<SeriesError> for Fault {
 pub(crate) struct Adder {
     pub(crate) sums: Sums,
     shared: Arc<Shared>,
-    range: Range<UnixNanos>,
+    steps: Steps,
+    /// For each step, whether a span in it had a weight.
+    pub(crate) weighted: Vec<bool>,
+    is_ranking: bool,
     aggregations: Arc<Aggregations>,
     extrapolate: bool,
     /// Since then all samplers have gone by the randomness of earlier ones.
@@ -99,11 +112,13 @@ impl Adder {
         request: &SeriesRequest,
         aggregations: &Arc<Aggregations>,
     ) -> Result<Self, PortError> {
-        let (shared, (from, to)) = (&port.shared, range_of(request));
+        let shared = &port.shared;
         Ok(Self {
             sums: Sums::new(shared, request)?,
             shared: Arc::clone(shared),
-            range: from..to,
+            steps: request.steps,
+            weighted: vec![false; request.steps.count],
+            is_ranking: request.options.ranked_from.is_some(),
             aggregations: Arc::clone(aggregations),
             extrapolate: request.query.extrapolate,
             unsalted_since: shared.settings.unsalted_since(&port.cluster.borrow()),
@@ -115,79 +130,103 @@ impl Adder {
     fn weigh_upstream(
         &mut self,
         rows: &mut dyn SpanRows,
-        weights: &mut [f64],
-        traces: &dyn Fn(usize) -> TraceId,
+        counted: &mut WeightedRows,
+        weights: &Weights,
     ) -> Result<(), Fault> {
-        let upstream = upstream_weights(rows)?;
-        let is_twice_sampled = |(own, earlier): (&f64, &f64)| own.min(*earlier) > 1.0;
-        // Without an early exit, so that it is vectorised.
-        if weights
+        let Some(upstream) = upstream_weights(rows, &counted.rows)? else {
+            return Ok(());
+        };
+        if counted
+            .weights
             .iter()
             .zip(&upstream)
-            .fold(false, |is, it| is | is_twice_sampled(it))
+            .any(|(own, earlier)| own.min(*earlier) > 1.0)
         {
-            let (states, starts) = (rows.trace_states()?, rows.starts()?);
-            for (row, (weight, start)) in weights.iter_mut().zip(starts).enumerate() {
-                let state = states
-                    .indexes
-                    .get(row)
-                    .and_then(|at| states.values.get(*at as usize));
-                if let Some(Value::Text(state)) = state.filter(|_| *weight > 1.0)
-                    && let Some(earlier) = Upstream::read(state.as_bytes(), traces(row))
+            let (states, starts) = (rows.trace_states()?, rows.starts_of(&counted.rows)?);
+            for ((row, weight), start) in counted.rows.iter().zip(&mut counted.weights).zip(starts)
+            {
+                if *weight > 1.0
+                    && let Value::Text(state) = states.value(*row as usize)
+                    && let Some(earlier) =
+                        Upstream::read(state.as_bytes(), weights.trace(*row as usize))
                     && !earlier.is_sampled_with(probability_of(*weight))
                 {
-                    if self.unsalted_since.is_some_and(|since| since.0 <= *start) {
+                    if self.unsalted_since.is_some_and(|since| since.0 <= start) {
                         *weight = 0.0;
                     } else {
-                        self.sums.may_overcount |= self.range.contains(&UnixNanos(*start));
+                        self.sums.may_overcount |= self.steps.index_of(UnixNanos(start)).is_some();
                     }
                 }
             }
         }
-        weights
-            .iter_mut()
-            .zip(upstream)
-            .for_each(|(weight, upstream)| *weight *= upstream);
+        for (weight, upstream) in counted.weights.iter_mut().zip(upstream) {
+            *weight *= upstream;
+        }
         Ok(())
     }
 
-    /// Adds the selected rows to each of the aggregations with these numbers.
+    /// Notes the steps in which a span counts for more than one.
+    fn note_weights(
+        &mut self,
+        rows: &mut dyn SpanRows,
+        counted: &WeightedRows,
+    ) -> Result<(), Fault> {
+        let (first, last) = rows.start_range().unwrap_or((0, u64::MAX));
+        let steps = self.steps.indexes_of(&(UnixNanos(first)..=UnixNanos(last)));
+        // Without an early exit, so that it is vectorised.
+        let is_uneven = counted
+            .weights
+            .iter()
+            .fold(false, |is, it| is | (*it > 1.0));
+        if is_uneven && self.weighted[steps].contains(&false) {
+            for (weight, start) in counted.weights.iter().zip(rows.starts_of(&counted.rows)?) {
+                if *weight > 1.0
+                    && let Some(step) = self.steps.index_of(UnixNanos(start))
+                {
+                    (self.weighted[step], self.sums.is_weighted) = (true, true);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the selected rows to the aggregation with this number.
     fn add(
         &mut self,
         rows: &mut dyn SpanRows,
-        (numbers, selected): (&[usize], &[Vec<bool>]),
-        weights: Weights<'_>,
+        (number, selected): (usize, Vec<u32>),
+        weights: &Weights,
     ) -> Result<(), Fault> {
-        let Weights {
-            mut of_rows,
-            factor,
-            traces,
-        } = weights;
+        if selected.is_empty() {
+            return Ok(());
+        }
+        let mut counted = weights.of(selected);
         if self.extrapolate {
-            self.weigh_upstream(rows, &mut of_rows, traces)?;
+            self.weigh_upstream(rows, &mut counted, weights)?;
+            self.note_weights(rows, &counted)?;
         }
-        // Without an early exit, so that it is vectorised.
-        let is_uneven = of_rows.iter().fold(false, |is, it| is | (*it > 1.0));
-        for (number, selected) in numbers.iter().zip(selected) {
-            let weights = Vec::from_iter(
-                of_rows
-                    .iter()
-                    .zip(selected)
-                    .map(|(weight, is)| if *is { weight * factor } else { 0.0 }),
-            );
-            if is_uneven && !self.sums.is_weighted && weights.iter().any(|weight| *weight > factor)
-            {
-                let mut spans = weights.iter().zip(rows.starts()?);
-                self.sums.is_weighted = spans.any(|(weight, start)| {
-                    *weight > factor && self.range.contains(&UnixNanos(*start))
-                });
-            }
-            if let Some(accumulator) = self.sums.accumulators.get_mut(*number) {
-                accumulator.add(rows, &weights, traces)?;
-            }
-            self.sums.pay()?;
-        }
-        Ok(())
+        counted
+            .weights
+            .iter_mut()
+            .for_each(|weight| *weight *= weights.factor);
+        self.sums.accumulators[number].add(rows, counted, &|row| weights.trace(row))?;
+        Ok(self.sums.pay()?)
+    }
+
+    /// The rows of some whole traces that an aggregation selects, ascending.
+    fn select(
+        &self,
+        one: &TraceAggregation,
+        rows: &mut dyn TraceRows,
+        traces: &[Range<u32>],
+    ) -> Result<Vec<u32>, Fault> {
+        let spans: usize = traces.iter().map(ExactSizeIterator::len).sum();
+        let _sets = Paid::for_scan(&self.shared, spans * one.query.bytes_per_span())?;
+        let sets = one.query.evaluate_all(rows, traces, &one.fields)?;
+        let mut selected = Vec::from_iter(sets.into_iter().flat_map(|set| set.rows));
+        selected.sort_unstable();
+        selected.dedup();
+        Ok(selected)
     }
 }
 
@@ -205,47 +244,48 @@ impl SpanSink for Adder {
     fn add_spans(
         &mut self,
         rows: &mut dyn SpanRows,
-        selected: &[Vec<bool>],
-        weights: Weights<'_>,
+        selected: Vec<Vec<u32>>,
+        weights: &Weights,
     ) -> Result<(), Fault> {
-        self.add(
-            rows,
-            (&Arc::clone(&self.aggregations).of_spans, selected),
-            weights,
-        )
+        let aggregations = Arc::clone(&self.aggregations);
+        let mut pairs = aggregations.of_spans.iter().copied().zip(selected);
+        pairs.try_for_each(|pair| self.add(rows, pair, weights))
+    }
+
+    fn add_traces(&mut self, rows: &mut dyn TraceRows, weights: &Weights) -> Result<(), Fault> {
+        let traces = Vec::from_iter(weights.runs.iter().map(|run| run.rows.clone()));
+        for one in &Arc::clone(&self.aggregations).of_traces {
+            let selected = self.select(one, rows, &traces)?;
+            self.add(rows, (one.number, selected), weights)?;
+        }
+        Ok(())
     }
 
     fn add_trace(
         &mut self,
         spans: &TraceSpans,
-        trace_id: TraceId,
-        weight: f64,
+        weights: &Weights,
+        only: Option<&BTreeSet<SpanId>>,
     ) -> Result<(), Fault> {
         for one in &Arc::clone(&self.aggregations).of_traces {
             let rows = &mut spans.trace_rows(one.counts_placeholders);
-            let _sets = Paid::for_scan(&self.shared, spans.len() * one.query.bytes_per_span())?;
-            let sets = one.query.evaluate(rows)?;
-            if sets.is_empty() {
-                continue;
+            let all = 0..u32::try_from(rows.len()).unwrap_or(u32::MAX);
+            let mut selected = self.select(one, rows, std::slice::from_ref(&all))?;
+            if let Some(only) = only {
+                let ids = rows.span_ids()?;
+                selected.retain(|row| only.contains(&ids[*row as usize]));
             }
-            let mut selected = vec![false; rows.len()];
-            for row in sets.iter().flat_map(|set| &set.rows) {
-                if let Some(is_selected) = selected.get_mut(*row as usize) {
-                    *is_selected = true;
-                }
-            }
-            add_trace_columns(rows, &one.fields)?;
-            let weights = Weights {
-                of_rows: vec![weight; rows.len()],
-                factor: 1.0,
-                traces: &|_| trace_id,
-            };
-            self.add(rows, (&[one.number], &[selected]), weights)?;
+            self.add(rows, (one.number, selected), weights)?;
         }
         Ok(())
     }
 
     fn memory_bytes(&self) -> usize {
-        self.sums.memory_bytes()
+        // A ranking fills its memory whatever its first pages show, and scans allow for growth by more than four times.
+        if self.is_ranking {
+            MAX_RANKING_BYTES / 4
+        } else {
+            self.sums.memory_bytes()
+        }
     }
 }

@@ -159,6 +159,11 @@ impl Used {
         share(requests, self.most_requests).max(share(bytes, self.most_bytes))
     }
 
+    /// The share of the whole bound that is left.
+    pub(crate) fn left(&self) -> f64 {
+        1.0 - self.share_of(self.requests, self.bytes)
+    }
+
     /// Counts a request, unless the query may not send it.
     fn take(&mut self, bytes: u64) -> Result<(), Gap> {
         let has_failed = self.failures >= MAX_COLD_FAILURES;

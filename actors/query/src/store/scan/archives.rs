@@ -1,52 +1,155 @@
 //! Brings the parts of archives to a counter, the newest first.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use spandrel_model::error::PortError;
-use spandrel_storage::archive::PartColumns;
+use spandrel_storage::archive::{ArchiveId, PartColumns};
 
 use super::counter::Counter;
+use super::pace::Pace;
+use super::sample::{Pending, spans_of};
 use super::{Scan, SpanSink};
-use crate::coverage::{Fault, Gap, overlap};
-use crate::limits::REQUESTS_FOR_COLUMNS;
+use crate::coverage::{Fault, Gap};
+use crate::limits::{ARCHIVED_SPAN_NANOS, MAX_LISTED_PARTS, REQUESTS_FOR_COLUMNS, SAMPLE_HEADROOM};
+use crate::paid::Paid;
+use crate::store::archives::ListedArchive;
 use crate::store::archives::parts::{Loaded, Piece, Place, rounds};
 use crate::store::task::Task;
 
+/// A part without the head of its archive, since the heads of a long range do not fit in memory together.
+struct ListedPart {
+    /// The archives with the same number can be open together.
+    batch: usize,
+    archive: Arc<ArchiveId>,
+    part: usize,
+    share_of_bound: f64,
+}
+
+type Parts = Vec<Pending<ListedPart>>;
+
 impl<Sink: SpanSink> Task<Counter<Sink>> {
+    /// Counts all parts, or a sample that fits the time and the bound.
     pub(crate) async fn count_archives(&self, scan: &Scan) -> Result<(), PortError> {
-        let (store, lookup) = (&self.store, self.store.lookup(&scan.selection.any));
+        let (store, mut effort) = (&self.store, scan.selection.effort);
         let mut listed = Vec::from_iter(scan.archives.values().cloned());
         listed.retain(|one| {
-            overlap(&one.entry.starts, &store.starts)
+            scan.needs(&one.entry.starts)
                 && one
                     .shards
                     .iter()
                     .any(|shard| store.counts(one.entry.id.bucket, shard))
         });
-        for archives in store.batches(&listed) {
-            let mut places = Vec::from_iter(
-                store
-                    .open_readable(archives, &lookup)
-                    .await?
-                    .into_iter()
-                    .flat_map(|one| Place::all_in(one).rev()),
-            );
-            places.retain(|place| overlap(&place.facts().span_starts, &store.starts));
-            for round in rounds(&places) {
-                let mut loaded = Loaded::default();
-                let whole = match &scan.selection.columns {
-                    Some(columns) => loaded.load_columns(store, columns, &round).await,
-                    None => round.clone(),
-                };
-                loaded.load(store, Piece::ManyPages, whole).await;
-                for place in &round {
-                    store.tolerate(
-                        self.count_part(place, &mut loaded).await,
-                        &place.facts().span_starts,
-                    )?;
-                }
-                self.count_waiting(&loaded).await?;
+        effort.span += ARCHIVED_SPAN_NANOS;
+        let (mut parts, mut memory) = (Parts::new(), Paid::for_scan(&store.shared, 0)?);
+        for (batch, archives) in store.batches(&listed).into_iter().enumerate() {
+            scan.list_parts(batch, archives, &mut parts).await?;
+            memory.resize(parts.capacity() * size_of::<Pending<ListedPart>>())?;
+            if scan.allowed_nanos().is_none() {
+                self.count_parts(scan, &mut parts, Pace::new(scan, effort, store.deadline))
+                    .await?;
+            } else if parts.len() > MAX_LISTED_PARTS {
+                let half = spans_of(&parts) / 2.0;
+                scan.thin(&mut parts, half);
             }
         }
+        self.count_parts(scan, &mut parts, Pace::new(scan, effort, store.deadline))
+            .await
+    }
+
+    /// Counts the parts from the first to the last, and removes them.
+    async fn count_parts(
+        &self,
+        scan: &Scan,
+        parts: &mut Parts,
+        mut pace: Pace<'_>,
+    ) -> Result<(), PortError> {
+        let mut bound = BoundUse {
+            before: scan.bound_left(),
+            expected: 0.0,
+        };
+        let mut affordable = bound.affordable(scan, parts);
+        while !parts.is_empty() {
+            if let Some(spans) = affordable.take() {
+                scan.thin(parts, spans);
+            }
+            let mut done = 0;
+            for round in rounds(&self.open_batch(parts).await?) {
+                let (now, rest) = parts[done..].split_at(round.len());
+                self.count_round(scan, &round, now).await?;
+                done += round.len();
+                bound.expected += shares_of(now);
+                let in_time = pace.affordable(|| spans_of(rest), 1);
+                affordable = in_time
+                    .into_iter()
+                    .chain(bound.affordable(scan, rest))
+                    .reduce(f64::min);
+                if affordable.is_some() {
+                    break;
+                }
+            }
+            parts.drain(..done);
+        }
         Ok(())
+    }
+
+    /// The places of the first parts, as far as they are of one batch. Notes and removes those whose heads cannot be read.
+    async fn open_batch(&self, parts: &mut Parts) -> Result<Vec<Place>, PortError> {
+        let batch = parts.first().map(|one| one.page.batch);
+        let count = parts.partition_point(|one| Some(one.page.batch) == batch);
+        let mut ids = Vec::from_iter(
+            parts[..count]
+                .iter()
+                .map(|one| Arc::clone(&one.page.archive)),
+        );
+        ids.dedup();
+        let heads = self.store.step(move |store| {
+            let archives = store.archives()?;
+            Ok(BTreeMap::from_iter(
+                ids.iter().map(|id| (id.hash, archives.head(id))),
+            ))
+        });
+        let heads = match heads.await {
+            Err(Fault::Fatal(error)) => return Err(error),
+            heads => heads.unwrap_or_default(),
+        };
+        let mut places = Vec::new();
+        let unreadable = parts.extract_if(..count, |Pending { page, starts, .. }| {
+            let head = heads
+                .get(&page.archive.hash)
+                .cloned()
+                .unwrap_or(Err(Gap::ArchiveTime));
+            let opened = head.map(|head| {
+                places.push(Place {
+                    head,
+                    part: page.part,
+                })
+            });
+            opened
+                .map_err(|gap| self.store.note_in(gap, starts, None))
+                .is_err()
+        });
+        unreadable.for_each(drop);
+        Ok(places)
+    }
+
+    async fn count_round(
+        &self,
+        scan: &Scan,
+        round: &[Place],
+        parts: &[Pending<ListedPart>],
+    ) -> Result<(), PortError> {
+        let (store, mut loaded) = (&self.store, Loaded::default());
+        let whole = match &scan.selection.columns {
+            Some(columns) => loaded.load_columns(store, columns, round).await,
+            None => round.to_vec(),
+        };
+        loaded.load(store, Piece::ManyPages, whole).await;
+        for (place, part) in round.iter().zip(parts) {
+            self.state().factor = part.factor;
+            store.tolerate(self.count_part(place, &mut loaded).await, &part.starts)?;
+        }
+        self.count_waiting(&loaded).await
     }
 
     async fn count_part(&self, place: &Place, loaded: &mut Loaded) -> Result<(), Fault> {
@@ -66,9 +169,69 @@ impl<Sink: SpanSink> Task<Counter<Sink>> {
     }
 }
 
+fn shares_of(parts: &[Pending<ListedPart>]) -> f64 {
+    parts.iter().map(|one| one.page.share_of_bound).sum()
+}
+
+/// Compares the use of the bound with its estimate, which does not know the sizes of columns.
+struct BoundUse {
+    /// The share that was left before the first part.
+    before: f64,
+    /// The estimate for the parts since.
+    expected: f64,
+}
+
+impl BoundUse {
+    /// The spans that fit the bound; `None` if all these parts do, or no sample can help.
+    fn affordable(&self, scan: &Scan, parts: &[Pending<ListedPart>]) -> Option<f64> {
+        let left = scan.allowed_nanos().map(|_| scan.bound_left())?;
+        // The estimate is never lowered: cached pieces are free, and the sample must not depend on them.
+        let excess = if self.expected > 0.0 {
+            ((self.before - left) / self.expected).max(1.0)
+        } else {
+            1.0
+        };
+        let needed = shares_of(parts) * excess;
+        (left > 0.0 && needed > left).then(|| spans_of(parts) * SAMPLE_HEADROOM * left / needed)
+    }
+}
+
 impl Scan {
+    /// Adds the parts of some archives that may have spans which count.
+    async fn list_parts(
+        &self,
+        batch: usize,
+        archives: &[ListedArchive],
+        parts: &mut Parts,
+    ) -> Result<(), PortError> {
+        let lookup = self.store.lookup(&self.selection.any);
+        for opened in self.store.open_readable(archives, &lookup).await? {
+            let archive = Arc::new(opened.0.entry.id.clone());
+            let needed = Place::all_in(opened)
+                .rev()
+                .filter(|place| self.needs(&place.facts().span_starts));
+            parts.extend(needed.map(|place| Pending {
+                starts: place.facts().span_starts.clone(),
+                spans: place.facts().spans,
+                factor: 1.0,
+                page: ListedPart {
+                    batch,
+                    archive: Arc::clone(&archive),
+                    part: place.part,
+                    share_of_bound: self.share_of_bound(&place).unwrap_or_default(),
+                },
+            }));
+        }
+        Ok(())
+    }
+
+    fn bound_left(&self) -> f64 {
+        self.store
+            .archives()
+            .map_or(0.0, |open| open.used.lock().left())
+    }
+
     /// About the share of this node's bound that reading a part takes, if it shares no request with a neighbour.
-    #[expect(dead_code, reason = "for choosing a sample of parts")]
     fn share_of_bound(&self, place: &Place) -> Result<f64, Gap> {
         let projection = self.selection.columns.as_ref();
         let (requests, bytes) =

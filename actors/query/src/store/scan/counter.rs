@@ -1,15 +1,18 @@
 //! Counts the spans that depend on other places of their trace, once those are loaded.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
 use spandrel_model::evaluate::MessageRows;
-use spandrel_model::ids::{Bucket, TraceId};
+use spandrel_model::ids::{Bucket, SpanId, TraceId};
 use spandrel_storage::block::FragmentLocation;
 use spandrel_storage::page::Contexts;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::repeats::HeldFragment;
+use super::traces::Scattered;
+use super::weights::Run;
 use super::{Scan, SpanSink, Weights};
 use crate::coverage::Fault;
 use crate::limits::{COUNTED_TOGETHER, EVALUATION_BYTES_PER_SPAN, STEP_TRACES};
@@ -27,6 +30,10 @@ pub(crate) struct Waiting {
     pub(crate) whole: WholeTrace,
     /// `None` if the trace is needed whole.
     pub(crate) fragment: Option<HeldFragment>,
+    /// That of the page in which it was met.
+    pub(crate) factor: f64,
+    /// In a sample, the spans of a whole trace that count for that page.
+    pub(crate) only: Option<BTreeSet<SpanId>>,
 }
 
 impl Waiting {
@@ -36,12 +43,18 @@ impl Waiting {
             probability,
             whole: WholeTrace::default(),
             fragment: None,
+            factor: 1.0,
+            only: None,
         }
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<Self>()
             + self.located.pages() * size_of::<FragmentLocation>()
+            + self
+                .only
+                .as_ref()
+                .map_or(0, |ids| 2 * ids.len() * size_of::<SpanId>())
             + self.whole.memory_bytes(EVALUATION_BYTES_PER_SPAN)
     }
 }
@@ -53,6 +66,11 @@ pub(crate) struct Counter<Sink> {
     /// The resources and scopes of the block that was read last.
     pub(crate) contexts: Option<(Bucket, Contexts)>,
     pub(crate) waiting: Vec<Waiting>,
+    /// The spans that each one of the current page stands for in a sample.
+    pub(crate) factor: f64,
+    pub(super) scattered: Option<Arc<Scattered>>,
+    /// The estimated nanoseconds of the current step.
+    pub(super) work: f64,
     memory: Paid,
 }
 
@@ -88,6 +106,9 @@ impl<Sink: SpanSink> Counter<Sink> {
             sink,
             contexts: None,
             waiting: Vec::new(),
+            factor: 1.0,
+            scattered: None,
+            work: 0.0,
             memory: Paid::for_scan(&scan.store.shared, 0)?,
         })
     }
@@ -153,11 +174,13 @@ impl<Sink: SpanSink> Counter<Sink> {
             .read(loaded, scan.selection.projection.as_ref())
             .ok_or_else(no_memory_for_series)?;
         for (one, whole) in traces.iter().zip(read).filter(|(_, whole)| !whole.has_gaps) {
-            self.sink.add_trace(
-                &whole.spans,
-                one.located.trace_id,
-                scan.weight(one.located.trace_id, one.probability),
-            )?;
+            let trace_id = one.located.trace_id;
+            let weights = Weights {
+                factor: one.factor,
+                ..Weights::of_trace(trace_id, scan.weight(trace_id, one.probability))
+            };
+            self.sink
+                .add_trace(&whole.spans, &weights, one.only.as_ref())?;
         }
         Ok(())
     }
@@ -188,19 +211,19 @@ impl<Sink: SpanSink> Counter<Sink> {
             return Ok(());
         }
         let selected = self.scan.selection.select(rows)?;
-        let traces = |row: usize| owners.get(row).map_or(TraceId([0; 16]), |owner| owner.0);
-        let of_rows = owners
+        let runs = owners
             .iter()
-            .map(|owner| self.scan.weight(owner.0, owner.1))
-            .collect();
-        self.sink.add_spans(
-            rows,
-            &selected,
-            Weights {
-                of_rows,
-                factor,
-                traces: &traces,
-            },
-        )
+            .zip(0..)
+            .map(|(&(trace_id, probability), row)| Run {
+                rows: row..row + 1,
+                trace_id,
+                weight: self.scan.weight(trace_id, probability),
+            });
+        let weights = Weights {
+            runs: runs.collect(),
+            repeated: Vec::new(),
+            factor,
+        };
+        self.sink.add_spans(rows, selected, &weights)
     }
 }

@@ -1,8 +1,9 @@
 //! Chooses the journal frames that a scan reads.
 //!
 //! Each frame has a rank, and as many of the lowest ranks are read as fit the limit. For a sample the ranks are spread
-//! evenly over the journal. A query that needs whole traces cannot use a sample, so it takes the oldest frames. Traces
-//! are forgotten as soon as their frames are ruled out, so the memory follows the limit and not the load.
+//! evenly over the journal. A query that needs whole traces cannot use a sample, so it takes the oldest frames. One that
+//! must not be sampled takes all. Traces are forgotten as soon as their frames are ruled out, so the memory follows
+//! the limit and not the load.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,6 +55,10 @@ pub(crate) struct LiveFrames {
     pub(crate) continuing: Vec<(TraceId, u64)>,
     /// The frames to read, by rank.
     pub(crate) chosen: BTreeMap<u64, WantedFrame>,
+    /// For each step of the scan, whether it may have live spans.
+    pub(crate) steps: Vec<bool>,
+    /// Only the time and the memory bound what is read.
+    pub(crate) is_unlimited: bool,
 
     all: BTreeSet<FrameId>,
     /// The lowest rank that is ruled out.
@@ -86,7 +91,9 @@ impl LiveFrames {
                 all: BTreeSet::new(),
                 ruled_out: None,
                 probed: BTreeMap::new(),
-                is_sample: selection.of_traces.is_empty(),
+                steps: vec![false; selection.steps.count],
+                is_unlimited: !selection.may_sample,
+                is_sample: selection.may_sample && selection.of_traces.is_empty(),
                 memory: Paid::for_scan(&store.shared, 0)?,
             },
         );
@@ -105,6 +112,10 @@ impl LiveFrames {
                     (trace.is_kept || selection.has_open_traces)
                         && !selection.left_out.contains(&trace.trace_id)
                 });
+                let steps = &mut task.state().steps;
+                for (first, last) in traces.iter().map(|trace| trace.starts) {
+                    steps[selection.steps.indexes_of(&(first..=last))].fill(true);
+                }
             }
             if let more @ 1.. = lists.iter().map(|(_, traces)| traces.len()).sum() {
                 task.state().pay(more)?;
@@ -209,7 +220,7 @@ impl LiveFrames {
         let Some(most) = (MAX_SERIES_FRAME_BYTES * self.probed.len()).checked_div(bytes) else {
             return;
         };
-        while self.chosen.len() > most.max(1) {
+        while !self.is_unlimited && self.chosen.len() > most.max(1) {
             self.ruled_out = self.chosen.pop_last().map(|(rank, _)| rank);
         }
     }

@@ -142,7 +142,8 @@ impl<Sink: SpanSink> JournalScan<Sink> {
             }
         }
         let is_done = self.live.chosen.is_empty() && self.held.is_empty();
-        Ok(!is_done && self.read_bytes <= SERIES_FRAME_TOLERANCE * MAX_SERIES_FRAME_BYTES)
+        let is_within = self.read_bytes <= SERIES_FRAME_TOLERANCE * MAX_SERIES_FRAME_BYTES;
+        Ok(!is_done && (is_within || self.live.is_unlimited))
     }
 
     fn count_frame(&mut self, store: &Store, (id, records): &WantedFrame) -> Result<(), Fault> {

@@ -7,30 +7,39 @@
 //! 4. A span of a page counts in the first place that has it (`page`): the journal and the blocks, then the archives,
 //!    newest first. Within an archive originals come first, and the other fragments in the order of their rows (`repeats`).
 //!
-//! A trace that is needed whole counts where it is first met, with the spans of all its places (`counter`). These are
-//! looked for in the blocks and the catalogue as they are, so the read is repeated if a move changes them meanwhile.
+//! A trace that is needed whole counts where it is first met (`traces`): on the columns of its page if that has all of it, and
+//! else with the spans of all its places (`counter`). These are looked for in the blocks and the catalogue as they are, so
+//! the read is repeated if a move changes them meanwhile.
+//!
+//! A scan skips the steps that its caller knows (`versions`). If the rest is too much (`pace`), it reads a `sample`.
 
 mod archives;
+mod blocks;
 mod counter;
 mod frames;
 mod journal;
+mod pace;
 mod page;
 mod pages;
 mod repeats;
+mod sample;
+mod traces;
+mod versions;
+mod weights;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use foldhash::fast::FixedState;
-use futures_util::future::try_join_all;
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use spandrel_model::error::PortError;
-use spandrel_model::evaluate::{Condition, Projection, RowsError, SpanRows};
-use spandrel_model::ids::{Bucket, ShardId, TraceId};
+use spandrel_model::evaluate::{Condition, Projection, RowsError, SpanRows, TraceRows, set_rows};
+use spandrel_model::ids::{Bucket, ShardId, SpanId, TraceId};
 use spandrel_model::policy::fraction;
 use spandrel_model::predicate::Predicate;
+use spandrel_model::series::Steps;
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::TraceSpans;
 use spandrel_storage::block::{BlockInfo, BlockSnapshot, ListedPage};
@@ -38,14 +47,19 @@ use spandrel_storage::block::{BlockInfo, BlockSnapshot, ListedPage};
 use self::counter::{Counter, Waiting};
 use self::frames::LiveFrames;
 use self::journal::{JournalScan, LiveSpans};
+use self::sample::Pending;
+use self::traces::Scattered;
 use super::Store;
 use super::archives::ListedArchive;
 use super::archives::parts::{ArchiveKey, Place};
 use super::task::Task;
 use super::traces::{Located, TraceKey};
 use crate::coverage::{Fault, Gap, Starts, overlap};
-use crate::limits::{FURTHER_CORES_CREDIT_SHARE, PAGES_PER_CORE, SERIES_TRACE_REACH_NANOS};
+use crate::limits::SERIES_TRACE_REACH_NANOS;
 use crate::paid::Paid;
+
+pub(crate) use self::pace::Effort;
+pub(crate) use self::weights::Weights;
 
 /// The spans that a scan reads.
 pub(crate) struct SpanSelection {
@@ -64,12 +78,23 @@ pub(crate) struct SpanSelection {
     pub(crate) is_weighted: bool,
     /// The traces that count elsewhere.
     pub(crate) left_out: BTreeSet<TraceId>,
+    pub(crate) steps: Steps,
+    /// For each step the version whose sums the caller has. If it is empty, the scan computes no versions.
+    pub(crate) known: Vec<Option<u64>>,
+    /// A sample of the journal may stand for all of it.
+    pub(crate) may_sample: bool,
+    /// A sample of the pages may stand for all, if these would take longer.
+    pub(crate) sample_beyond_ms: Option<u64>,
+    pub(crate) effort: Effort,
 }
 
 impl SpanSelection {
     /// The rows that meet each of the conditions on single spans.
-    pub(crate) fn select(&self, rows: &mut dyn SpanRows) -> Result<Vec<Vec<bool>>, RowsError> {
-        self.of_spans.iter().map(|one| one.rows(rows)).collect()
+    pub(crate) fn select(&self, rows: &mut dyn SpanRows) -> Result<Vec<Vec<u32>>, RowsError> {
+        self.of_spans
+            .iter()
+            .map(|one| Ok(set_rows(&one.rows(rows)?)))
+            .collect()
     }
 
     /// The number of traces that one stands for if it was kept with this probability.
@@ -89,26 +114,33 @@ pub(crate) trait SpanSink: Send + 'static {
     fn add_spans(
         &mut self,
         rows: &mut dyn SpanRows,
-        selected: &[Vec<bool>],
-        weights: Weights<'_>,
+        selected: Vec<Vec<u32>>,
+        weights: &Weights,
     ) -> Result<(), Fault>;
+    /// Each run of the weights is a whole trace, without placeholders and untimed spans.
+    fn add_traces(&mut self, rows: &mut dyn TraceRows, weights: &Weights) -> Result<(), Fault>;
+    /// If there are `only` some ids, the other spans are seen by the query but do not count.
     fn add_trace(
         &mut self,
         spans: &TraceSpans,
-        trace_id: TraceId,
-        weight: f64,
+        weights: &Weights,
+        only: Option<&BTreeSet<SpanId>>,
     ) -> Result<(), Fault>;
+    /// The memory by which to judge how many more sinks the scan can afford.
     fn memory_bytes(&self) -> usize;
 }
 
-/// How some rows count.
-pub(crate) struct Weights<'a> {
-    /// For each row the spans that it stands for by its verdict; 0 if it counts elsewhere.
-    pub(crate) of_rows: Vec<f64>,
-    /// If only a sample of the data is read, the spans that each one stands for.
-    pub(crate) factor: f64,
-    /// The trace of a row.
-    pub(crate) traces: &'a dyn Fn(usize) -> TraceId,
+/// What a scan has read.
+#[derive(Default)]
+pub(crate) struct Scanned {
+    /// A sample stands for the live traces.
+    pub(crate) is_journal_sampled: bool,
+    /// The spans of pages for which a sample stands.
+    pub(crate) skipped_spans: u64,
+    /// The steps that the caller knows. The sinks have only some of their spans.
+    pub(crate) known: BTreeSet<usize>,
+    /// The version of each step; empty unless all their pages were read.
+    pub(crate) versions: Vec<Option<u64>>,
 }
 
 /// The state that the cores of a scan share.
@@ -119,7 +151,14 @@ pub(crate) struct Scan {
     reach: Starts,
     snapshot: BlockSnapshot,
     /// The pages that no core has taken yet. The last one comes first, so that a deadline cuts off the oldest spans.
-    pages: Mutex<Vec<ListedPage>>,
+    pages: Mutex<Vec<Pending<ListedPage>>>,
+    /// The spans of the pages that a sample leaves out.
+    skipped: AtomicU64,
+    /// The spans of pages that were selected, or evaluated with their traces.
+    selected: AtomicU64,
+    versions: Vec<Option<u64>>,
+    /// For the blocks that some core is reading.
+    scattered: Mutex<BTreeMap<Bucket, Weak<Scattered>>>,
     /// The archives with spans that the snapshot may lack.
     archives: BTreeMap<ArchiveKey, ListedArchive>,
     /// The traces whose probability may be above that in the marks of some of their fragments.
@@ -132,43 +171,41 @@ pub(crate) struct Scan {
 }
 
 impl Store {
-    /// Reads as many spans as the time allows. Returns the sinks, and whether a sample stands for the live traces.
+    /// Reads as many spans as the time allows.
     pub(crate) async fn scan<Sink: SpanSink>(
         self: &Arc<Self>,
         selection: SpanSelection,
         new_sink: impl Fn() -> Result<Sink, PortError>,
-    ) -> Result<(Vec<Sink>, bool), PortError> {
+    ) -> Result<(Vec<Sink>, Scanned), PortError> {
         let Some((scan, frames)) =
             self.tolerate(Scan::begin(self, selection).await, &self.starts)?
         else {
-            return Ok((Vec::new(), false));
+            return Ok(Default::default());
         };
-        let is_sampled = frames.factor().is_some();
+        let is_journal_sampled = frames.factor().is_some();
         let first = Task::new(
             self,
             JournalScan::run(frames, Counter::new(&scan, new_sink()?)?).await?,
         );
         *self.place.lock() = None;
 
-        // One step alone, which shows how much memory a core needs.
-        first.count_blocks(1).await?;
-        let cores = scan.cores(first.state().memory_bytes());
-        let further = (1..cores).map(|_| Ok(Task::new(self, Counter::new(&scan, new_sink()?)?)));
-        let further: Vec<_> = further.collect::<Result<_, PortError>>()?;
-        let mut work = vec![first.count_blocks(usize::MAX)];
-        for task in &further {
-            work.push(task.count_blocks(usize::MAX));
-        }
-        try_join_all(work).await?;
-        for page in scan.pages.lock().drain(..) {
-            self.note_in(Gap::Time, &page.starts, None);
-        }
-        first.count_archives(&scan).await?;
-        let sinks = [first]
-            .into_iter()
-            .chain(further)
-            .map(|task| Ok(task.into_state()?.sink));
-        Ok((sinks.collect::<Result<_, PortError>>()?, is_sampled))
+        let tasks = scan.count_blocks(first, new_sink).await?;
+        tasks[0].count_archives(&scan).await?;
+        let is_whole = !scan.is_sampled() && !self.coverage.lock().has_gaps();
+        let scanned = Scanned {
+            is_journal_sampled,
+            skipped_spans: scan.skipped.load(Ordering::Relaxed),
+            known: (0..scan.versions.len())
+                .filter(|step| scan.is_known(*step))
+                .collect(),
+            versions: if is_whole {
+                scan.versions.clone()
+            } else {
+                Vec::new()
+            },
+        };
+        let sinks = tasks.into_iter().map(|task| Ok(task.into_state()?.sink));
+        Ok((sinks.collect::<Result<_, PortError>>()?, scanned))
     }
 }
 
@@ -195,6 +232,10 @@ impl Scan {
                 reach,
                 snapshot: store.snapshot(),
                 pages: Mutex::default(),
+                skipped: AtomicU64::new(0),
+                selected: AtomicU64::new(0),
+                versions: Vec::new(),
+                scattered: Mutex::default(),
                 archives: BTreeMap::new(),
                 reweighed: HashMap::default(),
                 live: OnceLock::new(),
@@ -213,6 +254,12 @@ impl Scan {
             let live = std::mem::take(&mut frames.continuing);
             let listed = task.step(move |scan, _| scan.list_reweighed(live)).await;
             store.tolerate(listed, &store.starts)?;
+        }
+        if !task.state().selection.known.is_empty() {
+            let live = std::mem::take(&mut frames.steps);
+            // Without versions it reads all steps, and meets the same damage if that matters.
+            task.step(move |scan, _| Ok(scan.skip_known_steps(&live).ok()))
+                .await?;
         }
         Ok((Arc::new(task.into_state()?), frames))
     }
@@ -236,7 +283,7 @@ impl Scan {
             let known = self.reweighed.entry(trace_id).or_default();
             *known = probability.max(*known);
         }
-        let pages = self.pages.get_mut().capacity() * size_of::<ListedPage>();
+        let pages = self.pages.get_mut().capacity() * size_of::<Pending<ListedPage>>();
         Ok(self
             .memory
             .resize(pages + self.reweighed.allocation_size())?)
@@ -335,12 +382,14 @@ impl Scan {
         }
     }
 
-    /// The number of cores for the remaining pages, if each needs so much memory.
-    fn cores(&self, bytes: usize) -> usize {
-        let scans = &self.store.shared.scans;
-        let memory = usize::try_from(scans.pool.capacity()).unwrap_or(usize::MAX);
-        let affordable = memory / FURTHER_CORES_CREDIT_SHARE / bytes.max(1);
-        let useful = self.pages.lock().len().div_ceil(PAGES_PER_CORE);
-        useful.min(affordable).min(scans.cores())
+    /// Whether it leaves out some pages.
+    fn is_sampled(&self) -> bool {
+        self.skipped.load(Ordering::Relaxed) > 0
+    }
+
+    /// Leaves a sample of pages with about so many spans.
+    fn thin<Page>(&self, pages: &mut Vec<Pending<Page>>, spans: f64) {
+        let skipped = sample::thin(pages, self.selection.steps, spans);
+        self.skipped.fetch_add(skipped, Ordering::Relaxed);
     }
 }

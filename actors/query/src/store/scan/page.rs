@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use spandrel_model::error::PortError;
-use spandrel_model::evaluate::SpanRows;
-use spandrel_model::ids::{TraceId, UnixNanos};
+use spandrel_model::evaluate::{SpanRows, all_rows};
+use spandrel_model::ids::UnixNanos;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::CERTAIN;
 use spandrel_storage::block::{Counting, ListedPage};
@@ -16,46 +17,70 @@ use spandrel_storage::page::{
 
 use super::counter::{Counter, Waiting};
 use super::repeats::HeldFragment;
+use super::sample::Pending;
+use super::weights::Run;
 use super::{Scan, SpanSink, Weights};
 use crate::coverage::{Fault, Gap, Starts, hull, overlap};
-use crate::limits::{SERIES_ROW_BYTES, STEP_PAGE_SPANS, STEP_PAGES};
+use crate::limits::{SERIES_ROW_BYTES, STEP_NANOS, STEP_PAGES};
 use crate::paid::Paid;
 use crate::store::archives::parts::{Loaded, Piece, Place};
 use crate::store::traces::{Located, TraceKey};
 
 /// A fragment with its mark, if the page has marks.
-type Marked = (PlacedFragment, Option<FragmentMark>);
+pub(super) type Marked = (PlacedFragment, Option<FragmentMark>);
 
 /// The place of a page.
 #[derive(Clone, Copy)]
-enum Source<'a> {
+pub(super) enum Source<'a> {
     Block(&'a ListedPage),
     Archive(&'a Place, &'a EncodedPage),
 }
 
-fn trace_of(fragment: &PlacedFragment) -> TraceKey {
+pub(super) fn trace_of(fragment: &PlacedFragment) -> TraceKey {
     (fragment.head.shard, fragment.head.trace_id)
 }
 
-fn rows_of(fragment: &PlacedFragment) -> Range<usize> {
+pub(super) fn rows_of(fragment: &PlacedFragment) -> Range<usize> {
     let first = fragment.first_row as usize;
     first..first + fragment.rows as usize
 }
 
-/// Whether a row of the fragment is selected.
-fn has_any(selected: &[bool], fragment: &PlacedFragment) -> bool {
-    let of_fragment = selected.get(rows_of(fragment));
-    of_fragment.is_some_and(|rows| rows.contains(&true))
+/// The fragments that have some of the selected rows. Both ascend.
+fn having(selected: &[Vec<u32>], fragments: &[Marked]) -> Vec<Marked> {
+    let mut has_any = vec![false; fragments.len()];
+    for mut rows in selected.iter().map(Vec::as_slice) {
+        for ((fragment, _), has_any) in fragments.iter().zip(&mut has_any) {
+            while let [first, rest @ ..] = rows
+                && *first < fragment.first_row
+            {
+                rows = rest;
+            }
+            *has_any |= rows
+                .first()
+                .is_some_and(|row| *row < fragment.first_row + fragment.rows);
+        }
+    }
+    let mut found = Vec::with_capacity(fragments.len());
+    found.extend(
+        fragments
+            .iter()
+            .zip(has_any)
+            .filter(|it| it.1)
+            .map(|it| *it.0),
+    );
+    found
 }
 
 impl<Sink: SpanSink> Counter<Sink> {
-    /// Counts a few pages of the snapshot, or one if its traces are evaluated whole.
-    pub(crate) fn count_some_pages(&mut self) -> Result<(), PortError> {
+    /// Counts pages of the snapshot for a few milliseconds, or until they have so many spans.
+    pub(crate) fn count_some_pages(&mut self, most_spans: u64) -> Result<(), PortError> {
         let (scan, mut spans) = (Arc::clone(&self.scan), 0);
+        self.work = 0.0;
         for _ in 0..STEP_PAGES {
-            let Some(page) = scan.pages.lock().pop() else {
+            let Some(Pending { page, factor, .. }) = scan.pages.lock().pop() else {
                 break;
             };
+            self.factor = factor;
             let counted = scan.snapshot.read((page.bucket, page.page), |reader| {
                 self.count_stored(&page, reader)
             });
@@ -64,7 +89,8 @@ impl<Sink: SpanSink> Counter<Sink> {
                 &page.starts,
             )?;
             spans += u64::from(page.spans);
-            if spans >= STEP_PAGE_SPANS || !scan.selection.of_traces.is_empty() {
+            self.work += f64::from(page.spans) * scan.selection.effort.span;
+            if spans >= most_spans || self.work >= STEP_NANOS || !self.waiting.is_empty() {
                 break;
             }
         }
@@ -76,19 +102,21 @@ impl<Sink: SpanSink> Counter<Sink> {
         page: &ListedPage,
         reader: &mut PageReader<'_>,
     ) -> Result<(), Fault> {
-        let (store, all) = (
-            Arc::clone(&self.scan.store),
-            reader.fragments().map_err(Gap::damaged)?,
-        );
-        let marks = reader.marks().map_err(Gap::damaged)?.unwrap_or_default();
-        let all = all
-            .into_iter()
-            .enumerate()
-            .map(|(at, one)| (one, marks.get(at).copied()));
-        let (fragments, foreign): (Vec<Marked>, _) =
-            all.partition(|(one, _)| store.counts(page.bucket, one.head.shard));
+        let store = Arc::clone(&self.scan.store);
+        // The fragments come first, because they share a chunk with the directory.
+        let all = reader.listed_fragments().map_err(Gap::damaged)?.iter();
+        let mut fragments: Vec<Marked> = all.map(|one| (*one, None)).collect();
+        let is_foreign = |(one, _): &Marked| !store.counts(page.bucket, one.head.shard);
+        if !fragments.iter().all(is_foreign) {
+            let marks = reader.marks().map_err(Gap::damaged)?.unwrap_or_default();
+            fragments
+                .iter_mut()
+                .zip(marks)
+                .for_each(|(one, mark)| one.1 = Some(mark));
+        }
+        let foreign = fragments.extract_if(.., |one| is_foreign(one));
         // Another node counts these, although this one may count a part of their trace.
-        let foreign = Vec::from_iter(foreign.iter().map(|(one, _)| trace_of(one)).filter(|key| {
+        let foreign = Vec::from_iter(foreign.map(|(one, _)| trace_of(&one)).filter(|key| {
             store.share.part.stored.contains(key.0)
                 && !self.scan.selection.left_out.contains(&key.1)
         }));
@@ -193,69 +221,47 @@ impl<Sink: SpanSink> Counter<Sink> {
         rows: &mut dyn SpanRows,
     ) -> Result<(), Fault> {
         let selected = self.scan.selection.select(rows)?;
-        let mut wanted = fragments.to_vec();
-        wanted.retain(|(fragment, _)| selected.iter().any(|rows| has_any(rows, fragment)));
+        let wanted = having(&selected, fragments);
         if wanted.is_empty() {
             return Ok(());
         }
         let mut counting = self.counting(source, &wanted)?;
         if let Source::Archive(place, page) = source {
-            counting.repeated = self.hold_back((place, page), &wanted, rows.starts()?)?;
+            let starts = rows.starts_of(&all_rows(rows.len()))?;
+            counting.repeated = self.hold_back((place, page), &wanted, &starts)?;
         }
-        self.add_rows((rows, &selected), &wanted, counting)
+        self.note_selected(selected.iter().map(Vec::len).min().unwrap_or(0));
+        let weights = self.scan.weights(&wanted, counting, self.factor);
+        self.sink.add_spans(rows, selected, &weights)
+    }
+
+    /// Adds to the estimates of work.
+    #[allow(clippy::cast_precision_loss)] // the spans of a page
+    pub(super) fn note_selected(&mut self, spans: usize) {
+        self.scan
+            .selected
+            .fetch_add(spans as u64, Ordering::Relaxed);
+        self.work += spans as f64 * self.scan.selection.effort.selected;
     }
 
     /// Counts the fragments of an archived page that were held back, now that their repeated rows are known.
     pub(super) fn count_held(
         &mut self,
         page: &EncodedPage,
-        fragments: &[Marked],
-        counting: Counting,
+        weights: &Weights,
     ) -> Result<(), Fault> {
         let mut reader = PageReader::open(&page.bytes).map_err(Gap::unreadable)?;
         let (_memory, mut contexts) = (self.scan.pay_for(&reader)?, page.open_contexts());
         let mut rows = PageRows::new(&mut reader, &mut contexts).for_second_pass();
         let selected = self.scan.selection.select(&mut rows)?;
-        self.add_rows((&mut rows, &selected), fragments, counting)
+        self.sink.add_spans(&mut rows, selected, weights)
     }
 
-    /// Adds the selected rows of some fragments, which must be in the order of their rows.
-    fn add_rows(
-        &mut self,
-        (rows, selected): (&mut dyn SpanRows, &[Vec<bool>]),
-        wanted: &[Marked],
-        counting: Counting,
-    ) -> Result<(), Fault> {
-        let mut of_rows = vec![0.0; rows.len()];
-        for ((fragment, _), probability) in wanted.iter().zip(counting.probabilities) {
-            of_rows
-                .get_mut(rows_of(fragment))
-                .unwrap_or_default()
-                .fill(self.scan.weight(fragment.head.trace_id, probability));
-        }
-        for row in counting.repeated {
-            if let Some(weight) = of_rows.get_mut(row as usize) {
-                *weight = 0.0;
-            }
-        }
-        let traces = |row: usize| {
-            let at = wanted.partition_point(|(fragment, _)| rows_of(fragment).end <= row);
-            wanted
-                .get(at)
-                .map_or(TraceId([0; 16]), |one| one.0.head.trace_id)
-        };
-        self.sink.add_spans(
-            rows,
-            selected,
-            Weights {
-                of_rows,
-                factor: 1.0,
-                traces: &traces,
-            },
-        )
-    }
-
-    fn counting(&self, source: Source<'_>, fragments: &[Marked]) -> Result<Counting, Gap> {
+    pub(super) fn counting(
+        &self,
+        source: Source<'_>,
+        fragments: &[Marked],
+    ) -> Result<Counting, Gap> {
         match source {
             Source::Block(page) => self
                 .scan
@@ -320,59 +326,34 @@ impl<Sink: SpanSink> Counter<Sink> {
                         fragment: *fragment,
                         is_original: mark.is_original,
                     }),
+                    factor: self.factor,
                     ..Waiting::new(trace, mark.probability)
                 });
             }
         }
         Ok(rows)
     }
-
-    /// Lets the traces wait that are needed whole, unless they were met before.
-    fn add_traces(
-        &mut self,
-        source: Source<'_>,
-        fragments: &[Marked],
-        rows: &mut dyn SpanRows,
-    ) -> Result<(), Fault> {
-        let (scan, candidates) = (&self.scan, self.scan.candidates(fragments, rows)?);
-        if candidates.is_empty() {
-            return Ok(());
-        }
-        let keys = Vec::from_iter(
-            candidates
-                .iter()
-                .map(|((fragment, _), _)| trace_of(fragment)),
-        );
-        let (mut wanted, mut traces) = (Vec::new(), Vec::new());
-        for ((marked, may_match_alone), trace) in candidates.into_iter().zip(scan.locate(&keys)?) {
-            let (pages, in_page, lost) = match source {
-                Source::Block(_) => (trace.fragments.len(), 1, Gap::Damaged),
-                Source::Archive(_, page) => (
-                    trace.parts.len(),
-                    page.fragments_of(trace.key()).len(),
-                    Gap::Moved,
-                ),
-            };
-            let is_single = trace.pages() == 1 && in_page == 1;
-            if pages == 0 {
-                scan.store.note_of(lost, &trace);
-            } else if (is_single && may_match_alone)
-                || (!is_single && scan.claim(trace.trace_id)?)
-            {
-                wanted.push(marked);
-                traces.push(trace);
-            }
-        }
-        let weighed = traces
-            .into_iter()
-            .zip(self.counting(source, &wanted)?.probabilities);
-        self.waiting
-            .extend(weighed.map(|(trace, probability)| Waiting::new(trace, probability)));
-        Ok(())
-    }
 }
 
 impl Scan {
+    /// The weights of some fragments, which must be in the order of their rows.
+    pub(super) fn weights(&self, fragments: &[Marked], counting: Counting, factor: f64) -> Weights {
+        let run = |((fragment, _), probability): (&Marked, u64)| Run {
+            rows: fragment.first_row..fragment.first_row + fragment.rows,
+            trace_id: fragment.head.trace_id,
+            weight: self.weight(fragment.head.trace_id, probability),
+        };
+        Weights {
+            runs: fragments
+                .iter()
+                .zip(counting.probabilities)
+                .map(run)
+                .collect(),
+            repeated: counting.repeated,
+            factor,
+        }
+    }
+
     /// Takes the credit for the columns of a page.
     fn pay_for(&self, page: &PageReader<'_>) -> Result<Paid, PortError> {
         let bytes = page.raw_bytes() + page.span_count() as usize * SERIES_ROW_BYTES;
@@ -397,34 +378,5 @@ impl Scan {
             rivals.extend(starts.reduce(hull).map(|starts| (&archive.shards, starts)));
         }
         Ok(rivals)
-    }
-
-    /// The fragments with a span that may count in a whole trace, each with whether it may match if it is the whole trace.
-    fn candidates(
-        &self,
-        fragments: &[Marked],
-        rows: &mut dyn SpanRows,
-    ) -> Result<Vec<(Marked, bool)>, Fault> {
-        let mut found: Vec<Option<bool>> = vec![None; fragments.len()];
-        for (candidates, needed) in &self.selection.of_traces {
-            let selected = candidates.rows(rows)?;
-            if !selected.contains(&true) {
-                continue;
-            }
-            let needed = needed.iter().map(|one| one.rows(rows));
-            let needed = needed.collect::<Result<Vec<_>, _>>()?;
-            for ((fragment, _), found) in fragments.iter().zip(&mut found) {
-                if has_any(&selected, fragment) {
-                    let has_all = needed.iter().all(|rows| has_any(rows, fragment));
-                    *found = (*found).max(Some(has_all));
-                }
-            }
-        }
-        let claimed = self.claimed.lock();
-        let found = fragments.iter().zip(found);
-        let found = found.filter_map(|(one, has_all)| Some((*one, has_all?)));
-        Ok(found
-            .filter(|(one, _)| !claimed.0.contains(&one.0.head.trace_id))
-            .collect())
     }
 }

@@ -1,16 +1,15 @@
-//! Lists the pages of a scan in blocks and archives, and brings those of blocks to a counter, the newest first.
+//! Lists the pages of a scan in blocks and archives.
 
-use spandrel_model::error::PortError;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_storage::block::{BlockInfo, ListedPage, ShardTallies};
 
-use super::counter::Counter;
-use super::{Scan, SpanSink};
+use super::Scan;
+use super::sample::Pending;
 use crate::coverage::{Fault, Gap, overlap};
 use crate::limits::MAX_SERIES_BLOCKS;
 use crate::store::Store;
 use crate::store::archives::ListedArchive;
-use crate::store::archives::parts::{Loaded, archive_key};
+use crate::store::archives::parts::archive_key;
 use crate::store::blocks::starts_of;
 use crate::store::task::Task;
 
@@ -35,9 +34,16 @@ impl Task<Scan> {
                 );
                 let is_held =
                     !pages.is_empty() || store.shared.storage.blocks.has_file(block.bucket);
-                scan.pages.get_mut().extend(pages);
+                scan.pages
+                    .get_mut()
+                    .extend(pages.into_iter().map(|page| Pending {
+                        starts: page.starts.clone(),
+                        spans: page.spans,
+                        factor: 1.0,
+                        page,
+                    }));
                 scan.memory
-                    .resize(scan.pages.get_mut().capacity() * size_of::<ListedPage>())?;
+                    .resize(scan.pages.get_mut().capacity() * size_of::<Pending<ListedPage>>())?;
                 Ok(is_held.then_some(block))
             };
             held.extend(self.step(add).await?);
@@ -93,25 +99,4 @@ fn counted_spans(store: &Store, block: &BlockInfo) -> Result<Option<ShardTallies
             && !census.damaged.contains(tenant)
     });
     Ok(census.and_then(|mut census| census.tenants.remove(tenant)))
-}
-
-impl<Sink: SpanSink> Task<Counter<Sink>> {
-    /// Counts pages of the snapshot, until none is left, the time is over, or it has made so many steps.
-    pub(crate) async fn count_blocks(&self, steps: usize) -> Result<(), PortError> {
-        for _ in 0..steps {
-            if self.state().scan.pages.lock().is_empty() {
-                break;
-            }
-            match self
-                .step(|counter, _| Ok(counter.count_some_pages()?))
-                .await
-            {
-                Err(Fault::Fatal(error)) => return Err(error),
-                Err(Fault::Gap(_)) => break,
-                Ok(()) if self.state().is_full() => self.count_waiting(&Loaded::default()).await?,
-                Ok(()) => {}
-            }
-        }
-        self.count_waiting(&Loaded::default()).await
-    }
 }

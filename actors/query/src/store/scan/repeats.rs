@@ -65,19 +65,23 @@ impl<Sink: SpanSink> Counter<Sink> {
         };
         let mut held = Vec::from_iter(traces.iter().filter_map(|one| {
             let own = one.fragment.as_ref()?;
-            Some((own, one.probability, hashes.held.get(&own.order())?))
+            Some((own, one, hashes.held.get(&own.order())?))
         }));
         held.sort_by_key(|(own, ..)| (own.place.key(), own.fragment.first_row));
         for of_page in held.chunk_by(|one, next| one.0.place.key() == next.0.place.key()) {
             let (mut fragments, mut counting) = (Vec::new(), Counting::default());
-            for (own, probability, spans) in of_page {
+            for (own, one, spans) in of_page {
                 fragments.push((own.fragment, None));
-                counting.probabilities.push(*probability);
+                counting.probabilities.push(one.probability);
                 let rows = (own.fragment.first_row..).zip(*spans);
                 let repeated = rows.filter(|(_, hash)| is_repeated(hash, own));
                 counting.repeated.extend(repeated.map(|(row, _)| row));
             }
-            self.count_held(loaded.page(&of_page[0].0.place)?, &fragments, counting)?;
+            let (own, one, _) = of_page[0];
+            self.count_held(
+                loaded.page(&own.place)?,
+                &scan.weights(&fragments, counting, one.factor),
+            )?;
         }
         Ok(())
     }

@@ -7,14 +7,15 @@ use super::codec::{Reader, checked, put_value};
 use super::compare::Comparison;
 use super::cost::CostTable;
 use super::exemplars::{Exemplars, Offer};
-use super::hits::{Groups, Hit, Intervals, Measured, at, counted};
-use super::keys::{Keys, normalize};
+use super::hits::{Groups, Hits, Intervals, Measured, WeightedRows, at};
+use super::keys::{Keys, key_of};
+use super::ranking::Ranking;
 use super::sketch::{POWER_CODES, power_above, power_code};
-use super::sums::Sums;
+use super::sums::{NOWHERE, Sums};
 use crate::evaluate::{Column, SpanRows};
 use crate::ids::TraceId;
 use crate::limits::{MAX_ACCUMULATOR_ENCODING_BYTES, MAX_SERIES};
-use crate::query::{Aggregation, Field, Function, Value};
+use crate::query::{Aggregation, Field, Function, Rank, Value};
 use crate::series::{Costs, Steps};
 use crate::varint::put_varint;
 
@@ -39,6 +40,8 @@ pub struct Accumulator {
     pub(super) comparison: Option<Comparison>,
     /// The rows of [`Function::Cost`], which leaves them empty too.
     cost: Option<Box<CostTable>>,
+    /// The samples of a pass of `topk` or `bottomk`, in place of keys, sums and exemplars.
+    pub(super) ranking: Option<Box<Ranking>>,
 }
 
 impl Accumulator {
@@ -61,13 +64,39 @@ impl Accumulator {
             exemplars: Exemplars::new(function, steps, exemplars),
             has_others: false,
             comparison,
+            ranking: None,
             cost: (*function == Function::Cost)
                 .then(|| Box::new(CostTable::new(aggregation.by.first()))),
         }
     }
 
-    /// Counts rows, each for as many spans as its weight says. The caller has evaluated the aggregation's `spans`, and
-    /// gives other rows the weight 0. Rows that start outside the steps are ignored. `traces` gives the trace of a row,
+    /// With a hash, turns one without spans into that for a pass of a [ranking](crate::query::MetricsQuery::ranking). The
+    /// first pass begins at 0.
+    #[must_use]
+    pub fn ranked_from(mut self, hash: Option<u32>) -> Self {
+        let shape = (self.steps.count, self.by.len());
+        self.ranking =
+            hash.map(|hash| Box::new(Ranking::new(&self.function, shape, hash..=u32::MAX)));
+        self
+    }
+
+    /// Ends a pass that has all spans, and keeps the winners of it and of the `earlier` ones. Returns the hash at which the
+    /// next pass begins, if one is needed.
+    ///
+    /// # Errors
+    /// When the winners pass a limit, or it is no pass.
+    pub fn end_pass(
+        &mut self,
+        earlier: Option<Self>,
+        rank: (Rank, usize),
+    ) -> Result<Option<u32>, SeriesError> {
+        let ranking = self.ranking.as_mut().ok_or(SeriesError::Mismatch)?;
+        ranking.keep_winners(earlier.and_then(|it| Some(*it.ranking?)), rank)?;
+        Ok(ranking.next_pass())
+    }
+
+    /// Counts rows, each for as many spans as its weight says. The caller has evaluated the aggregation's `spans`.
+    /// Rows that start outside the steps are ignored. `traces` gives the trace of a row,
     /// and is called only for the few that may become exemplars.
     ///
     /// A source that knows its [`start_range`](SpanRows::start_range) saves work. Its starts are not read if all lie in
@@ -78,65 +107,70 @@ impl Accumulator {
     pub fn add(
         &mut self,
         rows: &mut dyn SpanRows,
-        weights: &[f64],
+        counted: WeightedRows,
         traces: &dyn Fn(usize) -> TraceId,
     ) -> Result<(), SeriesError> {
         let (from, to) = self.steps.covered();
         let range = rows.start_range();
         let (earliest, latest) = range.unwrap_or((0, u64::MAX));
-        if latest < from.0 || earliest > to.0 || !weights.iter().any(|weight| *weight > 0.0) {
+        if latest < from.0 || earliest > to.0 || !counted.weights.iter().any(|weight| *weight > 0.0)
+        {
             return Ok(());
         }
         let steps = Intervals::of_steps(self.steps);
         let only_step = steps
             .of(earliest)
             .filter(|it| Some(*it) == steps.of(latest));
-        let hits = match only_step {
-            Some(_) => counted(weights, std::iter::repeat_n(only_step, rows.len())),
-            None => counted(weights, rows.starts()?.iter().map(|it| steps.of(*it))),
+        let of_rows = match only_step {
+            Some(step) => vec![step; counted.rows.len()],
+            None => {
+                let starts = rows.starts_of(&counted.rows)?;
+                Vec::from_iter(
+                    starts
+                        .iter()
+                        .map(|it| steps.of(*it).unwrap_or(Hits::NO_STEP)),
+                )
+            }
         };
-        let offers = range.is_none()
-            || self.function.measured().is_some()
-            || self.exemplars.lacks(earliest.max(from.0), latest.min(to.0));
-        self.add_hits(rows, hits, offers.then_some(traces))
+        let hits = Hits::new(counted, of_rows);
+        match (&mut self.comparison, &mut self.cost) {
+            _ if hits.rows.is_empty() => Ok(()),
+            (Some(comparison), _) => comparison.add(rows, hits),
+            (_, Some(cost)) => Ok(cost.add(rows, &hits)?),
+            (None, None) => self.add_to_series(rows, hits, traces),
+        }
     }
 
-    fn add_hits(
+    fn add_to_series(
         &mut self,
         rows: &mut dyn SpanRows,
-        hits: Vec<Hit>,
-        traces: Option<&dyn Fn(usize) -> TraceId>,
+        hits: Hits,
+        traces: &dyn Fn(usize) -> TraceId,
     ) -> Result<(), SeriesError> {
-        if hits.is_empty() {
-            return Ok(());
+        let measured = Measured::read(rows, self.function.measured(), hits)?;
+        let Measured { hits, numbers, .. } = &measured;
+        self.has_others |= measured.has_others;
+        let columns = self
+            .by
+            .iter()
+            .map(|field| rows.column_of(field, &hits.rows));
+        let columns: Vec<Column> = columns.collect::<Result<_, _>>()?;
+        if let Some(ranking) = &mut self.ranking {
+            return ranking.add(&columns, &measured);
         }
-        if let Some(comparison) = &mut self.comparison {
-            return comparison.add(rows, hits);
-        }
-        if let Some(cost) = &mut self.cost {
-            return Ok(cost.add(rows, &hits)?);
-        }
-        let (hits, numbers) = match self.function.measured() {
-            Some(field) => {
-                let measured = Measured::read(rows, field, hits)?;
-                self.has_others |= measured.has_others;
-                (measured.hits, measured.numbers)
-            }
-            None => (hits, Vec::new()),
-        };
-        let (groups, series) = self.group(rows, &hits, &numbers)?;
-        let steps = self.steps.count;
+        let (groups, series) = self.group(&columns, &measured)?;
+        let (steps, (from, to)) = (self.steps.count, self.steps.covered());
         let place =
-            |(hit, group): (&Hit, &u32)| at(&series, *group) as usize * steps + hit.step as usize;
-        let places = hits.iter().zip(&groups.of_hit).map(place);
+            |(step, group): (&u32, &u32)| at(&series, *group) as usize * steps + *step as usize;
+        let places = hits.steps.iter().zip(&groups.of_hit).map(place);
         self.sums.grow(self.keys.all().len() * steps);
-        self.sums.add(&hits, places, &numbers)?;
-        let Some(traces) = traces else {
-            return Ok(());
-        };
+        self.sums.add(&hits.weights, places, numbers)?;
         let offer = Offer {
-            hits: &hits,
-            numbers: &numbers,
+            rows: &hits.rows,
+            starts: rows
+                .start_range()
+                .map(|it| (it.0.max(from.0), it.1.min(to.0))),
+            numbers,
             groups: &groups,
             series: &series,
             traces,
@@ -144,30 +178,21 @@ impl Accumulator {
         self.exemplars.add(rows, &offer, &self.keys)
     }
 
-    /// Groups the hits by their entries in the dictionaries of `by`, and finds the series of each group.
+    /// Groups the hits by their entries in the columns of `by`, and finds the series of each group.
     fn group(
         &mut self,
-        rows: &mut dyn SpanRows,
-        hits: &[Hit],
-        numbers: &[f64],
+        columns: &[Column],
+        Measured { hits, numbers, .. }: &Measured,
     ) -> Result<(Groups, Vec<u32>), SeriesError> {
         let mut groups = Groups::new(hits.len());
         let is_histogram = self.is_histogram();
         if is_histogram {
             groups.split(numbers.iter().map(|it| power_code(*it)), POWER_CODES);
         }
-        let mut columns: Vec<Column> = Vec::new();
-        for field in self.by.iter() {
-            let column = rows.column(field)?;
-            groups.split_by_column(hits, &column);
-            columns.push(column);
-        }
+        columns.iter().for_each(|it| groups.split_by_column(it));
         let series = groups.firsts.iter().map(|&first| {
-            let row = hits.get(first as usize).map_or(0, |hit| hit.row as usize);
             let bucket = is_histogram.then(|| Value::Float(power_above(at(numbers, first))));
-            let mut key: smallvec::SmallVec<[&Value; 8]> =
-                columns.iter().map(|column| column.value(row)).collect();
-            normalize(&mut key);
+            let mut key = key_of(columns, first);
             key.extend(&bucket);
             self.keys.number(&key)
         });
@@ -187,27 +212,64 @@ impl Accumulator {
     ///
     /// # Errors
     /// When the series pass a limit, or the other one belongs to another query.
-    pub fn merge(&mut self, other: Self) -> Result<(), SeriesError> {
+    pub fn merge(&mut self, mut other: Self) -> Result<(), SeriesError> {
         if !self.is_for(&other.function, &other.by, other.steps) {
             return Err(SeriesError::Mismatch);
         }
-        if let (Some(comparison), Some(other)) = (&mut self.comparison, other.comparison) {
+        if let (Some(comparison), Some(other)) = (&mut self.comparison, other.comparison.take()) {
             comparison.merge(other);
         }
         if let (Some(cost), Some(other)) = (&mut self.cost, &other.cost) {
             cost.merge(other);
         }
-        let keys = other.keys.all().iter();
-        let series = keys.map(|key| self.keys.number(&Vec::from_iter(key)));
-        let series: Vec<u32> = series.collect::<Result<_, _>>()?;
-        let steps = self.steps.count;
-        let firsts = series.iter().map(|series| *series as usize * steps);
+        if let (Some(ranking), Some(other)) = (&mut self.ranking, other.ranking.take()) {
+            ranking.merge(*other)?;
+        }
+        self.merge_steps(other, &Vec::from_iter((0..self.steps.count).map(Some)))
+    }
+
+    /// Whether all that it knows belongs to single steps, so that [`Self::merge_steps`] can take it apart.
+    #[must_use]
+    pub fn is_divisible(&self) -> bool {
+        self.comparison.is_none()
+            && self.cost.is_none()
+            && self.ranking.is_none()
+            && !self.has_others
+    }
+
+    /// Adds some steps of another accumulator of the same aggregation. `targets` has for each of its steps the own one with
+    /// the same time, or `None` to leave it out.
+    ///
+    /// # Errors
+    /// When the series pass a limit.
+    pub fn merge_steps(
+        &mut self,
+        other: Self,
+        targets: &[Option<usize>],
+    ) -> Result<(), SeriesError> {
+        let (mut series, steps) = (Vec::new(), self.steps.count);
+        for (number, key) in other.keys.all().iter().enumerate() {
+            let mut places = (number * targets.len()..).zip(targets);
+            let has_spans = places.any(|(place, target)| target.is_some() && other.sums.has(place));
+            series.push(
+                has_spans
+                    .then(|| self.keys.number(&Vec::from_iter(key)))
+                    .transpose()?,
+            );
+        }
+        let pairs = series
+            .iter()
+            .flat_map(|one| targets.iter().map(|step| one.zip(*step)));
+        let places = pairs.map(|it| it.map_or(NOWHERE, |(one, step)| one as usize * steps + step));
         self.sums.grow(self.keys.all().len() * steps);
-        self.sums
-            .merge(other.sums, firsts.flat_map(|first| first..first + steps))?;
+        self.sums.merge(other.sums, places)?;
         for candidate in other.exemplars.slots().iter().flatten() {
-            let series = at(&series, candidate.series);
-            self.exemplars.offer(series, candidate.exemplar, &self.keys);
+            if let Some(step) = other.steps.index_of(candidate.exemplar.time)
+                && let Some(Some(_)) = targets.get(step)
+                && let Some(series) = at(&series, candidate.series)
+            {
+                self.exemplars.offer(series, candidate.exemplar, &self.keys);
+            }
         }
         self.has_others |= other.has_others;
         Ok(())
@@ -222,6 +284,7 @@ impl Accumulator {
             + self.exemplars.memory_bytes()
             + self.comparison.as_ref().map_or(0, Comparison::memory_bytes)
             + self.cost.as_deref().map_or(0, CostTable::memory_bytes)
+            + self.ranking.as_deref().map_or(0, Ranking::memory_bytes)
     }
 
     /// The result of [`Function::Cost`].
@@ -246,6 +309,10 @@ impl Accumulator {
             return out;
         }
         out.push(self.has_others.into());
+        if let Some(ranking) = &self.ranking {
+            ranking.encode(&mut out);
+            return out;
+        }
         put_varint(&mut out, self.keys.all().len() as u64);
         for value in self.keys.all().iter().flatten() {
             put_value(&mut out, value);
@@ -255,31 +322,29 @@ impl Accumulator {
         out
     }
 
-    /// The inverse of [`encode`](Self::encode), for the arguments with which the encoded one was made. The result is
+    /// The inverse of [`encode`](Self::encode), for one without spans that was made like the encoded one. The result is
     /// within all limits.
     ///
     /// # Errors
     /// [`SeriesError::Damaged`] for any other bytes.
-    pub fn decode(
-        aggregation: &Aggregation,
-        steps: Steps,
-        exemplars: usize,
-        bytes: &[u8],
-    ) -> Result<Self, SeriesError> {
+    pub fn decode(mut self, bytes: &[u8]) -> Result<Self, SeriesError> {
+        let steps = self.steps;
         checked(steps.is_valid() && bytes.len() <= MAX_ACCUMULATOR_ENCODING_BYTES)?;
-        let mut decoded = Self::new(aggregation, steps, exemplars);
         let mut reader = Reader(bytes);
         checked(reader.array()? == [ENCODING] && reader.varint()? == steps.count as u64)?;
-        let read = match (&mut decoded.comparison, &mut decoded.cost) {
+        let read = match (&mut self.comparison, &mut self.cost) {
             (Some(comparison), _) => comparison.decode(&mut reader),
             (_, Some(cost)) => cost.decode(&mut reader),
-            (None, None) => decoded.decode_series(&mut reader),
+            (None, None) => self.decode_series(&mut reader),
         };
-        checked(read.is_ok() && reader.0.is_empty()).map(|()| decoded)
+        checked(read.is_ok() && reader.0.is_empty()).map(|()| self)
     }
 
     fn decode_series(&mut self, reader: &mut Reader<'_>) -> Result<(), SeriesError> {
         self.has_others = reader.flag()?;
+        if let Some(ranking) = &mut self.ranking {
+            return ranking.decode(reader);
+        }
         let count = reader.count(MAX_SERIES)?;
         for expected in 0..count {
             let key = reader.values(self.by.len() + usize::from(self.is_histogram()))?;

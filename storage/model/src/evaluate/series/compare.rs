@@ -10,9 +10,10 @@ use smallvec::SmallVec;
 use super::SeriesError;
 use super::codec::{Reader, put_text, put_value};
 use super::frequent::{Entry, Frequent};
-use super::hits::{Groups, Hit, at, visit_elements};
+use super::hits::{Groups, Hits, at, visit_elements};
 use super::keys::NIL;
 use crate::amount::counted;
+use crate::evaluate::rows::pick;
 use crate::evaluate::{Column, Condition, SpanRows};
 use crate::ids::UnixNanos;
 use crate::limits::{
@@ -53,7 +54,8 @@ pub(super) struct Comparison {
 
 /// The hits of one call, grouped by step and side.
 struct Sided {
-    hits: Vec<Hit>,
+    hits: Hits,
+    /// For each hit.
     is_selected: Vec<bool>,
     groups: Groups,
 }
@@ -76,20 +78,19 @@ impl Comparison {
         }
     }
 
-    pub(super) fn add(
-        &mut self,
-        rows: &mut dyn SpanRows,
-        hits: Vec<Hit>,
-    ) -> Result<(), SeriesError> {
-        let mut is_selected = self.condition.rows(rows)?;
+    pub(super) fn add(&mut self, rows: &mut dyn SpanRows, hits: Hits) -> Result<(), SeriesError> {
+        let mut is_selected = pick(&self.condition.rows(rows)?, &hits.rows);
         if let Some((from, to)) = self.range {
-            for (is_selected, start) in is_selected.iter_mut().zip(rows.starts()?) {
+            for (is_selected, start) in is_selected.iter_mut().zip(&rows.starts_of(&hits.rows)?) {
                 *is_selected &= (from.0..=to.0).contains(start);
             }
         }
         let mut groups = Groups::new(hits.len());
-        let code = |hit: &Hit| 2 * hit.step + u32::from(at(&is_selected, hit.row));
-        groups.split(hits.iter().map(code), 2 * self.steps);
+        let code = |(step, is): (&u32, &bool)| 2 * step + u32::from(*is);
+        groups.split(
+            hits.steps.iter().zip(&is_selected).map(code),
+            2 * self.steps,
+        );
         let sided = Sided {
             hits,
             is_selected,
@@ -102,26 +103,28 @@ impl Comparison {
         fields.sort_unstable();
         fields.dedup();
         for field in fields {
-            self.count(&field, &rows.column(&field)?, &sided);
+            self.count(&field, &rows.column_of(&field, &sided.hits.rows)?, &sided);
             self.fit();
         }
         Ok(())
     }
 
     fn count(&mut self, field: &Field, column: &Column, sided: &Sided) {
+        if column.values.iter().all(|it| matches!(it, Value::Nil)) {
+            return;
+        }
         let mut groups = sided.groups.clone();
-        groups.split_by_column(&sided.hits, column);
+        groups.split_by_column(column);
         let mut weights = vec![0.0; groups.firsts.len()];
-        for (hit, group) in sided.hits.iter().zip(&groups.of_hit) {
+        for (of_hit, group) in sided.hits.weights.iter().zip(&groups.of_hit) {
             if let Some(weight) = weights.get_mut(*group as usize) {
-                *weight += hit.weight;
+                *weight += of_hit;
             }
         }
         let firsts = groups.firsts.iter().zip(weights);
         let found = firsts.filter_map(|(first, weight)| {
-            let hit = sided.hits.get(*first as usize)?;
-            let values = distinct_values(column.value(hit.row as usize));
-            (!values.is_empty()).then_some((hit, weight, values))
+            let values = distinct_values(column.value(*first as usize));
+            (!values.is_empty()).then_some((*first, weight, values))
         });
         let mut found = found.peekable();
         if found.peek().is_none() {
@@ -132,12 +135,13 @@ impl Comparison {
         self.value_bytes -= known.map_or(0, |it| it.inner.memory_bytes());
         self.value_bytes += self.attributes.update(field, steps, |attribute| {
             for (hit, weight, values) in found {
-                let side = usize::from(at(&sided.is_selected, hit.row));
-                attribute.count(hit.step, side, weight);
+                let side = usize::from(at(&sided.is_selected, hit));
+                let step = at(&sided.hits.steps, hit);
+                attribute.count(step, side, weight);
                 for value in values {
                     self.has_long_values |= matches!(value, Cow::Owned(_));
                     let counts = &mut attribute.inner;
-                    counts.update(&value, steps, |it| it.count(hit.step, side, weight));
+                    counts.update(&value, steps, |it| it.count(step, side, weight));
                     if counts.is_crowded(keep) {
                         counts.prune(keep);
                     }
@@ -194,7 +198,7 @@ impl Comparison {
     pub(super) fn finish(&self, steps: Steps) -> (Vec<Series>, Vec<String>) {
         let mut attributes: Vec<_> = self.attributes.entries.iter().collect();
         let weight = |attribute: &Entry<Values>| attribute.total(0) + attribute.total(1);
-        attributes.sort_by(|a, b| weight(b.1).total_cmp(&weight(a.1)));
+        attributes.sort_by(|a, b| weight(b.1).total_cmp(&weight(a.1)).then(a.0.cmp(b.0)));
         let (mut series, mut inexact, mut omitted) = (Vec::new(), Vec::new(), Vec::new());
         for (field, attribute) in attributes {
             let more = self.series_of(field, attribute, steps);
@@ -241,7 +245,7 @@ impl Comparison {
             let values = attribute.inner.entries.iter();
             let values = values.map(|(value, entry)| (entry.total(side), value, entry));
             let mut values: Vec<_> = values.filter(|it| it.0 > 0.0).collect();
-            values.sort_by(|a, b| b.0.total_cmp(&a.0));
+            values.sort_by(|a, b| b.0.total_cmp(&a.0).then_with(|| a.1.cmp(b.1)));
             has_more |= values.len() > self.top;
             for (_, value, entry) in values.into_iter().take(self.top) {
                 let count = |step: usize| entry.counts.get(step).map_or(0.0, |it| it[side]);
@@ -278,9 +282,11 @@ impl Comparison {
             Values::decode(reader, (steps, memory), value, |_, _| Ok(()))
         };
         self.has_long_values = reader.flag()?;
-        let memory = &mut { MAX_COMPARE_BYTES };
+        // The entries of a node of 0.2 are a little smaller, so it may send more of them.
+        let memory = &mut { MAX_COMPARE_BYTES / 4 * 5 };
         self.attributes = Frequent::decode(reader, (steps, memory), read_field, values)?;
         self.measure();
+        self.fit();
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::SeriesError;
 use super::codec::{Reader, checked, put_number, put_value};
-use super::hits::{Groups, Hit, at};
+use super::hits::{Groups, Hits, at};
 use super::keys::value_bytes;
 use crate::evaluate::{KeySizes, RowsError, SpanRows};
 use crate::limits::{MAX_COST_ROWS, MAX_LABEL_BYTES};
@@ -42,7 +42,7 @@ impl CostTable {
         }
     }
 
-    pub(super) fn add(&mut self, rows: &mut dyn SpanRows, hits: &[Hit]) -> Result<(), RowsError> {
+    pub(super) fn add(&mut self, rows: &mut dyn SpanRows, hits: &Hits) -> Result<(), RowsError> {
         let costs = costs_of(rows, hits)?;
         let mut sum = Cost::default();
         costs.iter().for_each(|cost| sum += *cost);
@@ -53,8 +53,8 @@ impl CostTable {
         let CostBy::Field(field) = &self.by else {
             return self.add_keys(rows, hits);
         };
-        let (column, mut groups) = (rows.column(field)?, Groups::new(hits.len()));
-        groups.split_by_column(hits, &column);
+        let (column, mut groups) = (rows.column_of(field, &hits.rows)?, Groups::new(hits.len()));
+        groups.split_by_column(&column);
         let mut sums = vec![Cost::default(); groups.firsts.len()];
         for (group, cost) in groups.of_hit.iter().zip(costs) {
             if let Some(sum) = sums.get_mut(*group as usize) {
@@ -62,17 +62,16 @@ impl CostTable {
             }
         }
         for (first, sum) in groups.firsts.iter().zip(sums) {
-            let row = hits.get(*first as usize).map_or(0, |hit| hit.row as usize);
-            self.add_row(column.value(row), sum);
+            self.add_row(column.value(*first as usize), sum);
         }
         Ok(())
     }
 
-    fn add_keys(&mut self, rows: &mut dyn SpanRows, hits: &[Hit]) -> Result<(), RowsError> {
+    fn add_keys(&mut self, rows: &mut dyn SpanRows, hits: &Hits) -> Result<(), RowsError> {
         let mut weights = vec![0.0; rows.len()];
-        for hit in hits {
-            if let Some(weight) = weights.get_mut(hit.row as usize) {
-                *weight = hit.weight;
+        for (row, of_hit) in hits.rows.iter().zip(&hits.weights) {
+            if let Some(weight) = weights.get_mut(*row as usize) {
+                *weight = *of_hit;
             }
         }
         let mut sizes = KeySizes::new(weights);
@@ -166,20 +165,20 @@ impl CostTable {
 
 /// The cost of each hit. The bytes of a page are divided among all its spans by size, also those that do not count here.
 #[allow(clippy::cast_precision_loss)] // a page has far fewer than 2^52 bytes
-fn costs_of(rows: &mut dyn SpanRows, hits: &[Hit]) -> Result<Vec<Cost>, RowsError> {
+fn costs_of(rows: &mut dyn SpanRows, hits: &Hits) -> Result<Vec<Cost>, RowsError> {
     let column = rows.column(&Field::Size)?;
     let size = |row| column.value(row).number().unwrap_or(0.0);
     let sizes: Vec<f64> = (0..rows.len()).map(size).collect();
     let disk_per_byte = rows.disk_bytes().unwrap_or(0) as f64 / sizes.iter().sum::<f64>().max(1.0);
-    let cost = |hit: &Hit| {
-        let bytes = hit.weight * at(&sizes, hit.row);
+    let cost = |(row, weight): (&u32, &f64)| {
+        let bytes = weight * at(&sizes, *row);
         Cost {
-            spans: hit.weight,
+            spans: *weight,
             bytes,
             disk_bytes: bytes * disk_per_byte,
         }
     };
-    Ok(hits.iter().map(cost).collect())
+    Ok(hits.rows.iter().zip(&hits.weights).map(cost).collect())
 }
 
 fn put_cost(out: &mut Vec<u8>, cost: Cost) {

@@ -9,7 +9,7 @@ use crate::limits::{MAX_LABEL_BYTES, MAX_QUANTILE_BUCKETS, MAX_SAMPLES, MAX_SERI
 pub enum SeriesError {
     /// The limit is [`MAX_SERIES`].
     #[error(
-        "the query has more than {MAX_SERIES} series: group by fields with fewer values, or add a condition; `topk` does not help, because it needs all series"
+        "the query has more than {MAX_SERIES} series: group by fields with fewer values, add a condition, or let `topk` follow the function directly"
     )]
     TooManySeries,
     /// The limit is [`MAX_SAMPLES`].

@@ -1,12 +1,14 @@
 //! Chooses exemplars. The range is divided into one slot for each exemplar that is wanted. In a slot, a hash puts the
 //! series in an order, so that small series get as many exemplars as large ones, and the first few keep their best span.
-//! The choice does not depend on the order in which spans are offered.
+//! The choice does not depend on the order in which spans are offered. But a page offers only those that would be a real
+//! gain, because its starts and ids are costly to read.
 
 use super::SeriesError;
 use super::codec::{Reader, checked, put_number};
-use super::hits::{Groups, Hit, Intervals, at, duration};
+use super::hits::{Groups, Intervals, at};
 use super::keys::{ALLOCATION_BYTES, Keys};
-use crate::evaluate::SpanRows;
+use crate::evaluate::rows::pick;
+use crate::evaluate::{SpanRows, all_rows, set_rows};
 use crate::ids::{SpanId, TraceId, UnixNanos};
 use crate::limits::{EXEMPLAR_CANDIDATES, MAX_EXEMPLARS};
 use crate::query::{Function, Statistic};
@@ -57,7 +59,10 @@ impl Preference {
 
 /// The hits of one call, as the accumulator has grouped them.
 pub(super) struct Offer<'a> {
-    pub(super) hits: &'a [Hit],
+    /// The row of each hit.
+    pub(super) rows: &'a [u32],
+    /// The bounds of their starts within the steps, if the source knows them.
+    pub(super) starts: Option<(u64, u64)>,
     /// One for each hit, or none if no field is measured.
     pub(super) numbers: &'a [f64],
     pub(super) groups: &'a Groups,
@@ -96,14 +101,51 @@ impl Exemplars {
         &self.slots
     }
 
-    /// Whether a slot between these times, which the steps cover, has no candidate.
-    pub(super) fn lacks(&self, from: u64, to: u64) -> bool {
-        let slot = |time| self.intervals.of(time).unwrap_or(0) as usize;
-        let slots = self.slots.get(slot(from)..=slot(to)).unwrap_or_default();
-        slots.iter().any(Vec::is_empty)
+    /// The hits that may become candidates, as far as that shows without their starts.
+    fn promising(&self, offer: &Offer<'_>, keys: &Keys) -> Vec<u32> {
+        let Some((from, to)) = offer.starts else {
+            return all_rows(offer.rows.len());
+        };
+        let slot = |time| self.intervals.of(time).unwrap_or(0);
+        let slots = slot(from)..=slot(to);
+        if offer.numbers.is_empty() {
+            let lacks = slots
+                .clone()
+                .any(|it| self.slots.get(it as usize).is_some_and(Vec::is_empty));
+            return all_rows(if lacks { offer.rows.len() } else { 0 });
+        }
+        let bar = |series: &u32| {
+            let bars = slots.clone().map(|slot| self.bar(slot, *series, keys));
+            bars.fold(f64::INFINITY, f64::min)
+        };
+        let bars = Vec::from_iter(offer.series.iter().map(bar));
+        let sign = if matches!(self.preference, Preference::Least) {
+            -1.0
+        } else {
+            1.0
+        };
+        let hits = offer.numbers.iter().zip(&offer.groups.of_hit);
+        set_rows(&Vec::from_iter(
+            hits.map(|(number, group)| sign * number >= at(&bars, *group)),
+        ))
+    }
+
+    /// The value from which on a span of a page is offered; negated where the least is preferred.
+    fn bar(&self, slot: u32, series: u32, keys: &Keys) -> f64 {
+        let candidates = self.slots.get(slot as usize).map_or(&[][..], Vec::as_slice);
+        let known = candidates.iter().find(|known| known.series == series);
+        match (known.map(|it| it.exemplar.value), self.preference) {
+            (None, _) if self.may_take(slot, series, (0, 0), keys) => f64::NEG_INFINITY,
+            (Some(value), Preference::Least) => -value,
+            (Some(value), Preference::Greatest) => value,
+            // The greatest of one page already lies behind a high quantile, so only an outlier is a gain.
+            (Some(value), Preference::Alternating) if slot.is_multiple_of(2) => value + value.abs(),
+            _ => f64::INFINITY,
+        }
     }
 
     /// Takes the hits that are better than its candidates. Ids are read only for those.
+    #[allow(clippy::cast_precision_loss)] // durations are exact up to 104 days
     pub(super) fn add(
         &mut self,
         rows: &mut dyn SpanRows,
@@ -113,69 +155,62 @@ impl Exemplars {
         if self.slots.is_empty() {
             return Ok(());
         }
-        let (starts, ends) = rows.times()?;
-        let better = self.better(starts, ends, offer, keys);
-        if better.is_empty() {
+        let hits = self.promising(offer, keys);
+        if hits.is_empty() {
             return Ok(());
         }
-        let span_ids = rows.span_ids()?;
-        for (row, series, time, value) in better {
+        let wanted = pick(offer.rows, &hits);
+        let (starts, series) = (
+            rows.starts_of(&wanted)?,
+            pick(offer.series, &pick(&offer.groups.of_hit, &hits)),
+        );
+        let values = match offer.numbers {
+            // Grafana hides an exemplar with the value 0, so a span lasts at least a nanosecond here.
+            [] => Vec::from_iter(
+                rows.durations_of(&wanted)?
+                    .into_iter()
+                    .map(|it| it.max(1) as f64),
+            ),
+            numbers => pick(numbers, &hits),
+        };
+        for span in self.better(&series, (&starts, &values), keys) {
+            let row = at(&wanted, span);
             let exemplar = Exemplar {
                 trace_id: (offer.traces)(row as usize),
-                span_id: at(span_ids, row),
-                time: UnixNanos(time),
-                value,
+                span_id: at(rows.span_ids()?, row),
+                time: UnixNanos(at(&starts, span)),
+                value: at(&values, span),
             };
-            self.offer(series, exemplar, keys);
+            self.offer(at(&series, span), exemplar, keys);
         }
         Ok(())
     }
 
-    /// Row, series, start and value of the best hits of each series and slot that may become candidates.
-    fn better(
-        &self,
-        starts: &[u64],
-        ends: &[u64],
-        offer: &Offer<'_>,
-        keys: &Keys,
-    ) -> Vec<(u32, u32, u64, f64)> {
-        let slot_of = |hit: &Hit| self.intervals.of(at(starts, hit.row)).unwrap_or(0);
-        let slots: Vec<u32> = offer.hits.iter().map(slot_of).collect();
-        let mut groups = offer.groups.clone();
+    /// The positions of those spans that are the best of their series and slot, and may become candidates.
+    fn better(&self, series: &[u32], (starts, values): (&[u64], &[f64]), keys: &Keys) -> Vec<u32> {
+        let slots = Vec::from_iter(starts.iter().map(|it| self.intervals.of(*it).unwrap_or(0)));
+        let mut groups = Groups::new(series.len());
+        groups.split(series.iter().copied(), keys.all().len());
         groups.split(slots.iter().copied(), self.slots.len());
-        let series_of = |hit: u32| at(offer.series, at(&offer.groups.of_hit, hit));
-        // Grafana hides an exemplar with the value 0, so a span lasts at least a nanosecond here.
-        let value_of = |index: u32, hit: &Hit| match offer.numbers.get(index as usize) {
-            Some(number) => *number,
-            None => duration(starts, ends, hit.row).max(1.0),
+        let rank_of = |span| {
+            self.preference
+                .rank(at(&slots, span), at(starts, span), at(values, span))
         };
-        let rank_of = |index: u32, hit: &Hit| {
-            let (slot, time) = (at(&slots, index), at(starts, hit.row));
-            self.preference.rank(slot, time, value_of(index, hit))
-        };
-        let hits = || (0..).zip(offer.hits).zip(&groups.of_hit);
         let mut best = vec![(u64::MAX, u64::MAX); groups.firsts.len()];
-        for ((index, hit), group) in hits() {
+        for (span, group) in (0..).zip(&groups.of_hit) {
             if let Some(best) = best.get_mut(*group as usize) {
-                *best = rank_of(index, hit).min(*best);
+                *best = rank_of(span).min(*best);
             }
         }
         let taken = groups.firsts.iter().zip(best).map(|(first, rank)| {
-            let may = self.may_take(at(&slots, *first), series_of(*first), rank, keys);
+            let may = self.may_take(at(&slots, *first), at(series, *first), rank, keys);
             may.then_some(rank)
         });
         let taken: Vec<Option<(u64, u64)>> = taken.collect();
-        if taken.iter().all(Option::is_none) {
-            return Vec::new();
-        }
-        let found = hits().filter(|((index, hit), group)| {
-            at(&taken, **group).is_some_and(|rank| rank == rank_of(*index, hit))
-        });
-        let described = found.map(|((index, hit), _)| {
-            let time = at(starts, hit.row);
-            (hit.row, series_of(index), time, value_of(index, hit))
-        });
-        described.collect()
+        let spans = (0..).zip(&groups.of_hit);
+        let found = spans
+            .filter(|(span, group)| at(&taken, **group).is_some_and(|rank| rank == rank_of(*span)));
+        found.map(|(span, _)| span).collect()
     }
 
     fn may_take(&self, slot: u32, series: u32, rank: (u64, u64), keys: &Keys) -> bool {

@@ -78,7 +78,15 @@ fn notes(accumulators: &[Accumulator]) -> Vec<String> {
     let has_quantiles = functions.any(|function| matches!(function, Function::Quantiles(..)));
     let of_quantiles =
         has_quantiles.then(|| "quantiles are estimated from buckets, to within 19 %".to_owned());
-    fields.into_iter().map(note).chain(of_quantiles).collect()
+    let of_ranks = accumulators.iter().any(|it| it.ranking.is_some()).then(|| {
+"there are very many series, so each step ranks only those with spans in it, and there are no exemplars".to_owned()
+});
+    fields
+        .into_iter()
+        .map(note)
+        .chain(of_quantiles)
+        .chain(of_ranks)
+        .collect()
 }
 
 /// The parser has bounded the depth.
@@ -149,6 +157,18 @@ fn table(accumulator: &Accumulator, number: usize) -> Result<Table, SeriesError>
         }
         lines.extend(of_key);
     }
+    if let Some(ranking) = &accumulator.ranking {
+        let steps = accumulator.steps.count;
+        for one in ranking.samples() {
+            let (step, mut key, value) = one?;
+            key.extend(ranking.share().map(Value::Float));
+            let line = lines
+                .entry(key)
+                .or_insert_with(|| Line::from(vec![f64::NAN; steps]));
+            line.values[step] = sample(value / divisor(accumulator));
+            SeriesError::check_size(lines.len(), steps)?;
+        }
+    }
     if labels.is_empty() && lines.is_empty() {
         lines.insert(Vec::new(), absent.clone());
     }
@@ -168,15 +188,20 @@ fn scale(function: &Function) -> f64 {
     }
 }
 
-/// The series of one key: one for each quantile, or else one.
+/// The divisor that turns a sum into the value of a sample.
 #[allow(clippy::cast_precision_loss)] // a step is a round number
+fn divisor(accumulator: &Accumulator) -> f64 {
+    match *accumulator.function {
+        Function::Rate => accumulator.steps.step as f64 / SECOND,
+        Function::OverTime(..) | Function::Quantiles(..) => scale(&accumulator.function),
+        _ => 1.0,
+    }
+}
+
+/// The series of one key: one for each quantile, or else one.
 fn lines_of(accumulator: &Accumulator, series: usize, key: &[Value]) -> Vec<(Vec<Value>, Line)> {
     let (function, steps) = (&*accumulator.function, accumulator.steps);
-    let divisor = match function {
-        Function::Rate => steps.step as f64 / SECOND,
-        Function::OverTime(..) | Function::Quantiles(..) => scale(function),
-        _ => 1.0,
-    };
+    let divisor = divisor(accumulator);
     let line = |share: f64| {
         let places = (series * steps.count..).take(steps.count);
         let values = places.map(|place| accumulator.sums.value(place, function, share));

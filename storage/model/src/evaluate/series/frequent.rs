@@ -3,7 +3,11 @@
 //! This is lossy counting: a key that is new starts with the greatest weight that a dropped one may have had. So a key
 //! that becomes frequent late still stays, and one with more than a `keep`th of a side's weight is never dropped.
 
-use std::collections::BTreeMap;
+use std::hash::Hash;
+
+use foldhash::fast::FixedState;
+use indexmap::IndexMap;
+use smallvec::{SmallVec, smallvec};
 
 use super::SeriesError;
 use super::codec::{Reader, put_number};
@@ -16,7 +20,7 @@ use crate::varint::put_varint;
 pub(super) type BySide = [f64; 2];
 
 /// What can be counted.
-pub(super) trait Key: Ord + Clone {
+pub(super) trait Key: Hash + Eq + Clone {
     /// Its memory outside itself in bytes.
     fn heap_bytes(&self) -> usize;
 }
@@ -40,7 +44,7 @@ impl Key for Field {
 #[derive(Debug, Clone)]
 pub(super) struct Entry<T> {
     /// The weight in each step since the key was last added.
-    pub(super) counts: Box<[BySide]>,
+    pub(super) counts: SmallVec<[BySide; 1]>,
     /// The key has not had more weight than this.
     bound: BySide,
     pub(super) inner: T,
@@ -65,7 +69,7 @@ impl<T> Entry<T> {
 /// Keys with their counts, and with a `T` each.
 #[derive(Debug, Clone)]
 pub(super) struct Frequent<K, T> {
-    pub(super) entries: BTreeMap<K, Entry<T>>,
+    pub(super) entries: IndexMap<K, Entry<T>, FixedState>,
     /// No key without an entry has had more weight than this.
     floor: BySide,
     bytes: usize,
@@ -74,7 +78,7 @@ pub(super) struct Frequent<K, T> {
 impl<K, T> Default for Frequent<K, T> {
     fn default() -> Self {
         Self {
-            entries: BTreeMap::new(),
+            entries: IndexMap::default(),
             floor: BySide::default(),
             bytes: 0,
         }
@@ -94,7 +98,7 @@ impl<K: Key, T: Default> Frequent<K, T> {
         }
         self.bytes += Self::entry_bytes(key, steps);
         change(self.entries.entry(key.clone()).or_insert(Entry {
-            counts: vec![BySide::default(); steps].into(),
+            counts: smallvec![BySide::default(); steps],
             bound: self.floor,
             inner: T::default(),
         }))
@@ -110,7 +114,7 @@ impl<K: Key, T: Default> Frequent<K, T> {
         self.entries.len() > 3 * keep
     }
 
-    /// Drops all but the `keep` heaviest keys of each side.
+    /// Drops all but the `keep` heaviest keys of each side. Of equal ones the oldest stay.
     pub(super) fn prune(&mut self, keep: usize) {
         if self.entries.len() <= keep {
             return;
@@ -119,7 +123,9 @@ impl<K: Key, T: Default> Frequent<K, T> {
         for side in 0..2 {
             let bounds = self.entries.values().map(|entry| entry.bound[side]);
             let mut ranked: Vec<_> = bounds.enumerate().filter(|it| it.1 > 0.0).collect();
-            ranked.sort_by(|a, b| b.1.total_cmp(&a.1));
+            if ranked.len() > keep {
+                ranked.select_nth_unstable_by(keep, |a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
+            }
             for (index, _) in ranked.into_iter().take(keep) {
                 stays[index] = true;
             }
@@ -133,6 +139,7 @@ impl<K: Key, T: Default> Frequent<K, T> {
             }
             stays
         });
+        self.entries.shrink_to(2 * self.entries.len());
     }
 
     pub(super) fn merge(&mut self, other: Self, merge_inner: impl Fn(&mut T, T)) {
@@ -153,15 +160,16 @@ impl<K: Key, T: Default> Frequent<K, T> {
         add_pair(&mut self.floor, other.floor);
     }
 
-    /// The memory of an entry in bytes. The nodes of the tree may be half empty.
+    /// The memory of an entry in bytes. The table may be half empty, and its hashes and indexes take about as much as
+    /// the counts of one step, which need no allocation.
     pub(super) fn entry_bytes(key: &K, steps: usize) -> usize {
         let counts = ALLOCATION_BYTES + steps * size_of::<BySide>();
         2 * size_of::<(K, Entry<T>)>() + key.heap_bytes() + counts
     }
 
-    /// Its memory in bytes, without what each `T` points to. The root of the tree has room for 11 entries.
+    /// Its memory in bytes, without what each `T` points to. The least table has room for 4 entries.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.bytes + 11 * size_of::<(K, Entry<T>)>()
+        self.bytes + 4 * size_of::<(K, Entry<T>)>()
     }
 
     pub(super) fn encode(

@@ -3,18 +3,23 @@
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use crate::evaluate::{Column, RowsError, SpanRows};
+pub(super) use crate::evaluate::rows::at;
+use crate::evaluate::rows::pick;
+use crate::evaluate::{Column, RowsError, SpanRows, set_rows};
 use crate::query::{Field, Value};
 use crate::series::Steps;
 use crate::tracestate::{ALL, OtelState};
 
-/// For each row, the number of spans that it stands for because of earlier samplers: the inverse of the probability in
-/// the `th` of its trace state, or else 1.
+/// For some rows, the number of spans that each stands for because of earlier samplers: the inverse of the probability in
+/// the `th` of its trace state, or else 1. `None` if it is 1 for all rows of the source.
 ///
 /// # Errors
 /// When the trace states cannot be read.
 #[allow(clippy::cast_precision_loss)] // a weight needs no 56 bits
-pub fn upstream_weights(rows: &mut dyn SpanRows) -> Result<Vec<f64>, RowsError> {
+pub fn upstream_weights(
+    rows: &mut dyn SpanRows,
+    wanted: &[u32],
+) -> Result<Option<Vec<f64>>, RowsError> {
     let weight = |state: &Value| {
         let Value::Text(state) = state else {
             return 1.0;
@@ -26,16 +31,66 @@ pub fn upstream_weights(rows: &mut dyn SpanRows) -> Result<Vec<f64>, RowsError> 
     };
     let states = rows.trace_states()?;
     let weights: Vec<f64> = states.values.iter().map(weight).collect();
-    let of_row = |index: &u32| weights.get(*index as usize).copied().unwrap_or(1.0);
-    Ok(states.indexes.iter().map(of_row).collect())
+    let is_sampled = weights.iter().any(|weight| *weight > 1.0);
+    Ok(is_sampled.then(|| pick(&weights, &pick(&states.indexes, wanted))))
 }
 
-/// A row that counts.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Hit {
-    pub(super) row: u32,
-    pub(super) step: u32,
-    pub(super) weight: f64,
+/// The rows of a source that count.
+#[derive(Debug, Clone, Default)]
+pub struct WeightedRows {
+    /// Their numbers, ascending.
+    pub rows: Vec<u32>,
+    /// The number of spans that each stands for; 0 if it does not count after all.
+    pub weights: Vec<f64>,
+}
+
+impl FromIterator<f64> for WeightedRows {
+    /// All rows, with these weights.
+    fn from_iter<I: IntoIterator<Item = f64>>(weights: I) -> Self {
+        let (rows, weights) = (0..).zip(weights).unzip();
+        Self { rows, weights }
+    }
+}
+
+/// The rows that have a weight and a step, in lists of equal length.
+#[derive(Debug, Default)]
+pub(super) struct Hits {
+    pub(super) rows: Vec<u32>,
+    pub(super) steps: Vec<u32>,
+    pub(super) weights: Vec<f64>,
+}
+
+impl Hits {
+    /// Stands for the step of a row outside the range.
+    pub(super) const NO_STEP: u32 = u32::MAX;
+
+    pub(super) fn new(WeightedRows { rows, weights }: WeightedRows, steps: Vec<u32>) -> Self {
+        let pairs = weights.iter().zip(&steps);
+        let counts = pairs.map(|(weight, step)| (*weight > 0.0) & (*step != Self::NO_STEP));
+        let counted = set_rows(&Vec::from_iter(counts));
+        let all = Self {
+            rows,
+            steps,
+            weights,
+        };
+        if counted.len() == all.len() {
+            all
+        } else {
+            all.picked(&counted)
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    fn picked(&self, hits: &[u32]) -> Self {
+        Self {
+            rows: pick(&self.rows, hits),
+            steps: pick(&self.steps, hits),
+            weights: pick(&self.weights, hits),
+        }
+    }
 }
 
 /// Intervals of equal width that cover the times of some steps. A multiplication finds the interval of a time, which is
@@ -89,72 +144,54 @@ impl Intervals {
     }
 }
 
-/// The rows that have a weight and a step.
-pub(super) fn counted(weights: &[f64], steps: impl Iterator<Item = Option<u32>>) -> Vec<Hit> {
-    let mut hits = Vec::with_capacity(weights.len());
-    for ((row, &weight), step) in (0..).zip(weights).zip(steps) {
-        if let Some(step) = step
-            && weight > 0.0
-        {
-            hits.push(Hit { row, step, weight });
-        }
-    }
-    hits
-}
-
-/// The entry of a row in a list with one for each row.
-#[inline]
-pub(super) fn at<T: Copy + Default>(list: &[T], index: u32) -> T {
-    list.get(index as usize).copied().unwrap_or_default()
-}
-
 /// The numbers of a field.
 #[derive(Debug, Default)]
 pub(super) struct Measured {
     /// A row occurs once for each of its numbers.
-    pub(super) hits: Vec<Hit>,
-    /// One for each hit; finite. Durations are in nanoseconds.
+    pub(super) hits: Hits,
+    /// One for each hit, or none without a field; finite. Durations are in nanoseconds.
     pub(super) numbers: Vec<f64>,
     /// Some row has a value that is no finite number.
     pub(super) has_others: bool,
 }
 
 impl Measured {
+    #[allow(clippy::cast_precision_loss)] // durations are exact up to 104 days
     pub(super) fn read(
         rows: &mut dyn SpanRows,
-        field: &Field,
-        hits: Vec<Hit>,
+        field: Option<&Field>,
+        hits: Hits,
     ) -> Result<Self, RowsError> {
-        if *field == Field::Duration {
-            let (starts, ends) = rows.times()?;
-            let numbers = hits.iter().map(|hit| duration(starts, ends, hit.row));
-            return Ok(Self {
-                numbers: numbers.collect(),
-                hits,
-                has_others: false,
-            });
-        }
-        let column = rows.column(field)?;
-        let mut measured = Self::default();
-        for hit in hits {
-            let value = column.value(hit.row as usize);
-            visit_elements(value, &mut |element| match element.number() {
-                Some(number) if number.is_finite() => {
-                    measured.hits.push(hit);
-                    measured.numbers.push(number);
+        let mut measured = Self {
+            hits,
+            ..Self::default()
+        };
+        match field {
+            None => {}
+            Some(Field::Duration) => {
+                let durations = rows.durations_of(&measured.hits.rows)?.into_iter();
+                measured.numbers = durations.map(|nanos| nanos as f64).collect();
+            }
+            Some(field) => {
+                let (column, mut owners) =
+                    (rows.column_of(field, &measured.hits.rows)?, Vec::new());
+                for (index, hit) in column.indexes.iter().zip(0..) {
+                    visit_elements(
+                        column.entry(*index),
+                        &mut |element| match element.number() {
+                            Some(number) if number.is_finite() => {
+                                owners.push(hit);
+                                measured.numbers.push(number);
+                            }
+                            _ => measured.has_others = true,
+                        },
+                    );
                 }
-                _ => measured.has_others = true,
-            });
+                measured.hits = measured.hits.picked(&owners);
+            }
         }
         Ok(measured)
     }
-}
-
-/// The duration of a row in nanoseconds.
-#[inline]
-#[allow(clippy::cast_precision_loss)] // exact up to 104 days
-pub(super) fn duration(starts: &[u64], ends: &[u64], row: u32) -> f64 {
-    at(ends, row).saturating_sub(at(starts, row)) as f64
 }
 
 /// Calls `visit` with a value, or with the elements of a list, but never with nil. The scanner has bounded the depth.
@@ -184,10 +221,9 @@ impl Groups {
         }
     }
 
-    /// Separates the hits whose rows have different entries in a column's dictionary.
-    pub(super) fn split_by_column(&mut self, hits: &[Hit], column: &Column) {
-        let codes = hits.iter().map(|hit| at(&column.indexes, hit.row));
-        self.split(codes, column.values.len());
+    /// Separates the hits with different entries in the dictionary of their column.
+    pub(super) fn split_by_column(&mut self, column: &Column) {
+        self.split(column.indexes.iter().copied(), column.values.len());
     }
 
     /// Separates the hits with different codes, which are below `limit`.

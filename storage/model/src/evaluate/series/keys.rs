@@ -4,8 +4,10 @@ use std::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
+use smallvec::SmallVec;
 
 use super::SeriesError;
+use crate::evaluate::Column;
 use crate::limits::MAX_LABEL_BYTES;
 use crate::query::Value;
 
@@ -83,7 +85,7 @@ fn hash_of(keys: &[Vec<Value>], number: u32) -> u64 {
 
 /// Makes keys equal that would have the same labels: a list of one value is that value, and the text `nil` beside
 /// nothing else is nil.
-pub(super) fn normalize(key: &mut [&Value]) {
+fn normalize(key: &mut [&Value]) {
     for value in key.iter_mut() {
         while let Value::List(elements) = value
             && let [only] = elements.as_slice()
@@ -97,6 +99,13 @@ pub(super) fn normalize(key: &mut [&Value]) {
     {
         *first = &Value::Nil;
     }
+}
+
+/// The key of a row by the columns of `by`.
+pub(super) fn key_of(columns: &[Column], row: u32) -> SmallVec<[&Value; 8]> {
+    let mut key = SmallVec::from_iter(columns.iter().map(|it| it.value(row as usize)));
+    normalize(&mut key);
+    key
 }
 
 /// The memory of a value in bytes.

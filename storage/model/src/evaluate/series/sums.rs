@@ -2,10 +2,12 @@
 
 use super::SeriesError;
 use super::codec::{Reader, put_number};
-use super::hits::Hit;
 use super::sketch::{Sketch, SketchSizes};
 use crate::limits::MAX_QUANTILE_BUCKETS;
 use crate::query::{Function, Statistic};
+
+/// The place of an entry that is left out.
+pub(super) const NOWHERE: usize = usize::MAX;
 
 /// Lists with all steps of the first series, then those of the second, and so on.
 #[derive(Debug, Clone)]
@@ -56,11 +58,11 @@ impl Sums {
     /// Adds each hit at its place in the lists. `numbers` has one for each, unless spans are only counted.
     pub(super) fn add(
         &mut self,
-        hits: &[Hit],
+        weights: &[f64],
         places: impl Iterator<Item = usize>,
         numbers: &[f64],
     ) -> Result<(), SeriesError> {
-        let weights = hits.iter().map(|hit| hit.weight);
+        let weights = weights.iter().copied();
         let numbers = numbers.iter().copied();
         match self {
             Self::Counts(list) => update(list, places, weights, |sum, weight| *sum += weight),
@@ -86,7 +88,7 @@ impl Sums {
         self.check_size()
     }
 
-    /// Adds the entries of other lists, each at its place in these.
+    /// Adds the entries of other lists, each at its place in these. Those with a place beyond the end are left out.
     pub(super) fn merge(
         &mut self,
         other: Self,
@@ -113,6 +115,18 @@ impl Sums {
             _ => return Err(SeriesError::Mismatch),
         }
         self.check_size()
+    }
+
+    /// Whether a span was added at a place.
+    pub(super) fn has(&self, place: usize) -> bool {
+        match self {
+            Self::Counts(list) => list.get(place).is_some_and(|it| *it > 0.0),
+            Self::Least(list) | Self::Greatest(list) => {
+                list.get(place).is_some_and(|it| !it.is_nan())
+            }
+            Self::Totals(list) => list.get(place).is_some_and(|[_, weight]| *weight > 0.0),
+            Self::Sketches(list, _) => list.get(place).is_some_and(Option::is_some),
+        }
     }
 
     fn check_size(&self) -> Result<(), SeriesError> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Spanset, TraceQuery};
 use crate::batch::StatusCode;
-use crate::evaluate::{Column, MessageRows, RowsError, SpanRows};
+use crate::evaluate::{Column, MessageRows, RowsError, SpanRows, TraceRows};
 use crate::ids::UnixNanos;
 use crate::limits::{
     MAX_RESULT_SPANS, MAX_RESULT_SPANSETS, MAX_RESULT_VALUE_BYTES, UNKNOWN_SERVICE,

@@ -1,12 +1,14 @@
-//! The places of a trace's spans in their tree, as nested sets.
+//! The places of spans in the trees of their traces, as nested sets.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use crate::batch::SpanKind;
-use crate::evaluate::{MessageRows, RowsError, SpanRows};
+use crate::evaluate::rows::pick;
+use crate::evaluate::{RowsError, TraceRows};
 use crate::query::{Field, Value};
 use crate::span_tree::{Subject, TreeNode, TreeSpan, span_tree};
 
@@ -28,21 +30,46 @@ pub(super) struct Place {
 
 /// The place of each row. A span whose parent is missing is the root of its part.
 #[derive(Debug)]
-pub(super) struct Forest(pub(super) Vec<Place>);
+pub(super) struct Forest {
+    places: Vec<Place>,
+    /// The index in `places` for each row of the source. Few rows of a page may belong to the traces.
+    of_row: Vec<u32>,
+}
 
 impl Forest {
-    /// The forest in `slot`, which is built on first use.
-    pub(super) fn in_slot<'f>(
-        slot: &'f mut Option<Self>,
-        rows: &mut MessageRows<'_>,
-    ) -> Result<&'f Self, RowsError> {
-        Ok(match slot {
-            Some(forest) => forest,
-            None => slot.insert(Self::new(&tree_spans(rows)?)),
-        })
+    pub(super) fn new(rows: &mut dyn TraceRows, traces: &[Range<u32>]) -> Result<Self, RowsError> {
+        let wanted = Vec::from_iter(traces.iter().cloned().flatten());
+        let (mut spans, mut of_row) = (tree_spans(rows, &wanted)?, vec![u32::MAX; rows.len()]);
+        for (row, index) in wanted.iter().zip(0..) {
+            of_row[*row as usize] = index;
+        }
+        let (untimed, replaced) = (rows.untimed(), rows.replaced_placeholders());
+        let mut places = Vec::with_capacity(wanted.len());
+        for trace in traces {
+            let (first, spans) = (
+                trace.start as usize,
+                &mut spans[places.len()..][..trace.len()],
+            );
+            let within = |rows: &BTreeSet<usize>| {
+                BTreeSet::from_iter(rows.range(first..trace.end as usize).map(|row| row - first))
+            };
+            join_parts(spans, &within(&untimed));
+            // Only a query that asks for placeholders has such rows. Without an id and a kind, they take no children from
+            // their spans.
+            for row in within(&replaced) {
+                (spans[row].id, spans[row].kind) = (0, SpanKind::Unspecified);
+            }
+            places.extend(Self::places_of(spans).into_iter().map(|place| Place {
+                parent: place.parent.map(|row| first + row),
+                twin: place.twin.map(|row| trace.start + row),
+                ..place
+            }));
+        }
+        Ok(Self { places, of_row })
     }
 
-    fn new(spans: &[TreeSpan]) -> Self {
+    /// The places of one trace, as if it had the first rows.
+    fn places_of(spans: &[TreeSpan]) -> Vec<Place> {
         let nodes = span_tree(spans);
         let row_of = |node: &TreeNode| match node.subject {
             Subject::Span(row) => Some(row),
@@ -78,7 +105,7 @@ impl Forest {
             places[finished].right = next();
         }
         share_children(spans, &mut places);
-        Self(places)
+        places
     }
 
     /// The row below which the children of a row are.
@@ -87,7 +114,15 @@ impl Forest {
     }
 
     pub(super) fn place(&self, row: u32) -> Place {
-        self.0.get(row as usize).copied().unwrap_or_default()
+        self.place_at(row as usize)
+    }
+
+    pub(super) fn place_at(&self, row: usize) -> Place {
+        let place = self
+            .of_row
+            .get(row)
+            .and_then(|at| self.places.get(*at as usize));
+        place.copied().unwrap_or_default()
     }
 }
 
@@ -130,30 +165,30 @@ fn join_parts(spans: &mut [TreeSpan], untimed: &BTreeSet<usize>) {
     }
 }
 
-fn tree_spans(rows: &mut MessageRows<'_>) -> Result<Vec<TreeSpan>, RowsError> {
-    let (services, kinds) = (rows.column(&Field::service())?, rows.column(&Field::Kind)?);
+fn tree_spans(rows: &mut dyn TraceRows, wanted: &[u32]) -> Result<Vec<TreeSpan>, RowsError> {
+    let services = rows.column_of(&Field::service(), wanted)?;
+    let kinds = rows.column_of(&Field::Kind, wanted)?;
     // Values of a column may repeat, so its indexes do not identify a service.
     let mut distinct: Vec<&Value> = services.values.iter().collect();
     distinct.sort_unstable();
     distinct.dedup();
-    let (ids, parents) = (rows.span_ids()?.to_vec(), rows.parent_ids()?.to_vec());
-    let (starts, _) = rows.times()?;
-    let spans = ids.iter().zip(&parents).zip(starts).enumerate();
+    let rank = |value| distinct.partition_point(|service| *service < value);
+    let ranks = pick(
+        &Vec::from_iter(services.values.iter().map(rank)),
+        &services.indexes,
+    );
+    let ids = pick(rows.span_ids()?, wanted);
+    let (parents, starts) = (pick(rows.parent_ids()?, wanted), rows.starts_of(wanted)?);
+    let spans = ids.iter().zip(&parents).zip(&starts).enumerate();
     let spans = spans.map(|(row, ((id, parent), start))| TreeSpan {
         id: u64::from_be_bytes(id.0),
         parent_id: u64::from_be_bytes(parent.0),
         start: *start,
-        service: distinct.partition_point(|service| *service < services.value(row)),
+        service: ranks[row],
         kind: match kinds.value(row) {
             Value::Kind(kind) => *kind,
             _ => SpanKind::Unspecified,
         },
     });
-    let mut spans = Vec::from_iter(spans);
-    join_parts(&mut spans, &rows.untimed());
-    // Only a query that asks for placeholders has such rows. Without an id and a kind, they take no children from their spans.
-    for row in rows.replaced_placeholders() {
-        (spans[row].id, spans[row].kind) = (0, SpanKind::Unspecified);
-    }
-    Ok(spans)
+    Ok(spans.collect())
 }

@@ -1,6 +1,6 @@
-//! Evaluates a query on all spans of one trace: filters, structure and pipelines.
+//! Evaluates a query on all spans of some traces: filters, structure and pipelines.
 //!
-//! A filter or an expression is evaluated once for the trace. Every other step takes time in proportion to the sizes of
+//! A filter or an expression is evaluated once for all rows. Every other step takes time in proportion to the sizes of
 //! its sets, so that `by` with a set for each span is no slower than one large set.
 
 mod columns;
@@ -11,12 +11,13 @@ mod structure;
 #[cfg(test)]
 mod trace_test;
 
+use std::ops::Range;
 use std::sync::Arc;
 
-pub use columns::add_trace_columns;
+pub use columns::{TraceColumns, TraceRows};
 
-use self::forest::Forest;
-use self::stages::{Set, Stage, Trace};
+use self::columns::Traces;
+use self::stages::{Set, Stage};
 use super::{MessageRows, Projection, RowsError, SpanRows};
 use crate::query::{Field, Spansets, Value};
 
@@ -88,10 +89,28 @@ impl TraceQuery {
     /// # Errors
     /// When a column cannot be read.
     pub fn evaluate(&self, rows: &mut MessageRows<'_>) -> Result<Vec<Spanset>, RowsError> {
-        let mut forest: Option<Forest> = None;
-        columns::add_columns(rows, &self.fields, &mut forest)?;
-        let all = Set::of((0..).take(rows.len()).collect());
-        let sets = self.root.apply(&mut Trace { rows, forest }, vec![all])?;
+        let all = 0..u32::try_from(rows.len()).unwrap_or(u32::MAX);
+        self.evaluate_all(rows, std::slice::from_ref(&all), &[])
+    }
+
+    /// The sets that it leaves of several traces, which have these ascending ranges of rows. Afterwards the rows answer
+    /// for `further` fields of these traces too.
+    ///
+    /// # Errors
+    /// When a column cannot be read.
+    pub fn evaluate_all(
+        &self,
+        rows: &mut dyn TraceRows,
+        ranges: &[Range<u32>],
+        further: &[Field],
+    ) -> Result<Vec<Spanset>, RowsError> {
+        let mut traces = Traces::new(rows, ranges);
+        for field in self.fields.iter().chain(further) {
+            traces.add_column(field)?;
+        }
+        let sets = ranges.iter().cloned().enumerate();
+        let sets = sets.map(|(number, rows)| Set::of(number, rows.collect()));
+        let sets = self.root.apply(&mut traces, sets.collect())?;
         Ok(sets.into_iter().filter_map(Set::into_match).collect())
     }
 }

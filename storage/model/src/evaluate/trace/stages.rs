@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Spanset;
-use super::forest::Forest;
+use super::columns::Traces;
 use super::structure::union;
-use crate::evaluate::{Column, Condition, MessageRows, RowsError};
+use crate::evaluate::{Column, Condition, RowsError};
 use crate::predicate::Comparison;
 use crate::query::{Aggregate, Expression, Join, Spansets, Statistic, Value};
 
@@ -23,12 +23,6 @@ pub(super) enum Stage {
     Coalesce,
 }
 
-/// The trace that is being evaluated.
-pub(super) struct Trace<'a, 'spans> {
-    pub(super) rows: &'a mut MessageRows<'spans>,
-    pub(super) forest: Option<Forest>,
-}
-
 /// A set between two stages. It stays when a filter leaves no span of it, because `count() = 0` may follow.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Set {
@@ -37,14 +31,15 @@ pub(super) struct Set {
     attributes: Vec<Arc<(Arc<str>, Value)>>,
     /// It has passed a comparison of its count, so it matches even without spans.
     is_counted: bool,
-    /// Within a side of a join: the number of the join's input that it comes from. Sets are sorted by it.
+    /// The number of its trace or, within a side of a join, of the join's input that it comes from. Sets are sorted by it.
     origin: usize,
 }
 
 impl Set {
-    pub(super) fn of(rows: Vec<u32>) -> Self {
+    pub(super) fn of(origin: usize, rows: Vec<u32>) -> Self {
         Self {
             rows,
+            origin,
             ..Self::default()
         }
     }
@@ -96,7 +91,7 @@ impl Stage {
 
     pub(super) fn apply(
         &self,
-        trace: &mut Trace<'_, '_>,
+        traces: &mut Traces<'_>,
         mut sets: Vec<Set>,
     ) -> Result<Vec<Set>, RowsError> {
         if sets.is_empty() {
@@ -104,7 +99,7 @@ impl Stage {
         }
         match self {
             Self::Filter(condition) => {
-                let passes = condition.rows(trace.rows)?;
+                let passes = condition.rows(traces.rows)?;
                 for set in &mut sets {
                     set.rows
                         .retain(|row| passes.get(*row as usize) == Some(&true));
@@ -112,15 +107,15 @@ impl Stage {
                 }
                 Ok(sets)
             }
-            Self::Join(left, join, right) => joined(trace, (left, *join, right), sets),
+            Self::Join(left, join, right) => joined(traces, (left, *join, right), sets),
             Self::Pipeline(stages) => {
                 let mut stages = stages.iter();
-                stages.try_fold(sets, |sets, stage| stage.apply(trace, sets))
+                stages.try_fold(sets, |sets, stage| stage.apply(traces, sets))
             }
             Self::Aggregate(aggregate, comparison, bound, name) => {
                 let measured = match aggregate {
                     Aggregate::Count => None,
-                    Aggregate::Of(statistic, of) => Some((*statistic, of.column(trace.rows)?)),
+                    Aggregate::Of(statistic, of) => Some((*statistic, of.column(traces.rows)?)),
                 };
                 sets.retain_mut(|set| {
                     let value = match &measured {
@@ -134,7 +129,7 @@ impl Stage {
                 });
                 Ok(sets)
             }
-            Self::By(expression, name) => Ok(groups(&sets, expression.column(trace.rows)?, name)),
+            Self::By(expression, name) => Ok(groups(&sets, expression.column(traces.rows)?, name)),
             Self::Coalesce => {
                 let origins = sets.chunk_by_mut(|one, other| one.origin == other.origin);
                 Ok(origins.map(coalesced).collect())
@@ -145,16 +140,16 @@ impl Stage {
 
 /// Applies both sides to each set. The result of a set keeps its attributes.
 fn joined(
-    trace: &mut Trace<'_, '_>,
+    traces: &mut Traces<'_>,
     (left, join, right): (&Stage, Join, &Stage),
     mut sets: Vec<Set>,
 ) -> Result<Vec<Set>, RowsError> {
     let mut side = |stage: &Stage| -> Result<Vec<Set>, RowsError> {
-        let inputs = sets.iter().enumerate().map(|(origin, set)| Set {
-            origin,
-            ..Set::of(set.rows.clone())
-        });
-        let mut results = stage.apply(trace, inputs.collect())?;
+        let inputs = sets
+            .iter()
+            .enumerate()
+            .map(|(origin, set)| Set::of(origin, set.rows.clone()));
+        let mut results = stage.apply(traces, inputs.collect())?;
         let mut by_origin = vec![Set::default(); sets.len()];
         for of_origin in results.chunk_by_mut(|one, other| one.origin == other.origin) {
             let result = coalesced(of_origin);
@@ -172,7 +167,7 @@ fn joined(
         };
         set.rows = match join {
             Join::Structure(relation, sides) if !right.rows.is_empty() => {
-                let forest = Forest::in_slot(&mut trace.forest, trace.rows)?;
+                let forest = traces.forest()?;
                 forest.join(&left.rows, (relation, sides), &right.rows)
             }
             _ if set.is_counted => union([left.rows, right.rows]),
@@ -212,8 +207,7 @@ fn groups(sets: &[Set], column: Column, name: &Arc<str>) -> Vec<Set> {
         let groups = groups.into_iter().map(|(rank, rows)| {
             let mut group = Set {
                 attributes: set.attributes.clone(),
-                origin: set.origin,
-                ..Set::of(rows)
+                ..Set::of(set.origin, rows)
             };
             group.set_attribute(Arc::clone(&labels[rank]));
             group

@@ -1,0 +1,172 @@
+//! Draws an even sample of pages. Pure, so the same pages and size give the same sample.
+//!
+//! A page has the spans of a few seconds. So the pages of each step are a stratum, whose sample stands for exactly its
+//! number of spans. Those that cross the end of a step are strata of their own.
+
+#![allow(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss
+)] // numbers of pages
+
+use std::collections::BTreeMap;
+
+use spandrel_model::series::Steps;
+
+use crate::coverage::Starts;
+use crate::limits::MIN_CROSSING_PAGES;
+
+/// A page that a scan has yet to read.
+pub(super) struct Pending<Page> {
+    pub(super) page: Page,
+    pub(super) starts: Starts,
+    pub(super) spans: u32,
+    /// The spans that each of them stands for.
+    pub(super) factor: f64,
+}
+
+impl<Page> Pending<Page> {
+    fn mass(&self) -> f64 {
+        f64::from(self.spans) * self.factor
+    }
+
+    /// Its last step, and the bits of the number of ends of steps that it crosses.
+    fn stratum(&self, steps: Steps) -> (usize, u32) {
+        let (_, to) = steps.covered();
+        let position = |time| match steps.index_of(time) {
+            Some(index) => index + 1,
+            None => usize::from(time > to) * (steps.count + 1),
+        };
+        let (first, last) = (position(*self.starts.start()), position(*self.starts.end()));
+        (
+            last,
+            usize::BITS - last.saturating_sub(first).leading_zeros(),
+        )
+    }
+}
+
+pub(super) fn spans_of<Page>(pages: &[Pending<Page>]) -> f64 {
+    pages.iter().map(|page| f64::from(page.spans)).sum()
+}
+
+/// Leaves pages with about `most` spans, but some in each step. They may be a sample already. Returns the spans of the others.
+pub(super) fn thin<Page>(pages: &mut Vec<Pending<Page>>, steps: Steps, most: f64) -> u64 {
+    let before = spans_of(pages);
+    if before <= most {
+        return 0;
+    }
+    let mut share = most / pages.iter().map(Pending::mass).sum::<f64>();
+    let mut strata: BTreeMap<_, Stratum<'_, Page>> = BTreeMap::new();
+    for page in pages.iter_mut().filter(|page| page.spans > 0) {
+        let key = page.stratum(steps);
+        let least = if key.1 > 0 { MIN_CROSSING_PAGES } else { 1 };
+        let stratum = strata.entry(key).or_insert(Stratum {
+            pages: Vec::new(),
+            least,
+            spans: 0.0,
+            mass: 0.0,
+        });
+        stratum.spans += f64::from(page.spans);
+        stratum.mass += page.mass();
+        stratum.pages.push(page);
+    }
+    // Small strata take more than their share, so the large ones give up to three quarters of theirs.
+    let taken = |share| {
+        strata
+            .values()
+            .map(|one| one.size(share) as f64 * one.page_spans())
+            .sum::<f64>()
+    };
+    let least = share / 4.0;
+    while share > least && taken(share) > most {
+        share *= 0.9;
+    }
+    strata.into_values().for_each(|stratum| stratum.draw(share));
+    if pages.iter().any(|page| page.factor == 0.0) {
+        pages.retain(|page| page.mass() > 0.0);
+    }
+    (before - spans_of(pages)) as u64
+}
+
+struct Stratum<'a, Page> {
+    pages: Vec<&'a mut Pending<Page>>,
+    /// The least size of its sample.
+    least: usize,
+    spans: f64,
+    /// The spans that these stand for.
+    mass: f64,
+}
+
+impl<Page> Stratum<'_, Page> {
+    fn page_spans(&self) -> f64 {
+        self.spans / self.pages.len() as f64
+    }
+
+    /// The pages of a sample with this share of its mass.
+    fn size(&self, share: f64) -> usize {
+        let size = (share * self.mass / self.page_spans()).round() as usize;
+        size.max(self.least).min(self.pages.len())
+    }
+
+    /// Sets the factors of its pages, to 0 for those outside the sample. This is systematic sampling in proportion to size.
+    fn draw(self, share: f64) {
+        if self.size(share) == self.pages.len() {
+            return;
+        }
+        let (spacing, mut passed) = (self.mass / self.size(share) as f64, 0.0);
+        for page in self.pages {
+            let before = f64::round(passed / spacing);
+            passed += page.mass();
+            page.factor = ((passed / spacing).round() - before) * spacing / f64::from(page.spans);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use spandrel_model::ids::UnixNanos;
+
+    use super::*;
+
+    const STEPS: Steps = Steps {
+        first: UnixNanos(999),
+        step: 1_000,
+        count: 10,
+    };
+
+    /// Pages of different sizes, each with one start. The last step has only one.
+    fn pages() -> Vec<Pending<()>> {
+        let page = |at: u32| Pending {
+            page: (),
+            starts: UnixNanos(at.into())..=UnixNanos(at.into()),
+            spans: 1 + at * 7_919 % 5_000,
+            factor: 1.0,
+        };
+        (0..=9_000).map(page).collect()
+    }
+
+    fn by_step(pages: &[Pending<()>]) -> [f64; 10] {
+        let mut sums = [0.0; 10];
+        for page in pages {
+            sums[page.starts.end().0 as usize / 1_000] += page.mass();
+        }
+        sums.map(f64::round)
+    }
+
+    #[test]
+    fn each_step_keeps_its_number_of_spans_however_often_it_is_thinned() {
+        let (mut sample, all) = (pages(), spans_of(&pages()));
+        let mut skipped = thin(&mut sample, STEPS, all);
+        assert_eq!(skipped, 0);
+        for share in [0.5, 0.1, 0.02, 0.0] {
+            skipped += thin(&mut sample, STEPS, share * all);
+            assert_eq!(by_step(&sample), by_step(&pages()));
+            assert_eq!(spans_of(&sample) + skipped as f64, all);
+            assert!(
+                spans_of(&sample) <= (1.4 * share * all).max(50_000.0),
+                "{share}"
+            );
+        }
+        assert_eq!(sample.len(), STEPS.count);
+    }
+}
