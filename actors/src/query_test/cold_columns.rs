@@ -122,7 +122,6 @@ async fn a_series_reads_the_columns_that_it_names() {
         let answer = ask(&node, &text).await;
         assert_eq!(sum(&answer), f64::from(spans), "{text}");
         let reads = answer.receipt.cold.unwrap();
-        eprintln!("B3 {text} {reads:?} {whole}");
         if skipped == 0 {
             assert_eq!((reads.requests, reads.bytes), (1, whole), "{text}");
         }
