@@ -40,14 +40,14 @@ fn traces_in(second: u64) -> u64 {
 }
 
 fn span(second: u64, trace: u64, id: u64) -> Span {
-    let hash = |id| xxh3_128(format!("{second} {trace} {id}").as_bytes());
+    let hash = |id: u64| xxh3_128(format!("{second} {trace} {id}").as_bytes());
     Span {
         trace_id: hash(0).to_be_bytes().to_vec(),
         start_time_unix_nano: BEGIN.0 + second * SECOND,
         end_time_unix_nano: BEGIN.0 + second * SECOND + 1_000 * id,
         attributes: vec![
             text("noise", format!("{:x}{:x}", hash(id), hash(id + 10))),
-            int("trace", (second * 1_000 + trace).cast_signed()),
+            int("trace", second * 1_000 + trace),
         ],
         ..raw(1, id)
     }
@@ -209,7 +209,7 @@ async fn replicas_sample_their_own_spans_and_rank_many_values() {
     fill(&nodes.each_ref()).await;
     check_samples(&nodes[2], 0).await;
 
-    let frequent = |id| Span {
+    let frequent = |id: u64| Span {
         attributes: vec![text("noise", "frequent")],
         ..span(0, 1_000 + id, 1)
     };

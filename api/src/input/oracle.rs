@@ -23,7 +23,7 @@ use crate::input::error::InputError;
 use crate::input::jaeger::{JaegerSearch, V1, V3};
 use crate::input::parameters::Parameters;
 use crate::input::query::{NamesInput, SearchInput, next_cursor};
-use crate::input::series::SeriesInput;
+use crate::input::series::{Caching, SeriesInput};
 use crate::input::services::StatisticsInput;
 use crate::input::time::{format_instant, parse_time};
 use crate::input::trace_id::parse_trace_id;
@@ -150,7 +150,7 @@ fn statistics(query: &str) -> Result<StatisticsRequest, InputError> {
 fn series(query: &str) -> Result<SeriesRequest, InputError> {
     let mut parameters = Parameters::parse(Some(query))?;
     let input = SeriesInput::from_parameters(&mut parameters)?;
-    Ok(input.into_request(TenantId::default(), NOW)?)
+    Ok(input.into_request(TenantId::default(), NOW, Caching::Allowed)?)
 }
 
 fn names(query: &str, kind: NamesKind) -> Result<NamesRequest, InputError> {

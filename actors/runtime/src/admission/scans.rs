@@ -23,7 +23,7 @@ use crate::limits::{
 pub struct Scans {
     /// The memory of scans, a part of the node's credit.
     pub pool: Arc<CreditPool>,
-    cores: usize,
+    own_cores: usize,
     turns: Arc<Semaphore>,
     all_cores: usize,
     /// One for each core that is left for ingest.
@@ -50,7 +50,7 @@ impl Scans {
                 most_bytes: capacity / SCAN_CREDIT_SHARE,
                 room_until_bytes: capacity / 100 * LOW_PRIORITY_CREDIT_PERCENT,
             }),
-            cores,
+            own_cores: cores,
             turns: Arc::new(Semaphore::new(cores)),
             all_cores,
             spare_turns: Arc::new(Semaphore::new(all_cores - cores)),
@@ -93,7 +93,7 @@ impl Scans {
                 .and_then(Weak::upgrade)
                 .unwrap_or_else(|| {
                     places.retain(|_, of_tenant| of_tenant.strong_count() > 0);
-                    let new = Arc::new(Semaphore::new(self.cores));
+                    let new = Arc::new(Semaphore::new(self.own_cores));
                     places.insert(tenant.clone(), Arc::downgrade(&new));
                     new
                 })

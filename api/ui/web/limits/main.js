@@ -68,6 +68,8 @@ const MEANINGS = {
   retention: "how long traces are stored",
   stored_bytes: "size of all kept traces",
   kept_bytes_per_day: "daily budget of kept spans, in bytes as received",
+  cold_requests: "requests of one query to the cold store",
+  cold_bytes: "bytes that one query reads from the cold store",
 };
 
 async function load() {

@@ -274,7 +274,10 @@ fn every_source_has_the_columns_of_the_definition() {
         for source in [&mut page as &mut dyn SpanRows, &mut messages] {
             let (states, starts) = (
                 source.trace_states().unwrap(),
-                source.starts().unwrap().to_vec(),
+                source
+                    .starts_of(&Vec::from_iter((0..).take(source.len())))
+                    .unwrap()
+                    .to_vec(),
             );
             for (number, Row { span, .. }) in sample.rows.iter().enumerate() {
                 let state = Some(span.trace_state.as_str()).filter(|state| !state.is_empty());
