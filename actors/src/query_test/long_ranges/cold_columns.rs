@@ -12,12 +12,12 @@ use spandrel_storage::archive::limits::PAGE_FRONT_BYTES;
 use spandrel_test_spans::{int, text};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::cluster::support::TestNode;
-use super::cluster::support::cold::{manifests, move_now};
-use super::cluster::{tenant, uncached};
-use super::cold::settle;
-use super::series::{assert_spans, complete, instant, raw, send_raw, sum};
-use super::series_cold::one_node;
+use crate::query_test::cluster::support::TestNode;
+use crate::query_test::cluster::support::cold::{manifests, move_now};
+use crate::query_test::cluster::{tenant, uncached};
+use crate::query_test::cold::settle;
+use crate::query_test::series::{assert_spans, complete, instant, raw, send_raw, sum};
+use crate::query_test::series_cold::one_node;
 
 const SPANS: u32 = 2_000;
 /// The least stored bytes of a column with [`noise`] in each span.

@@ -12,12 +12,12 @@ use spandrel_runtime::Clock;
 use spandrel_test_spans::{of_service, text};
 use tokio::time::Instant;
 
-use super::cluster::support::cold::{move_now, turn_on};
-use super::cluster::support::members::{Cluster, stop_all};
-use super::cluster::support::{HOUR, Sent, TestNode, pass, span};
-use super::cluster::{id, tenant};
-use super::cold::{next_hour, send, settle};
-use super::traceql::search_for;
+use crate::query_test::cluster::support::cold::{move_now, turn_on};
+use crate::query_test::cluster::support::members::{Cluster, stop_all};
+use crate::query_test::cluster::support::{HOUR, Sent, TestNode, pass, span};
+use crate::query_test::cluster::{id, tenant};
+use crate::query_test::cold::{next_hour, send, settle};
+use crate::query_test::traceql::search_for;
 
 const TIMEOUT_MS: u64 = 100;
 /// The first step of a search takes so long that its scan has time for one page.

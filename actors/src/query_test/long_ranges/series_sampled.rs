@@ -16,13 +16,13 @@ use spandrel_runtime::BlockingMode;
 use spandrel_test_spans::{int, text};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::cluster::support::TestNode;
-use super::cluster::support::cold::move_now;
-use super::cluster::support::members::{Cluster, move_shards, set_shards, stop_all};
-use super::cluster::{tenant, uncached};
-use super::cold::settle;
-use super::series::{BEGIN, complete, instant, raw, send_raw, sum};
-use super::series_cold::one_node;
+use crate::query_test::cluster::support::TestNode;
+use crate::query_test::cluster::support::cold::move_now;
+use crate::query_test::cluster::support::members::{Cluster, move_shards, set_shards, stop_all};
+use crate::query_test::cluster::{tenant, uncached};
+use crate::query_test::cold::settle;
+use crate::query_test::series::{BEGIN, complete, instant, raw, send_raw, sum};
+use crate::query_test::series_cold::one_node;
 
 const SECOND: u64 = UnixNanos::PER_SECOND;
 /// The seconds with traces. Each has its own pages.

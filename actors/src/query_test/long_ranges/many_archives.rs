@@ -12,14 +12,14 @@ use spandrel_query::limits::QUERY_CREDIT_BYTES;
 use spandrel_storage::archive::{Head, names};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-use super::cluster::support::cold::move_now;
-use super::cluster::support::members::{Cluster, address, stop_all};
-use super::cluster::support::{HOUR, TestNode};
-use super::cluster::{id, tenant, uncached};
-use super::cold::{Watched, keep, next_hour, one_node};
-use super::series::{BEGIN, complete, instant, sum};
-use super::traceql::search_for;
 use crate::Node;
+use crate::query_test::cluster::support::cold::move_now;
+use crate::query_test::cluster::support::members::{Cluster, address, stop_all};
+use crate::query_test::cluster::support::{HOUR, TestNode};
+use crate::query_test::cluster::{id, tenant, uncached};
+use crate::query_test::cold::{Watched, keep, next_hour, one_node};
+use crate::query_test::series::{BEGIN, complete, instant, sum};
+use crate::query_test::traceql::search_for;
 
 const ORDER: &str = r#"{ span.shop.note = "order-70001" }"#;
 

@@ -7,12 +7,12 @@ use spandrel_model::series::{SeriesAnswer, SeriesRequest, Steps};
 use spandrel_model::tenancy::{Author, Consent};
 use spandrel_runtime::Clock;
 
-use super::cluster::support::cold::move_now;
-use super::cluster::support::{HOUR, TestNode, pass, span};
-use super::cluster::{tenant, uncached};
-use super::cold::{next_hour, settle};
-use super::series::{BEGIN, complete, instant, raw, send_raw, sum};
-use super::series_cold::one_node;
+use crate::query_test::cluster::support::cold::move_now;
+use crate::query_test::cluster::support::{HOUR, TestNode, pass, span};
+use crate::query_test::cluster::{tenant, uncached};
+use crate::query_test::cold::{next_hour, settle};
+use crate::query_test::series::{BEGIN, complete, instant, raw, send_raw, sum};
+use crate::query_test::series_cold::one_node;
 
 const ERRORS_AND_A_QUARTER: &str = "policies:
   - {name: errors, type: status_code, status_codes: [ERROR]}
