@@ -161,6 +161,11 @@ async fn expired_hours_and_deleted_tenants_leave_the_cached_steps() {
         tenant: "other".parse().unwrap(),
         ..panel("{} | count_over_time()", 0)
     };
+    node.node
+        .admin()
+        .create_tenant(&author, other.tenant.clone())
+        .await
+        .unwrap();
     let limit = [("retention".to_owned(), "4h".to_owned())];
     tenants
         .set_limits(&author, &tenant(), &limit, &[], Consent::Loss)

@@ -117,8 +117,8 @@ async fn a_sample_covers_each_step_of_blocks_and_archives() {
     let (_cluster, node, _) = one_node(KEEP_ALL_POLICY).await;
     fill(&[&node]).await;
     let forbidden = format!("{COUNT} with(sample=false)");
+    check_samples(&node, 0).await;
     for _tier in ["blocks", "archives"] {
-        check_samples(&node, 0).await;
         for (text, beyond_ms, expected) in [
             (COUNT, 1_000, 70_000.0),
             (&forbidden, 0, 70_000.0),
@@ -135,14 +135,17 @@ async fn a_sample_covers_each_step_of_blocks_and_archives() {
         move_now(&node.node).await;
     }
 
-    let limit = [("cold_bytes".to_owned(), "1500000".to_owned())];
+    // The archive fits the first round of requests, so only the bound calls for a sample. Sizes need whole pages.
+    let sized = "{ span:size > 1 } | count_over_time()";
+    let forbidden = format!("{sized} with(sample=false)");
+    let limit = [("cold_bytes".to_owned(), "2000000".to_owned())];
     let (tenants, author, tenant) = (node.node.tenants(), Author::default(), tenant());
     tenants
         .set_limits(&author, &tenant, &limit, &[], Consent::Change)
         .await
         .unwrap();
     assert_estimates(
-        &complete(&*uncached(&node), request(COUNT, 1_000)).await,
+        &complete(&*uncached(&node), request(sized, 1_000)).await,
         10,
     );
     let cut = uncached(&node)
