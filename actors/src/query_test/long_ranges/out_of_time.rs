@@ -1,5 +1,4 @@
-//! A search that runs out of time is continued by its cursor. Each call used to read the newest pages again, so that it
-//! never came further than the first one.
+//! A search that runs out of time is continued by its cursor. No call reads the pages of the earlier ones again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,6 +195,42 @@ async fn traces_that_last_into_skipped_pages_do_not_hold_the_cursor_back() {
     let searched = slow.search("zebra").await;
     assert_eq!((searched.ids, searched.calls), (vec![id(1), id(254)], 3));
     slow.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_live_trace_is_found_although_it_is_indexed_between_two_rounds() {
+    let (mut cluster, steps) = (Cluster::new(), Arc::new(Mutex::new(None::<u8>)));
+    let left = Arc::clone(&steps);
+    let takes = move || {
+        let left = &mut *left.lock();
+        let is_stalled = *left == Some(0);
+        *left = left.and_then(|steps| steps.checked_sub(1));
+        Duration::from_secs(30 * u64::from(is_stalled))
+    };
+    cluster.disk_times.insert(1, Arc::new(takes));
+    let node = cluster.test_node(cluster.found().await);
+    for stalled in 0..4 {
+        // Only the oldest trace matches, and the others are more than a round takes from a shard.
+        let word = format!("zebra {stalled}");
+        let now = node.clock.now().0;
+        let spans = (0..400_u32).map(|number| Span {
+            trace_id: [[stalled + 1; 4], number.to_be_bytes()].concat().repeat(2),
+            span_id: vec![1; 8],
+            start_time_unix_nano: now + u64::from(number),
+            end_time_unix_nano: now + 1_000,
+            attributes: vec![text("shop.note", if number == 0 { &word } else { "plain" })],
+            ..Span::default()
+        });
+        send(&node, &tenant(), vec![of_service("shop", spans)]).await;
+        pass(1).await;
+        let mut request = search_for(&format!(r#"{{ contains("{word}") }}"#), 1);
+        request.timeout_ms = 60_000;
+        *steps.lock() = Some(stalled);
+        let (query, nodes) = (node.node.query(), [&node]);
+        let (answer, ()) = tokio::join!(query.search(request), settle(&nodes));
+        assert_eq!(answer.unwrap().traces.len(), 1, "step {stalled}");
+    }
+    node.node.stop().await;
 }
 
 #[tokio::test(start_paused = true)]

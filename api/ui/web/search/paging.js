@@ -41,7 +41,8 @@ export async function searchToLimit(first, signal, showProgress) {
  */
 function upToCursor({ receipt, restBefore = "" }) {
   const missing = receipt.missing.filter(({ to }) => to > restBefore);
-  return { ...receipt, missing, complete: missing.length === 0 };
+  const isCovered = missing.length === 0 && receipt.missing.length > 0;
+  return { ...receipt, missing, complete: receipt.complete || isCovered };
 }
 
 /**

@@ -23,7 +23,7 @@ pub(crate) struct PageWalk {
     blocks: Vec<BlockInfo>,
     /// The number of blocks that were opened.
     opened: usize,
-    /// Those of them that have pages left.
+    /// The opened blocks that have pages left.
     open: Vec<OpenBlock>,
     predicate: Predicate,
     condition: Condition,

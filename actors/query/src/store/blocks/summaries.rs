@@ -116,14 +116,29 @@ pub(crate) fn visit_unindexed<'a>(
             if Instant::now() >= store.after_percent(SCAN_TIME_PERCENT) {
                 return store.note(Gap::Time);
             }
-            let chunk = storage.blocks.summaries(block.bucket, done, SUMMARY_CHUNK);
-            let chunk = store.unless_damaged(chunk, block).unwrap_or_default();
-            done = chunk.last().map_or(end, |(last, _)| *last);
-            for (sequence, summary) in chunk {
-                visit(sequence, &Arc::new(summary));
-            }
+            done = visit_chunk(store, block, done, visit);
         }
     }
+}
+
+/// Visits some summaries of a block after a sequence number. Returns the number after which further ones may follow.
+fn visit_chunk(
+    store: &Store,
+    block: &BlockInfo,
+    after: u64,
+    visit: &mut dyn FnMut(u64, &Arc<TraceSummary>),
+) -> u64 {
+    let chunk = store
+        .shared
+        .storage
+        .blocks
+        .summaries(block.bucket, after, SUMMARY_CHUNK);
+    let mut last = u64::MAX;
+    for (sequence, summary) in store.unless_damaged(chunk, block).unwrap_or_default() {
+        visit(sequence, &Arc::new(summary));
+        last = sequence;
+    }
+    last
 }
 
 /// The candidates from both sources. If the index of a bucket is damaged, the lookup deletes it, and the next one reads
@@ -172,6 +187,13 @@ fn recent(store: &Store, wanted: &Wanted<'_>) -> Batch {
         .blocks
         .iter()
         .filter(|block| block.max_start >= plan.from || wanted.may_overlap(block));
+    // Live traces may have been stored since the scan began, and the index of a scanned block is not asked.
+    for block in blocks.clone() {
+        let mut done = *wanted.scanned.get(&block.bucket).unwrap_or(&u64::MAX);
+        while done < block.last_sequence {
+            done = visit_chunk(store, block, done, &mut offer);
+        }
+    }
     visit_unindexed(store, blocks, &mut offer);
     let candidates = newest.into_values().filter_map(|(_, summary)| {
         let key = request.place(&summary);

@@ -370,7 +370,11 @@ impl LocalCandidates {
                     Ok(false)
                 }
                 Origin::Unverified(trace) if self.request.plan.span().is_some() => {
-                    round.live.may_match(trace, store)
+                    match round.live.may_match(trace, store) {
+                        // A search that passes no candidate could not be continued.
+                        Err(Gap::Time) if self.cursor == self.request.cursor => Ok(true),
+                        judged => judged,
+                    }
                 }
                 _ => Ok(true),
             };
