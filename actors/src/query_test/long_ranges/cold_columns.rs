@@ -126,8 +126,10 @@ async fn a_series_reads_the_columns_that_it_names() {
             assert_eq!((reads.requests, reads.bytes), (1, whole), "{text}");
         }
         let most = whole - skipped * NOISE_BYTES + PAGE_FRONT_BYTES as u64;
+        // A condition on an attribute first asks the value index for its key.
+        let lookups = u64::from(text.starts_with("{ .code"));
         assert!(
-            reads.bytes <= most && reads.requests <= 4,
+            reads.bytes <= most && reads.requests <= 4 + lookups,
             "{text}: {reads:?} of {whole}"
         );
     }

@@ -162,7 +162,7 @@ async fn heads_of_21600_parts_stay_within_the_credit() {
     assert_eq!(pool.used(), idle);
 
     // This leaves enough for a search, but not for a head beside it.
-    let left = pool.capacity() / RESERVED_CREDIT_SHARE + QUERY_CREDIT_BYTES + head_bytes;
+    let left = pool.capacity() / RESERVED_CREDIT_SHARE + QUERY_CREDIT_BYTES + head_bytes / 2;
     let taken = pool.try_take(pool.capacity() - left).unwrap();
     let receipt = search_order(&node).await;
     assert!(receipt.missing[0].reason.contains("no memory"));
