@@ -79,8 +79,10 @@ pub const NO_CREDIT_RETRY_MS: u64 = 1_000;
 
 /// Milliseconds that a query may take by default.
 pub const DEFAULT_QUERY_TIMEOUT_MS: u64 = 10_000;
+/// Milliseconds of its timeout, up to half, that the client keeps for the last step of a busy node and for the way back.
+pub const LEAST_CLIENT_MARGIN_MS: u64 = 500;
 /// Milliseconds of work beyond which series and cost read a sample, if the request has no timeout: somebody waits for a panel.
-pub const DEFAULT_SAMPLE_BEYOND_MS: u64 = 2_000;
+pub const DEFAULT_SAMPLE_BEYOND_MS: u64 = 1_500;
 /// With a timeout, that divided by this. Under load a scan gets only half of the cores.
 pub const SAMPLE_TIMEOUT_SHARE: u64 = 2;
 /// Milliseconds that a query may take at most.

@@ -9,7 +9,7 @@ use spandrel_model::ids::{NodeId, ShardId, TraceId, UnixNanos};
 use spandrel_model::search::{MissingPart, Receipt};
 use spandrel_model::shard_set::ShardSet;
 
-use crate::limits::{MAX_LISTED_COLD_BYTES, MAX_SERIES_BLOCKS};
+use crate::limits::MAX_LISTED_COLD_BYTES;
 
 /// The starts of some spans or traces.
 pub(crate) type Starts = RangeInclusive<UnixNanos>;
@@ -35,10 +35,8 @@ pub(crate) enum Gap {
     Details,
     #[error("some traces that are not in a block were not inspected: this query reads about {} MiB of the journal at most", .0 >> 20)]
     JournalBytes(u64),
-    #[error(
-        "a query counts the newest {MAX_SERIES_BLOCKS} hours on a node's disk: ask for a shorter range"
-    )]
-    Blocks,
+    #[error("old hours expired, moved or were rewritten during the query: repeat it")]
+    Rewritten,
     /// Nodes of 0.2 send the same text, by which the coordinator knows this gap.
     #[error(
         "this node got its replicas recently, and dropped traces are not copied: \

@@ -125,18 +125,22 @@ pub const SERIES_ROW_BYTES: usize = 256;
 /// Nanoseconds of estimated work after which a step of a series ends. Changing the thread takes a fiftieth of that.
 pub const STEP_NANOS: f64 = 4e6;
 /// Nanoseconds that a core takes for each span of a page, to select spans and add them to a series. This and the following
-/// figures are from a slow machine. They decide on samples, and are fixed so that the same query reads the same pages.
-pub const SPAN_NANOS: f64 = 60.0;
+/// figures are rough ones for a slow machine. They decide on samples, and are fixed so that the same query reads the same pages.
+pub const SPAN_NANOS: f64 = 150.0;
+/// The part of that which remains if the sums of the page serve.
+pub const SUMS_EFFORT_SHARE: f64 = 0.25;
 /// Further nanoseconds for each span if all columns are read, as for cost.
-pub const ALL_COLUMNS_NANOS: f64 = 900.0;
+pub const ALL_COLUMNS_NANOS: f64 = 2_400.0;
 /// Further nanoseconds for each selected span of `compare`.
-pub const COMPARED_SPAN_NANOS: f64 = 4_000.0;
+pub const COMPARED_SPAN_NANOS: f64 = 7_000.0;
 /// Further nanoseconds for each span of a trace that is evaluated whole.
 pub const EVALUATED_SPAN_NANOS: f64 = 1_000.0;
 /// Further nanoseconds for each span that is fetched from an archive.
 pub const ARCHIVED_SPAN_NANOS: f64 = 100.0;
 /// Nanoseconds for each span to tell only whether this node counts it.
 pub const OWN_SPAN_NANOS: f64 = 15.0;
+/// Spans for which it tells that however short the time is: a thousand pages. Fewer would divide among primaries by chance.
+pub const MIN_SORTED_SPANS: f64 = 5e6;
 /// Selected spans that a sample should have while there is time: their number is then known to about 3 percent.
 pub const MIN_SAMPLED_MATCHES: f64 = 1_000.0;
 /// Pages that a sample takes at least of those that cross the same ends of steps, because each divides differently.
@@ -149,8 +153,8 @@ pub const SAMPLE_HEADROOM: f64 = 0.7;
 pub const MAX_LISTED_PARTS: usize = 65_536;
 /// Traces with several fragments in one block that a scan lists, in 4 MB. With more it looks up each trace.
 pub const MAX_SCATTERED_TRACES: usize = 200_000;
-/// Reweighed and divided traces beyond which a series uses no cache: finding their hours takes a third of a second.
-pub const MAX_VERSIONED_TRACES: usize = 10_000;
+/// Reweighed and divided traces beyond which a series uses no cache and no sums: finding their pages takes a third of a second.
+pub const MAX_LOCATED_TRACES: usize = 10_000;
 /// Spans of pages after which a step of a survey ends, and by which a series estimates its work: four full pages.
 pub const STEP_PAGE_SPANS: u64 = 20_000;
 /// Most pages of such a step: a small one takes as long as 200 spans.
@@ -176,6 +180,11 @@ pub const SURVEY_CREDIT_BYTES: usize = 3 << 20;
 pub const MAX_SURVEY_FRAME_BYTES: u64 = 256 << 20;
 /// Spans of pages in which it looks for them: about a second. Of older traces it verifies a sample.
 pub const MAX_SURVEY_SCANNED_SPANS: u64 = 20_000_000;
+/// Matching traces that a sample of the index should have: some in each cell of a heat map.
+pub const MIN_SURVEYED_MATCHES: f64 = 10_000.0;
+/// The greatest factor by which it thins a part of the index. Finding the rare traces then takes most of the time, so a
+/// smaller sample skips whole parts.
+pub const MAX_INDEX_THINNING: u32 = 32;
 /// Traces with such a span that it remembers: 9 MiB.
 pub const MAX_SURVEY_MATCHES: usize = 900_000;
 /// Failed candidates whose spans a survey may verify, and as many others: 2 MB, and some seconds.
@@ -212,8 +221,8 @@ pub const COUNTED_TOGETHER: usize = 2_048;
 pub const SCAN_TIME_PERCENT: u32 = 75;
 /// Counts of all cells in one survey, if hours move meanwhile. A move takes seconds for each block.
 pub const COUNT_ATTEMPTS: u32 = 3;
-/// Most blocks that a query for series reads on one node: it keeps their files open, and a node opens 256 otherwise.
-pub const MAX_SERIES_BLOCKS: usize = 256;
+/// Blocks whose files a query for series keeps open: eight days. It opens older ones for each read, since a node opens 256.
+pub const HELD_SERIES_BLOCKS: usize = 192;
 /// Requests that one query runs at once: as many as a node does.
 pub const COLD_REQUESTS_AT_ONCE: usize = spandrel_runtime::limits::STORE_QUERY_REQUESTS;
 /// Failed requests after which a query sends no more. Each may take seconds, and the store is probably absent.

@@ -156,7 +156,7 @@ pub const SMALL_REQUESTS_PER_REQUEST: u32 = 8;
 pub const SMALL_QUERY_REQUESTS: usize = STORE_QUERY_REQUESTS * SMALL_REQUESTS_PER_REQUEST as usize;
 /// Most bytes of a small request: an eighth of a request of a scan.
 pub const SMALL_REQUEST_BYTES: u64 = 128 << 10;
-/// Objects that queries could not read, and that wait for a check: one query makes at most so many requests.
+/// Objects that queries could not read, and that wait for a check. Further ones are noted by a later query.
 pub const MAX_SUSPECT_OBJECTS: usize = 2_000;
 /// Bytes of a node's cache of what it has read from the cold store: the pages of some dozen traces that people look at.
 pub const COLD_CACHE_BYTES: usize = 16 << 20;

@@ -52,7 +52,7 @@ pub(super) async fn one_node(policy: &str) -> (Cluster, TestNode, Arc<MemoryStor
     (cluster, node, store)
 }
 
-async fn three_nodes() -> (Cluster, [TestNode; 3]) {
+pub(super) async fn three_nodes() -> (Cluster, [TestNode; 3]) {
     let cluster = Cluster::new();
     let nodes = cluster.three().await;
     move_shards(&nodes[0], 1, &[1, 2, 3]).await;

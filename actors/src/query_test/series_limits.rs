@@ -3,7 +3,7 @@
 use prost::Message;
 use spandrel_model::ids::{Bucket, Lsn, UnixNanos};
 use spandrel_model::otlp::RawContext;
-use spandrel_query::limits::MAX_SERIES_BLOCKS;
+
 use spandrel_storage::block::BlockWrite;
 use spandrel_storage::page::{FragmentHead, PageBuilder, PageSpan};
 
@@ -43,23 +43,15 @@ fn commit_span(node: &TestNode, start: UnixNanos) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_newest_blocks_count_and_the_receipt_names_the_older_ones() {
+async fn more_blocks_count_than_a_node_keeps_open() {
     let cluster = Cluster::new();
     let node = cluster.test_node(cluster.found().await);
-    for hour in 0..MAX_SERIES_BLOCKS as u64 + 2 {
+    for hour in 0..300 {
         commit_span(&node, BEGIN.plus(hour * HOUR));
     }
     let query = node.node.query();
-    let answer = query
-        .series(instant("{} | count_over_time()"))
-        .await
-        .unwrap();
-    let [older] = &answer.receipt.missing[..] else {
-        panic!("{answer:?}");
-    };
-    assert_eq!(sum(&answer), 256.0);
-    assert_eq!((older.from, older.to), (BEGIN, BEGIN.plus(HOUR + 1)));
-    assert!(older.reason.contains("newest 256 hours"), "{older:?}");
+    let count = instant("{} | count_over_time() by (resource.service.name)");
+    assert_eq!(sum(&complete(&*query, count).await), 300.0);
 
     node.node.stop().await;
 }

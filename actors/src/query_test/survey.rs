@@ -332,6 +332,51 @@ async fn many_traces_are_counted_without_their_spans_and_found_in_both_orders() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sample_stands_for_a_large_index_but_not_for_rare_matches() {
+    const TRACES: u32 = 5 * MANY;
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), &TestClock::new(), KEEP_ALL_POLICY).await;
+    send_many(&node, TRACES).await;
+    pass(12).await;
+    node.flush().await;
+    // The first part that is read shows how common the matches are.
+    node.clock.jump(HOUR);
+    send_raw(
+        &node,
+        [Span {
+            trace_id: vec![255; 16],
+            ..raw(1, 1)
+        }],
+    )
+    .await;
+    pass(12).await;
+    node.flush().await;
+    let ask = async |text, examined| {
+        survey(
+            &*node.node.query_local(),
+            &SurveyRequest {
+                examined,
+                ..SurveyRequest::of(&search_for(text, 1))
+            },
+        )
+        .await
+    };
+    let (exact, sampled) = (ask("{}", None).await, ask("{}", Some(1_000)).await);
+    assert_eq!(
+        (total(&exact), exact.read_share()),
+        ((TRACES + 1).into(), None)
+    );
+    assert!(sampled.is_approximate && sampled.read_share().unwrap() < 0.6);
+    assert!((total(&sampled) / f64::from(TRACES) - 1.0).abs() < 0.03);
+    assert_eq!(sampled, ask("{}", Some(1_000)).await);
+    let shortest = |survey: &Survey| survey.grid.cells().map(|cell| cell.row).min();
+    assert_eq!(shortest(&sampled), shortest(&exact));
+    let rare = ask("{span.number < 30}", Some(1_000)).await;
+    assert_eq!((total(&rare), rare.is_approximate), (30.0, false));
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_scan_for_the_slowest_passes_its_bound_of_candidates_and_names_unread_pages() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), &TestClock::new(), KEEP_ALL_POLICY).await;

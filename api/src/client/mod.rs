@@ -28,7 +28,9 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 
-use crate::limits::{CONNECTION_WINDOW_BYTES, MAX_QUERY_TIMEOUT_MS, STREAM_WINDOW_BYTES};
+use crate::limits::{
+    CONNECTION_WINDOW_BYTES, LEAST_CLIENT_MARGIN_MS, MAX_QUERY_TIMEOUT_MS, STREAM_WINDOW_BYTES,
+};
 
 use error::innermost;
 use transport::Transport;
@@ -173,7 +175,9 @@ impl Client {
 
     /// The time limit that a node gets: shorter than the client's own, so that a partial result still arrives.
     fn query_timeout_ms(&self) -> u64 {
-        (self.timeout_ms().saturating_mul(9) / 10).clamp(1, MAX_QUERY_TIMEOUT_MS)
+        let own = self.timeout_ms();
+        let margin = (own / 10).max((own / 2).min(LEAST_CLIENT_MARGIN_MS));
+        (own - margin).clamp(1, MAX_QUERY_TIMEOUT_MS)
     }
 
     fn request<T>(&self, message: T) -> tonic::Request<T> {

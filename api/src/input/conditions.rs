@@ -210,6 +210,8 @@ pub(crate) struct Conditions {
     pub(crate) has_query: bool,
     /// Whether `text` is a whole query, and not conditions or words.
     pub(crate) text_is_query: bool,
+    /// Whether a query ends in `with(sample=false)`.
+    pub(crate) forbids_sample: bool,
 }
 
 impl Declared for Conditions {
@@ -240,6 +242,10 @@ impl Declared for Conditions {
             list: Vec::new(),
             has_query: query.is_some() || text.is_some(),
             text_is_query: text.as_deref().is_some_and(is_query),
+            forbids_sample: query
+                .iter()
+                .chain(&text)
+                .any(|one| traceql::forbids_sample(one)),
         };
         if let Some(query) = query.filter(|query| !query.trim().is_empty()) {
             let parsed = traceql::parse(&query);

@@ -170,6 +170,7 @@ impl JaegerSearch {
             list,
             has_query: false,
             text_is_query: false,
+            forbids_sample: false,
         };
         let (from, to) = range(parameters, version, now)?;
         Ok(Self {

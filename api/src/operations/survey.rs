@@ -74,8 +74,15 @@ impl Operation for Distribution {
     async fn run(self, node: &Backend, tenant: TenantId) -> Result<Self::Found, ApiError> {
         let columns = self.columns.unwrap_or(DEFAULT_COLUMNS);
         in_range("columns", columns.into(), MAX_SURVEY_COLUMNS.into())?;
+        let may_sample = !self.input.conditions.forbids_sample;
         let (budget, request) = checked(node, tenant, self.input).await?;
-        Ok(survey::distribution(&self.sharing.surveyor(node, &request), columns, budget).await?)
+        Ok(survey::distribution(
+            &self.sharing.surveyor(node, &request),
+            columns,
+            may_sample,
+            budget,
+        )
+        .await?)
     }
 }
 

@@ -12,7 +12,7 @@ use spandrel_model::ids::{TenantId, TraceId, UnixNanos};
 use spandrel_model::ports::Query;
 use spandrel_model::query::{Statement, Value};
 use spandrel_model::search::{MissingPart, TraceState};
-use spandrel_model::series::{SeriesRequest, Steps};
+use spandrel_model::series::{ScanOptions, SeriesRequest, Steps};
 use spandrel_model::traceql;
 
 use super::{
@@ -73,10 +73,18 @@ async fn count(
     let request = SeriesRequest {
         tenant: tenant.clone(),
         query: metrics,
-        steps: Steps::instant(UnixNanos(0), UnixNanos(u64::MAX / 2)),
+        // The last step has all spans. A single one would not be cached.
+        steps: Steps {
+            first: UnixNanos(0),
+            step: u64::MAX / 2,
+            count: 2,
+        },
         exemplars: 0,
         timeout_ms: SEARCH_TIMEOUT_MS,
-        options: Default::default(),
+        options: ScanOptions {
+            uses_cache: true,
+            ..ScanOptions::default()
+        },
     };
     let answer = match query.series(request).await {
         Ok(answer) => answer,

@@ -34,7 +34,7 @@ pub(crate) struct BlockFile {
 pub(crate) struct View {
     pub(super) transaction: ReadTransaction,
     // Dropped last: otherwise the file could be opened a second time while it is still being read.
-    _database: Arc<Opened>,
+    pub(super) database: Arc<Opened>,
 }
 
 impl View {
@@ -113,7 +113,7 @@ impl BlockFile {
         let database = database?;
         Ok(View {
             transaction: database.begin_read()?,
-            _database: database,
+            database,
         })
     }
 

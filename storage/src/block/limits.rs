@@ -47,3 +47,9 @@ pub const MAX_SUMMARIES: usize = 100_000;
 /// Slices of a tenant's traces in one shard: with 64 shards, a difference among a million traces is narrowed down to
 /// a thousand.
 pub const INVENTORY_SLICES: u8 = 16;
+/// Fewest spans of a page that gets sums. A smaller one is quick to read, and is merged when its block is sealed.
+pub(crate) const MIN_SUMMED_SPANS: u32 = 256;
+/// The sums of a page take at most its bytes divided by this. With locators and indexes, that is under 5 % of the disk.
+pub(crate) const SUMS_PAGE_SHARE: usize = 16;
+/// Bytes of sums in one row: with its key and checksum, it fits redb's page of 4 KiB.
+pub(crate) const SUMS_ROW_BYTES: usize = 4_060;

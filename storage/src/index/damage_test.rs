@@ -481,7 +481,7 @@ fn the_index_of_an_earlier_release_is_built_again_without_an_alarm() {
     let mut note =
         |one: &IndexedTrace<'_>| found.push((one.hit.trace_id.0[0], one.trace.error_count));
     merged
-        .visit(&TenantId::default(), &plan, &mut note)
+        .visit(&TenantId::default(), &plan, 1, &mut note)
         .unwrap();
     found.sort_unstable();
     assert_eq!(found, expected);

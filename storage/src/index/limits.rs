@@ -33,6 +33,8 @@ pub const MAX_INDEX_NAMES: usize = 10_000;
 pub(super) const MAX_SNAPSHOT_RETRIES: usize = 8;
 /// Documents of a segment that a survey reads in one step: some milliseconds, and 16 bytes each.
 pub(super) const SURVEYED_DOCUMENTS: u32 = 65_536;
+/// Documents of each stratum of such a step that are in every sample.
+pub(super) const UNTHINNED_DOCUMENTS: u32 = 32;
 /// Root operations that such a step tells apart: up to 2 KiB each. Only names with ids in them are more.
 pub(super) const MAX_SURVEYED_ROOTS: usize = 2_048;
 /// Documents of a root operation from which on it is told apart in any case, so that such names do not displace it.

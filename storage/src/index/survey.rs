@@ -10,12 +10,15 @@ use spandrel_model::ids::{Bucket, TenantId};
 use spandrel_model::policy::fraction;
 use spandrel_model::search::TraceState;
 use spandrel_model::search_plan::SearchPlan;
+use spandrel_model::splitmix::mix;
 use spandrel_model::survey::SurveyedTrace;
 use tantivy::DocSet;
 use tantivy::schema::IndexRecordOption;
 
 use super::error::{Fault, IndexError};
-use super::limits::{FREQUENT_ROOT_DOCUMENTS, MAX_SURVEYED_ROOTS, SURVEYED_DOCUMENTS};
+use super::limits::{
+    FREQUENT_ROOT_DOCUMENTS, MAX_SURVEYED_ROOTS, SURVEYED_DOCUMENTS, UNTHINNED_DOCUMENTS,
+};
 use super::manifest::SegmentEntry;
 use super::query::Plan;
 use super::search::{IndexHit, hit};
@@ -49,6 +52,8 @@ pub struct IndexedTrace<'a> {
     pub has_terms: bool,
     /// Its facts.
     pub trace: SurveyedTrace<&'a str>,
+    /// The number of traces that it stands for.
+    pub weight: u32,
 }
 
 impl IndexStore {
@@ -111,8 +116,47 @@ impl<T> TermColumn<T> {
     }
 }
 
+/// Draws a repeatable sample of documents. Each doubling of the duration has a stratum of failed traces and one of others.
+struct Thinning {
+    factor: u32,
+    /// The documents of each stratum so far.
+    met: [[u32; 2]; u64::BITS as usize + 1],
+}
+
+impl Thinning {
+    fn new(factor: u32) -> Self {
+        Self {
+            factor,
+            met: [[0; 2]; _],
+        }
+    }
+
+    /// The documents that the next one stands for, given its duration and whether it has failed.
+    fn weight(&mut self, document: u32, facts: impl FnOnce() -> (u64, bool)) -> u32 {
+        if self.factor <= 1 {
+            return 1;
+        }
+        let (duration, has_failed) = facts();
+        let met = &mut self.met[duration.leading_zeros() as usize][usize::from(has_failed)];
+        *met += 1;
+        if *met <= UNTHINNED_DOCUMENTS {
+            return 1;
+        }
+        // A hash, because traffic can be periodic.
+        let lot = (mix(document.into()) >> u32::BITS) * u64::from(self.factor);
+        self.factor * u32::from(lot >> u32::BITS == 0)
+    }
+}
+
 impl SegmentPart {
-    /// Visits the traces of a tenant that may match, newest first.
+    /// The number of its documents.
+    #[must_use]
+    pub fn documents(&self) -> u32 {
+        self.documents.end - self.documents.start
+    }
+
+    /// Visits the traces of a tenant that may match, newest first. Of those with a common duration and outcome it visits
+    /// only one in `thinning`, so that a sample still has the outliers.
     ///
     /// # Errors
     /// When the segment cannot be read.
@@ -120,23 +164,30 @@ impl SegmentPart {
         &self,
         tenant: &TenantId,
         plan: &SearchPlan,
+        thinning: u32,
         visit: &mut dyn FnMut(&IndexedTrace<'_>),
     ) -> Result<(), IndexError> {
         let plan = Plan::new(tenant, plan, &self.entry.keys);
-        self.read(&TenantTerms::of(tenant), &plan, visit)
-            .map_err(|fault| match fault {
-                Fault::Other(error) => error,
-                Fault::Damaged(reason) => IndexError::Corrupt {
-                    bucket: self.bucket,
-                    reason,
-                },
-            })
+        self.read(
+            &TenantTerms::of(tenant),
+            &plan,
+            Thinning::new(thinning),
+            visit,
+        )
+        .map_err(|fault| match fault {
+            Fault::Other(error) => error,
+            Fault::Damaged(reason) => IndexError::Corrupt {
+                bucket: self.bucket,
+                reason,
+            },
+        })
     }
 
     fn read(
         &self,
         terms: &TenantTerms,
         plan: &Plan,
+        mut thinning: Thinning,
         visit: &mut dyn FnMut(&IndexedTrace<'_>),
     ) -> Result<(), Fault> {
         let [decisions, roots, sizes] = terms.fact_prefixes();
@@ -153,12 +204,15 @@ impl SegmentPart {
             if self.entry.stale.binary_search(&candidate.document).is_ok() {
                 continue;
             }
-            let (hit, row) = (
-                hit(&self.segment, candidate, plan),
-                (candidate.document - self.documents.start) as usize,
-            );
-            let (decision, size) = (decisions.get(row), sizes.get(row).copied());
-            let (span_count, error_count) = size.unwrap_or_default();
+            let row = (candidate.document - self.documents.start) as usize;
+            let (span_count, error_count) = sizes.get(row).copied().unwrap_or_default();
+            let weight = thinning.weight(candidate.document, || {
+                (self.segment.duration(candidate.document), error_count > 0)
+            });
+            if weight == 0 {
+                continue;
+            }
+            let (hit, decision) = (hit(&self.segment, candidate, plan), decisions.get(row));
             let (policy, probability) = decision.map_or(("", 1.0), |(policy, probability)| {
                 (policy.as_str(), *probability)
             });
@@ -179,6 +233,7 @@ impl SegmentPart {
                 hit,
                 has_terms: candidate.holds_conditions,
                 trace,
+                weight,
             });
         }
         Ok(())

@@ -20,6 +20,7 @@ mod marks;
 mod read;
 mod search;
 mod shapes;
+mod sums;
 mod values;
 mod version;
 mod write;
@@ -38,11 +39,13 @@ pub use read::reader::{AttributeColumnView, PageBytes, PagePart, PageReader, Unp
 pub use read::rebuild::RebuiltSpan;
 pub use search::contexts::Contexts;
 pub use search::rows::PageRows;
+pub use sums::{PageSums, SumRows};
 pub use version::PageVersion;
 pub use write::builder::{EncodedPage, FragmentHead, PageBuilder, PageSpan, PlacedFragment};
 pub use write::cardinality::{Cardinality, KeyValues};
 
 pub(crate) use digest::{Bounds, Digest, KeyList, KnownDigest};
 pub(crate) use search::compare::stored_value;
+pub(crate) use sums::encode_sums;
 pub(crate) use write::dissect::split_attribute;
 pub(crate) use write::sketch::Sketch;

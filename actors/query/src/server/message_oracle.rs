@@ -168,6 +168,7 @@ fn check_survey(answer: wire::SurveyAnswer) {
         filter: SearchFilter::default(),
         dropped: DroppedTraces::LeftOut,
         columns: 3,
+        examined: None,
         sample: None,
         timeout_ms: 0,
     };

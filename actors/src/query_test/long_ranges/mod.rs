@@ -5,3 +5,4 @@ mod many_archives;
 mod out_of_time;
 mod series_cached;
 mod series_sampled;
+mod series_summed;

@@ -14,7 +14,7 @@ use crate::query_test::cold::{next_hour, settle};
 use crate::query_test::series::{BEGIN, complete, instant, raw, send_raw, sum};
 use crate::query_test::series_cold::one_node;
 
-const ERRORS_AND_A_QUARTER: &str = "policies:
+pub(super) const ERRORS_AND_A_QUARTER: &str = "policies:
   - {name: errors, type: status_code, status_codes: [ERROR]}
   - {name: some, type: probabilistic, sampling_percentage: 25}";
 

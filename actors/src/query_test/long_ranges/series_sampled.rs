@@ -1,12 +1,13 @@
 //! Series over more spans than the time or the bound allows, and over more values than an answer may have.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use opentelemetry_proto::tonic::trace::v1::Span;
 use spandrel_actors::Node;
 use spandrel_actors::membership::NodeStart;
-use spandrel_model::ids::{NodeId, Term, UnixNanos};
+use spandrel_model::ids::UnixNanos;
 use spandrel_model::limits::MAX_SERIES;
 use spandrel_model::policy::KEEP_ALL_POLICY;
 use spandrel_model::query::Value;
@@ -18,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::query_test::cluster::support::TestNode;
 use crate::query_test::cluster::support::cold::move_now;
-use crate::query_test::cluster::support::members::{Cluster, move_shards, set_shards, stop_all};
+use crate::query_test::cluster::support::members::{Cluster, move_shards, stop_all};
 use crate::query_test::cluster::{tenant, uncached};
 use crate::query_test::cold::settle;
 use crate::query_test::series::{BEGIN, complete, instant, raw, send_raw, sum};
@@ -80,9 +81,9 @@ fn request(text: &str, beyond_ms: u64) -> SeriesRequest {
 }
 
 #[allow(clippy::cast_precision_loss)] // small numbers
-fn assert_estimates(answer: &SeriesAnswer, spans_of_trace: u64) {
+fn assert_estimates(answer: &SeriesAnswer, spans_of_trace: u64, most_share: f64) {
     assert!(
-        answer.is_estimate && answer.read_share.unwrap() < 0.8,
+        answer.is_estimate && answer.read_share.unwrap() < most_share,
         "{answer:?}"
     );
     assert_eq!(answer.series[0].samples.len(), STEPS.count);
@@ -95,18 +96,16 @@ fn assert_estimates(answer: &SeriesAnswer, spans_of_trace: u64) {
     }
 }
 
-async fn check_samples(node: &TestNode, beyond_ms: u64) {
+async fn check_samples(node: &TestNode, most_share: f64) {
     for (text, spans_of_trace) in [
         (COUNT, 10),
         ("{ duration > 3us } | count_over_time()", 7),
         ("{} > {} | count_over_time()", 9),
     ] {
-        let answer = complete(&*uncached(node), request(text, beyond_ms)).await;
-        assert_estimates(&answer, spans_of_trace);
+        let answer = complete(&*uncached(node), request(text, 0)).await;
+        assert_estimates(&answer, spans_of_trace, most_share);
         assert_eq!(
-            complete(&*uncached(node), request(text, beyond_ms))
-                .await
-                .series,
+            complete(&*uncached(node), request(text, 0)).await.series,
             answer.series
         );
     }
@@ -117,8 +116,8 @@ async fn a_sample_covers_each_step_of_blocks_and_archives() {
     let (_cluster, node, _) = one_node(KEEP_ALL_POLICY).await;
     fill(&[&node]).await;
     let forbidden = format!("{COUNT} with(sample=false)");
-    check_samples(&node, 0).await;
     for _tier in ["blocks", "archives"] {
+        check_samples(&node, 0.8).await;
         for (text, beyond_ms, expected) in [
             (COUNT, 1_000, 70_000.0),
             (&forbidden, 0, 70_000.0),
@@ -135,7 +134,7 @@ async fn a_sample_covers_each_step_of_blocks_and_archives() {
         move_now(&node.node).await;
     }
 
-    // The archive fits the first round of requests, so only the bound calls for a sample. Sizes need whole pages.
+    // Here only the bound calls for a sample. Sizes need whole pages.
     let sized = "{ span:size > 1 } | count_over_time()";
     let forbidden = format!("{sized} with(sample=false)");
     let limit = [("cold_bytes".to_owned(), "2000000".to_owned())];
@@ -147,6 +146,7 @@ async fn a_sample_covers_each_step_of_blocks_and_archives() {
     assert_estimates(
         &complete(&*uncached(&node), request(sized, 1_000)).await,
         10,
+        0.8,
     );
     let cut = uncached(&node)
         .series(request(&forbidden, 1_000))
@@ -188,7 +188,7 @@ async fn a_scan_that_is_slower_than_planned_thins_the_rest() {
             .receipt
             .is_complete()
     );
-    assert_estimates(&complete(&*uncached(&node), hurried(true)).await, 9);
+    assert_estimates(&complete(&*uncached(&node), hurried(true)).await, 9, 0.8);
     *takes.lock() = Duration::ZERO;
     node.node.stop().await;
 }
@@ -198,19 +198,20 @@ async fn replicas_sample_their_own_spans_and_rank_many_values() {
     let cluster = Cluster::new();
     let nodes = cluster.three().await;
     move_shards(&nodes[0], 1, &[1, 2, 3]).await;
-    // The first node leads three shards, and the second one the fourth.
-    let first = std::cell::Cell::new(true);
-    set_shards(&nodes[0], |record| {
-        let mut record = record.clone();
-        if first.replace(false) {
-            (record.primary, record.term) = (NodeId(2), Term(record.term.0 + 1));
-        }
-        record
-    })
-    .await;
+
     let nodes = nodes.map(|node| cluster.test_node(node));
     fill(&nodes.each_ref()).await;
-    check_samples(&nodes[2], 0).await;
+    let primaries = BTreeSet::from_iter(
+        nodes[0]
+            .node
+            .cluster()
+            .shard_map
+            .iter()
+            .map(|it| it.primary),
+    );
+    assert_eq!(primaries.len(), 3);
+    // Each reads 20,000 spans before it plans, so only the one with two of the four shards skips some.
+    check_samples(&nodes[2], 6.0 / 7.0).await;
 
     let frequent = |id: u64| Span {
         attributes: vec![text("noise", "frequent")],

@@ -218,6 +218,7 @@ impl Chooser<'_> {
             },
             dropped,
             columns: 1,
+            examined: None,
             sample: Some(Selector::Failed),
             timeout_ms: self.budget.half().left_ms(),
         };

@@ -15,12 +15,15 @@ use crate::input::time::{Instant, nanos_to_ms};
 pub(crate) async fn distribution(
     surveyor: &Surveyor<'_>,
     columns: u32,
+    may_sample: bool,
     budget: Budget,
 ) -> Result<DistributionResponse, PortError> {
+    let usual = SurveyRequest::of(surveyor.request);
     let request = SurveyRequest {
         columns,
+        examined: usual.examined.filter(|_| may_sample),
         sample: surveyor.shared.map(|_| Selector::Failed),
-        ..SurveyRequest::of(surveyor.request)
+        ..usual
     };
     let answer = surveyor.survey(request, budget).await?;
     let response = response(&answer);
@@ -54,6 +57,7 @@ fn response(SurveyAnswer { survey, receipt }: &SurveyAnswer) -> DistributionResp
         failed: rounded(cells.iter().map(|cell| cell.failed).sum()),
         slow_ms: nanos_to_ms(survey.durations.slow_nanos()),
         is_estimate: survey.is_weighted || survey.is_approximate,
+        read_share: survey.read_share(),
         receipt: receipt.clone().into(),
     }
 }

@@ -101,6 +101,7 @@ fn conditions(text: &str, pieces: &[Piece<'_>]) -> Result<Vec<Condition>, InputE
         let has_query = true;
         Conditions {
             text_is_query: false,
+            forbids_sample: false,
             list,
             has_query,
         }

@@ -6,6 +6,7 @@ fn query(text: &str) -> Statement {
     let (list, has_query) = (read_text(text).unwrap(), true);
     Conditions {
         text_is_query: false,
+        forbids_sample: false,
         list,
         has_query,
     }

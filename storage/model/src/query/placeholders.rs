@@ -19,6 +19,12 @@ impl Predicate {
         Self::lacks(UNTIMED_KEY)
     }
 
+    /// The condition that a span has a time and is no placeholder.
+    #[must_use]
+    pub fn usual() -> Self {
+        Self::All(vec![Self::timed(), Self::no_placeholder()])
+    }
+
     fn lacks(key: &str) -> Self {
         let key = Field::Attribute(Scope::Span, key.to_owned());
         Self::Not(Box::new(Test::Field(key, Check::Present).into()))

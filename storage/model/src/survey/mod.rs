@@ -20,7 +20,7 @@ pub use self::outcomes::{Outcome, Outcomes};
 pub use self::sample::{RootSample, SampledTrace, Stratum, TraceSample};
 pub use self::selector::{Bounds, Selector};
 use crate::ids::{TenantId, TraceId, UnixNanos};
-use crate::limits::MAX_SEARCH_LIMIT;
+use crate::limits::{EXAMINED_TRACES_PER_MS, MAX_SEARCH_LIMIT};
 use crate::policy::fraction;
 use crate::search::{FoundTrace, Receipt, SearchFilter, SearchOrder, SearchRequest, TraceState};
 use crate::summary::TraceSummary;
@@ -38,6 +38,8 @@ pub struct SurveyRequest {
     pub columns: u32,
     /// If set, a sample is drawn of the traces that it selects and of the others.
     pub sample: Option<Selector>,
+    /// If the index of a node has more traces than these in the range, some may stand for the others.
+    pub examined: Option<u64>,
     /// Milliseconds after which the survey returns what it has counted, with `complete: false`.
     pub timeout_ms: u64,
 }
@@ -67,6 +69,7 @@ impl SurveyRequest {
             },
             columns: 1,
             sample: None,
+            examined: Some(search.timeout_ms.saturating_mul(EXAMINED_TRACES_PER_MS)),
             timeout_ms: search.timeout_ms,
         }
     }
@@ -179,6 +182,8 @@ pub struct Survey {
     pub is_weighted: bool,
     /// The number of stored traces is an estimate too, because only some of them were examined.
     pub is_approximate: bool,
+    /// The stored traces for which others stand.
+    pub unexamined: f64,
     selector: Option<Selector>,
     dropped: DroppedTraces,
 }
@@ -194,6 +199,7 @@ impl Survey {
             sample: TraceSample::default(),
             is_weighted: false,
             is_approximate: false,
+            unexamined: 0.0,
             selector: request.sample,
             dropped: request.dropped,
         }
@@ -209,6 +215,8 @@ impl Survey {
             probability => stored / probability,
         };
         self.is_weighted |= sent != stored;
+        self.is_approximate |= stored > 1.0;
+        self.unexamined += stored - 1.0;
         self.grid.add(trace, sent);
         self.durations.add(DurationBucket {
             least: trace.duration,
@@ -220,6 +228,13 @@ impl Survey {
             self.sample
                 .add(trace, selector.selects(trace), (stored, sent));
         }
+    }
+
+    /// The share of the matching stored traces that was examined, unless all were.
+    #[must_use]
+    pub fn read_share(&self) -> Option<f64> {
+        let stored: f64 = self.outcomes.iter().map(|outcome| outcome.traces).sum();
+        (self.unexamined > 0.0).then(|| 1.0 - self.unexamined / stored)
     }
 
     /// Adds the survey of other traces for the same request.
@@ -240,5 +255,6 @@ impl Survey {
             .for_each(|root| self.sample.merge(root));
         self.is_weighted |= other.is_weighted;
         self.is_approximate |= other.is_approximate;
+        self.unexamined += other.unexamined;
     }
 }

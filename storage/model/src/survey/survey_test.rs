@@ -13,6 +13,7 @@ fn survey(traces: impl IntoIterator<Item = SurveyedTrace<String>>) -> Survey {
         },
         dropped: DroppedTraces::LeftOut,
         columns: 3,
+        examined: None,
         sample: Some(Selector::Failed),
         timeout_ms: 0,
     });

@@ -39,6 +39,13 @@ pub fn parse(text: &str) -> Result<Statement, QueryError> {
     Parser::new(text, Origin::User)?.statement()
 }
 
+/// Whether a query has the hint `with(sample=false)`, which the tree of a search does not keep.
+#[must_use]
+pub fn forbids_sample(text: &str) -> bool {
+    Parser::new(text, Origin::User)
+        .is_ok_and(|mut parser| matches!(parser.allows_sample(), Ok(false)))
+}
+
 /// Parses a query that another node printed. Its limits leave room for what that node added to the user's query.
 ///
 /// # Errors

@@ -44,6 +44,11 @@ impl Parser<'_> {
         }
     }
 
+    pub(super) fn allows_sample(&mut self) -> Parsed<bool> {
+        self.pipeline()?;
+        self.hints().map(|[.., sample]| sample)
+    }
+
     /// Refuses a query that begins with a condition.
     fn refuse_missing_braces(&self) -> Parsed<()> {
         let first = self.peek();

@@ -11,6 +11,7 @@ use spandrel_model::traceql;
 
 use super::*;
 use crate::block::block_test::{DIR, open, scan, tenant, write};
+use crate::block::schema::SUMS;
 use crate::block::{BlockSnapshot, BlockStore};
 use crate::disk::{Backend, Disk, SimulatedDisk};
 use crate::page::{PageBuilder, PageSpan};
@@ -165,4 +166,47 @@ fn the_golden_rows_are_written_and_each_changed_byte_is_detected() {
             assert!(open_row(kind, (0, 1), &changed).is_none());
         }
     }
+}
+
+/// For each page of a tenant, the spans in its sums.
+fn summed(store: &BlockStore, name: &str) -> Vec<Option<u32>> {
+    let mut snapshot = BlockSnapshot::new(store, tenant(name));
+    let pages = snapshot
+        .add(
+            BUCKET,
+            &(UnixNanos(0)..=UnixNanos(u64::MAX)),
+            &filter("{}"),
+            None,
+        )
+        .unwrap();
+    let spans = |page| snapshot.read_sums(page, |sums| sums.shards.iter().map(|it| it.1).sum());
+    pages.iter().map(spans).collect()
+}
+
+#[test]
+fn sums_follow_seals_repairs_and_deletions() {
+    let store = open(&SimulatedDisk::new(1), 1);
+    let rows = || {
+        store
+            .view(BUCKET)
+            .unwrap()
+            .table(SUMS)
+            .unwrap()
+            .len()
+            .unwrap()
+    };
+    for (name, traces) in [("a", 0..800), ("a", 800..810), ("b", 0..800)] {
+        store.commit(&write(5, name, traces)).unwrap();
+    }
+    assert_eq!(summed(&store, "a"), [Some(2_400), None]);
+    store.seal(BUCKET).unwrap();
+    assert_eq!((summed(&store, "a"), rows()), (vec![Some(2_430)], 2));
+    store
+        .remove_tenants(BUCKET, &|name| *name == tenant("a"))
+        .unwrap();
+    assert_eq!((summed(&store, "b"), rows()), (vec![Some(2_400)], 1));
+    store
+        .commit_over(&write(5, "b", 0..10), &[3].into())
+        .unwrap();
+    assert_eq!(rows(), 0);
 }

@@ -1,4 +1,4 @@
-//! Stores the digests of pages, and answers from them.
+//! Stores the digests and sums of pages, and answers from them.
 //!
 //! They only save work. A page whose row is missing, damaged or in the wrong place is read itself, as are the pages of
 //! 0.1. The numbers of pages are never reused, so an intact row is never out of date. A commit that meets a damaged tree
@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod digests_test;
+pub(crate) mod sums;
 
 use redb::{ReadableTable, WriteTransaction};
 use spandrel_model::predicate::Predicate;
@@ -20,7 +21,7 @@ use crate::page::{Bounds, Digest, EncodedPage, KeyList};
 use crate::wire::Wire;
 
 const VERSION: u8 = 1;
-/// The first byte of a row, since both tables have the same keys.
+/// The first byte of a row, since these tables have the same keys.
 const OF_BOUNDS: u8 = b'B';
 const OF_KEYS: u8 = b'K';
 
@@ -42,7 +43,7 @@ pub(crate) fn put_digest(
     if keys.is_whole() {
         put_keys(transaction, place, keys)?;
     }
-    Ok(())
+    sums::put_sums(transaction, place, page)
 }
 
 /// Adds the keys to the tenant's last list, if that has room and no page lies between. Otherwise they begin a new one.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use redb::ReadOnlyTable;
 use spandrel_model::evaluate::Condition;
@@ -19,8 +20,11 @@ use crate::page::{Contexts, PageError, PageReader, PageRows};
 /// The resources and scopes of a tenant in a block.
 pub(crate) fn block_contexts(view: &View, tenant: u16) -> Result<Contexts, BlockError> {
     let resources: ReadOnlyTable<_, _> = view.table(RESOURCES)?;
+    // The file stays open as long as the table, which may outlast the view.
+    let open = (resources, Arc::clone(&view.database));
     Ok(Contexts::new(move |hash| {
-        let stored = read_resource(&resources, tenant, hash);
+        let open = &open;
+        let stored = read_resource(&open.0, tenant, hash);
         Ok(stored
             .map_err(|error| PageError::Source(Box::new(error)))?
             .into())

@@ -1,6 +1,6 @@
 //! The blocks of a tenant as they were at one time, for scans that must meet each span once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, RangeInclusive};
 use std::sync::Arc;
 
@@ -13,17 +13,18 @@ use super::matching::block_contexts;
 use super::stored_page::page_error;
 use super::{FragmentLocation, fragments_of, stored_page};
 use crate::block::digests::retain_within_bounds;
+use crate::block::digests::sums::{StoredSums, SumsTable};
 use crate::block::error::{BlockError, KeyOrder, corrupt, panic_as_damage};
 use crate::block::file::View;
 use crate::block::limits::LEAF_LOCATORS;
 use crate::block::open_files::Purpose;
-use crate::block::schema::{LOCATOR, Meta, PAGES, split_locator_key};
+use crate::block::schema::{LOCATOR, Meta, PAGES, SUMS, split_locator_key};
 use crate::block::store::BlockStore;
-use crate::page::{Contexts, PageError, PageReader, PlacedFragment};
+use crate::page::{Contexts, PageError, PageReader, PageSums, PlacedFragment};
 use crate::values::FoundPages;
 
 /// Some blocks, each as it was when it was added: later commits and seals do not show. It keeps a read transaction open
-/// for each.
+/// for each, unless it is told to [release](Self::release) it.
 pub struct BlockSnapshot<Store = Arc<BlockStore>> {
     pub(super) store: Store,
     tenant: TenantId,
@@ -31,10 +32,23 @@ pub struct BlockSnapshot<Store = Arc<BlockStore>> {
 }
 
 struct HeldBlock {
-    view: View,
+    /// `None` once it is released.
+    open: Option<Arc<OpenBlock>>,
     meta: Meta,
     /// The number of the tenant.
     tenant: u16,
+}
+
+struct OpenBlock {
+    sums: Option<SumsTable>,
+    view: View,
+}
+
+impl OpenBlock {
+    fn new(view: View) -> Arc<Self> {
+        let sums = panic_as_damage(|| view.table(SUMS)).ok();
+        Arc::new(Self { sums, view })
+    }
 }
 
 /// A page of a snapshot.
@@ -98,16 +112,39 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
                     && found.is_none_or(|found| found.contains(page.page))
             });
             retain_within_bounds(&view, tenant, condition, &mut pages)?;
-            let meta = view.meta()?;
-            self.blocks.insert(bucket, HeldBlock { view, meta, tenant });
+            let (meta, open) = (view.meta()?, Some(OpenBlock::new(view)));
+            self.blocks.insert(bucket, HeldBlock { open, meta, tenant });
             Ok(pages)
         })
     }
 
-    fn block(&self, bucket: Bucket) -> Result<&HeldBlock, BlockError> {
-        self.blocks
+    /// Lets the file of a block be closed between reads. If the block changes, they fail with [`BlockError::NoBlock`].
+    pub fn release(&mut self, bucket: Bucket) {
+        if let Some(block) = self.blocks.get_mut(&bucket) {
+            block.open = None;
+        }
+    }
+
+    /// A block with the number of the tenant.
+    fn block(&self, bucket: Bucket) -> Result<(Arc<OpenBlock>, u16), BlockError> {
+        let held = self
+            .blocks
             .get(&bucket)
-            .ok_or(BlockError::NoBlock { bucket })
+            .ok_or(BlockError::NoBlock { bucket })?;
+        if let Some(open) = &held.open {
+            return Ok((Arc::clone(open), held.tenant));
+        }
+        panic_as_damage(|| {
+            let view = self
+                .store
+                .file(bucket)?
+                .view_for(&self.store.open, Purpose::Scan)?;
+            let meta = view.meta()?;
+            if (meta.block_id, meta.last_page) != (held.meta.block_id, held.meta.last_page) {
+                return Err(BlockError::NoBlock { bucket });
+            }
+            Ok((OpenBlock::new(view), held.tenant))
+        })
     }
 
     /// A cache for the resources and scopes of a block's pages.
@@ -115,8 +152,8 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
     /// # Errors
     /// When the block cannot be read.
     pub fn contexts(&self, bucket: Bucket) -> Result<Contexts, BlockError> {
-        let block = self.block(bucket)?;
-        panic_as_damage(|| block_contexts(&block.view, block.tenant))
+        let (block, tenant) = self.block(bucket)?;
+        panic_as_damage(|| block_contexts(&block.view, tenant))
     }
 
     /// Opens a page for `read`.
@@ -129,10 +166,55 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
         read: impl FnOnce(&mut PageReader<'_>) -> T,
     ) -> Result<T, BlockError> {
         panic_as_damage(|| {
-            let block = self.block(bucket)?;
-            let source = stored_page(&block.view, block.tenant, page)?;
+            let (block, tenant) = self.block(bucket)?;
+            let source = stored_page(&block.view, tenant, page)?;
             let mut reader = PageReader::open(&source).map_err(page_error(bucket, page))?;
             Ok(read(&mut reader))
+        })
+    }
+
+    /// Opens the sums of a page for `read`; `None` unless it has intact ones.
+    pub fn read_sums<T>(
+        &self,
+        page: &ListedPage,
+        read: impl FnOnce(&PageSums<'_>) -> T,
+    ) -> Option<T> {
+        let (block, tenant) = self.block(page.bucket).ok()?;
+        let source = StoredSums {
+            table: block.sums.as_ref()?,
+            place: (tenant, page.page),
+            last: None.into(),
+        };
+        panic_as_damage(|| Ok(PageSums::open(&source).as_ref().map(read))).ok()?
+    }
+
+    /// The pages with fragments of some traces.
+    ///
+    /// # Errors
+    /// When a locator cannot be read, or a block was removed meanwhile.
+    pub fn pages_with(
+        &self,
+        traces: &BTreeMap<TraceId, ShardId>,
+    ) -> Result<BTreeSet<(Bucket, u64)>, BlockError> {
+        panic_as_damage(|| {
+            let mut pages = BTreeSet::new();
+            for (&bucket, block) in self.blocks.iter().filter(|_| !traces.is_empty()) {
+                let possible = self.store.possible_in(
+                    &[bucket],
+                    &self.tenant,
+                    traces.keys().copied().collect(),
+                );
+                // Filters are no part of the snapshot.
+                if self.store.file(bucket)?.meta().block_id != block.meta.block_id {
+                    return Err(BlockError::NoBlock { bucket });
+                }
+                for id in possible {
+                    let (open, tenant) = self.block(bucket)?;
+                    let located = fragments_of(&open.view, (tenant, traces[&id], id))?;
+                    pages.extend(located.into_iter().map(|(_, one)| (bucket, one.page)));
+                }
+            }
+            Ok(pages)
         })
     }
 
@@ -149,7 +231,8 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
             let mut found = Vec::new();
             for (bucket, block) in &self.blocks {
                 if overlaps(&block.meta, starts) {
-                    let located = fragments_of(&block.view, (block.tenant, trace.0, trace.1))?;
+                    let (open, tenant) = self.block(*bucket)?;
+                    let located = fragments_of(&open.view, (tenant, trace.0, trace.1))?;
                     let new = |one| FragmentLocation::new((*bucket, &self.tenant), trace, one);
                     found.extend(located.into_iter().map(new));
                 }
@@ -176,7 +259,7 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
         most: usize,
     ) -> Result<Option<Vec<(ShardId, TraceId)>>, BlockError> {
         panic_as_damage(|| {
-            let block = self.block(bucket)?;
+            let (block, tenant) = self.block(bucket)?;
             let locator = block.view.table(LOCATOR)?;
             // A lookup walks over a leaf on each side.
             if lookups.saturating_mul(2 * LEAF_LOCATORS as u64) < locator.len()? {
@@ -189,7 +272,7 @@ impl<Store: Deref<Target = BlockStore>> BlockSnapshot<Store> {
                 order.check(key, true)?;
                 rows += 1;
                 let trace = (key.1, key.2);
-                if key.0 == block.tenant
+                if key.0 == tenant
                     && before.replace(trace) == Some(trace)
                     && found.last() != Some(&trace)
                 {

@@ -56,46 +56,49 @@ fn short() -> PageError {
     PageError::Corrupt(CorruptPage { part: "length" })
 }
 
-impl<T: ReadableTable<(u16, u64, u32), &'static [u8]>> StoredPage<'_, T> {
-    /// Up to `len` bytes from an offset, as far as its chunk goes.
-    fn piece(&self, offset: usize, len: usize) -> Result<Bytes, PageError> {
-        let (number, at, last) = (
-            offset / CHUNK_BYTES,
-            offset % CHUNK_BYTES,
-            &mut *self.last.borrow_mut(),
-        );
+/// Reads bytes that are stored in chunks of one size. `last` is the chunk that was fetched last, with its number.
+pub(crate) fn read_chunks(
+    (offset, len): (usize, usize),
+    chunk_bytes: usize,
+    last: &mut Option<(usize, Bytes)>,
+    fetch: impl Fn(usize) -> Result<Option<Bytes>, PageError>,
+) -> Result<Bytes, PageError> {
+    let (mut pieces, mut read) = (Vec::new(), 0);
+    while read < len {
+        let (number, at) = ((offset + read) / chunk_bytes, (offset + read) % chunk_bytes);
         if last.as_ref().is_none_or(|(known, _)| *known != number) {
-            let key = (
-                self.tenant,
-                self.page,
-                u32::try_from(number).map_err(|_| short())?,
-            );
-            let chunk = self
-                .chunks
-                .get(key)
-                .map_err(|error| PageError::Source(Box::new(redb::Error::from(error))))?;
-            *last = chunk.map(|chunk| (number, Bytes::copy_from_slice(chunk.value())));
+            *last = fetch(number)?.map(|chunk| (number, chunk));
         }
         let (_, chunk) = last
             .as_ref()
             .filter(|it| at < it.1.len())
             .ok_or_else(short)?;
-        Ok(chunk.slice(at..at + len.min(chunk.len() - at)))
+        let piece = chunk.slice(at..at + (len - read).min(chunk.len() - at));
+        if piece.len() == len {
+            return Ok(piece);
+        }
+        read += piece.len();
+        pieces.push(piece);
     }
+    Ok(pieces.concat().into())
 }
 
 impl<T: ReadableTable<(u16, u64, u32), &'static [u8]>> PageBytes for StoredPage<'_, T> {
     fn read(&self, offset: usize, len: usize) -> Result<Bytes, PageError> {
-        let (mut pieces, mut read) = (Vec::new(), 0);
-        while read < len {
-            let piece = self.piece(offset + read, len - read)?;
-            if piece.len() == len {
-                return Ok(piece);
-            }
-            read += piece.len();
-            pieces.push(piece);
-        }
-        Ok(pieces.concat().into())
+        let fetch = |number| {
+            let number = u32::try_from(number).map_err(|_| short())?;
+            let chunk = self
+                .chunks
+                .get((self.tenant, self.page, number))
+                .map_err(|error| PageError::Source(Box::new(redb::Error::from(error))))?;
+            Ok(chunk.map(|chunk| Bytes::copy_from_slice(chunk.value())))
+        };
+        read_chunks(
+            (offset, len),
+            CHUNK_BYTES,
+            &mut self.last.borrow_mut(),
+            fetch,
+        )
     }
 
     fn cached(&self, part: PagePart) -> Option<Unpacked> {

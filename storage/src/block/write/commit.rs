@@ -10,6 +10,7 @@ use spandrel_model::summary::TraceSummary;
 use super::marks::Marks;
 use crate::block::continued::note_listed;
 use crate::block::digests::put_digest;
+use crate::block::digests::sums::remove_sums;
 use crate::block::error::{BlockError, corrupt};
 use crate::block::limits::{CHUNK_BYTES, MAX_BLOCK_TENANTS, SUMMARY_BATCH};
 use crate::block::open_files::Opened;
@@ -187,6 +188,9 @@ pub(crate) fn apply(
     }
     if traces.is_empty() && new_summaries.is_empty() {
         return Ok(None);
+    }
+    for page in present.unreadable {
+        remove_sums(transaction, (tenant, *page))?;
     }
     for summary in &new_summaries {
         // Search uses the start in the summary, which is that of the trace: all of its late spans may start later, or

@@ -13,7 +13,7 @@ use crate::block::error::{BlockError, corrupt, panic_as_damage};
 use crate::block::file::{BlockFile, View};
 use crate::block::open_files::Purpose;
 use crate::block::schema::{
-    BOUNDS, CHUNKS, FILTER, KEYS, LOCATOR, Meta, PAGES, RESOURCES, SUMMARIES, TENANTS,
+    BOUNDS, CHUNKS, FILTER, KEYS, LOCATOR, Meta, PAGES, RESOURCES, SUMMARIES, SUMS, TENANTS,
     split_locator_key,
 };
 use crate::block::store::BlockStore;
@@ -102,7 +102,7 @@ fn copy_without(
     // A tenant that gets spans again must not get the number of another one.
     copy(view, &transaction, TENANTS, |_| true)?;
     copy(view, &transaction, PAGES, |(tenant, _)| stays(tenant))?;
-    for digests in [BOUNDS, KEYS] {
+    for digests in [BOUNDS, KEYS, SUMS] {
         // Blocks of 0.1 have none, and damaged ones must not keep spans on the disk.
         until_damage(|| copy(view, &transaction, digests, |(tenant, _)| stays(tenant)))?;
     }

@@ -7,6 +7,7 @@ use spandrel_model::ids::{Bucket, UnixNanos};
 
 use super::commit::{self, Key};
 use super::marks::Marks;
+use crate::block::digests::sums::remove_sums;
 use crate::block::error::{BlockError, KeyOrder, panic_as_damage};
 use crate::block::file::{BlockFile, exact_filter};
 use crate::block::filter::encode_row;
@@ -229,6 +230,7 @@ fn replace(
         for (page, _) in old {
             remove_chunks(&mut chunks, (tenant, *page))?;
             transaction.open_table(BOUNDS)?.remove((tenant, *page))?;
+            remove_sums(transaction, (tenant, *page))?;
             if let Some(row) = pages.remove((tenant, *page))? {
                 latest_start = latest_start.max(UnixNanos(row.value().3));
             }

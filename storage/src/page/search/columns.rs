@@ -247,7 +247,7 @@ impl PageRows<'_, '_> {
 
 /// The entries that the wanted rows have of a dictionary with `count`, and the position of each row's among these. All rows
 /// without an entry share `count` as theirs.
-fn renumbered(entries: &[u32], count: usize, wanted: &[u32]) -> (Vec<usize>, Vec<u32>) {
+pub(crate) fn renumbered(entries: &[u32], count: usize, wanted: &[u32]) -> (Vec<usize>, Vec<u32>) {
     const UNUSED: u32 = u32::MAX;
     let (mut used, mut positions) = (Vec::new(), vec![UNUSED; count + 1]);
     let mut indexes = vec![0; wanted.len()];

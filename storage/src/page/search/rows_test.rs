@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
 use spandrel_model::added_keys::is_decided_by_list;
 use spandrel_model::batch::SpanKind;
-use spandrel_model::evaluate::{Condition, MessageRows, Need, SpanRows};
+use spandrel_model::evaluate::{Condition, MessageRows, Need, SpanRows, all_rows, set_rows};
 use spandrel_model::ids::{Lsn, ShardId, TenantId, TraceId, UnixNanos};
 use spandrel_model::otlp::{
     IndexRules, RawValue, visit_context_attributes, visit_context_scopes, visit_span_scopes,
@@ -19,8 +20,8 @@ use super::generated::{Choices, INTRINSICS, KEYS, SCOPES, id};
 use super::naive::{Row, scalars};
 use crate::page::testing::{Edit, OwnedContext, edited};
 use crate::page::{
-    Bounds, Cardinality, Contexts, Digest, EncodedPage, FragmentHead, PageBuilder, PageError,
-    PageReader, PageRows, PageSpan, field,
+    Bounds, Cardinality, Contexts, Digest, EncodedPage, FragmentHead, FragmentMark, PageBuilder,
+    PageError, PageReader, PageRows, PageSpan, PageSums, SumRows, encode_sums, field,
 };
 use crate::values::{FrameFilter, FrameHashes, Lookup, PageValues, ValueHasher};
 
@@ -34,13 +35,18 @@ struct Sample {
 impl Sample {
     /// Some pages have neither raw spans nor events and links, so that they are ruled out by their keys.
     fn new(choices: &mut Choices) -> Self {
+        Self::changed(choices, |_| {})
+    }
+
+    fn changed(choices: &mut Choices, change: fn(&mut Span)) -> Self {
         let (has_raw, is_nested) = (choices.below(2) == 0, choices.below(4) > 0);
         let contexts = [(); 3].map(|()| choices.context());
         let (mut rows, mut encoded, mut builder) = (Vec::new(), Vec::new(), PageBuilder::new());
         for trace in 1..=3 {
             let first = encoded.len();
             for _ in 0..=choices.below(12) {
-                let span = choices.span(trace, is_nested);
+                let mut span = choices.span(trace, is_nested);
+                change(&mut span);
                 let edit = match choices.below(8) {
                     0 => Edit::UnknownField,
                     1 => Edit::UnknownInnerFields,
@@ -372,6 +378,61 @@ fn the_value_index_and_the_filters_of_frames_find_every_match() {
         looked_up > 200,
         "only {looked_up} matching predicates had a lookup"
     );
+}
+
+#[test]
+fn sums_have_the_spans_that_the_definition_selects() {
+    let (mut selective, choices) = (0, &mut Choices::new(9));
+    for _ in 0..100 {
+        let sample = Sample::changed(choices, |span| span.trace_state.clear());
+        let mut page = sample.page.clone();
+        page.bytes = page
+            .marked(&|_| FragmentMark {
+                is_original: true,
+                ..FragmentMark::default()
+            })
+            .unwrap();
+        let bytes = bytes::Bytes::from(encode_sums(&page, usize::MAX).unwrap());
+        let sums = PageSums::open(&bytes).unwrap();
+        let listed = |rows: &mut dyn SpanRows, wanted: &[u32]| {
+            let fields = [
+                Field::service(),
+                Field::Name,
+                Field::Kind,
+                Field::Status,
+                Field::Duration,
+            ];
+            let columns = fields.map(|field| rows.column_of(&field, wanted).unwrap());
+            let mut all = Vec::from_iter(
+                (0..wanted.len()).map(|row| columns.each_ref().map(|it| it.value(row).clone())),
+            );
+            all.sort();
+            all
+        };
+        let predicates = [0, 1]
+            .repeat(200)
+            .into_iter()
+            .map(|depth| choices.predicate(depth, Choices::test));
+        for predicate in predicates.filter(SumRows::decides) {
+            let classes = set_rows(
+                &Condition::new(&predicate)
+                    .rows(&mut sums.classes())
+                    .unwrap(),
+            );
+            let (mut spans, expected) = (
+                sums.spans(&classes).unwrap(),
+                set_rows(&sample.meeting(&predicate)),
+            );
+            let all = all_rows(spans.len());
+            assert_eq!(
+                listed(&mut spans, &all),
+                listed(&mut sample.messages(), &expected),
+                "{predicate}"
+            );
+            selective += usize::from((1..sample.rows.len()).contains(&expected.len()));
+        }
+    }
+    assert!(selective > 500, "{selective}");
 }
 
 #[test]

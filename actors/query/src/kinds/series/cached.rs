@@ -9,7 +9,7 @@ use spandrel_runtime::{CachedSums, Stage};
 
 use super::Summing;
 use super::selection::selections;
-use super::sums::{Adder, Sums};
+use super::sums::{Adder, Sums, no_spans};
 use crate::paid::Paid;
 use crate::store::{Scanned, Store};
 
@@ -114,7 +114,7 @@ impl Refresh {
                     &store.shared,
                     2 * cached.memory_bytes() + all.memory_bytes(),
                 )?;
-                let fresh = std::mem::replace(all, Accumulator::new(aggregation, steps, exemplars));
+                let fresh = std::mem::replace(all, no_spans(aggregation, &self.request));
                 all.merge_steps(fresh, &read)?;
                 all.merge_steps(cached, &known)?;
             }

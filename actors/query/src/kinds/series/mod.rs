@@ -88,10 +88,13 @@ impl Coordinator {
             ..request
         };
         leave_out_placeholders(&mut request.query);
-        // A node of 0.2 knows no passes.
-        let ranking = request.query.ranking().filter(|_| !self.has_older_member());
+        let ranking = request.query.ranking();
         let mut counted = match (self.count_spans(&request, turn.deadline).await, ranking) {
-            (Err(limit), Some(rank)) if limit.class == ErrorClass::Invalid => {
+            (Err(mut limit), Some(rank)) if limit.class == ErrorClass::Invalid => {
+                if self.has_older_member() {
+                    limit.message = "so many series can be ranked only once all nodes run version 0.3: upgrade them, or add a condition".to_owned();
+                    return Err(limit);
+                }
                 self.count_ranked(request.clone(), rank, turn.deadline)
                     .await?
             }

@@ -10,6 +10,7 @@ use spandrel_model::query::{
 use spandrel_model::search::SearchFilter;
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::series::SeriesRequest;
+use spandrel_storage::page::SumRows;
 
 use crate::limits::{ALL_COLUMNS_NANOS, COMPARED_SPAN_NANOS, EVALUATED_SPAN_NANOS, SPAN_NANOS};
 use crate::store::{Effort, SpanSelection};
@@ -60,8 +61,11 @@ pub(crate) fn selections(request: &SeriesRequest) -> (SpanSelection, Aggregation
         }
         any.push(candidates);
     }
+    let columns = projection(query, |_| true);
     let selection = SpanSelection {
-        columns: projection(query, |_| true).filter(|_| of_traces.is_empty()),
+        effort: effort(query, columns.as_ref()),
+        columns: columns.filter(|_| of_traces.is_empty()),
+        of_sums: query.aggregations().into_iter().map(of_sums).collect(),
         of_spans,
         of_traces,
         any: Predicate::Any(any).normalized(),
@@ -77,17 +81,27 @@ pub(crate) fn selections(request: &SeriesRequest) -> (SpanSelection, Aggregation
             .options
             .sample_beyond_ms
             .filter(|_| query.may_sample()),
-        effort: effort(query),
     };
     (selection, all)
 }
 
-fn effort(query: &MetricsQuery) -> Effort {
+/// Whether an aggregation needs the durations in the sums of pages; `None` if it needs more than these have.
+fn of_sums(aggregation: &Aggregation) -> Option<bool> {
+    let measured = aggregation.function.measured();
+    let is_known = (matches!(aggregation.function, Function::Rate | Function::Count)
+        || measured == Some(&Field::Duration))
+        && is_filter(&aggregation.spans)
+        && SumRows::decides(&candidates(&aggregation.spans))
+        && aggregation.by.iter().all(SumRows::has);
+    is_known.then_some(measured.is_some())
+}
+
+fn effort(query: &MetricsQuery, columns: Option<&Projection>) -> Effort {
     let mut effort = Effort {
         span: 0.0,
         selected: 0.0,
     };
-    if projection(query, |_| true).is_none_or(|read| read.has_everything()) {
+    if columns.is_none_or(Projection::has_everything) {
         effort.span += ALL_COLUMNS_NANOS;
     }
     for aggregation in query.aggregations() {

@@ -9,12 +9,13 @@ use spandrel_model::evaluate::{
     Accumulator, SeriesError, SpanRows, TraceRows, WeightedRows, upstream_weights,
 };
 use spandrel_model::ids::{SpanId, UnixNanos};
-use spandrel_model::limits::MAX_RANKING_BYTES;
+use spandrel_model::limits::{MAX_COMPARE_BYTES, MAX_RANKING_BYTES};
 use spandrel_model::policy::Upstream;
-use spandrel_model::query::{Aggregation, Value};
+use spandrel_model::query::{Aggregation, Function, Value};
 use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::{Shared, TraceSpans};
+use spandrel_storage::page::SumRows;
 
 use super::selection::{Aggregations, TraceAggregation};
 use crate::coverage::Fault;
@@ -99,7 +100,8 @@ pub(crate) struct Adder {
     steps: Steps,
     /// For each step, whether a span in it had a weight.
     pub(crate) weighted: Vec<bool>,
-    is_ranking: bool,
+    /// The bound of its memory, if it fills that whatever its first pages show.
+    full_bytes: Option<usize>,
     aggregations: Arc<Aggregations>,
     extrapolate: bool,
     /// Since then all samplers have gone by the randomness of earlier ones.
@@ -118,7 +120,11 @@ impl Adder {
             shared: Arc::clone(shared),
             steps: request.steps,
             weighted: vec![false; request.steps.count],
-            is_ranking: request.options.ranked_from.is_some(),
+            full_bytes: match request.query.aggregations()[..] {
+                _ if request.options.ranked_from.is_some() => Some(MAX_RANKING_BYTES),
+                [only] if matches!(only.function, Function::Compare(_)) => Some(MAX_COMPARE_BYTES),
+                _ => None,
+            },
             aggregations: Arc::clone(aggregations),
             extrapolate: request.query.extrapolate,
             unsalted_since: shared.settings.unsalted_since(&port.cluster.borrow()),
@@ -252,6 +258,23 @@ impl SpanSink for Adder {
         pairs.try_for_each(|pair| self.add(rows, pair, weights))
     }
 
+    fn add_sums(
+        &mut self,
+        condition: usize,
+        rows: &mut SumRows<'_>,
+        mut counted: WeightedRows,
+        factor: f64,
+    ) -> Result<bool, Fault> {
+        self.note_weights(rows, &counted)?;
+        for (weight, spans) in counted.weights.iter_mut().zip(&rows.spans) {
+            *weight *= f64::from(*spans) * factor;
+        }
+        let is_added = self.sums.accumulators[self.aggregations.of_spans[condition]]
+            .add_without_ids(rows, counted)?;
+        self.sums.pay()?;
+        Ok(is_added)
+    }
+
     fn add_traces(&mut self, rows: &mut dyn TraceRows, weights: &Weights) -> Result<(), Fault> {
         let traces = Vec::from_iter(weights.runs.iter().map(|run| run.rows.clone()));
         for one in &Arc::clone(&self.aggregations).of_traces {
@@ -281,11 +304,8 @@ impl SpanSink for Adder {
     }
 
     fn memory_bytes(&self) -> usize {
-        // A ranking fills its memory whatever its first pages show, and scans allow for growth by more than four times.
-        if self.is_ranking {
-            MAX_RANKING_BYTES / 4
-        } else {
-            self.sums.memory_bytes()
-        }
+        // Scans allow for growth by more than four times.
+        self.full_bytes
+            .map_or(self.sums.memory_bytes(), |bytes| bytes / 4)
     }
 }

@@ -46,6 +46,7 @@ pub(crate) fn encode_survey_request(
         to: request.filter.to.0,
         dropped: request.dropped as u32,
         columns: request.columns,
+        examined: request.examined,
         sample,
         live: encode_shards(&cells.live),
         listed: encode_listed(cells),
@@ -90,6 +91,7 @@ pub(crate) fn decode_survey_request(
         },
         columns: columns.ok_or_else(malformed("columns"))?,
         sample,
+        examined: question.examined,
         timeout_ms: 0,
     };
     let cells = decode_cells(&question.live, &question.listed, shards);
@@ -127,6 +129,7 @@ pub(crate) fn encode_survey(part: Part<Survey>) -> wire::SurveyAnswer {
         roots: roots.collect(),
         is_weighted: survey.is_weighted,
         is_approximate: survey.is_approximate,
+        unexamined: survey.unexamined,
     };
     wire::SurveyAnswer {
         receipt: Some(receipt),
@@ -144,6 +147,7 @@ pub(crate) fn decode_survey(
         Survey::new(request),
     );
     (survey.is_weighted, survey.is_approximate) = (counts.is_weighted, counts.is_approximate);
+    survey.unexamined = weight(counts.unexamined)?;
     for cell in counts.cells {
         survey.grid.add_cell(GridCell {
             column: cell.column,

@@ -43,12 +43,7 @@ pub(crate) async fn count_in(
         matching: Vec::new(),
         memory,
     };
-    let task = Task::new(
-        store,
-        store
-            .census(&request, (asked.dropped, judged), tally)
-            .await?,
-    );
+    let task = Task::new(store, store.census(&request, (asked, judged), tally).await?);
     // The failed ones come first, in at most half of the time.
     let end = store.after_percent(100);
     for (side, deadline) in [
@@ -118,16 +113,18 @@ async fn verify_sample(
 }
 
 impl TraceSink for Tally {
-    fn add_matching(&mut self, trace: &SurveyedTrace<impl AsRef<str>>) {
-        self.survey.add(trace, 1.0);
+    fn add_matching(&mut self, trace: &SurveyedTrace<impl AsRef<str>>, weight: f64) {
+        self.survey.add(trace, weight);
     }
 
     fn add_undecided(
         &mut self,
         trace: &SurveyedTrace<impl AsRef<str>>,
+        weight: f64,
         candidate: impl FnOnce() -> Candidate,
     ) {
-        self.unverified[usize::from(trace.error_count > 0)].add(trace.trace_id, candidate);
+        self.unverified[usize::from(trace.error_count > 0)].add(trace.trace_id, weight, candidate);
+        self.survey.is_approximate |= weight > 1.0;
     }
 
     fn pay(&mut self, more: usize) -> Result<(), PortError> {

@@ -16,8 +16,10 @@ use crate::store::Candidate;
 pub(crate) struct Unverified {
     /// The number of all candidates.
     offered: u32,
-    /// The candidates with the least hashes.
-    waiting: BTreeMap<u64, Candidate>,
+    /// The candidates with the least hashes, each with the number of traces that it stands for.
+    waiting: BTreeMap<u64, (Candidate, f64)>,
+    /// These numbers for the candidates of the rounds, where they are not 1.
+    weights: BTreeMap<TraceId, f64>,
     /// The rest of the running round, sorted by start, because neighbours share pages and frames.
     round: Vec<Candidate>,
     /// The number of candidates in all rounds that have begun.
@@ -28,7 +30,12 @@ pub(crate) struct Unverified {
 }
 
 impl Unverified {
-    pub(crate) fn add(&mut self, trace_id: TraceId, candidate: impl FnOnce() -> Candidate) {
+    pub(crate) fn add(
+        &mut self,
+        trace_id: TraceId,
+        weight: f64,
+        candidate: impl FnOnce() -> Candidate,
+    ) {
         self.offered = self.offered.saturating_add(1);
         // The sample of the survey goes by the fingerprint itself, and the two choices must be independent.
         let hash = mix(fingerprint(trace_id));
@@ -38,12 +45,13 @@ impl Unverified {
             };
             last.remove();
         }
-        self.waiting.insert(hash, candidate());
+        self.waiting.insert(hash, (candidate(), weight));
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
         // The nodes of a tree are not full, and names and references lie outside the values.
         2 * ((self.waiting.len() + self.round.len()) * size_of::<Candidate>()
+            + self.weights.len() * size_of::<(TraceId, f64)>()
             + self.matching.len() * size_of::<FoundTrace>())
     }
 
@@ -52,8 +60,10 @@ impl Unverified {
         if self.round.is_empty() && self.matching.len() < ENOUGH_VERIFIED {
             let size = (self.taken as usize).max(VERIFIED_TOGETHER);
             while self.round.len() < size
-                && let Some((_, candidate)) = self.waiting.pop_first()
+                && let Some((_, (candidate, weight))) = self.waiting.pop_first()
             {
+                self.weights
+                    .extend((weight > 1.0).then_some((candidate.key.trace_id, weight)));
                 self.round.push(candidate);
                 self.taken += 1;
             }
@@ -78,7 +88,8 @@ impl Unverified {
         for found in self.matching.iter().take(matches) {
             survey.add(
                 &SurveyedTrace::from(found),
-                f64::from(self.offered) / f64::from(verified),
+                self.weights.get(&found.trace_id).unwrap_or(&1.0) * f64::from(self.offered)
+                    / f64::from(verified),
             );
         }
         verified > 0 || self.offered == 0

@@ -106,10 +106,10 @@ impl<Sink: TraceSink> Count<Sink> {
             root: [""; 2],
         };
         if self.dropped == DroppedTraces::ByVerdict {
-            return self.sink.add_matching(&trace);
+            return self.sink.add_matching(&trace, 1.0);
         }
         let store = Arc::clone(&self.store);
-        self.add((&trace, verdict.bucket), Answer::Perhaps, || {
+        self.add((&trace, verdict.bucket), 1.0, Answer::Perhaps, || {
             Candidate::unverified(dropped_trace(&store, verdict), SearchOrder::Newest)
         });
     }

@@ -94,7 +94,7 @@ impl<Sink: TraceSink> Count<Sink> {
         } else {
             Answer::No
         };
-        self.add((&entry.trace, entry.bucket), answer, || {
+        self.add((&entry.trace, entry.bucket), 1.0, answer, || {
             Candidate::unverified(entry.spans, SearchOrder::Newest)
         });
     }
@@ -109,7 +109,12 @@ impl<Sink: TraceSink> Count<Sink> {
         for (entry, stored) in entries.into_iter().zip(summaries) {
             let candidate = || Candidate::unverified(entry.spans, SearchOrder::Newest);
             let Some((stored, late)) = stored.zip(entry.late) else {
-                self.add((&entry.trace, entry.bucket), Answer::Perhaps, candidate);
+                self.add(
+                    (&entry.trace, entry.bucket),
+                    1.0,
+                    Answer::Perhaps,
+                    candidate,
+                );
                 continue;
             };
             // The scan leaves out blocks whose spans all start after the range.
@@ -124,6 +129,7 @@ impl<Sink: TraceSink> Count<Sink> {
             let answer = self.judge(&whole, is_scanned);
             self.add(
                 (&SurveyedTrace::from(&whole), entry.bucket),
+                1.0,
                 answer,
                 candidate,
             );

@@ -3,7 +3,8 @@
 //! Each trace comes once, as its newest version, because of the order of the steps:
 //!
 //! 1. The shards list their entries (`live`). An entry leaves its shard only when its spans are in a block.
-//! 2. The blocks follow from the newest to the oldest, each with its newest summaries first (`stored`).
+//! 2. The blocks follow from the newest to the oldest, each with its newest summaries first (`stored`). Of a large index it
+//!    reads a `sample`.
 //! 3. The verdicts of dropped traces follow from the newest to the oldest (`dropped`).
 //!
 //! A step remembers only the traces that a later one may meet again. If classes cannot decide the condition on spans, a
@@ -12,6 +13,7 @@
 mod dropped;
 mod live;
 mod matches;
+mod sample;
 mod stored;
 
 use std::collections::BTreeSet;
@@ -23,9 +25,10 @@ use spandrel_assembler::SurveyedEntry;
 use spandrel_model::error::PortError;
 use spandrel_model::ids::{Bucket, TraceId, UnixNanos};
 use spandrel_model::predicate::Answer;
-use spandrel_model::survey::{DroppedTraces, SurveyedTrace, fingerprint};
+use spandrel_model::survey::{DroppedTraces, SurveyRequest, SurveyedTrace, fingerprint};
 
 use self::matches::Matches;
+use self::sample::IndexSample;
 use super::Store;
 use super::archives::Archives;
 use super::candidates::Candidate;
@@ -41,11 +44,13 @@ const LIST_TIME_PERCENT: u32 = 80;
 
 /// Takes the traces of a census.
 pub(crate) trait TraceSink: Send + 'static {
-    fn add_matching(&mut self, trace: &SurveyedTrace<impl AsRef<str>>);
+    /// The trace stands for as many stored ones as its weight says.
+    fn add_matching(&mut self, trace: &SurveyedTrace<impl AsRef<str>>, weight: f64);
     /// Takes a trace that only its spans can decide.
     fn add_undecided(
         &mut self,
         trace: &SurveyedTrace<impl AsRef<str>>,
+        weight: f64,
         candidate: impl FnOnce() -> Candidate,
     );
     /// Takes the credit for what it holds, and for so many bytes of the census.
@@ -82,6 +87,7 @@ pub(crate) struct Count<Sink> {
     /// The traces that may have spans in archives whatever their start.
     continued: TraceSet,
     matches: Matches,
+    sample: IndexSample,
     /// Entries with late spans, which wait for the scan of the blocks.
     late: Vec<SurveyedEntry>,
 }
@@ -91,7 +97,7 @@ impl Store {
     pub(crate) async fn census<Sink: TraceSink>(
         self: &Arc<Self>,
         request: &Arc<PlannedSearch>,
-        (dropped, judged): (DroppedTraces, &BTreeSet<TraceId>),
+        (asked, judged): (&SurveyRequest, &BTreeSet<TraceId>),
         sink: Sink,
     ) -> Result<Sink, PortError> {
         if !self.is_local() {
@@ -102,7 +108,8 @@ impl Store {
         let count = Count {
             store: Arc::clone(self),
             request: Arc::clone(request),
-            dropped,
+            dropped: asked.dropped,
+            sample: IndexSample::new(asked.examined),
             sink,
             seen: TraceSet(judged.iter().copied().map(fingerprint).collect()),
             continued: TraceSet::default(),
@@ -177,6 +184,7 @@ impl<Sink: TraceSink> Count<Sink> {
     fn add<Name: AsRef<str>>(
         &mut self,
         (trace, bucket): (&SurveyedTrace<Name>, Bucket),
+        weight: f64,
         answer: Answer,
         candidate: impl FnOnce() -> Candidate,
     ) {
@@ -192,8 +200,8 @@ impl<Sink: TraceSink> Count<Sink> {
                     self.store.note(Gap::Unarchived);
                 }
             }
-            Answer::Yes => self.sink.add_matching(trace),
-            Answer::Perhaps => self.sink.add_undecided(trace, candidate),
+            Answer::Yes => self.sink.add_matching(trace, weight),
+            Answer::Perhaps => self.sink.add_undecided(trace, weight, candidate),
         }
     }
 

@@ -11,6 +11,7 @@ use spandrel_storage::block::BlockInfo;
 use spandrel_storage::index::{IndexError, IndexSnapshot, IndexedTrace, SegmentPart};
 
 use super::matches::Known;
+use super::sample::Draw;
 use super::{Count, TraceSink};
 use crate::coverage::{Fault, overlap};
 use crate::store::blocks::summaries::SUMMARY_CHUNK;
@@ -57,7 +58,15 @@ impl BlockWalk {
                 return Ok(true);
             }
             if let Some(part) = index.parts.pop() {
-                count.add_part(block, &part, &self.older)?;
+                let in_block = index
+                    .parts
+                    .iter()
+                    .map(|one| u64::from(one.documents()))
+                    .sum();
+                let older = self.older.iter().map(|one| count.likely_traces(one)).sum();
+                if let Some(draw) = count.sample.draw(part.documents(), in_block, older) {
+                    count.add_part(block, (&part, &draw), &self.older)?;
+                }
                 return Ok(true);
             }
         }
@@ -100,6 +109,18 @@ impl<Sink: TraceSink> Count<Sink> {
         Ok(OpenBlock { block, index })
     }
 
+    /// The traces that a block has in the range, if they are spread evenly over its hour.
+    fn likely_traces(&self, block: &BlockInfo) -> u64 {
+        let (plan, hour) = (&self.request.plan, self.store.port.bucket_nanos());
+        let within = block
+            .max_start
+            .min(plan.to)
+            .since(block.min_start.max(plan.from));
+        let traces =
+            u128::from(block.last_sequence) * u128::from(within.min(hour)) / u128::from(hour);
+        traces.try_into().unwrap_or(block.last_sequence)
+    }
+
     /// Whether the scan of the columns includes a block.
     fn scans(&self, block: &BlockInfo) -> bool {
         block.min_start < self.request.plan.to
@@ -131,6 +152,7 @@ impl<Sink: TraceSink> Count<Sink> {
                 );
                 self.add(
                     (&SurveyedTrace::from(summary), block.bucket),
+                    1.0,
                     answer,
                     || Candidate::stored(summary, &request),
                 );
@@ -142,7 +164,7 @@ impl<Sink: TraceSink> Count<Sink> {
     fn add_part(
         &mut self,
         block: &BlockInfo,
-        part: &SegmentPart,
+        (part, draw): (&SegmentPart, &Draw),
         older: &[BlockInfo],
     ) -> Result<(), PortError> {
         let request = Arc::clone(&self.request);
@@ -165,12 +187,16 @@ impl<Sink: TraceSink> Count<Sink> {
                     .admits((hit.start, hit.start.plus(hit.duration)))
             {
                 let answer = self.judge_indexed(block, indexed);
-                self.add((&indexed.trace, block.bucket), answer, || {
+                let weight = f64::from(indexed.weight) * draw.weight;
+                if answer != Answer::No && request.plan.admits_id(hit.trace_id) {
+                    self.sample.matches += weight;
+                }
+                self.add((&indexed.trace, block.bucket), weight, answer, || {
                     Candidate::indexed(hit, request.order)
                 });
             }
         };
-        part.visit(&request.tenant, &request.plan, &mut visit)
+        part.visit(&request.tenant, &request.plan, draw.thinning, &mut visit)
             .map_err(storage_error)?;
         let buckets: Vec<Bucket> = older
             .iter()

@@ -73,8 +73,18 @@ impl<Sink: SpanSink> Task<Counter<Sink>> {
             if let Some(spans) = affordable.take() {
                 scan.thin(parts, spans);
             }
-            let mut done = 0;
-            for round in rounds(&self.open_batch(parts).await?) {
+            let (mut done, mut places) = (0, self.open_batch(parts).await?);
+            // The first pages show how much time, and how much of the bound, the others need.
+            if bound.expected == 0.0
+                && let (Some(_), mut left @ 1..) = (scan.allowed_nanos(), pace.spans_until_plan())
+            {
+                places.retain(|place| {
+                    let is_needed = left > 0;
+                    left = left.saturating_sub(place.facts().spans.into());
+                    is_needed
+                });
+            }
+            for round in rounds(&places) {
                 let (now, rest) = parts[done..].split_at(round.len());
                 self.count_round(scan, &round, now).await?;
                 done += round.len();

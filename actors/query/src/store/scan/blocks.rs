@@ -13,7 +13,7 @@ use super::sample::{Pending, spans_of};
 use super::{Scan, SpanSink};
 use crate::coverage::{Fault, Gap};
 use crate::limits::{
-    FURTHER_CORES_CREDIT_SHARE, OWN_SPAN_NANOS, PAGES_PER_CORE, STEP_PAGE_SPANS, STEP_PAGES,
+    FURTHER_CORES_CREDIT_SHARE, MIN_SORTED_SPANS, OWN_SPAN_NANOS, PAGES_PER_CORE, STEP_PAGES,
 };
 use crate::plan::Cells;
 use crate::store::archives::parts::Loaded;
@@ -30,8 +30,8 @@ impl Scan {
         let deadline = store.after_percent(if self.archives.is_empty() { 100 } else { 50 });
         let mut pace = Pace::new(self, self.selection.effort, deadline);
         // The first pages show how much memory and time a core needs.
-        while first.count_step(STEP_PAGE_SPANS).await?
-            && !pace.can_plan()
+        while first.count_step(pace.spans_until_plan()).await?
+            && pace.spans_until_plan() > 0
             && Instant::now() < pace.next_check()
         {}
         let cores = self.cores(first.state().memory_bytes());
@@ -74,11 +74,9 @@ impl Scan {
     #[allow(clippy::cast_precision_loss)] // a few cores
     async fn find_own_spans(self: &Arc<Self>, wanted: f64, cores: usize) -> Result<(), PortError> {
         let mut pages = std::mem::take(&mut *self.pages.lock());
-        let affordable = self.allowed_nanos().unwrap_or_default() * cores as f64 / OWN_SPAN_NANOS;
-        self.thin(
-            &mut pages,
-            affordable.max(wanted * self.selection.effort.span / OWN_SPAN_NANOS),
-        );
+        let affordable =
+            (self.allowed_nanos().unwrap_or_default() * cores as f64 / OWN_SPAN_NANOS).max(wanted);
+        self.thin(&mut pages, affordable.max(MIN_SORTED_SPANS));
         let (share, mut work) = (pages.len().div_ceil(cores).max(1), Vec::new());
         for pages in pages.chunks_mut(share) {
             work.push(self.find_own_spans_of(pages));
@@ -110,6 +108,16 @@ impl Scan {
 
     /// All spans of a damaged page count as own ones; it is reported if it is in the sample.
     fn own_spans(&self, page: &ListedPage) -> u32 {
+        let summed = self.snapshot.read_sums(page, |sums| {
+            let own = sums
+                .shards
+                .iter()
+                .filter(|(shard, _)| self.store.counts(page.bucket, *shard));
+            own.map(|(_, spans)| spans).sum()
+        });
+        if let Some(own) = summed {
+            return own;
+        }
         let own = self.snapshot.read((page.bucket, page.page), |reader| {
             let fragments = reader.listed_fragments().ok()?.iter();
             let own = fragments.filter(|one| self.store.counts(page.bucket, one.head.shard));

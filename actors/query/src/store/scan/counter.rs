@@ -68,6 +68,8 @@ pub(crate) struct Counter<Sink> {
     pub(crate) waiting: Vec<Waiting>,
     /// The spans that each one of the current page stands for in a sample.
     pub(crate) factor: f64,
+    /// The number of conditions for which the sums of the current page were counted.
+    pub(super) summed: usize,
     pub(super) scattered: Option<Arc<Scattered>>,
     /// The estimated nanoseconds of the current step.
     pub(super) work: f64,
@@ -107,6 +109,7 @@ impl<Sink: SpanSink> Counter<Sink> {
             contexts: None,
             waiting: Vec::new(),
             factor: 1.0,
+            summed: 0,
             scattered: None,
             work: 0.0,
             memory: Paid::for_scan(&scan.store.shared, 0)?,

@@ -11,7 +11,8 @@
 //! else with the spans of all its places (`counter`). These are looked for in the blocks and the catalogue as they are, so
 //! the read is repeated if a move changes them meanwhile.
 //!
-//! A scan skips the steps that its caller knows (`versions`). If the rest is too much (`pace`), it reads a `sample`.
+//! A scan skips the steps that its caller knows (`versions`). If the rest is too much (`pace`), it reads a `sample`. It
+//! opens no page whose `sums` give the same answer.
 
 mod archives;
 mod blocks;
@@ -23,6 +24,7 @@ mod page;
 mod pages;
 mod repeats;
 mod sample;
+mod sums;
 mod traces;
 mod versions;
 mod weights;
@@ -35,7 +37,9 @@ use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 use parking_lot::Mutex;
 use spandrel_model::error::PortError;
-use spandrel_model::evaluate::{Condition, Projection, RowsError, SpanRows, TraceRows, set_rows};
+use spandrel_model::evaluate::{
+    Condition, Projection, RowsError, SpanRows, TraceRows, WeightedRows, set_rows,
+};
 use spandrel_model::ids::{Bucket, ShardId, SpanId, TraceId};
 use spandrel_model::policy::fraction;
 use spandrel_model::predicate::Predicate;
@@ -43,11 +47,13 @@ use spandrel_model::series::Steps;
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::TraceSpans;
 use spandrel_storage::block::{BlockInfo, BlockSnapshot, ListedPage};
+use spandrel_storage::page::SumRows;
 
 use self::counter::{Counter, Waiting};
 use self::frames::LiveFrames;
 use self::journal::{JournalScan, LiveSpans};
 use self::sample::Pending;
+use self::sums::PagesWith;
 use self::traces::Scattered;
 use super::Store;
 use super::archives::ListedArchive;
@@ -67,6 +73,8 @@ pub(crate) struct SpanSelection {
     pub(crate) of_spans: Vec<Condition>,
     /// For spans that are needed with their trace: a condition that they meet, and others that each some span of it meets.
     pub(crate) of_traces: Vec<(Condition, Vec<Condition>)>,
+    /// If the sums of pages have all that is needed: for each of the conditions on single spans, whether that includes durations.
+    pub(crate) of_sums: Option<Vec<bool>>,
     /// Every selected span meets it.
     pub(crate) any: Predicate,
     /// The parts of spans that whole traces need; `None` for all.
@@ -117,6 +125,15 @@ pub(crate) trait SpanSink: Send + 'static {
         selected: Vec<Vec<u32>>,
         weights: &Weights,
     ) -> Result<(), Fault>;
+    /// Takes the rows that meet the condition with this number, with the weights of their verdicts and the factor of a sample.
+    /// Returns false if it needs their spans instead.
+    fn add_sums(
+        &mut self,
+        condition: usize,
+        rows: &mut SumRows<'_>,
+        counted: WeightedRows,
+        factor: f64,
+    ) -> Result<bool, Fault>;
     /// Each run of the weights is a whole trace, without placeholders and untimed spans.
     fn add_traces(&mut self, rows: &mut dyn TraceRows, weights: &Weights) -> Result<(), Fault>;
     /// If there are `only` some ids, the other spans are seen by the query but do not count.
@@ -130,7 +147,7 @@ pub(crate) trait SpanSink: Send + 'static {
     fn memory_bytes(&self) -> usize;
 }
 
-/// What a scan has read.
+/// The parts of its range that a scan has sampled or skipped.
 #[derive(Default)]
 pub(crate) struct Scanned {
     /// A sample stands for the live traces.
@@ -156,6 +173,10 @@ pub(crate) struct Scan {
     skipped: AtomicU64,
     /// The spans of pages that were selected, or evaluated with their traces.
     selected: AtomicU64,
+    /// The spans of the pages whose sums could serve.
+    summed: AtomicU64,
+    with_left_out: PagesWith,
+    with_reweighed: PagesWith,
     versions: Vec<Option<u64>>,
     /// For the blocks that some core is reading.
     scattered: Mutex<BTreeMap<Bucket, Weak<Scattered>>>,
@@ -234,6 +255,9 @@ impl Scan {
                 pages: Mutex::default(),
                 skipped: AtomicU64::new(0),
                 selected: AtomicU64::new(0),
+                summed: AtomicU64::new(0),
+                with_left_out: PagesWith::new(),
+                with_reweighed: PagesWith::new(),
                 versions: Vec::new(),
                 scattered: Mutex::default(),
                 archives: BTreeMap::new(),

@@ -10,7 +10,9 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use super::Scan;
-use crate::limits::{MIN_SAMPLED_MATCHES, PACE_CHECKS, SAMPLE_HEADROOM, STEP_PAGE_SPANS};
+use crate::limits::{
+    MIN_SAMPLED_MATCHES, PACE_CHECKS, SAMPLE_HEADROOM, STEP_PAGE_SPANS, SUMS_EFFORT_SHARE,
+};
 
 /// The nanoseconds that a query takes on one core.
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +29,7 @@ struct Progress {
     at: Instant,
     read: u64,
     selected: u64,
+    summed: u64,
 }
 
 /// The pace of a scan in one tier.
@@ -45,6 +48,7 @@ impl Scan {
             at: Instant::now(),
             read: self.store.coverage.lock().spans,
             selected: self.selected.load(Ordering::Relaxed),
+            summed: self.summed.load(Ordering::Relaxed),
         }
     }
 
@@ -65,9 +69,12 @@ impl<'a> Pace<'a> {
         }
     }
 
-    /// Whether it has read enough pages for a plan.
-    pub(super) fn can_plan(&self) -> bool {
-        self.scan.progress().read - self.last.read >= STEP_PAGE_SPANS
+    /// The spans that it has yet to read before it can plan.
+    pub(super) fn spans_until_plan(&self) -> u64 {
+        if self.has_planned {
+            return 0;
+        }
+        STEP_PAGE_SPANS.saturating_sub(self.scan.progress().read - self.last.read)
     }
 
     /// The instant from which on [`Self::affordable`] can tell the pace.
@@ -82,7 +89,7 @@ impl<'a> Pace<'a> {
     /// The spans that so many cores can still read; `None` if all that are `left`, as far as it can tell now.
     pub(super) fn affordable(&mut self, left: impl FnOnce() -> f64, cores: usize) -> Option<f64> {
         let (now, last) = (self.scan.progress(), self.last);
-        let plans = !self.has_planned && self.can_plan();
+        let plans = !self.has_planned && self.spans_until_plan() == 0;
         if !plans && now.at < self.next_check() {
             return None;
         }
@@ -90,8 +97,9 @@ impl<'a> Pace<'a> {
         let (allowed, read) = (self.scan.allowed_nanos()?, (now.read - last.read) as f64);
         if plans {
             let selected = (now.selected - last.selected) as f64 / read;
-            let spans =
-                allowed * cores as f64 / (self.effort.span + selected * self.effort.selected);
+            let summed = ((now.summed - last.summed) as f64 / read).min(1.0);
+            let span = self.effort.span * (1.0 - summed * (1.0 - SUMS_EFFORT_SHARE));
+            let spans = allowed * cores as f64 / (span + selected * self.effort.selected);
             // A sample says little about rare matches.
             return Some(spans.max(MIN_SAMPLED_MATCHES / selected)).filter(|spans| *spans < left());
         }

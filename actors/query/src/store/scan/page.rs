@@ -10,7 +10,7 @@ use spandrel_model::evaluate::{SpanRows, all_rows};
 use spandrel_model::ids::UnixNanos;
 use spandrel_model::shard_set::ShardSet;
 use spandrel_model::verdict::CERTAIN;
-use spandrel_storage::block::{Counting, ListedPage};
+use spandrel_storage::block::{BlockError, Counting, ListedPage};
 use spandrel_storage::page::{
     Contexts, EncodedPage, FragmentMark, PageReader, PageRows, PlacedFragment,
 };
@@ -81,20 +81,31 @@ impl<Sink: SpanSink> Counter<Sink> {
                 break;
             };
             self.factor = factor;
-            let counted = scan.snapshot.read((page.bucket, page.page), |reader| {
-                self.count_stored(&page, reader)
-            });
-            scan.store.tolerate(
-                counted.unwrap_or_else(|error| Err(Gap::damaged(error).into())),
-                &page.starts,
-            )?;
+            let counted = self.count_listed(&page);
+            self.summed = 0;
+            scan.store.tolerate(counted, &page.starts)?;
             spans += u64::from(page.spans);
-            self.work += f64::from(page.spans) * scan.selection.effort.span;
             if spans >= most_spans || self.work >= STEP_NANOS || !self.waiting.is_empty() {
                 break;
             }
         }
         self.count_loaded(&Loaded::default())
+    }
+
+    fn count_listed(&mut self, page: &ListedPage) -> Result<(), Fault> {
+        if self.count_by_sums(page)? {
+            return Ok(());
+        }
+        let scan = Arc::clone(&self.scan);
+        self.work += f64::from(page.spans) * scan.selection.effort.span;
+        scan.snapshot
+            .read((page.bucket, page.page), |reader| {
+                self.count_stored(page, reader)
+            })
+            .map_err(|error| match error {
+                BlockError::NoBlock { .. } => Gap::Rewritten,
+                error => Gap::damaged(error),
+            })?
     }
 
     fn count_stored(
@@ -220,7 +231,9 @@ impl<Sink: SpanSink> Counter<Sink> {
         fragments: &[Marked],
         rows: &mut dyn SpanRows,
     ) -> Result<(), Fault> {
-        let selected = self.scan.selection.select(rows)?;
+        let mut selected = self.scan.selection.select(rows)?;
+        let fewest = selected.iter().map(Vec::len).min().unwrap_or(0);
+        selected[..self.summed].fill(Vec::new());
         let wanted = having(&selected, fragments);
         if wanted.is_empty() {
             return Ok(());
@@ -230,7 +243,7 @@ impl<Sink: SpanSink> Counter<Sink> {
             let starts = rows.starts_of(&all_rows(rows.len()))?;
             counting.repeated = self.hold_back((place, page), &wanted, &starts)?;
         }
-        self.note_selected(selected.iter().map(Vec::len).min().unwrap_or(0));
+        self.note_selected(fewest);
         let weights = self.scan.weights(&wanted, counting, self.factor);
         self.sink.add_spans(rows, selected, &weights)
     }

@@ -6,7 +6,7 @@ use spandrel_storage::block::{BlockInfo, ListedPage, ShardTallies};
 use super::Scan;
 use super::sample::Pending;
 use crate::coverage::{Fault, Gap, overlap};
-use crate::limits::MAX_SERIES_BLOCKS;
+use crate::limits::HELD_SERIES_BLOCKS;
 use crate::store::Store;
 use crate::store::archives::ListedArchive;
 use crate::store::archives::parts::archive_key;
@@ -19,19 +19,20 @@ impl Task<Scan> {
         let blocks = self
             .step(|_, store| Ok(store.blocks(*store.starts.start())?))
             .await?;
-        let (mut listed, mut held): (Vec<_>, Vec<_>) = blocks
+        let (listed, mut held): (Vec<_>, Vec<_>) = blocks
             .into_iter()
             .partition(|block| overlap(&starts_of(block), &self.store.starts));
-        for block in listed.drain(..listed.len().saturating_sub(MAX_SERIES_BLOCKS)) {
-            self.store.note_in(Gap::Blocks, &starts_of(&block), None);
-        }
-        for block in listed {
-            let add = |scan: &mut Scan, store: &Store| {
+        let released = listed.len().saturating_sub(HELD_SERIES_BLOCKS);
+        for (number, block) in listed.into_iter().enumerate() {
+            let add = move |scan: &mut Scan, store: &Store| {
                 let pages = store.list_pages(
                     &mut scan.snapshot,
                     &block,
                     (&scan.selection.any, &store.starts),
                 );
+                if number < released {
+                    scan.snapshot.release(block.bucket);
+                }
                 let is_held =
                     !pages.is_empty() || store.shared.storage.blocks.has_file(block.bucket);
                 scan.pages

@@ -115,11 +115,19 @@ impl<Page> Stratum<'_, Page> {
         }
         let (spacing, mut passed) = (self.mass / self.size(share) as f64, 0.0);
         for page in self.pages {
-            let before = f64::round(passed / spacing);
+            let before = points_up_to(passed / spacing);
             passed += page.mass();
-            page.factor = ((passed / spacing).round() - before) * spacing / f64::from(page.spans);
+            page.factor =
+                (points_up_to(passed / spacing) - before) * spacing / f64::from(page.spans);
         }
     }
+}
+
+/// The number of sample points up to a position. Each unit has one, at an offset that moves by the golden ratio: evenly
+/// spaced points could all meet the same one of some primaries that write their pages in turns.
+fn points_up_to(position: f64) -> f64 {
+    let offset = (0.5 + position.floor() * std::f64::consts::GOLDEN_RATIO).fract();
+    position.floor() + f64::from(position.fract() >= offset)
 }
 
 #[cfg(test)]
@@ -151,6 +159,29 @@ mod tests {
             sums[page.starts.end().0 as usize / 1_000] += page.mass();
         }
         sums.map(f64::round)
+    }
+
+    #[test]
+    fn writers_that_take_turns_get_equal_parts() {
+        for (writers, share) in [(2, 0.1), (3, 1.0 / 9.0), (4, 0.25)] {
+            let page = |at| Pending {
+                page: at % writers,
+                starts: STEPS.first..=STEPS.first,
+                spans: 1,
+                factor: 1.0,
+            };
+            let mut sample = Vec::from_iter((0..1_800).map(page));
+            thin(&mut sample, STEPS, 1_800.0 * share);
+            let of_first: f64 = sample
+                .iter()
+                .filter(|one| one.page == 0)
+                .map(Pending::mass)
+                .sum();
+            assert!(
+                (of_first * f64::from(writers) - 1_800.0).abs() < 90.0,
+                "{of_first}"
+            );
+        }
     }
 
     #[test]

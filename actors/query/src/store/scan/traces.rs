@@ -18,10 +18,8 @@ use crate::store::blocks::starts_of;
 use crate::store::traces::{Located, TraceKey};
 
 /// Placeholders and untimed spans, whose places in a tree only their messages tell.
-static UNUSUAL: LazyLock<Condition> = LazyLock::new(|| {
-    let usual = Predicate::All(vec![Predicate::timed(), Predicate::no_placeholder()]);
-    Condition::new(&Predicate::Not(Box::new(usual)))
-});
+static UNUSUAL: LazyLock<Condition> =
+    LazyLock::new(|| Condition::new(&Predicate::Not(Box::new(Predicate::usual()))));
 
 /// Tells without a lookup that a trace of a block has only one fragment.
 pub(super) struct Scattered {

@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Scan;
 use crate::coverage::{Gap, Starts};
-use crate::limits::MAX_VERSIONED_TRACES;
+use crate::limits::MAX_LOCATED_TRACES;
 use crate::store::archives::parts::Place;
 
 fn hash_of(value: impl Hash) -> u64 {
@@ -24,7 +24,7 @@ fn hash_of(value: impl Hash) -> u64 {
 impl Scan {
     /// Finds the versions, and forgets the pages that only known steps need. `live` tells the steps with live spans.
     pub(super) fn skip_known_steps(&mut self, live: &[bool]) -> Result<(), Gap> {
-        if self.reweighed.len() + self.selection.left_out.len() > MAX_VERSIONED_TRACES {
+        if self.reweighed.len() + self.selection.left_out.len() > MAX_LOCATED_TRACES {
             return Ok(());
         }
         let (steps, exceptions) = (self.selection.steps, self.exceptions()?);

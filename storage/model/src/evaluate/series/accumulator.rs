@@ -110,12 +110,33 @@ impl Accumulator {
         counted: WeightedRows,
         traces: &dyn Fn(usize) -> TraceId,
     ) -> Result<(), SeriesError> {
+        self.add_rows(rows, counted, Some(traces)).map(drop)
+    }
+
+    /// [`Self::add`] for rows without ids. If it wants one of their spans as an exemplar, it counts none and returns false.
+    ///
+    /// # Errors
+    /// As [`Self::add`].
+    pub fn add_without_ids(
+        &mut self,
+        rows: &mut dyn SpanRows,
+        counted: WeightedRows,
+    ) -> Result<bool, SeriesError> {
+        self.add_rows(rows, counted, None)
+    }
+
+    fn add_rows(
+        &mut self,
+        rows: &mut dyn SpanRows,
+        counted: WeightedRows,
+        traces: Option<&dyn Fn(usize) -> TraceId>,
+    ) -> Result<bool, SeriesError> {
         let (from, to) = self.steps.covered();
         let range = rows.start_range();
         let (earliest, latest) = range.unwrap_or((0, u64::MAX));
         if latest < from.0 || earliest > to.0 || !counted.weights.iter().any(|weight| *weight > 0.0)
         {
-            return Ok(());
+            return Ok(true);
         }
         let steps = Intervals::of_steps(self.steps);
         let only_step = steps
@@ -134,19 +155,20 @@ impl Accumulator {
         };
         let hits = Hits::new(counted, of_rows);
         match (&mut self.comparison, &mut self.cost) {
-            _ if hits.rows.is_empty() => Ok(()),
-            (Some(comparison), _) => comparison.add(rows, hits),
-            (_, Some(cost)) => Ok(cost.add(rows, &hits)?),
-            (None, None) => self.add_to_series(rows, hits, traces),
+            _ if hits.rows.is_empty() => {}
+            (Some(comparison), _) => comparison.add(rows, hits)?,
+            (_, Some(cost)) => cost.add(rows, &hits)?,
+            (None, None) => return self.add_to_series(rows, hits, traces),
         }
+        Ok(true)
     }
 
     fn add_to_series(
         &mut self,
         rows: &mut dyn SpanRows,
         hits: Hits,
-        traces: &dyn Fn(usize) -> TraceId,
-    ) -> Result<(), SeriesError> {
+        traces: Option<&dyn Fn(usize) -> TraceId>,
+    ) -> Result<bool, SeriesError> {
         let measured = Measured::read(rows, self.function.measured(), hits)?;
         let Measured { hits, numbers, .. } = &measured;
         self.has_others |= measured.has_others;
@@ -156,7 +178,7 @@ impl Accumulator {
             .map(|field| rows.column_of(field, &hits.rows));
         let columns: Vec<Column> = columns.collect::<Result<_, _>>()?;
         if let Some(ranking) = &mut self.ranking {
-            return ranking.add(&columns, &measured);
+            return ranking.add(&columns, &measured).map(|()| true);
         }
         let (groups, series) = self.group(&columns, &measured)?;
         let (steps, (from, to)) = (self.steps.count, self.steps.covered());
@@ -164,7 +186,6 @@ impl Accumulator {
             |(step, group): (&u32, &u32)| at(&series, *group) as usize * steps + *step as usize;
         let places = hits.steps.iter().zip(&groups.of_hit).map(place);
         self.sums.grow(self.keys.all().len() * steps);
-        self.sums.add(&hits.weights, places, numbers)?;
         let offer = Offer {
             rows: &hits.rows,
             starts: rows
@@ -175,7 +196,11 @@ impl Accumulator {
             series: &series,
             traces,
         };
-        self.exemplars.add(rows, &offer, &self.keys)
+        let has_exemplars = self.exemplars.add(rows, &offer, &self.keys)?;
+        if has_exemplars {
+            self.sums.add(&hits.weights, places, numbers)?;
+        }
+        Ok(has_exemplars)
     }
 
     /// Groups the hits by their entries in the columns of `by`, and finds the series of each group.

@@ -68,7 +68,8 @@ pub(super) struct Offer<'a> {
     pub(super) groups: &'a Groups,
     /// The series of each group.
     pub(super) series: &'a [u32],
-    pub(super) traces: &'a dyn Fn(usize) -> TraceId,
+    /// `None` if the rows have no ids.
+    pub(super) traces: Option<&'a dyn Fn(usize) -> TraceId>,
 }
 
 /// The candidates of an aggregation.
@@ -115,7 +116,9 @@ impl Exemplars {
             return all_rows(if lacks { offer.rows.len() } else { 0 });
         }
         let bar = |series: &u32| {
-            let bars = slots.clone().map(|slot| self.bar(slot, *series, keys));
+            let bars = slots
+                .clone()
+                .map(|slot| self.bar(slot, *series, keys, offer.traces.is_some()));
             bars.fold(f64::INFINITY, f64::min)
         };
         let bars = Vec::from_iter(offer.series.iter().map(bar));
@@ -131,10 +134,16 @@ impl Exemplars {
     }
 
     /// The value from which on a span of a page is offered; negated where the least is preferred.
-    fn bar(&self, slot: u32, series: u32, keys: &Keys) -> f64 {
+    fn bar(&self, slot: u32, series: u32, keys: &Keys, has_ids: bool) -> f64 {
         let candidates = self.slots.get(slot as usize).map_or(&[][..], Vec::as_slice);
         let known = candidates.iter().find(|known| known.series == series);
         match (known.map(|it| it.exemplar.value), self.preference) {
+            // One more candidate is not worth opening a page.
+            (None, Preference::Typical | Preference::Alternating)
+                if !has_ids && !candidates.is_empty() =>
+            {
+                f64::INFINITY
+            }
             (None, _) if self.may_take(slot, series, (0, 0), keys) => f64::NEG_INFINITY,
             (Some(value), Preference::Least) => -value,
             (Some(value), Preference::Greatest) => value,
@@ -144,21 +153,21 @@ impl Exemplars {
         }
     }
 
-    /// Takes the hits that are better than its candidates. Ids are read only for those.
+    /// Takes the hits that are better than its candidates. Ids are read only for those. Returns false if the rows lack them.
     #[allow(clippy::cast_precision_loss)] // durations are exact up to 104 days
     pub(super) fn add(
         &mut self,
         rows: &mut dyn SpanRows,
         offer: &Offer<'_>,
         keys: &Keys,
-    ) -> Result<(), SeriesError> {
+    ) -> Result<bool, SeriesError> {
         if self.slots.is_empty() {
-            return Ok(());
+            return Ok(true);
         }
         let hits = self.promising(offer, keys);
-        if hits.is_empty() {
-            return Ok(());
-        }
+        let (Some(traces), [_, ..]) = (offer.traces, &hits[..]) else {
+            return Ok(hits.is_empty());
+        };
         let wanted = pick(offer.rows, &hits);
         let (starts, series) = (
             rows.starts_of(&wanted)?,
@@ -176,14 +185,14 @@ impl Exemplars {
         for span in self.better(&series, (&starts, &values), keys) {
             let row = at(&wanted, span);
             let exemplar = Exemplar {
-                trace_id: (offer.traces)(row as usize),
+                trace_id: traces(row as usize),
                 span_id: at(rows.span_ids()?, row),
                 time: UnixNanos(at(&starts, span)),
                 value: at(&values, span),
             };
             self.offer(at(&series, span), exemplar, keys);
         }
-        Ok(())
+        Ok(true)
     }
 
     /// The positions of those spans that are the best of their series and slot, and may become candidates.

@@ -78,9 +78,11 @@ fn notes(accumulators: &[Accumulator]) -> Vec<String> {
     let has_quantiles = functions.any(|function| matches!(function, Function::Quantiles(..)));
     let of_quantiles =
         has_quantiles.then(|| "quantiles are estimated from buckets, to within 19 %".to_owned());
-    let of_ranks = accumulators.iter().any(|it| it.ranking.is_some()).then(|| {
-"there are very many series, so each step ranks only those with spans in it, and there are no exemplars".to_owned()
-});
+    let ranked = "there are very many series, so each step ranks only those with spans in it, and there are no exemplars";
+    let of_ranks = accumulators
+        .iter()
+        .any(|it| it.ranking.is_some())
+        .then(|| ranked.to_owned());
     fields
         .into_iter()
         .map(note)
