@@ -125,10 +125,15 @@ pub const SERIES_ROW_BYTES: usize = 256;
 /// Nanoseconds of estimated work after which a step of a series ends. Changing the thread takes a fiftieth of that.
 pub const STEP_NANOS: f64 = 4e6;
 /// Nanoseconds that a core takes for each span of a page, to select spans and add them to a series. This and the following
-/// figures are rough ones for a slow machine. They decide on samples, and are fixed so that the same query reads the same pages.
-pub const SPAN_NANOS: f64 = 150.0;
+/// figures are rough, and fitted to `chaos/python/panels.py` on a slow machine where that has such a query. They decide on
+/// samples, and are fixed so that the same query reads the same pages.
+pub const SPAN_NANOS: f64 = 200.0;
 /// The part of that which remains if the sums of the page serve.
-pub const SUMS_EFFORT_SHARE: f64 = 0.25;
+pub const SUMS_EFFORT_SHARE: f64 = 0.1;
+/// Further nanoseconds for each selected span whose field is measured, as for a quantile.
+pub const MEASURED_SPAN_NANOS: f64 = 170.0;
+/// Further nanoseconds for each span to find the whole traces of a page.
+pub const TRACE_SPAN_NANOS: f64 = 250.0;
 /// Further nanoseconds for each span if all columns are read, as for cost.
 pub const ALL_COLUMNS_NANOS: f64 = 2_400.0;
 /// Further nanoseconds for each selected span of `compare`.

@@ -12,7 +12,10 @@ use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::series::SeriesRequest;
 use spandrel_storage::page::SumRows;
 
-use crate::limits::{ALL_COLUMNS_NANOS, COMPARED_SPAN_NANOS, EVALUATED_SPAN_NANOS, SPAN_NANOS};
+use crate::limits::{
+    ALL_COLUMNS_NANOS, COMPARED_SPAN_NANOS, EVALUATED_SPAN_NANOS, MEASURED_SPAN_NANOS, SPAN_NANOS,
+    TRACE_SPAN_NANOS,
+};
 use crate::store::{Effort, SpanSelection};
 
 /// The aggregations of a query by their positions in it, in the order of the conditions of its scan.
@@ -106,10 +109,14 @@ fn effort(query: &MetricsQuery, columns: Option<&Projection>) -> Effort {
     }
     for aggregation in query.aggregations() {
         effort.span += SPAN_NANOS;
+        if aggregation.function.measured().is_some() {
+            effort.selected += MEASURED_SPAN_NANOS;
+        }
         if matches!(aggregation.function, Function::Compare(_)) {
             effort.selected += COMPARED_SPAN_NANOS;
         }
         if needs_traces(aggregation) {
+            effort.span += TRACE_SPAN_NANOS;
             effort.selected += EVALUATED_SPAN_NANOS;
         }
     }
