@@ -10,13 +10,12 @@ use spandrel_model::query::{
 use spandrel_model::search::SearchFilter;
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::series::SeriesRequest;
-use spandrel_storage::page::SumRows;
 
 use crate::limits::{
     ALL_COLUMNS_NANOS, COMPARED_SPAN_NANOS, EVALUATED_SPAN_NANOS, MEASURED_SPAN_NANOS, SPAN_NANOS,
     TRACE_SPAN_NANOS,
 };
-use crate::store::{Effort, SpanSelection};
+use crate::store::{Effort, SpanSelection, sums_know};
 
 /// The aggregations of a query by their positions in it, in the order of the conditions of its scan.
 #[derive(Default)]
@@ -94,8 +93,7 @@ fn of_sums(aggregation: &Aggregation) -> Option<bool> {
     let is_known = (matches!(aggregation.function, Function::Rate | Function::Count)
         || measured == Some(&Field::Duration))
         && is_filter(&aggregation.spans)
-        && SumRows::decides(&candidates(&aggregation.spans))
-        && aggregation.by.iter().all(SumRows::has);
+        && sums_know(&candidates(&aggregation.spans), &aggregation.by);
     is_known.then_some(measured.is_some())
 }
 

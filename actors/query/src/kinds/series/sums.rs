@@ -15,7 +15,6 @@ use spandrel_model::query::{Aggregation, Function, Value};
 use spandrel_model::series::{SeriesRequest, Steps};
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::{Shared, TraceSpans};
-use spandrel_storage::page::SumRows;
 
 use super::selection::{Aggregations, TraceAggregation};
 use crate::coverage::Fault;
@@ -261,13 +260,13 @@ impl SpanSink for Adder {
     fn add_sums(
         &mut self,
         condition: usize,
-        rows: &mut SumRows<'_>,
+        rows: &mut dyn SpanRows,
         mut counted: WeightedRows,
-        factor: f64,
+        spans: &[f64],
     ) -> Result<bool, Fault> {
         self.note_weights(rows, &counted)?;
-        for (weight, spans) in counted.weights.iter_mut().zip(&rows.spans) {
-            *weight *= f64::from(*spans) * factor;
+        for (weight, spans) in counted.weights.iter_mut().zip(spans) {
+            *weight *= spans;
         }
         let is_added = self.sums.accumulators[self.aggregations.of_spans[condition]]
             .add_without_ids(rows, counted)?;

@@ -47,7 +47,6 @@ use spandrel_model::series::Steps;
 use spandrel_model::verdict::CERTAIN;
 use spandrel_runtime::TraceSpans;
 use spandrel_storage::block::{BlockInfo, BlockSnapshot, ListedPage};
-use spandrel_storage::page::SumRows;
 
 use self::counter::{Counter, Waiting};
 use self::frames::LiveFrames;
@@ -65,6 +64,7 @@ use crate::limits::SERIES_TRACE_REACH_NANOS;
 use crate::paid::Paid;
 
 pub(crate) use self::pace::Effort;
+pub(crate) use self::sums::sums_know;
 pub(crate) use self::weights::Weights;
 
 /// The spans that a scan reads.
@@ -125,14 +125,14 @@ pub(crate) trait SpanSink: Send + 'static {
         selected: Vec<Vec<u32>>,
         weights: &Weights,
     ) -> Result<(), Fault>;
-    /// Takes the rows that meet the condition with this number, with the weights of their verdicts and the factor of a sample.
+    /// Takes the rows that meet the condition with this number, with the weights of their verdicts and the stored spans of each.
     /// Returns false if it needs their spans instead.
     fn add_sums(
         &mut self,
         condition: usize,
-        rows: &mut SumRows<'_>,
+        rows: &mut dyn SpanRows,
         counted: WeightedRows,
-        factor: f64,
+        spans: &[f64],
     ) -> Result<bool, Fault>;
     /// Each run of the weights is a whole trace, without placeholders and untimed spans.
     fn add_traces(&mut self, rows: &mut dyn TraceRows, weights: &Weights) -> Result<(), Fault>;

@@ -7,9 +7,11 @@ use std::sync::{Arc, OnceLock};
 use spandrel_model::evaluate::{SpanRows, WeightedRows, all_rows};
 use spandrel_model::ids::{Bucket, TraceId, UnixNanos};
 use spandrel_model::policy::fraction;
+use spandrel_model::predicate::Predicate;
+use spandrel_model::query::Field;
 use spandrel_model::verdict::CERTAIN;
 use spandrel_storage::block::ListedPage;
-use spandrel_storage::page::PageSums;
+use spandrel_storage::page::{PageSums, SumRows};
 
 use super::counter::Counter;
 use super::{Scan, SpanSink};
@@ -19,6 +21,11 @@ use crate::paid::Paid;
 
 /// The pages with some traces, found when first needed; `None` if they may be any.
 pub(super) type PagesWith = OnceLock<Option<BTreeSet<(Bucket, u64)>>>;
+
+/// Whether sums tell which spans meet a condition, and their values in some fields.
+pub(crate) fn sums_know(condition: &Predicate, fields: &[Field]) -> bool {
+    SumRows::decides(condition) && fields.iter().all(SumRows::has)
+}
 
 impl<Sink: SpanSink> Counter<Sink> {
     /// Returns true if the page need not be opened. Otherwise `self.summed` tells how far it has come.
@@ -68,9 +75,10 @@ impl<Sink: SpanSink> Counter<Sink> {
                     .map(|it| selection.weight(fraction(it)))
                     .collect(),
             };
+            let spans = Vec::from_iter(rows.spans.iter().map(|it| f64::from(*it) * self.factor));
             if !self
                 .sink
-                .add_sums(self.summed, &mut rows, counted, self.factor)?
+                .add_sums(self.summed, &mut rows, counted, &spans)?
             {
                 return Ok(false);
             }
