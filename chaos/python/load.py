@@ -9,7 +9,8 @@ usage: load.py rate|half|kill|open|try [--binary PATH] [--seconds N] [--spans-pe
        try    closed loop, then a dry run of the policy in force: processor time a span of both
 
 `rate --against PATH` runs another program and `--binary` in turn, `--rounds` times each, and prints the medians of their
-processor time a span. The sender is always `--binary`, and `--demo='--batch 64'` gives it further flags.
+processor time and bytes a span. `half --against PATH` does so for the latency of exports, while a client asks for a
+quantile without pause. The sender is always `--binary`, and `--demo='--batch 64'` gives it further flags.
 `rate --rules FILE` applies attribute rules first.
 
 Flags that are not its own go to the node (`--keep-all`). Needs Python 3 alone, on Linux; the data lies in a temporary
@@ -31,6 +32,7 @@ import subprocess
 import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
 from nodes import Node, disk_bytes
@@ -39,6 +41,7 @@ MEMORY_POLL_SECONDS = 0.2
 GAUGES_SECONDS = 3
 # The mix of traces follows from it: about 12 spans a trace.
 DEMO_SEED = 2
+BUSY_QUERY = "{ kind = server } | quantile_over_time(duration, 0.9) by (span.http.route)"
 # Nothing is decided for ten minutes, unless memory is short.
 OPEN_POLICY = """decision: { idle: 600s, max_age: 700s }
 policies:
@@ -133,11 +136,29 @@ def compare(arguments: argparse.Namespace, directory: str, flags: list[str]) -> 
         other, own = (statistics.median(cost.micros.get(stage, 0.0) for cost in costs) for _, costs in programs)
         ratio = f"{own / other:8.2f}" if round(other, 2) else ""
         print(f"{stage:<10}{other:10.2f}{own:10.2f}{ratio}")
+    other, own = (statistics.median(cost.disk["blocks"] + cost.disk["index"] for cost in costs) for _, costs in programs)
+    print(f"{'stored B':<10}{other:10.2f}{own:10.2f}{own / other:8.2f}")
 
 
 def half(arguments: argparse.Namespace, directory: str, flags: list[str]) -> None:
     with Node(arguments.binary, *flags, data=directory, port=arguments.port) as node:
         print(json.dumps(demo(arguments, node, arguments.spans_per_second)))
+
+
+def compare_latency(arguments: argparse.Namespace, parent: str, flags: list[str]) -> None:
+    programs: list[tuple[str, list[float]]] = [(arguments.against, []), (arguments.binary, [])]
+    for number in range(arguments.rounds):
+        for binary, latencies in programs[:: -1 if number % 2 else 1]:
+            with tempfile.TemporaryDirectory(dir=parent) as data, Node(binary, *flags, data=data, port=arguments.port) as node:
+                with ThreadPoolExecutor() as pool:
+                    report, answers = pool.submit(demo, arguments, node, arguments.spans_per_second), 0
+                    while not report.done():
+                        node.json("/v1/query/series", q=BUSY_QUERY, last="1h")
+                        answers += 1
+            latencies.append(report.result()["latencyMs"]["p99"])
+            print(f"{binary}: p99 of {latencies[-1]:.1f} ms beside {answers} queries", flush=True)
+    other, own = (statistics.median(latencies) for _, latencies in programs)
+    print(f"median p99: --against {other:.1f} ms, --binary {own:.1f} ms, ratio {own / other:.2f}")
 
 
 def kill(arguments: argparse.Namespace, directory: str, flags: list[str]) -> None:
@@ -204,10 +225,12 @@ def main() -> None:
     parser.add_argument("--demo", type=shlex.split, default=[])
     parser.add_argument("--port", type=int)
     arguments, flags = parser.parse_known_args()
-    if arguments.against and (arguments.what != "rate" or arguments.rounds < 1):
-        parser.error("--against needs `rate`, and at least one round")
+    if arguments.against and (arguments.what not in ("rate", "half") or arguments.rounds < 1):
+        parser.error("--against needs `rate` or `half`, and at least one round")
     with tempfile.TemporaryDirectory(prefix="spandrel-load-", dir=".") as directory:
-        modes = {"rate": compare if arguments.against else rate, "half": half, "kill": kill, "open": hold_open, "try": dry_run}
+        modes = {"rate": rate, "half": half, "kill": kill, "open": hold_open, "try": dry_run}
+        if arguments.against:
+            modes = {"rate": compare, "half": compare_latency}
         modes[arguments.what](arguments, directory, flags)
 
 
