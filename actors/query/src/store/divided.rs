@@ -228,17 +228,9 @@ impl<'a> Naming<'a> {
                 .for_each(|(key, start)| self.add(key.1, *start));
             return Ok(());
         }
-        let (store, keys) = (
-            self.store,
-            Vec::from_iter(traces.iter().map(|(key, _)| *key)),
-        );
-        let located =
-            store
-                .shared
-                .cold
-                .catalogue
-                .locate_all(&store.tenant, &keys, self.moved.clone())?;
-        for ((key, start), mut archives) in traces.iter().zip(located) {
+        let store = self.store;
+        for (key, start) in traces {
+            let mut archives = store.archives_with(*key, self.moved.clone())?;
             if self.wanted.is_of_series && !archives.is_empty() {
                 let here = store.fragments(*key).map_err(Gap::damaged)?;
                 archives

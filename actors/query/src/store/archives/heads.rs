@@ -1,15 +1,19 @@
 //! Holds the heads of archives on credit. That of a busy hour takes megabytes.
 
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::{Arc, Weak};
 
 use spandrel_model::credit::Credit;
+use spandrel_model::ids::Bucket;
 use spandrel_storage::archive::{ArchiveId, Head};
 
 use super::{Archives, ListedArchive};
 use crate::coverage::Gap;
 use crate::limits::{MAX_OPENED_ARCHIVES, OPENED_HEADS_CREDIT_SHARE};
 use crate::store::Store;
+use crate::store::traces::TraceKey;
+
+type HeadWithParts = (Arc<Head>, Vec<usize>);
 
 /// A head with the credit for its memory.
 #[derive(Debug)]
@@ -51,6 +55,21 @@ impl Archives {
 }
 
 impl Store {
+    /// The heads and parts that may have a trace, for a look that ends at once. They take no credit, so only those of one
+    /// trace are open at a time.
+    pub(crate) fn archives_with(
+        &self,
+        trace: TraceKey,
+        buckets: Range<Bucket>,
+    ) -> Result<Vec<HeadWithParts>, Gap> {
+        Ok(self
+            .shared
+            .cold
+            .catalogue
+            .locate_all(&self.tenant, &[trace], buckets)?
+            .concat())
+    }
+
     /// How many of the first archives are opened together; at least one.
     pub(crate) fn opened_together<'a>(
         &self,

@@ -59,14 +59,11 @@ impl Store {
             if self.shared.last_unknown_hour(&self.tenant).is_some() {
                 self.note(Gap::Lagging);
             }
-            let archived = self
-                .shared
-                .cold
-                .catalogue
-                .locate_all(&self.tenant, &keys, moved);
-            let archived = archived.map_err(|error| self.note(error.into()));
-            for (&at, parts) in places.iter().zip(archived.unwrap_or_default()) {
-                if !parts.is_empty() {
+            for (&at, key) in places.iter().zip(keys) {
+                let archived = self
+                    .archives_with(key, moved.clone())
+                    .map_err(|gap| self.note(gap));
+                if archived.is_ok_and(|parts| !parts.is_empty()) {
                     found[at] = Lateness::Hidden;
                 }
             }
