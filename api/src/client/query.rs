@@ -6,17 +6,20 @@ use bytes::{Bytes, BytesMut};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
 use spandrel_model::batch::StatusCode;
+use spandrel_model::ids::TraceId;
+use spandrel_model::limits::MAX_TIME_AHEAD_NANOS;
 use spandrel_model::predicate::{Predicate, Test};
-use spandrel_model::search::DROPS_HAVE_EXPIRED;
+use spandrel_model::search::{DROPS_HAVE_EXPIRED, SearchOrder};
 
 use super::transport::Transport;
 use super::{Client, ClientError, NamesParameters, SearchOptions, SearchParameters};
 use crate::dto::{
-    Decision, OperationsResponse, SearchResponse, ServicesResponse, TagValuesResponse,
+    Decision, FoundTrace, OperationsResponse, SearchResponse, ServicesResponse, TagValuesResponse,
     TagsResponse, TraceHead,
 };
 use crate::input::cursor::PageCursor;
 use crate::input::tag::{literal, read_tag};
+use crate::input::time::ms_to_nanos;
 use crate::input::trace_id::{TRACE_ID_RULE, parse_trace_id};
 use crate::limits::{MAX_CLIENT_ANSWER_BYTES, MAX_CLIENT_TRACE_BYTES, SEARCH_LEVEL};
 use crate::wire::proto::query_service_client::QueryServiceClient;
@@ -69,6 +72,59 @@ pub fn is_complete_up_to_cursor(page: &SearchResponse) -> bool {
         .and_then(PageCursor::rest_before);
     let mut parts = receipt.missing.iter();
     parts.all(|part| part.reason == DROPS_HAVE_EXPIRED || Some(part.to) <= end)
+}
+
+/// Makes one page of the slowest traces of two parts of a search. `page` has the traces of both parts, the cursor of one, and
+/// the receipt of the whole range. Afterwards its cursor leads to the next traces of both.
+pub fn keep_slowest(
+    page: &mut SearchResponse,
+    other_cursor: Option<&str>,
+    search: &SearchParameters,
+) {
+    let order = SearchOrder::Slowest;
+    let limit = search.limit.unwrap_or(u32::MAX) as usize;
+    let place = |trace: &FoundTrace| {
+        let id = trace.trace_id.parse().unwrap_or(TraceId([0; 16]));
+        order.place(
+            id,
+            trace.start_time.0,
+            ms_to_nanos(trace.duration_ms).unwrap_or(u64::MAX),
+        )
+    };
+    page.traces.sort_by_cached_key(place);
+    let cursors = page.next_cursor.as_deref().into_iter().chain(other_cursor);
+    let ends = cursors
+        .flat_map(PageCursor::decode)
+        .map(|cursor| cursor.after);
+    let end = ends
+        .chain(
+            page.traces
+                .get(limit)
+                .map(|surplus| place(surplus).previous()),
+        )
+        .min();
+    page.traces
+        .retain(|trace| end.is_none_or(|end| place(trace) <= end));
+    // A range without an end extends into the future, which its receipt does not show.
+    let given = search
+        .cursor
+        .as_deref()
+        .and_then(|text| PageCursor::decode(text).ok());
+    let to = search.to.or(given.map(|cursor| cursor.to));
+    let (from, to) = (
+        page.receipt.from.0,
+        to.unwrap_or(page.receipt.to.0.plus(MAX_TIME_AHEAD_NANOS)),
+    );
+    page.next_cursor = end.map(|after| {
+        PageCursor {
+            from,
+            to,
+            after,
+            order,
+            min_duration: None,
+        }
+        .encode()
+    });
 }
 
 /// The level of conditions that a node must understand to answer the search.

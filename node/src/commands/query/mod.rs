@@ -67,7 +67,11 @@ async fn show_search(
     options: &SearchOptions,
 ) -> anyhow::Result<()> {
     let ask = async |page: SearchParameters| client.search_with(&page, options).await;
-    let found = paging::search_to_limit(parameters, ask).await;
+    let found = if options.slowest_first {
+        paging::search_slowest(parameters, ask).await
+    } else {
+        paging::search_to_limit(parameters, ask).await
+    };
     let found = found.map_err(|error| with_place(error, "", options))?;
     if args.client.json {
         return print_json(&found);

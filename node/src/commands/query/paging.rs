@@ -2,10 +2,11 @@
 
 use std::fmt::Display;
 
-use spandrel_api::client::SearchParameters;
+use spandrel_api::client::{SearchParameters, keep_slowest};
 use spandrel_api::dto::{ColdReads, SearchResponse};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
+use spandrel_model::ids::UnixNanos;
 
 use crate::output::warn;
 use crate::progress::ProgressLine;
@@ -27,22 +28,59 @@ pub(super) async fn search_to_limit<Error: Display>(
             leave_to_next_page(&mut found);
             break;
         }
-        let traces = counted(count, "trace", "traces");
-        line.show(&format!(
-            "{traces}, searched back to {}",
-            format_second(rest.0)
-        ));
         (search.limit, search.cursor) = (Some(room), found.next_cursor.clone());
-        match ask(search.clone()).await {
-            Ok(page) => append(&mut found, page),
-            Err(error) => {
-                line.clear();
-                warn(&[format!("the search could not be continued: {error}")]);
-                break;
-            }
-        }
+        let Some(page) = next_page(&mut line, (&found, rest.0), ask(search.clone())).await else {
+            break;
+        };
+        append(&mut found, page);
     }
     Ok(found)
+}
+
+/// Searches the times that the receipt names as missing, as long as they get fewer. Any of them may have the slowest trace.
+pub(super) async fn search_slowest<Error: Display>(
+    first: &SearchParameters,
+    ask: impl AsyncFn(SearchParameters) -> Result<SearchResponse, Error>,
+) -> Result<SearchResponse, Error> {
+    let (mut search, mut line) = (first.clone(), ProgressLine::new());
+    let mut found = ask(search.clone()).await?;
+    (search.from, search.to) = (Some(found.receipt.from.0), Some(found.receipt.to.0));
+    while let Some(rest) = found.receipt.missing.iter().map(|part| part.to).max()
+        && rest > found.receipt.from
+        && Some(rest.0) < search.to
+    {
+        search.to = Some(rest.0);
+        let Some(page) = next_page(&mut line, (&found, rest.0), ask(search.clone())).await else {
+            break;
+        };
+        let cursor = found.next_cursor.take();
+        found.rest_before = Some(rest);
+        append(&mut found, page);
+        keep_slowest(&mut found, cursor.as_deref(), first);
+    }
+    Ok(found)
+}
+
+/// Shows how far the search has come while it waits for a page, and warns if that fails.
+async fn next_page<Error: Display>(
+    line: &mut ProgressLine,
+    (found, rest): (&SearchResponse, UnixNanos),
+    page: impl Future<Output = Result<SearchResponse, Error>>,
+) -> Option<SearchResponse> {
+    let traces = counted(
+        u32::try_from(found.traces.len()).unwrap_or(u32::MAX),
+        "trace",
+        "traces",
+    );
+    line.show(&format!(
+        "{traces}, searched back to {}",
+        format_second(rest)
+    ));
+    let page = page.await.map_err(|error| {
+        line.clear();
+        warn(&[format!("the search could not be continued: {error}")]);
+    });
+    page.ok()
 }
 
 /// Removes the missing parts that the next page covers.
@@ -146,6 +184,48 @@ mod tests {
         assert_eq!(joined(&pages).await, page("ab", None, &[]));
         let pages = [stopped("ab", "70"), stopped("cd", "40")];
         assert_eq!(joined(&pages).await, page("abc", Some("40"), &[]));
+    }
+
+    #[tokio::test]
+    async fn the_slowest_of_all_parts_of_the_range_are_joined() {
+        // Each digit is the id and the duration of a trace.
+        let part = |ids, gaps| {
+            let mut page = page(ids, None, gaps);
+            for trace in &mut page.traces {
+                trace.duration_ms = trace.trace_id.parse().unwrap();
+                trace.trace_id = trace.trace_id.repeat(32);
+            }
+            page
+        };
+        for (last_gaps, limit, ids) in [
+            (&[][..], 3, "975"),
+            (&[], 5, "97521"),
+            (&["40"], 5, "97521"),
+        ] {
+            let pages = [
+                part("52", &["70"]),
+                part("751", &["30", "40"]),
+                part("9", last_gaps),
+            ];
+            let ask = async |search: SearchParameters| {
+                let ends_there = |page: &SearchResponse| {
+                    page.receipt
+                        .missing
+                        .iter()
+                        .any(|part| Some(part.to.0) == search.to)
+                };
+                Ok::<_, &str>(
+                    pages[pages.iter().position(ends_there).map_or(0, |at| at + 1)].clone(),
+                )
+            };
+            let first = SearchParameters {
+                limit: Some(limit),
+                ..SearchParameters::default()
+            };
+            let mut found = search_slowest(&first, ask).await.unwrap();
+            assert_eq!(found.next_cursor.take().is_some(), limit == 3);
+            assert_eq!(found, part(ids, last_gaps));
+        }
     }
 
     #[tokio::test]

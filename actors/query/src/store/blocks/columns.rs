@@ -102,9 +102,13 @@ impl ColumnScan {
             *left -= 1;
             return Ok(StoredRound::Unsifted);
         }
-        if self.cut.take_if(|cut| !cut.is_after(cursor)).is_some() && !self.is_abandoned {
-            self.pages.restart();
-            (self.candidates, self.seen) = Default::default();
+        if self.cut.take_if(|cut| !cut.is_after(cursor)).is_some() {
+            if self.is_abandoned {
+                store.note(Gap::Time);
+            } else {
+                self.pages.restart();
+                (self.candidates, self.seen) = Default::default();
+            }
         }
         let deferred = std::mem::take(&mut self.deferred);
         self.add(store, request, deferred)?;
@@ -126,10 +130,11 @@ impl ColumnScan {
             self.is_out_of_time = Instant::now() >= store.after_percent(SCAN_TIME_PERCENT);
         }
         // Any unread page may have the slowest trace, so waiting for all would leave the search without a result.
-        if self.bound() == Some(Cursor::FIRST) {
+        // The receipt names the starts that are left, so that a client can go on with them.
+        if let (Some(Cursor::FIRST), Some(latest)) = (self.bound(), self.pages.latest_start()) {
             self.pages.skip_rest();
             self.is_abandoned = true;
-            store.note(Gap::Time);
+            store.note_in(Gap::Time, &(*store.starts.start()..=latest), None);
         }
         Ok(match self.bound().filter(|_| self.is_out_of_time) {
             // So many pages have spans on both sides of the cursor that the next call would end here again. The index is
