@@ -1,10 +1,11 @@
 """Times the first page, cost and the panels of Grafana's Traces Drilldown over all spans that a node holds.
 
-usage: panels.py [HOST:PORT] [--runs N]    (default 127.0.0.1:3200; needs Python 3 alone)
+usage: panels.py [HOST:PORT] [--runs N] [--signal CONDITION]    (default 127.0.0.1:3200; needs Python 3 alone)
 
 The node must hold the demonstration traffic of the last day, and be idle. Requests have the default timeout and use no
 cached result. A search follows its cursor until its page is full or its range ends. Prints medians in milliseconds, as a
-table of docs/internals/benchmarks.md, and fails if an answer is incomplete.
+table of docs/internals/benchmarks.md, and fails if an answer is incomplete. With `--signal "kind = server"` it times only the
+panels of roots, for these spans instead.
 """
 
 import argparse
@@ -15,7 +16,8 @@ from nodes import Client, Json
 from series_rate import Node, held_range
 
 SERIES, SEARCH = "/v1/query/series", "/v1/traces/search"
-ROOTS, FAILED = "{ nestedSetParent < 0 && true }", "{ nestedSetParent < 0 && true && status = error }"
+SIGNAL = "nestedSetParent < 0"
+ROOTS, FAILED = f"{{ {SIGNAL} && true }}", f"{{ {SIGNAL} && true && status = error }}"
 TREE = "select(status, resource.service.name, name, nestedSetParent, nestedSetLeft, nestedSetRight)"
 EXCEPTIONS = "select(resource.service.name, event.exception.message, event.exception.stacktrace, event.exception.type)"
 ROWS: list[tuple[str, str, Json]] = [
@@ -37,9 +39,11 @@ ROWS: list[tuple[str, str, Json]] = [
     ("Structure", SEARCH, {"q": f"({ROOTS} &>> {{ kind = server }}) || ({ROOTS}) | {TREE}", "limit": 200, "spss": 20}),
     ("Structure of errors", SEARCH,
      {"q": f"({FAILED} &>> {{ status = error }}) || ({FAILED}) | {TREE}", "limit": 200, "spss": 20}),
-    ("Slow spans", SEARCH, {"q": "{ nestedSetParent < 0 && duration > 1.2s }", "limit": 200, "spss": 10}),
+    ("List of spans", SEARCH, {"q": f"{ROOTS} | select(span.http.status_code)", "limit": 200, "spss": 10}),
+    ("Slow spans", SEARCH, {"q": f"{{ {SIGNAL} && duration > 1.2s }}", "limit": 200, "spss": 10}),
     ("Exceptions", SEARCH, {"q": f"{FAILED} | {EXCEPTIONS}", "limit": 400, "spss": 10}),
     ("Keys", "/v1/tags", {}),
+    ("Values", "/v1/tags/http.route/values", {}),
     ("A structural series", SERIES, {"q": "{ kind = server } > { status = error } | rate()"}),
     ("Text that no statement has", SEARCH, {"q": '{ span.db.query.text =~ ".*zebra.*" }', "limit": 20}),
     ("Text that no span has", SEARCH, {"contains": "zebra", "limit": 20}),
@@ -61,15 +65,20 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("host", nargs="?", default="127.0.0.1:3200")
     parser.add_argument("--runs", type=int, default=3)
+    parser.add_argument("--signal")
     arguments = parser.parse_args()
     node, incomplete = Node(arguments.host), []
     held = held_range(node)
     print("| | ms | share read |\n|---|---|---|")
     for name, path, parameters in ROWS:
+        if arguments.signal:
+            if SIGNAL not in parameters.get("q", ""):
+                continue
+            parameters = parameters | {"q": parameters["q"].replace(SIGNAL, arguments.signal)}
         times, answers = zip(*(ask(node.client, path, held | parameters) for _ in range(arguments.runs)), strict=True)
         incomplete += [(name, one["receipt"]["missing"]) for one in answers if not one["receipt"]["complete"]]
         share = answers[0].get("readShare")
-        print(f"| {name} | {statistics.median(times):,.0f} | {f'{share:.0%}' if share else ''} |", flush=True)
+        print(f"| {name} | {statistics.median(times):,.0f} | {f'{share:.1%}' if share else ''} |", flush=True)
     if incomplete:
         raise SystemExit(f"incomplete: {incomplete}")
 
