@@ -144,12 +144,16 @@ pub const EVALUATED_SPAN_NANOS: f64 = 1_000.0;
 pub const ARCHIVED_SPAN_NANOS: f64 = 100.0;
 /// Nanoseconds for each span to tell only whether this node counts it.
 pub const OWN_SPAN_NANOS: f64 = 15.0;
-/// Spans for which it tells that however short the time is: a thousand pages. Fewer would divide among primaries by chance.
+/// Spans of which a replica finds its own ones before a sample, however short the time is: a thousand pages.
 pub const MIN_SORTED_SPANS: f64 = 5e6;
 /// Selected spans that a sample should have while there is time: their number is then known to about 3 percent.
 pub const MIN_SAMPLED_MATCHES: f64 = 1_000.0;
 /// Pages that a sample takes at least of those that cross the same ends of steps, because each divides differently.
 pub const MIN_CROSSING_PAGES: usize = 3;
+/// A page is small if it has fewer spans than the largest one divided by this.
+pub const SMALL_PAGE_SHARE: u32 = 4;
+/// Pages that a sample takes at least of each slice of a step's time. Within a slice it is even by the kinds of pages instead.
+pub const SLICE_SAMPLE_PAGES: usize = 32;
 /// The time of a scan divided by this passes before it checks again whether it will end in time.
 pub const PACE_CHECKS: u32 = 10;
 /// The part of the remaining time, or of the bound for archives, that a sample is planned to take. Both are estimates.
@@ -183,8 +187,17 @@ pub const SURVEY_CREDIT_BYTES: usize = 3 << 20;
 /// Raw bytes of journal frames in which a survey looks for matching spans: some tenths of a second. With more, it
 /// verifies a sample of the live traces instead.
 pub const MAX_SURVEY_FRAME_BYTES: u64 = 256 << 20;
-/// Spans of pages in which it looks for them: about a second. Of older traces it verifies a sample.
-pub const MAX_SURVEY_SCANNED_SPANS: u64 = 20_000_000;
+/// Spans of pages in which it looks for them, for each trace that it may examine: by default 8 million, about two seconds.
+/// Of more it reads a sample.
+pub const SCANNED_SPANS_PER_EXAMINED: u64 = 4;
+/// Nanoseconds after its range in which it looks too. The few traces that last longer are verified one by one.
+pub const SURVEY_SCAN_MARGIN_NANOS: u64 = 30 * 1_000_000_000;
+/// Traces that it may examine for each millisecond that such a sample is planned to take: by default half a second.
+pub const EXAMINED_PER_SAMPLE_MS: u64 = 4_000;
+/// Further nanoseconds for each matching span of that sample, to remember its trace and to read the summaries of its page.
+pub const MET_SPAN_NANOS: f64 = 1_000.0;
+/// Matching traces that it remembers, in 2 MB. Reading all their summaries takes some seconds.
+pub const MAX_MET_TRACES: usize = 50_000;
 /// Matching traces that a sample of the index should have: some in each cell of a heat map.
 pub const MIN_SURVEYED_MATCHES: f64 = 10_000.0;
 /// The greatest factor by which it thins a part of the index. Finding the rare traces then takes most of the time, so a

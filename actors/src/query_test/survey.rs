@@ -24,7 +24,7 @@ use super::traceql::{fill, pages, random_request, search_for};
 /// A number of traces that fill more than one page.
 const MANY: u32 = 6_000;
 
-async fn survey(port: &dyn Query, request: &SurveyRequest) -> Survey {
+pub(super) async fn survey(port: &dyn Query, request: &SurveyRequest) -> Survey {
     let answer = port.survey(request.clone()).await.unwrap();
     assert!(answer.receipt.is_complete(), "{:?}", answer.receipt);
     answer.survey
@@ -38,7 +38,7 @@ fn outcomes(survey: &Survey) -> Vec<(TraceState, String, f64)> {
         .collect()
 }
 
-fn total(survey: &Survey) -> f64 {
+pub(super) fn total(survey: &Survey) -> f64 {
     survey.grid.cells().map(|cell| cell.traces).sum()
 }
 
@@ -336,11 +336,14 @@ async fn a_sample_stands_for_a_large_index_but_not_for_rare_matches() {
     const TRACES: u32 = 5 * MANY;
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), &TestClock::new(), KEEP_ALL_POLICY).await;
-    send_many(&node, TRACES).await;
-    pass(12).await;
-    node.flush().await;
+    // Some traces get another span in the next hour, so that two blocks have a version of them.
+    for traces in [MANY, TRACES] {
+        send_many(&node, traces).await;
+        pass(12).await;
+        node.flush().await;
+        node.clock.jump(HOUR);
+    }
     // The first part that is read shows how common the matches are.
-    node.clock.jump(HOUR);
     send_raw(
         &node,
         [Span {
@@ -373,6 +376,15 @@ async fn a_sample_stands_for_a_large_index_but_not_for_rare_matches() {
     assert_eq!(shortest(&sampled), shortest(&exact));
     let rare = ask("{span.number < 30}", Some(1_000)).await;
     assert_eq!((total(&rare), rare.is_approximate), (30.0, false));
+    // These seem common at first. A sample that has skipped the second match does not pass for exact.
+    for text in [
+        r#"{span.number = 7001 || name = "span 1"}"#,
+        r#"{span.number = 7002 || name = "span 1"}"#,
+        r#"{span.number = 7003 || name = "span 1"}"#,
+    ] {
+        let two = ask(text, Some(10_000)).await;
+        assert!(two.is_approximate || total(&two) == 2.0, "{text}");
+    }
     node.node.stop().await;
 }
 
@@ -402,7 +414,7 @@ async fn a_scan_for_the_slowest_passes_its_bound_of_candidates_and_names_unread_
     let hurried = port
         .search(SearchRequest {
             timeout_ms: 1,
-            ..in_two_pages
+            ..in_two_pages.clone()
         })
         .await
         .unwrap();
@@ -415,4 +427,8 @@ async fn a_scan_for_the_slowest_passes_its_bound_of_candidates_and_names_unread_
             .reason
             .starts_with("not inspected in time")
     );
+    // The other two start in the times that it names.
+    let mut rest = in_two_pages;
+    rest.filter.to = hurried.receipt.missing[0].to;
+    assert_eq!(pages(&*port, rest).await.len(), 2);
 }

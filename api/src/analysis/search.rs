@@ -17,7 +17,7 @@ use crate::input::time::now;
 use crate::limits::{DEFAULT_QUERY_TIMEOUT_MS, MAX_NAMED_REASONS};
 
 /// The node of a missing part that no node has caused. Ids begin with 1.
-const NO_NODE: NodeId = NodeId(0);
+pub(super) const NO_NODE: NodeId = NodeId(0);
 
 /// A page of results.
 pub(crate) struct ResultPage {

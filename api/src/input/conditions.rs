@@ -245,7 +245,7 @@ impl Declared for Conditions {
             forbids_sample: query
                 .iter()
                 .chain(&text)
-                .any(|one| traceql::forbids_sample(one)),
+                .any(|one| one.contains("sample") && traceql::forbids_sample(one)),
         };
         if let Some(query) = query.filter(|query| !query.trim().is_empty()) {
             let parsed = traceql::parse(&query);

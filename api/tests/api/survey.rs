@@ -393,3 +393,23 @@ async fn an_explanation_uses_the_dropped_traces_that_have_not_expired() {
         "{none}"
     );
 }
+
+#[tokio::test]
+async fn a_count_by_a_forbidden_sample_is_incomplete() {
+    let node = node(incident()).await;
+    let stock = node.fake.stock.as_ref().unwrap();
+    for (is_approximate, may_sample, is_complete) in [
+        (false, false, true),
+        (true, true, true),
+        (true, false, false),
+    ] {
+        *stock.is_approximate.lock() = is_approximate;
+        let query = format!("q=%7B%7D+with(sample%3D{may_sample})");
+        let counted = ask(&node, "traces/distribution", &query).await;
+        assert_eq!(counted["receipt"]["complete"], is_complete);
+        assert_eq!(
+            stock.surveys.lock().pop().unwrap().examined.is_some(),
+            may_sample
+        );
+    }
+}

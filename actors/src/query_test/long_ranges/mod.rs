@@ -6,3 +6,4 @@ mod out_of_time;
 mod series_cached;
 mod series_sampled;
 mod series_summed;
+mod survey_sampled;

@@ -8,6 +8,7 @@ use spandrel_model::survey::{GridCell, Selector, SurveyAnswer, SurveyRequest, ro
 use super::sample::rounded;
 use super::surveyor::Surveyor;
 use crate::analysis::budget::Budget;
+use crate::analysis::search::NO_NODE;
 use crate::dto::DistributionResponse;
 use crate::input::time::{Instant, nanos_to_ms};
 
@@ -25,7 +26,11 @@ pub(crate) async fn distribution(
         sample: surveyor.shared.map(|_| Selector::Failed),
         ..usual
     };
-    let answer = surveyor.survey(request, budget).await?;
+    let mut answer = surveyor.survey(request, budget).await?;
+    if !may_sample && answer.survey.is_approximate {
+        let reason = "these traces are too many to count exactly: ask for a shorter range, or remove `with(sample=false)`";
+        answer.receipt.add_reasons(NO_NODE, [reason.to_owned()]);
+    }
     let response = response(&answer);
     if let Some(shared) = surveyor.shared {
         shared.put(surveyor.request, &Arc::new(answer.into()));

@@ -129,6 +129,8 @@ pub struct Stock {
     pub surveys: Mutex<Vec<SurveyRequest>>,
     /// A search runs out of time after so many traces.
     pub stops_after: Mutex<Option<usize>>,
+    /// Surveys say that they have read only a sample.
+    pub is_approximate: Mutex<bool>,
 }
 
 impl Stock {
@@ -147,7 +149,8 @@ impl Stock {
     pub fn survey(&self, request: SurveyRequest) -> SurveyAnswer {
         let search = request.search();
         let traces = self.traces.iter().filter(|one| one.meets(&search));
-        let answer = survey_of(&request, traces.map(|one| &one.found));
+        let mut answer = survey_of(&request, traces.map(|one| &one.found));
+        answer.survey.is_approximate = *self.is_approximate.lock();
         self.surveys.lock().push(request);
         answer
     }

@@ -92,7 +92,7 @@ impl Coordinator {
         let mut counted = match (self.count_spans(&request, turn.deadline).await, ranking) {
             (Err(mut limit), Some(rank)) if limit.class == ErrorClass::Invalid => {
                 if self.has_older_member() {
-                    limit.message = "so many series can be ranked only once all nodes run version 0.3: upgrade them, or add a condition".to_owned();
+                    limit.message += "; more can be ranked once all nodes run version 0.3";
                     return Err(limit);
                 }
                 self.count_ranked(request.clone(), rank, turn.deadline)

@@ -129,7 +129,8 @@ pub(crate) fn encode_survey(part: Part<Survey>) -> wire::SurveyAnswer {
         roots: roots.collect(),
         is_weighted: survey.is_weighted,
         is_approximate: survey.is_approximate,
-        unexamined: survey.unexamined,
+        // A trace with several fragments can stand for less than itself.
+        unexamined: survey.unexamined.max(0.0),
     };
     wire::SurveyAnswer {
         receipt: Some(receipt),

@@ -104,6 +104,7 @@ async fn verify_sample(
         let Tally {
             survey, matching, ..
         } = &mut *task.state();
+        // The skipped parts may have matches even if this one has none.
         survey.is_approximate |= weight > 1.0;
         matching
             .drain(..)
@@ -124,7 +125,10 @@ impl TraceSink for Tally {
         candidate: impl FnOnce() -> Candidate,
     ) {
         self.unverified[usize::from(trace.error_count > 0)].add(trace.trace_id, weight, candidate);
-        self.survey.is_approximate |= weight > 1.0;
+    }
+
+    fn note_sample(&mut self) {
+        self.survey.is_approximate = true;
     }
 
     fn pay(&mut self, more: usize) -> Result<(), PortError> {

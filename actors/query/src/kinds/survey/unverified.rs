@@ -63,7 +63,7 @@ impl Unverified {
                 && let Some((_, (candidate, weight))) = self.waiting.pop_first()
             {
                 self.weights
-                    .extend((weight > 1.0).then_some((candidate.key.trace_id, weight)));
+                    .extend((weight != 1.0).then_some((candidate.key.trace_id, weight)));
                 self.round.push(candidate);
                 self.taken += 1;
             }

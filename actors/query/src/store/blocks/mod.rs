@@ -19,6 +19,8 @@ use super::port::{block_error, storage_error};
 use super::traces::TraceKey;
 use crate::coverage::{ALL_TIMES, Gap, Starts};
 
+type StoredTrace = (Option<TraceSummary>, Vec<FragmentLocation>);
+
 impl Store {
     /// The blocks that the tenant keeps, the oldest first. Notes those that cannot be opened and may have spans from this
     /// time on.
@@ -93,6 +95,18 @@ impl Store {
         &self,
         traces: impl Iterator<Item = TraceId>,
     ) -> Result<Vec<Option<TraceSummary>>, PortError> {
+        Ok(self
+            .stored_traces(traces)?
+            .into_iter()
+            .map(|(summary, _)| summary)
+            .collect())
+    }
+
+    /// The same with the fragments of each trace.
+    pub(crate) fn stored_traces(
+        &self,
+        traces: impl Iterator<Item = TraceId>,
+    ) -> Result<Vec<StoredTrace>, PortError> {
         let traces = Vec::from_iter(traces.map(|id| (self.shard(id), id)));
         let fragments = match self.fragments_of_all(&traces, None) {
             Err(error) if error.is_damage() => {
@@ -112,7 +126,10 @@ impl Store {
                 }
                 summary => summary.map_err(block_error),
             });
-        noted.collect()
+        noted
+            .zip(fragments)
+            .map(|(summary, fragments)| Ok((summary?, fragments)))
+            .collect()
     }
 
     /// A snapshot without blocks.

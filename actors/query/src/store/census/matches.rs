@@ -10,8 +10,7 @@ use spandrel_storage::journal::FoundFrame;
 use super::{Count, TraceSet, TraceSink};
 use crate::coverage::Fault;
 use crate::limits::{
-    MAX_SURVEY_FRAME_BYTES, MAX_SURVEY_MATCHES, MAX_SURVEY_SCANNED_SPANS, PROBED_FRAMES,
-    STEP_PAGE_SPANS, STEP_PAGES,
+    MAX_SURVEY_FRAME_BYTES, MAX_SURVEY_MATCHES, PROBED_FRAMES, STEP_PAGE_SPANS, STEP_PAGES,
 };
 use crate::store::Store;
 use crate::store::blocks::pages::PageWalk;
@@ -71,7 +70,7 @@ struct FrameScan {
 
 impl<Sink: TraceSink> Task<Count<Sink>> {
     /// The condition to scan for, if a scan is needed.
-    fn scanned_condition(&self) -> Option<Predicate> {
+    pub(super) fn scanned_condition(&self) -> Option<Predicate> {
         let plan = &self.state().request.plan;
         plan.span()
             .filter(|_| plan.ids.is_none() && !covers(plan, &|_| false))
@@ -99,14 +98,16 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
         self.walk(move |count| Ok(scan.step(count))).await
     }
 
-    pub(crate) async fn match_blocks(&self) -> Result<(), Fault> {
+    /// Skips the pages whose spans all start after `latest`.
+    pub(crate) async fn match_blocks(&self, latest: UnixNanos) -> Result<(), Fault> {
         let Some(predicate) = self.scanned_condition() else {
             return Ok(());
         };
         let mut scan = self
-            .step(|count, store| Ok(PageWalk::new(store, predicate, &count.blocks()?)))
+            .step(move |count, store| {
+                Ok(PageWalk::new(store, predicate, &count.blocks()?).up_to(store, latest))
+            })
             .await?;
-        self.state().matches.unread_from = scan.unread_from;
         self.walk(move |count| Ok(scan_pages(&mut scan, count)))
             .await
     }
@@ -145,8 +146,7 @@ fn scan_pages(scan: &mut PageWalk, count: &mut Count<impl TraceSink>) -> bool {
         }
     }
     let unread = scan.latest_start();
+    count.matches.unread_from = scan.unread_from;
     count.matches.covers_blocks_from = Some(unread.map_or(UnixNanos(0), |latest| latest.plus(1)));
-    unread.is_some()
-        && count.store.coverage.lock().spans < MAX_SURVEY_SCANNED_SPANS
-        && count.matches.traces.len() < MAX_SURVEY_MATCHES
+    unread.is_some() && count.matches.traces.len() < MAX_SURVEY_MATCHES
 }

@@ -8,11 +8,13 @@
 //! 3. The verdicts of dropped traces follow from the newest to the oldest (`dropped`).
 //!
 //! A step remembers only the traces that a later one may meet again. If classes cannot decide the condition on spans, a
-//! scan finds the traces that meet it (`matches`). Traces with spans in moved hours are left to `SampledCandidates`.
+//! scan finds the traces that meet it (`matches`), or a sample of `pages` stands for them. Traces with spans in moved hours
+//! are left to `SampledCandidates`.
 
 mod dropped;
 mod live;
 mod matches;
+mod pages;
 mod sample;
 mod stored;
 
@@ -28,6 +30,7 @@ use spandrel_model::predicate::Answer;
 use spandrel_model::survey::{DroppedTraces, SurveyRequest, SurveyedTrace, fingerprint};
 
 use self::matches::Matches;
+use self::pages::Method;
 use self::sample::IndexSample;
 use super::Store;
 use super::archives::Archives;
@@ -53,6 +56,8 @@ pub(crate) trait TraceSink: Send + 'static {
         weight: f64,
         candidate: impl FnOnce() -> Candidate,
     );
+    /// Some traces are skipped, so the counts are estimates even if no other one matches.
+    fn note_sample(&mut self);
     /// Takes the credit for what it holds, and for so many bytes of the census.
     fn pay(&mut self, more: usize) -> Result<(), PortError>;
 }
@@ -88,6 +93,8 @@ pub(crate) struct Count<Sink> {
     continued: TraceSet,
     matches: Matches,
     sample: IndexSample,
+    /// The index gives the traces that last until this time. A sample of pages stands for the others.
+    indexed_from: UnixNanos,
     /// Entries with late spans, which wait for the scan of the blocks.
     late: Vec<SurveyedEntry>,
 }
@@ -110,6 +117,7 @@ impl Store {
             request: Arc::clone(request),
             dropped: asked.dropped,
             sample: IndexSample::new(asked.examined),
+            indexed_from: request.plan.from,
             sink,
             seen: TraceSet(judged.iter().copied().map(fingerprint).collect()),
             continued: TraceSet::default(),
@@ -117,7 +125,7 @@ impl Store {
             late: Vec::new(),
         };
         let task = Task::new(self, count).until(self.after_percent(LIST_TIME_PERCENT));
-        self.tolerate(task.count_all().await, &self.starts)?;
+        self.tolerate(task.count_all((asked, judged)).await, &self.starts)?;
         Ok(task.into_state()?.sink)
     }
 
@@ -132,7 +140,7 @@ impl Store {
 }
 
 impl<Sink: TraceSink> Task<Count<Sink>> {
-    async fn count_all(&self) -> Result<(), Fault> {
+    async fn count_all(&self, asked: (&SurveyRequest, &BTreeSet<TraceId>)) -> Result<(), Fault> {
         // What the scans do not reach in time stays undecided.
         let optional = |scanned| match scanned {
             Err(Fault::Gap(Gap::Time)) => Ok(()),
@@ -142,7 +150,10 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
         let scanning = self.until(self.store.after_percent(MATCH_TIME_PERCENT));
         optional(scanning.match_journal().await)?;
         let in_effect = self.count_live().await?;
-        optional(scanning.match_blocks().await)?;
+        let method = self.choose_method(asked).await?;
+        if let Method::Scan(latest) = method {
+            optional(scanning.match_blocks(latest).await)?;
+        }
         self.walk(Count::add_late).await?;
         if self.store.archives.get().is_some() {
             let divided = self
@@ -157,6 +168,10 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
                 .continued
                 .0
                 .extend(divided.iter().map(|(_, trace)| fingerprint(trace.trace_id)));
+        }
+        if let Method::Sample(mut lookups) = method {
+            self.state().indexed_from = asked.0.filter.to;
+            self.walk(move |count| lookups.step(count)).await?;
         }
         self.count_stored().await?;
         self.count_dropped(in_effect).await

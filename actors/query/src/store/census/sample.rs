@@ -15,7 +15,7 @@ pub(super) struct IndexSample {
     allowed: Option<u64>,
     /// The documents of the parts so far.
     passed: f64,
-    /// Those of the parts that were skipped since the last one that was read, which the next one stands for.
+    /// The documents of the parts that were skipped since the last read. The next part stands for them.
     skipped: f64,
     /// The estimated matches so far.
     pub(super) matches: f64,

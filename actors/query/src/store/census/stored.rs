@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use spandrel_model::error::PortError;
-use spandrel_model::ids::Bucket;
+use spandrel_model::ids::{Bucket, UnixNanos};
 use spandrel_model::predicate::Answer;
 use spandrel_model::search_plan::SearchPlan;
 use spandrel_model::survey::SurveyedTrace;
@@ -31,6 +31,10 @@ struct OpenBlock {
     /// Its `last_sequence` is that of the newest summary that is left.
     block: BlockInfo,
     index: IndexSnapshot,
+    /// Some of its documents were skipped.
+    is_sampled: bool,
+    /// Its traces from earlier hours are read again, only to remember them.
+    is_reread: bool,
 }
 
 impl<Sink: TraceSink> Task<Count<Sink>> {
@@ -47,7 +51,13 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
 impl BlockWalk {
     /// Returns false after the last block.
     fn step(&mut self, count: &mut Count<impl TraceSink>) -> Result<bool, PortError> {
-        if let Some(OpenBlock { block, index }) = &mut self.current {
+        if let Some(OpenBlock {
+            block,
+            index,
+            is_sampled,
+            is_reread,
+        }) = &mut self.current
+        {
             if block.last_sequence > index.up_to_sequence {
                 let after = block
                     .last_sequence
@@ -58,6 +68,10 @@ impl BlockWalk {
                 return Ok(true);
             }
             if let Some(part) = index.parts.pop() {
+                if *is_reread {
+                    count.add_part(block, (&part, None), &self.older)?;
+                    return Ok(true);
+                }
                 let in_block = index
                     .parts
                     .iter()
@@ -65,8 +79,21 @@ impl BlockWalk {
                     .sum();
                 let older = self.older.iter().map(|one| count.likely_traces(one)).sum();
                 if let Some(draw) = count.sample.draw(part.documents(), in_block, older) {
-                    count.add_part(block, (&part, &draw), &self.older)?;
+                    *is_sampled |= draw.thinning > 1 || draw.weight > 1.0;
+                    if *is_sampled {
+                        count.sink.note_sample();
+                    }
+                    count.add_part(block, (&part, Some(&draw)), &self.older)?;
                 }
+                return Ok(true);
+            }
+            // Otherwise the older versions of skipped traces would count, although the sample stands for them already.
+            if *is_sampled && !*is_reread && !self.older.is_empty() {
+                let to = block.bucket.start(count.store.port.bucket_nanos());
+                index.parts = count
+                    .index_of(block, true, to.min(count.request.plan.to))?
+                    .parts;
+                *is_reread = true;
                 return Ok(true);
             }
         }
@@ -92,32 +119,53 @@ impl<Sink: TraceSink> Count<Sink> {
     }
 
     fn open(&self, block: BlockInfo, older: &[BlockInfo]) -> Result<OpenBlock, PortError> {
+        let plan = &self.request.plan;
         // A trace that lasts into the range may have a version in an older block that starts there.
-        let plan = SearchPlan {
-            overlaps: !older.is_empty(),
-            ..SearchPlan::clone(&self.request.plan)
-        };
-        let index = match self.store.shared.storage.index.snapshot(
-            block.bucket,
-            block.block_id.into(),
-            &plan,
-        ) {
-            // A damaged index costs time, not answers.
-            Err(IndexError::Corrupt { .. }) => IndexSnapshot::default(),
-            index => index.map_err(storage_error)?,
-        };
-        Ok(OpenBlock { block, index })
+        let overlaps = !older.is_empty() || self.indexed_from > plan.from;
+        Ok(OpenBlock {
+            index: self.index_of(&block, overlaps, plan.to)?,
+            block,
+            is_sampled: false,
+            is_reread: false,
+        })
     }
 
-    /// The traces that a block has in the range, if they are spread evenly over its hour.
+    /// The wanted documents of a block that start before a time.
+    fn index_of(
+        &self,
+        block: &BlockInfo,
+        overlaps: bool,
+        to: UnixNanos,
+    ) -> Result<IndexSnapshot, PortError> {
+        let plan = SearchPlan {
+            from: self.indexed_from,
+            to,
+            overlaps,
+            ..SearchPlan::clone(&self.request.plan)
+        };
+        match self
+            .store
+            .shared
+            .storage
+            .index
+            .snapshot(block.bucket, block.block_id.into(), &plan)
+        {
+            // A damaged index costs time, not answers.
+            Err(IndexError::Corrupt { .. }) => Ok(IndexSnapshot::default()),
+            index => index.map_err(storage_error),
+        }
+    }
+
+    /// The traces that a block has in the range, if they are spread evenly over its starts, or over its hour.
     fn likely_traces(&self, block: &BlockInfo) -> u64 {
         let (plan, hour) = (&self.request.plan, self.store.port.bucket_nanos());
         let within = block
             .max_start
             .min(plan.to)
-            .since(block.min_start.max(plan.from));
+            .since(block.min_start.max(self.indexed_from));
+        let all = block.max_start.since(block.min_start).clamp(1, hour);
         let traces =
-            u128::from(block.last_sequence) * u128::from(within.min(hour)) / u128::from(hour);
+            u128::from(block.last_sequence) * u128::from(within.min(all)) / u128::from(all);
         traces.try_into().unwrap_or(block.last_sequence)
     }
 
@@ -144,6 +192,7 @@ impl<Sink: TraceSink> Count<Sink> {
             if summary.tenant == request.tenant
                 && overlap(&(summary.start..=summary.end), &self.store.starts)
                 && self.seen.insert(summary.trace_id)
+                && summary.end >= self.indexed_from
                 && self.store.counts(block.bucket, summary.shard)
             {
                 let answer = self.judge(
@@ -160,11 +209,11 @@ impl<Sink: TraceSink> Count<Sink> {
         }
     }
 
-    /// Counts some documents of a block's index, and remembers the traces that older blocks may have too.
+    /// Counts the drawn documents of a part of the index, if any, and remembers the traces that older blocks may have too.
     fn add_part(
         &mut self,
         block: &BlockInfo,
-        (part, draw): (&SegmentPart, &Draw),
+        (part, draw): (&SegmentPart, Option<&Draw>),
         older: &[BlockInfo],
     ) -> Result<(), PortError> {
         let request = Arc::clone(&self.request);
@@ -173,7 +222,7 @@ impl<Sink: TraceSink> Count<Sink> {
         let (mut early, mut earliest) = (Vec::new(), request.plan.to);
         let mut visit = |indexed: &IndexedTrace<'_>| {
             let hit = &indexed.hit;
-            if hit.start.plus(hit.duration) < request.plan.from || self.seen.contains(hit.trace_id)
+            if hit.start.plus(hit.duration) < self.indexed_from || self.seen.contains(hit.trace_id)
             {
                 return;
             }
@@ -181,7 +230,8 @@ impl<Sink: TraceSink> Count<Sink> {
                 early.push(hit.trace_id);
                 earliest = hit.start;
             }
-            if self.store.counts(block.bucket, hit.shard)
+            if let Some(draw) = draw
+                && self.store.counts(block.bucket, hit.shard)
                 && request
                     .plan
                     .admits((hit.start, hit.start.plus(hit.duration)))
@@ -196,8 +246,13 @@ impl<Sink: TraceSink> Count<Sink> {
                 });
             }
         };
-        part.visit(&request.tenant, &request.plan, draw.thinning, &mut visit)
-            .map_err(storage_error)?;
+        part.visit(
+            &request.tenant,
+            &request.plan,
+            draw.map_or(1, |draw| draw.thinning),
+            &mut visit,
+        )
+        .map_err(storage_error)?;
         let buckets: Vec<Bucket> = older
             .iter()
             .filter(|one| one.max_start >= earliest)

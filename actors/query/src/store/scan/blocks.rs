@@ -20,14 +20,14 @@ use crate::store::archives::parts::Loaded;
 use crate::store::task::Task;
 
 impl Scan {
-    /// Counts the pages, or a sample of them, as far as the time allows. Returns the first task and the further ones.
+    /// Counts the pages, or a sample that ends at about the deadline. Returns the first task and the further ones.
     pub(super) async fn count_blocks<Sink: SpanSink>(
         self: &Arc<Self>,
         first: Task<Counter<Sink>>,
         new_sink: impl Fn() -> Result<Sink, PortError>,
+        deadline: Instant,
     ) -> Result<Vec<Task<Counter<Sink>>>, PortError> {
         let store = &self.store;
-        let deadline = store.after_percent(if self.archives.is_empty() { 100 } else { 50 });
         let mut pace = Pace::new(self, self.selection.effort, deadline);
         // The first pages show how much memory and time a core needs.
         while first.count_step(pace.spans_until_plan()).await?
@@ -70,7 +70,8 @@ impl Scan {
     }
 
     /// Reduces the size of each page to the spans that this node counts, before a sample of `wanted` spans is drawn. A
-    /// replica has pages of several primaries, and its own would otherwise be too few or too many by chance.
+    /// replica has pages of several primaries, and its own would otherwise be too few or too many by chance. If even that
+    /// takes too long, it is done for a first, much larger sample.
     #[allow(clippy::cast_precision_loss)] // a few cores
     async fn find_own_spans(self: &Arc<Self>, wanted: f64, cores: usize) -> Result<(), PortError> {
         let mut pages = std::mem::take(&mut *self.pages.lock());

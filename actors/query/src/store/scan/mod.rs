@@ -19,6 +19,7 @@ mod blocks;
 mod counter;
 mod frames;
 mod journal;
+mod matching;
 mod pace;
 mod page;
 mod pages;
@@ -63,6 +64,7 @@ use crate::coverage::{Fault, Gap, Starts, overlap};
 use crate::limits::SERIES_TRACE_REACH_NANOS;
 use crate::paid::Paid;
 
+pub(super) use self::matching::{MatchingTraces, MetTrace};
 pub(crate) use self::pace::Effort;
 pub(crate) use self::sums::sums_know;
 pub(crate) use self::weights::Weights;
@@ -210,7 +212,8 @@ impl Store {
         );
         *self.place.lock() = None;
 
-        let tasks = scan.count_blocks(first, new_sink).await?;
+        let deadline = self.after_percent(if scan.archives.is_empty() { 100 } else { 50 });
+        let tasks = scan.count_blocks(first, new_sink, deadline).await?;
         tasks[0].count_archives(&scan).await?;
         let is_whole = !scan.is_sampled() && !self.coverage.lock().has_gaps();
         let scanned = Scanned {
@@ -231,6 +234,28 @@ impl Store {
 }
 
 impl Scan {
+    fn new(store: &Arc<Store>, selection: SpanSelection, reach: Starts) -> Result<Self, PortError> {
+        Ok(Self {
+            store: Arc::clone(store),
+            selection,
+            reach,
+            snapshot: store.snapshot(),
+            pages: Mutex::default(),
+            skipped: AtomicU64::new(0),
+            selected: AtomicU64::new(0),
+            summed: AtomicU64::new(0),
+            with_left_out: PagesWith::new(),
+            with_reweighed: PagesWith::new(),
+            versions: Vec::new(),
+            scattered: Mutex::default(),
+            archives: BTreeMap::new(),
+            reweighed: HashMap::default(),
+            live: OnceLock::new(),
+            claimed: Mutex::new((HashSet::default(), Paid::for_scan(&store.shared, 0)?)),
+            memory: Paid::for_scan(&store.shared, 0)?,
+        })
+    }
+
     /// Lists the live traces, the pages and the archives. The tenant's place is kept until the live traces are counted, so
     /// that few such lists are in memory at once.
     async fn begin(
@@ -245,28 +270,7 @@ impl Scan {
         let around = u64::from(needs_traces) * SERIES_TRACE_REACH_NANOS;
         let reach = store.starts.start().minus(around)..=store.starts.end().plus(around);
         let first = store.first_bucket(*reach.start());
-        let task = Task::new(
-            store,
-            Self {
-                store: Arc::clone(store),
-                selection,
-                reach,
-                snapshot: store.snapshot(),
-                pages: Mutex::default(),
-                skipped: AtomicU64::new(0),
-                selected: AtomicU64::new(0),
-                summed: AtomicU64::new(0),
-                with_left_out: PagesWith::new(),
-                with_reweighed: PagesWith::new(),
-                versions: Vec::new(),
-                scattered: Mutex::default(),
-                archives: BTreeMap::new(),
-                reweighed: HashMap::default(),
-                live: OnceLock::new(),
-                claimed: Mutex::new((HashSet::default(), Paid::for_scan(&store.shared, 0)?)),
-                memory: Paid::for_scan(&store.shared, 0)?,
-            },
-        );
+        let task = Task::new(store, Self::new(store, selection, reach)?);
         let blocks = task.list_pages().await?;
         if store.open_archives(first).await.is_some() {
             let listed = task

@@ -1,7 +1,11 @@
 //! Draws an even sample of pages. Pure, so the same pages and size give the same sample.
 //!
 //! A page has the spans of a few seconds. So the pages of each step are a stratum, whose sample stands for exactly its
-//! number of spans. Those that cross the end of a step are strata of their own.
+//! number of spans. Those that cross the end of a step are strata of their own, and so are small ones, which often have
+//! only late spans.
+//!
+//! Neighbouring pages differ. Traces that end together are stored in the order of their starts, so one page has the long
+//! ones and the next the short ones. The width of a page's starts tells them apart, and the sample is spread over it.
 
 #![allow(
     clippy::cast_precision_loss,
@@ -14,7 +18,7 @@ use std::collections::BTreeMap;
 use spandrel_model::series::Steps;
 
 use crate::coverage::Starts;
-use crate::limits::MIN_CROSSING_PAGES;
+use crate::limits::{MIN_CROSSING_PAGES, SLICE_SAMPLE_PAGES, SMALL_PAGE_SHARE};
 
 /// A page that a scan has yet to read.
 pub(super) struct Pending<Page> {
@@ -56,11 +60,16 @@ pub(super) fn thin<Page>(pages: &mut Vec<Pending<Page>>, steps: Steps, most: f64
         return 0;
     }
     let mut share = most / pages.iter().map(Pending::mass).sum::<f64>();
+    let largest = pages.iter().map(|page| page.spans).max().unwrap_or(0);
     let mut strata: BTreeMap<_, Stratum<'_, Page>> = BTreeMap::new();
     for page in pages.iter_mut().filter(|page| page.spans > 0) {
-        let key = page.stratum(steps);
-        let least = if key.1 > 0 { MIN_CROSSING_PAGES } else { 1 };
-        let stratum = strata.entry(key).or_insert(Stratum {
+        let (key, is_small) = (page.stratum(steps), page.spans < largest / SMALL_PAGE_SHARE);
+        let least = if key.1 > 0 && !is_small {
+            MIN_CROSSING_PAGES
+        } else {
+            1
+        };
+        let stratum = strata.entry((key, is_small)).or_insert(Stratum {
             pages: Vec::new(),
             least,
             spans: 0.0,
@@ -81,7 +90,13 @@ pub(super) fn thin<Page>(pages: &mut Vec<Pending<Page>>, steps: Steps, most: f64
     while share > least && taken(share) > most {
         share *= 0.9;
     }
-    strata.into_values().for_each(|stratum| stratum.draw(share));
+    // Each stratum has other points, or steps with the same pattern of pages would all have the same error.
+    let mut drawn = 0;
+    for stratum in strata.into_values() {
+        let size = stratum.size(share);
+        stratum.draw(size, drawn as f64);
+        drawn += size;
+    }
     if pages.iter().any(|page| page.factor == 0.0) {
         pages.retain(|page| page.mass() > 0.0);
     }
@@ -109,16 +124,23 @@ impl<Page> Stratum<'_, Page> {
     }
 
     /// Sets the factors of its pages, to 0 for those outside the sample. This is systematic sampling in proportion to size.
-    fn draw(self, share: f64) {
-        if self.size(share) == self.pages.len() {
+    fn draw(mut self, size: usize, first_point: f64) {
+        if size == self.pages.len() {
             return;
         }
-        let (spacing, mut passed) = (self.mass / self.size(share) as f64, 0.0);
+        let slice = self
+            .pages
+            .len()
+            .div_ceil((size / SLICE_SAMPLE_PAGES).max(1));
+        for pages in self.pages.chunks_mut(slice) {
+            pages.sort_by_key(|page| page.starts.end().since(*page.starts.start()));
+        }
+        let (spacing, mut passed) = (self.mass / size as f64, 0.0);
+        let points = |mass: f64| points_up_to(first_point + mass / spacing);
         for page in self.pages {
-            let before = points_up_to(passed / spacing);
+            let before = points(passed);
             passed += page.mass();
-            page.factor =
-                (points_up_to(passed / spacing) - before) * spacing / f64::from(page.spans);
+            page.factor = (points(passed) - before) * spacing / f64::from(page.spans);
         }
     }
 }
@@ -153,7 +175,7 @@ mod tests {
         (0..=9_000).map(page).collect()
     }
 
-    fn by_step(pages: &[Pending<()>]) -> [f64; 10] {
+    fn by_step<Page>(pages: &[Pending<Page>]) -> [f64; 10] {
         let mut sums = [0.0; 10];
         for page in pages {
             sums[page.starts.end().0 as usize / 1_000] += page.mass();
@@ -198,6 +220,37 @@ mod tests {
                 "{share}"
             );
         }
-        assert_eq!(sample.len(), STEPS.count);
+        // A large and a small page of each step, but the last.
+        assert_eq!(sample.len(), 2 * STEPS.count - 1);
+    }
+
+    #[test]
+    fn pages_of_long_traces_and_of_late_spans_get_their_part_of_each_step() {
+        // The width of the starts and the spans of each kind.
+        let kinds = [(500, 5_000), (50, 5_000), (5, 5_000), (2, 3_000), (5, 100)];
+        let page = |at: usize| {
+            let (end, (width, spans)) = (
+                UnixNanos((at / 250 * 1_000 + 700 + at % 250) as u64),
+                kinds[at % 5],
+            );
+            Pending {
+                page: at % 5,
+                starts: end.minus(width)..=end,
+                spans,
+                factor: 1.0,
+            }
+        };
+        let mut sample = Vec::from_iter((0..2_500).map(page));
+        let most = spans_of(&sample) / 4.0;
+        thin(&mut sample, STEPS, most);
+        for (kind, (_, spans)) in kinds.into_iter().enumerate() {
+            let of_kind = Vec::from_iter(sample.extract_if(.., |one| one.page == kind));
+            for mass in by_step(&of_kind) {
+                assert!(
+                    (mass / f64::from(50 * spans) - 1.0).abs() < 0.15,
+                    "{kind}: {mass}"
+                );
+            }
+        }
     }
 }

@@ -1,0 +1,95 @@
+//! Counts of traces by a condition on more spans than a survey may scan.
+
+use spandrel_model::ids::UnixNanos;
+use spandrel_model::policy::KEEP_ALL_POLICY;
+use spandrel_model::survey::{Survey, SurveyRequest};
+
+use super::series_sampled::fill;
+use crate::query_test::cluster::support::TestNode;
+use crate::query_test::series::BEGIN;
+use crate::query_test::series_cold::one_node;
+use crate::query_test::survey::{survey, total};
+use crate::query_test::traceql::search_for;
+
+const SECOND: u64 = UnixNanos::PER_SECOND;
+
+/// Counts the traces of the first nanoseconds in four columns.
+async fn count(node: &TestNode, text: &str, nanos: u64) -> Survey {
+    let mut request = SurveyRequest {
+        columns: 4,
+        examined: Some(1_000),
+        ..SurveyRequest::of(&search_for(text, 1))
+    };
+    (request.filter.from, request.filter.to) = (BEGIN, BEGIN.plus(nanos));
+    survey(&*node.node.query(), &request).await
+}
+
+pub(super) async fn check_surveys(node: &TestNode) {
+    for (text, share, tolerance) in [
+        ("{ span.trace >= 0 }", 1.0, 0.05),
+        ("{ span.trace >= 0 } > {}", 1.0, 0.2),
+        // These traces match in both of their fragments.
+        ("{ span.trace % 10 = 0 }", 0.1, 0.2),
+        // These match only in the late one.
+        ("{ span.trace % 10 = 0 && duration > 5us }", 0.1, 0.2),
+    ] {
+        let (counted, mut columns) = (count(node, text, 40 * SECOND).await, [0.0; 4]);
+        counted
+            .grid
+            .cells()
+            .for_each(|cell| columns[cell.column as usize] += cell.traces);
+        for (traces, sent) in columns
+            .into_iter()
+            .zip([2_000.0, 1_000.0, 1_500.0, 2_500.0])
+        {
+            assert!(
+                (traces / sent / share - 1.0).abs() < tolerance,
+                "{text}: {columns:?}"
+            );
+        }
+        assert!(
+            counted.is_approximate || total(&counted) == (7_000.0 * share).round(),
+            "{text}"
+        );
+    }
+    // Rare matches are all found, and count once although they have two fragments.
+    let rare = count(
+        node,
+        "{ span.trace + 0 = 3010 || span.trace + 0 = 3011 }",
+        40 * SECOND,
+    )
+    .await;
+    assert_eq!((total(&rare), rare.is_approximate), (2.0, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sample_of_pages_stands_for_the_traces_of_each_column() {
+    let (_cluster, node, _) = one_node(KEEP_ALL_POLICY).await;
+    fill(&[&node]).await;
+    check_surveys(&node).await;
+    let common = count(&node, "{ span.trace >= 0 }", 40 * SECOND).await;
+    assert!(common.read_share().unwrap() < 0.8);
+    assert_eq!(
+        common,
+        count(&node, "{ span.trace >= 0 }", 40 * SECOND).await
+    );
+
+    // The second trace lasts beyond the range.
+    let both = count(
+        &node,
+        "{ span.trace + 0 = 3010 || span.trace + 0 = 30010 }",
+        30 * SECOND + 1,
+    )
+    .await;
+    assert_eq!((total(&both), both.is_approximate), (2.0, false));
+    // The index rules out all traces, although each page has the value.
+    let none = count(
+        &node,
+        "{ span.trace >= 0 && traceDuration > 1s }",
+        40 * SECOND,
+    )
+    .await;
+    assert_eq!((total(&none), none.is_approximate), (0.0, false));
+    assert_eq!(node.node.shared.scans.pool.used(), 0);
+    node.node.stop().await;
+}
