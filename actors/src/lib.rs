@@ -64,3 +64,4 @@ pub use housekeeping::default_reserve_bytes;
 pub use metric_texts::{DECISION_DELAY, describe_metrics};
 pub use node::{Node, NodeOptions, StartError};
 pub use recovery::Recovery;
+pub use spandrel_query::NEXT_PAGE_GOES_ON;

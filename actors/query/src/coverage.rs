@@ -6,13 +6,16 @@ use std::ops::RangeInclusive;
 use spandrel_model::error::PortError;
 use spandrel_model::evaluate::RowsError;
 use spandrel_model::ids::{NodeId, ShardId, TraceId, UnixNanos};
-use spandrel_model::search::{MissingPart, Receipt};
+use spandrel_model::search::{MissingPart, Receipt, SearchOrder};
 use spandrel_model::shard_set::ShardSet;
 
 use crate::limits::MAX_LISTED_COLD_BYTES;
 
 /// The starts of some spans or traces.
 pub(crate) type Starts = RangeInclusive<UnixNanos>;
+
+/// Ends the reason of a missing part that the cursor of a search for the slowest traces leads to. Its times cannot tell that.
+pub const NEXT_PAGE_GOES_ON: &str = "; the next page goes on here";
 
 /// The reason why an answer lacks something. The text is that of the missing part.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -100,6 +103,8 @@ pub(crate) enum Gap {
         "the cold store is ahead of this cluster, which does not know all its hours until `spandrel cold adopt` has ended"
     )]
     BehindStore,
+    #[error("{0}{NEXT_PAGE_GOES_ON}")]
+    AfterCursor(Box<Self>),
 }
 
 impl Gap {
@@ -109,6 +114,15 @@ impl Gap {
             self,
             Self::Time | Self::Memory | Self::ArchiveBound | Self::ArchiveTime
         )
+    }
+
+    /// The gap at which a search has stopped.
+    pub(crate) fn of_stop(self, order: SearchOrder, has_advanced: bool) -> Self {
+        if order == SearchOrder::Slowest && has_advanced && self != Self::Damaged {
+            Self::AfterCursor(Box::new(self))
+        } else {
+            self
+        }
     }
 
     /// Logs an error of this node's disk.

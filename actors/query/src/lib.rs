@@ -27,6 +27,7 @@ mod server;
 mod store;
 
 pub use coordinator::{Coordinator, CoordinatorParts};
+pub use coverage::NEXT_PAGE_GOES_ON;
 pub use server::QueryServer;
 #[cfg(any(test, feature = "testing"))]
 pub use server::message_oracle::check_any;

@@ -2,11 +2,11 @@
 
 use std::fmt::Display;
 
+use spandrel_actors::NEXT_PAGE_GOES_ON;
 use spandrel_api::client::{SearchParameters, keep_slowest};
-use spandrel_api::dto::{ColdReads, SearchResponse};
+use spandrel_api::dto::{ColdReads, MissingPart, SearchResponse};
 use spandrel_api::time::format_second;
 use spandrel_model::amount::counted;
-use spandrel_model::ids::UnixNanos;
 
 use crate::output::warn;
 use crate::progress::ProgressLine;
@@ -19,8 +19,9 @@ pub(super) async fn search_to_limit<Error: Display>(
 ) -> Result<SearchResponse, Error> {
     let (mut search, mut line) = (first.clone(), ProgressLine::new());
     let mut found = ask(search.clone()).await?;
-    while let Some(rest) = found.rest_before
+    while found.next_cursor.is_some()
         && found.next_cursor != search.cursor
+        && (found.rest_before.is_some() || found.receipt.missing.iter().any(is_after_cursor))
     {
         let count = u32::try_from(found.traces.len()).unwrap_or(u32::MAX);
         let room = first.limit.unwrap_or_default().saturating_sub(count);
@@ -29,7 +30,7 @@ pub(super) async fn search_to_limit<Error: Display>(
             break;
         }
         (search.limit, search.cursor) = (Some(room), found.next_cursor.clone());
-        let Some(page) = next_page(&mut line, (&found, rest.0), ask(search.clone())).await else {
+        let Some(page) = next_page(&mut line, &found, ask(search.clone())).await else {
             break;
         };
         append(&mut found, page);
@@ -43,28 +44,28 @@ pub(super) async fn search_slowest<Error: Display>(
     ask: impl AsyncFn(SearchParameters) -> Result<SearchResponse, Error>,
 ) -> Result<SearchResponse, Error> {
     let (mut search, mut line) = (first.clone(), ProgressLine::new());
-    let mut found = ask(search.clone()).await?;
+    let mut found = search_to_limit(first, &ask).await?;
     (search.from, search.to) = (Some(found.receipt.from.0), Some(found.receipt.to.0));
     while let Some(rest) = found.receipt.missing.iter().map(|part| part.to).max()
         && rest > found.receipt.from
         && Some(rest.0) < search.to
     {
-        search.to = Some(rest.0);
-        let Some(page) = next_page(&mut line, (&found, rest.0), ask(search.clone())).await else {
+        (search.to, found.rest_before) = (Some(rest.0), Some(rest));
+        let Some(page) = next_page(&mut line, &found, search_to_limit(&search, &ask)).await else {
             break;
         };
         let cursor = found.next_cursor.take();
-        found.rest_before = Some(rest);
         append(&mut found, page);
         keep_slowest(&mut found, cursor.as_deref(), first);
     }
+    found.rest_before = None;
     Ok(found)
 }
 
 /// Shows how far the search has come while it waits for a page, and warns if that fails.
 async fn next_page<Error: Display>(
     line: &mut ProgressLine,
-    (found, rest): (&SearchResponse, UnixNanos),
+    found: &SearchResponse,
     page: impl Future<Output = Result<SearchResponse, Error>>,
 ) -> Option<SearchResponse> {
     let traces = counted(
@@ -72,15 +73,19 @@ async fn next_page<Error: Display>(
         "trace",
         "traces",
     );
-    line.show(&format!(
-        "{traces}, searched back to {}",
-        format_second(rest)
-    ));
+    line.show(&match found.rest_before {
+        Some(rest) => format!("{traces}, searched back to {}", format_second(rest.0)),
+        None => format!("{traces}, searching on"),
+    });
     let page = page.await.map_err(|error| {
         line.clear();
         warn(&[format!("the search could not be continued: {error}")]);
     });
     page.ok()
+}
+
+fn is_after_cursor(part: &MissingPart) -> bool {
+    part.reason.ends_with(NEXT_PAGE_GOES_ON)
 }
 
 /// Removes the missing parts that the next page covers.
@@ -90,7 +95,7 @@ fn leave_to_next_page(found: &mut SearchResponse) {
     if !receipt.missing.is_empty() {
         receipt
             .missing
-            .retain(|part| Some(part.to) > found.rest_before);
+            .retain(|part| Some(part.to) > found.rest_before && !is_after_cursor(part));
         receipt.complete = receipt.missing.is_empty();
     }
 }
@@ -226,6 +231,15 @@ mod tests {
             assert_eq!(found.next_cursor.take().is_some(), limit == 3);
             assert_eq!(found, part(ids, last_gaps));
         }
+    }
+
+    #[tokio::test]
+    async fn a_search_for_the_slowest_follows_a_cursor_only_if_that_leads_to_its_gap() {
+        let mut pages = [page("a", Some("70"), &["99"]), page("b", None, &[])];
+        pages[0].rest_before = None;
+        assert_eq!(joined(&pages).await, pages[0]);
+        pages[0].receipt.missing[0].reason += NEXT_PAGE_GOES_ON;
+        assert_eq!(joined(&pages).await, page("ab", None, &[]));
     }
 
     #[tokio::test]

@@ -42,7 +42,7 @@ use self::released::released_slowest;
 use crate::coordinator::{
     ClusterQuery, Coordinator, Holders, OlderFault, Peer, PeerError, Reply, WRONG_ANSWER,
 };
-use crate::coverage::{Gap, Part, Times, missing_part};
+use crate::coverage::{Gap, NEXT_PAGE_GOES_ON, Part, Times, missing_part};
 use crate::limits::{
     BULK_RESULTS, LOOKUP_TIMEOUT_MS, MAX_ANSWER_DETAIL_BYTES, RESULT_CREDIT_BYTES,
 };
@@ -230,7 +230,7 @@ impl Coordinator {
                 missing_part(
                     self.parts.node,
                     unread_times(&request, progress.cursor),
-                    gap,
+                    gap.of_stop(request.order, progress.next.is_some()),
                 )
             }),
         );
@@ -239,11 +239,9 @@ impl Coordinator {
             .next
             .filter(|_| request.order == SearchOrder::Newest);
         let rest_before = rest.map(|next| unread_times(&request, Some(next)).1);
-        let later = Vec::from_iter(
-            receipt
-                .missing
-                .extract_if(.., |part| Some(part.to) <= rest_before),
-        );
+        let later = Vec::from_iter(receipt.missing.extract_if(.., |part| {
+            Some(part.to) <= rest_before || part.reason.ends_with(NEXT_PAGE_GOES_ON)
+        }));
         continued.conclude(&mut receipt);
         receipt.missing.extend(later);
         whole.replace_parts(&mut progress.found, request.order, (first, progress.next));

@@ -100,16 +100,14 @@ pub(crate) async fn fill_page(
     // The details of later results may have used up the memory, and another round would end at the same place.
     let is_stuck = page.cut.is_some() && end == page.cut && advanced.is_none();
     let (from, to) = unread_times(&request, last);
-    store.tolerate(
-        filled.and_then(|_| {
-            if is_stuck {
-                Err(Gap::Details.into())
-            } else {
-                Ok(())
-            }
-        }),
-        &(from..=to.minus(1)),
-    )?;
+    let stop = match filled {
+        Ok(_) => is_stuck.then_some(Gap::Details),
+        Err(Fault::Gap(gap)) => Some(gap.of_stop(request.order, advanced.is_some())),
+        Err(Fault::Fatal(error)) => return Err(error),
+    };
+    if let Some(gap) = stop {
+        store.note_in(gap, &(from..=to.minus(1)), None);
+    }
     let traces = page
         .found
         .into_iter()
