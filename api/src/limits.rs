@@ -85,6 +85,9 @@ pub const LEAST_CLIENT_MARGIN_MS: u64 = 500;
 pub const DEFAULT_SAMPLE_BEYOND_MS: u64 = 1_500;
 /// With a timeout, that divided by this. Under load a scan gets only half of the cores.
 pub const SAMPLE_TIMEOUT_SHARE: u64 = 2;
+/// Traces that a survey may examine however short its timeout is. A smaller sample has so few pages that it can miss all
+/// those with late spans.
+pub const MIN_EXAMINED_TRACES: u64 = 500_000;
 /// Milliseconds that a query may take at most.
 pub const MAX_QUERY_TIMEOUT_MS: u64 = 60_000;
 /// Milliseconds that the API waits after a query's own time limit before it gives up on the port.

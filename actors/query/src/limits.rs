@@ -215,6 +215,8 @@ pub const VERIFIED_TOGETHER: usize = 256;
 pub const MAX_LISTED_TRACES: f64 = 50_000.0;
 /// Parts of archives that a survey reads: about 100,000 traces. If more may match, it reads an even sample of them.
 pub const SURVEYED_PARTS: usize = 256;
+/// Parts that it takes of each slice of the time, by their kinds: about those of one column.
+pub const SLICE_SURVEYED_PARTS: usize = 4;
 /// Dropped traces that a search remembers from its walk over the journal's verdicts: about 1 MiB. If it needs more, it
 /// walks again.
 pub const MAX_DROPPED_PLACES: usize = 8_192;

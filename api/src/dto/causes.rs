@@ -13,7 +13,7 @@ pub struct SelectedOperation {
     pub service: String,
     /// The name, with `…` in place of ids.
     pub operation: String,
-    /// Its selected traces; an estimate when not all were kept.
+    /// Its selected traces; an estimate when not all were kept and read.
     pub selected: u64,
     /// Its other traces.
     pub others: u64,

@@ -76,7 +76,7 @@ pub struct DifferencesResponse {
 /// One side of a comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ComparedTraces {
-    /// Number of traces; an estimate when not all were kept.
+    /// Number of traces; an estimate when not all were kept and read.
     pub traces: u64,
     /// Traces whose spans were read.
     pub read: u64,

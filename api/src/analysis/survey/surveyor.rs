@@ -11,6 +11,7 @@ use super::sample::Sample;
 use super::selection::{Selection, narrow};
 use super::shared::SharedSamples;
 use crate::analysis::budget::{Budget, in_time};
+use crate::limits::MIN_EXAMINED_TRACES;
 
 /// Surveys the traces that a search finds.
 pub(crate) struct Surveyor<'a> {
@@ -71,6 +72,9 @@ impl Surveyor<'_> {
             timeout_ms,
             self.query.survey(SurveyRequest {
                 timeout_ms,
+                examined: request
+                    .examined
+                    .map(|traces| traces.max(MIN_EXAMINED_TRACES)),
                 ..request
             }),
         )

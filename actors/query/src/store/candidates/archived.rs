@@ -21,6 +21,7 @@ use crate::paid::Paid;
 use crate::store::Store;
 use crate::store::archives::ListedArchive;
 use crate::store::archives::parts::{Loaded, Piece, PlaceKey};
+use crate::store::scan::one_in;
 
 /// Invariant: each matching trace was nominated, is `ready`, comes no earlier than something that is unlisted, unopened or
 /// unscanned, or is noted as left out.
@@ -337,11 +338,12 @@ impl SampledCandidates {
                 spans(&search.unscanned),
                 search.unscanned.len().div_ceil(most).max(1),
             );
-            search.unscanned = std::mem::take(&mut search.unscanned)
-                .into_iter()
-                .skip(stride / 2)
-                .step_by(stride)
-                .collect();
+            let parts = Vec::from_iter(std::mem::take(&mut search.unscanned));
+            search
+                .unscanned
+                .extend(one_in(stride, archives, parts, |(_, one)| {
+                    &one.place.facts().span_starts
+                }));
             self.weight = all / spans(&search.unscanned);
             self.parts_left = self.parts_left.saturating_sub(search.unscanned.len());
         }

@@ -81,7 +81,12 @@ impl<Sink: TraceSink> Task<Count<Sink>> {
         {
             return Ok(Method::Verification);
         }
-        let deadline = self.store.after_percent(MATCH_TIME_PERCENT);
+        // A share of the time that is left, so that a slow beginning does not leave a sample of one page.
+        let left = self
+            .store
+            .deadline
+            .saturating_duration_since(Instant::now());
+        let deadline = Instant::now() + left * MATCH_TIME_PERCENT / 100;
         let work_ms = examined / EXAMINED_PER_SAMPLE_MS;
         let left = self
             .store

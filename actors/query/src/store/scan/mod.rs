@@ -66,6 +66,7 @@ use crate::paid::Paid;
 
 pub(super) use self::matching::{MatchingTraces, MetTrace};
 pub(crate) use self::pace::Effort;
+pub(super) use self::sample::one_in;
 pub(crate) use self::sums::sums_know;
 pub(crate) use self::weights::Weights;
 

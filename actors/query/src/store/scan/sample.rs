@@ -18,7 +18,9 @@ use std::collections::BTreeMap;
 use spandrel_model::series::Steps;
 
 use crate::coverage::Starts;
-use crate::limits::{MIN_CROSSING_PAGES, SLICE_SAMPLE_PAGES, SMALL_PAGE_SHARE};
+use crate::limits::{
+    MIN_CROSSING_PAGES, SLICE_SAMPLE_PAGES, SLICE_SURVEYED_PARTS, SMALL_PAGE_SHARE,
+};
 
 /// A page that a scan has yet to read.
 pub(super) struct Pending<Page> {
@@ -133,7 +135,7 @@ impl<Page> Stratum<'_, Page> {
             .len()
             .div_ceil((size / SLICE_SAMPLE_PAGES).max(1));
         for pages in self.pages.chunks_mut(slice) {
-            pages.sort_by_key(|page| page.starts.end().since(*page.starts.start()));
+            pages.sort_by_key(|page| width(&page.starts));
         }
         let (spacing, mut passed) = (self.mass / size as f64, 0.0);
         let points = |mass: f64| points_up_to(first_point + mass / spacing);
@@ -143,6 +145,29 @@ impl<Page> Stratum<'_, Page> {
             page.factor = (points(passed) - before) * spacing / f64::from(page.spans);
         }
     }
+}
+
+/// Takes one page of each `stride`, which all stand for as many. It is even within shorter times than a sample for series,
+/// because it has no steps. Samples with another `first_point` take other positions.
+pub(in crate::store) fn one_in<Page>(
+    stride: usize,
+    first_point: usize,
+    mut pages: Vec<Page>,
+    starts: impl Fn(&Page) -> &Starts,
+) -> Vec<Page> {
+    for slice in pages.chunks_mut(stride * SLICE_SURVEYED_PARTS) {
+        slice.sort_by_key(|page| width(starts(page)));
+    }
+    let points = |at: usize| points_up_to(first_point as f64 + at as f64 / stride as f64);
+    let chosen = pages
+        .into_iter()
+        .enumerate()
+        .filter(|(at, _)| points(at + 1) > points(*at));
+    chosen.map(|(_, page)| page).collect()
+}
+
+fn width(starts: &Starts) -> u64 {
+    starts.end().since(*starts.start())
 }
 
 /// The number of sample points up to a position. Each unit has one, at an offset that moves by the golden ratio: evenly
@@ -181,6 +206,17 @@ mod tests {
             sums[page.starts.end().0 as usize / 1_000] += page.mass();
         }
         sums.map(f64::round)
+    }
+
+    #[test]
+    fn one_in_four_is_not_always_the_same_of_four_kinds() {
+        let pages = Vec::from_iter((0..400).map(|at| UnixNanos(at)..=UnixNanos(at + at % 4)));
+        let mut kinds = [0; 4];
+        for page in one_in(4, 0, pages.clone(), |page| page) {
+            kinds[width(&page) as usize] += 1;
+        }
+        assert_eq!(kinds, [25; 4]);
+        assert_eq!(one_in(1, 7, pages, |page| page).len(), 400);
     }
 
     #[test]
