@@ -145,11 +145,12 @@ def half(arguments: argparse.Namespace, directory: str, flags: list[str]) -> Non
         print(json.dumps(demo(arguments, node, arguments.spans_per_second)))
 
 
-def compare_latency(arguments: argparse.Namespace, parent: str, flags: list[str]) -> None:
+def compare_latency(arguments: argparse.Namespace, directory: str, flags: list[str]) -> None:
     programs: list[tuple[str, list[float]]] = [(arguments.against, []), (arguments.binary, [])]
     for number in range(arguments.rounds):
         for binary, latencies in programs[:: -1 if number % 2 else 1]:
-            with tempfile.TemporaryDirectory(dir=parent) as data, Node(binary, *flags, data=data, port=arguments.port) as node:
+            data = tempfile.mkdtemp(dir=directory)
+            with Node(binary, *flags, data=data, port=arguments.port) as node:
                 with ThreadPoolExecutor() as pool:
                     report, answers = pool.submit(demo, arguments, node, arguments.spans_per_second), 0
                     while not report.done():
