@@ -6,9 +6,7 @@ use std::time::Duration;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use parking_lot::Mutex;
 use spandrel_model::ids::TraceId;
-use spandrel_model::search::SearchOrder;
 use spandrel_model::tenancy::{Author, Consent};
-use spandrel_query::NEXT_PAGE_GOES_ON;
 use spandrel_runtime::Clock;
 use spandrel_test_spans::{of_service, text};
 use tokio::time::Instant;
@@ -77,12 +75,8 @@ impl SlowNodes {
 
     /// Follows the cursors. Each call must move on, and lack only what comes after its cursor.
     async fn search(&self, word: &str) -> Searched {
-        self.search_by(word, SearchOrder::Newest).await
-    }
-
-    async fn search_by(&self, word: &str, order: SearchOrder) -> Searched {
         let mut request = search_for(&format!(r#"{{ span.shop.note =~ ".*{word}.*" }}"#), 100);
-        (request.timeout_ms, request.order) = (TIMEOUT_MS, order);
+        request.timeout_ms = TIMEOUT_MS;
         let mut searched = Searched::default();
         loop {
             *self.stalled_until.lock() = Instant::now() + STALL;
@@ -95,13 +89,7 @@ impl SlowNodes {
             searched.spans += answer.receipt.inspected_spans;
             let rest_before = answer.next.map(|next| next.rank + 1);
             for part in &answer.receipt.missing {
-                let is_left = match order {
-                    SearchOrder::Newest => Some(part.to.0) <= rest_before,
-                    SearchOrder::Slowest => {
-                        answer.next.is_some() && part.reason.ends_with(NEXT_PAGE_GOES_ON)
-                    }
-                };
-                assert!(is_left, "{answer:?} {searched:?}");
+                assert!(Some(part.to.0) <= rest_before, "{answer:?} {searched:?}");
             }
             if answer.next.is_none() {
                 searched.ids.sort_unstable();
@@ -265,26 +253,12 @@ async fn a_span_from_the_far_future_is_found_at_the_time_of_its_arrival() {
 
 #[tokio::test(start_paused = true)]
 async fn a_search_goes_on_beyond_the_bound_for_archives() {
-    check_bound_for_archives(SearchOrder::Newest).await;
-    check_bound_for_archives(SearchOrder::Slowest).await;
-}
-
-async fn check_bound_for_archives(order: SearchOrder) {
     let slow = SlowNodes::start(1).await;
     let node = &slow.nodes[0];
     turn_on(&node.node).await;
     // Each archive takes two requests.
     for trace in 1..=60 {
-        let now = node.clock.now().0;
-        let span = Span {
-            trace_id: id(trace).0.to_vec(),
-            span_id: vec![1; 8],
-            start_time_unix_nano: now,
-            end_time_unix_nano: now + u64::from(trace),
-            attributes: vec![text("shop.note", "a zebra")],
-            ..Span::default()
-        };
-        send(node, &tenant(), vec![of_service("shop", [span])]).await;
+        node.send(&tenant(), &[zebra(span(trace, 1, 0))]).await;
         settle(&[node]).await;
         next_hour(node).await;
     }
@@ -293,7 +267,7 @@ async fn check_bound_for_archives(order: SearchOrder) {
     let (tenants, author, tenant) = (node.node.tenants(), Author::default(), tenant());
     let set = tenants.set_limits(&author, &tenant, &limit, &[], Consent::Change);
     set.await.unwrap();
-    let searched = slow.search_by("zebra", order).await;
+    let searched = slow.search("zebra").await;
     assert_eq!(searched.ids, Vec::from_iter((1..=60).map(id)));
     assert_eq!(searched.calls, 2);
     slow.stop().await;
