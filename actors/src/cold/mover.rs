@@ -239,20 +239,23 @@ impl ColdNode {
         first_error.map_or(Ok(()), Err)
     }
 
-    /// Tries again if the block of a past hour has changed: the sweeper may just have sealed it.
+    /// Tries again if the block of a past hour has changed: the sweeper may just have sealed it. It also does if a block has
+    /// stayed without gaining spans, as one does while a copy looks at its hour.
     pub(super) async fn move_block(self: &Arc<Self>, bucket: Bucket) -> Result<(), ColdError> {
-        let mut outcome = Ok(());
+        let (mut outcome, mut spans) = (Ok(()), 0);
         for attempt in 0..MOVE_ATTEMPTS {
             let Some(block) = self.shared.storage.blocks.block(bucket)? else {
                 return Ok(());
             };
             if attempt > 0 {
-                let is_past = bucket < self.current_bucket().min(self.settings().moved_before());
-                if outcome.is_ok() && !is_past {
+                let can_go = bucket < self.settings().moved_before()
+                    && (bucket < self.current_bucket() || block.spans == spans);
+                if outcome.is_ok() && !can_go {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(COLD_RETRY_MS)).await;
             }
+            spans = block.spans;
             outcome = self.handle_block(&block, Pass::Urgent).await;
             if !matches!(outcome, Ok(()) | Err(ColdError::Later(_))) {
                 break;

@@ -24,6 +24,7 @@ use super::cluster::support::cold::{URL, finished, manifests, move_now, turn_on}
 use super::cluster::support::members::{Cluster, move_shards, stop_all};
 use super::cluster::support::{HOUR, TestClock, TestNode, pass, start};
 use super::cluster::{copy_blocks, tenant, uncached};
+use super::cold::settle;
 use super::series::{ALL_SPANS, BEGIN, assert_spans, complete, instant, raw, send_raw, sum};
 use crate::Node;
 use crate::membership::NodeStart;
@@ -493,5 +494,25 @@ async fn the_bound_leaves_out_the_oldest_hours_unless_they_are_restored() {
     restore_all(&node, 2).await;
     let receipt = count_within(&node, 2).await.receipt.unwrap();
     assert_eq!((receipt.inspected_spans, receipt.missing), (5, vec![]));
+    node.node.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_waits_for_a_copy_that_only_looks_at_the_current_hour() {
+    let (_cluster, node, _) = one_node(KEEP_ALL_POLICY).await;
+    send_raw(&node, [raw(1, 1)]).await;
+    settle(&[&node]).await;
+    let (blocks, copies) = (
+        &node.node.shared.storage.blocks,
+        &node.node.shared.copy_progress,
+    );
+    let hour = blocks.buckets().unwrap()[0].bucket;
+    // The copier clears the mark at its next tick.
+    copies
+        .bucket_being_copied
+        .store(hour.0.into(), std::sync::atomic::Ordering::Relaxed);
+    move_now(&node.node).await;
+    assert!(!blocks.has_file(hour));
+    assert_spans(&*uncached(&node), 1, "in the archive").await;
     node.node.stop().await;
 }
